@@ -1,11 +1,11 @@
 //! Encryption at rest, as the configuration wants it: which keys the files are written and read with.
 //!
-//! Must not know: how files are encrypted ([`holdfast_persistence::encryption`]), which files there are.
+//! Must not know: how files are encrypted ([`holdfast_files::encryption`]), which files there are.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use holdfast_persistence::encryption::{KeyFileError, KeyRing};
+use holdfast_files::encryption::{KeyFileError, KeyRing};
 
 use crate::server::Server;
 

@@ -9,7 +9,7 @@ use holdfast_commands::args::Args;
 use holdfast_commands::ctx::{Ctx, Handler, Outcome, Wait};
 use holdfast_commands::key_positions::{KeyRefs, find_keys, needs_all_shards};
 use holdfast_commands::spec::{Flags, KeyFlags};
-use holdfast_replication::Record;
+use holdfast_log::Record;
 use holdfast_resp::{Frame, OwnedFrame, encode_command};
 use holdfast_storage::data::{Data, OnExpired};
 use holdfast_storage::effects::Gone;

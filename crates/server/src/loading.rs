@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
-use holdfast_persistence::rdb::OpenError;
+use holdfast_files::rdb::OpenError;
 use holdfast_rdb::file::FileError;
 use holdfast_storage::keyspace::Locked;
 use parking_lot::Mutex;

@@ -1,6 +1,6 @@
 //! RDB files of this server: when they are written, and what is known of the last ones.
 //!
-//! A save is a cut, a walk and a file ([`crate::snapshots`], [`holdfast_persistence::rdb`]); it runs on a thread of its own
+//! A save is a cut, a walk and a file ([`crate::snapshots`], [`holdfast_files::rdb`]); it runs on a thread of its own
 //! while everybody works on.
 
 use std::path::{Path, PathBuf};
@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use holdfast_persistence::encryption::EncryptedFs;
-use holdfast_persistence::fs::Fs;
-use holdfast_persistence::rdb::{self, SaveError};
+use holdfast_files::encryption::EncryptedFs;
+use holdfast_files::fs::Fs;
+use holdfast_files::rdb::{self, SaveError};
 use holdfast_storage::keyspace::{Locked, ShardSet};
 
 use crate::aof::State;
@@ -58,10 +58,10 @@ impl Saving {
     /// Nothing has been saved yet; the start counts as a save, as in Redis.
     pub fn new(now_ms: i64) -> Self {
         #[cfg(not(test))]
-        let files = holdfast_persistence::fs::RealFs;
+        let files = holdfast_files::fs::RealFs;
         // Unit tests run in the folder of the sources.
         #[cfg(test)]
-        let files = holdfast_persistence::fs::MemoryFs::new();
+        let files = holdfast_files::fs::MemoryFs::new();
         let encryption = Arc::new(EncryptedFs::new(Arc::new(files), None));
         Self {
             fs: encryption.clone(),
@@ -389,7 +389,7 @@ pub fn save_the_rest(server: &Server) {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_persistence::fs::MemoryFs;
+    use holdfast_files::fs::MemoryFs;
     use holdfast_storage::snapshot::Walker;
 
     use super::*;

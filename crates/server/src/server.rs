@@ -25,7 +25,7 @@ use std::sync::mpsc::Receiver;
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
-use holdfast_replication::ReplicationLog;
+use holdfast_log::ReplicationLog;
 use holdfast_storage::effects::Garbage;
 use holdfast_storage::keyspace::Keyspace;
 use parking_lot::Mutex;

@@ -20,7 +20,7 @@ use std::sync::atomic::Ordering;
 use holdfast_acl::Login;
 use holdfast_commands::args::Args;
 use holdfast_commands::spec::Flags;
-use holdfast_replication::Introduction;
+use holdfast_log::Introduction;
 use holdfast_resp::{CommandDecoder, Frame, OwnedFrame, Proto, ProtocolError};
 use holdfast_storage::keyspace::KeyHash;
 

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use holdfast_persistence::rdb::Watcher;
+use holdfast_files::rdb::Watcher;
+use holdfast_log::Content;
 use holdfast_rdb::file::{Clocks, FileWriter};
-use holdfast_replication::Content;
 use holdfast_storage::evict::Policy;
 use holdfast_storage::keyspace::{Locked, ShardSet};
 use holdfast_storage::snapshot::Walker;

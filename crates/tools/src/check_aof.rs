@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
 
-use holdfast_persistence::aof::{AofError, AofReader, Ending, Item, Manifest, PartKind, ending};
-use holdfast_persistence::encryption::{DecryptError, EncryptedFs};
-use holdfast_persistence::fs::Fs;
+use holdfast_files::aof::{AofError, AofReader, Ending, Item, Manifest, PartKind, ending};
+use holdfast_files::encryption::{DecryptError, EncryptedFs};
+use holdfast_files::fs::Fs;
 
 use crate::check_rdb::{self, Checked};
 use crate::cli::CheckAof;

@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use holdfast_persistence::fs::Fs;
+use holdfast_files::fs::Fs;
 use holdfast_rdb::Limits;
 use holdfast_rdb::file::{FileReader, Item};
 

@@ -7,9 +7,9 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use holdfast_persistence::aof::{Ending, Manifest, ending};
-use holdfast_persistence::encryption::{DecryptReader, EncryptWriter, End, KeyRing, is_encrypted};
-use holdfast_persistence::fs::{RealFs, directory_of};
+use holdfast_files::aof::{Ending, Manifest, ending};
+use holdfast_files::encryption::{DecryptReader, EncryptWriter, End, KeyRing, is_encrypted};
+use holdfast_files::fs::{RealFs, directory_of};
 
 use crate::cli::{Convert, GenerateKey};
 use crate::files::{at, keys, manifests, read_small};

@@ -6,8 +6,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use holdfast_persistence::encryption::{EncryptedFs, KeyRing};
-use holdfast_persistence::fs::{RealFs, directory_of};
+use holdfast_files::encryption::{EncryptedFs, KeyRing};
+use holdfast_files::fs::{RealFs, directory_of};
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
 

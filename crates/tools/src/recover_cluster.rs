@@ -10,9 +10,9 @@ use std::net::{TcpStream, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use holdfast_cluster::engine::{self, Kept};
-use holdfast_cluster::state::Node;
-use holdfast_cluster::storage::{DiskStore, Store, StoreError};
+use holdfast_consensus::engine::{self, Kept};
+use holdfast_consensus::state::Node;
+use holdfast_consensus::storage::{DiskStore, Store, StoreError};
 
 use crate::cli::RecoverCluster;
 

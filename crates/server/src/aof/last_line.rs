@@ -9,8 +9,8 @@
 //! from the file begins a history of his own there. The number of bytes shows whether somebody has changed the file, to
 //! take a FLUSHALL out, say: replicas have not done that.
 
-use holdfast_persistence::aof::Note;
-use holdfast_replication::ReplId;
+use holdfast_files::aof::Note;
+use holdfast_log::ReplId;
 
 use crate::replication::{LogPlace, MOST_OFFSET};
 

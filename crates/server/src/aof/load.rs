@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
 
-use holdfast_persistence::aof::{AofDir, AofError, AofReader, Ending, Note, PartKind, Unnamed, ending};
+use holdfast_files::aof::{AofDir, AofError, AofReader, Ending, Note, PartKind, Unnamed, ending};
 use holdfast_resp::Frame;
 use holdfast_storage::effects::Effects;
 use holdfast_storage::keyspace::{Locked, ShardSet};

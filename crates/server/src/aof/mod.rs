@@ -29,9 +29,9 @@ use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::Instant;
 
-use holdfast_persistence::aof::{AofDir, AofDirError};
-use holdfast_persistence::fs::{Fs, WriteFile};
-use holdfast_replication::LogReader;
+use holdfast_files::aof::{AofDir, AofDirError};
+use holdfast_files::fs::{Fs, WriteFile};
+use holdfast_log::LogReader;
 use holdfast_storage::keyspace::ShardSet;
 use parking_lot::Mutex;
 

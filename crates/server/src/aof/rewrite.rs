@@ -13,9 +13,9 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Instant;
 
-use holdfast_persistence::aof::{AofDir, write_commands};
-use holdfast_persistence::rdb;
-use holdfast_replication::Content;
+use holdfast_files::aof::{AofDir, write_commands};
+use holdfast_files::rdb;
+use holdfast_log::Content;
 use parking_lot::Mutex;
 
 use super::{Aof, Rotation, State};
@@ -396,7 +396,7 @@ fn has_grown(server: &Server) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_persistence::fs::{FailingFs, Fault, MemoryFs};
+    use holdfast_files::fs::{FailingFs, Fault, MemoryFs};
 
     use super::*;
     use crate::aof::load;

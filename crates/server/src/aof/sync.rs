@@ -4,8 +4,8 @@ use std::io;
 use std::sync::mpsc::{Sender, SyncSender, sync_channel};
 use std::thread::Thread;
 
-use holdfast_persistence::aof::Increment;
-use holdfast_persistence::fs::SyncFile;
+use holdfast_files::aof::Increment;
+use holdfast_files::fs::SyncFile;
 
 use super::Place;
 use super::writer::Message;

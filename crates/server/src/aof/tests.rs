@@ -5,7 +5,7 @@ mod accidents;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_persistence::fs::{FailingFs, Fault, Fs, MemoryFs, Survives};
+use holdfast_files::fs::{FailingFs, Fault, Fs, MemoryFs, Survives};
 use holdfast_storage::keyspace::ShardSet;
 
 use super::*;

@@ -26,9 +26,9 @@ use std::thread::Thread;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use holdfast_persistence::aof::{AofDir, AofDirError, Increment};
-use holdfast_persistence::fs::WriteFile;
-use holdfast_replication::{Gone, LogReader};
+use holdfast_files::aof::{AofDir, AofDirError, Increment};
+use holdfast_files::fs::WriteFile;
+use holdfast_log::{Gone, LogReader};
 use holdfast_resp::encode_command;
 use parking_lot::Mutex;
 

@@ -4,9 +4,9 @@
 
 use std::sync::Arc;
 
-use holdfast_cluster::state::{Route, ViewReader};
 use holdfast_commands::key_positions::{KeyRefs, find_keys};
 use holdfast_commands::spec::Flags;
+use holdfast_consensus::state::{Route, ViewReader};
 use holdfast_resp::{Frame, Mark};
 use holdfast_storage::keyspace::{KeyHash, Keyspace, Locked};
 

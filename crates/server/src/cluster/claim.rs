@@ -5,8 +5,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_cluster::state::{Entry, Route, View};
-use holdfast_cluster::{SLOTS, SlotSet};
+use holdfast_consensus::state::{Entry, Route, View};
+use holdfast_consensus::{SLOTS, SlotSet};
 
 use super::{Cluster, migration, react, slots};
 use crate::server::Server;

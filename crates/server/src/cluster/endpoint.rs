@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use holdfast_cluster::state::{Endpoint, Node};
+use holdfast_consensus::state::{Endpoint, Node};
 use holdfast_resp::Reply;
 
 use crate::config::{Config, EndpointType, Param};

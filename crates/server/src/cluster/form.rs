@@ -6,8 +6,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use holdfast_cluster::NodeId;
-use holdfast_cluster::state::{ClusterState, Entry, Node};
+use holdfast_consensus::NodeId;
+use holdfast_consensus::state::{ClusterState, Entry, Node};
 
 use super::Cluster;
 use crate::config::Param;
@@ -131,8 +131,8 @@ pub fn warn(server: &Server) {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_cluster::state::{Endpoint, Newcomer};
-    use holdfast_cluster::{ClusterId, ShardId, SlotSet};
+    use holdfast_consensus::state::{Endpoint, Newcomer};
+    use holdfast_consensus::{ClusterId, ShardId, SlotSet};
 
     use super::*;
 

@@ -1,4 +1,4 @@
-//! The control plane of a node among others: the Raft group of `holdfast_cluster`. Must not know: clients, commands, data.
+//! The control plane of a node among others: the Raft group of `holdfast_consensus`. Must not know: clients, commands, data.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -6,11 +6,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use holdfast_cluster::engine::{self, Address, Event, Founding, ProposeError, Report, Seeds};
-use holdfast_cluster::runtime::{self, ClusterHandle, Options, Published, Security, StartError};
-use holdfast_cluster::state::{Applied, Endpoint, Entry, Shard, View, ViewCell};
-use holdfast_cluster::storage::StoreError;
-use holdfast_cluster::{NodeId, ShardId};
+use holdfast_consensus::engine::{self, Address, Event, Founding, ProposeError, Report, Seeds};
+use holdfast_consensus::runtime::{self, ClusterHandle, Options, Published, Security, StartError};
+use holdfast_consensus::state::{Applied, Endpoint, Entry, Shard, View, ViewCell};
+use holdfast_consensus::storage::StoreError;
+use holdfast_consensus::{NodeId, ShardId};
 use rand::Rng;
 
 use super::convert::Conversion;

@@ -18,8 +18,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use holdfast_cluster::NodeId;
-use holdfast_cluster::state::{Entry, FailoverKind, Fence, View};
+use holdfast_consensus::NodeId;
+use holdfast_consensus::state::{Entry, FailoverKind, Fence, View};
 use holdfast_storage::keyspace::ShardSet;
 use parking_lot::Mutex;
 use tokio::sync::Notify;

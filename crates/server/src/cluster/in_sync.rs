@@ -8,8 +8,8 @@ pub mod watch;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use holdfast_cluster::NodeId;
-use holdfast_cluster::state::View;
+use holdfast_consensus::NodeId;
+use holdfast_consensus::state::View;
 
 use crate::replication::primary::{Attached, Stage};
 use crate::server::Server;

@@ -39,9 +39,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
-use holdfast_cluster::engine::Event;
-use holdfast_cluster::state::View;
-use holdfast_cluster::{NodeId, SLOTS, SlotSet};
+use holdfast_consensus::engine::Event;
+use holdfast_consensus::state::View;
+use holdfast_consensus::{NodeId, SLOTS, SlotSet};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -182,7 +182,7 @@ impl Cluster {
         if !view.is_primary() {
             return false;
         }
-        let now = i64::try_from(holdfast_cluster::runtime::monotonic_ms()).unwrap_or(i64::MAX);
+        let now = i64::try_from(holdfast_consensus::runtime::monotonic_ms()).unwrap_or(i64::MAX);
         let since = match self
             .down_since_ms
             .compare_exchange(0, now, Ordering::Relaxed, Ordering::Relaxed)

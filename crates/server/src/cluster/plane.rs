@@ -7,9 +7,9 @@ use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use holdfast_cluster::NodeId;
-use holdfast_cluster::engine::Seeds;
-use holdfast_cluster::state::{Applied, Endpoint, Entry, Rejected, ViewCell};
+use holdfast_consensus::NodeId;
+use holdfast_consensus::engine::Seeds;
+use holdfast_consensus::state::{Applied, Endpoint, Entry, Rejected, ViewCell};
 
 /// The answer to a change, once it is known.
 pub type Pending<T> = Pin<Box<dyn Future<Output = Result<T, PlaneError>> + Send>>;

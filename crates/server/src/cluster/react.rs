@@ -5,10 +5,10 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use holdfast_cluster::state::{Route, View};
-use holdfast_cluster::{SLOTS, SlotSet};
 use holdfast_commands::args::Args;
 use holdfast_commands::spec::Flags;
+use holdfast_consensus::state::{Route, View};
+use holdfast_consensus::{SLOTS, SlotSet};
 use holdfast_resp::OwnedFrame;
 use holdfast_storage::keyspace::ShardSet;
 use holdfast_storage::slot::key_slot;

@@ -11,8 +11,8 @@
 //!
 //! Pure: it sees a view and is told which keys exist. Must not know: sessions, locks.
 
-use holdfast_cluster::state::{Node, Route, View};
 use holdfast_commands::spec::Flags;
+use holdfast_consensus::state::{Node, Route, View};
 
 use super::endpoint;
 use crate::config::EndpointType;

@@ -44,7 +44,7 @@ pub fn total(keyspace: &Keyspace) -> u64 {
 
 /// Number of keys of every slot, one shard locked at a time.
 pub fn count_all(keyspace: &Keyspace) -> Box<[u64]> {
-    let mut counts = vec![0u64; usize::from(holdfast_cluster::SLOTS)].into_boxed_slice();
+    let mut counts = vec![0u64; usize::from(holdfast_consensus::SLOTS)].into_boxed_slice();
     for shard in 0..keyspace.shard_count() {
         let locked = keyspace.lock_one(shard as u16);
         for db in &locked.look(shard as u16).dbs {
@@ -58,7 +58,7 @@ pub fn count_all(keyspace: &Keyspace) -> Box<[u64]> {
 
 /// The same where all shards are locked.
 pub fn count_locked(keyspace: &Keyspace, locked: &Locked<'_>) -> Box<[u64]> {
-    let mut counts = vec![0u64; usize::from(holdfast_cluster::SLOTS)].into_boxed_slice();
+    let mut counts = vec![0u64; usize::from(holdfast_consensus::SLOTS)].into_boxed_slice();
     for shard in 0..keyspace.shard_count() {
         for db in &locked.look(shard as u16).dbs {
             for entry in db.table.iter() {

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use holdfast_cluster::SlotSet;
+use holdfast_consensus::SlotSet;
 use holdfast_storage::keyspace::Keyspace;
 use holdfast_storage::slot::key_slot;
 

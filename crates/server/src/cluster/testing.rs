@@ -5,9 +5,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use holdfast_cluster::engine::Seeds;
-use holdfast_cluster::state::{Applied, ClusterState, Endpoint, Entry, Newcomer, View, ViewCell};
-use holdfast_cluster::{ClusterId, NodeId, ShardId, SlotSet};
+use holdfast_consensus::engine::Seeds;
+use holdfast_consensus::state::{Applied, ClusterState, Endpoint, Entry, Newcomer, View, ViewCell};
+use holdfast_consensus::{ClusterId, NodeId, ShardId, SlotSet};
 use parking_lot::Mutex;
 use rand::Rng;
 

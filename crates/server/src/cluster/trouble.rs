@@ -2,8 +2,8 @@
 
 use std::fmt::Write;
 
-use holdfast_cluster::SLOTS;
-use holdfast_cluster::state::{Node, View};
+use holdfast_consensus::SLOTS;
+use holdfast_consensus::state::{Node, View};
 
 use super::{Cluster, endpoint};
 use crate::config::Config;

@@ -14,12 +14,12 @@
 
 use std::sync::{Arc, OnceLock};
 
-use holdfast_cluster::SLOTS;
-use holdfast_cluster::state::{Route, View};
 use holdfast_commands::ScanOptions;
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, Group as Family, KeySpec, Spec};
+use holdfast_consensus::SLOTS;
+use holdfast_consensus::state::{Route, View};
 use holdfast_resp::Reply;
 use holdfast_storage::keyspace::{Keyspace, Locked};
 use holdfast_storage::slot::key_slot;

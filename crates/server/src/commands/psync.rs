@@ -1,7 +1,7 @@
 //! PSYNC, SYNC, REPLCONF: what a replica says to its primary. Facts:
 //! <https://redis.io/docs/latest/operate/oss_and_stack/management/replication/> and what 7.0.15 answers.
 //!
-//! The rules are [`holdfast_replication`]'s, the work is [`crate::replication::primary`]'s.
+//! The rules are [`holdfast_log`]'s, the work is [`crate::replication::primary`]'s.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use holdfast_commands::args::Args;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, Group, Spec};
-use holdfast_replication::{Ask, Content, Introduction, ReplId, Said, first_wanted};
+use holdfast_log::{Ask, Content, Introduction, ReplId, Said, first_wanted};
 use holdfast_resp::parse_i64;
 
 use super::{Call, ServerCommand, ServerError, ServerResult, client_line};

@@ -2,8 +2,8 @@
 //!
 //! Must not know: threads, where the keys come from.
 
+use holdfast_log as replication;
 use holdfast_rdb::file::{FileError, Record};
-use holdfast_replication as replication;
 use holdfast_resp::encode_command;
 use holdfast_storage::access;
 use holdfast_storage::data::{Data, NewValue};

@@ -12,9 +12,9 @@ use std::io::Read;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use holdfast_log::{ReplId, ReplicationLog};
 use holdfast_rdb::Limits;
 use holdfast_rdb::file::{Decoded, FileReader, Item, Raw, RawBatch};
-use holdfast_replication::{ReplId, ReplicationLog};
 use holdfast_storage::access::AccessPolicy;
 use holdfast_storage::data::NewValue;
 use holdfast_storage::effects::Effects;

@@ -1,8 +1,8 @@
 use std::io::{self, Read};
 
+use holdfast_log::ReplicationLog;
 use holdfast_rdb::Limits;
 use holdfast_rdb::file::{Clocks, FileWriter};
-use holdfast_replication::ReplicationLog;
 use holdfast_storage::access::AccessPolicy;
 use holdfast_storage::data::{Data, Expiry};
 use holdfast_storage::effects::{Effects, Event};

@@ -1,6 +1,6 @@
 //! Replication: whether this server is a primary or a replica, whose history its log holds, and the changes of both.
 //!
-//! The rules are [`holdfast_replication`]'s; the primary's side is in [`primary`]. A change of the role is made by whoever
+//! The rules are [`holdfast_log`]'s; the primary's side is in [`primary`]. A change of the role is made by whoever
 //! drives it (REPLICAOF, FAILOVER, PSYNC ... FAILOVER); what belongs to it (the backlog, the replicas that must ask anew)
 //! is done here.
 
@@ -13,8 +13,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use failover::Failover;
-use holdfast_cluster::NodeId;
-use holdfast_replication::{Answer, Ask, History, LogReader, ReplId, ReplicationLog, Second, Why};
+use holdfast_consensus::NodeId;
+use holdfast_log::{Answer, Ask, History, LogReader, ReplId, ReplicationLog, Second, Why};
 use holdfast_storage::keyspace::Locked;
 use parking_lot::Mutex;
 use primary::Primary;
@@ -134,7 +134,7 @@ impl Replication {
             Answer::Continue(offset) => {
                 state.taken_up = None; // it is told our id
                 log.reader(offset).ok_or(Why::NotKept {
-                    wanted: holdfast_replication::first_wanted(offset) as i64,
+                    wanted: holdfast_log::first_wanted(offset) as i64,
                 })
             }
             Answer::Full(why) => Err(why),
@@ -310,7 +310,7 @@ impl Replication {
             tracing::info!(
                 "The history {id} goes on as {} from offset {}",
                 history.id(),
-                holdfast_replication::first_wanted(offset)
+                holdfast_log::first_wanted(offset)
             );
         }
     }

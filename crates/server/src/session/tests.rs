@@ -55,7 +55,7 @@ impl Desk {
     }
 
     /// A desk whose server has its files there.
-    pub fn with_files(fs: Arc<dyn holdfast_persistence::fs::Fs>, more: &[&str]) -> Self {
+    pub fn with_files(fs: Arc<dyn holdfast_files::fs::Fs>, more: &[&str]) -> Self {
         let mut words: Vec<std::ffi::OsString> = ["--save", ""].map(Into::into).to_vec();
         words.extend(more.iter().map(Into::into));
         let Invocation::Run { config } =

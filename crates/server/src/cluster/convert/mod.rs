@@ -13,9 +13,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
-use holdfast_cluster::NodeId;
-use holdfast_cluster::engine::{Address, Seeds};
-use holdfast_cluster::state::{Entry, Former, View};
+use holdfast_consensus::NodeId;
+use holdfast_consensus::engine::{Address, Seeds};
+use holdfast_consensus::state::{Entry, Former, View};
 use nix::fcntl::{Flock, FlockArg};
 use parking_lot::Mutex;
 

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_cluster::state::{Former, MAX_NODES};
-use holdfast_cluster::{NodeId, SLOTS, SlotSet};
+use holdfast_consensus::state::{Former, MAX_NODES};
+use holdfast_consensus::{NodeId, SLOTS, SlotSet};
 
 use crate::cluster::BUS_OFFSET;
 

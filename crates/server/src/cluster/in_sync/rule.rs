@@ -12,7 +12,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use holdfast_cluster::NodeId;
+use holdfast_consensus::NodeId;
 
 /// Longest time that counts between two steps, in ms. A process that was stopped has not waited for its replicas meanwhile.
 const LONGEST_STEP_MS: u64 = 100;

@@ -10,8 +10,8 @@
 
 use std::sync::Arc;
 
-use holdfast_cluster::NodeId;
-use holdfast_cluster::state::{Entry, Fence, Shard, View};
+use holdfast_consensus::NodeId;
+use holdfast_consensus::state::{Entry, Fence, Shard, View};
 use parking_lot::Mutex;
 
 use super::connected;
@@ -233,7 +233,7 @@ impl Inner {
         });
         let replicas: Vec<Replica> = replicas.collect();
         let max_lag_ms = u64::try_from(server.config.int(Param::ReplicaLagMax)).unwrap_or(0);
-        let clock_ms = holdfast_cluster::runtime::monotonic_ms();
+        let clock_ms = holdfast_consensus::runtime::monotonic_ms();
         self.rule
             .step(clock_ms, server.log.changed_to(), max_lag_ms, &replicas)
     }

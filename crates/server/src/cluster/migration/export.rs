@@ -17,9 +17,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use holdfast_cluster::MigrationId;
-use holdfast_cluster::state::{Entry, Migration, Phase, View};
-use holdfast_replication::LogReader;
+use holdfast_consensus::MigrationId;
+use holdfast_consensus::state::{Entry, Migration, Phase, View};
+use holdfast_log::LogReader;
 use holdfast_storage::keyspace::ShardSet;
 use holdfast_storage::snapshot::{Progress, SnapshotError, Walker};
 

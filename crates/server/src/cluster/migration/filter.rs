@@ -4,9 +4,9 @@
 //!
 //! Must not know: where the log comes from, where the part goes.
 
-use holdfast_cluster::SlotSet;
 use holdfast_commands::key_positions::{KeyRefs, find_keys};
 use holdfast_commands::spec::KeyFlags;
+use holdfast_consensus::SlotSet;
 use holdfast_resp::{CommandDecoder, DecodeLimits, DecodeScratch, Frame, encode_command, parse_i64};
 use holdfast_storage::slot::key_slot;
 

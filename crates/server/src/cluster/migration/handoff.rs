@@ -8,7 +8,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use holdfast_cluster::SlotSet;
+use holdfast_consensus::SlotSet;
 use holdfast_storage::keyspace::Keyspace;
 use parking_lot::RwLock;
 

@@ -9,7 +9,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use holdfast_cluster::{MigrationId, SlotSet};
+use holdfast_consensus::{MigrationId, SlotSet};
 use holdfast_resp::DecodeLimits;
 
 use super::{Migrations, comes_here};

@@ -22,8 +22,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use holdfast_cluster::state::{Migration, View};
-use holdfast_cluster::{MigrationId, SlotSet};
+use holdfast_consensus::state::{Migration, View};
+use holdfast_consensus::{MigrationId, SlotSet};
 use parking_lot::{Mutex, RwLock};
 
 use crate::server::Server;

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_cluster::MigrationId;
-use holdfast_cluster::state::{Migration, Phase, View};
+use holdfast_consensus::MigrationId;
+use holdfast_consensus::state::{Migration, Phase, View};
 use parking_lot::Mutex;
 
 use super::{BY_OPERATOR, comes_here, goes_from_here};

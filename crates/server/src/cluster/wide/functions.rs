@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use holdfast_cluster::ClusterId;
-use holdfast_cluster::state::{Entry, View};
-use holdfast_replication::Record;
+use holdfast_consensus::ClusterId;
+use holdfast_consensus::state::{Entry, View};
+use holdfast_log::Record;
 use holdfast_resp::encode_command;
 use parking_lot::Mutex;
 

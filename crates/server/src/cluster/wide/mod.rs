@@ -15,7 +15,7 @@ mod users;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use holdfast_cluster::state::View;
+use holdfast_consensus::state::View;
 
 use super::Cluster;
 use crate::server::Server;

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use holdfast_cluster::state::Entry as Change;
+use holdfast_consensus::state::Entry as Change;
 
 use super::{Answer, later, propose};
 use crate::cluster::wide::functions::{Memory, adopt};

@@ -16,7 +16,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use futures_util::FutureExt;
-use holdfast_cluster::state::Entry as Change;
+use holdfast_consensus::state::Entry as Change;
 use holdfast_resp::Reply;
 
 use super::{Call, ServerError, ServerResult};

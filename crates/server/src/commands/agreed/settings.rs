@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_cluster::state::Entry as Change;
+use holdfast_consensus::state::Entry as Change;
 
 use super::{Answer, later, propose, users};
 use crate::commands::{Call, ServerResult};

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use holdfast_acl::{Account, User};
-use holdfast_cluster::state::Entry as Change;
+use holdfast_consensus::state::Entry as Change;
 
 use super::{Answer, Outcome, later, propose};
 use crate::acl::{self, defaults};

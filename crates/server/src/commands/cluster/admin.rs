@@ -6,8 +6,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use holdfast_cluster::state::{Entry, FailoverKind, Fence, Node, Rejected, Route};
-use holdfast_cluster::{NodeId, SLOTS, SlotSet};
+use holdfast_consensus::state::{Entry, FailoverKind, Fence, Node, Rejected, Route};
+use holdfast_consensus::{NodeId, SLOTS, SlotSet};
 
 use super::super::{ServerError, wrong_subcommand};
 use super::job::{Ask, Then};

@@ -5,8 +5,8 @@
 use std::sync::Arc;
 
 use futures_util::FutureExt;
-use holdfast_cluster::state::View;
 use holdfast_commands::args::Args;
+use holdfast_consensus::state::View;
 use holdfast_resp::{OwnedFrame, Proto, Reply};
 use holdfast_storage::keyspace::{Locked, ShardSet};
 

@@ -1,7 +1,7 @@
 //! The subcommands about keys and what they cost: KEYSLOT, COUNTKEYSINSLOT, GETKEYSINSLOT, SLOT-STATS.
 
-use holdfast_cluster::SLOTS;
-use holdfast_cluster::state::Route;
+use holdfast_consensus::SLOTS;
+use holdfast_consensus::state::Route;
 
 use super::super::ServerError;
 use super::job::{Ask, Then};

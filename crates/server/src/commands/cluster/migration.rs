@@ -11,10 +11,10 @@ pub use report::get_slot_migrations;
 
 use std::sync::Arc;
 
-use holdfast_cluster::state::{Entry, Fence, Migration, Phase, Shard};
-use holdfast_cluster::{MigrationId, NodeId, SlotSet};
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, Group, Spec};
+use holdfast_consensus::state::{Entry, Fence, Migration, Phase, Shard};
+use holdfast_consensus::{MigrationId, NodeId, SlotSet};
 use holdfast_resp::parse_i64;
 use rand::Rng;
 
@@ -133,7 +133,7 @@ fn error(text: impl std::fmt::Display) -> ServerError {
 
 fn number(word: &[u8]) -> Result<u16, ServerError> {
     let slot = parse_i64(word).and_then(|slot| u16::try_from(slot).ok());
-    slot.filter(|slot| *slot < holdfast_cluster::SLOTS)
+    slot.filter(|slot| *slot < holdfast_consensus::SLOTS)
         .ok_or_else(|| ServerError::new("ERR Invalid or out of range slot"))
 }
 

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use holdfast_cluster::state::{Node, Shard};
-use holdfast_cluster::{NodeId, ShardId, SlotSet};
+use holdfast_consensus::state::{Node, Shard};
+use holdfast_consensus::{NodeId, ShardId, SlotSet};
 
 use super::super::ServerError;
 use super::job::{Ask, Then};

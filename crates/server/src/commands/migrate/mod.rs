@@ -12,12 +12,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use holdfast_cluster::state::Route;
 use holdfast_commands::args::Args;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
 use holdfast_commands::limits::Limits;
 use holdfast_commands::spec::{Arg, Begin, Find, Group, KeySpec, Spec};
+use holdfast_consensus::state::Route;
 use holdfast_rdb::{Dialect, payload};
 use holdfast_resp::Reply;
 use holdfast_storage::data::Data;

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64, Ordering};
 
-use holdfast_cluster::NodeId;
-use holdfast_replication::Introduction;
+use holdfast_consensus::NodeId;
+use holdfast_log::Introduction;
 
 use crate::client::Client;
 

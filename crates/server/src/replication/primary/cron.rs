@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use holdfast_replication::{Door, Look};
+use holdfast_log::{Door, Look};
 
 use super::{Attached, Stage, sync};
 use crate::config::Param;

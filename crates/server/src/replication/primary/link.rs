@@ -14,7 +14,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use holdfast_replication::LogReader;
+use holdfast_log::LogReader;
 use smallvec::SmallVec;
 use tokio::io::ReadBuf;
 use tokio::sync::oneshot;

@@ -16,8 +16,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
-use holdfast_cluster::NodeId;
-use holdfast_replication::{Ask, LogReader, Said, Why, first_wanted};
+use holdfast_consensus::NodeId;
+use holdfast_log::{Ask, LogReader, Said, Why, first_wanted};
 use parking_lot::{Mutex, RwLock};
 
 pub use attached::{Attached, Stage};

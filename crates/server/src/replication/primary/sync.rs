@@ -16,9 +16,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use holdfast_persistence::rdb::Watcher;
+use holdfast_files::rdb::Watcher;
+use holdfast_log::{Content, LogReader, ReplId};
 use holdfast_rdb::file::FileWriter;
-use holdfast_replication::{Content, LogReader, ReplId};
 use holdfast_storage::snapshot::{Progress as Walked, Walker};
 use parking_lot::Mutex;
 use rand::Rng;

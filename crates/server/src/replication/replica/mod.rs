@@ -19,7 +19,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU32, AtomicU64, O
 use std::thread::Thread;
 use std::time::Duration;
 
-use holdfast_cluster::NodeId;
+use holdfast_consensus::NodeId;
 use holdfast_resp::Reply;
 use holdfast_storage::keyspace::Locked;
 use parking_lot::{Condvar, Mutex};
@@ -354,7 +354,7 @@ pub fn unfollow(server: &Server, all: &mut Locked<'_>, _functions: &Change<'_>) 
         tracing::warn!(
             "Setting secondary replication ID to {}, valid up to offset: {}. New replication ID is {}",
             second.id,
-            holdfast_replication::first_wanted(second.end),
+            holdfast_log::first_wanted(second.end),
             history.id()
         );
     }

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use holdfast_replication::replica::{Auth, ClusterLink, Failure, Greeting, Handshake, Next, Pace, Wanted};
-use holdfast_replication::{ReplId, first_wanted};
+use holdfast_log::replica::{Auth, ClusterLink, Failure, Greeting, Handshake, Next, Pace, Wanted};
+use holdfast_log::{ReplId, first_wanted};
 use holdfast_resp::{CommandDecoder, DecodeLimits, DecodeScratch, Frame, encode_command};
 use rand::Rng;
 

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::{self, TryRecvError};
 use std::time::{Duration, Instant};
 
-use holdfast_replication::replica::{BadPayload, Lines, Refusal, TooLong};
+use holdfast_log::replica::{BadPayload, Lines, Refusal, TooLong};
 
 use super::Link;
 use super::scan::BadStream;

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use holdfast_replication::ReplId;
-use holdfast_replication::replica::{MARK, Payload};
+use holdfast_log::ReplId;
+use holdfast_log::replica::{MARK, Payload};
 use holdfast_storage::keyspace::ShardSet;
 
 use super::socket::{Broken, Socket};

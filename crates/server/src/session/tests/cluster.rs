@@ -1,7 +1,7 @@
 //! A node of a cluster of several nodes, as its clients see it. The others are names in the state: nothing runs there.
 
-use holdfast_cluster::state::{Endpoint, Entry as Change, FailoverKind, Fence, Newcomer};
-use holdfast_cluster::{NodeId, ShardId, SlotSet};
+use holdfast_consensus::state::{Endpoint, Entry as Change, FailoverKind, Fence, Newcomer};
+use holdfast_consensus::{NodeId, ShardId, SlotSet};
 
 mod leaving;
 
@@ -54,8 +54,8 @@ impl Node {
         let lease = Arc::new(AtomicU64::new(EVER));
         let mut behind = Arc::default();
         let desk = Desk::with(&["--cluster-enabled", "yes"], |server| {
-            let state = holdfast_cluster::state::ClusterState::founded(
-                holdfast_cluster::ClusterId::from_bytes([9; 20]),
+            let state = holdfast_consensus::state::ClusterState::founded(
+                holdfast_consensus::ClusterId::from_bytes([9; 20]),
                 newcomer(1, SlotSet::from_ranges([(8192, 16_383)]).expect("a range")),
             );
             let plane = Agreed::new(name(1), state.expect("a first node"), Arc::clone(&lease));

@@ -2,8 +2,8 @@
 //!
 //! Must not know: how commands are encoded, where they are sent.
 
-use holdfast_cluster::SlotSet;
-use holdfast_persistence::aof::Commands;
+use holdfast_consensus::SlotSet;
+use holdfast_files::aof::Commands;
 use holdfast_storage::slot::key_slot;
 use holdfast_storage::snapshot::{Element, Meta, Sink};
 use holdfast_storage::value::{Kind, ValueRef};

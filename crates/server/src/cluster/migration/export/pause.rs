@@ -4,7 +4,7 @@
 
 use std::time::{Duration, Instant};
 
-use holdfast_cluster::state::Migration;
+use holdfast_consensus::state::Migration;
 
 use super::super::Migrations;
 use super::super::handoff::Hold;

@@ -4,8 +4,8 @@
 
 use std::sync::Arc;
 
-use holdfast_cluster::SlotSet;
-use holdfast_cluster::state::Phase;
+use holdfast_consensus::SlotSet;
+use holdfast_consensus::state::Phase;
 use holdfast_resp::Reply;
 
 use super::{Ask, Outcome, Then, named};
@@ -107,7 +107,7 @@ fn ranges(slots: &SlotSet) -> String {
     text.join(" ")
 }
 
-fn primary(ask: &Ask<'_, '_>, shard: holdfast_cluster::ShardId) -> String {
+fn primary(ask: &Ask<'_, '_>, shard: holdfast_consensus::ShardId) -> String {
     let shard = ask.view.state.shards.get(&shard);
     shard.map(|shard| shard.primary.to_string()).unwrap_or_default()
 }

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use holdfast_cluster::MigrationId;
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, Group, Spec};
+use holdfast_consensus::MigrationId;
 
 use super::super::{job, off};
 use super::error;

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use holdfast_cluster::engine::{ProposeError, Token};
-use holdfast_cluster::state::{Entry, FailoverKind, Fence, Phase};
-use holdfast_cluster::{MigrationId, ShardId, SlotSet};
+use holdfast_consensus::engine::{ProposeError, Token};
+use holdfast_consensus::state::{Entry, FailoverKind, Fence, Phase};
+use holdfast_consensus::{MigrationId, ShardId, SlotSet};
 use rand::Rng;
 
 use super::checks::PROBES;
@@ -266,7 +266,7 @@ impl Story {
         let shard = &shards[random.random_range(0..shards.len())];
         let other = &shards[random.random_range(0..shards.len())];
         let some_node = nodes[random.random_range(0..nodes.len())];
-        let fence = |shard: &holdfast_cluster::state::Shard| Fence {
+        let fence = |shard: &holdfast_consensus::state::Shard| Fence {
             shard: shard.id,
             epoch: shard.epoch,
         };

@@ -1,8 +1,8 @@
 //! Clusters to which one certain thing happens.
 
 use bytes::Bytes;
-use holdfast_cluster::SlotSet;
-use holdfast_cluster::state::Entry;
+use holdfast_consensus::SlotSet;
+use holdfast_consensus::state::Entry;
 use rand::Rng;
 use rand::seq::SliceRandom;
 
@@ -82,7 +82,7 @@ pub(super) fn two_shards(seed: u64) -> Result<World, String> {
         world.propose(node, Entry::SetReplica { node: id, primary });
     }
     let in_sync = |world: &World| {
-        let replicas = |engine: &holdfast_cluster::engine::Engine| -> usize {
+        let replicas = |engine: &holdfast_consensus::engine::Engine| -> usize {
             engine
                 .state()
                 .shards
@@ -145,7 +145,7 @@ pub fn lose_the_data_of_the_leader(seed: u64) -> Result<(), String> {
 
 /// Whether every replica is in sync.
 fn is_whole(world: &World) -> bool {
-    let whole = |engine: &holdfast_cluster::engine::Engine| {
+    let whole = |engine: &holdfast_consensus::engine::Engine| {
         let mut shards = engine.state().shards.values();
         shards.all(|shard| shard.in_sync == shard.replicas)
     };

@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use holdfast_cluster::state::Entry;
-use holdfast_cluster::{NodeId, ShardId};
+use holdfast_consensus::state::Entry;
+use holdfast_consensus::{NodeId, ShardId};
 use rand::Rng;
 
 use super::scenes::two_shards;

@@ -71,7 +71,7 @@ fn mutated_messages_of_the_bus_are_taken_or_refused() {
 /// Fields of a message of Raft at the ends of their ranges, which mutated bytes seldom hit.
 #[test]
 fn extreme_numbers_in_messages_of_raft_are_taken_or_refused() {
-    use holdfast_cluster::proto::{Envelope, envelope::Payload};
+    use holdfast_consensus::proto::{Envelope, envelope::Payload};
     use prost::Message;
     let mut rng = SmallRng::seed_from_u64(6);
     let decoded = bodies::samples().messages.iter();

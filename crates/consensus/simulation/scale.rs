@@ -1,7 +1,7 @@
 //! Many nodes: how long a failover takes, and what goes over the network.
 
-use holdfast_cluster::SlotSet;
-use holdfast_cluster::state::Entry;
+use holdfast_consensus::SlotSet;
+use holdfast_consensus::state::Entry;
 
 use super::world::World;
 

@@ -1,4 +1,4 @@
-//! The short form of the simulation; the long one: `cargo run --release -p holdfast-cluster --example
+//! The short form of the simulation; the long one: `cargo run --release -p holdfast-consensus --example
 //! simulate -- --seeds 10000`.
 
 #[path = "../simulation/mod.rs"]

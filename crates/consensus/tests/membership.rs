@@ -4,10 +4,10 @@
 #[allow(dead_code)]
 mod simulation;
 
-use holdfast_cluster::SlotSet;
-use holdfast_cluster::engine::Input;
-use holdfast_cluster::state::Entry;
-use holdfast_cluster::storage::MemoryStore;
+use holdfast_consensus::SlotSet;
+use holdfast_consensus::engine::Input;
+use holdfast_consensus::state::Entry;
+use holdfast_consensus::storage::MemoryStore;
 use simulation::world::World;
 
 /// Microseconds.

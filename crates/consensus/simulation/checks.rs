@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use holdfast_cluster::ClusterId;
-use holdfast_cluster::state::ClusterState;
+use holdfast_consensus::ClusterId;
+use holdfast_consensus::state::ClusterState;
 
 use super::world::World;
 

@@ -9,10 +9,10 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use holdfast_cluster::engine::{Address, Config, Event, Founding, ProposeError, Report};
-use holdfast_cluster::runtime::{ClusterHandle, MeetError, Options, Published, Security, start};
-use holdfast_cluster::state::{Endpoint, Entry, Fence, Rejected};
-use holdfast_cluster::{NodeId, ShardId, SlotSet};
+use holdfast_consensus::engine::{Address, Config, Event, Founding, ProposeError, Report};
+use holdfast_consensus::runtime::{ClusterHandle, MeetError, Options, Published, Security, start};
+use holdfast_consensus::state::{Endpoint, Entry, Fence, Rejected};
+use holdfast_consensus::{NodeId, ShardId, SlotSet};
 
 /// The longest that anything may take; how long it does take is not tested.
 const LONG: Duration = Duration::from_secs(60);

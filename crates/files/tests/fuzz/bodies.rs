@@ -3,9 +3,9 @@
 use std::io::{BufReader, Read, Write};
 use std::path::Path;
 
-use holdfast_persistence::aof::{AofError, AofReader, Ending, Increment, Item, Manifest, ending};
-use holdfast_persistence::encryption::{DecryptReader, EncryptWriter, End, KeyRing};
-use holdfast_persistence::fs::{Fs, MemoryFs};
+use holdfast_files::aof::{AofError, AofReader, Ending, Increment, Item, Manifest, ending};
+use holdfast_files::encryption::{DecryptReader, EncryptWriter, End, KeyRing};
+use holdfast_files::fs::{Fs, MemoryFs};
 
 /// Everything up to the end, or to what is wrong.
 pub fn read_log(data: &[u8], buffer: usize) -> (Vec<Item>, Result<(), AofError>, u64) {

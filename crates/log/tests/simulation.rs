@@ -4,13 +4,13 @@
 //! The machines are the real ones: the log, ids and offsets, and the replica's handshake. The data are a sum over all bytes
 //! that were ever applied, so that one wrong byte can never be made good.
 //!
-//! The long form: `SIMULATION_STEPS=100000000 cargo test --release -p holdfast-replication --test simulation`.
+//! The long form: `SIMULATION_STEPS=100000000 cargo test --release -p holdfast-log --test simulation`.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use holdfast_replication::replica::{Greeting, Handshake, Lines, Next, Refusal, Wanted};
-use holdfast_replication::{Answer, Ask, History, LogReader, Record, ReplId, ReplicationLog, Second};
+use holdfast_log::replica::{Greeting, Handshake, Lines, Next, Refusal, Wanted};
+use holdfast_log::{Answer, Ask, History, LogReader, Record, ReplId, ReplicationLog, Second};
 
 const NODES: usize = 5;
 

@@ -154,7 +154,7 @@ fn mutated_manifests_are_read_or_refused() {
     run("aof_manifest", 4_000, &seeds, &words, |data| {
         bodies::manifest(data);
         measured(data, || {
-            let _read_or_refused = holdfast_persistence::aof::Manifest::parse(data);
+            let _read_or_refused = holdfast_files::aof::Manifest::parse(data);
         });
     });
 }

@@ -3,14 +3,14 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
-use holdfast_cluster::engine::{
+use holdfast_consensus::engine::{
     Address, Config, Engine, Event, Founding, Input, Output, ProposeError, Report, Token, recover_alone,
 };
-use holdfast_cluster::proto::Envelope;
-use holdfast_cluster::proto::envelope::Payload;
-use holdfast_cluster::state::{Applied, Endpoint, Entry, Fence, Shard};
-use holdfast_cluster::storage::{MemoryStore, Store};
-use holdfast_cluster::{ClusterId, NodeId, ShardId};
+use holdfast_consensus::proto::Envelope;
+use holdfast_consensus::proto::envelope::Payload;
+use holdfast_consensus::state::{Applied, Endpoint, Entry, Fence, Shard};
+use holdfast_consensus::storage::{MemoryStore, Store};
+use holdfast_consensus::{ClusterId, NodeId, ShardId};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
@@ -286,7 +286,7 @@ impl World {
             // `machine_at` does not look at the first number.
             ip = ip.replacen("10.", "11.", 1);
         }
-        let fill = |endpoint: &mut Option<holdfast_cluster::proto::Endpoint>| {
+        let fill = |endpoint: &mut Option<holdfast_consensus::proto::Endpoint>| {
             if let Some(endpoint) = endpoint.as_mut().filter(|endpoint| endpoint.ip.is_empty()) {
                 endpoint.ip.clone_from(&ip);
             }

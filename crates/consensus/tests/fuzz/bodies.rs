@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::OnceLock;
 
-use holdfast_cluster::engine::{
+use holdfast_consensus::engine::{
     Address, Config, Engine, Founding, Input, Output, Report, Restored, describe, recover_alone,
 };
-use holdfast_cluster::proto::{self, Envelope, envelope::Payload};
-use holdfast_cluster::state::{Endpoint, Entry};
-use holdfast_cluster::storage::{MemoryStore, Store};
-use holdfast_cluster::{NodeId, ShardId, SlotSet};
+use holdfast_consensus::proto::{self, Envelope, envelope::Payload};
+use holdfast_consensus::state::{Endpoint, Entry};
+use holdfast_consensus::storage::{MemoryStore, Store};
+use holdfast_consensus::{NodeId, ShardId, SlotSet};
 use prost::Message;
 
 /// What goes out in one step for each message that came in. A leader speaks to each of its members, a few times.
