@@ -223,7 +223,7 @@ impl Drop for InProcess {
 #[test]
 fn transcripts_hold_in_process() -> Result<()> {
     let wanted = std::env::var("TRANSCRIPT").unwrap_or_default();
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("transcripts");
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/transcripts");
     let mut failures = Vec::new();
     let entries = std::fs::read_dir(&dir)?.chain(std::fs::read_dir(dir.join("newer"))?);
     for entry in entries {
