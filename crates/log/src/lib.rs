@@ -8,9 +8,11 @@ mod door;
 mod history;
 mod log;
 mod peer;
+mod position;
 pub mod replica;
 
 pub use door::{Door, Look};
 pub use history::{Answer, Ask, History, ReplId, Second, Why, first_wanted};
 pub use log::{Chunk, Extent, Gone, LogReader, Record, ReplicationLog};
 pub use peer::{Content, Introduction, Misfit, Said};
+pub use position::{LogPlace, MOST_OFFSET};

@@ -4,23 +4,20 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use holdfast_cluster::{convert, form, react, wide};
+use holdfast_config::Param;
+use holdfast_engine::client::{ClientClass, flag};
+use holdfast_engine::crash::{self, Phase};
+use holdfast_engine::execute::{self, ChunkState};
+use holdfast_engine::observe::latency::Event;
+use holdfast_engine::stats::Counters;
+use holdfast_engine::worker::Worker;
+use holdfast_engine::{CROWDED, Engine, blocking, memory};
+use holdfast_persistence::aof::rewrite;
+use holdfast_persistence::{images, saving};
 use holdfast_storage::evict::Policy;
 
-use crate::aof::rewrite;
-use crate::blocking;
-use crate::client::{ClientClass, flag};
-use crate::cluster::{convert, form, react, wide};
-use crate::config::Param;
-use crate::crash::{self, Phase};
-use crate::execute::{self, ChunkState};
-use crate::images;
-use crate::memory;
-use crate::observe::latency::Event;
-use crate::replication;
-use crate::saving;
-use crate::server::{CROWDED, Server};
-use crate::stats::Counters;
-use crate::worker::Worker;
+use crate::server::Server;
 
 type Job = fn(&mut Cron, &mut Worker);
 
@@ -31,25 +28,32 @@ const JOBS: &[(&str, u32, Job)] = &[
     ("evict", 1, evict),
     ("clients", 0, clients),
     ("blocked-clients", 1, |_, w| blocking::cron(w)),
-    ("save", 0, |_, w| saving::cron(&w.server)),
-    ("snapshot-images", 1, |_, w| images::cron(&w.server)),
-    ("replicas", 1, |_, w| {
-        replication::primary::cron::run(&w.server, w.steady_ms)
+    ("save", 0, |cron, _| saving::cron(&cron.server.persistence)),
+    ("snapshot-images", 1, |cron, _| {
+        images::cron(&cron.server.persistence)
     }),
-    ("append-only-file", 1, |_, w| rewrite::cron(&w.server)),
+    ("replicas", 1, |cron, w| {
+        holdfast_replication::primary::cron::run(&cron.server.replication, w.steady_ms)
+    }),
+    ("append-only-file", 1, |cron, _| {
+        rewrite::cron(&cron.server.persistence)
+    }),
     ("client-memory", 1, client_memory),
     ("rates", 1, rates),
     ("tracking", 1, tracking),
-    ("cluster", 1, |_, w| react::cron(w)),
-    ("cluster-announce", 0, |_, w| react::announce(w)),
-    ("cluster-form", 0, |_, w| form::form(w)),
-    ("cluster-convert", 0, |_, w| convert::look(&w.server)),
-    ("cluster-wide", 0, |_, w| wide::announce(w)),
+    ("cluster", 1, |cron, w| {
+        cron.in_cluster(|cluster| react::cron(cluster, w))
+    }),
+    ("cluster-announce", 0, |cron, _| cron.in_cluster(react::announce)),
+    ("cluster-form", 0, |cron, _| cron.in_cluster(form::form)),
+    ("cluster-convert", 0, |cron, _| cron.in_cluster(convert::look)),
+    ("cluster-wide", 0, |cron, _| cron.in_cluster(wide::announce)),
 ];
 
 /// State of the jobs between their runs.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Cron {
+    server: Arc<Server>,
     /// Shard at which the search for expired keys goes on.
     expire_shard: usize,
     expire_pace: Pace,
@@ -59,6 +63,28 @@ struct Cron {
     last_rates: Option<(Instant, Counters)>,
     last_repl_out: u64,
     last_repl_in: u64,
+}
+
+impl Cron {
+    fn new(server: &Arc<Server>) -> Self {
+        Self {
+            server: Arc::clone(server),
+            expire_shard: 0,
+            expire_pace: Pace::default(),
+            fields_shard: 0,
+            fields_pace: Pace::default(),
+            last_rates: None,
+            last_repl_out: 0,
+            last_repl_in: 0,
+        }
+    }
+
+    /// Runs `job` if the server is in cluster mode.
+    fn in_cluster(&self, job: impl FnOnce(&Arc<holdfast_cluster::Cluster>)) {
+        if let Some(cluster) = self.server.cluster.get() {
+            job(cluster);
+        }
+    }
 }
 
 /// What INFO shows as `instantaneous_*`: means over the last samples.
@@ -82,9 +108,9 @@ pub struct Rates {
 
 /// Runs the jobs until the server ends. `row` is the row of counters of this thread.
 pub fn run(server: &Arc<Server>, row: usize) {
-    let mut worker = Worker::new(Arc::clone(server), row);
+    let mut worker = Worker::new(Arc::clone(&server.engine), row);
     crash::note_row(row);
-    let mut cron = Cron::default();
+    let mut cron = Cron::new(server);
     let Ok(runtime) = holdfast_threads::runtime().enable_time().build() else {
         tracing::error!(
             "no runtime for the periodic jobs: expired keys are removed only when they are looked up"
@@ -94,13 +120,13 @@ pub fn run(server: &Arc<Server>, row: usize) {
     let mut tick = 0u32;
     runtime.block_on(async {
         loop {
-            let hz = server.config.int(Param::Hz).clamp(1, 500) as u32;
-            let pause = period(server);
+            let hz = server.engine.config.int(Param::Hz).clamp(1, 500) as u32;
+            let pause = period(&server.engine);
             tokio::select! {
-                () = server.shutdown.cancelled() => return,
+                () = server.engine.shutdown.cancelled() => return,
                 () = tokio::time::sleep(pause) => {}
             }
-            if server.cron_paused.load(Ordering::Relaxed) {
+            if server.engine.cron_paused.load(Ordering::Relaxed) {
                 continue;
             }
             tick = tick.wrapping_add(1);
@@ -121,17 +147,17 @@ pub fn run(server: &Arc<Server>, row: usize) {
 }
 
 fn active_expire(cron: &mut Cron, w: &mut Worker) {
-    if !w.server.active_expire.load(Ordering::Relaxed) || !execute::may_expire(w) {
+    if !w.engine.active_expire.load(Ordering::Relaxed) || !execute::may_expire(w) {
         return;
     }
-    if w.server.throttle.stops() {
+    if w.engine.throttle.stops() {
         return; // what goes away leaves as much behind as what is written
     }
     let began = Instant::now();
-    let cycle = w.server.observe.begin_event(&w.server.config);
+    let cycle = w.engine.observe.begin_event(&w.engine.config);
     let complete = remove_expired(cron, w, began);
-    w.server.observe.end_event(Event::ExpireCycle, cycle, w.now_ms);
-    let stats = &w.server.stats;
+    w.engine.observe.end_event(Event::ExpireCycle, cycle, w.now_ms);
+    let stats = &w.engine.stats;
     stats
         .expire_us
         .fetch_add(began.elapsed().as_micros() as u64, Ordering::Relaxed);
@@ -143,13 +169,13 @@ fn active_expire(cron: &mut Cron, w: &mut Worker) {
 /// Removes expired keys: looks at shard after shard, but only at chunks whose earliest expiry has passed, so it costs
 /// little when nothing is due. False: the time was over before the round was.
 fn remove_expired(cron: &mut Cron, w: &mut Worker, began: Instant) -> bool {
-    let server = Arc::clone(&w.server);
-    let effort = server.config.int(Param::ActiveExpireEffort).clamp(1, 10) as u32;
-    let budget = cron.expire_pace.budget(period(&server), effort * 25);
-    let shards = server.keyspace.shard_count();
+    let engine = Arc::clone(&w.engine);
+    let effort = engine.config.int(Param::ActiveExpireEffort).clamp(1, 10) as u32;
+    let budget = cron.expire_pace.budget(period(&engine), effort * 25);
+    let shards = engine.keyspace.shard_count();
     for _ in 0..shards {
         let shard = (cron.expire_shard % shards) as u16;
-        for db in volatile_dbs(&server, shard) {
+        for db in volatile_dbs(&engine, shard) {
             let mut chunk = 0;
             loop {
                 match execute::expire_chunk(w, db, shard, chunk) {
@@ -172,23 +198,23 @@ fn remove_expired(cron: &mut Cron, w: &mut Worker, began: Instant) -> bool {
 fn expire_fields(cron: &mut Cron, w: &mut Worker) {
     const BATCH: usize = 64;
     const SHARE: u32 = 50;
-    let server = Arc::clone(&w.server);
-    let stands_still = !server.active_expire.load(Ordering::Relaxed) || !execute::may_expire(w);
-    if stands_still || !server.keyspace.has_timed_hashes() {
+    let engine = Arc::clone(&w.engine);
+    let stands_still = !engine.active_expire.load(Ordering::Relaxed) || !execute::may_expire(w);
+    if stands_still || !engine.keyspace.has_timed_hashes() {
         return;
     }
     let began = Instant::now();
-    let budget = cron.fields_pace.budget(period(&server), SHARE);
-    let shards = server.keyspace.shard_count();
+    let budget = cron.fields_pace.budget(period(&engine), SHARE);
+    let shards = engine.keyspace.shard_count();
     for _ in 0..shards {
         let shard = (cron.fields_shard % shards) as u16;
         loop {
             let mut due: Vec<(u32, Box<[u8]>)> = Vec::new();
-            for (db, d) in (0..).zip(&server.keyspace.lock_one(shard).shard(shard).dbs) {
+            for (db, d) in (0..).zip(&engine.keyspace.lock_one(shard).shard(shard).dbs) {
                 let more = BATCH - due.len();
                 due.extend(d.fields.due(w.now_ms, more).map(|key| (db, key.into())));
             }
-            let hidden = &server.keyspace.hidden;
+            let hidden = &engine.keyspace.hidden;
             let mut left = due.len() == BATCH && due.iter().any(|(_, key)| !hidden.has(key));
             for (db, key) in &due {
                 left |= execute::expire_fields(w, *db, key);
@@ -231,14 +257,14 @@ impl Pace {
 }
 
 /// Time between two runs of a job that runs with each tick.
-fn period(server: &Server) -> Duration {
-    let hz = server.config.int(Param::Hz).clamp(1, 500) as u32;
+fn period(engine: &Engine) -> Duration {
+    let hz = engine.config.int(Param::Hz).clamp(1, 500) as u32;
     Duration::from_secs(1) / hz
 }
 
 /// The databases that have keys with an expiry in a shard.
-fn volatile_dbs(server: &Server, shard: u16) -> Vec<u32> {
-    let mut locked = server.keyspace.lock_one(shard);
+fn volatile_dbs(engine: &Engine, shard: u16) -> Vec<u32> {
+    let mut locked = engine.keyspace.lock_one(shard);
     let dbs = locked.shard(shard).dbs.iter().enumerate();
     dbs.filter(|(_, db)| db.table.volatile_len() > 0)
         .map(|(i, _)| i as u32)
@@ -248,21 +274,21 @@ fn volatile_dbs(server: &Server, shard: u16) -> Vec<u32> {
 /// Evicts although nobody writes: CONFIG SET maxmemory takes effect by itself.
 fn evict(_: &mut Cron, w: &mut Worker) {
     let used = memory::used();
-    let server = Arc::clone(&w.server);
-    server.stats.peak_memory.fetch_max(used, Ordering::Relaxed);
-    let over = w.maxmemory > 0 && server.is_over(w.maxmemory);
-    server.stats.note_exceeded(over, w.steady_ms);
+    let engine = Arc::clone(&w.engine);
+    engine.stats.peak_memory.fetch_max(used, Ordering::Relaxed);
+    let over = w.maxmemory > 0 && engine.is_over(w.maxmemory);
+    engine.stats.note_exceeded(over, w.steady_ms);
     if w.maxmemory > 0 && w.policy != Policy::NoEviction {
-        server.make_room(w);
+        engine.make_room(w);
     }
 }
 
 /// Ends clients that have been idle for `timeout`, or whose output has been over its soft limit for too long.
 fn clients(_: &mut Cron, w: &mut Worker) {
-    let server = &w.server;
-    let timeout_ms = server.config.int(Param::Timeout) * 1000;
+    let engine = &w.engine;
+    let timeout_ms = engine.config.int(Param::Timeout) * 1000;
     let mut output = 0;
-    for client in server.clients.all() {
+    for client in engine.clients.all() {
         output += client.output.load(Ordering::Relaxed);
         let idle = w.steady_ms - client.last_active_ms.load(Ordering::Relaxed);
         let waits = client.has_flag(flag::BLOCKED)
@@ -273,7 +299,7 @@ fn clients(_: &mut Cron, w: &mut Worker) {
             client.kill();
         }
         // A replica's limits have a job of their own.
-        if client.class() != ClientClass::Replica && server.over_soft_limit(&client, w.steady_ms) {
+        if client.class() != ClientClass::Replica && engine.over_soft_limit(&client, w.steady_ms) {
             tracing::warn!(
                 client = client.id,
                 addr = client.addr,
@@ -283,24 +309,24 @@ fn clients(_: &mut Cron, w: &mut Worker) {
             client.kill();
         }
     }
-    server.output_crowded.store(output > CROWDED, Ordering::Relaxed);
+    engine.output_crowded.store(output > CROWDED, Ordering::Relaxed);
 }
 
 /// Holds `maxmemory-clients` against what changes while connections are idle: the limit, and their mailboxes.
 fn client_memory(_: &mut Cron, w: &mut Worker) {
-    w.server.client_memory.note_all(&w.server.clients);
+    w.engine.client_memory.note_all(&w.engine.clients);
 }
 
 /// Forgets tracked keys where `tracking-table-max-keys` was made smaller.
 fn tracking(_: &mut Cron, w: &mut Worker) {
     const STEPS: usize = 10_000;
-    w.server
+    w.engine
         .tracking
-        .limit(&w.server.clients, w.tracking_max_keys, STEPS);
+        .limit(&w.engine.clients, w.tracking_max_keys, STEPS);
 }
 
 fn rates(cron: &mut Cron, w: &mut Worker) {
-    let total = w.server.totals();
+    let total = w.engine.totals();
     let now = Instant::now();
     if let Some((then, last)) = &cron.last_rates {
         let seconds = now.duration_since(*then).as_secs_f64();
@@ -308,16 +334,22 @@ fn rates(cron: &mut Cron, w: &mut Worker) {
             return;
         }
         let rate = |new: u64, old: u64| new.saturating_sub(old) as f64 / seconds;
-        let mut r = w.server.rates.lock();
+        let mut r = cron.server.rates.lock();
         // A running mean over about 1.6 s, as INFO of Redis shows.
         let blend = |old: f64, new: f64| old + (new - old) * 0.125;
         r.ops = blend(r.ops, rate(total.commands, last.commands));
         r.net_in = blend(r.net_in, rate(total.net_in, last.net_in));
         r.net_out = blend(r.net_out, rate(total.net_out, last.net_out));
-        let sent = w.server.replication.primary.counts.sent.load(Ordering::Relaxed);
+        let sent = cron
+            .server
+            .replication
+            .primary
+            .counts
+            .sent
+            .load(Ordering::Relaxed);
         let before = std::mem::replace(&mut cron.last_repl_out, sent);
         r.repl_out = blend(r.repl_out, rate(sent, before));
-        let received = w.server.replication.follower.received.load(Ordering::Relaxed);
+        let received = cron.server.replication.follower.received.load(Ordering::Relaxed);
         let before = std::mem::replace(&mut cron.last_repl_in, received);
         r.repl_in = blend(r.repl_in, rate(received, before));
         let cycles = total.cycles.saturating_sub(last.cycles);

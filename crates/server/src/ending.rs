@@ -14,16 +14,20 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use holdfast_cluster::handover;
+use holdfast_config::Param;
+use holdfast_engine::Hold;
+use holdfast_engine::blocking::{self, Waiter};
+use holdfast_engine::routing::failover_time;
+use holdfast_persistence::aof::State as AofState;
+use holdfast_persistence::saving;
+use holdfast_persistence::snapshots::Purpose;
+use holdfast_replication::primary;
 use holdfast_resp::Reply;
 use holdfast_storage::keyspace::ShardSet;
 use parking_lot::{Condvar, Mutex};
 
-use crate::blocking::{self, Waiter};
-use crate::cluster::{failover_time, handover};
-use crate::config::Param;
-use crate::replication::primary;
-use crate::saving;
-use crate::server::{Hold, Server};
+use crate::server::Server;
 
 /// The reply to who asked for an end that does not come.
 pub const CANNOT_END: &str = "ERR Errors trying to SHUTDOWN. Check logs.";
@@ -46,8 +50,6 @@ struct State {
     waits: u64,
     /// Clients that have called SHUTDOWN.
     asked: Vec<Arc<Waiter>>,
-    /// Since when the server is about to end.
-    since: Option<Instant>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -74,14 +76,14 @@ pub struct Manner {
 
 impl Ending {
     /// Somebody wants the server to end. False: it is on its way already; `waiter` is told what comes of it.
-    pub fn begin(&self, waiter: Option<Arc<Waiter>>) -> bool {
+    pub fn begin(&self, server: &Server, waiter: Option<Arc<Waiter>>) -> bool {
         let mut state = self.state.lock();
         state.asked.retain(|w| !w.is_done());
         state.asked.extend(waiter);
         let first = state.stage == Stage::None;
         if first {
             state.stage = Stage::Saving;
-            state.since = Some(Instant::now());
+            *server.engine.shutdown_since.lock() = Some(Instant::now());
         }
         first
     }
@@ -93,22 +95,12 @@ impl Ending {
             return false;
         }
         tracing::info!("Shutdown manually aborted.");
-        server.hold_writes(Hold::End, false);
-        let asked = state.leave();
+        server.engine.hold_writes(Hold::End, false);
+        let asked = state.leave(server);
         drop(state);
         self.aborted.notify_all();
         refuse(server, &asked);
         true
-    }
-
-    /// Whether the server is about to end, as far as is known.
-    pub fn is_on_its_way(&self) -> bool {
-        self.state.lock().stage != Stage::None
-    }
-
-    /// For how long the server has been about to end.
-    pub fn lasts(&self) -> Option<Duration> {
-        self.state.lock().since.map(|since| since.elapsed())
     }
 
     /// How long replicas are waited for at most; None: they are not.
@@ -121,16 +113,16 @@ impl Ending {
 
     /// The server goes on: tells those who wanted it to end.
     pub fn give_up(&self, server: &Server) {
-        let asked = self.state.lock().leave();
+        let asked = self.state.lock().leave(server);
         refuse(server, &asked);
     }
 }
 
 impl State {
     /// Nobody wants an end any more. Who did is to be told.
-    fn leave(&mut self) -> Vec<Arc<Waiter>> {
+    fn leave(&mut self, server: &Server) -> Vec<Arc<Waiter>> {
         self.stage = Stage::None;
-        self.since = None;
+        *server.engine.shutdown_since.lock() = None;
         std::mem::take(&mut self.asked)
     }
 }
@@ -140,7 +132,7 @@ fn refuse(server: &Server, asked: &[Arc<Waiter>]) {
     for waiter in asked.iter().filter(|w| !w.is_done()) {
         let mut reply = Reply::new(Vec::new(), waiter.proto);
         reply.error(CANNOT_END);
-        blocking::unblock(server, None, waiter, reply.as_bytes());
+        blocking::unblock(&server.engine, None, waiter, reply.as_bytes());
     }
 }
 
@@ -148,19 +140,22 @@ fn refuse(server: &Server, asked: &[Arc<Waiter>]) {
 /// clients. False: the server goes on, and whoever asked has been told.
 pub fn go(server: &Arc<Server>, manner: Manner) -> bool {
     // To end without saving is the way out of a script that does not end, and keeps its keys locked: that waits for nobody.
-    let is_way_out = manner.save == Some(false) && server.scripts.busy.text().is_some();
+    let is_way_out = manner.save == Some(false) && server.engine.scripts.busy.text().is_some();
     let gives_way = || {
-        let time = timeout(server).min(failover_time(&server.config));
-        handover::before_end(server, Instant::now() + time)
+        let time = timeout(server).min(failover_time(&server.engine.config));
+        server
+            .cluster
+            .get()
+            .is_some_and(|cluster| handover::before_end(cluster, Instant::now() + time))
     };
     if !manner.now && !is_way_out && !gives_way() && !wait_for_replicas(server) {
         return false;
     }
-    let saved = saving::save_before_end(server, manner.save);
+    let saved = save_before_end(server, manner.save);
     if saved.is_ok() || manner.force {
         return true;
     }
-    server.hold_writes(Hold::End, false);
+    server.engine.hold_writes(Hold::End, false);
     server.ending.give_up(server);
     false
 }
@@ -169,13 +164,13 @@ pub fn go(server: &Arc<Server>, manner: Manner) -> bool {
 fn timeout(server: &Server) -> Duration {
     // A time that cannot be told is one that nobody lives to see.
     let far = Duration::from_secs(u64::from(u32::MAX));
-    Duration::from_secs(server.config.int(Param::ShutdownTimeout).unsigned_abs()).min(far)
+    Duration::from_secs(server.engine.config.int(Param::ShutdownTimeout).unsigned_abs()).min(far)
 }
 
 /// Holds writes back and waits until all replicas have everything, for `shutdown-timeout` at most. False: it was aborted,
 /// and whoever did it has seen to the rest.
 fn wait_for_replicas(server: &Server) -> bool {
-    if !primary::has_replicas_behind(server) {
+    if !primary::has_replicas_behind(&server.replication) {
         return true;
     }
     let until = Instant::now() + timeout(server);
@@ -185,24 +180,24 @@ fn wait_for_replicas(server: &Server) -> bool {
         let mut state = ending.state.lock();
         state.stage = Stage::Waiting(until);
         state.waits += 1;
-        server.hold_writes(Hold::End, true);
+        server.engine.hold_writes(Hold::End, true);
         state.waits
     };
     // Writers that were let in before hold their shards.
-    drop(server.keyspace.lock(&ShardSet::All));
-    let end = server.log.end_offset();
-    server.replication.primary.ask_for_acks(server, end);
+    drop(server.engine.keyspace.lock(&ShardSet::All));
+    let end = server.engine.log.end_offset();
+    server.replication.primary.ask_for_acks(&server.replication, end);
     let mut state = ending.state.lock();
     loop {
         // Another end may have begun since this one was called off.
         if state.stage != Stage::Waiting(until) || state.waits != wait {
             return false;
         }
-        let behind = primary::behind(server, end);
+        let behind = primary::behind(&server.replication, end);
         if behind == 0 || Instant::now() >= until {
             state.stage = Stage::Saving;
             drop(state);
-            primary::name_those_behind(server, end);
+            primary::name_those_behind(&server.replication, end);
             let all = server.replication.primary.count();
             tracing::info!(
                 "{} of {all} replicas are in sync when shutting down.",
@@ -212,4 +207,72 @@ fn wait_for_replicas(server: &Server) -> bool {
         }
         ending.aborted.wait_for(&mut state, LOOK);
     }
+}
+
+/// Before the end: saves if somebody asked for it, or if there are save points. Others are held back meanwhile.
+///
+/// # Errors
+/// The save failed; the server goes on.
+pub fn save_before_end(server: &Server, save_asked: Option<bool>) -> Result<(), String> {
+    // Its base is not there yet: what a restart would find is the file of before, or nothing.
+    let until = Instant::now() + server.persistence.disk.first_base_timeout;
+    while server.persistence.aof.state() == AofState::Beginning && Instant::now() < until {
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    if server.persistence.aof.state() == AofState::Beginning {
+        tracing::warn!("Writing initial AOF, can't exit.");
+        return Err("the append only file has no base yet".into());
+    }
+    if save_asked != Some(false)
+        && !server.engine.is_loading()
+        && let Some(error) = server.engine.aof_error()
+    {
+        // What it lacks is in memory only.
+        tracing::warn!(
+            error,
+            "The append only file lacks acknowledged writes, can't exit. SHUTDOWN NOSAVE ends without them."
+        );
+        return Err("the append only file cannot be written".into());
+    }
+    let wanted = save_asked.unwrap_or_else(|| !server.engine.config.save_points().is_empty());
+    let is_unwritten =
+        server.engine.config.flag(Param::Appendonly) && server.persistence.aof.state() == AofState::Off;
+    if is_unwritten
+        && !wanted
+        && save_asked.is_none()
+        && !server.engine.is_loading()
+        && !server.engine.role.is_replica()
+    {
+        tracing::warn!(
+            "The append only file could not be created, and there are no save points: can't exit. SHUTDOWN NOSAVE ends \
+             without the data, SHUTDOWN SAVE writes a snapshot."
+        );
+        return Err("the append only file could not be created".into());
+    }
+    server.persistence.snapshots.cancel();
+    if server.engine.is_loading() {
+        return Ok(());
+    }
+    if wanted || server.persistence.aof.state() == AofState::On {
+        // Where the log ends now is where the files say that it does: replicas can go on from there.
+        server.engine.pause(i64::MAX / 2, holdfast_engine::PauseMode::All);
+        server.replication.set_at_end(true);
+    }
+    if !wanted {
+        return Ok(());
+    }
+    tracing::warn!("Saving the final RDB snapshot before exiting.");
+    // A primary's stream is not held by the pause: what came during the save would have to be saved again.
+    let follower = &server.replication.follower;
+    follower.halt(&mut server.engine.keyspace.lock(&ShardSet::All));
+    let claim = server.persistence.snapshots.claim_in_turn(Purpose::Save, true);
+    let saved = saving::save(&server.persistence, &claim, || {}).map_err(|e| e.to_string());
+    if saved.is_err() {
+        tracing::warn!("Error trying to save the DB, can't exit.");
+        server.replication.set_at_end(false);
+        server.engine.unpause();
+        follower.resume();
+    }
+    server.persistence.saving.set_saved_for_shutdown(saved.is_ok());
+    saved
 }

@@ -1,52 +1,23 @@
-//! The server: network, sessions, configuration, the server's own commands.
+//! The program: startup, client connections, server commands, INFO, periodic jobs and shutdown.
 //!
-//! | the way of a command | where |
-//! |---|---|
-//! | bytes from a socket | [`net::connection`] |
-//! | checks, MULTI's queue | [`session`] |
-//! | locks, handler, propagation, reaction | [`execute`] |
-//! | clients that wait | [`blocking`] |
+//! [`run`] is the entry point. The other public items let tests run a server in their own process.
 
 #![forbid(unsafe_code)]
 
-pub mod acks;
-pub mod acl;
-pub mod aof;
-pub mod apply;
-pub mod blocking;
-pub mod client;
-pub mod client_memory;
-pub mod clock;
-pub mod cluster;
-pub mod commands;
-pub mod config;
-pub mod crash;
-pub mod cron;
-pub mod encryption;
-pub mod ending;
-pub mod execute;
-pub mod gate;
-pub mod images;
-pub mod info;
-pub mod leftovers;
-pub mod loading;
-pub mod logging;
-pub mod memory;
-pub mod neighbours;
-pub mod net;
-pub mod observe;
-pub mod pubsub;
-pub mod reclaim;
-pub mod registry;
-pub mod replication;
-pub mod saving;
-pub mod scripting;
-pub mod server;
-pub mod session;
-pub mod snapshots;
-pub mod startup;
-pub mod stats;
-pub mod throttle;
-pub mod tracking;
-pub mod watchdog;
-pub mod worker;
+mod cli;
+mod commands;
+mod cron;
+mod ending;
+mod info;
+mod net;
+mod panic_report;
+mod server;
+mod startup;
+#[cfg(test)]
+mod tests;
+mod watchdog;
+
+pub use cli::{parse_command_line, run};
+pub use commands::registry;
+pub use cron::run as run_periodic_jobs;
+pub use server::Server;

@@ -5,20 +5,23 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use anyhow::{Context, bail};
+use holdfast_config::{
+    Config, LogLevel, Param, SHUTDOWN_FORCE, SHUTDOWN_NOSAVE, SHUTDOWN_NOW, SHUTDOWN_SAVE,
+};
+use holdfast_engine::registry::Registry;
+use holdfast_engine::{REDIS_VERSION, VERSION, acl, logging, memory, reclaim};
+use holdfast_persistence::{DiskOptions, aof, encryption, leftovers, saving};
+use holdfast_replication::replica;
 use holdfast_storage::keyspace::ShardSet;
+use holdfast_wire::bind::{self, Listening};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::stat::{Mode, umask};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::config::{Config, LogLevel, Param, SHUTDOWN_FORCE, SHUTDOWN_NOSAVE, SHUTDOWN_NOW, SHUTDOWN_SAVE};
 use crate::ending::{self, Manner};
-use crate::net::listener::{self, Listening, WorkerHandle};
-use crate::registry::Registry;
-use crate::replication::replica;
-use crate::server::{REDIS_VERSION, RebindReply, Server, VERSION};
-use crate::{
-    acl, aof, cluster, crash, cron, encryption, leftovers, logging, memory, reclaim, saving, watchdog,
-};
+use crate::net::listener::{self, WorkerHandle};
+use crate::server::{RebindReply, Server};
+use crate::{cron, panic_report, watchdog};
 
 /// Descriptors beside those of clients: listeners, files, runtimes.
 const RESERVED_FILES: u64 = 32;
@@ -50,7 +53,7 @@ pub fn run(config: Config) -> anyhow::Result<End> {
     let logfile = text(&config, Param::Logfile);
     let level = LogLevel::from_code(config.int(Param::Loglevel));
     logging::start(&logfile, level).with_context(|| format!("Can't open the log file {logfile}"))?;
-    crash::install();
+    panic_report::install();
     banner(&config);
     match serve(config) {
         Ok(()) => Ok(End::Asked),
@@ -71,34 +74,38 @@ fn serve(config: Config) -> anyhow::Result<()> {
     Registry::get().rename(config.lines(Param::RenameCommand))?;
     let pidfile = pidfile(&config);
     let threads = config.int(Param::IoThreads).max(1) as usize;
-    let (server, garbage) = Server::new(config, threads);
-    crash::watch(&server);
+    let (server, garbage) = Server::new(config, threads, DiskOptions::default());
+    panic_report::watch(&server);
     // Before any thread starts: what is not loaded yet must not be taken for the data. A rewrite of the append-only file
     // would put an empty one in its place.
-    server.set_loading(true);
-    server.saving.neighbours.enter(&server.config);
-    leftovers::remove(&server);
-    encryption::read_keys(&server).context("FATAL: encryption-key-file")?;
-    acl::load_at_start(&server).map_err(anyhow::Error::msg)?;
+    server.engine.set_loading(true);
+    server.persistence.saving.neighbours.enter(&server.engine.config);
+    leftovers::remove(&server.persistence);
+    encryption::read_keys(&server.persistence).context("FATAL: encryption-key-file")?;
+    acl::load_at_start(&server.engine).map_err(anyhow::Error::msg)?;
 
     server
+        .engine
         .tls
-        .configure(&server.config)
+        .configure(&server.engine.config)
         .map_err(|error| anyhow::anyhow!("Failed to configure TLS: {error}"))?;
     let no_port = || {
         format!(
             "Failed listening on port {} (tcp)",
-            server.config.int(Param::Port)
+            server.engine.config.int(Param::Port)
         )
     };
-    let tcp = listener::bind_tcp(&server).with_context(no_port)?;
-    let unix = listener::bind_unix(&server).context("Failed listening on the unix socket")?;
+    let tcp = bind::bind_tcp(&server.engine.config).with_context(no_port)?;
+    let unix = bind::bind_unix(&server.engine.config).context("Failed listening on the unix socket")?;
     if tcp.is_empty() && unix.is_none() {
         bail!("Configured to not listen anywhere");
     }
     note_port(&server);
     // Last of what may fail by the configuration: it may turn Redis's files into ours.
-    cluster::start(&server).map_err(anyhow::Error::msg)?;
+    if server.engine.config.flag(Param::ClusterEnabled) {
+        let cluster = holdfast_cluster::start(&server.replication, Arc::<Server>::downgrade(&server));
+        let _first = server.cluster.set(cluster.map_err(anyhow::Error::msg)?);
+    }
     if let Some(path) = &pidfile
         && let Err(error) = std::fs::write(path, format!("{}\n", std::process::id()))
     {
@@ -110,27 +117,27 @@ fn serve(config: Config) -> anyhow::Result<()> {
     let reclaimer = {
         let server = Arc::clone(&server);
         holdfast_threads::spawn("reclaim", move || {
-            let row = server.threads + 2;
-            reclaim::run(&server.reclaim, &garbage, |n| {
-                let mut counters = crate::stats::Counters {
+            let row = server.engine.threads + 2;
+            reclaim::run(&server.engine.reclaim, &garbage, |n| {
+                let mut counters = holdfast_engine::stats::Counters {
                     lazyfreed: n,
                     ..Default::default()
                 };
-                server.stats.add(row, &mut counters);
+                server.engine.stats.add(row, &mut counters);
             });
         })?
     };
     drop(reclaimer); // it ends with the process: nothing waits for garbage
     let cron = {
         let server = Arc::clone(&server);
-        holdfast_threads::spawn("cron", move || cron::run(&server, server.threads + 1))?
+        holdfast_threads::spawn("cron", move || cron::run(&server, server.engine.threads + 1))?
     };
     let (workers, threads) = listener::start_workers(&server)?;
     let watched = Arc::clone(&server);
     let _ends_with_the_process = holdfast_threads::spawn("watchdog", move || watchdog::run(&watched))?;
     let runtime = holdfast_threads::runtime().enable_all().build()?;
     let (rebind, mut rebinds) = tokio::sync::mpsc::unbounded_channel::<RebindReply>();
-    let _first = server.listeners.set(rebind);
+    let _first = server.rebinds.set(rebind);
     runtime.block_on(async {
         let mut accepting = spawn_acceptors(&server, tcp, &workers)?;
         if let Some(l) = unix {
@@ -138,7 +145,7 @@ fn serve(config: Config) -> anyhow::Result<()> {
             tokio::spawn(listener::accept_unix(Arc::clone(&server), l, workers.clone()));
             tracing::info!(
                 "The server is now ready to accept connections at {}",
-                text(&server.config, Param::Unixsocket)
+                text(&server.engine.config, Param::Unixsocket)
             );
         }
         let mut loading = Some(load(&server)?);
@@ -156,9 +163,11 @@ fn serve(config: Config) -> anyhow::Result<()> {
                         let back = server.cluster.get().and_then(|cluster| cluster.way_back()).unwrap_or_default();
                         return Err(io::Error::other(format!("Fatal error loading the DB: {error}{back}")));
                     }
-                    cluster::claim::loaded(&server).await;
-                    server.set_loading(false);
-                    say_ready(&server.config);
+                    if let Some(cluster) = server.cluster.get() {
+                        holdfast_cluster::claim::loaded(cluster).await;
+                    }
+                    server.engine.set_loading(false);
+                    say_ready(&server.engine.config);
                 }
                 Some(reply) = rebinds.recv() => {
                     let result = rebind_now(&server, &mut accepting, &workers).await;
@@ -167,20 +176,22 @@ fn serve(config: Config) -> anyhow::Result<()> {
             }
         }
     })?;
-    server.shutdown.cancel();
-    server.loading.cancel();
+    server.engine.shutdown.cancel();
+    server.persistence.loading.cancel();
     for thread in threads {
         let _ended = thread.join();
     }
     let _ended = cron.join();
-    cluster::stop(&server);
-    aof::end(&server);
-    saving::save_the_rest(&server);
+    if let Some(cluster) = server.cluster.get() {
+        cluster.plane().stop();
+    }
+    aof::end(&server.persistence, &*server.replication);
+    saving::save_the_rest(&server.persistence);
     if let Some(path) = &pidfile {
         tracing::info!("Removing the pid file.");
         let _best_effort = std::fs::remove_file(path);
     }
-    let socket = text(&server.config, Param::Unixsocket);
+    let socket = text(&server.engine.config, Param::Unixsocket);
     if !socket.is_empty() {
         tracing::info!("Removing the unix socket file.");
         let _best_effort = std::fs::remove_file(socket);
@@ -231,7 +242,7 @@ async fn rebind_now(
     accepting: &mut Accepting,
     workers: &[WorkerHandle],
 ) -> io::Result<()> {
-    let new = match listener::bind_tcp(server) {
+    let new = match bind::bind_tcp(&server.engine.config) {
         Ok(new) => new,
         Err(e) if e.kind() == io::ErrorKind::AddrInUse && same_port(server, accepting) => {
             let addresses: Vec<_> = accepting
@@ -241,13 +252,13 @@ async fn rebind_now(
                 .collect();
             accepting.tasks.shutdown().await;
             accepting.sockets.clear();
-            match listener::bind_tcp(server) {
+            match bind::bind_tcp(&server.engine.config) {
                 Ok(new) => new,
                 Err(e) => {
                     let old = addresses
                         .into_iter()
                         .filter_map(|(address, tls)| {
-                            let socket = listener::bind_address(address, server).ok()?;
+                            let socket = bind::bind_address(address, &server.engine.config).ok()?;
                             Some(Listening { socket, tls })
                         })
                         .collect();
@@ -265,13 +276,16 @@ async fn rebind_now(
 
 /// INFO's `tcp_port`: the port for TLS if there is no other.
 fn note_port(server: &Server) {
-    let (plain, tls) = (server.config.int(Param::Port), server.config.int(Param::TlsPort));
+    let (plain, tls) = (
+        server.engine.config.int(Param::Port),
+        server.engine.config.int(Param::TlsPort),
+    );
     let port = if plain == 0 { tls } else { plain };
-    server.tcp_port.store(port as u64, Ordering::Relaxed);
+    server.engine.tcp_port.store(port as u64, Ordering::Relaxed);
 }
 
 fn same_port(server: &Server, accepting: &Accepting) -> bool {
-    let ports = [Param::Port, Param::TlsPort].map(|p| server.config.int(p) as u16);
+    let ports = [Param::Port, Param::TlsPort].map(|p| server.engine.config.int(p) as u16);
     accepting
         .sockets
         .iter()
@@ -282,15 +296,15 @@ fn same_port(server: &Server, accepting: &Accepting) -> bool {
 /// [`run`] has set the flag before any thread was there.
 fn load(server: &Arc<Server>) -> io::Result<tokio::sync::oneshot::Receiver<Result<(), String>>> {
     let (done, loaded) = tokio::sync::oneshot::channel();
-    if let Some((host, port)) = server.config.replicaof() {
+    if let Some((host, port)) = server.engine.config.replicaof() {
         // It follows as soon as it has loaded what it has.
-        let mut all = server.keyspace.lock(&ShardSet::All);
-        let functions = server.scripts.libraries.change();
-        replica::follow(server, &mut all, &functions, host, port, None);
+        let mut all = server.engine.keyspace.lock(&ShardSet::All);
+        let functions = server.engine.scripts.libraries.change();
+        replica::follow(&server.replication, &mut all, &functions, host, port, None);
     }
     let server = Arc::clone(server);
     holdfast_threads::spawn("load", move || {
-        let result = aof::load::at_start(&server);
+        let result = aof::load::at_start(&server.persistence, &*server.replication);
         memory::publish();
         let _end_came_first = done.send(result.map_err(|e| e.to_string()));
     })?;
@@ -301,7 +315,7 @@ fn load(server: &Arc<Server>) -> io::Result<tokio::sync::oneshot::Receiver<Resul
 async fn may_end(server: &Arc<Server>, why: Reason) -> bool {
     let flags = match why {
         Reason::Asked => return true, // SHUTDOWN has saved
-        Reason::Signal(param) => server.config.int(param),
+        Reason::Signal(param) => server.engine.config.int(param),
     };
     let manner = Manner {
         save: match (flags & SHUTDOWN_SAVE != 0, flags & SHUTDOWN_NOSAVE != 0) {
@@ -312,7 +326,7 @@ async fn may_end(server: &Arc<Server>, why: Reason) -> bool {
         now: flags & SHUTDOWN_NOW != 0,
         force: flags & SHUTDOWN_FORCE != 0,
     };
-    if !server.ending.begin(None) {
+    if !server.ending.begin(server, None) {
         return false; // who has begun it ends it
     }
     let ends = Arc::clone(server);
@@ -358,7 +372,7 @@ impl Ends {
                     return Reason::Signal(Param::ShutdownOnSigint);
                 }
                 _ = self.hup.recv() => tracing::info!("ignoring SIGHUP: the log file is opened anew for every line"),
-                () = server.shutdown.cancelled() => {
+                () = server.engine.shutdown.cancelled() => {
                     tracing::warn!("User requested shutdown...");
                     return Reason::Asked;
                 }
@@ -463,38 +477,42 @@ fn raise_file_limit(config: &Config) {
 
 /// The process's title, by `proc-title-template`.
 fn set_title(server: &Server) {
-    if !server.config.flag(Param::SetProcTitle) {
+    if !server.engine.config.flag(Param::SetProcTitle) {
         return;
     }
-    let template = text(&server.config, Param::ProcTitleTemplate);
-    let bind = text(&server.config, Param::Bind);
+    let template = text(&server.engine.config, Param::ProcTitleTemplate);
+    let bind = text(&server.engine.config, Param::Bind);
     let first = bind.split_whitespace().next().unwrap_or("*");
     let host = if first.trim_start_matches('-').contains('*') {
         "*"
     } else {
         first
     };
-    let socket = text(&server.config, Param::Unixsocket);
+    let socket = text(&server.engine.config, Param::Unixsocket);
     let title = template
         .replace("{title}", "holdfast")
         .replace(
             "{listen-addr}",
-            &format!("{host}:{}", server.config.int(Param::Port)),
+            &format!("{host}:{}", server.engine.config.int(Param::Port)),
         )
         .replace(
             "{server-mode}",
-            if server.config.flag(Param::ClusterEnabled) {
+            if server.engine.config.flag(Param::ClusterEnabled) {
                 "[cluster]"
             } else {
                 ""
             },
         )
-        .replace("{port}", &server.config.int(Param::Port).to_string())
-        .replace("{tls-port}", &server.config.int(Param::TlsPort).to_string())
+        .replace("{port}", &server.engine.config.int(Param::Port).to_string())
+        .replace(
+            "{tls-port}",
+            &server.engine.config.int(Param::TlsPort).to_string(),
+        )
         .replace("{unixsocket}", &socket)
         .replace(
             "{config-file}",
             &server
+                .engine
                 .config
                 .file()
                 .map(|p| p.display().to_string())

@@ -4,12 +4,12 @@ use std::path::Path;
 
 use holdfast_commands::docs_page::commands_page;
 use holdfast_commands::introspect::tree;
-use holdfast_server::registry::Registry;
+use holdfast_server::registry;
 
 #[test]
 fn commands_page_is_current() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/commands.md");
-    let page = commands_page(&tree(Registry::get().all().map(|entry| entry.spec)));
+    let page = commands_page(&tree(registry().all().map(|entry| entry.spec)));
     if std::env::var_os("UPDATE").is_some() {
         std::fs::write(&path, &page).expect("docs/commands.md can be written");
     }

@@ -9,14 +9,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use holdfast_config::Invocation;
+use holdfast_engine::blocking::{self, Waiter};
+use holdfast_engine::client::Client;
+use holdfast_engine::reclaim;
+use holdfast_engine::session::{Flow, Session};
+use holdfast_engine::worker::Worker;
 use holdfast_resp::OwnedFrame;
-use holdfast_server::blocking::{self, Waiter};
-use holdfast_server::client::Client;
-use holdfast_server::config::{Invocation, parse_command_line};
-use holdfast_server::server::Server;
-use holdfast_server::session::{Flow, Session};
-use holdfast_server::worker::Worker;
-use holdfast_server::{cron, reclaim};
+use holdfast_server::{Server, parse_command_line, run_periodic_jobs};
 use holdfast_tests::reply::{DecodeError, Reply, encode_command};
 use holdfast_tests::transcript::{Endpoint, Expect, Received, Transcript, run};
 use holdfast_tests::wait::look_for;
@@ -63,13 +63,13 @@ impl InProcess {
         let Invocation::Run { config } = parse_command_line(&words, &mut std::io::empty())? else {
             anyhow::bail!("the command line starts no server");
         };
-        let (server, garbage) = Server::new(*config, WORKERS);
+        let (server, garbage) = Server::new(*config, WORKERS, holdfast_persistence::DiskOptions::default());
         // Expired keys go and garbage is freed in the background, as in the real process.
         let cron = Arc::clone(&server);
-        std::thread::spawn(move || cron::run(&cron, WORKERS + 1));
+        std::thread::spawn(move || run_periodic_jobs(&cron, WORKERS + 1));
         let reclaimer = Arc::clone(&server);
-        std::thread::spawn(move || reclaim::run(&reclaimer.reclaim, &garbage, |_| ()));
-        let worker = Worker::new(Arc::clone(&server), 0);
+        std::thread::spawn(move || reclaim::run(&reclaimer.engine.reclaim, &garbage, |_| ()));
+        let worker = Worker::new(Arc::clone(&server.engine), 0);
         Ok(InProcess {
             server,
             worker,
@@ -81,18 +81,18 @@ impl InProcess {
         let server = Arc::clone(&self.server);
         self.links.entry(connection).or_insert_with(|| {
             let address = format!("127.0.0.1:{}", 50_000 + connection);
-            let id = server.clients.next_id();
+            let id = server.engine.clients.next_id();
             let client = Arc::new(Client::new(
                 id,
                 address,
                 "127.0.0.1:6379".to_owned(),
                 -1,
-                server.now_ms(),
+                server.engine.now_ms(),
                 false,
             ));
-            server.apply_output_limit(&client);
-            server.clients.add(Arc::clone(&client));
-            let session = Session::new(Arc::clone(&server), client);
+            server.engine.apply_output_limit(&client);
+            server.engine.clients.add(Arc::clone(&client));
+            let session = server.session(client);
             Link {
                 session,
                 out: Vec::new(),
@@ -147,14 +147,14 @@ impl Link {
             Waiting::Nothing => {}
             Waiting::Keys { waiter, until } => {
                 let late = until.is_some_and(|until| Instant::now() >= until);
-                if !waiter.is_done() && late && blocking::cancel(server, &waiter) {
+                if !waiter.is_done() && late && blocking::cancel(&server.engine, &waiter) {
                     self.out.extend_from_slice(&blocking::timeout_reply(&waiter));
                 } else if !waiter.is_done() {
                     self.waiting = Waiting::Keys { waiter, until };
                     return;
                 }
             }
-            Waiting::Pause(frame) if server.is_paused() => {
+            Waiting::Pause(frame) if server.engine.is_paused() => {
                 self.waiting = Waiting::Pause(frame);
                 return;
             }
@@ -216,7 +216,7 @@ impl Endpoint for InProcess {
 
 impl Drop for InProcess {
     fn drop(&mut self) {
-        self.server.shutdown.cancel();
+        self.server.engine.shutdown.cancel();
     }
 }
 

@@ -5,14 +5,13 @@ use std::sync::atomic::Ordering;
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, Deprecated, Group, Spec};
+use holdfast_engine::client::flag;
+use holdfast_engine::session::{Flow, Replies};
+use holdfast_engine::{REDIS_VERSION, VERSION, acl};
 use holdfast_resp::{Proto, parse_i64};
 
 use super::{Call, ServerCommand, ServerError, ServerResult};
-use crate::acl;
-use crate::client::flag;
-use crate::registry::Run;
-use crate::server::{REDIS_VERSION, VERSION};
-use crate::session::{Flow, Replies};
+use crate::commands::Action;
 
 /// The family.
 pub const COMMANDS: &[&ServerCommand] = &[&AUTH, &HELLO, &RESET, &QUIT];
@@ -32,7 +31,7 @@ const AUTH: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
-    run: Run::Server(auth),
+    run: Action::Server(auth),
 };
 
 const HELLO: ServerCommand = ServerCommand {
@@ -61,7 +60,7 @@ const HELLO: ServerCommand = ServerCommand {
         .opt()],
         ..Spec::DEFAULT
     },
-    run: Run::Server(hello),
+    run: Action::Server(hello),
 };
 
 const RESET: ServerCommand = ServerCommand {
@@ -76,7 +75,7 @@ const RESET: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
-    run: Run::Server(reset),
+    run: Action::Server(reset),
 };
 
 const QUIT: ServerCommand = ServerCommand {
@@ -94,7 +93,7 @@ const QUIT: ServerCommand = ServerCommand {
         }),
         ..Spec::DEFAULT
     },
-    run: Run::Server(quit),
+    run: Action::Server(quit),
 };
 
 const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";
@@ -106,7 +105,7 @@ fn authenticate(
     user: &[u8],
     password: &[u8],
 ) -> Result<(), ServerError> {
-    let account = call.session.server.acl.users.authenticate(user, password);
+    let account = call.server.engine.acl.users.authenticate(user, password);
     if account.is_some_and(|account| call.session.log_in(account)) {
         return Ok(());
     }
@@ -117,8 +116,8 @@ fn authenticate(
 fn auth(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let (user, password) = match args.len() {
         2 if call
-            .session
             .server
+            .engine
             .acl
             .users
             .default_account()
@@ -183,8 +182,8 @@ fn hello(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     }
     set_proto(call, proto);
     let id = call.session.client.id as i64;
-    let clustered = call.session.server.cluster.get().is_some();
-    let is_replica = call.session.server.replication.is_replica();
+    let clustered = call.server.cluster.get().is_some();
+    let is_replica = call.server.engine.role.is_replica();
     let reply = &mut call.w.reply;
     reply.map(7);
     reply.bulk(b"server");

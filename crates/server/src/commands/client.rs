@@ -7,13 +7,13 @@ use holdfast_commands::args::Args;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, Group, Spec};
+use holdfast_config::Param;
+use holdfast_engine::client::{capability, flag};
+use holdfast_engine::session::{Flow, Replies};
 
 use super::auth::client_name;
 use super::{Call, ServerCommand, ServerError, ServerResult, help};
-use crate::client::{capability, flag};
-use crate::config::Param;
-use crate::registry::Run;
-use crate::session::{Flow, Replies};
+use crate::commands::Action;
 
 /// The family.
 pub const COMMANDS: &[&ServerCommand] = &[
@@ -41,7 +41,7 @@ const CLIENT: ServerCommand = ServerCommand {
         complexity: "Depends on the subcommand",
         ..Spec::DEFAULT
     },
-    run: Run::Container,
+    run: Action::Container,
 };
 
 const CLIENT_CAPA: ServerCommand = ServerCommand {
@@ -57,7 +57,7 @@ const CLIENT_CAPA: ServerCommand = ServerCommand {
         args: &[Arg::string("capability").multi()],
         ..Spec::DEFAULT
     },
-    run: Run::Server(capa),
+    run: Action::Server(capa),
 };
 
 const CLIENT_GETNAME: ServerCommand = ServerCommand {
@@ -72,7 +72,7 @@ const CLIENT_GETNAME: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
-    run: Run::Server(getname),
+    run: Action::Server(getname),
 };
 
 const CLIENT_HELP: ServerCommand = ServerCommand {
@@ -87,7 +87,7 @@ const CLIENT_HELP: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
-    run: Run::Server(|call, _| help(call, "CLIENT", HELP)),
+    run: Action::Server(|call, _| help(call, "CLIENT", HELP)),
 };
 
 const CLIENT_ID: ServerCommand = ServerCommand {
@@ -102,7 +102,7 @@ const CLIENT_ID: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
-    run: Run::Server(|call, _| {
+    run: Action::Server(|call, _| {
         call.w.reply.int(call.session.client.id as i64);
         Ok(Flow::Continue)
     }),
@@ -124,7 +124,7 @@ const CLIENT_IMPORT_SOURCE: ServerCommand = ServerCommand {
         )],
         ..Spec::DEFAULT
     },
-    run: Run::Server(import_source),
+    run: Action::Server(import_source),
 };
 
 const CLIENT_NO_EVICT: ServerCommand = ServerCommand {
@@ -143,7 +143,7 @@ const CLIENT_NO_EVICT: ServerCommand = ServerCommand {
         )],
         ..Spec::DEFAULT
     },
-    run: Run::Server(|call, args| switch(call, args, flag::NO_EVICT)),
+    run: Action::Server(|call, args| switch(call, args, flag::NO_EVICT)),
 };
 
 const CLIENT_NO_TOUCH: ServerCommand = ServerCommand {
@@ -162,7 +162,7 @@ const CLIENT_NO_TOUCH: ServerCommand = ServerCommand {
         )],
         ..Spec::DEFAULT
     },
-    run: Run::Server(|call, args| switch(call, args, flag::NO_TOUCH)),
+    run: Action::Server(|call, args| switch(call, args, flag::NO_TOUCH)),
 };
 
 const CLIENT_REPLICATION_ACKS: ServerCommand = ServerCommand {
@@ -181,7 +181,7 @@ const CLIENT_REPLICATION_ACKS: ServerCommand = ServerCommand {
         )],
         ..Spec::DEFAULT
     },
-    run: Run::Server(replication_acks),
+    run: Action::Server(replication_acks),
 };
 
 const CLIENT_REPLY: ServerCommand = ServerCommand {
@@ -204,7 +204,7 @@ const CLIENT_REPLY: ServerCommand = ServerCommand {
         )],
         ..Spec::DEFAULT
     },
-    run: Run::Server(reply),
+    run: Action::Server(reply),
 };
 
 const CLIENT_SETINFO: ServerCommand = ServerCommand {
@@ -227,7 +227,7 @@ const CLIENT_SETINFO: ServerCommand = ServerCommand {
         )],
         ..Spec::DEFAULT
     },
-    run: Run::Server(setinfo),
+    run: Action::Server(setinfo),
 };
 
 const CLIENT_SETNAME: ServerCommand = ServerCommand {
@@ -243,7 +243,7 @@ const CLIENT_SETNAME: ServerCommand = ServerCommand {
         args: &[Arg::string("connection-name")],
         ..Spec::DEFAULT
     },
-    run: Run::Server(setname),
+    run: Action::Server(setname),
 };
 
 const HELP: &[(&str, &str)] = &[
@@ -317,7 +317,7 @@ fn capa(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
 }
 
 fn import_source(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
-    if args.is(2, "ON") && !call.session.server.config.flag(Param::ImportMode) {
+    if args.is(2, "ON") && !call.server.engine.config.flag(Param::ImportMode) {
         return Err(ServerError::new("ERR Server is not in import mode"));
     }
     switch(call, args, flag::IMPORT_SOURCE)

@@ -7,11 +7,10 @@ use std::sync::atomic::Ordering;
 
 use holdfast_commands::args::{Args, Cursor};
 use holdfast_commands::error::CmdError;
+use holdfast_engine::client::{Client, ClientClass, capability, flag, flags_text};
 use holdfast_resp::parse_i64;
 
 use super::ServerError;
-use super::client_list::flags_text;
-use crate::client::{Client, ClientClass, capability, flag};
 use crate::server::Server;
 
 /// What a filter looks at.
@@ -201,7 +200,7 @@ fn wanted<'a>(server: &Server, field: Field, word: &'a [u8]) -> Result<Wanted<'a
     match field {
         Field::Type => class(word).map(Wanted::Class),
         Field::User => {
-            if server.acl.users.get(word).is_none() {
+            if server.engine.acl.users.get(word).is_none() {
                 return Err(ServerError(format!("ERR No such user '{}'", text())));
             }
             Ok(Wanted::Text(word))
@@ -232,7 +231,7 @@ fn wanted<'a>(server: &Server, field: Field, word: &'a [u8]) -> Result<Wanted<'a
             Ok(Wanted::Text(word))
         }
         Field::Db => {
-            let last = i64::from(server.keyspace.databases()) - 1;
+            let last = i64::from(server.engine.keyspace.databases()) - 1;
             let db = parse_i64(word)
                 .ok_or_else(|| ServerError::new("ERR DB is not an integer or out of range"))?;
             if !(0..=last).contains(&db) {

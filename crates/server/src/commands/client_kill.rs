@@ -5,12 +5,12 @@ use std::sync::Arc;
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, Group, Spec};
+use holdfast_engine::blocking;
+use holdfast_engine::session::Flow;
 
 use super::client_filter::{Filter, Style};
 use super::{Call, ServerCommand, ServerError, ServerResult};
-use crate::blocking;
-use crate::registry::Run;
-use crate::session::Flow;
+use crate::commands::Action;
 
 /// The family.
 pub const COMMANDS: &[&ServerCommand] = &[&CLIENT_KILL];
@@ -58,7 +58,7 @@ const CLIENT_KILL: ServerCommand = ServerCommand {
         )],
         ..Spec::DEFAULT
     },
-    run: Run::Server(kill),
+    run: Action::Server(kill),
 };
 
 fn kill(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
@@ -71,7 +71,7 @@ fn kill(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             }
         };
     }
-    let server = Arc::clone(&call.session.server);
+    let server = Arc::clone(call.server);
     let filter = Filter::parse(&server, args, Style::Kill)?;
     let (killed, flow) = kill_all(call, &filter);
     call.w.reply.int(killed);
@@ -80,10 +80,10 @@ fn kill(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
 
 /// Ends the connections that match; how many they are, and whether the caller is among them.
 fn kill_all(call: &mut Call<'_, '_>, filter: &Filter<'_>) -> (i64, Flow) {
-    let server = Arc::clone(&call.session.server);
+    let server = Arc::clone(call.server);
     let me = call.session.client.id;
     let (mut killed, mut flow) = (0, Flow::Continue);
-    for client in server.clients.open() {
+    for client in server.engine.clients.open() {
         if !filter.matches(&client, me, call.w.steady_ms) {
             continue;
         }
@@ -96,7 +96,7 @@ fn kill_all(call: &mut Call<'_, '_>, filter: &Filter<'_>) -> (i64, Flow) {
         client.kill();
         // From now on nothing may be given to it, though its own thread may not have noticed yet.
         if let Some(waiter) = client.waiter() {
-            blocking::unblock(&server, call.locked.as_deref_mut(), &waiter, b"");
+            blocking::unblock(&server.engine, call.locked.as_deref_mut(), &waiter, b"");
         }
     }
     (killed, flow)

@@ -1,19 +1,17 @@
 //! CLIENT LIST and CLIENT INFO: <https://redis.io/commands/client-list>. One line for each connection, in the fields of
 //! Redis 7.2 and `capa` of Valkey.
 
-use std::fmt::Write;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, Group, Spec};
+use holdfast_engine::client::{Client, write_client_line};
+use holdfast_engine::session::Flow;
 
 use super::client_filter::{Filter, Style};
 use super::{Call, ServerCommand, ServerResult};
-use crate::client::{Client, flag};
-use crate::registry::{Registry, Run};
-use crate::session::Flow;
+use crate::commands::Action;
 
 /// The family.
 pub const COMMANDS: &[&ServerCommand] = &[&CLIENT_INFO, &CLIENT_LIST];
@@ -31,7 +29,7 @@ const CLIENT_INFO: ServerCommand = ServerCommand {
         tips: &["nondeterministic_output"],
         ..Spec::DEFAULT
     },
-    run: Run::Server(info),
+    run: Action::Server(info),
 };
 
 const CLIENT_LIST: ServerCommand = ServerCommand {
@@ -78,101 +76,33 @@ const CLIENT_LIST: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
-    run: Run::Server(list),
+    run: Action::Server(list),
 };
 
 fn info(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     let mut text = String::new();
-    row(&mut text, &call.session.client, call.w.steady_ms);
+    write_client_line(&mut text, &call.session.client, call.w.steady_ms);
     call.w.reply.verbatim("txt", text.as_bytes());
     Ok(Flow::Continue)
 }
 
 fn list(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
-    let server = Arc::clone(&call.session.server);
+    let server = Arc::clone(call.server);
     let filter = Filter::parse(&server, args, Style::List)?;
     let (me, steady_ms) = (call.session.client.id, call.w.steady_ms);
     let clients: Vec<Arc<Client>> = match &filter.ids {
-        None => server.clients.open().collect(),
+        None => server.engine.clients.open().collect(),
         // In the order asked for, each as often as asked for.
         Some(ids) => ids
             .iter()
-            .filter_map(|&id| server.clients.get(u64::try_from(id).ok()?))
+            .filter_map(|&id| server.engine.clients.get(u64::try_from(id).ok()?))
             .filter(|c| !c.is_killed())
             .collect(),
     };
     let mut text = String::new();
     for client in clients.iter().filter(|c| filter.matches(c, me, steady_ms)) {
-        row(&mut text, client, steady_ms);
+        write_client_line(&mut text, client, steady_ms);
     }
     call.w.reply.verbatim("txt", text.as_bytes());
     Ok(Flow::Continue)
-}
-
-/// A client's line, without its end.
-pub(crate) fn line(client: &Client, steady_ms: i64) -> String {
-    let mut text = String::new();
-    row(&mut text, client, steady_ms);
-    text.truncate(text.trim_end().len());
-    text
-}
-
-/// Appends a client's line. Connections share their worker's buffers, so those of an idle one are 0.
-fn row(text: &mut String, client: &Client, steady_ms: i64) {
-    let seconds = |since_ms: i64| (steady_ms - since_ms).max(0) / 1000;
-    let output = client.output.load(Relaxed) + client.mail_len();
-    let query_buffer = client.query_buffer.load(Relaxed);
-    let multi_mem = client.multi_mem.load(Relaxed);
-    let names = client.names.lock().clone();
-    let total = client.memory();
-    let written = writeln!(
-        text,
-        "id={} addr={} laddr={} fd={} name={} age={} idle={} flags={} db={} sub={} psub={} ssub={} multi={} watch={} \
-         qbuf={query_buffer} qbuf-free=0 argv-mem=0 multi-mem={multi_mem} rbs=0 rbp=0 obl=0 oll={} omem={output} \
-         tot-mem={total} events={} cmd={} user={} redir={} resp={} lib-name={} lib-ver={} capa={}",
-        client.id,
-        client.addr,
-        client.laddr,
-        client.fd,
-        names.name,
-        seconds(client.created_ms),
-        seconds(client.last_active_ms.load(Relaxed)),
-        flags_text(client),
-        client.db.load(Relaxed),
-        client.channels.load(Relaxed),
-        client.patterns.load(Relaxed),
-        client.shard_channels.load(Relaxed),
-        client.multi.load(Relaxed),
-        client.watched.load(Relaxed),
-        usize::from(output > 0),
-        if output > 0 { "rw" } else { "r" },
-        command(client),
-        names.user,
-        client.redirect_shown(),
-        client.resp.load(Relaxed),
-        names.lib_name,
-        names.lib_ver,
-        client.capabilities_text(),
-    );
-    debug_assert!(written.is_ok(), "writing to a String does not fail");
-}
-
-/// The letters of a client's flags, `N` if there are none.
-pub(super) fn flags_text(client: &Client) -> String {
-    let mut bits = client.flags.load(Relaxed);
-    if client.is_dirty() {
-        bits |= flag::DIRTY_CAS;
-    }
-    let letters: String = flag::LETTERS
-        .iter()
-        .filter(|(bit, _)| bits & bit != 0)
-        .map(|(_, letter)| letter)
-        .collect();
-    if letters.is_empty() { "N".into() } else { letters }
-}
-
-fn command(client: &Client) -> &'static str {
-    Registry::get()
-        .by_id(client.last_command.load(Relaxed))
-        .map_or("NULL", |entry| entry.spec.name)
 }

@@ -6,13 +6,12 @@ use holdfast_commands::args::Args;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, Group, Spec};
+use holdfast_engine::session::Flow;
+use holdfast_engine::{PauseMode, blocking};
 use holdfast_resp::{Reply, parse_i64};
 
 use super::{Call, ServerCommand, ServerError, ServerResult, wrong_subcommand};
-use crate::blocking;
-use crate::registry::Run;
-use crate::server::PauseMode;
-use crate::session::Flow;
+use crate::commands::Action;
 
 /// The family.
 pub const COMMANDS: &[&ServerCommand] = &[&CLIENT_PAUSE, &CLIENT_UNBLOCK, &CLIENT_UNPAUSE];
@@ -35,7 +34,7 @@ const CLIENT_PAUSE: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
-    run: Run::Server(pause),
+    run: Action::Server(pause),
 };
 
 const CLIENT_UNBLOCK: ServerCommand = ServerCommand {
@@ -58,7 +57,7 @@ const CLIENT_UNBLOCK: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
-    run: Run::Server(unblock),
+    run: Action::Server(unblock),
 };
 
 const CLIENT_UNPAUSE: ServerCommand = ServerCommand {
@@ -73,8 +72,8 @@ const CLIENT_UNPAUSE: ServerCommand = ServerCommand {
         complexity: "O(N), N: paused clients",
         ..Spec::DEFAULT
     },
-    run: Run::Server(|call, _| {
-        call.session.server.unpause();
+    run: Action::Server(|call, _| {
+        call.server.engine.unpause();
         call.ok()
     }),
 };
@@ -94,7 +93,7 @@ fn pause(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     }
     let until = call.w.steady_ms.checked_add(ms);
     let until = until.ok_or_else(|| ServerError::new("ERR timeout is out of range"))?;
-    call.session.server.pause(until, mode);
+    call.server.engine.pause(until, mode);
     call.ok()
 }
 
@@ -111,8 +110,10 @@ fn unblock(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         _ => return Err(wrong_subcommand(call.entry, args)),
     };
     let id = args.int(2)?;
-    let server = Arc::clone(&call.session.server);
-    let client = u64::try_from(id).ok().and_then(|id| server.clients.get(id));
+    let server = Arc::clone(call.server);
+    let client = u64::try_from(id)
+        .ok()
+        .and_then(|id| server.engine.clients.get(id));
     let waiter = client.and_then(|client| client.waiter());
     let done = waiter.is_some_and(|waiter| {
         let text = if with_error {
@@ -122,7 +123,7 @@ fn unblock(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         } else {
             blocking::timeout_reply(&waiter)
         };
-        blocking::unblock(&server, call.locked.as_deref_mut(), &waiter, &text)
+        blocking::unblock(&server.engine, call.locked.as_deref_mut(), &waiter, &text)
     });
     call.w.reply.int(i64::from(done));
     Ok(Flow::Continue)

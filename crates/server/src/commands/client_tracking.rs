@@ -5,13 +5,13 @@ use holdfast_commands::args::Args;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, Group, Spec};
+use holdfast_engine::client::flag;
+use holdfast_engine::session::Flow;
+use holdfast_engine::tracking::{Collision, Options};
 use holdfast_resp::parse_i64;
 
 use super::{Call, ServerCommand, ServerError, ServerResult};
-use crate::client::flag;
-use crate::registry::Run;
-use crate::session::Flow;
-use crate::tracking::{Collision, Options};
+use crate::commands::Action;
 
 /// The family.
 pub const COMMANDS: &[&ServerCommand] = &[
@@ -37,7 +37,7 @@ const CLIENT_CACHING: ServerCommand = ServerCommand {
         )],
         ..Spec::DEFAULT
     },
-    run: Run::Server(caching),
+    run: Action::Server(caching),
 };
 
 const CLIENT_GETREDIR: ServerCommand = ServerCommand {
@@ -52,7 +52,7 @@ const CLIENT_GETREDIR: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
-    run: Run::Server(|call, _| {
+    run: Action::Server(|call, _| {
         let id = call.session.client.redirect_shown();
         call.w.reply.int(id);
         Ok(Flow::Continue)
@@ -80,7 +80,7 @@ const CLIENT_TRACKING: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
-    run: Run::Server(tracking),
+    run: Action::Server(tracking),
 };
 
 const CLIENT_TRACKINGINFO: ServerCommand = ServerCommand {
@@ -95,7 +95,7 @@ const CLIENT_TRACKINGINFO: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
-    run: Run::Server(trackinginfo),
+    run: Action::Server(trackinginfo),
 };
 
 fn caching(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
@@ -130,11 +130,11 @@ fn tracking(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     if on {
         check(call, options, &prefixes)?;
         session
-            .server
+            .engine
             .tracking
             .enable(&session.client, options, &prefixes);
     } else {
-        session.server.tracking.disable(&session.client);
+        session.engine.tracking.disable(&session.client);
     }
     call.session.tracks = on;
     // Inside EXEC what is read next is tracked already.
@@ -154,7 +154,7 @@ fn parse<'a>(call: &Call<'_, '_>, args: Args<'a>) -> Result<(Options, Vec<&'a [u
                 ));
             }
             let id = parse_i64(rest.word()?).ok_or(CmdError::NotInteger)?;
-            let clients = &call.session.server.clients;
+            let clients = &call.server.engine.clients;
             let target = u64::try_from(id).ok().and_then(|id| clients.get(id));
             options.redirect = target
                 .filter(|c| !c.is_killed())
@@ -207,7 +207,7 @@ fn check(call: &Call<'_, '_>, options: Options, prefixes: &[&[u8]]) -> Result<()
         ));
     }
     if options.bcast {
-        let tracking = &call.session.server.tracking;
+        let tracking = &call.server.engine.tracking;
         tracking.check_prefixes(client, prefixes).map_err(collision)?;
     }
     Ok(())
@@ -243,7 +243,7 @@ fn trackinginfo(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     .into_iter()
     .filter_map(|(on, word)| on.then_some(word))
     .collect();
-    let prefixes = call.session.server.tracking.prefixes_of(client);
+    let prefixes = call.server.engine.tracking.prefixes_of(client);
     let redirect = client.redirect_shown();
     let reply = &mut call.w.reply;
     reply.map(3);

@@ -14,20 +14,19 @@
 
 use std::sync::{Arc, OnceLock};
 
-use holdfast_commands::ScanOptions;
 use holdfast_commands::args::Args;
-use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, Group as Family, KeySpec, Spec};
+use holdfast_commands::{ScanOptions, flags};
 use holdfast_consensus::SLOTS;
 use holdfast_consensus::state::{Route, View};
+use holdfast_engine::routing::check;
+use holdfast_engine::session::Flow;
 use holdfast_resp::Reply;
 use holdfast_storage::keyspace::{Keyspace, Locked};
 use holdfast_storage::slot::key_slot;
 
 use super::{Call, ServerCommand, ServerError, ServerResult};
-use crate::cluster::check;
-use crate::registry::Run;
-use crate::session::Flow;
+use crate::commands::Action;
 
 /// The command.
 pub const COMMANDS: &[&ServerCommand] = &[&CLUSTERSCAN];
@@ -53,7 +52,7 @@ const CLUSTERSCAN: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
-    run: Run::Server(scan),
+    run: Action::Server(scan),
 };
 
 /// Where a walk is.
@@ -155,7 +154,7 @@ fn fingerprint(keyspace: &Keyspace) -> u64 {
 }
 
 fn scan(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
-    let server = Arc::clone(&call.session.server);
+    let server = Arc::clone(call.server);
     let Some(cluster) = server.cluster.get() else {
         return Err(ServerError::new("ERR This instance has cluster support disabled"));
     };
@@ -180,12 +179,12 @@ fn scan(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let (entry, frame) = (call.entry, args.frame());
     let mut keys = Reply::new(Vec::new(), call.w.reply.proto());
     let mut walk = Walk {
-        keyspace: &server.keyspace,
+        keyspace: &server.engine.keyspace,
         options: &options,
         db: call.session.db as usize,
         now_ms: call.w.now_ms,
         alone: slot.is_some(),
-        mine: fingerprint(&server.keyspace),
+        mine: fingerprint(&server.engine.keyspace),
         at: cursor,
         found: 0,
         steps: options.count.saturating_mul(10),
@@ -198,10 +197,10 @@ fn scan(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         walk.visit(&cluster.view(), locked, &mut keys)
     };
     let next = loop {
-        let shard = server.keyspace.shard_of(walk.at.slot + walk.at.step);
+        let shard = server.engine.keyspace.shard_of(walk.at.slot + walk.at.step);
         let visited = match call.locked.as_deref_mut() {
             Some(locked) => visit(&mut walk, locked),
-            None => visit(&mut walk, &mut server.keyspace.lock_one(shard)),
+            None => visit(&mut walk, &mut server.engine.keyspace.lock_one(shard)),
         };
         match visited {
             Ok(Visited::More) => {}
@@ -213,7 +212,7 @@ fn scan(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     };
     let next = next.map_or_else(|| "0".to_owned(), |next| next.print());
     let found = walk.found;
-    call.w.saw(server.log.changed_to());
+    call.w.saw(server.engine.log.changed_to());
     answer(call, &next, found, keys.as_bytes());
     Ok(Flow::Continue)
 }

@@ -5,10 +5,11 @@ use std::sync::OnceLock;
 use holdfast_commands::flags;
 use holdfast_commands::introspect::command::{Catalogue, HELP};
 use holdfast_commands::spec::{Arg, Group, Spec};
+use holdfast_engine::registry::Registry;
+use holdfast_engine::session::Flow;
 
 use super::ServerCommand;
-use crate::registry::{Registry, Run};
-use crate::session::Flow;
+use crate::commands::Action;
 
 /// The family.
 pub const COMMANDS: &[&ServerCommand] = &[
@@ -35,7 +36,7 @@ const COMMAND: ServerCommand = ServerCommand {
         tips: &["nondeterministic_output_order"],
         ..Spec::DEFAULT
     },
-    run: Run::Server(|call, _| {
+    run: Action::Server(|call, _| {
         catalogue().all(&mut call.w.reply);
         Ok(Flow::Continue)
     }),
@@ -53,7 +54,7 @@ const COMMAND_COUNT: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
-    run: Run::Server(|call, _| {
+    run: Action::Server(|call, _| {
         catalogue().count(&mut call.w.reply);
         Ok(Flow::Continue)
     }),
@@ -73,7 +74,7 @@ const COMMAND_DOCS: ServerCommand = ServerCommand {
         args: &[Arg::string("command-name").opt().multi()],
         ..Spec::DEFAULT
     },
-    run: Run::Server(|call, args| {
+    run: Action::Server(|call, args| {
         catalogue().docs(&mut call.w.reply, &args.frame());
         Ok(Flow::Continue)
     }),
@@ -91,7 +92,7 @@ const COMMAND_GETKEYS: ServerCommand = ServerCommand {
         complexity: "O(N), N: arguments of the command",
         ..Spec::DEFAULT
     },
-    run: Run::Server(|call, args| {
+    run: Action::Server(|call, args| {
         catalogue().keys(&mut call.w.reply, &args.frame(), false);
         Ok(Flow::Continue)
     }),
@@ -109,7 +110,7 @@ const COMMAND_GETKEYSANDFLAGS: ServerCommand = ServerCommand {
         complexity: "O(N), N: arguments of the command",
         ..Spec::DEFAULT
     },
-    run: Run::Server(|call, args| {
+    run: Action::Server(|call, args| {
         catalogue().keys(&mut call.w.reply, &args.frame(), true);
         Ok(Flow::Continue)
     }),
@@ -127,7 +128,7 @@ const COMMAND_HELP: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
-    run: Run::Server(|call, _| {
+    run: Action::Server(|call, _| {
         call.w.reply.array(HELP.len());
         HELP.iter().for_each(|line| call.w.reply.simple(line));
         Ok(Flow::Continue)
@@ -148,7 +149,7 @@ const COMMAND_INFO: ServerCommand = ServerCommand {
         args: &[Arg::string("command-name").opt().multi()],
         ..Spec::DEFAULT
     },
-    run: Run::Server(|call, args| {
+    run: Action::Server(|call, args| {
         catalogue().info(&mut call.w.reply, &args.frame());
         Ok(Flow::Continue)
     }),
@@ -177,7 +178,7 @@ const COMMAND_LIST: ServerCommand = ServerCommand {
         .opt()],
         ..Spec::DEFAULT
     },
-    run: Run::Server(|call, args| {
+    run: Action::Server(|call, args| {
         catalogue().list(&mut call.w.reply, &args.frame());
         Ok(Flow::Continue)
     }),

@@ -3,12 +3,12 @@
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, Group, Spec};
+use holdfast_engine::observe::command_log::{CommandLog, LogKind};
+use holdfast_engine::session::Flow;
 
 use super::slowlog::{count, write};
 use super::{Call, ServerCommand, ServerError, help};
-use crate::observe::command_log::{CommandLog, LogKind};
-use crate::registry::Run;
-use crate::session::Flow;
+use crate::commands::Action;
 
 /// The family.
 pub const COMMANDS: &[&ServerCommand] = &[
@@ -38,7 +38,7 @@ const COMMANDLOG: ServerCommand = ServerCommand {
         complexity: "Depends on the subcommand",
         ..Spec::DEFAULT
     },
-    run: Run::Container,
+    run: Action::Container,
 };
 
 const COMMANDLOG_GET: ServerCommand = ServerCommand {
@@ -54,7 +54,7 @@ const COMMANDLOG_GET: ServerCommand = ServerCommand {
         args: &[Arg::integer("count"), TYPE],
         ..Spec::DEFAULT
     },
-    run: Run::Server(|call, args| {
+    run: Action::Server(|call, args| {
         let count = count(args.get(2))?;
         let entries = log(call, args, 3)?.newest(count);
         write(&mut call.w.reply, &entries);
@@ -73,7 +73,7 @@ const COMMANDLOG_HELP: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
-    run: Run::Server(|call, _| {
+    run: Action::Server(|call, _| {
         help(
             call,
             "COMMANDLOG",
@@ -109,7 +109,7 @@ const COMMANDLOG_LEN: ServerCommand = ServerCommand {
         args: &[TYPE],
         ..Spec::DEFAULT
     },
-    run: Run::Server(|call, args| {
+    run: Action::Server(|call, args| {
         let len = log(call, args, 2)?.len();
         call.w.reply.int(len as i64);
         Ok(Flow::Continue)
@@ -129,7 +129,7 @@ const COMMANDLOG_RESET: ServerCommand = ServerCommand {
         args: &[TYPE],
         ..Spec::DEFAULT
     },
-    run: Run::Server(|call, args| {
+    run: Action::Server(|call, args| {
         log(call, args, 2)?.clear();
         call.ok()
     }),
@@ -142,7 +142,7 @@ fn log<'s>(call: &'s Call<'_, '_>, args: Args<'_>, at: usize) -> Result<&'s Comm
         ("large-reply", LogKind::LargeReply),
     ];
     match kinds.iter().find(|(name, _)| args.is(at, name)) {
-        Some((_, kind)) => Ok(call.session.server.observe.logs.of(*kind)),
+        Some((_, kind)) => Ok(call.server.engine.observe.logs.of(*kind)),
         None => Err(ServerError::new(
             "ERR type should be one of the following: slow, large-request, large-reply",
         )),

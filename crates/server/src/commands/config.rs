@@ -4,20 +4,19 @@
 use std::sync::Arc;
 
 use holdfast_acl::Account;
+use holdfast_cluster::wide::settings;
 use holdfast_commands::args::Args;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, Group, Spec};
+use holdfast_config::{LogLevel, Param, SetError, UserLine};
+use holdfast_engine::logging;
+use holdfast_engine::session::Flow;
+use holdfast_persistence::encryption;
 
 use super::{Call, ServerCommand, ServerError, ServerResult, agreed, help};
-use crate::cluster::wide::settings;
-use crate::config::{LogLevel, Param, SetError, UserLine};
-use crate::encryption;
-use crate::logging;
-use crate::net;
-use crate::registry::Run;
+use crate::commands::Action;
 use crate::server::Server;
-use crate::session::Flow;
 use crate::startup;
 
 /// Bytes of backlog below which `repl-backlog-size` is raised, as Redis does.
@@ -43,7 +42,7 @@ const CONFIG: ServerCommand = ServerCommand {
         complexity: "Depends on the subcommand",
         ..Spec::DEFAULT
     },
-    run: Run::Container,
+    run: Action::Container,
 };
 
 const CONFIG_GET: ServerCommand = ServerCommand {
@@ -58,7 +57,7 @@ const CONFIG_GET: ServerCommand = ServerCommand {
         args: &[Arg::block("parameter", &[Arg::string("parameter")]).multi()],
         ..Spec::DEFAULT
     },
-    run: Run::Server(get),
+    run: Action::Server(get),
 };
 
 const CONFIG_SET: ServerCommand = ServerCommand {
@@ -78,7 +77,7 @@ const CONFIG_SET: ServerCommand = ServerCommand {
         .multi()],
         ..Spec::DEFAULT
     },
-    run: Run::Server(set),
+    run: Action::Server(set),
 };
 
 const CONFIG_REWRITE: ServerCommand = ServerCommand {
@@ -92,7 +91,7 @@ const CONFIG_REWRITE: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
-    run: Run::Server(rewrite),
+    run: Action::Server(rewrite),
 };
 
 const CONFIG_RESETSTAT: ServerCommand = ServerCommand {
@@ -106,8 +105,8 @@ const CONFIG_RESETSTAT: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
-    run: Run::Server(|call, _| {
-        call.session.server.reset_stats();
+    run: Action::Server(|call, _| {
+        call.server.reset_stats();
         call.ok()
     }),
 };
@@ -123,7 +122,7 @@ const CONFIG_HELP: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
-    run: Run::Server(|call, _| {
+    run: Action::Server(|call, _| {
         help(
             call,
             "CONFIG",
@@ -142,7 +141,7 @@ const CONFIG_HELP: ServerCommand = ServerCommand {
 
 fn get(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let patterns: Vec<&[u8]> = args.from(2).collect();
-    let found = call.session.server.config.get(&patterns);
+    let found = call.server.engine.config.get(&patterns);
     call.w.reply.map(found.len());
     for (name, value) in found {
         call.w.reply.bulk(&name);
@@ -156,7 +155,7 @@ fn set(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         return Err(CmdError::Syntax.into());
     }
     let pairs: Vec<(&[u8], &[u8])> = args.pairs(2).collect();
-    let server = Arc::clone(&call.session.server);
+    let server = Arc::clone(call.server);
     let local = call.session.client.is_local();
     let concerns_all = |name: &[u8]| settings::find(name).is_some();
     let password = |name: &[u8]| Param::find(name) == Some(Param::Requirepass);
@@ -164,7 +163,11 @@ fn set(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         && pairs.iter().any(|(name, _)| concerns_all(name) || password(name))
         && agreed::applies(call)?
     {
-        server.config.check(&pairs, local).map_err(ServerError::new)?;
+        server
+            .engine
+            .config
+            .check(&pairs, local)
+            .map_err(ServerError::new)?;
         let (wide, own): (Vec<_>, Vec<_>) = pairs.iter().copied().partition(|(name, _)| concerns_all(name));
         set_here(&server, &own, local, true)?;
         call.w.refresh();
@@ -191,6 +194,7 @@ fn set_here(
     let before = values_of(server, pairs);
     let set = |pairs: &[(&[u8], &[u8])]| -> Result<(), ServerError> {
         let changed = server
+            .engine
             .config
             .set_and_apply(pairs, local, |changed| apply_fallible(server, changed, may_cut));
         for param in changed.map_err(ServerError::new)? {
@@ -202,7 +206,7 @@ fn set_here(
     // Not under the lock of the configuration (see there), nor inside EXEC, whose locks the cut may need.
     if may_cut
         && !before.is_empty()
-        && let Err(reason) = server.aof.wait_for_begin()
+        && let Err(reason) = server.persistence.aof.wait_for_begin()
     {
         let before: Vec<_> = before.iter().map(|(name, value)| (*name, &**value)).collect();
         let _what_was_right_before = set(&before);
@@ -219,32 +223,34 @@ fn values_of<'n>(server: &Server, pairs: &[(&'n [u8], &[u8])]) -> Vec<(&'n [u8],
     if params.iter().all(|(_, param)| *param != Param::Appendonly) {
         return Vec::new();
     }
-    let value = |(name, param)| (name, server.config.text(param));
+    let value = |(name, param)| (name, server.engine.config.text(param));
     params.into_iter().map(value).collect()
-}
-
-/// Sets a directive that all nodes have agreed on.
-///
-/// # Errors
-/// This version does not know the directive, or not this value.
-pub(crate) fn set_agreed(server: &Arc<Server>, name: &[u8], value: &[u8]) -> Result<(), String> {
-    set_here(server, &[(name, value)], true, false).map_err(|error| error.0)
 }
 
 /// What can fail: then nothing is changed.
 fn apply_fallible(server: &Arc<Server>, changed: &[Param], may_cut: bool) -> Result<(), (Param, String)> {
     for &param in changed {
         match param {
-            Param::Maxclients => startup::allow_clients(&server.config).map_err(|e| (param, e))?,
+            Param::Maxclients => startup::allow_clients(&server.engine.config).map_err(|e| (param, e))?,
             Param::Dir => enter_dir(server).map_err(|e| (param, e))?,
-            Param::Appendonly => server.aof.apply_wanted(server, may_cut).map_err(|e| (param, e))?,
-            Param::EncryptionKeyFile => encryption::read_keys(server).map_err(|e| (param, e.to_string()))?,
-            tls if net::tls::concerns(tls) => {
-                server.tls.configure(&server.config).map_err(|error| {
-                    tracing::warn!("{error}");
-                    let text = "Unable to update TLS configuration. Check server logs.";
-                    (param, text.to_owned())
-                })?;
+            Param::Appendonly => server
+                .persistence
+                .aof
+                .apply_wanted(&server.persistence, may_cut)
+                .map_err(|e| (param, e))?,
+            Param::EncryptionKeyFile => {
+                encryption::read_keys(&server.persistence).map_err(|e| (param, e.to_string()))?
+            }
+            tls if holdfast_wire::tls::concerns(tls) => {
+                server
+                    .engine
+                    .tls
+                    .configure(&server.engine.config)
+                    .map_err(|error| {
+                        tracing::warn!("{error}");
+                        let text = "Unable to update TLS configuration. Check server logs.";
+                        (param, text.to_owned())
+                    })?;
                 if param == Param::TlsPort {
                     rebind(server, param)?;
                 }
@@ -258,11 +264,11 @@ fn apply_fallible(server: &Arc<Server>, changed: &[Param], may_cut: bool) -> Res
 
 /// Files are made in the new directory from now on. Those of the append-only file belong together.
 fn enter_dir(server: &Server) -> Result<(), String> {
-    if server.config.flag(Param::Appendonly) {
+    if server.engine.config.flag(Param::Appendonly) {
         return Err("the append only file is in the old directory: turn it off first".to_owned());
     }
-    std::env::set_current_dir(server.config.dir()).map_err(|e| e.to_string())?;
-    server.saving.neighbours.enter(&server.config);
+    std::env::set_current_dir(server.engine.config.dir()).map_err(|e| e.to_string())?;
+    server.persistence.saving.neighbours.enter(&server.engine.config);
     Ok(())
 }
 
@@ -280,56 +286,67 @@ fn rebind(server: &Server, param: Param) -> Result<(), (Param, String)> {
 /// What cannot fail. Workers read sizes and limits by themselves when the configuration's version changes.
 fn apply(server: &Server, param: Param) {
     match param {
-        Param::Loglevel => logging::set_level(LogLevel::from_code(server.config.int(param))),
+        Param::Loglevel => logging::set_level(LogLevel::from_code(server.engine.config.int(param))),
         Param::ClientOutputBufferLimit => {
-            for client in server.clients.all() {
-                server.apply_output_limit(&client);
+            for client in server.engine.clients.all() {
+                server.engine.apply_output_limit(&client);
             }
         }
         Param::MaxmemoryClients | Param::Maxmemory => {
-            let config = &server.config;
+            let config = &server.engine.config;
             let (setting, maxmemory) = (config.int(Param::MaxmemoryClients), config.int(Param::Maxmemory));
-            server.client_memory.set_limit(setting, maxmemory as u64);
-            server.client_memory.note_all(&server.clients);
+            server.engine.client_memory.set_limit(setting, maxmemory as u64);
+            server.engine.client_memory.note_all(&server.engine.clients);
         }
         Param::ReplBacklogSize => {
-            if server.config.int(param) < LEAST_BACKLOG
+            if server.engine.config.int(param) < LEAST_BACKLOG
                 && let Err(error) = server
+                    .engine
                     .config
                     .store(param, &[LEAST_BACKLOG.to_string().as_bytes()])
             {
                 tracing::warn!(%error, "repl-backlog-size is not raised");
             }
-            server.replication.primary.resize_backlog(server);
+            server.replication.primary.resize_backlog(&server.replication);
         }
         Param::MinReplicasToWrite | Param::MinReplicasMaxLag => {
-            server.replication.primary.refresh_good(server);
+            server.replication.primary.refresh_good(&server.replication);
         }
-        Param::Appendfsync => server.aof.apply_policy(server),
-        Param::KeyLoadDelay => server.loading.set_key_delay(server.config.int(param)),
-        Param::Requirepass => server.acl.apply_requirepass(&server.config),
+        Param::Appendfsync => server.persistence.aof.apply_policy(&server.persistence),
+        Param::KeyLoadDelay => server
+            .persistence
+            .loading
+            .set_key_delay(server.engine.config.int(param)),
+        Param::Requirepass => server.engine.acl.apply_requirepass(&server.engine.config),
         Param::AcllogMaxLen => {
-            let most = usize::try_from(server.config.int(param)).unwrap_or(0);
-            server.acl.log.lock().trim(most);
+            let most = usize::try_from(server.engine.config.int(param)).unwrap_or(0);
+            server.engine.acl.log.lock().trim(most);
         }
         _ => {} // read where it is used
     }
 }
 
 fn rewrite(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
-    let server = &call.session.server;
+    let server = call.server;
     // Users that have a file of their own stay there.
-    let users: Option<Vec<UserLine>> = server.config.aclfile().is_none().then(|| {
+    let users: Option<Vec<UserLine>> = server.engine.config.aclfile().is_none().then(|| {
         let line = |account: &Arc<Account>| UserLine {
             name: account.name().to_vec(),
             rules: account.user().text(),
         };
-        server.acl.users.all().iter().map(line).collect()
+        server.engine.acl.users.all().iter().map(line).collect()
     });
     server
+        .engine
         .config
         .rewrite(users.as_deref())
         .map_err(ServerError::new)?;
     tracing::info!("CONFIG REWRITE executed with success.");
     call.ok()
+}
+
+impl holdfast_cluster::ApplySetting for Server {
+    fn apply(self: Arc<Self>, name: &[u8], value: &[u8]) -> Result<(), String> {
+        set_here(&self, &[(name, value)], true, false).map_err(|error| error.0)
+    }
 }

@@ -4,11 +4,11 @@ use holdfast_commands::args::Args;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, Group, Spec};
+use holdfast_engine::session::Flow;
 use holdfast_resp::Proto;
 
 use super::{Call, ServerCommand, ServerError, ServerResult};
-use crate::registry::Run;
-use crate::session::Flow;
+use crate::commands::Action;
 
 /// The family.
 pub const COMMANDS: &[&ServerCommand] = &[&PING, &ECHO, &SELECT];
@@ -26,7 +26,7 @@ const PING: ServerCommand = ServerCommand {
         args: &[Arg::string("message").opt()],
         ..Spec::DEFAULT
     },
-    run: Run::Server(ping),
+    run: Action::Server(ping),
 };
 
 const ECHO: ServerCommand = ServerCommand {
@@ -41,7 +41,7 @@ const ECHO: ServerCommand = ServerCommand {
         args: &[Arg::string("message")],
         ..Spec::DEFAULT
     },
-    run: Run::Server(echo),
+    run: Action::Server(echo),
 };
 
 const SELECT: ServerCommand = ServerCommand {
@@ -56,7 +56,7 @@ const SELECT: ServerCommand = ServerCommand {
         args: &[Arg::integer("index")],
         ..Spec::DEFAULT
     },
-    run: Run::Server(select),
+    run: Action::Server(select),
 };
 
 fn ping(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
@@ -90,8 +90,8 @@ fn select(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             "ERR value is out of range, value must between -2147483648 and 2147483647",
         ));
     }
-    let databases = call.session.server.keyspace.databases();
-    if db != 0 && databases == 1 && call.session.server.cluster.get().is_some() {
+    let databases = call.server.engine.keyspace.databases();
+    if db != 0 && databases == 1 && call.server.cluster.get().is_some() {
         return Err(ServerError::new("ERR SELECT is not allowed in cluster mode"));
     }
     if !(0..i64::from(databases)).contains(&db) {

@@ -7,11 +7,11 @@ use holdfast_commands::args::Args;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, Group, Spec};
+use holdfast_config::Param;
+use holdfast_replication::failover::{self, Wish};
 
 use super::{Call, ServerCommand, ServerError, ServerResult};
-use crate::config::Param;
-use crate::registry::Run;
-use crate::replication::failover::{self, Wish};
+use crate::commands::Action;
 
 /// The family.
 pub const COMMANDS: &[&ServerCommand] = &[&FAILOVER];
@@ -41,12 +41,12 @@ const FAILOVER: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
-    run: Run::Server(failover),
+    run: Action::Server(failover),
 };
 
 fn failover(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
-    let server = Arc::clone(&call.session.server);
-    if server.config.flag(Param::ClusterEnabled) {
+    let server = Arc::clone(call.server);
+    if server.engine.config.flag(Param::ClusterEnabled) {
         return Err(ServerError::new(
             "ERR FAILOVER not allowed in cluster mode. Use CLUSTER FAILOVER command instead.",
         ));
@@ -83,9 +83,9 @@ fn failover(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         ));
     }
     let done = if abort {
-        failover::abort(&server)
+        failover::abort(&server.replication)
     } else {
-        failover::begin(&server, wish)
+        failover::begin(&server.replication, wish)
     };
     done.map_err(ServerError::new)?;
     call.ok()

@@ -6,14 +6,14 @@ use holdfast_commands::args::{Args, Cursor};
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, Group, Spec};
+use holdfast_config::Param;
+use holdfast_engine::observe::cpu_ms;
+use holdfast_engine::observe::hot_keys::{MOST, Report, Request};
+use holdfast_engine::session::Flow;
 use holdfast_resp::Reply;
 
 use super::{Call, ServerCommand, ServerError, ServerResult, help};
-use crate::config::Param;
-use crate::observe::cpu_ms;
-use crate::observe::hot_keys::{MOST, Report, Request};
-use crate::registry::Run;
-use crate::session::Flow;
+use crate::commands::Action;
 
 /// The family.
 pub const COMMANDS: &[&ServerCommand] = &[
@@ -35,7 +35,7 @@ const HOTKEYS: ServerCommand = ServerCommand {
         complexity: "Depends on the subcommand",
         ..Spec::DEFAULT
     },
-    run: Run::Container,
+    run: Action::Container,
 };
 
 const HOTKEYS_GET: ServerCommand = ServerCommand {
@@ -49,7 +49,7 @@ const HOTKEYS_GET: ServerCommand = ServerCommand {
         complexity: "O(K), K: keys that were asked for",
         ..Spec::DEFAULT
     },
-    run: Run::Server(get),
+    run: Action::Server(get),
 };
 
 const HOTKEYS_HELP: ServerCommand = ServerCommand {
@@ -63,7 +63,7 @@ const HOTKEYS_HELP: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
-    run: Run::Server(|call, _| {
+    run: Action::Server(|call, _| {
         help(
             call,
             "HOTKEYS",
@@ -91,8 +91,8 @@ const HOTKEYS_RESET: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
-    run: Run::Server(|call, _| {
-        if !call.session.server.observe.hot_keys.reset(cpu_ms()) {
+    run: Action::Server(|call, _| {
+        if !call.server.engine.observe.hot_keys.reset(cpu_ms()) {
             return Err(ServerError::new(
                 "ERR hotkeys tracking is in progress, stop it first",
             ));
@@ -129,7 +129,7 @@ const HOTKEYS_START: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
-    run: Run::Server(start),
+    run: Action::Server(start),
 };
 
 const HOTKEYS_STOP: ServerCommand = ServerCommand {
@@ -143,8 +143,8 @@ const HOTKEYS_STOP: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
-    run: Run::Server(|call, _| {
-        let observe = &call.session.server.observe;
+    run: Action::Server(|call, _| {
+        let observe = &call.server.engine.observe;
         if !observe.hot_keys.stop(cpu_ms()) {
             return Err(ServerError::new("ERR hotkeys tracking is not in progress"));
         }
@@ -162,14 +162,19 @@ const SLOTS: u64 = 16384;
 
 fn start(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let request = parse(args)?;
-    let server = &call.session.server;
-    if !request.slots.is_empty() && !server.config.flag(Param::ClusterEnabled) {
+    let server = call.server;
+    if !request.slots.is_empty() && !server.engine.config.flag(Param::ClusterEnabled) {
         return Err(ServerError::new("ERR SLOTS cannot be used without cluster mode"));
     }
-    if !server.observe.hot_keys.start(request, call.w.now_ms, cpu_ms()) {
+    if !server
+        .engine
+        .observe
+        .hot_keys
+        .start(request, call.w.now_ms, cpu_ms())
+    {
         return Err(ServerError::new("ERR hotkeys tracking is in progress already"));
     }
-    server.observe.changed();
+    server.engine.observe.changed();
     call.w.refresh();
     call.ok()
 }
@@ -232,7 +237,7 @@ fn number(words: &mut Cursor<'_>, what: &str, least: u64, most: u64) -> Result<u
 }
 
 fn get(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
-    match call.session.server.observe.hot_keys.report(cpu_ms()) {
+    match call.server.engine.observe.hot_keys.report(cpu_ms()) {
         None => call.w.reply.null(),
         Some(report) => write(&mut call.w.reply, &report),
     }
@@ -326,7 +331,7 @@ fn write(reply: &mut Reply, report: &Report) {
 
 #[cfg(test)]
 mod tests {
-    use crate::session::tests::Desk;
+    use crate::tests::Desk;
 
     #[test]
     fn a_tracking_from_start_to_reset() {
@@ -378,7 +383,7 @@ mod tests {
                 "{words}: {reply}"
             );
         }
-        assert!(!desk.server.observe.hot_keys.is_running());
+        assert!(!desk.server.engine.observe.hot_keys.is_running());
     }
 
     #[test]
@@ -391,6 +396,7 @@ mod tests {
         );
         let cost = desk
             .server
+            .engine
             .observe
             .slot_stats
             .of(holdfast_storage::slot::key_slot(b"k"));
@@ -399,6 +405,7 @@ mod tests {
         desk.run(&mut s, "CONFIG RESETSTAT");
         let cost = desk
             .server
+            .engine
             .observe
             .slot_stats
             .of(holdfast_storage::slot::key_slot(b"k"));

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, Group, Spec};
+use holdfast_engine::session::Flow;
 
 use super::{Call, ServerCommand, ServerResult};
+use crate::commands::Action;
 use crate::info::{Snapshot, text};
-use crate::registry::Run;
-use crate::session::Flow;
 
 /// The family.
 pub const COMMANDS: &[&ServerCommand] = &[&INFO];
@@ -32,12 +32,12 @@ const INFO: ServerCommand = ServerCommand {
         args: &[Arg::string("section").opt().multi()],
         ..Spec::DEFAULT
     },
-    run: Run::Server(info),
+    run: Action::Server(info),
 };
 
 fn info(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let wanted: Vec<&[u8]> = args.from(1).collect();
-    let server = Arc::clone(&call.session.server);
+    let server = Arc::clone(call.server);
     let snapshot = Snapshot::take(&server, call.w, call.locked.as_deref_mut());
     call.w.reply.verbatim("txt", text(&snapshot, &wanted).as_bytes());
     Ok(Flow::Continue)

@@ -7,14 +7,15 @@ use std::sync::Arc;
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, Group, Spec};
+use holdfast_config::Param;
+use holdfast_engine::observe::histogram::Distribution;
+use holdfast_engine::observe::latency::Event;
+use holdfast_engine::registry::{Entry, Registry};
+use holdfast_engine::session::Flow;
 
 use super::latency_report::{advise, graph};
 use super::{Call, ServerCommand, ServerError, ServerResult, help};
-use crate::config::Param;
-use crate::observe::histogram::Distribution;
-use crate::observe::latency::Event;
-use crate::registry::{Entry, Registry, Run};
-use crate::session::Flow;
+use crate::commands::Action;
 
 /// The family.
 pub const COMMANDS: &[&ServerCommand] = &[
@@ -38,7 +39,7 @@ const LATENCY: ServerCommand = ServerCommand {
         complexity: "Depends on the subcommand",
         ..Spec::DEFAULT
     },
-    run: Run::Container,
+    run: Action::Container,
 };
 
 const TIPS: &[&str] = &[
@@ -59,7 +60,7 @@ const LATENCY_DOCTOR: ServerCommand = ServerCommand {
         tips: TIPS,
         ..Spec::DEFAULT
     },
-    run: Run::Server(doctor),
+    run: Action::Server(doctor),
 };
 
 const LATENCY_GRAPH: ServerCommand = ServerCommand {
@@ -75,7 +76,7 @@ const LATENCY_GRAPH: ServerCommand = ServerCommand {
         args: &[Arg::string("event")],
         ..Spec::DEFAULT
     },
-    run: Run::Server(draw),
+    run: Action::Server(draw),
 };
 
 const LATENCY_HELP: ServerCommand = ServerCommand {
@@ -89,7 +90,7 @@ const LATENCY_HELP: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
-    run: Run::Server(|call, _| {
+    run: Action::Server(|call, _| {
         help(
             call,
             "LATENCY",
@@ -124,7 +125,7 @@ const LATENCY_HISTOGRAM: ServerCommand = ServerCommand {
         args: &[Arg::string("command").opt().multi()],
         ..Spec::DEFAULT
     },
-    run: Run::Server(histogram),
+    run: Action::Server(histogram),
 };
 
 const LATENCY_HISTORY: ServerCommand = ServerCommand {
@@ -140,7 +141,7 @@ const LATENCY_HISTORY: ServerCommand = ServerCommand {
         args: &[Arg::string("event")],
         ..Spec::DEFAULT
     },
-    run: Run::Server(history),
+    run: Action::Server(history),
 };
 
 const LATENCY_LATEST: ServerCommand = ServerCommand {
@@ -155,7 +156,7 @@ const LATENCY_LATEST: ServerCommand = ServerCommand {
         tips: TIPS,
         ..Spec::DEFAULT
     },
-    run: Run::Server(latest),
+    run: Action::Server(latest),
 };
 
 const LATENCY_RESET: ServerCommand = ServerCommand {
@@ -171,11 +172,11 @@ const LATENCY_RESET: ServerCommand = ServerCommand {
         args: &[Arg::string("event").opt().multi()],
         ..Spec::DEFAULT
     },
-    run: Run::Server(reset),
+    run: Action::Server(reset),
 };
 
 fn latest(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
-    let events = call.session.server.observe.latency.all();
+    let events = call.server.engine.observe.latency.all();
     let reply = &mut call.w.reply;
     reply.array(events.len());
     for (event, series) in events {
@@ -190,7 +191,7 @@ fn latest(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
 }
 
 fn history(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
-    let latency = &call.session.server.observe.latency;
+    let latency = &call.server.engine.observe.latency;
     let series = Event::find(args.get(2)).and_then(|event| latency.series(event));
     let samples = series.unwrap_or_default().samples;
     let reply = &mut call.w.reply;
@@ -204,7 +205,7 @@ fn history(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
 }
 
 fn reset(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
-    let latency = &call.session.server.observe.latency;
+    let latency = &call.server.engine.observe.latency;
     let forgotten = if args.len() == 2 {
         latency.forget_all()
     } else {
@@ -216,7 +217,7 @@ fn reset(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
 }
 
 fn draw(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
-    let latency = &call.session.server.observe.latency;
+    let latency = &call.server.engine.observe.latency;
     let found = Event::find(args.get(2)).and_then(|event| Some((event, latency.series(event)?)));
     let Some((event, series)) = found else {
         return Err(ServerError(format!(
@@ -230,21 +231,21 @@ fn draw(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
 }
 
 fn doctor(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
-    let server = &call.session.server;
-    let text = if server.config.int(Param::LatencyMonitorThreshold) == 0 {
+    let server = call.server;
+    let text = if server.engine.config.int(Param::LatencyMonitorThreshold) == 0 {
         "Nothing is noted: latency-monitor-threshold is 0. CONFIG SET latency-monitor-threshold <milliseconds> begins to \
          note what takes that long.\n"
             .to_owned()
     } else {
-        let slowlog = server.config.int(Param::SlowlogLogSlowerThan);
-        advise(&server.observe.latency.all(), slowlog)
+        let slowlog = server.engine.config.int(Param::SlowlogLogSlowerThan);
+        advise(&server.engine.observe.latency.all(), slowlog)
     };
     call.w.reply.verbatim("txt", text.as_bytes());
     Ok(Flow::Continue)
 }
 
 fn histogram(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
-    let stats = Arc::clone(&call.session.server);
+    let stats = Arc::clone(call.server);
     let wanted: Vec<&'static Entry> = if args.len() == 2 {
         Registry::get().all().collect()
     } else {
@@ -257,7 +258,7 @@ fn histogram(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let map = reply.defer();
     let mut commands = 0;
     for entry in wanted {
-        let times: Distribution = stats.stats.times(entry.id);
+        let times: Distribution = stats.engine.stats.times(entry.id);
         if times.total() == 0 {
             continue;
         }

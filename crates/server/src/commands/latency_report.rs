@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::fmt::Write;
 
-use crate::observe::latency::{Event, Sample, Series};
+use holdfast_engine::observe::latency::{Event, Sample, Series};
 
 /// Heights that a drawing can show: rows, and characters of a row from low to high.
 const ROWS: usize = 4;

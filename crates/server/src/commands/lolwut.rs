@@ -4,12 +4,12 @@ use holdfast_commands::args::Args;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, Group, Spec};
+use holdfast_engine::session::Flow;
+use holdfast_engine::{REDIS_VERSION, VERSION};
 use rand::Rng;
 
 use super::{Call, ServerCommand, ServerResult};
-use crate::registry::Run;
-use crate::server::{REDIS_VERSION, VERSION};
-use crate::session::Flow;
+use crate::commands::Action;
 
 /// The family.
 pub const COMMANDS: &[&ServerCommand] = &[&LOLWUT];
@@ -26,7 +26,7 @@ const LOLWUT: ServerCommand = ServerCommand {
         args: &[Arg::integer("version").token("VERSION").opt()],
         ..Spec::DEFAULT
     },
-    run: Run::Server(lolwut),
+    run: Action::Server(lolwut),
 };
 
 /// Columns and rows: least, most, and what is drawn if nothing is said.

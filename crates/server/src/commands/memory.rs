@@ -8,14 +8,14 @@ use holdfast_commands::args::Args;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, Group, KeySpec, Spec};
+use holdfast_engine::memory;
+use holdfast_engine::session::Flow;
 use holdfast_resp::Reply;
 use holdfast_storage::data::Data;
 
 use super::{Call, ServerCommand, ServerError, ServerResult, help};
+use crate::commands::Action;
 use crate::info::Snapshot;
-use crate::memory;
-use crate::registry::Run;
-use crate::session::Flow;
 
 /// The family.
 pub const COMMANDS: &[&ServerCommand] = &[
@@ -38,7 +38,7 @@ const MEMORY: ServerCommand = ServerCommand {
         complexity: "Depends on the subcommand",
         ..Spec::DEFAULT
     },
-    run: Run::Container,
+    run: Action::Container,
 };
 
 const MEMORY_DOCTOR: ServerCommand = ServerCommand {
@@ -56,7 +56,7 @@ const MEMORY_DOCTOR: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
-    run: Run::Server(doctor),
+    run: Action::Server(doctor),
 };
 
 const MEMORY_HELP: ServerCommand = ServerCommand {
@@ -70,7 +70,7 @@ const MEMORY_HELP: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
-    run: Run::Server(|call, _| {
+    run: Action::Server(|call, _| {
         help(
             call,
             "MEMORY",
@@ -103,7 +103,7 @@ const MEMORY_MALLOC_STATS: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
-    run: Run::Server(malloc_stats),
+    run: Action::Server(malloc_stats),
 };
 
 const MEMORY_PURGE: ServerCommand = ServerCommand {
@@ -117,7 +117,7 @@ const MEMORY_PURGE: ServerCommand = ServerCommand {
         tips: &["request_policy:all_shards", "response_policy:all_succeeded"],
         ..Spec::DEFAULT
     },
-    run: Run::Server(|call, _| {
+    run: Action::Server(|call, _| {
         if memory::purge() {
             call.ok()
         } else {
@@ -141,7 +141,7 @@ const MEMORY_STATS: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
-    run: Run::Server(stats),
+    run: Action::Server(stats),
 };
 
 const MEMORY_USAGE: ServerCommand = ServerCommand {
@@ -157,7 +157,7 @@ const MEMORY_USAGE: ServerCommand = ServerCommand {
         args: &[Arg::key("key", 0), Arg::integer("count").token("SAMPLES").opt()],
         ..Spec::DEFAULT
     },
-    run: Run::Server(usage),
+    run: Action::Server(usage),
 };
 
 /// Elements of a collection that MEMORY USAGE looks at.
@@ -192,7 +192,7 @@ fn malloc_stats(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
 }
 
 fn doctor(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
-    let server = Arc::clone(&call.session.server);
+    let server = Arc::clone(call.server);
     let s = Snapshot::take(&server, call.w, call.locked.as_deref_mut());
     let state = diagnosis::State {
         used: s.used,
@@ -210,11 +210,11 @@ fn doctor(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
 
 /// Scripts, functions, replicas, links and the append only file do not exist yet and take nothing.
 fn stats(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
-    let server = Arc::clone(&call.session.server);
+    let server = Arc::clone(call.server);
     let s = Snapshot::take(&server, call.w, call.locked.as_deref_mut());
     let f = s.figures;
     let keys: usize = s.databases.iter().map(|db| db.keys).sum();
-    let grown = s.used.saturating_sub(server.startup_memory);
+    let grown = s.used.saturating_sub(server.engine.startup_memory);
     let reply = &mut call.w.reply;
     let map = reply.defer();
     let mut pairs = 0;
@@ -225,8 +225,8 @@ fn stats(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     };
     int(reply, "peak.allocated", s.peak);
     int(reply, "total.allocated", s.used);
-    int(reply, "startup.allocated", server.startup_memory);
-    int(reply, "replication.backlog", server.log.extent().stored());
+    int(reply, "startup.allocated", server.engine.startup_memory);
+    int(reply, "replication.backlog", server.engine.log.extent().stored());
     int(reply, "clients.slaves", 0);
     int(reply, "clients.normal", s.connections.memory as u64);
     int(reply, "cluster.links", 0);

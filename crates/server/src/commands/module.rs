@@ -3,10 +3,10 @@
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, Group, Spec};
+use holdfast_engine::session::Flow;
 
 use super::{Call, ServerCommand, ServerError, ServerResult, help};
-use crate::registry::Run;
-use crate::session::Flow;
+use crate::commands::Action;
 
 /// The family.
 pub const COMMANDS: &[&ServerCommand] = &[
@@ -28,7 +28,7 @@ const MODULE: ServerCommand = ServerCommand {
         complexity: "Depends on the subcommand",
         ..Spec::DEFAULT
     },
-    run: Run::Container,
+    run: Action::Container,
 };
 
 const MODULE_HELP: ServerCommand = ServerCommand {
@@ -42,7 +42,7 @@ const MODULE_HELP: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
-    run: Run::Server(|call, _| {
+    run: Action::Server(|call, _| {
         help(
             call,
             "MODULE",
@@ -74,7 +74,7 @@ const MODULE_LIST: ServerCommand = ServerCommand {
         tips: &["nondeterministic_output_order"],
         ..Spec::DEFAULT
     },
-    run: Run::Server(|call, _| {
+    run: Action::Server(|call, _| {
         call.w.reply.array(0);
         Ok(Flow::Continue)
     }),
@@ -92,7 +92,7 @@ const MODULE_LOAD: ServerCommand = ServerCommand {
         args: &[Arg::string("path"), Arg::string("arg").opt().multi()],
         ..Spec::DEFAULT
     },
-    run: Run::Server(load),
+    run: Action::Server(load),
 };
 
 const MODULE_LOADEX: ServerCommand = ServerCommand {
@@ -117,7 +117,7 @@ const MODULE_LOADEX: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
-    run: Run::Server(load),
+    run: Action::Server(load),
 };
 
 const MODULE_UNLOAD: ServerCommand = ServerCommand {
@@ -132,7 +132,7 @@ const MODULE_UNLOAD: ServerCommand = ServerCommand {
         args: &[Arg::string("name")],
         ..Spec::DEFAULT
     },
-    run: Run::Server(|_, _| {
+    run: Action::Server(|_, _| {
         Err(ServerError::new(
             "ERR Error unloading module: no such module with that name",
         ))

@@ -3,10 +3,10 @@
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Group, Spec};
+use holdfast_engine::session::Flow;
 
 use super::{Call, ServerCommand, ServerError, ServerResult};
-use crate::registry::Run;
-use crate::session::Flow;
+use crate::commands::Action;
 
 /// The family.
 pub const COMMANDS: &[&ServerCommand] = &[&MONITOR];
@@ -22,7 +22,7 @@ const MONITOR: ServerCommand = ServerCommand {
         complexity: "O(1); from then on each command costs O(M), M: clients that watch",
         ..Spec::DEFAULT
     },
-    run: Run::Server(monitor),
+    run: Action::Server(monitor),
 };
 
 /// Who watches already gets no second answer, as in Redis.

@@ -7,11 +7,11 @@ use holdfast_commands::args::Args;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, Group, Spec};
+use holdfast_engine::session::Flow;
 
 use super::{Call, ServerCommand, ServerError, ServerResult};
+use crate::commands::Action;
 use crate::ending::{self, CANNOT_END, Manner};
-use crate::registry::Run;
-use crate::session::{Flow, Replies, Wait};
 
 /// The family.
 pub const COMMANDS: &[&ServerCommand] = &[&SHUTDOWN, &TIME];
@@ -37,7 +37,7 @@ const SHUTDOWN: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
-    run: Run::Server(shutdown),
+    run: Action::Server(shutdown),
 };
 
 const TIME: ServerCommand = ServerCommand {
@@ -52,7 +52,7 @@ const TIME: ServerCommand = ServerCommand {
         tips: &["nondeterministic_output"],
         ..Spec::DEFAULT
     },
-    run: Run::Server(time),
+    run: Action::Server(time),
 };
 
 /// Saves first if that is asked for, or if there are save points and it is not asked not to.
@@ -72,14 +72,14 @@ fn shutdown(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     if (abort && args.len() > 2) || (save && nosave) {
         return Err(CmdError::Syntax.into());
     }
-    let server = Arc::clone(&call.session.server);
+    let server = Arc::clone(call.server);
     if abort {
         return match server.ending.abort(&server) {
             true => call.ok(),
             false => Err(ServerError::new("ERR No shutdown in progress.")),
         };
     }
-    if let Some(text) = server.scripts.busy.text()
+    if let Some(text) = server.engine.scripts.busy.text()
         && !nosave
     {
         return Err(ServerError::new(text));
@@ -93,25 +93,22 @@ fn shutdown(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         now,
         force,
     };
-    server.stats.add(call.w.id, &mut call.w.counters);
+    server.engine.stats.add(call.w.id, &mut call.w.counters);
     if tokio::runtime::Handle::try_current().is_err() {
         // Nobody else is served by this thread.
-        let ends = server.ending.begin(None) && ending::go(&server, manner);
+        let ends = server.ending.begin(&server, None) && ending::go(&server, manner);
         if !ends {
             return Err(ServerError::new(CANNOT_END));
         }
-        server.shutdown.cancel();
+        server.engine.shutdown.cancel();
         return Ok(Flow::Close);
     }
-    let session = &call.session;
-    let muted = session.replies != Replies::On;
-    let blocking = &session.server.blocking;
-    let waiter = blocking.enter_job(&session.client, call.entry, session.db, session.proto, muted);
-    if server.ending.begin(Some(Arc::clone(&waiter))) {
+    let (waiter, blocked) = call.wait_for_job();
+    if server.ending.begin(&server, Some(waiter)) {
         let ending = Arc::clone(&server);
         let thread = holdfast_threads::spawn("shutdown", move || {
             if ending::go(&ending, manner) {
-                ending.shutdown.cancel();
+                ending.engine.shutdown.cancel();
             }
         });
         if let Err(error) = thread {
@@ -119,10 +116,7 @@ fn shutdown(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             server.ending.give_up(&server);
         }
     }
-    Ok(Flow::Blocked(Wait {
-        waiter,
-        timeout_ms: None,
-    }))
+    Ok(blocked)
 }
 
 fn time(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {

@@ -5,21 +5,22 @@
 
 use std::sync::Arc;
 
+use holdfast_cluster::Cluster;
 use holdfast_commands::args::Args;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, Group, Spec};
+use holdfast_config::Param;
+use holdfast_engine::client::client_line;
+use holdfast_engine::session::Flow;
 use holdfast_log::{Ask, Content, Introduction, ReplId, Said, first_wanted};
+use holdfast_replication::failover::NOT_TO_A_PRIMARY;
+use holdfast_replication::replica;
 use holdfast_resp::parse_i64;
 
-use super::{Call, ServerCommand, ServerError, ServerResult, client_line};
-use crate::cluster::Cluster;
-use crate::config::Param;
-use crate::registry::Run;
-use crate::replication::failover::NOT_TO_A_PRIMARY;
-use crate::replication::replica;
+use super::{Call, ServerCommand, ServerError, ServerResult};
+use crate::commands::Action;
 use crate::server::Server;
-use crate::session::Flow;
 
 /// The family.
 pub const COMMANDS: &[&ServerCommand] = &[&PSYNC, &SYNC, &REPLCONF];
@@ -36,7 +37,7 @@ const PSYNC: ServerCommand = ServerCommand {
         args: &[Arg::string("replicationid"), Arg::integer("offset")],
         ..Spec::DEFAULT
     },
-    run: Run::Server(psync),
+    run: Action::Server(psync),
 };
 
 const SYNC: ServerCommand = ServerCommand {
@@ -50,7 +51,7 @@ const SYNC: ServerCommand = ServerCommand {
         complexity: "O(N) in the background for a snapshot of N keys",
         ..Spec::DEFAULT
     },
-    run: Run::Server(sync),
+    run: Action::Server(sync),
 };
 
 const REPLCONF: ServerCommand = ServerCommand {
@@ -64,11 +65,11 @@ const REPLCONF: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
-    run: Run::Server(replconf),
+    run: Action::Server(replconf),
 };
 
 fn psync(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
-    if call.session.replica.is_some() {
+    if call.session.is_replica {
         return Ok(Flow::Continue); // a second one is not answered, as in Redis
     }
     let offset = parse_i64(args.get(2)).ok_or(CmdError::NotInteger)?;
@@ -80,8 +81,8 @@ fn psync(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         },
     };
     if args.len() > 3 && args.is(3, "FAILOVER") {
-        let server = &call.session.server;
-        let has = server.log.end_offset();
+        let server = call.server;
+        let has = server.engine.log.end_offset();
         if server.replication.follower.is_up()
             && u64::try_from(offset).is_ok_and(|first| first > first_wanted(has))
         {
@@ -95,8 +96,8 @@ fn psync(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
 
 /// The primary gives way to this server, which has everything.
 fn take_over(call: &mut Call<'_, '_>, id: &[u8]) -> Result<(), ServerError> {
-    let server = Arc::clone(&call.session.server);
-    if !server.replication.is_replica() {
+    let server = Arc::clone(call.server);
+    if !server.engine.role.is_replica() {
         return Err(ServerError(format!("ERR {NOT_TO_A_PRIMARY}")));
     }
     let ours = server.replication.history().id();
@@ -108,8 +109,8 @@ fn take_over(call: &mut Call<'_, '_>, id: &[u8]) -> Result<(), ServerError> {
     tracing::info!("Failover request received for replid {ours}.");
     let who = client_line(&call.session.client, call.w.steady_ms);
     let done = call.with_all(|all, _| {
-        let functions = server.scripts.libraries.change();
-        replica::unfollow(&server, all, &functions)
+        let functions = server.engine.scripts.libraries.change();
+        replica::unfollow(&server.replication, all, &functions)
     });
     if done {
         tracing::info!("MASTER MODE enabled (failover request from '{who}')");
@@ -118,7 +119,7 @@ fn take_over(call: &mut Call<'_, '_>, id: &[u8]) -> Result<(), ServerError> {
 }
 
 fn sync(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
-    if call.session.replica.is_some() {
+    if call.session.is_replica {
         return Ok(Flow::Continue);
     }
     attach(call, args, Ask::Everything, true)
@@ -127,10 +128,10 @@ fn sync(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
 /// Whether this is a cluster's primary that may not serve, or does not know yet what it is: it may have come back with
 /// nothing, and be about to be replaced by the very replica that asks.
 fn is_doubtful(server: &Server) -> bool {
-    if !server.config.flag(Param::ClusterEnabled) || server.replication.is_replica() {
+    if !server.engine.config.flag(Param::ClusterEnabled) || server.engine.role.is_replica() {
         return false;
     }
-    let serves = |cluster: &Cluster| cluster.view().is_primary() && cluster.plane().lease_holds();
+    let serves = |cluster: &Arc<Cluster>| cluster.view().is_primary() && cluster.plane().lease_holds();
     !server.cluster.get().is_some_and(serves)
 }
 
@@ -151,7 +152,7 @@ fn check_node(server: &Server, who: Option<&Introduction>) -> Result<(), ServerE
 
 fn attach(call: &mut Call<'_, '_>, args: Args<'_>, ask: Ask, is_old: bool) -> ServerResult {
     let session = &mut *call.session;
-    let server = Arc::clone(&session.server);
+    let server = Arc::clone(call.server);
     check_node(&server, session.introduction.as_deref())?;
     // Who wants a copy to keep gets what there is.
     let keeps_it = session.introduction.as_ref().is_some_and(|who| who.rdb_only);
@@ -159,7 +160,7 @@ fn attach(call: &mut Call<'_, '_>, args: Args<'_>, ask: Ask, is_old: bool) -> Se
         return Ok(Flow::Paused(args.frame().to_owned()));
     }
     let replication = &server.replication;
-    if replication.is_replica() && !replication.is_link_up() {
+    if replication.engine.role.is_replica() && !replication.follower.is_up() {
         return Err(ServerError::new(
             "NOMASTERLINK Can't SYNC while not connected with my master",
         ));
@@ -170,7 +171,9 @@ fn attach(call: &mut Call<'_, '_>, args: Args<'_>, ask: Ask, is_old: bool) -> Se
     {
         return Err(ServerError::new("ERR Filtered replica requires EOF capability"));
     }
-    let attachment = replication.primary.attach(&server, session, ask, is_old);
+    let attachment = replication
+        .primary
+        .attach(&server.replication, session, ask, is_old);
     Ok(Flow::Replica(Box::new(attachment)))
 }
 
@@ -179,16 +182,23 @@ fn replconf(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     if args.len().is_multiple_of(2) {
         return Err(CmdError::Syntax.into());
     }
-    let server = Arc::clone(&call.session.server);
+    let server = Arc::clone(call.server);
     for (option, value) in args.pairs(1) {
         let who = call.session.introduction.get_or_insert_default();
         match who.hear(option, value, parse_i64) {
             Ok(Said::Noted) => {}
             Ok(said @ (Said::Received(_) | Said::Synced(_))) => {
-                let Some(replica) = &call.session.replica else {
+                let Some(replica) = &server
+                    .replication
+                    .primary
+                    .replica_by_client(call.session.client.id)
+                else {
                     return Ok(Flow::Continue);
                 };
-                server.replication.primary.hear(&server, replica, said);
+                server
+                    .replication
+                    .primary
+                    .hear(&server.replication, replica, said);
                 // `ack <offset> fack <offset>` are two pairs of one message.
                 if args.from(3).len() == 0 || matches!(said, Said::Synced(_)) {
                     return Ok(Flow::Continue);
@@ -198,7 +208,7 @@ fn replconf(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             Err(misfit) => return Err(ServerError::new(misfit)),
         }
     }
-    if call.session.replica.is_none() {
+    if !call.session.is_replica {
         check_node(&server, call.session.introduction.as_deref())?;
         call.w.reply.ok();
     }

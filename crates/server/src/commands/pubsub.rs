@@ -6,15 +6,15 @@ use std::sync::Arc;
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, Group, Spec};
+use holdfast_engine::client::Client;
+use holdfast_engine::pubsub::PubSub;
+use holdfast_engine::registry::Registry;
+use holdfast_engine::session::{Flow, Replies, Session};
+use holdfast_engine::{acl, execute};
 use holdfast_resp::{OwnedFrame, Reply};
 
 use super::{Call, ServerCommand, ServerResult, help};
-use crate::acl;
-use crate::client::Client;
-use crate::execute;
-use crate::pubsub::PubSub;
-use crate::registry::{Registry, Run};
-use crate::session::{Flow, Replies, Session};
+use crate::commands::Action;
 
 /// The family.
 pub const COMMANDS: &[&ServerCommand] = &[
@@ -42,7 +42,7 @@ const SUBSCRIBE: ServerCommand = ServerCommand {
         args: &[Arg::string("channel").multi()],
         ..Spec::DEFAULT
     },
-    run: Run::Server(|call, args| subscribe(call, args, &CHANNELS)),
+    run: Action::Server(|call, args| subscribe(call, args, &CHANNELS)),
 };
 
 const PSUBSCRIBE: ServerCommand = ServerCommand {
@@ -57,7 +57,7 @@ const PSUBSCRIBE: ServerCommand = ServerCommand {
         args: &[Arg::block("pattern", &[Arg::pattern("pattern")]).multi()],
         ..Spec::DEFAULT
     },
-    run: Run::Server(|call, args| subscribe(call, args, &PATTERNS)),
+    run: Action::Server(|call, args| subscribe(call, args, &PATTERNS)),
 };
 
 const UNSUBSCRIBE: ServerCommand = ServerCommand {
@@ -72,7 +72,7 @@ const UNSUBSCRIBE: ServerCommand = ServerCommand {
         args: &[Arg::string("channel").opt().multi()],
         ..Spec::DEFAULT
     },
-    run: Run::Server(|call, args| unsubscribe(call, args, &CHANNELS)),
+    run: Action::Server(|call, args| unsubscribe(call, args, &CHANNELS)),
 };
 
 const PUNSUBSCRIBE: ServerCommand = ServerCommand {
@@ -87,7 +87,7 @@ const PUNSUBSCRIBE: ServerCommand = ServerCommand {
         args: &[Arg::pattern("pattern").opt().multi()],
         ..Spec::DEFAULT
     },
-    run: Run::Server(|call, args| unsubscribe(call, args, &PATTERNS)),
+    run: Action::Server(|call, args| unsubscribe(call, args, &PATTERNS)),
 };
 
 const PUBLISH: ServerCommand = ServerCommand {
@@ -102,7 +102,7 @@ const PUBLISH: ServerCommand = ServerCommand {
         args: &[Arg::string("channel"), Arg::string("message")],
         ..Spec::DEFAULT
     },
-    run: Run::Server(publish),
+    run: Action::Server(publish),
 };
 
 const PUBSUB: ServerCommand = ServerCommand {
@@ -115,7 +115,7 @@ const PUBSUB: ServerCommand = ServerCommand {
         complexity: "Depends on the subcommand",
         ..Spec::DEFAULT
     },
-    run: Run::Container,
+    run: Action::Container,
 };
 
 const PUBSUB_CHANNELS: ServerCommand = ServerCommand {
@@ -130,7 +130,7 @@ const PUBSUB_CHANNELS: ServerCommand = ServerCommand {
         args: &[Arg::pattern("pattern").opt()],
         ..Spec::DEFAULT
     },
-    run: Run::Server(channels),
+    run: Action::Server(channels),
 };
 
 const PUBSUB_NUMSUB: ServerCommand = ServerCommand {
@@ -145,7 +145,7 @@ const PUBSUB_NUMSUB: ServerCommand = ServerCommand {
         args: &[Arg::string("channel").opt().multi()],
         ..Spec::DEFAULT
     },
-    run: Run::Server(numsub),
+    run: Action::Server(numsub),
 };
 
 const PUBSUB_NUMPAT: ServerCommand = ServerCommand {
@@ -159,8 +159,8 @@ const PUBSUB_NUMPAT: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
-    run: Run::Server(|call, _| {
-        let n = call.session.server.pubsub.pattern_count();
+    run: Action::Server(|call, _| {
+        let n = call.server.engine.pubsub.pattern_count();
         call.w.reply.int(n as i64);
         Ok(Flow::Continue)
     }),
@@ -177,7 +177,7 @@ const PUBSUB_HELP: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
-    run: Run::Server(|call, _| {
+    run: Action::Server(|call, _| {
         help(
             call,
             "PUBSUB",
@@ -219,14 +219,14 @@ impl Kind {
     fn add(&self, session: &mut Session, name: &[u8]) {
         if (self.names)(session).insert(name.into()) {
             session.client.note_interest(name, true);
-            (self.join)(&session.server.pubsub, name, &session.client);
+            (self.join)(&session.engine.pubsub, name, &session.client);
         }
     }
 
     fn remove(&self, session: &mut Session, name: &[u8]) {
         if (self.names)(session).remove(name) {
             session.client.note_interest(name, false);
-            (self.leave)(&session.server.pubsub, name, session.client.id);
+            (self.leave)(&session.engine.pubsub, name, session.client.id);
         }
     }
 }
@@ -327,8 +327,8 @@ pub(super) fn unsubscribe(call: &mut Call<'_, '_>, args: Args<'_>, kind: &Kind) 
 const SENTINELS: &[u8] = b"__sentinel__:hello";
 
 fn publish(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
-    let server = Arc::clone(&call.session.server);
-    let receivers = server.pubsub.publish(args.get(1), args.get(2));
+    let server = Arc::clone(call.server);
+    let receivers = server.engine.pubsub.publish(args.get(1), args.get(2));
     if args.get(1) == SENTINELS {
         hear_sentinel(call, args.get(2));
     } else {
@@ -345,11 +345,11 @@ fn publish(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
 /// Refuses writes from now on if a sentinel says that another server has taken the place of this one, a primary. Only the message of
 /// a user counts who may also make this server a replica.
 fn hear_sentinel(call: &mut Call<'_, '_>, message: &[u8]) {
-    let server = Arc::clone(&call.session.server);
+    let server = Arc::clone(call.server);
     let Ok(own) = call.session.client.laddr.parse() else {
         return; // a Unix socket
     };
-    if server.cluster.get().is_some() || server.replication.is_replica() {
+    if server.cluster.get().is_some() || server.engine.role.is_replica() {
         return;
     }
     let may_replace = ["SLAVEOF", "REPLICAOF"].into_iter().any(|name| {
@@ -361,18 +361,18 @@ fn hear_sentinel(call: &mut Call<'_, '_>, message: &[u8]) {
     if !may_replace {
         return;
     }
-    let deposed = &server.replication.deposed;
+    let deposed = &server.engine.role.deposed;
     if let Some(primary) = deposed.hear(own, message, call.w.steady_ms) {
         tracing::warn!("A sentinel says that {primary} is the master now: writes are refused here");
     }
     if deposed.refuses(call.w.steady_ms) {
-        server.note_deposed();
+        server.engine.note_deposed();
     }
 }
 
 /// Sends what was published to those who listen on other servers: nodes of the cluster, or replicas.
 pub(super) fn tell_others(call: &mut Call<'_, '_>, args: Args<'_>, sharded: bool) {
-    let server = Arc::clone(&call.session.server);
+    let server = Arc::clone(call.server);
     match server.cluster.get() {
         Some(cluster) => cluster.plane().publish(args.get(1), args.get(2), sharded),
         None => execute::log_message(call.w, args),
@@ -394,7 +394,7 @@ pub(super) fn show_channels(call: &mut Call<'_, '_>, args: Args<'_>, names: Name
     if args.len() > 3 {
         return Err(super::wrong_subcommand(call.entry, args));
     }
-    let names = names(&call.session.server.pubsub, args.opt(2));
+    let names = names(&call.server.engine.pubsub, args.opt(2));
     call.w.reply.array(names.len());
     for name in names {
         call.w.reply.bulk(&name);
@@ -409,7 +409,7 @@ pub(super) fn show_listeners(
 ) -> ServerResult {
     call.w.reply.array((args.len() - 2) * 2);
     for channel in args.from(2) {
-        let count = count(&call.session.server.pubsub, channel);
+        let count = count(&call.server.engine.pubsub, channel);
         call.w.reply.bulk(channel);
         call.w.reply.int(count as i64);
     }

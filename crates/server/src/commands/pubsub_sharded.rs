@@ -4,16 +4,16 @@
 
 use std::sync::Arc;
 
+use holdfast_cluster::react;
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, Group, KeySpec, Spec};
+use holdfast_engine::pubsub::PubSub;
+use holdfast_engine::session::Flow;
 
 use super::pubsub::{Kind, show_channels, show_listeners, subscribe, tell_others, unsubscribe};
 use super::{Call, ServerCommand, ServerError, ServerResult};
-use crate::cluster::react;
-use crate::pubsub::PubSub;
-use crate::registry::Run;
-use crate::session::Flow;
+use crate::commands::Action;
 
 /// The family.
 pub const COMMANDS: &[&ServerCommand] = &[
@@ -37,7 +37,7 @@ const SSUBSCRIBE: ServerCommand = ServerCommand {
         args: &[Arg::string("shardchannel").multi()],
         ..Spec::DEFAULT
     },
-    run: Run::Server(|call, args| {
+    run: Action::Server(|call, args| {
         if call.locked.is_some() {
             // As Redis: the other kinds may stand in a transaction, this one may not.
             return Err(ServerError::new(
@@ -66,7 +66,7 @@ const SUNSUBSCRIBE: ServerCommand = ServerCommand {
         args: &[Arg::string("shardchannel").opt().multi()],
         ..Spec::DEFAULT
     },
-    run: Run::Server(|call, args| unsubscribe(call, args, &SHARD_CHANNELS)),
+    run: Action::Server(|call, args| unsubscribe(call, args, &SHARD_CHANNELS)),
 };
 
 const SPUBLISH: ServerCommand = ServerCommand {
@@ -82,7 +82,7 @@ const SPUBLISH: ServerCommand = ServerCommand {
         args: &[Arg::string("shardchannel"), Arg::string("message")],
         ..Spec::DEFAULT
     },
-    run: Run::Server(spublish),
+    run: Action::Server(spublish),
 };
 
 const PUBSUB_SHARDCHANNELS: ServerCommand = ServerCommand {
@@ -97,7 +97,7 @@ const PUBSUB_SHARDCHANNELS: ServerCommand = ServerCommand {
         args: &[Arg::pattern("pattern").opt()],
         ..Spec::DEFAULT
     },
-    run: Run::Server(|call, args| show_channels(call, args, PubSub::shard_channels)),
+    run: Action::Server(|call, args| show_channels(call, args, PubSub::shard_channels)),
 };
 
 const PUBSUB_SHARDNUMSUB: ServerCommand = ServerCommand {
@@ -112,7 +112,7 @@ const PUBSUB_SHARDNUMSUB: ServerCommand = ServerCommand {
         args: &[Arg::string("shardchannel").opt().multi()],
         ..Spec::DEFAULT
     },
-    run: Run::Server(|call, args| show_listeners(call, args, PubSub::shard_listeners)),
+    run: Action::Server(|call, args| show_listeners(call, args, PubSub::shard_listeners)),
 };
 
 const SHARD_CHANNELS: Kind = Kind {
@@ -125,8 +125,8 @@ const SHARD_CHANNELS: Kind = Kind {
 };
 
 fn spublish(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
-    let server = Arc::clone(&call.session.server);
-    let receivers = server.pubsub.spublish(args.get(1), args.get(2));
+    let server = Arc::clone(call.server);
+    let receivers = server.engine.pubsub.spublish(args.get(1), args.get(2));
     tell_others(call, args, true);
     // As PUBLISH: a publisher that listens itself gets the message before the reply.
     if call.locked.is_none() {

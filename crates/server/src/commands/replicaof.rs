@@ -5,14 +5,14 @@ use std::sync::Arc;
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, Deprecated, Group, Spec};
+use holdfast_engine::client::{ClientClass, client_line};
+use holdfast_engine::execute;
+use holdfast_engine::worker::Transaction;
+use holdfast_replication::{Role, replica};
 
-use super::{Call, ServerCommand, ServerError, ServerResult, client_line};
-use crate::client::ClientClass;
-use crate::execute;
-use crate::registry::Run;
-use crate::replication::{Role, replica};
+use super::{Call, ServerCommand, ServerError, ServerResult};
+use crate::commands::Action;
 use crate::server::Server;
-use crate::worker::Transaction;
 
 /// The family.
 pub const COMMANDS: &[&ServerCommand] = &[&REPLICAOF, &SLAVEOF];
@@ -38,7 +38,7 @@ const REPLICAOF: ServerCommand = ServerCommand {
         args: ARGS,
         ..Spec::DEFAULT
     },
-    run: Run::Server(replicaof),
+    run: Action::Server(replicaof),
 };
 
 const SLAVEOF: ServerCommand = ServerCommand {
@@ -58,11 +58,11 @@ const SLAVEOF: ServerCommand = ServerCommand {
         }),
         ..Spec::DEFAULT
     },
-    run: Run::Server(replicaof),
+    run: Action::Server(replicaof),
 };
 
 fn replicaof(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
-    let server = Arc::clone(&call.session.server);
+    let server = Arc::clone(call.server);
     if server.cluster.get().is_some() {
         return Err(ServerError::new("ERR REPLICAOF not allowed in cluster mode."));
     }
@@ -78,8 +78,8 @@ fn replicaof(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         log_what_was_done(call);
         let done = call.with_all(|all, _| -> Result<bool, ServerError> {
             refuse_during_failover(&server)?; // one may have begun since
-            let functions = server.scripts.libraries.change();
-            Ok(replica::unfollow(&server, all, &functions))
+            let functions = server.engine.scripts.libraries.change();
+            Ok(replica::unfollow(&server.replication, all, &functions))
         })?;
         if done {
             tracing::info!("MASTER MODE enabled (user request from '{who}')");
@@ -105,14 +105,14 @@ fn replicaof(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             "REPLICAOF would result into synchronization with the master we are already connected with. No operation performed."
         );
         call.w.reply.simple("OK Already connected to specified master");
-        return Ok(crate::session::Flow::Continue);
+        return Ok(holdfast_engine::session::Flow::Continue);
     }
     log_what_was_done(call);
     call.with_all(|all, _| -> Result<(), ServerError> {
         refuse_during_failover(&server)?;
         tracing::info!("REPLICAOF {host}:{port} enabled (user request from '{who}')");
-        let functions = server.scripts.libraries.change();
-        replica::follow(&server, all, &functions, host, port, None);
+        let functions = server.engine.scripts.libraries.change();
+        replica::follow(&server.replication, all, &functions, host, port, None);
         Ok(())
     })?;
     call.ok()

@@ -3,13 +3,13 @@
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Group, Spec};
+use holdfast_engine::session::Flow;
+use holdfast_replication::Role;
+use holdfast_replication::primary::Stage;
+use holdfast_replication::replica::LinkState;
 
 use super::{Call, ServerCommand, ServerResult};
-use crate::registry::Run;
-use crate::replication::Role;
-use crate::replication::primary::Stage;
-use crate::replication::replica::LinkState;
-use crate::session::Flow;
+use crate::commands::Action;
 
 /// The family.
 pub const COMMANDS: &[&ServerCommand] = &[&ROLE];
@@ -26,11 +26,11 @@ const ROLE: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
-    run: Run::Server(role),
+    run: Action::Server(role),
 };
 
 fn role(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
-    let server = &call.session.server;
+    let server = call.server;
     if let Role::Replica { host, port, .. } = server.replication.role() {
         return role_of_replica(call, &host, port);
     }
@@ -39,7 +39,7 @@ fn role(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     replicas.retain(|r| r.stage() == Stage::Online);
     reply.array(3);
     reply.bulk(b"master");
-    reply.int(server.log.end_offset() as i64);
+    reply.int(server.engine.log.end_offset() as i64);
     reply.array(replicas.len());
     for replica in replicas {
         reply.array(3);
@@ -51,11 +51,11 @@ fn role(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
 }
 
 fn role_of_replica(call: &mut Call<'_, '_>, host: &str, port: u16) -> ServerResult {
-    let server = &call.session.server;
+    let server = call.server;
     let link = server.replication.follower.link();
     let state = link.map_or(LinkState::Connect, |link| link.state());
     let offset = match state {
-        LinkState::Connected => server.log.end_offset() as i64,
+        LinkState::Connected => server.engine.log.end_offset() as i64,
         LinkState::Connect | LinkState::Connecting | LinkState::Handshake | LinkState::Transfer => -1,
     };
     let reply = &mut call.w.reply;

@@ -10,17 +10,16 @@ use holdfast_commands::args::Args;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, Group, Spec};
+use holdfast_engine::session::Flow;
+use holdfast_engine::{blocking, memory};
+use holdfast_persistence::aof::rewrite;
+use holdfast_persistence::saving;
+use holdfast_persistence::snapshots::Purpose;
 use holdfast_resp::Reply;
 
 use super::{Call, ServerCommand, ServerError, ServerResult};
-use crate::aof::rewrite;
-use crate::blocking;
-use crate::memory;
-use crate::registry::Run;
-use crate::saving;
+use crate::commands::Action;
 use crate::server::Server;
-use crate::session::{Flow, Replies, Wait};
-use crate::snapshots::Purpose;
 
 /// The family.
 pub const COMMANDS: &[&ServerCommand] = &[&BGREWRITEAOF, &BGSAVE, &LASTSAVE, &SAVE];
@@ -36,7 +35,7 @@ const BGREWRITEAOF: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
-    run: Run::Server(bgrewriteaof),
+    run: Action::Server(bgrewriteaof),
 };
 
 const SAVE: ServerCommand = ServerCommand {
@@ -50,7 +49,7 @@ const SAVE: ServerCommand = ServerCommand {
         complexity: "O(N), N: number of keys of all databases",
         ..Spec::DEFAULT
     },
-    run: Run::Server(save),
+    run: Action::Server(save),
 };
 
 const BGSAVE: ServerCommand = ServerCommand {
@@ -65,7 +64,7 @@ const BGSAVE: ServerCommand = ServerCommand {
         args: &[Arg::word("schedule", "SCHEDULE").opt().since("3.2.2")],
         ..Spec::DEFAULT
     },
-    run: Run::Server(bgsave),
+    run: Action::Server(bgsave),
 };
 
 const LASTSAVE: ServerCommand = ServerCommand {
@@ -81,42 +80,36 @@ const LASTSAVE: ServerCommand = ServerCommand {
         tips: &["nondeterministic_output"],
         ..Spec::DEFAULT
     },
-    run: Run::Server(lastsave),
+    run: Action::Server(lastsave),
 };
 
 const IN_PROGRESS: &str = "ERR Background save already in progress";
 
 fn lastsave(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
-    let last = call.session.server.saving.last_save_s();
+    let last = call.server.persistence.saving.last_save_s();
     call.w.reply.int(last);
     Ok(Flow::Continue)
 }
 
 fn save(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     count_changes(call);
-    let server = Arc::clone(&call.session.server);
+    let server = Arc::clone(call.server);
     if is_saving(&server) {
         return Err(ServerError::new(IN_PROGRESS));
     }
     if tokio::runtime::Handle::try_current().is_err() {
-        let claim = server.snapshots.claim_in_turn(Purpose::Save, false);
-        return match saving::save(&server, &claim, || {}) {
+        let claim = server.persistence.snapshots.claim_in_turn(Purpose::Save, false);
+        return match saving::save(&server.persistence, &claim, || {}) {
             Ok(()) => call.ok(),
             Err(_) => Err(ServerError::new("ERR")),
         };
     }
-    let session = &call.session;
-    let muted = session.replies != Replies::On;
-    let waiter =
-        session
-            .server
-            .blocking
-            .enter_job(&session.client, call.entry, session.db, session.proto, muted);
+    let (waiter, blocked) = call.wait_for_job();
     let job = Arc::clone(&waiter);
     let thread = holdfast_threads::spawn("save", move || {
         // A rewrite of the append-only file comes to its end first.
-        let claim = server.snapshots.claim_in_turn(Purpose::Save, false);
-        let saved = saving::save(&server, &claim, || {});
+        let claim = server.persistence.snapshots.claim_in_turn(Purpose::Save, false);
+        let saved = saving::save(&server.persistence, &claim, || {});
         drop(claim);
         memory::publish();
         let mut reply = Reply::new(Vec::new(), job.proto);
@@ -124,17 +117,14 @@ fn save(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
             Ok(()) => reply.ok(),
             Err(_) => reply.error("ERR"),
         }
-        blocking::unblock(&server, None, &job, reply.as_bytes());
+        blocking::unblock(&server.engine, None, &job, reply.as_bytes());
     });
     if let Err(error) = thread {
         tracing::warn!(%error, "no thread for SAVE");
-        blocking::cancel(&call.session.server, &waiter);
+        blocking::cancel(&call.server.engine, &waiter);
         return Err(ServerError::new("ERR"));
     }
-    Ok(Flow::Blocked(Wait {
-        waiter,
-        timeout_ms: None,
-    }))
+    Ok(blocked)
 }
 
 fn bgsave(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
@@ -144,22 +134,23 @@ fn bgsave(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         _ => return Err(CmdError::Syntax.into()),
     };
     count_changes(call);
-    let server = Arc::clone(&call.session.server);
+    let server = Arc::clone(call.server);
     if is_saving(&server) {
         return Err(ServerError::new(IN_PROGRESS));
     }
     let claim = if call.locked.is_some() {
         None // the cut takes locks that are held here
     } else {
-        server.snapshots.claim(Purpose::BackgroundSave)
+        server.persistence.snapshots.claim(Purpose::BackgroundSave)
     };
     match claim {
         Some(claim) => {
-            saving::begin_in_background(&server, claim).map_err(|e| ServerError::new(format!("ERR {e}")))?;
+            saving::begin_in_background(&server.persistence, claim)
+                .map_err(|e| ServerError::new(format!("ERR {e}")))?;
             call.w.reply.simple("Background saving started");
         }
         None if schedule || call.locked.is_some() => {
-            server.saving.scheduled.store(true, Ordering::Relaxed);
+            server.persistence.saving.scheduled.store(true, Ordering::Relaxed);
             call.w.reply.simple("Background saving scheduled");
         }
         None => return Err(ServerError::new(format!("ERR {}", saving::ANOTHER))),
@@ -168,19 +159,24 @@ fn bgsave(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
 }
 
 fn bgrewriteaof(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
-    let server = Arc::clone(&call.session.server);
-    if server.snapshots.running_for(&[Purpose::Rewrite]).is_some() {
+    let server = Arc::clone(call.server);
+    if server
+        .persistence
+        .snapshots
+        .running_for(&[Purpose::Rewrite])
+        .is_some()
+    {
         return Err(ServerError::new(
             "ERR Background append only file rewriting already in progress",
         ));
     }
     let claim = match call.locked {
         Some(_) => None, // the cut takes locks that are held here
-        None => server.snapshots.claim(Purpose::Rewrite),
+        None => server.persistence.snapshots.claim(Purpose::Rewrite),
     };
     match claim {
         Some(claim) => {
-            rewrite::begin_in_background(&server, claim).map_err(|_| {
+            rewrite::begin_in_background(&server.persistence, claim).map_err(|_| {
                 ServerError::new("ERR Can't execute an AOF background rewriting. Please check the server logs for more information.")
             })?;
             call.w
@@ -188,7 +184,12 @@ fn bgrewriteaof(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
                 .simple("Background append only file rewriting started");
         }
         None => {
-            server.aof.rewriting.scheduled.store(true, Ordering::Relaxed);
+            server
+                .persistence
+                .aof
+                .rewriting
+                .scheduled
+                .store(true, Ordering::Relaxed);
             call.w
                 .reply
                 .simple("Background append only file rewriting scheduled");
@@ -200,11 +201,11 @@ fn bgrewriteaof(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
 /// A snapshot file is being written, or sent.
 fn is_saving(server: &Server) -> bool {
     let purposes = [Purpose::Save, Purpose::BackgroundSave, Purpose::FullSync];
-    server.snapshots.running_for(&purposes).is_some()
+    server.persistence.snapshots.running_for(&purposes).is_some()
 }
 
 /// The changes of this pipeline belong to the save.
 fn count_changes(call: &mut Call<'_, '_>) {
-    let server = Arc::clone(&call.session.server);
-    server.stats.add(call.w.id, &mut call.w.counters);
+    let server = Arc::clone(call.server);
+    server.engine.stats.add(call.w.id, &mut call.w.counters);
 }

@@ -3,12 +3,12 @@
 use holdfast_commands::args::{self, Args};
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, Group, Spec};
+use holdfast_engine::observe::command_log::{LogEntry, LogKind};
+use holdfast_engine::session::Flow;
 use holdfast_resp::Reply;
 
 use super::{Call, ServerCommand, ServerError, ServerResult, help, wrong_subcommand};
-use crate::observe::command_log::{LogEntry, LogKind};
-use crate::registry::Run;
-use crate::session::Flow;
+use crate::commands::Action;
 
 /// The family.
 pub const COMMANDS: &[&ServerCommand] = &[
@@ -29,7 +29,7 @@ const SLOWLOG: ServerCommand = ServerCommand {
         complexity: "Depends on the subcommand",
         ..Spec::DEFAULT
     },
-    run: Run::Container,
+    run: Action::Container,
 };
 
 const SLOWLOG_GET: ServerCommand = ServerCommand {
@@ -45,7 +45,7 @@ const SLOWLOG_GET: ServerCommand = ServerCommand {
         args: &[Arg::integer("count").opt()],
         ..Spec::DEFAULT
     },
-    run: Run::Server(get),
+    run: Action::Server(get),
 };
 
 const SLOWLOG_HELP: ServerCommand = ServerCommand {
@@ -59,7 +59,7 @@ const SLOWLOG_HELP: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
-    run: Run::Server(|call, _| {
+    run: Action::Server(|call, _| {
         help(
             call,
             "SLOWLOG",
@@ -91,8 +91,8 @@ const SLOWLOG_LEN: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
-    run: Run::Server(|call, _| {
-        let len = call.session.server.observe.logs.of(LogKind::Slow).len();
+    run: Action::Server(|call, _| {
+        let len = call.server.engine.observe.logs.of(LogKind::Slow).len();
         call.w.reply.int(len as i64);
         Ok(Flow::Continue)
     }),
@@ -110,8 +110,8 @@ const SLOWLOG_RESET: ServerCommand = ServerCommand {
         tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
         ..Spec::DEFAULT
     },
-    run: Run::Server(|call, _| {
-        call.session.server.observe.logs.of(LogKind::Slow).clear();
+    run: Action::Server(|call, _| {
+        call.server.engine.observe.logs.of(LogKind::Slow).clear();
         call.ok()
     }),
 };
@@ -124,7 +124,7 @@ fn get(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         return Err(wrong_subcommand(call.entry, args));
     }
     let count = args.opt(2).map_or(Ok(COUNT), count)?;
-    let entries = call.session.server.observe.logs.of(LogKind::Slow).newest(count);
+    let entries = call.server.engine.observe.logs.of(LogKind::Slow).newest(count);
     write(&mut call.w.reply, &entries);
     Ok(Flow::Continue)
 }

@@ -9,19 +9,18 @@ use std::sync::atomic::Ordering;
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, Flags, Group, KeySpec, Spec};
-use holdfast_resp::OwnedFrame;
-use holdfast_storage::keyspace::{Keyspace, ShardSet};
+use holdfast_engine::admission::{self, Moment, Requester, admit};
+use holdfast_engine::client::flag;
+use holdfast_engine::execute::{self, Caller};
+use holdfast_engine::observe;
+use holdfast_engine::registry::{Entry, Run};
+use holdfast_engine::routing::check;
+use holdfast_engine::session::{Flow, Multi};
+use holdfast_engine::worker::Transaction;
+use holdfast_storage::keyspace::ShardSet;
 
 use super::{Call, ServerCommand, ServerError, ServerResult, cluster};
-use crate::acl::{self, Origin};
-use crate::client::flag;
-use crate::cluster::check;
-use crate::cluster::route::Redirect;
-use crate::execute::{self, Caller};
-use crate::observe;
-use crate::registry::{Entry, KeyPlan, Run};
-use crate::session::{Flow, Multi};
-use crate::worker::Transaction;
+use crate::commands::Action;
 
 /// The family.
 pub const COMMANDS: &[&ServerCommand] = &[&MULTI, &EXEC, &DISCARD, &WATCH, &UNWATCH];
@@ -38,7 +37,7 @@ const MULTI: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
-    run: Run::Server(multi),
+    run: Action::Server(multi),
 };
 
 const EXEC: ServerCommand = ServerCommand {
@@ -53,7 +52,7 @@ const EXEC: ServerCommand = ServerCommand {
         complexity: "Depends on the queued commands",
         ..Spec::DEFAULT
     },
-    run: Run::Server(exec),
+    run: Action::Server(exec),
 };
 
 const DISCARD: ServerCommand = ServerCommand {
@@ -68,7 +67,7 @@ const DISCARD: ServerCommand = ServerCommand {
         complexity: "O(N), N: queued commands",
         ..Spec::DEFAULT
     },
-    run: Run::Server(discard),
+    run: Action::Server(discard),
 };
 
 const WATCH: ServerCommand = ServerCommand {
@@ -85,7 +84,7 @@ const WATCH: ServerCommand = ServerCommand {
         args: &[Arg::key("key", 0).multi()],
         ..Spec::DEFAULT
     },
-    run: Run::Server(watch),
+    run: Action::Server(watch),
 };
 
 const UNWATCH: ServerCommand = ServerCommand {
@@ -100,7 +99,7 @@ const UNWATCH: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
-    run: Run::Server(unwatch),
+    run: Action::Server(unwatch),
 };
 
 fn multi(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
@@ -148,7 +147,7 @@ fn exec(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             "EXECABORT Transaction discarded because of previous errors.",
         ));
     }
-    let server = Arc::clone(&call.session.server);
+    let server = Arc::clone(call.server);
     if cluster::takes(&server, &multi.queue) {
         return cluster::run_queue(call, multi.queue);
     }
@@ -156,24 +155,33 @@ fn exec(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let begin = call.w.reply.len();
     {
         let shards = shards_of_all(call, &multi);
-        let Some(mut locked) = server.keyspace.lock_unless(&shards, &server.scripts.busy.flag) else {
+        let Some(mut locked) = server
+            .engine
+            .keyspace
+            .lock_unless(&shards, &server.engine.scripts.busy.flag)
+        else {
             call.session.discard();
             return Err(ServerError(format!(
                 "EXECABORT Transaction discarded because of: {}",
-                server.scripts.busy.text_now()
+                server.engine.scripts.busy.text_now()
             )));
         };
         check::let_in(call.w);
-        if call.w.router.is_some()
-            && let Err(redirect) = check::queue(call.session, call.w, &multi.queue, Some(&locked))
-        {
+        let requester = Requester::Exec(call.session, &multi.queue);
+        if let Err(denial) = admit(
+            Moment::Locked(&locked),
+            requester,
+            call.w,
+            call.entry,
+            &args.frame(),
+        ) {
             drop(locked);
-            if matches!(redirect, Redirect::Wait) {
+            if denial.is_wait() {
                 call.session.multi = Some(multi);
                 return Ok(Flow::Paused(args.frame().to_owned()));
             }
             call.session.discard();
-            return Err(ServerError(redirect.text()));
+            return Err(ServerError(denial.into_text()));
         }
         observe::locked(call.w); // the first command's time begins here
         if call.session.watched_changed(&mut locked, call.w.now_ms) {
@@ -185,11 +193,9 @@ fn exec(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             for (entry, owned) in &multi.queue {
                 let Some(frame) = owned.frame() else { continue };
                 let args = Args::new(frame);
-                if !call.session.is_unrestricted()
-                    && let Err(text) = acl::permit(call.session, call.w, entry, &frame, Origin::Exec)
-                {
-                    call.w.reply.error(&text);
-                    call.w.count_error(text.as_bytes());
+                let requester = Requester::Queued(call.session);
+                if let Err(denial) = admit(Moment::Locked(&locked), requester, call.w, entry, &frame) {
+                    denial.reply(call.w);
                     continue;
                 }
                 match entry.run {
@@ -218,7 +224,7 @@ fn exec(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             if call.w.router.is_some() && multi.queue.iter().any(|(entry, _)| !entry.spec.keys.is_empty()) {
                 // A script may have written.
                 let writes = multi.queue.iter().any(|(entry, _)| !entry.is(Flags::READONLY));
-                check::withdraw_if_late(call.w, mark, writes);
+                admission::confirm_reply(call.w, call.entry, &args.frame(), mark, writes);
             }
         }
     }
@@ -240,41 +246,10 @@ fn exec(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
 
 /// The union of what the queued commands need, and the watched keys' shards.
 fn shards_of_all(call: &Call<'_, '_>, multi: &Multi) -> ShardSet {
-    let keyspace = &call.session.server.keyspace;
+    let keyspace = &call.server.engine.keyspace;
     let mut all = ShardSet::none();
     for (_, key) in call.session.watching.keys.keys() {
         all.add(keyspace.shard_of(keyspace.hash(key).slot));
     }
-    add_shards_of_queue(keyspace, &multi.queue, all)
-}
-
-/// Adds the shards of queued commands to a set.
-pub(crate) fn add_shards_of_queue(
-    keyspace: &Keyspace,
-    queue: &[(&'static Entry, OwnedFrame)],
-    mut all: ShardSet,
-) -> ShardSet {
-    for (entry, owned) in queue {
-        if wants_all(entry) {
-            return ShardSet::All;
-        }
-        let Some(frame) = owned.frame() else { continue };
-        match execute::shards_of(keyspace, entry, &frame) {
-            ShardSet::All => return ShardSet::All,
-            ShardSet::Some(shards) => shards.into_iter().for_each(|s| all.add(s)),
-        }
-    }
-    all
-}
-
-/// The server's own commands may look at any data (INFO, DEBUG, MEMORY), except for those that surely do not.
-pub(crate) fn wants_all(entry: &Entry) -> bool {
-    match (entry.run, entry.keys) {
-        (Run::Server(_), _) => !matches!(
-            entry.spec.name,
-            "ping" | "echo" | "time" | "select" | "publish" | "spublish" | "wait" | "waitaof" | "unwatch"
-        ),
-        (_, KeyPlan::All | KeyPlan::Roam) => true,
-        (Run::Data(_) | Run::Container, KeyPlan::None | KeyPlan::One(_) | KeyPlan::Specs) => false,
-    }
+    execute::add_shards_of_queue(keyspace, &multi.queue, all)
 }

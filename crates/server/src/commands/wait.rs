@@ -6,14 +6,14 @@ use holdfast_commands::args::Args;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, Group, Spec};
+use holdfast_config::Param;
+use holdfast_engine::acks::{NO_AOF, Need};
+use holdfast_engine::blocking::{self, ForAcks};
+use holdfast_engine::session::{Flow, Replies, Wait};
 use holdfast_resp::{Reply, parse_i64};
 
 use super::{Call, ServerCommand, ServerError, ServerResult};
-use crate::acks::{NO_AOF, Need};
-use crate::blocking::{self, ForAcks};
-use crate::config::Param;
-use crate::registry::Run;
-use crate::session::{Flow, Replies, Wait};
+use crate::commands::Action;
 
 /// The family.
 pub const COMMANDS: &[&ServerCommand] = &[&WAIT, &WAITAOF];
@@ -32,7 +32,7 @@ const WAIT: ServerCommand = ServerCommand {
         args: &[Arg::integer("numreplicas"), Arg::integer("timeout")],
         ..Spec::DEFAULT
     },
-    run: Run::Server(wait),
+    run: Action::Server(wait),
 };
 
 const WAITAOF: ServerCommand = ServerCommand {
@@ -53,7 +53,7 @@ const WAITAOF: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
-    run: Run::Server(waitaof),
+    run: Action::Server(waitaof),
 };
 
 const ON_A_REPLICA: &str = "ERR WAIT cannot be used with replica instances. Please also note that since Redis 4.0 if a replica is \
@@ -63,7 +63,7 @@ const AOF_ON_A_REPLICA: &str = "ERR WAITAOF cannot be used with replica instance
                                 just local and are not propagated.";
 
 fn wait(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
-    if call.session.server.replication.is_replica() {
+    if call.server.engine.role.is_replica() {
         return Err(ServerError::new(ON_A_REPLICA));
     }
     let replicas = args.int(1)?;
@@ -83,10 +83,10 @@ fn waitaof(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         return Err(ServerError::new("ERR value is out of range, must be positive"));
     }
     let timeout_ms = timeout(call, args.get(3))?;
-    if call.session.server.replication.is_replica() {
+    if call.server.engine.role.is_replica() {
         return Err(ServerError::new(AOF_ON_A_REPLICA));
     }
-    if local > 0 && !call.session.server.config.flag(Param::Appendonly) {
+    if local > 0 && !call.server.engine.config.flag(Param::Appendonly) {
         return Err(ServerError::new(NO_AOF));
     }
     wait_for(call, args, replicas, Some(local), timeout_ms)
@@ -111,20 +111,21 @@ fn wait_for(
     timeout_ms: Option<u64>,
 ) -> ServerResult {
     let session = &*call.session;
-    let server = Arc::clone(&session.server);
+    let engine = Arc::clone(&session.engine);
     let need = Need {
         // An offset of a history that is no more is nothing to wait for.
-        offset: session.seen_to.min(server.log.end_offset()),
+        offset: session.seen_to.min(engine.log.end_offset()),
         replicas,
         local,
     };
-    let count = server.acks.count(&need);
+    let count = engine.acks.count(&need);
     // Nobody waits inside a transaction.
     if need.is_met(count) || call.locked.is_some() {
         need.reply(&mut call.w.reply, count);
         return Ok(Flow::Continue);
     }
-    server.replication.primary.ask_for_acks(&server, need.offset);
+    let replication = &call.server.replication;
+    replication.primary.ask_for_acks(replication, need.offset);
     let blocked = ForAcks {
         entry: call.entry,
         args,
@@ -132,11 +133,11 @@ fn wait_for(
         proto: session.proto,
         muted: session.replies != Replies::On,
     };
-    let waiter = server.blocking.enter_for_acks(&server, &session.client, &blocked);
+    let waiter = engine.blocking.enter_for_acks(&engine, &session.client, &blocked);
     // The role or the file may have gone between the look above and this, and who ends waits then did not see this one.
-    let gone = if server.replication.is_replica() {
+    let gone = if engine.role.is_replica() {
         Some(ON_A_REPLICA)
-    } else if local.is_some_and(|n| n > 0) && !server.config.flag(Param::Appendonly) {
+    } else if local.is_some_and(|n| n > 0) && !engine.config.flag(Param::Appendonly) {
         Some(NO_AOF)
     } else {
         None
@@ -144,7 +145,7 @@ fn wait_for(
     if let Some(text) = gone {
         let mut reply = Reply::new(Vec::new(), waiter.proto);
         reply.error(text);
-        blocking::unblock(&server, None, &waiter, reply.as_bytes());
+        blocking::unblock(&engine, None, &waiter, reply.as_bytes());
     }
     Ok(Flow::Blocked(Wait { waiter, timeout_ms }))
 }

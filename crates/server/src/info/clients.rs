@@ -1,13 +1,14 @@
 //! `# Clients`.
 
+use holdfast_config::Param;
+
 use super::Row;
-use crate::config::Param;
 
 pub(super) const ROWS: &[Row] = &[
     ("connected_clients", |s| s.connections.count.to_string()),
     ("cluster_connections", |_| "0".to_owned()),
     ("maxclients", |s| {
-        s.server.config.int(Param::Maxclients).to_string()
+        s.server.engine.config.int(Param::Maxclients).to_string()
     }),
     ("client_recent_max_input_buffer", |s| {
         s.connections.max_input.to_string()
@@ -15,9 +16,11 @@ pub(super) const ROWS: &[Row] = &[
     ("client_recent_max_output_buffer", |s| {
         s.connections.max_output.to_string()
     }),
-    ("blocked_clients", |s| s.server.blocking.clients().to_string()),
+    ("blocked_clients", |s| {
+        s.server.engine.blocking.clients().to_string()
+    }),
     ("tracking_clients", |s| {
-        s.server.tracking.figures().clients.to_string()
+        s.server.engine.tracking.figures().clients.to_string()
     }),
     ("pubsub_clients", |s| s.connections.pubsub.to_string()),
     ("watching_clients", |s| s.connections.watching.to_string()),

@@ -3,12 +3,13 @@
 
 use std::fmt::Write;
 
+use holdfast_engine::registry::Registry;
+
 use super::{Snapshot, fixed2, ratio};
-use crate::registry::Registry;
 
 pub(super) fn commandstats(s: &Snapshot<'_>, out: &mut String) {
     for entry in Registry::get().all() {
-        let sum = s.server.stats.command_total(entry.id);
+        let sum = s.server.engine.stats.command_total(entry.id);
         if sum.calls == 0 && sum.rejected == 0 {
             continue;
         }
@@ -27,12 +28,12 @@ pub(super) fn commandstats(s: &Snapshot<'_>, out: &mut String) {
 
 /// Percentiles of the times of each command, in us.
 pub(super) fn latencystats(s: &Snapshot<'_>, out: &mut String) {
-    if !s.server.config.latency_tracking() {
+    if !s.server.engine.config.latency_tracking() {
         return;
     }
-    let percentiles = s.server.config.latency_percentiles();
+    let percentiles = s.server.engine.config.latency_percentiles();
     for entry in Registry::get().all() {
-        let times = s.server.stats.times(entry.id);
+        let times = s.server.engine.stats.times(entry.id);
         if times.total() == 0 {
             continue;
         }
@@ -50,7 +51,7 @@ pub(super) fn latencystats(s: &Snapshot<'_>, out: &mut String) {
 }
 
 pub(super) fn errorstats(s: &Snapshot<'_>, out: &mut String) {
-    for (code, count) in s.server.stats.error_totals() {
+    for (code, count) in s.server.engine.stats.error_totals() {
         let _always = write!(out, "errorstat_{code}:count={count}\r\n");
     }
 }

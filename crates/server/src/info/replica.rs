@@ -2,10 +2,11 @@
 
 use std::fmt::Write;
 
+use holdfast_config::Param;
+use holdfast_replication::Role;
+use holdfast_replication::replica::LinkState;
+
 use super::{Snapshot, bit, ratio};
-use crate::config::Param;
-use crate::replication::Role;
-use crate::replication::replica::LinkState;
 
 /// Writes them, if this server is a replica.
 pub(super) fn lines(s: &Snapshot<'_>, out: &mut String) {
@@ -21,10 +22,10 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut String) {
     // Sentinel promotes the replica with the highest offset: that of a history which the primary does not know says nothing.
     let offset = match link.as_ref().is_some_and(|link| link.lacks_everything()) {
         true => 0,
-        false => s.server.log.end_offset(),
+        false => s.server.engine.log.end_offset(),
     };
     let waiting = link.as_ref().map_or(0, |link| link.waiting_bytes());
-    let config = &s.server.config;
+    let config = &s.server.engine.config;
     let mut field = |name: &str, value: &dyn std::fmt::Display| {
         let _always = write!(out, "{name}:{value}\r\n");
     };

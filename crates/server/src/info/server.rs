@@ -4,9 +4,10 @@ use std::fmt::Write;
 use std::sync::atomic::Ordering;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use holdfast_config::Param;
+use holdfast_engine::{REDIS_VERSION, VERSION};
+
 use super::{Part, Row, Snapshot};
-use crate::config::Param;
-use crate::server::{REDIS_VERSION, VERSION};
 
 pub(super) const PARTS: &[Part] = &[Part::Rows(ROWS), Part::Lines(ending)];
 
@@ -30,11 +31,11 @@ const ROWS: &[Row] = &[
     ("gcc_version", |_| "0.0.0".to_owned()),
     ("process_id", |_| std::process::id().to_string()),
     ("process_supervised", |s| {
-        String::from_utf8_lossy(&s.server.config.print(Param::Supervised)).into_owned()
+        String::from_utf8_lossy(&s.server.engine.config.print(Param::Supervised)).into_owned()
     }),
-    ("run_id", |s| s.server.run_id.clone()),
+    ("run_id", |s| s.server.engine.run_id.clone()),
     ("tcp_port", |s| {
-        s.server.tcp_port.load(Ordering::Relaxed).to_string()
+        s.server.engine.tcp_port.load(Ordering::Relaxed).to_string()
     }),
     ("server_time_usec", |_| {
         SystemTime::now()
@@ -54,12 +55,13 @@ const ROWS: &[Row] = &[
     }),
     ("config_file", |s| {
         s.server
+            .engine
             .config
             .file()
             .map_or_else(String::new, |path| path.display().to_string())
     }),
-    ("io_threads_active", |s| super::bit(s.server.threads > 1)),
-    ("threads", |s| s.server.threads.to_string()),
+    ("io_threads_active", |s| super::bit(s.server.engine.threads > 1)),
+    ("threads", |s| s.server.engine.threads.to_string()),
 ];
 
 /// While the server waits for its replicas before it ends.
@@ -70,11 +72,11 @@ fn ending(s: &Snapshot<'_>, out: &mut String) {
 }
 
 fn uptime(s: &Snapshot<'_>) -> u64 {
-    s.server.started.elapsed().as_secs()
+    s.server.engine.started.elapsed().as_secs()
 }
 
 fn hz(s: &Snapshot<'_>) -> String {
-    s.server.config.int(Param::Hz).to_string()
+    s.server.engine.config.int(Param::Hz).to_string()
 }
 
 /// 16 hex digits that tell builds of different versions apart.

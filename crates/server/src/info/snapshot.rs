@@ -2,16 +2,16 @@
 
 use std::sync::atomic::Ordering;
 
+use holdfast_engine::client::ClientClass;
+use holdfast_engine::memory::{self, Figures};
+use holdfast_engine::stats::Counters;
+use holdfast_engine::worker::Worker;
 use holdfast_storage::keyspace::{Keyspace, Locked, Shard};
 use nix::sys::resource::{Usage, UsageWho, getrusage};
 use rand::Rng;
 
-use crate::client::ClientClass;
 use crate::cron::Rates;
-use crate::memory::{self, Figures};
 use crate::server::Server;
-use crate::stats::Counters;
-use crate::worker::Worker;
 
 /// One database.
 #[derive(Clone, Copy, Debug, Default)]
@@ -81,7 +81,7 @@ impl<'a> Snapshot<'a> {
     /// Looks at everything. `locked`: all shards, where they are held already; otherwise they are looked at one by one.
     pub fn take(server: &'a Server, w: &mut Worker, locked: Option<&mut Locked<'_>>) -> Self {
         w.end_batch();
-        let mut databases = vec![Database::default(); server.keyspace.databases() as usize];
+        let mut databases = vec![Database::default(); server.engine.keyspace.databases() as usize];
         let mut interest = (0, 0);
         let now_ms = w.now_ms;
         let mut look = |shard: &Shard| {
@@ -98,17 +98,18 @@ impl<'a> Snapshot<'a> {
         };
         match locked {
             Some(locked) => locked.each().for_each(|(_, shard)| look(shard)),
-            None => each_alone(&server.keyspace, look),
+            None => each_alone(&server.engine.keyspace, look),
         }
         let used = memory::used();
         Self {
             server,
             now_ms,
             steady_ms: w.steady_ms,
-            totals: server.totals(),
+            totals: server.engine.totals(),
             rates: *server.rates.lock(),
             used,
             peak: server
+                .engine
                 .stats
                 .peak_memory
                 .fetch_max(used, Ordering::Relaxed)
@@ -124,9 +125,9 @@ impl<'a> Snapshot<'a> {
     /// Bytes that are no data: what was in use at the start, tables, connections, the replication log.
     pub fn overhead(&self) -> u64 {
         let tables: usize = self.databases.iter().map(|db| db.overhead).sum();
-        self.server.startup_memory
+        self.server.engine.startup_memory
             + (tables + self.connections.memory) as u64
-            + self.server.log.extent().stored()
+            + self.server.engine.log.extent().stored()
     }
 
     /// Bytes of data.
@@ -136,7 +137,7 @@ impl<'a> Snapshot<'a> {
 
     /// Share of the data in what was allocated since the start, in percent.
     pub fn dataset_percent(&self) -> f64 {
-        let grown = self.used.saturating_sub(self.server.startup_memory);
+        let grown = self.used.saturating_sub(self.server.engine.startup_memory);
         super::ratio(self.dataset() * 100, grown).min(100.0)
     }
 
@@ -165,7 +166,7 @@ fn sample(sum: &mut Database, db: &holdfast_storage::keyspace::Db, now_ms: i64, 
 impl Connections {
     fn of(server: &Server) -> Self {
         let mut sum = Self::default();
-        for client in server.clients.all() {
+        for client in server.engine.clients.all() {
             let load = |n: &std::sync::atomic::AtomicUsize| n.load(Ordering::Relaxed);
             let input = load(&client.query_buffer);
             let output = load(&client.output) + client.mail_len();

@@ -2,12 +2,13 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use holdfast_engine::observe::runs_others;
+use holdfast_engine::registry::Registry;
+use holdfast_engine::throttle::Cause;
+use holdfast_replication::primary::Counts;
+
 use super::{Row, Snapshot, fixed2};
 use crate::commands::migrate;
-use crate::observe::runs_others;
-use crate::registry::Registry;
-use crate::replication::primary::Counts;
-use crate::throttle::Cause;
 
 pub(super) const ROWS: &[Row] = &[
     ("total_connections_received", |s| s.totals.connections.to_string()),
@@ -35,7 +36,7 @@ pub(super) const ROWS: &[Row] = &[
     ("sync_partial_err", |s| count(s, |c| &c.refused)),
     // How often writers were slowed for full synchronizations, what these hold, and replicas that were dropped or put off.
     ("sync_writers_slowed", |s| {
-        s.server.throttle.times(Cause::FullSync).to_string()
+        s.server.engine.throttle.times(Cause::FullSync).to_string()
     }),
     ("sync_held_bytes", |s| {
         s.server
@@ -55,27 +56,36 @@ pub(super) const ROWS: &[Row] = &[
     // The search for expired keys visits only groups with a key that is due: there is no estimate of what it missed.
     ("expired_stale_perc", |_| "0.00".to_owned()),
     ("expired_time_cap_reached_count", |s| {
-        s.server.stats.expire_caps.load(Ordering::Relaxed).to_string()
+        s.server
+            .engine
+            .stats
+            .expire_caps
+            .load(Ordering::Relaxed)
+            .to_string()
     }),
     ("expire_cycle_cpu_milliseconds", |s| {
-        (s.server.stats.expire_us.load(Ordering::Relaxed) / 1000).to_string()
+        (s.server.engine.stats.expire_us.load(Ordering::Relaxed) / 1000).to_string()
     }),
     ("evicted_keys", |s| s.totals.evicted.to_string()),
     ("evicted_clients", |s| {
-        s.server.client_memory.evicted().to_string()
+        s.server.engine.client_memory.evicted().to_string()
     }),
     ("total_eviction_exceeded_time", |s| {
-        s.server.stats.exceeded_ms(s.steady_ms).0.to_string()
+        s.server.engine.stats.exceeded_ms(s.steady_ms).0.to_string()
     }),
     ("current_eviction_exceeded_time", |s| {
-        s.server.stats.exceeded_ms(s.steady_ms).1.to_string()
+        s.server.engine.stats.exceeded_ms(s.steady_ms).1.to_string()
     }),
     ("keyspace_hits", |s| s.totals.hits.to_string()),
     ("keyspace_misses", |s| s.totals.misses.to_string()),
-    ("pubsub_channels", |s| s.server.pubsub.channel_count().to_string()),
-    ("pubsub_patterns", |s| s.server.pubsub.pattern_count().to_string()),
+    ("pubsub_channels", |s| {
+        s.server.engine.pubsub.channel_count().to_string()
+    }),
+    ("pubsub_patterns", |s| {
+        s.server.engine.pubsub.pattern_count().to_string()
+    }),
     ("pubsubshard_channels", |s| {
-        s.server.pubsub.shard_channel_count().to_string()
+        s.server.engine.pubsub.shard_channel_count().to_string()
     }),
     // This server never forks.
     ("latest_fork_usec", |_| zero()),
@@ -91,13 +101,13 @@ pub(super) const ROWS: &[Row] = &[
     ("total_active_defrag_time", |_| zero()),
     ("current_active_defrag_time", |_| zero()),
     ("tracking_total_keys", |s| {
-        s.server.tracking.figures().keys.to_string()
+        s.server.engine.tracking.figures().keys.to_string()
     }),
     ("tracking_total_items", |s| {
-        s.server.tracking.figures().items.to_string()
+        s.server.engine.tracking.figures().items.to_string()
     }),
     ("tracking_total_prefixes", |s| {
-        s.server.tracking.figures().prefixes.to_string()
+        s.server.engine.tracking.figures().prefixes.to_string()
     }),
     ("unexpected_error_replies", |_| zero()),
     ("total_error_replies", |s| s.totals.errors.to_string()),
@@ -118,7 +128,9 @@ pub(super) const ROWS: &[Row] = &[
         (command_nanos(s) / 1000).to_string()
     }),
     // Cycles that took longer than a second.
-    ("eventloop_stalls", |s| s.server.progress.stalls().to_string()),
+    ("eventloop_stalls", |s| {
+        s.server.engine.activity.stalls().to_string()
+    }),
     ("instantaneous_eventloop_cycles_per_sec", |s| {
         format!("{:.0}", s.rates.cycles)
     }),
@@ -150,7 +162,7 @@ fn command_nanos(s: &Snapshot<'_>) -> u64 {
         .all()
         .filter(|entry| entry.spec.name != "exec" && !runs_others(entry));
     counted
-        .map(|entry| s.server.stats.command_total(entry.id).nanos)
+        .map(|entry| s.server.engine.stats.command_total(entry.id).nanos)
         .sum()
 }
 

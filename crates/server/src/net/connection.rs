@@ -17,20 +17,19 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 
+use holdfast_config::Param;
+use holdfast_engine::blocking;
+use holdfast_engine::client::{Client, flag};
+use holdfast_engine::session::{Arrival, Flow, Session};
+use holdfast_engine::stats::Counters;
+use holdfast_engine::worker::{READ_BUFFER, Worker};
+use holdfast_replication::primary::Attachment;
+use holdfast_replication::primary::link::Link;
+use holdfast_wire::stream::Stream;
 use tokio::io::ReadBuf;
 
-use crate::blocking;
-use crate::client::{Client, flag};
-use crate::config::Param;
 use crate::net::output::Output;
-use crate::net::stream::Stream;
-use crate::replication::primary::Attachment;
-use crate::replication::primary::link::Link;
 use crate::server::Server;
-use crate::session::{Arrival, Flow, Session};
-use crate::stats::Counters;
-use crate::worker::{READ_BUFFER, Worker};
-
 use waiting::Waiting;
 
 /// Replies that pile up within one batch before they are sent.
@@ -46,6 +45,7 @@ const KEEP_BUFFER: usize = 256 << 10;
 #[derive(Debug)]
 pub struct Connection {
     stream: Stream,
+    server: Arc<Server>,
     session: Session,
     /// Output that the socket has not taken.
     out: Output,
@@ -76,7 +76,8 @@ impl Connection {
     pub fn new(stream: Stream, server: Arc<Server>, client: Arc<Client>) -> Self {
         Self {
             stream,
-            session: Session::new(server, client),
+            session: server.session(client),
+            server,
             out: Output::default(),
             mail: None,
             era: 0,
@@ -93,7 +94,13 @@ impl Connection {
     fn as_link(&mut self) -> Option<Link<'_>> {
         let attachment = self.attached.take()?;
         let unsent = self.out.take_all();
-        Some(Link::new(&mut self.stream, &mut self.session, attachment, unsent))
+        Some(Link::new(
+            &self.server.replication,
+            &mut self.stream,
+            &mut self.session,
+            attachment,
+            unsent,
+        ))
     }
 
     fn pending(&self) -> usize {
@@ -273,7 +280,7 @@ impl Connection {
                 Flow::Close => self.close_after_reply(),
                 Flow::Blocked(wait) => self.wait_for_keys(wait),
                 Flow::Paused(frame) => self.wait_for_unpause(frame),
-                Flow::Replica(attachment) => self.attached = Some(*attachment),
+                Flow::Replica(attachment) => self.attached = attachment.downcast().ok().map(|it| *it),
             }
             break;
         }
@@ -299,7 +306,7 @@ impl Connection {
         loop {
             let limit = match self.session.must_log_in() {
                 true => UNAUTHENTICATED_INPUT,
-                false => self.session.server.config.int(Param::ClientQueryBufferLimit) as usize,
+                false => self.session.engine.config.int(Param::ClientQueryBufferLimit) as usize,
             };
             if self.backlog.len() - self.taken > limit {
                 self.count(Counters {
@@ -335,13 +342,13 @@ impl Connection {
 
     /// Counts what happens at a connection's end: its thread may have nothing else to do that would show it.
     fn count(&self, mut counters: Counters) {
-        let server = &self.session.server;
-        server.stats.add(server.threads, &mut counters);
+        let engine = &self.session.engine;
+        engine.stats.add(engine.threads, &mut counters);
     }
 
     fn note_memory(&self) {
-        let server = &self.session.server;
-        server.client_memory.note(&server.clients, &self.session.client);
+        let engine = &self.session.engine;
+        engine.client_memory.note(&engine.clients, &self.session.client);
     }
 }
 
@@ -352,7 +359,7 @@ impl Future for Connection {
         let polled = this.poll_all(cx);
         if polled.is_ready() {
             if let Waiting::Keys { waiter, .. } = &this.waiting {
-                blocking::cancel(&this.session.server, waiter);
+                blocking::cancel(&this.session.engine, waiter);
             }
             this.waiting = Waiting::Nothing;
         }
@@ -363,8 +370,10 @@ impl Future for Connection {
 impl Drop for Connection {
     fn drop(&mut self) {
         if let Waiting::Keys { waiter, .. } = &self.waiting {
-            blocking::cancel(&self.session.server, waiter);
+            blocking::cancel(&self.session.engine, waiter);
         }
         self.session.close();
     }
 }
+
+const _: () = assert!(size_of::<Connection>() <= holdfast_engine::client::CONNECTION_BYTES);

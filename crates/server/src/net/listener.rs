@@ -1,25 +1,24 @@
 //! Listening sockets, and who gets the connections: the worker with the fewest.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
+use holdfast_config::Param;
+use holdfast_engine::SPARE_ROW;
+use holdfast_engine::client::{Client, flag};
+use holdfast_engine::worker::Worker;
+use holdfast_wire::stream::Stream;
+use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::mpsc;
 
-use crate::client::{Client, flag};
-use crate::config::{Config, Param};
-use crate::crash::Needed;
 use crate::net::connection::{self, Connection};
-use crate::net::stream::Stream;
-use crate::server::{SPARE_ROW, Server};
-use crate::worker::Worker;
+use crate::panic_report::Needed;
+use crate::server::Server;
 
 /// Stack of a worker. Lua lets a script nest 200 calls of C functions, some of which have buffers on the stack.
 const WORKER_STACK: usize = 8 << 20;
@@ -43,142 +42,6 @@ pub struct WorkerHandle {
     connections: Arc<AtomicUsize>,
 }
 
-/// A socket that is listened on.
-#[derive(Debug)]
-pub struct Listening {
-    /// The socket.
-    pub socket: std::net::TcpListener,
-    /// Those who connect speak TLS.
-    pub tls: bool,
-}
-
-/// Binds `bind` x `port` and `bind` x `tls-port`. Addresses behind `-` may be missing.
-///
-/// # Errors
-/// An address cannot be bound; the text names it.
-pub fn bind_tcp(server: &Server) -> io::Result<Vec<Listening>> {
-    let mut listeners = Vec::new();
-    for (param, tls) in [(Param::Port, false), (Param::TlsPort, true)] {
-        let port = server.config.int(param) as u16;
-        if port != 0 {
-            let sockets = bind_port(server, port)?;
-            listeners.extend(sockets.into_iter().map(|socket| Listening { socket, tls }));
-        }
-    }
-    Ok(listeners)
-}
-
-/// The cluster bus listens on the addresses that clients are taken on; on all if these have none but a Unix socket.
-///
-/// # Errors
-/// The text names the address.
-pub fn bind_bus(server: &Server, port: u16) -> io::Result<Vec<std::net::TcpListener>> {
-    let listeners = bind_port(server, port)?;
-    if !listeners.is_empty() {
-        return Ok(listeners);
-    }
-    Ok(vec![bind_address(SocketAddr::from(([0; 4], port)), server)?])
-}
-
-fn bind_port(server: &Server, port: u16) -> io::Result<Vec<std::net::TcpListener>> {
-    let backlog = server.config.int(Param::TcpBacklog) as i32;
-    let mut listeners = Vec::new();
-    for (address, optional) in server.config.bind() {
-        match bind_one(&address, port, backlog) {
-            Ok(l) => listeners.push(l),
-            Err(e) if optional && is_missing(&e) => {
-                tracing::debug!(%address, error = %e, "skipping an optional address");
-            }
-            Err(e) => {
-                return Err(io::Error::new(
-                    e.kind(),
-                    format!("Could not create server TCP listening socket {address}:{port}: bind: {e}"),
-                ));
-            }
-        }
-    }
-    Ok(listeners)
-}
-
-/// Whether clients are taken on this address of the machine. Other servers may have the same port on others.
-pub fn is_own(config: &Config, address: SocketAddr) -> bool {
-    let ports = [Param::Port, Param::TlsPort].map(|param| config.int(param));
-    ports.contains(&address.port().into())
-        && config.bind().iter().any(|(host, _)| match &host[..] {
-            "*" | "0.0.0.0" => address.is_ipv4(),
-            "::*" | "::" => address.is_ipv6(),
-            name => (name, address.port())
-                .to_socket_addrs()
-                .is_ok_and(|mut found| found.any(|found| found == address)),
-        })
-}
-
-fn is_missing(e: &io::Error) -> bool {
-    matches!(
-        e.kind(),
-        io::ErrorKind::AddrNotAvailable | io::ErrorKind::Unsupported | io::ErrorKind::InvalidInput
-    ) || matches!(
-        e.raw_os_error(),
-        Some(nix::libc::EAFNOSUPPORT | nix::libc::EPROTONOSUPPORT)
-    )
-}
-
-fn bind_one(address: &str, port: u16, backlog: i32) -> io::Result<std::net::TcpListener> {
-    let address: SocketAddr = match address {
-        "*" => (IpAddr::from([0u8; 4]), port).into(),
-        "::*" => (IpAddr::from([0u16; 8]), port).into(),
-        name => (name, port)
-            .to_socket_addrs()?
-            .next()
-            .ok_or_else(|| io::Error::new(io::ErrorKind::AddrNotAvailable, "no such address"))?,
-    };
-    bind_socket(address, backlog)
-}
-
-/// Listens on one address.
-///
-/// # Errors
-/// As the system says.
-pub fn bind_address(address: SocketAddr, server: &Server) -> io::Result<std::net::TcpListener> {
-    bind_socket(address, server.config.int(Param::TcpBacklog) as i32)
-}
-
-fn bind_socket(address: SocketAddr, backlog: i32) -> io::Result<std::net::TcpListener> {
-    let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
-    if address.is_ipv6() {
-        socket.set_only_v6(true)?;
-    }
-    socket.set_reuse_address(true)?;
-    socket.set_nonblocking(true)?;
-    socket.bind(&address.into())?;
-    socket.listen(backlog)?;
-    Ok(socket.into())
-}
-
-/// Binds the unix socket, if one is configured. A file that is left over is replaced.
-///
-/// # Errors
-/// As the system says, with the path.
-pub fn bind_unix(server: &Server) -> io::Result<Option<std::os::unix::net::UnixListener>> {
-    let path = server.config.text(Param::Unixsocket);
-    if path.is_empty() {
-        return Ok(None);
-    }
-    let path = String::from_utf8_lossy(&path).into_owned();
-    let named =
-        |e: io::Error| io::Error::new(e.kind(), format!("Failed opening Unix socket: bind: {path}: {e}"));
-    if Path::new(&path).exists() {
-        std::fs::remove_file(&path).map_err(named)?;
-    }
-    let listener = std::os::unix::net::UnixListener::bind(&path).map_err(named)?;
-    let mode = server.config.int(Param::Unixsocketperm) as u32;
-    if mode != 0 {
-        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(mode)).map_err(named)?;
-    }
-    listener.set_nonblocking(true)?;
-    Ok(Some(listener))
-}
-
 /// Starts the worker threads.
 ///
 /// # Errors
@@ -188,7 +51,7 @@ pub fn start_workers(
 ) -> io::Result<(Vec<WorkerHandle>, Vec<std::thread::JoinHandle<()>>)> {
     let mut handles = Vec::new();
     let mut threads = Vec::new();
-    for id in 0..server.threads {
+    for id in 0..server.engine.threads {
         let (handle, thread) = start_worker(server, id, &format!("worker-{id}"))?;
         handles.push(handle);
         threads.push(thread);
@@ -211,12 +74,12 @@ fn start_worker(
         .build()?;
     let (server, count) = (Arc::clone(server), Arc::clone(&connections));
     let thread = holdfast_threads::spawn_with_stack(name, WORKER_STACK, move || {
-        Worker::install(Worker::new(Arc::clone(&server), row));
+        Worker::install(Worker::new(Arc::clone(&server.engine), row));
         let gate = Arc::clone(&server);
         runtime.block_on(async {
             tokio::spawn(async move {
                 let _needed = Needed;
-                gate.gate.serve(row).await;
+                gate.engine.gate.serve(row).await;
             });
             work(server, receiver, count).await;
         });
@@ -235,7 +98,7 @@ fn start_worker(
 async fn work(server: Arc<Server>, mut receiver: mpsc::UnboundedReceiver<Accepted>, count: Arc<AtomicUsize>) {
     loop {
         let accepted = tokio::select! {
-            () = server.shutdown.cancelled() => return,
+            () = server.engine.shutdown.cancelled() => return,
             accepted = receiver.recv() => accepted,
         };
         let Some(accepted) = accepted else { return };
@@ -283,10 +146,10 @@ async fn shake_hands(
 ) -> io::Result<Connection> {
     /// A peer that says nothing is not waited for.
     const PATIENCE: Duration = Duration::from_secs(10);
-    let _counted = server.clients.handshake();
+    let _counted = server.engine.clients.handshake();
     let laddr = stream.local_addr()?.to_string();
     let fd = stream.as_raw_fd();
-    let Some(config) = server.tls.current().server else {
+    let Some(config) = server.engine.tls.current().server else {
         return Err(io::Error::other("TLS has been switched off"));
     };
     let stream = tokio::net::TcpStream::from_std(stream)?;
@@ -313,7 +176,7 @@ fn open(server: &Arc<Server>, accepted: Accepted) -> io::Result<Connection> {
             Ok(enter(server, stream, peer.to_string(), laddr, fd))
         }
         Accepted::Unix(s) => {
-            let path = String::from_utf8_lossy(&server.config.text(Param::Unixsocket)).into_owned();
+            let path = String::from_utf8_lossy(&server.engine.config.text(Param::Unixsocket)).into_owned();
             let fd = s.as_raw_fd();
             let addr = format!("{path}:0");
             let stream = Stream::Unix(tokio::net::UnixStream::from_std(s)?);
@@ -326,16 +189,16 @@ fn open(server: &Arc<Server>, accepted: Accepted) -> io::Result<Connection> {
 fn enter(server: &Arc<Server>, stream: Stream, addr: String, laddr: String, fd: i32) -> Connection {
     let unix = matches!(stream, Stream::Unix(_));
     let client = Arc::new(Client::new(
-        server.clients.next_id(),
+        server.engine.clients.next_id(),
         addr,
         laddr,
         fd,
-        server.steady_ms(),
+        server.engine.steady_ms(),
         unix,
     ));
     client.set_flag(flag::TLS, matches!(stream, Stream::Tls(_)));
-    server.apply_output_limit(&client);
-    server.clients.add(Arc::clone(&client));
+    server.engine.apply_output_limit(&client);
+    server.engine.clients.add(Arc::clone(&client));
     tracing::debug!(client = client.id, addr = client.addr, "accepted");
     Connection::new(stream, Arc::clone(server), client)
 }
@@ -364,7 +227,7 @@ pub async fn accept_unix(server: Arc<Server>, listener: UnixListener, workers: V
     loop {
         match listener.accept().await {
             Ok((stream, _)) => match stream.into_std() {
-                Ok(stream) if server.clients.count() < max_clients(&server) => {
+                Ok(stream) if server.engine.clients.count() < max_clients(&server) => {
                     count_connection(&server, true);
                     give(&server, &workers, Accepted::Unix(stream));
                 }
@@ -386,7 +249,7 @@ const TOO_MANY: &str = "-ERR max number of clients reached\r\n";
 const PROTECTED: &str = "-DENIED Redis is running in protected mode because protected mode is enabled and no password is set for the default user. In this mode connections are only accepted from the loopback interface. If you want to connect from external computers, either set a password with 'requirepass' (CONFIG SET requirepass <password>, also in the configuration file), or disable protected mode with CONFIG SET protected-mode no after making sure that the server cannot be reached from the internet, or name the addresses to listen on with 'bind'.\r\n";
 
 fn max_clients(server: &Server) -> usize {
-    server.config.int(Param::Maxclients) as usize
+    server.engine.config.int(Param::Maxclients) as usize
 }
 
 fn admit_tcp(
@@ -396,16 +259,19 @@ fn admit_tcp(
     tls: bool,
     workers: &[WorkerHandle],
 ) -> io::Result<()> {
-    if server.clients.count() >= max_clients(server) {
+    if server.engine.clients.count() >= max_clients(server) {
         refuse(server, SockRef::from(&stream), if tls { "" } else { TOO_MANY });
         return Ok(());
     }
-    if server.config.flag(Param::ProtectedMode) && server.acl.users.default_is_open() && !is_loopback(&peer) {
+    if server.engine.config.flag(Param::ProtectedMode)
+        && server.engine.acl.users.default_is_open()
+        && !is_loopback(&peer)
+    {
         refuse(server, SockRef::from(&stream), if tls { "" } else { PROTECTED });
         return Ok(());
     }
     stream.set_nodelay(true)?;
-    let seconds = server.config.int(Param::TcpKeepalive);
+    let seconds = server.engine.config.int(Param::TcpKeepalive);
     if seconds > 0 {
         let idle = Duration::from_secs(seconds as u64);
         let probe = TcpKeepalive::new()
@@ -438,13 +304,13 @@ fn refuse(server: &Server, socket: SockRef<'_>, text: &str) {
 }
 
 fn count_connection(server: &Server, welcome: bool) {
-    let mut counters = crate::stats::Counters::default();
+    let mut counters = holdfast_engine::stats::Counters::default();
     if welcome {
         counters.connections = 1;
     } else {
         counters.rejected_connections = 1;
     }
-    server.stats.add(server.threads, &mut counters);
+    server.engine.stats.add(server.engine.threads, &mut counters);
 }
 
 fn give(server: &Arc<Server>, workers: &[WorkerHandle], accepted: Accepted) {
@@ -459,7 +325,7 @@ fn give(server: &Arc<Server>, workers: &[WorkerHandle], accepted: Accepted) {
 /// The worker with the fewest connections, of those that no script keeps busy. While one is over its time, others may
 /// wait for what it has locked: whoever comes to end it must be served by a thread that does not.
 fn choose<'w>(server: &'w Arc<Server>, workers: &'w [WorkerHandle]) -> Option<&'w WorkerHandle> {
-    let busy = &server.scripts.busy;
+    let busy = &server.engine.scripts.busy;
     let fewest = |free: bool| {
         workers
             .iter()
@@ -472,7 +338,7 @@ fn choose<'w>(server: &'w Arc<Server>, workers: &'w [WorkerHandle]) -> Option<&'
 
 fn spare(server: &Arc<Server>) -> Option<&WorkerHandle> {
     if server.spare.get().is_none() {
-        match start_worker(server, server.threads + SPARE_ROW, "worker-spare") {
+        match start_worker(server, server.engine.threads + SPARE_ROW, "worker-spare") {
             // It ends with the server; nobody need wait for it.
             Ok((handle, _thread)) => drop(server.spare.set(handle)),
             Err(error) => tracing::warn!(%error, "no further worker can be started while a script runs"),

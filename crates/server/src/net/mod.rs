@@ -2,7 +2,4 @@
 
 pub mod connection;
 pub mod listener;
-pub mod outbound;
 pub mod output;
-pub mod stream;
-pub mod tls;

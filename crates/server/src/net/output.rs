@@ -12,8 +12,8 @@
 
 use std::collections::VecDeque;
 
-use crate::gate::Open;
-use crate::memory;
+use holdfast_engine::gate::Open;
+use holdfast_engine::memory;
 
 /// A buffer that is larger than this, in bytes, is given back after use. Each connection has one of its own.
 const KEEP: usize = 16 << 10;

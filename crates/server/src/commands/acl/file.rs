@@ -5,12 +5,11 @@ use std::sync::Arc;
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Group, Spec};
+use holdfast_engine::acl;
+use holdfast_engine::session::Flow;
 
 use super::{Call, ServerCommand, ServerError, ServerResult};
-use crate::acl;
-use crate::commands::agreed;
-use crate::registry::Run;
-use crate::session::Flow;
+use crate::commands::{Action, agreed};
 
 pub(super) const ACL_LOAD: ServerCommand = ServerCommand {
     spec: &Spec {
@@ -23,7 +22,7 @@ pub(super) const ACL_LOAD: ServerCommand = ServerCommand {
         complexity: "O(N), N: users in the file and connections",
         ..Spec::DEFAULT
     },
-    run: Run::Server(load),
+    run: Action::Server(load),
 };
 
 pub(super) const ACL_SAVE: ServerCommand = ServerCommand {
@@ -37,22 +36,22 @@ pub(super) const ACL_SAVE: ServerCommand = ServerCommand {
         complexity: "O(N), N: users",
         ..Spec::DEFAULT
     },
-    run: Run::Server(save),
+    run: Action::Server(save),
 };
 
 fn load(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     if agreed::applies(call)? {
         return agreed::users::load(call);
     }
-    let server = Arc::clone(&call.session.server);
+    let server = Arc::clone(call.server);
     let me = call.session.client.id;
-    let ends_me = acl::load(&server, Some((me, call.locked.as_deref_mut()))).map_err(error)?;
+    let ends_me = acl::load(&server.engine, Some((me, call.locked.as_deref_mut()))).map_err(error)?;
     call.w.reply.ok();
     Ok(if ends_me { Flow::Close } else { Flow::Continue })
 }
 
 fn save(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
-    acl::save(&call.session.server).map_err(error)?;
+    acl::save(&call.server.engine).map_err(error)?;
     call.ok()
 }
 

@@ -4,14 +4,14 @@ use holdfast_acl::{Catalog, Denied};
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Acl, Arg, Group, Spec};
+use holdfast_engine::acl::catalog;
+use holdfast_engine::registry::Registry;
+use holdfast_engine::session::Flow;
 use holdfast_resp::OwnedFrame;
 use rand::RngCore;
 
 use super::{Call, ServerCommand, ServerError, ServerResult};
-use crate::acl::catalog;
-use crate::commands::wrong_subcommand;
-use crate::registry::{Registry, Run};
-use crate::session::Flow;
+use crate::commands::{Action, wrong_subcommand};
 
 pub(super) const ACL_CAT: ServerCommand = ServerCommand {
     spec: &Spec {
@@ -25,7 +25,7 @@ pub(super) const ACL_CAT: ServerCommand = ServerCommand {
         args: &[Arg::string("categoryname").opt()],
         ..Spec::DEFAULT
     },
-    run: Run::Server(categories),
+    run: Action::Server(categories),
 };
 
 pub(super) const ACL_DRYRUN: ServerCommand = ServerCommand {
@@ -44,7 +44,7 @@ pub(super) const ACL_DRYRUN: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
-    run: Run::Server(dry_run),
+    run: Action::Server(dry_run),
 };
 
 pub(super) const ACL_GENPASS: ServerCommand = ServerCommand {
@@ -59,7 +59,7 @@ pub(super) const ACL_GENPASS: ServerCommand = ServerCommand {
         args: &[Arg::integer("bits").opt()],
         ..Spec::DEFAULT
     },
-    run: Run::Server(generate_password),
+    run: Action::Server(generate_password),
 };
 
 pub(super) const ACL_WHOAMI: ServerCommand = ServerCommand {
@@ -73,7 +73,7 @@ pub(super) const ACL_WHOAMI: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
-    run: Run::Server(|call, _| {
+    run: Action::Server(|call, _| {
         call.w.reply.bulk(call.session.login.account().name());
         Ok(Flow::Continue)
     }),
@@ -104,7 +104,7 @@ fn categories(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
 
 fn dry_run(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let shown = |at: usize| String::from_utf8_lossy(args.get(at)).into_owned();
-    let account = call.session.server.acl.users.get(args.get(2));
+    let account = call.server.engine.acl.users.get(args.get(2));
     let account = account.ok_or_else(|| ServerError(format!("ERR User '{}' not found", shown(2))))?;
     let command = OwnedFrame::from_args(args.from(3));
     let unknown = || ServerError(format!("ERR Command '{}' not found", shown(3)));

@@ -3,11 +3,10 @@
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, Group, Spec};
+use holdfast_engine::session::Flow;
 
 use super::{Call, ServerCommand, ServerResult};
-use crate::commands::wrong_subcommand;
-use crate::registry::Run;
-use crate::session::Flow;
+use crate::commands::{Action, wrong_subcommand};
 
 pub(super) const ACL_LOG: ServerCommand = ServerCommand {
     spec: &Spec {
@@ -21,7 +20,7 @@ pub(super) const ACL_LOG: ServerCommand = ServerCommand {
         args: &[Arg::one_of("operation", &[Arg::integer("count"), Arg::word("reset", "RESET")]).opt()],
         ..Spec::DEFAULT
     },
-    run: Run::Server(log),
+    run: Action::Server(log),
 };
 
 /// Entries that are shown unless told otherwise.
@@ -32,14 +31,14 @@ fn log(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         return Err(wrong_subcommand(call.entry, args));
     }
     if args.is(2, "RESET") {
-        call.session.server.acl.log.lock().clear();
+        call.server.engine.acl.log.lock().clear();
         return call.ok();
     }
     let count = match args.opt(2) {
         None => USUAL_COUNT,
         Some(_) => usize::try_from(args.int(2)?).unwrap_or(0),
     };
-    let log = call.session.server.acl.log.lock();
+    let log = call.server.engine.acl.log.lock();
     let (reply, now_ms) = (&mut call.w.reply, call.w.now_ms);
     let entries = log.entries();
     reply.array(entries.len().min(count));

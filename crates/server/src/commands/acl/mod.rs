@@ -10,7 +10,7 @@ use holdfast_commands::flags;
 use holdfast_commands::spec::{Group, Spec};
 
 use super::{Call, ServerCommand, ServerError, ServerResult, help};
-use crate::registry::Run;
+use crate::commands::Action;
 
 /// The family.
 pub const COMMANDS: &[&ServerCommand] = &[
@@ -40,7 +40,7 @@ const ACL: ServerCommand = ServerCommand {
         complexity: "Depends on the subcommand",
         ..Spec::DEFAULT
     },
-    run: Run::Container,
+    run: Action::Container,
 };
 
 const ACL_HELP: ServerCommand = ServerCommand {
@@ -54,7 +54,7 @@ const ACL_HELP: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
-    run: Run::Server(|call, _| help(call, "ACL", HELP)),
+    run: Action::Server(|call, _| help(call, "ACL", HELP)),
 };
 
 const HELP: &[(&str, &str)] = &[

@@ -6,12 +6,11 @@ use holdfast_acl::Selector;
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, Group, Spec};
+use holdfast_engine::acl::{self, defaults};
+use holdfast_engine::session::Flow;
 
 use super::{Call, ServerCommand, ServerError, ServerResult};
-use crate::acl::{self, defaults};
-use crate::commands::agreed;
-use crate::registry::Run;
-use crate::session::Flow;
+use crate::commands::{Action, agreed};
 
 pub(super) const ACL_SETUSER: ServerCommand = ServerCommand {
     spec: &Spec {
@@ -25,7 +24,7 @@ pub(super) const ACL_SETUSER: ServerCommand = ServerCommand {
         args: &[Arg::string("username"), Arg::string("rule").opt().multi()],
         ..Spec::DEFAULT
     },
-    run: Run::Server(set_user),
+    run: Action::Server(set_user),
 };
 
 pub(super) const ACL_GETUSER: ServerCommand = ServerCommand {
@@ -40,7 +39,7 @@ pub(super) const ACL_GETUSER: ServerCommand = ServerCommand {
         args: &[Arg::string("username")],
         ..Spec::DEFAULT
     },
-    run: Run::Server(get_user),
+    run: Action::Server(get_user),
 };
 
 pub(super) const ACL_DELUSER: ServerCommand = ServerCommand {
@@ -55,7 +54,7 @@ pub(super) const ACL_DELUSER: ServerCommand = ServerCommand {
         args: &[Arg::string("username").multi()],
         ..Spec::DEFAULT
     },
-    run: Run::Server(delete_users),
+    run: Action::Server(delete_users),
 };
 
 pub(super) const ACL_LIST: ServerCommand = ServerCommand {
@@ -69,7 +68,7 @@ pub(super) const ACL_LIST: ServerCommand = ServerCommand {
         complexity: "O(N), N: users",
         ..Spec::DEFAULT
     },
-    run: Run::Server(list),
+    run: Action::Server(list),
 };
 
 pub(super) const ACL_USERS: ServerCommand = ServerCommand {
@@ -83,7 +82,7 @@ pub(super) const ACL_USERS: ServerCommand = ServerCommand {
         complexity: "O(N), N: users",
         ..Spec::DEFAULT
     },
-    run: Run::Server(users),
+    run: Action::Server(users),
 };
 
 fn set_user(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
@@ -91,20 +90,21 @@ fn set_user(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         let rules = args.from(3).map(<[u8]>::to_vec).collect();
         return agreed::users::set(call, args.get(2), rules);
     }
-    let server = Arc::clone(&call.session.server);
+    let server = Arc::clone(call.server);
     let account = server
+        .engine
         .acl
         .users
-        .set(args.get(2), args.from(3), &defaults(&server.config))
+        .set(args.get(2), args.from(3), &defaults(&server.engine.config))
         .map_err(|error| ServerError(format!("ERR {error}")))?;
     let me = call.session.client.id;
-    let ends_me = acl::end_listeners_of(&server, &account, me, call.locked.as_deref_mut());
+    let ends_me = acl::end_listeners_of(&server.engine, &account, me, call.locked.as_deref_mut());
     call.w.reply.ok();
     Ok(if ends_me { Flow::Close } else { Flow::Continue })
 }
 
 fn delete_users(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
-    let server = Arc::clone(&call.session.server);
+    let server = Arc::clone(call.server);
     if args.from(2).any(|name| name == b"default") {
         return Err(ServerError::new("ERR The 'default' user cannot be removed"));
     }
@@ -115,9 +115,14 @@ fn delete_users(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let (mut count, mut ends_me) = (0, false);
     let me = call.session.client.id;
     for name in args.from(2) {
-        if let Some(account) = server.acl.users.remove(name, &defaults(&server.config)) {
+        if let Some(account) = server
+            .engine
+            .acl
+            .users
+            .remove(name, &defaults(&server.engine.config))
+        {
             count += 1;
-            ends_me |= acl::end_connections_of(&server, &account, me, call.locked.as_deref_mut());
+            ends_me |= acl::end_connections_of(&server.engine, &account, me, call.locked.as_deref_mut());
         }
     }
     call.w.reply.int(count);
@@ -125,7 +130,7 @@ fn delete_users(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
 }
 
 fn get_user(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
-    let found = call.session.server.acl.users.get(args.get(2));
+    let found = call.server.engine.acl.users.get(args.get(2));
     let reply = &mut call.w.reply;
     let Some(account) = found else {
         reply.null();
@@ -172,7 +177,7 @@ fn write_selector(call: &mut Call<'_, '_>, selector: &Selector) {
 }
 
 fn list(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
-    let accounts = call.session.server.acl.users.all();
+    let accounts = call.server.engine.acl.users.all();
     call.w.reply.array(accounts.len());
     for account in accounts {
         let line = [b"user ", account.name(), b" ", &account.user().text()].concat();
@@ -182,7 +187,7 @@ fn list(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
 }
 
 fn users(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
-    let accounts = call.session.server.acl.users.all();
+    let accounts = call.server.engine.acl.users.all();
     call.w.reply.array(accounts.len());
     for account in accounts {
         call.w.reply.bulk(account.name());

@@ -5,12 +5,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use holdfast_cluster::wide::adopt;
+use holdfast_cluster::wide::functions::Memory;
 use holdfast_consensus::state::Entry as Change;
+use holdfast_engine::scripting::libraries::{AddError, Library};
 
 use super::{Answer, later, propose};
-use crate::cluster::wide::functions::{Memory, adopt};
 use crate::commands::{Call, ServerResult};
-use crate::scripting::libraries::{AddError, Library};
 use crate::server::Server;
 
 /// Puts an [`AddError`] into the words of the command.
@@ -22,9 +23,9 @@ pub(in super::super) fn load(
     replace: bool,
     words: Words,
 ) -> ServerResult {
-    let server = Arc::clone(&call.session.server);
+    let server = Arc::clone(call.server);
     later(call, async move {
-        adopt(&server).await.map_err(|error| error.to_string())?;
+        share_local_libraries(&server).await?;
         let name = library.name.clone();
         if is_new(&server, &library, replace).map_err(words)? {
             propose(&server, put(library)).await?;
@@ -35,10 +36,10 @@ pub(in super::super) fn load(
 }
 
 pub(in super::super) fn delete(call: &mut Call<'_, '_>, name: &[u8]) -> ServerResult {
-    let (server, name) = (Arc::clone(&call.session.server), name.to_vec());
+    let (server, name) = (Arc::clone(call.server), name.to_vec());
     later(call, async move {
-        adopt(&server).await.map_err(|error| error.to_string())?;
-        if server.scripts.libraries.get().library(&name).is_none() {
+        share_local_libraries(&server).await?;
+        if server.engine.scripts.libraries.get().library(&name).is_none() {
             return match memory(&server).is_some_and(|memory| memory.take_deleted(&name)) {
                 true => Ok(Answer::Ok),
                 false => Err("ERR Library not found".to_owned()),
@@ -55,7 +56,7 @@ pub(in super::super) fn delete(call: &mut Call<'_, '_>, name: &[u8]) -> ServerRe
 }
 
 pub(in super::super) fn flush(call: &mut Call<'_, '_>) -> ServerResult {
-    let server = Arc::clone(&call.session.server);
+    let server = Arc::clone(call.server);
     later(call, async move {
         let libraries = BTreeMap::new();
         propose(&server, Change::ReplaceFunctions { libraries }).await?;
@@ -69,9 +70,9 @@ pub(in super::super) fn restore_alone(
     libraries: Vec<Library>,
     words: Words,
 ) -> ServerResult {
-    let server = Arc::clone(&call.session.server);
+    let server = Arc::clone(call.server);
     later(call, async move {
-        let mut set = crate::scripting::libraries::LibrarySet::default();
+        let mut set = holdfast_engine::scripting::libraries::LibrarySet::default();
         let mut wanted = BTreeMap::new();
         for library in libraries {
             wanted.insert(library.name.clone().into(), library.code.clone().into());
@@ -91,9 +92,9 @@ pub(in super::super) fn restore(
     replace: bool,
     words: Words,
 ) -> ServerResult {
-    let server = Arc::clone(&call.session.server);
+    let server = Arc::clone(call.server);
     later(call, async move {
-        adopt(&server).await.map_err(|error| error.to_string())?;
+        share_local_libraries(&server).await?;
         let mut fresh = Vec::new();
         for library in libraries {
             if is_new(&server, &library, replace).map_err(words)? {
@@ -118,7 +119,7 @@ fn put(library: Library) -> Change {
 
 /// Whether the library is to be added; false: the same came from another node.
 fn is_new(server: &Server, library: &Library, replace: bool) -> Result<bool, AddError> {
-    let set = server.scripts.libraries.get();
+    let set = server.engine.scripts.libraries.get();
     if let Some(here) = set.library(&library.name)
         && !replace
     {
@@ -142,4 +143,12 @@ fn own(server: &Server, name: &[u8]) {
 
 fn memory(server: &Server) -> Option<&Memory> {
     server.cluster.get().map(|cluster| cluster.wide.functions())
+}
+
+/// Commits the libraries that this node had before the cluster had any.
+async fn share_local_libraries(server: &Server) -> Result<(), String> {
+    match server.cluster.get() {
+        Some(cluster) => adopt(cluster).await.map_err(|error| error.to_string()),
+        None => Ok(()),
+    }
 }

@@ -16,15 +16,15 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use futures_util::FutureExt;
+use holdfast_cluster::react;
 use holdfast_consensus::state::Entry as Change;
+use holdfast_engine::blocking;
+use holdfast_engine::session::Flow;
+use holdfast_engine::worker::{Source, Worker};
 use holdfast_resp::Reply;
 
 use super::{Call, ServerError, ServerResult};
-use crate::blocking;
-use crate::cluster::react;
 use crate::server::Server;
-use crate::session::{Flow, Replies, Wait};
-use crate::worker::{Source, Worker};
 
 /// What a client is told in the end.
 #[derive(Debug)]
@@ -43,7 +43,7 @@ type Work = Pin<Box<dyn Future<Output = Outcome> + Send>>;
 /// # Errors
 /// It is part of a transaction, which cannot wait.
 pub(super) fn applies(call: &Call<'_, '_>) -> Result<bool, ServerError> {
-    if call.session.server.cluster.get().is_none() || call.w.source != Source::Clients {
+    if call.server.cluster.get().is_none() || call.w.source != Source::Clients {
         return Ok(false);
     }
     if call.locked.is_some() {
@@ -57,7 +57,7 @@ pub(super) fn applies(call: &Call<'_, '_>) -> Result<bool, ServerError> {
 
 /// Whether the command came from a primary, in a cluster that tells its nodes itself.
 pub(super) fn is_told_otherwise(call: &Call<'_, '_>) -> bool {
-    call.session.server.cluster.get().is_some() && call.w.source == Source::Mirror
+    call.server.cluster.get().is_some() && call.w.source == Source::Mirror
 }
 
 /// Does the work in this client's turn and answers with what it gives.
@@ -65,31 +65,23 @@ pub(super) fn later<F>(call: &mut Call<'_, '_>, work: F) -> ServerResult
 where
     F: Future<Output = Outcome> + Send + 'static,
 {
-    let (server, client) = (Arc::clone(&call.session.server), Arc::clone(&call.session.client));
+    let (server, client) = (Arc::clone(call.server), Arc::clone(&call.session.client));
     let work: Work = Box::pin(work);
     let in_turn = in_turn(Arc::clone(&server), client.id, work);
     if tokio::runtime::Handle::try_current().is_err() {
         return at_once(call, in_turn);
     }
-    let session = &*call.session;
-    let muted = session.replies != Replies::On;
-    let waiter = server
-        .blocking
-        .enter_job(&client, call.entry, session.db, session.proto, muted);
-    let job = Arc::clone(&waiter);
+    let (job, blocked) = call.wait_for_job();
     tokio::spawn(async move {
         let (outcome, ends) = in_turn.await;
         let mut reply = Reply::new(Vec::new(), job.proto);
         write(&mut reply, outcome);
-        blocking::unblock(&server, None, &job, reply.as_bytes());
+        blocking::unblock(&server.engine, None, &job, reply.as_bytes());
         if ends {
             client.kill(); // what it was sent leaves before
         }
     });
-    Ok(Flow::Blocked(Wait {
-        waiter,
-        timeout_ms: None,
-    }))
+    Ok(blocked)
 }
 
 /// Where there is no runtime (in tests) nothing can be waited for.
@@ -145,12 +137,14 @@ pub(super) async fn propose(server: &Arc<Server>, change: Change) -> Result<(), 
 }
 
 /// Whoever is told that something was agreed on finds it in force.
-async fn follow(server: &Arc<Server>) {
+pub(super) async fn follow(server: &Server) {
+    let Some(cluster) = server.cluster.get().cloned() else {
+        return;
+    };
     if tokio::runtime::Handle::try_current().is_err() {
-        return react::to_view(server);
+        return react::to_view(&cluster);
     }
-    let server = Arc::clone(server);
-    let followed = holdfast_threads::blocking(move || react::to_view(&server)).await;
+    let followed = holdfast_threads::blocking(move || react::to_view(&cluster)).await;
     if let Err(error) = followed {
         tracing::error!("following the cluster's state failed: {error}");
     }

@@ -13,7 +13,7 @@ pub(in super::super) fn set(
     wide: Vec<(String, Vec<u8>)>,
     default_changed: bool,
 ) -> ServerResult {
-    let server = Arc::clone(&call.session.server);
+    let server = Arc::clone(call.server);
     later(call, async move {
         for (name, value) in wide {
             let value = Some(value.into());

@@ -5,17 +5,21 @@ use std::sync::Arc;
 
 use holdfast_acl::{Account, User};
 use holdfast_consensus::state::Entry as Change;
+use holdfast_engine::acl::{self, defaults};
 
 use super::{Answer, Outcome, later, propose};
-use crate::acl::{self, defaults};
 use crate::commands::{Call, ServerResult};
 use crate::server::Server;
 
 pub(in super::super) fn set(call: &mut Call<'_, '_>, name: &[u8], rules: Vec<Vec<u8>>) -> ServerResult {
-    let (server, name) = (Arc::clone(&call.session.server), name.to_vec());
+    let (server, name) = (Arc::clone(call.server), name.to_vec());
     later(call, async move {
         let words = rules.iter().map(Vec::as_slice);
-        let user = server.acl.users.after(&name, words, &defaults(&server.config));
+        let user = server
+            .engine
+            .acl
+            .users
+            .after(&name, words, &defaults(&server.engine.config));
         let user = user.map_err(|error| format!("ERR {error}"))?;
         propose(&server, put(&name, &user)).await?;
         Ok(Answer::Ok)
@@ -23,11 +27,11 @@ pub(in super::super) fn set(call: &mut Call<'_, '_>, name: &[u8], rules: Vec<Vec
 }
 
 pub(in super::super) fn delete(call: &mut Call<'_, '_>, names: Vec<Vec<u8>>) -> ServerResult {
-    let server = Arc::clone(&call.session.server);
+    let server = Arc::clone(call.server);
     later(call, async move {
         let mut count = 0;
         for name in names {
-            if server.acl.users.get(&name).is_some() {
+            if server.engine.acl.users.get(&name).is_some() {
                 count += 1;
                 propose(&server, gone(&name)).await?;
             }
@@ -38,13 +42,13 @@ pub(in super::super) fn delete(call: &mut Call<'_, '_>, names: Vec<Vec<u8>>) -> 
 
 /// The users of this node's file become all nodes'.
 pub(in super::super) fn load(call: &mut Call<'_, '_>) -> ServerResult {
-    let server = Arc::clone(&call.session.server);
+    let server = Arc::clone(call.server);
     later(call, async move { load_file(&server).await })
 }
 
 async fn load_file(server: &Arc<Server>) -> Outcome {
-    let declared = acl::read_users(server).map_err(|error| format!("ERR {error}"))?;
-    let now = server.acl.users.all();
+    let declared = acl::read_users(&server.engine).map_err(|error| format!("ERR {error}"))?;
+    let now = server.engine.acl.users.all();
     let text_now = |name: &[u8]| {
         let account = now.iter().find(|account| account.name() == name);
         account.map(|account| account.user().text())
@@ -56,7 +60,7 @@ async fn load_file(server: &Arc<Server>) -> Outcome {
         .collect();
     let is_declared = |account: &Account| declared.iter().any(|d| *d.name == *account.name());
     for account in now.iter().filter(|account| !is_declared(account)) {
-        let first = User::unlimited(&defaults(&server.config));
+        let first = User::unlimited(&defaults(&server.engine.config));
         match account.name() {
             b"default" if account.user().text() == first.text() => {}
             b"default" => changes.push(put(account.name(), &first)),
@@ -75,11 +79,11 @@ async fn load_file(server: &Arc<Server>) -> Outcome {
 /// The error reply.
 pub(super) async fn default_has_changed(server: &Arc<Server>) -> Result<(), String> {
     let name = b"default";
-    let is_wide = |cluster: &crate::cluster::Cluster| cluster.view().state.acl.contains_key(&name[..]);
+    let is_wide = |cluster: &Arc<holdfast_cluster::Cluster>| cluster.view().state.acl.contains_key(&name[..]);
     if !server.cluster.get().is_some_and(is_wide) {
         return Ok(());
     }
-    let user = server.acl.users.default_account().user();
+    let user = server.engine.acl.users.default_account().user();
     propose(server, put(name, &user)).await
 }
 

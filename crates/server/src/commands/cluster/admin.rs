@@ -6,14 +6,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use holdfast_cluster::{Cluster, handover, react, slots};
 use holdfast_consensus::state::{Entry, FailoverKind, Fence, Node, Rejected, Route};
 use holdfast_consensus::{NodeId, SLOTS, SlotSet};
+use holdfast_engine::routing::plane::{Pending, PlaneError};
 
 use super::super::{ServerError, wrong_subcommand};
 use super::job::{Ask, Then};
-use crate::cluster::plane::{Pending, PlaneError};
-use crate::cluster::{Cluster, handover, react, slots};
-use crate::server::Server;
 
 /// How long it may take until a replica's data are gone.
 const EMPTIED: Duration = Duration::from_secs(30);
@@ -26,13 +25,10 @@ fn propose(ask: &Ask<'_, '_>, entries: Vec<Entry>) -> Then {
         return later_ok();
     };
     let first = ask.cluster.plane().propose(first.clone());
-    let server = Arc::clone(ask.server);
+    let cluster = Arc::clone(ask.cluster);
     Then::Later(Box::pin(async move {
         first.await?;
         for entry in entries.into_iter().skip(1) {
-            let Some(cluster) = server.cluster.get() else {
-                break;
-            };
             cluster.plane().propose(entry).await?;
         }
         Ok("OK".to_owned())
@@ -40,10 +36,9 @@ fn propose(ask: &Ask<'_, '_>, entries: Vec<Entry>) -> Then {
 }
 
 /// OK, once this is agreed on.
-async fn agree(server: &Server, entry: Entry) -> Result<String, PlaneError> {
-    if let Some(cluster) = server.cluster.get() {
-        cluster.plane().propose(entry).await?;
-    }
+async fn agree(cluster: &Cluster, entry: Entry) -> Result<String, PlaneError> {
+    cluster.plane().propose(entry).await?;
+
     Ok("OK".to_owned())
 }
 
@@ -89,11 +84,11 @@ impl Ask<'_, '_> {
 
     fn has_keys(&self) -> bool {
         match self.locked {
-            Some(locked) => !(0..self.server.keyspace.shard_count() as u16).all(|shard| {
+            Some(locked) => !(0..self.server.engine.keyspace.shard_count() as u16).all(|shard| {
                 let dbs = &locked.look(shard).dbs;
                 dbs.iter().all(|db| db.table.is_empty())
             }),
-            None => !slots::is_empty(&self.server.keyspace),
+            None => !slots::is_empty(&self.server.engine.keyspace),
         }
     }
 }
@@ -165,11 +160,8 @@ fn unassign(ask: &Ask<'_, '_>, slots: SlotSet) -> Outcome {
     if ask.view.my_shard().is_some() && !ask.view.is_primary() {
         return Err(error("A replica takes slots from nobody: send this to a master."));
     }
-    let server = Arc::clone(ask.server);
+    let cluster = Arc::clone(ask.cluster);
     Ok(Then::Later(Box::pin(async move {
-        let Some(cluster) = server.cluster.get() else {
-            return Ok("OK".to_owned());
-        };
         // Another node may have been told just now that it is the owner: `redis-cli --cluster fix` goes from one to the next.
         cluster.plane().propose(Entry::Barrier).await?;
         let view = cluster.view();
@@ -284,11 +276,11 @@ fn importing(ask: &Ask<'_, '_>, slot: u16, name: &[u8]) -> Outcome {
     partner(ask, name)?;
     let importer = Some(ask.view.me);
     // That the slot was lost may not be noted yet.
-    react::to_view(ask.server);
-    let server = Arc::clone(ask.server);
+    react::to_view(ask.cluster);
+    let cluster = Arc::clone(ask.cluster);
     Ok(Then::Later(Box::pin(async move {
-        react::clear_lost(&server, slot).await;
-        agree(&server, Entry::MarkImporting { slot, importer }).await
+        react::clear_lost(&cluster, slot).await;
+        agree(&cluster, Entry::MarkImporting { slot, importer }).await
     })))
 }
 
@@ -313,9 +305,9 @@ fn give(ask: &Ask<'_, '_>, slot: u16, name: &[u8]) -> Outcome {
     let moved = SlotSet::from_iter([slot]);
     let mut hold = None;
     if ask.owns(slot) && to != ask.view.me {
-        let keyspace = &ask.server.keyspace;
+        let keyspace = &ask.server.engine.keyspace;
         // What was written after the count would be lost with the slot.
-        hold = Some(ask.cluster.migrations.handoff.hold(keyspace, moved.clone()));
+        hold = Some(ask.cluster.routing.handoff.hold(keyspace, moved.clone()));
         let locked = keyspace.lock_one(keyspace.shard_of(slot));
         if slots::count(keyspace, &locked, slot) > 0 {
             return Err(error(format_args!(
@@ -340,9 +332,9 @@ fn give(ask: &Ask<'_, '_>, slot: u16, name: &[u8]) -> Outcome {
         slots: moved,
         fences: fences.collect(),
     };
-    let server = Arc::clone(ask.server);
+    let cluster = Arc::clone(ask.cluster);
     Ok(Then::Later(Box::pin(async move {
-        let answer = agree(&server, entry).await;
+        let answer = agree(&cluster, entry).await;
         drop(hold);
         answer
     })))
@@ -403,7 +395,7 @@ pub fn forget(ask: &mut Ask<'_, '_>) -> Outcome {
     let name = ask.args.get(2);
     let Some(node) = ask.node(name).map(|node| node.id) else {
         let id = std::str::from_utf8(name).ok().and_then(NodeId::parse);
-        let has_departed = |id| ask.cluster.has_departed(id, ask.server.steady_ms());
+        let has_departed = |id| ask.cluster.has_departed(id, ask.server.engine.steady_ms());
         let former = &ask.view.state.former;
         if let Some(node) = id.filter(|id| former.awaited.contains(id)) {
             return Ok(propose(ask, vec![Entry::GiveUp { node }]));
@@ -413,7 +405,7 @@ pub fn forget(ask: &mut Ask<'_, '_>) -> Outcome {
         }
         if id.is_some() && ask.locked.is_none() {
             // It may have gone from the view a moment ago, and not be noted.
-            react::to_view(ask.server);
+            react::to_view(ask.cluster);
         }
         if id.is_some_and(has_departed) {
             // redis-cli tells every node to forget it; the first has told them all.
@@ -428,12 +420,12 @@ pub fn forget(ask: &mut Ask<'_, '_>) -> Outcome {
         return Err(error("Can't forget my master!"));
     }
     let release = release_shard(ask, node)?;
-    let server = Arc::clone(ask.server);
+    let cluster = Arc::clone(ask.cluster);
     Ok(Then::Later(Box::pin(async move {
         if let Some(release) = release {
-            agree(&server, release).await?;
+            agree(&cluster, release).await?;
         }
-        match agree(&server, Entry::NodeLeave { node }).await {
+        match agree(&cluster, Entry::NodeLeave { node }).await {
             // Another node was quicker.
             Ok(_) | Err(PlaneError::Rejected(Rejected::UnknownNode(_))) => Ok("OK".to_owned()),
             Err(PlaneError::Rejected(Rejected::HasSlots(node))) => Err(PlaneError::Failed(format!(
@@ -532,7 +524,7 @@ pub fn failover(ask: &mut Ask<'_, '_>) -> Outcome {
         epoch: shard.epoch,
     };
     if kind == FailoverKind::Manual {
-        return Ok(ok_after(handover::take_over(ask.server, fence)));
+        return Ok(ok_after(handover::take_over(ask.cluster, fence)));
     }
     let (to, life) = (ask.view.me, 0);
     Ok(propose(
@@ -559,33 +551,33 @@ pub fn reset(ask: &mut Ask<'_, '_>) -> Outcome {
     };
     // They may be on their way out: those of a replica that was made to leave a moment ago, as redis-cli does before this.
     let has_keys = ask.view.is_primary() && ask.has_keys();
-    let server = Arc::clone(ask.server);
+    let cluster = Arc::clone(ask.cluster);
     Ok(Then::Later(Box::pin(async move {
         if has_keys {
-            data_left_behind(&server).await?;
-            if !slots::is_empty(&server.keyspace) {
+            data_left_behind(&cluster).await?;
+            if !slots::is_empty(&cluster.engine.keyspace) {
                 return Err(PlaneError::Failed(
                     "CLUSTER RESET can't be called with master nodes containing keys".into(),
                 ));
             }
         }
-        if let Some(cluster) = server.cluster.get() {
-            cluster.stop_converting(&server.config);
-            cluster.plane().reset(hard).await?;
-        }
+
+        cluster.stop_converting(&cluster.engine.config);
+        cluster.plane().reset(hard).await?;
+
         // A replica's data go with it.
-        data_left_behind(&server).await?;
+        data_left_behind(&cluster).await?;
         Ok("OK".to_owned())
     })))
 }
 
 /// Done when a node that has left its cluster as a replica has no data of it any more.
-async fn data_left_behind(server: &Arc<Server>) -> Result<(), PlaneError> {
-    let following = Arc::clone(server);
+async fn data_left_behind(cluster: &Arc<Cluster>) -> Result<(), PlaneError> {
+    let following = Arc::clone(cluster);
     let followed = holdfast_threads::blocking(move || react::to_view(&following)).await;
     followed.map_err(|error| PlaneError::Failed(error.to_string()))?;
     let deadline = Instant::now() + EMPTIED;
-    while server.cluster.get().is_some_and(Cluster::is_emptying) {
+    while cluster.is_emptying() {
         if Instant::now() >= deadline {
             return Err(PlaneError::Failed(
                 "the node is alone, but its data are still there".into(),

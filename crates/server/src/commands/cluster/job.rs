@@ -5,28 +5,28 @@
 use std::sync::Arc;
 
 use futures_util::FutureExt;
+use holdfast_cluster::{Cluster, react};
 use holdfast_commands::args::Args;
 use holdfast_consensus::state::View;
+use holdfast_engine::client::flag;
+use holdfast_engine::registry::Entry;
+use holdfast_engine::routing::plane::Pending;
+use holdfast_engine::session::Flow;
+use holdfast_engine::worker::Worker;
 use holdfast_resp::{OwnedFrame, Proto, Reply};
 use holdfast_storage::keyspace::{Locked, ShardSet};
 
 use super::super::{Call, ServerError, ServerResult};
 use super::{admin, keys, migration, show};
-use crate::blocking::{self, Waiter};
-use crate::client::flag;
-use crate::cluster::plane::Pending;
-use crate::cluster::{Cluster, react};
-use crate::registry::Entry;
+use crate::commands::agreed::follow;
 use crate::server::Server;
-use crate::session::{Flow, Replies, Wait};
-use crate::worker::Worker;
 
 /// What a handler may use.
 pub struct Ask<'a, 'k> {
     /// The server.
     pub server: &'a Arc<Server>,
     /// Its cluster.
-    pub cluster: &'a Cluster,
+    pub cluster: &'a Arc<Cluster>,
     /// The view that the answer is about.
     pub view: Arc<View>,
     /// The subcommand itself.
@@ -126,7 +126,7 @@ fn is_administrative(entry: &Entry) -> bool {
 
 /// Runs any subcommand of CLUSTER.
 pub fn run(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
-    let server = Arc::clone(&call.session.server);
+    let server = Arc::clone(call.server);
     let Some(cluster) = server.cluster.get() else {
         return Err(super::off());
     };
@@ -151,58 +151,37 @@ pub fn run(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         return Ok(Flow::Continue);
     };
     if tokio::runtime::Handle::try_current().is_err() {
-        return at_once(call, &server, pending);
+        return at_once(call, cluster, pending);
     }
-    let waiter = enter(call);
-    let job = Arc::clone(&waiter);
-    tokio::spawn(async move {
+    let proto = call.session.proto;
+    call.reply_later(async move {
         let result = pending.await;
         follow(&server).await;
-        let mut reply = Reply::new(Vec::new(), job.proto);
+        let mut reply = Reply::new(Vec::new(), proto);
         match result {
             Ok(bytes) => reply.raw(&bytes),
             Err(error) => refuse(&mut reply, &error.to_string()),
         }
-        blocking::unblock(&server, None, &job, reply.as_bytes());
-    });
-    Ok(Flow::Blocked(Wait {
-        waiter,
-        timeout_ms: None,
-    }))
+        reply.into_inner()
+    })
 }
 
 /// Where there is no runtime (in tests) nothing can be waited for.
-fn at_once(call: &mut Call<'_, '_>, server: &Arc<Server>, pending: Pending<Vec<u8>>) -> ServerResult {
+fn at_once(call: &mut Call<'_, '_>, cluster: &Arc<Cluster>, pending: Pending<Vec<u8>>) -> ServerResult {
     match pending.now_or_never() {
         None => Err(ServerError::new("ERR nobody can wait here")),
         Some(Err(error)) => Err(ServerError::new(error)),
         Some(Ok(bytes)) => {
-            react::to_view(server);
+            react::to_view(cluster);
             call.w.reply.raw(&bytes);
             Ok(Flow::Continue)
         }
     }
 }
 
-pub(super) fn enter(call: &Call<'_, '_>) -> Arc<Waiter> {
-    let session = &*call.session;
-    let muted = session.replies != Replies::On;
-    let blocking = &session.server.blocking;
-    blocking.enter_job(&session.client, call.entry, session.db, session.proto, muted)
-}
-
 fn refuse(reply: &mut Reply, text: &str) {
     Worker::with(|w, _| w.count_error(text.as_bytes()));
     reply.error(text);
-}
-
-/// Whoever is told that something was agreed on finds it in force.
-async fn follow(server: &Arc<Server>) {
-    let server = Arc::clone(server);
-    let followed = holdfast_threads::blocking(move || react::to_view(&server)).await;
-    if let Err(error) = followed {
-        tracing::error!("following the cluster's state failed: {error}");
-    }
 }
 
 /// Whether EXEC is to run this queue as a job.
@@ -224,7 +203,7 @@ fn handler_of(entry: &Entry) -> Option<Handler> {
 
 /// Runs a queue that [`takes`] has accepted: one subcommand after the other.
 pub fn run_queue(call: &mut Call<'_, '_>, queue: Vec<(&'static Entry, OwnedFrame)>) -> ServerResult {
-    let server = Arc::clone(&call.session.server);
+    let server = Arc::clone(call.server);
     if is_watch_broken(call) {
         call.session.discard();
         call.w.reply.null_array();
@@ -232,10 +211,9 @@ pub fn run_queue(call: &mut Call<'_, '_>, queue: Vec<(&'static Entry, OwnedFrame
     }
     let (db, tls) = (call.session.db, call.session.client.has_flag(flag::TLS));
     call.session.discard();
-    let waiter = enter(call);
-    let job = Arc::clone(&waiter);
-    tokio::spawn(async move {
-        let mut replies = Reply::new(Vec::new(), job.proto);
+    let proto = call.session.proto;
+    call.reply_later(async move {
+        let mut replies = Reply::new(Vec::new(), proto);
         replies.array(queue.len());
         for (i, (entry, frame)) in queue.iter().enumerate() {
             if is_taken_next(&queue[i..]) {
@@ -246,15 +224,11 @@ pub fn run_queue(call: &mut Call<'_, '_>, queue: Vec<(&'static Entry, OwnedFrame
             let handler = is_taken
                 .then_some(admin::take_slots as Handler)
                 .or(handler_of(entry));
-            let reply = one_of_queue(&server, (entry, handler, frame), db, tls, job.proto).await;
+            let reply = one_of_queue(&server, (entry, handler, frame), db, tls, proto).await;
             replies.raw(&reply);
         }
-        blocking::unblock(&server, None, &job, replies.as_bytes());
-    });
-    Ok(Flow::Blocked(Wait {
-        waiter,
-        timeout_ms: None,
-    }))
+        replies.into_inner()
+    })
 }
 
 /// Whether the queue goes on with DELSLOTS, and ADDSLOTS of the same: that is one change.
@@ -274,8 +248,8 @@ fn is_watch_broken(call: &mut Call<'_, '_>) -> bool {
     if call.session.watching.keys.is_empty() {
         return false;
     }
-    let server = Arc::clone(&call.session.server);
-    let mut locked = server.keyspace.lock(&ShardSet::All);
+    let server = Arc::clone(call.server);
+    let mut locked = server.engine.keyspace.lock(&ShardSet::All);
     call.session.watched_changed(&mut locked, call.w.now_ms)
 }
 

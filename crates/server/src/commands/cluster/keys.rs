@@ -1,12 +1,12 @@
 //! The subcommands about keys and what they cost: KEYSLOT, COUNTKEYSINSLOT, GETKEYSINSLOT, SLOT-STATS.
 
+use holdfast_cluster::slots;
+use holdfast_config::Param;
 use holdfast_consensus::SLOTS;
 use holdfast_consensus::state::Route;
 
 use super::super::ServerError;
 use super::job::{Ask, Then};
-use crate::cluster::slots;
-use crate::config::Param;
 
 type Outcome = Result<Then, ServerError>;
 
@@ -24,7 +24,7 @@ fn slot(number: i64) -> Option<u16> {
 /// CLUSTER COUNTKEYSINSLOT slot
 pub fn count_keys(ask: &mut Ask<'_, '_>) -> Outcome {
     let slot = slot(ask.args.int(2)?).ok_or_else(|| ServerError::new("ERR Invalid slot"))?;
-    let keyspace = &ask.server.keyspace;
+    let keyspace = &ask.server.engine.keyspace;
     let count = match ask.locked {
         Some(locked) => slots::count(keyspace, locked, slot),
         None => slots::count(keyspace, &keyspace.lock_one(keyspace.shard_of(slot)), slot),
@@ -39,7 +39,7 @@ pub fn get_keys(ask: &mut Ask<'_, '_>) -> Outcome {
     let (Some(slot), Ok(most)) = (slot(number), usize::try_from(most)) else {
         return Err(ServerError::new("ERR Invalid slot or number of keys"));
     };
-    let keyspace = &ask.server.keyspace;
+    let keyspace = &ask.server.engine.keyspace;
     let keys = match ask.locked {
         Some(locked) => slots::keys(keyspace, locked, ask.db, slot, most),
         None => {
@@ -76,7 +76,7 @@ type Figures = (u16, [u64; 4]);
 /// CLUSTER SLOT-STATS SLOTSRANGE first last, or ORDERBY metric [LIMIT n] [ASC|DESC]: as Valkey 8 and Redis 8.2 document
 /// it.
 pub fn slot_stats(ask: &mut Ask<'_, '_>) -> Outcome {
-    let counted = ask.server.config.flag(Param::ClusterSlotStatsEnabled);
+    let counted = ask.server.engine.config.flag(Param::ClusterSlotStatsEnabled);
     let mut rest = ask.args.cursor(2);
     let chosen = if rest.accept("SLOTSRANGE") {
         let invalid = || ServerError::new("ERR Invalid or out of range slot");
@@ -143,7 +143,7 @@ pub fn slot_stats(ask: &mut Ask<'_, '_>) -> Outcome {
 
 /// The figures of those of the slots that this node's shard has.
 fn figures(ask: &Ask<'_, '_>, range: std::ops::RangeInclusive<u16>) -> Vec<Figures> {
-    let keyspace = &ask.server.keyspace;
+    let keyspace = &ask.server.engine.keyspace;
     let counts = match ask.locked {
         Some(locked) => slots::count_locked(keyspace, locked),
         None => slots::count_all(keyspace),
@@ -151,7 +151,7 @@ fn figures(ask: &Ask<'_, '_>, range: std::ops::RangeInclusive<u16>) -> Vec<Figur
     range
         .filter(|slot| matches!(ask.view.route(*slot), Route::Mine { .. }))
         .map(|slot| {
-            let cost = ask.server.observe.slot_stats.of(slot);
+            let cost = ask.server.engine.observe.slot_stats.of(slot);
             let values = METRICS.map(|(_, metric)| match metric {
                 Metric::Keys => counts[usize::from(slot)],
                 Metric::Cpu => cost.cpu_usec,

@@ -11,20 +11,19 @@ pub use report::get_slot_migrations;
 
 use std::sync::Arc;
 
+use holdfast_cluster::migration::{BY_OPERATOR, comes_here, goes_from_here};
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, Group, Spec};
 use holdfast_consensus::state::{Entry, Fence, Migration, Phase, Shard};
 use holdfast_consensus::{MigrationId, NodeId, SlotSet};
+use holdfast_engine::routing::plane::PlaneError;
 use holdfast_resp::parse_i64;
 use rand::Rng;
 
 use super::super::{ServerCommand, ServerError};
 use super::RUN;
 use super::job::{Ask, Then};
-use crate::cluster::migration::{BY_OPERATOR, comes_here, goes_from_here};
-use crate::cluster::plane::PlaneError;
 use crate::server::Server;
-
 use report::status;
 use sync::CLUSTER_SYNCSLOTS;
 

@@ -20,10 +20,10 @@ pub use job::{run_queue, takes};
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Group, Spec};
+use holdfast_engine::client::flag;
 
 use super::{Call, ServerCommand, ServerError, ServerResult};
-use crate::client::flag;
-use crate::registry::Run;
+use crate::commands::Action;
 
 /// The commands; those of the other files are listed there.
 pub const COMMANDS: &[&ServerCommand] = &[
@@ -47,7 +47,7 @@ const ASKING: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
-    run: Run::Server(asking),
+    run: Action::Server(asking),
 };
 
 const CLUSTER: ServerCommand = ServerCommand {
@@ -60,7 +60,7 @@ const CLUSTER: ServerCommand = ServerCommand {
         complexity: "Depends on the subcommand",
         ..Spec::DEFAULT
     },
-    run: Run::Container,
+    run: Action::Container,
 };
 
 const CLUSTER_HELP: ServerCommand = ServerCommand {
@@ -104,7 +104,7 @@ const READONLY: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
-    run: Run::Server(|call, _| set_readonly(call, true)),
+    run: Action::Server(|call, _| set_readonly(call, true)),
 };
 
 const READWRITE: ServerCommand = ServerCommand {
@@ -119,11 +119,11 @@ const READWRITE: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
-    run: Run::Server(|call, _| set_readonly(call, false)),
+    run: Action::Server(|call, _| set_readonly(call, false)),
 };
 
 /// Every subcommand of CLUSTER.
-const RUN: Run = Run::Server(job::run);
+const RUN: Action = Action::Server(job::run);
 
 /// The answer where cluster support is off.
 fn off() -> ServerError {
@@ -131,13 +131,13 @@ fn off() -> ServerError {
 }
 
 fn asking(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
-    call.session.server.cluster.get().ok_or_else(off)?;
+    call.server.cluster.get().ok_or_else(off)?;
     call.session.asking = true;
     call.ok()
 }
 
 fn set_readonly(call: &mut Call<'_, '_>, on: bool) -> ServerResult {
-    call.session.server.cluster.get().ok_or_else(off)?;
+    call.server.cluster.get().ok_or_else(off)?;
     call.session.readonly = on;
     call.session.client.set_flag(flag::READONLY, on);
     call.ok()

@@ -4,14 +4,14 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
+use holdfast_config::{EndpointType, Param};
 use holdfast_consensus::state::{Node, Shard};
 use holdfast_consensus::{NodeId, ShardId, SlotSet};
+use holdfast_engine::routing::endpoint;
+use holdfast_engine::routing::plane::PeerStatus;
 
 use super::super::ServerError;
 use super::job::{Ask, Then};
-use crate::cluster::endpoint;
-use crate::cluster::plane::PeerStatus;
-use crate::config::{EndpointType, Param};
 
 type Outcome = Result<Then, ServerError>;
 
@@ -22,7 +22,7 @@ impl Ask<'_, '_> {
             return PeerStatus {
                 lacks_data: self.cluster.plane().peer(node).lacks_data && !is_whole(),
                 linked: true,
-                offset: self.server.log.end_offset(),
+                offset: self.server.engine.log.end_offset(),
                 ..PeerStatus::default()
             };
         }
@@ -80,9 +80,9 @@ pub fn info(ask: &mut Ask<'_, '_>) -> Outcome {
     let mut line = |name: &str, value: &dyn std::fmt::Display| {
         let _always = write!(out, "{name}:{value}\r\n");
     };
-    let is_ok = ask.cluster.is_ok(&ask.server.config, &ask.view);
+    let is_ok = ask.cluster.routing.is_ok(&ask.server.engine.config, &ask.view);
     line("cluster_state", &if is_ok { "ok" } else { "fail" });
-    if let Some(why) = ask.cluster.trouble(&ask.server.config, &ask.view) {
+    if let Some(why) = ask.cluster.trouble(&ask.server.engine.config, &ask.view) {
         line("cluster_fail_reason", &why);
     }
     line("cluster_slots_assigned", &assigned);
@@ -155,7 +155,7 @@ fn node_line(ask: &Ask<'_, '_>, node: &Node, slots: &BTreeMap<ShardId, SlotSet>)
     if at.ip.is_empty() && !is_me {
         flags.push("noaddr");
     }
-    if is_me && ask.server.config.flag(Param::ClusterReplicaNoFailover) {
+    if is_me && ask.server.engine.config.flag(Param::ClusterReplicaNoFailover) {
         flags.push("nofailover");
     }
     let _always = write!(
@@ -227,7 +227,7 @@ pub fn replicas(ask: &mut Ask<'_, '_>) -> Outcome {
 
 /// CLUSTER SLOTS: each range with its primary and the replicas that can be read from.
 pub fn slots(ask: &mut Ask<'_, '_>) -> Outcome {
-    let preferred: EndpointType = endpoint::preferred(&ask.server.config);
+    let preferred: EndpointType = endpoint::preferred(&ask.server.engine.config);
     let state = std::sync::Arc::clone(&ask.view.state);
     let mut ranges: Vec<(u16, u16, ShardId)> = Vec::new();
     for (shard, slots) in state.slots_by_shard() {
@@ -288,7 +288,7 @@ pub fn shards(ask: &mut Ask<'_, '_>) -> Outcome {
 }
 
 fn shard_node(ask: &mut Ask<'_, '_>, node: &Node, is_primary: bool) {
-    let preferred = endpoint::preferred(&ask.server.config);
+    let preferred = endpoint::preferred(&ask.server.engine.config);
     let peer = ask.peer(node.id);
     let at = &node.endpoint;
     let ports = [("port", at.port), ("tls-port", at.tls_port)];

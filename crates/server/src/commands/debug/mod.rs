@@ -11,10 +11,10 @@ mod tables;
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Group, Spec};
+use holdfast_engine::session::Flow;
 
 use super::{Call, ServerCommand, ServerHandler, ServerResult, wrong_subcommand};
-use crate::registry::Run;
-use crate::session::Flow;
+use crate::commands::Action;
 
 /// The family.
 pub const COMMANDS: &[&ServerCommand] = &[&DEBUG];
@@ -30,7 +30,7 @@ const DEBUG: ServerCommand = ServerCommand {
         complexity: "Depends on the subcommand",
         ..Spec::DEFAULT
     },
-    run: Run::Server(debug),
+    run: Action::Server(debug),
 };
 
 /// One subcommand.

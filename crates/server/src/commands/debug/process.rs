@@ -4,14 +4,14 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use holdfast_commands::args::Args;
+use holdfast_engine::crash::{self, Phase};
+use holdfast_engine::memory;
 use holdfast_resp::encode_command;
 use holdfast_storage::{glob, numeric};
 use tikv_jemalloc_ctl as jemalloc;
 
 use super::{DONE, leading_int};
 use crate::commands::{Call, ServerError, ServerResult, wrong_subcommand};
-use crate::crash::{self, Phase};
-use crate::memory;
 
 /// Longest sleep: the thread cannot be woken before its time.
 const LONGEST_SLEEP: Duration = Duration::from_secs(3600);
@@ -26,21 +26,21 @@ pub(super) fn sleep(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
 
 pub(super) fn active_expire(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let on = leading_int(args.get(2)) != 0;
-    call.session.server.active_expire.store(on, Ordering::Relaxed);
+    call.server.engine.active_expire.store(on, Ordering::Relaxed);
     call.ok()
 }
 
 pub(super) fn pause_cron(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let on = leading_int(args.get(2)) != 0;
-    call.session.server.cron_paused.store(on, Ordering::Relaxed);
+    call.server.engine.cron_paused.store(on, Ordering::Relaxed);
     call.ok()
 }
 
 pub(super) fn skip_checksum(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let on = leading_int(args.get(2)) != 0;
-    let server = &call.session.server;
-    server.skip_checksum.store(on, Ordering::Relaxed);
-    server.config.renew();
+    let server = call.server;
+    server.engine.skip_checksum.store(on, Ordering::Relaxed);
+    server.engine.config.renew();
     // Commands that stand behind this one in a pipeline belong to the same batch.
     call.w.limits.skip_checksum = on;
     call.ok()
@@ -51,9 +51,9 @@ pub(super) fn replicate(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult
     let words: Vec<&[u8]> = args.from(2).collect();
     let mut command = Vec::new();
     encode_command(&mut command, &words);
-    let server = &call.session.server;
-    if server.replication.append_aside(&server.log, &command).is_some() {
-        server.log.notify();
+    let server = call.server;
+    if server.replication.append_aside(&command).is_some() {
+        server.engine.log.notify();
     }
     call.ok()
 }
@@ -71,7 +71,7 @@ pub(super) fn error(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
 
 /// Sizes up to 4 GB are taken; 0 restores Redis's default there.
 pub(super) fn packed_threshold(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
-    match crate::config::parse_memory(args.get(2)) {
+    match holdfast_config::parse_memory(args.get(2)) {
         Some(size) if size < 4 << 30 => call.ok(),
         Some(_) | None => Err(ServerError::new(
             "ERR argument must be a memory value bigger than 1 and smaller than 4gb",
@@ -103,7 +103,7 @@ pub(super) fn string_match(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerRes
 }
 
 pub(super) fn config_rewrite(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
-    match call.session.server.config.rewrite_all() {
+    match call.server.engine.config.rewrite_all() {
         Ok(()) => call.ok(),
         Err(e) => {
             let reason = e.to_string();
@@ -153,7 +153,7 @@ pub(super) fn mallctl_str(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResu
 
 pub(super) fn change_repl_id(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     tracing::warn!("Changing replication IDs after receiving change-repl-id");
-    call.session.server.replication.change_id();
+    call.server.replication.change_id();
     call.ok()
 }
 

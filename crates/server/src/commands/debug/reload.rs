@@ -4,12 +4,12 @@
 use std::sync::Arc;
 
 use holdfast_commands::args::Args;
+use holdfast_persistence::loading::{self, Existing};
+use holdfast_persistence::saving;
+use holdfast_persistence::snapshots::Purpose;
 use holdfast_storage::data::Data;
 
 use crate::commands::{Call, ServerError, ServerResult};
-use crate::loading::{self, Existing};
-use crate::saving;
-use crate::snapshots::Purpose;
 
 pub(super) fn reload(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let (mut save, mut flush, mut existing) = (true, true, Existing::Refuse);
@@ -25,27 +25,28 @@ pub(super) fn reload(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             }
         }
     }
-    let server = Arc::clone(&call.session.server);
+    let server = Arc::clone(call.server);
     let claim = server
+        .persistence
         .snapshots
         .claim(Purpose::Save)
         .ok_or_else(|| ServerError::new("ERR Background save already in progress"))?;
     call.with_all(|locked, w| {
         // The changes of this pipeline are in the file.
-        server.stats.add(w.id, &mut w.counters);
+        server.engine.stats.add(w.id, &mut w.counters);
         if save {
-            saving::save_locked(&server, locked).map_err(|_| ServerError::new("ERR"))?;
+            saving::save_locked(&server.persistence, locked).map_err(|_| ServerError::new("ERR"))?;
         }
         if flush {
             Data::new(locked, 0, w.now_ms, &mut w.effects, &mut w.rng).flush(None);
-            let mut libraries = server.scripts.libraries.change();
+            let mut libraries = server.engine.scripts.libraries.change();
             libraries.set.clear();
             libraries.commit(|| {});
             // Whoever follows this server has the data already.
             w.effects.dirty = 0;
         }
         let unreadable = "ERR Error trying to load the RDB dump, check server logs.";
-        match loading::load(&server, Some((locked, w)), existing) {
+        match loading::load(&server.persistence, Some((locked, w)), existing) {
             Ok(Some(_)) => Ok(()),
             Ok(None) => Err(ServerError::new(unreadable)),
             Err(error) => {
@@ -60,7 +61,7 @@ pub(super) fn reload(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
 }
 
 pub(super) fn load_aof(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
-    let server = Arc::clone(&call.session.server);
+    let server = Arc::clone(call.server);
     if call.locked.is_some() {
         return Err(ServerError::new(
             "ERR DEBUG LOADAOF is not possible inside a transaction",
@@ -68,23 +69,27 @@ pub(super) fn load_aof(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     }
     // No rewrite changes the parts meanwhile.
     let claim = server
+        .persistence
         .snapshots
         .claim(Purpose::Rewrite)
         .ok_or_else(|| ServerError::new("ERR Background save already in progress"))?;
-    server.set_loading(true);
+    server.engine.set_loading(true);
     let loaded = call.with_all(|locked, w| {
-        server.stats.add(w.id, &mut w.counters);
+        server.engine.stats.add(w.id, &mut w.counters);
         // If that fails nothing has been lost.
-        server.aof.settle(&server)?;
+        server.persistence.aof.settle(&server.persistence)?;
         Data::new(locked, 0, w.now_ms, &mut w.effects, &mut w.rng).flush(None);
-        let mut libraries = server.scripts.libraries.change();
+        let mut libraries = server.engine.scripts.libraries.change();
         libraries.set.clear();
         libraries.commit(|| {});
         // The file has them.
         w.effects.dirty = 0;
-        server.aof.load_again(&server, (locked, &mut w.effects))
+        server
+            .persistence
+            .aof
+            .load_again(&server.persistence, (locked, &mut w.effects))
     });
-    server.set_loading(false);
+    server.engine.set_loading(false);
     drop(claim);
     loaded.map_err(|error| {
         tracing::warn!("Error trying to load the AOF files: {error}");

@@ -49,7 +49,7 @@ pub(super) fn populate(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult 
 /// second table has no size of its own.
 pub(super) fn of_database(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let db = args.int(2)?;
-    if !(0..i64::from(call.session.server.keyspace.databases())).contains(&db) {
+    if !(0..i64::from(call.server.engine.keyspace.databases())).contains(&db) {
         return Err(ServerError::new("ERR Out of range database"));
     }
     let (mut buckets, mut keys, mut volatile) = (0, 0, 0);

@@ -17,23 +17,22 @@ use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
 use holdfast_commands::limits::Limits;
 use holdfast_commands::spec::{Arg, Begin, Find, Group, KeySpec, Spec};
+use holdfast_config::Param;
 use holdfast_consensus::state::Route;
+use holdfast_engine::session::Flow;
+use holdfast_engine::worker::Worker;
+use holdfast_engine::{Engine, READONLY, execute};
 use holdfast_rdb::{Dialect, payload};
 use holdfast_resp::Reply;
 use holdfast_storage::data::Data;
 use holdfast_storage::keyspace::{Keyspace, Locked, ShardSet};
+use holdfast_wire::bind;
 use rustls::ClientConfig;
 
 use self::target::{Address, Parcel, Target, TargetError};
 use super::{Call, ServerCommand, ServerError, ServerResult};
-use crate::blocking;
-use crate::config::Param;
-use crate::execute;
-use crate::net::listener;
-use crate::registry::Run;
-use crate::server::{READONLY, Server};
-use crate::session::{Flow, Replies, Wait};
-use crate::worker::Worker;
+use crate::commands::Action;
+use crate::server::Server;
 
 pub use kept::open as open_connections;
 
@@ -93,7 +92,7 @@ const MIGRATE: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
-    run: Run::Server(migrate),
+    run: Action::Server(migrate),
 };
 
 /// Patience where the client asks for none.
@@ -182,14 +181,14 @@ impl Plan {
 
     /// Whether it is this server that says what becomes of the keys, whose shards are locked. While they were not, it may have
     /// become a replica, or their slot another node's: then others have changed what is at the target.
-    fn permit(&self, server: &Server) -> Result<(), MigrateError> {
-        if server.is_read_only() {
+    fn permit(&self, engine: &Engine) -> Result<(), MigrateError> {
+        if engine.is_read_only() {
             return Err(MigrateError::Replica);
         }
-        let (Some(cluster), Some(key)) = (server.cluster.get(), self.keys.first()) else {
+        let (Some(cluster), Some(key)) = (engine.routing.get(), self.keys.first()) else {
             return Ok(());
         };
-        let slot = server.keyspace.hash(key).slot;
+        let slot = engine.keyspace.hash(key).slot;
         if matches!(
             cluster.view().route(slot),
             Route::Elsewhere { importing: false, .. }
@@ -206,15 +205,15 @@ fn shard_of(keyspace: &Keyspace, key: &[u8]) -> u16 {
 
 /// With what TLS is spoken to the target, if it is: as in Redis `tls-cluster` decides, in cluster mode or not.
 fn tls(server: &Server) -> Result<Option<Arc<ClientConfig>>, TargetError> {
-    if !server.config.flag(Param::TlsCluster) {
+    if !server.engine.config.flag(Param::TlsCluster) {
         return Ok(None);
     }
-    let config = server.tls.current().client;
+    let config = server.engine.tls.current().client;
     config.map(Some).ok_or(TargetError::Connect)
 }
 
 fn migrate(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
-    let server = Arc::clone(&call.session.server);
+    let server = Arc::clone(call.server);
     let tls = tls(&server).map_err(ServerError::new)?;
     let plan = Plan::parse(args, call.session.db, &call.w.limits, tls)?;
     // Inside EXEC and scripts the command is over when it returns; so it is where nobody would take the job over.
@@ -225,16 +224,11 @@ fn migrate(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     if journey.parcels.is_empty() {
         return no_key(&mut call.w.reply);
     }
-    let session = &call.session;
-    let muted = session.replies != Replies::On;
-    let waiter = server
-        .blocking
-        .enter_job(&session.client, call.entry, session.db, session.proto, muted);
-    let job = Arc::clone(&waiter);
-    tokio::spawn(async move {
+    let proto = call.session.proto;
+    call.reply_later(async move {
         let result = journey.run().await;
-        let reply = Worker::with(|w, _| {
-            let mut reply = Reply::new(Vec::new(), job.proto);
+        Worker::with(|w, _| {
+            let mut reply = Reply::new(Vec::new(), proto);
             match result {
                 Ok(()) => reply.ok(),
                 Err(error) => {
@@ -243,13 +237,8 @@ fn migrate(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
                 }
             }
             reply.into_inner()
-        });
-        blocking::unblock(&server, None, &job, &reply);
-    });
-    Ok(Flow::Blocked(Wait {
-        waiter,
-        timeout_ms: None,
-    }))
+        })
+    })
 }
 
 fn no_key(reply: &mut Reply) -> ServerResult {
@@ -259,7 +248,7 @@ fn no_key(reply: &mut Reply) -> ServerResult {
 
 /// Packs those of the keys that are there, if they may leave. Their shards are locked.
 fn pack_first(plan: &Plan, locked: &mut Locked<'_>, w: &mut Worker) -> Result<Vec<Parcel>, MigrateError> {
-    plan.permit(&w.server)?;
+    plan.permit(&w.engine)?;
     let shard = |key| locked.look(shard_of(locked.keyspace(), key));
     // The other MIGRATE would find deleted what this one has moved, and delete it at the target.
     if !plan.copy && plan.keys.iter().any(|key| shard(key).travels(plan.from_db, key)) {
@@ -291,6 +280,7 @@ fn pack(plan: &Plan, keys: &[Box<[u8]>], locked: &mut Locked<'_>, w: &mut Worker
     }
     // Keys whose time was over have been removed on the way.
     execute::log_removals(w);
+    execute::report_changes(w, locked);
     parcels
 }
 
@@ -375,7 +365,10 @@ impl Journey {
             plan,
             parcels: Vec::new(),
         };
-        let mut locked = server.keyspace.lock(&journey.plan.shards(&server.keyspace));
+        let mut locked = server
+            .engine
+            .keyspace
+            .lock(&journey.plan.shards(&server.engine.keyspace));
         w.note_trackers();
         let parcels = pack_first(&journey.plan, &mut locked, w)?;
         journey.depart(parcels, &mut locked);
@@ -387,7 +380,7 @@ impl Journey {
     fn depart(&mut self, parcels: Vec<Parcel>, locked: &mut Locked<'_>) {
         self.parcels = parcels;
         for parcel in self.parcels.iter().filter(|_| !self.plan.copy) {
-            let shard = shard_of(&self.server.keyspace, &parcel.key);
+            let shard = shard_of(&self.server.engine.keyspace, &parcel.key);
             locked.shard(shard).depart(self.plan.from_db, &parcel.key);
         }
     }
@@ -397,7 +390,7 @@ impl Journey {
         if i64::from(self.plan.from_db) == self.plan.address.db
             && target
                 .address_here()
-                .is_some_and(|address| listener::is_own(&self.server.config, address))
+                .is_some_and(|address| bind::is_own(&self.server.engine.config, address))
         {
             return Err(MigrateError::Here);
         }
@@ -452,16 +445,19 @@ impl Journey {
 
     fn settle_in(&mut self, arrived: &[usize], w: &mut Worker) -> Result<(), MigrateError> {
         let (server, db) = (Arc::clone(&self.server), self.plan.from_db);
-        let mut locked = server.keyspace.lock(&self.plan.shards(&server.keyspace));
+        let mut locked = server
+            .engine
+            .keyspace
+            .lock(&self.plan.shards(&server.engine.keyspace));
         let sent = std::mem::take(&mut self.parcels);
         let changed: Vec<bool> = sent
             .iter()
             .map(|parcel| {
-                let shard = shard_of(&server.keyspace, &parcel.key);
+                let shard = shard_of(&server.engine.keyspace, &parcel.key);
                 locked.shard(shard).arrive(db, &parcel.key)
             })
             .collect();
-        self.plan.permit(&server)?;
+        self.plan.permit(&server.engine)?;
         let (again, done): (Vec<usize>, Vec<usize>) = arrived.iter().partition(|&&i| changed[i]);
         let done: Vec<&[u8]> = done.iter().map(|&i| &*sent[i].key).collect();
         w.note_trackers();
@@ -479,8 +475,8 @@ impl Drop for Journey {
     /// However it has ended, the keys travel no more.
     fn drop(&mut self) {
         for parcel in self.parcels.iter().filter(|_| !self.plan.copy) {
-            let shard = shard_of(&self.server.keyspace, &parcel.key);
-            let mut locked = self.server.keyspace.lock_one(shard);
+            let shard = shard_of(&self.server.engine.keyspace, &parcel.key);
+            let mut locked = self.server.engine.keyspace.lock_one(shard);
             locked.shard(shard).arrive(self.plan.from_db, &parcel.key);
         }
     }

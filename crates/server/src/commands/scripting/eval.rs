@@ -5,15 +5,14 @@ use std::sync::Arc;
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, Begin, Find, Group, KeySpec, Spec};
+use holdfast_engine::scripting::busy::Kind;
+use holdfast_engine::scripting::cache::{Script, parse_sha, sha_of};
+use holdfast_engine::scripting::local::{Loaded, Local};
+use holdfast_engine::scripting::run::{self, Job};
 use holdfast_scripting::ScriptFlags;
 
 use super::{ANY_READ, ANY_USE, number_of_keys};
-use crate::commands::{Call, ServerCommand, ServerError, ServerResult};
-use crate::registry::Run;
-use crate::scripting::busy::Kind;
-use crate::scripting::cache::{Script, parse_sha, sha_of};
-use crate::scripting::local::{Loaded, Local};
-use crate::scripting::run::{self, Job};
+use crate::commands::{Action, Call, ServerCommand, ServerError, ServerResult};
 use crate::server::Server;
 
 /// The family.
@@ -47,7 +46,7 @@ const EVAL: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
-    run: Run::Server(eval),
+    run: Action::Server(eval),
 };
 
 const EVAL_RO: ServerCommand = ServerCommand {
@@ -78,7 +77,7 @@ const EVAL_RO: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
-    run: Run::Server(eval_ro),
+    run: Action::Server(eval_ro),
 };
 
 const EVALSHA: ServerCommand = ServerCommand {
@@ -100,7 +99,7 @@ const EVALSHA: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
-    run: Run::Server(evalsha),
+    run: Action::Server(evalsha),
 };
 
 const EVALSHA_RO: ServerCommand = ServerCommand {
@@ -122,7 +121,7 @@ const EVALSHA_RO: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
-    run: Run::Server(evalsha_ro),
+    run: Action::Server(evalsha_ro),
 };
 
 fn eval(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
@@ -145,8 +144,8 @@ const NOT_A_NUMBER: &str = "ERR value is not an integer or out of range";
 
 fn by_source(call: &mut Call<'_, '_>, args: Args<'_>, read_only: bool) -> ServerResult {
     let keys = number_of_keys(&args, NOT_A_NUMBER)?;
-    let server = Arc::clone(&call.session.server);
-    let mut local = Local::take(&server.scripts).map_err(ServerError)?;
+    let server = Arc::clone(call.server);
+    let mut local = Local::take(&server.engine.scripts).map_err(ServerError)?;
     let source = args.get(1);
     let known = local.by_source(local.hash(source), source).cloned();
     let loaded = match known {
@@ -162,11 +161,11 @@ fn by_sha(call: &mut Call<'_, '_>, args: Args<'_>, read_only: bool) -> ServerRes
     const NONE: &str = "NOSCRIPT No matching script. Please use EVAL.";
     let sha = parse_sha(args.get(1)).ok_or_else(|| ServerError::new(NONE))?;
     let keys = number_of_keys(&args, NOT_A_NUMBER)?;
-    let server = Arc::clone(&call.session.server);
-    let mut local = Local::take(&server.scripts).map_err(ServerError)?;
+    let server = Arc::clone(call.server);
+    let mut local = Local::take(&server.engine.scripts).map_err(ServerError)?;
     let loaded = match local.by_sha(&sha).cloned() {
         Some(loaded) => Ok(loaded),
-        None => match server.scripts.cache.get(&sha) {
+        None => match server.engine.scripts.cache.get(&sha) {
             Some(script) => compile(&mut local, script),
             None => Err(ServerError::new(NONE)),
         },
@@ -199,7 +198,7 @@ fn run_loaded(
         command: args.frame(),
         keys,
     };
-    run::run(call, local, &job, |vm, host, limit| {
+    run::run(&mut call.request(), local, &job, |vm, host, limit| {
         vm.run(&loaded.code, job.keys(), job.argv(), limit, host)
     })
 }
@@ -212,12 +211,13 @@ pub(super) fn load(
     stays: bool,
     steady_ms: i64,
 ) -> Result<Loaded, ServerError> {
-    let script = match server.scripts.cache.get(&sha_of(source)) {
+    let script = match server.engine.scripts.cache.get(&sha_of(source)) {
         Some(script) => script,
         None => Arc::new(Script::new(source).map_err(|e| ServerError(format!("ERR {e}")))?),
     };
     let loaded = compile(local, script)?;
     let script = server
+        .engine
         .scripts
         .cache
         .insert(Arc::clone(&loaded.script), stays, steady_ms);

@@ -5,14 +5,13 @@ use std::sync::Arc;
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, Begin, Find, Group, KeySpec, Spec};
+use holdfast_engine::scripting::busy::Kind;
+use holdfast_engine::scripting::local::Local;
+use holdfast_engine::scripting::run::{self, Job};
 use holdfast_scripting::{ScriptError, ScriptFlags};
 
 use super::{ANY_READ, ANY_USE, number_of_keys};
-use crate::commands::{Call, ServerCommand, ServerError, ServerResult};
-use crate::registry::Run;
-use crate::scripting::busy::Kind;
-use crate::scripting::local::Local;
-use crate::scripting::run::{self, Job};
+use crate::commands::{Action, Call, ServerCommand, ServerError, ServerResult};
 
 /// The family.
 pub const COMMANDS: &[&ServerCommand] = &[&FCALL, &FCALL_RO];
@@ -48,7 +47,7 @@ const FCALL: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
-    run: Run::Server(fcall),
+    run: Action::Server(fcall),
 };
 
 const FCALL_RO: ServerCommand = ServerCommand {
@@ -79,7 +78,7 @@ const FCALL_RO: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
-    run: Run::Server(fcall_ro),
+    run: Action::Server(fcall_ro),
 };
 
 fn fcall(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
@@ -91,9 +90,9 @@ fn fcall_ro(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
 }
 
 fn call_function(call: &mut Call<'_, '_>, args: Args<'_>, read_only: bool) -> ServerResult {
-    let server = Arc::clone(&call.session.server);
-    let mut local = Local::take(&server.scripts).map_err(ServerError)?;
-    run::refresh(call, &mut local);
+    let server = Arc::clone(call.server);
+    let mut local = Local::take(&server.engine.scripts).map_err(ServerError)?;
+    run::refresh(&call.server.engine, &mut local);
     let result = run_function(call, &mut local, args, read_only);
     local.give_back();
     result
@@ -118,7 +117,7 @@ fn run_function(call: &mut Call<'_, '_>, local: &mut Local, args: Args<'_>, read
         command: args.frame(),
         keys,
     };
-    run::run(call, local, &job, |vm, host, limit| {
+    run::run(&mut call.request(), local, &job, |vm, host, limit| {
         vm.call(&function.name, job.keys(), job.argv(), limit, host)
             .unwrap_or_else(|| Err(ScriptError::new(NONE)))
     })

@@ -6,21 +6,21 @@ use std::sync::atomic::Ordering;
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, Group, Spec};
-use holdfast_scripting::{Registered, library_header};
+use holdfast_engine::scripting::busy::{BUSY_SCRIPT, Kind};
+use holdfast_engine::scripting::libraries::Change;
+use holdfast_engine::session::Flow;
+use holdfast_engine::worker::Source;
+use holdfast_engine::{READONLY, execute};
+use holdfast_scripting::library_header;
 use holdfast_storage::glob;
 
 use super::script::kill_kind;
-use crate::commands::{Call, ServerCommand, ServerError, ServerResult, agreed, help, wrong_subcommand};
-use crate::execute;
-use crate::registry::Run;
-use crate::scripting::Learned;
-use crate::scripting::busy::{BUSY_SCRIPT, Kind};
-use crate::scripting::libraries::{Change, Function, Library};
-use crate::scripting::local::Local;
-use crate::scripting::run;
-use crate::server::{READONLY, Server};
-use crate::session::Flow;
-use crate::worker::Source;
+use crate::commands::{
+    Action, Call, ServerCommand, ServerError, ServerResult, agreed, help, wrong_subcommand,
+};
+use crate::server::Server;
+
+pub(super) use holdfast_engine::scripting::run::read_library;
 
 /// The family.
 pub const COMMANDS: &[&ServerCommand] = &[&FUNCTION, &DELETE, &FLUSH, &HELP, &KILL, &LIST, &LOAD, &STATS];
@@ -35,7 +35,7 @@ const FUNCTION: ServerCommand = ServerCommand {
         complexity: "Depends on the subcommand",
         ..Spec::DEFAULT
     },
-    run: Run::Container,
+    run: Action::Container,
 };
 
 const DELETE: ServerCommand = ServerCommand {
@@ -52,7 +52,7 @@ const DELETE: ServerCommand = ServerCommand {
         args: &[Arg::string("library-name")],
         ..Spec::DEFAULT
     },
-    run: Run::Server(delete),
+    run: Action::Server(delete),
 };
 
 const FLUSH: ServerCommand = ServerCommand {
@@ -69,7 +69,7 @@ const FLUSH: ServerCommand = ServerCommand {
         args: &[Arg::one_of("async", &[Arg::word("async", "ASYNC"), Arg::word("sync", "SYNC")]).opt()],
         ..Spec::DEFAULT
     },
-    run: Run::Server(flush),
+    run: Action::Server(flush),
 };
 
 const HELP: ServerCommand = ServerCommand {
@@ -84,7 +84,7 @@ const HELP: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
-    run: Run::Server(show_help),
+    run: Action::Server(show_help),
 };
 
 const KILL: ServerCommand = ServerCommand {
@@ -100,7 +100,7 @@ const KILL: ServerCommand = ServerCommand {
         tips: &["request_policy:all_shards", "response_policy:one_succeeded"],
         ..Spec::DEFAULT
     },
-    run: Run::Server(kill),
+    run: Action::Server(kill),
 };
 
 const LIST: ServerCommand = ServerCommand {
@@ -120,7 +120,7 @@ const LIST: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
-    run: Run::Server(list),
+    run: Action::Server(list),
 };
 
 const LOAD: ServerCommand = ServerCommand {
@@ -140,7 +140,7 @@ const LOAD: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
-    run: Run::Server(load),
+    run: Action::Server(load),
 };
 
 const STATS: ServerCommand = ServerCommand {
@@ -160,7 +160,7 @@ const STATS: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
-    run: Run::Server(stats),
+    run: Action::Server(stats),
 };
 
 fn delete(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
@@ -170,7 +170,7 @@ fn delete(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     if agreed::applies(call)? {
         return agreed::functions::delete(call, args.get(2));
     }
-    let server = Arc::clone(&call.session.server);
+    let server = Arc::clone(call.server);
     let mut change = begin_change(call, &server)?;
     if !change.set.remove(args.get(2)) {
         return Err(ServerError::new("ERR Library not found"));
@@ -195,7 +195,7 @@ fn flush(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     if agreed::applies(call)? {
         return agreed::functions::flush(call);
     }
-    let server = Arc::clone(&call.session.server);
+    let server = Arc::clone(call.server);
     let mut change = begin_change(call, &server)?;
     change.set.clear();
     change.commit(|| execute::log_call(call.w, call.session.db, args));
@@ -246,7 +246,7 @@ fn list(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             return Err(ServerError(format!("ERR Unknown argument {word}")));
         }
     }
-    let set = call.session.server.scripts.libraries.get();
+    let set = call.server.engine.scripts.libraries.get();
     let chosen: Vec<_> = set
         .iter()
         .filter(|l| pattern.is_none_or(|p| glob::matches(p, &l.name, true)))
@@ -297,18 +297,18 @@ fn load(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     }
     let code = args.get(last);
     if agreed::applies(call)? {
-        let library = read_library(&call.session.server, code)?;
+        let library = read_library(&call.server.engine, code)?;
         return agreed::functions::load(call, library, replace, |error| format!("ERR {error}"));
     }
     let name = library_header(code)
         .map_err(|e| ServerError(format!("ERR {e}")))?
         .name;
-    let server = Arc::clone(&call.session.server);
-    if !replace && server.scripts.libraries.get().library(name).is_some() {
+    let server = Arc::clone(call.server);
+    if !replace && server.engine.scripts.libraries.get().library(name).is_some() {
         let name = String::from_utf8_lossy(name);
         return Err(ServerError(format!("ERR Library '{name}' already exists")));
     }
-    let library = read_library(&call.session.server, code)?;
+    let library = read_library(&call.server.engine, code)?;
     let mut change = begin_change(call, &server)?;
     change
         .set
@@ -325,48 +325,15 @@ fn load(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
 /// # Errors
 /// This server has become a replica meanwhile.
 pub(super) fn begin_change<'s>(call: &Call<'_, '_>, server: &'s Server) -> Result<Change<'s>, ServerError> {
-    let change = server.scripts.libraries.change();
-    if call.w.source == Source::Clients && server.replication.is_replica() && server.is_read_only() {
+    let change = server.engine.scripts.libraries.change();
+    if call.w.source == Source::Clients && server.engine.role.is_replica() && server.engine.is_read_only() {
         return Err(ServerError::new(READONLY));
     }
     Ok(change)
 }
 
-/// Runs a library's code to see which functions it has.
-///
-/// # Errors
-/// It is no library.
-pub(crate) fn read_library(server: &Server, code: &[u8]) -> Result<Library, ServerError> {
-    let name = library_header(code)
-        .map_err(|e| ServerError(format!("ERR {e}")))?
-        .name
-        .to_vec();
-    let local = Local::take(&server.scripts).map_err(ServerError)?;
-    let registered = run::load(server, &local, code, false);
-    local.give_back();
-    let function = |Registered {
-                        name,
-                        description,
-                        flags,
-                        ..
-                    }: Registered| {
-        Arc::new(Function {
-            name,
-            description,
-            flags,
-            learned: Learned::default(),
-        })
-    };
-    let registered = registered.map_err(|e| ServerError(format!("ERR {e}")))?;
-    Ok(Library {
-        name,
-        code: code.to_vec(),
-        functions: registered.into_iter().map(function).collect(),
-    })
-}
-
 fn stats(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
-    let scripts = &call.session.server.scripts;
+    let scripts = &call.server.engine.scripts;
     // A busy script has nothing to do with functions, so it is none of their statistics.
     if scripts.busy.flag.load(Ordering::Relaxed) && scripts.busy.oldest(Kind::Function).is_none() {
         return Err(ServerError::new(BUSY_SCRIPT));

@@ -5,16 +5,15 @@ use std::sync::Arc;
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, Group, Spec};
+use holdfast_config::Param;
+use holdfast_engine::execute;
+use holdfast_engine::session::Flow;
 use holdfast_rdb::payload::{open, seal};
 use holdfast_rdb::read;
 use holdfast_rdb::write::Writer;
 
 use super::function::{begin_change, read_library};
-use crate::commands::{Call, ServerCommand, ServerError, ServerResult, agreed, wrong_subcommand};
-use crate::config::Param;
-use crate::execute;
-use crate::registry::Run;
-use crate::session::Flow;
+use crate::commands::{Action, Call, ServerCommand, ServerError, ServerResult, agreed, wrong_subcommand};
 
 /// The family.
 pub const COMMANDS: &[&ServerCommand] = &[&DUMP, &RESTORE];
@@ -38,7 +37,7 @@ const DUMP: ServerCommand = ServerCommand {
         complexity: "O(N), N: functions",
         ..Spec::DEFAULT
     },
-    run: Run::Server(dump),
+    run: Action::Server(dump),
 };
 
 const RESTORE: ServerCommand = ServerCommand {
@@ -66,13 +65,13 @@ const RESTORE: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
-    run: Run::Server(restore),
+    run: Action::Server(restore),
 };
 
 fn dump(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
-    let server = &call.session.server;
-    let mut out = Writer::new(Vec::new(), server.config.flag(Param::Rdbcompression));
-    for library in server.scripts.libraries.get().iter() {
+    let server = call.server;
+    let mut out = Writer::new(Vec::new(), server.engine.config.flag(Param::Rdbcompression));
+    for library in server.engine.scripts.libraries.get().iter() {
         out.byte(OPCODE_FUNCTION)
             .and_then(|()| out.string(&library.code))
             .expect("memory takes what is written to it");
@@ -121,7 +120,7 @@ fn restore(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             _ => return Err(ServerError::new("ERR given type is not a function")),
         }
         let code = read::string(&mut body).map_err(|_| ServerError::new("ERR Failed loading library"))?;
-        libraries.push(read_library(&call.session.server, &code)?);
+        libraries.push(read_library(&call.server.engine, &code)?);
     }
     if agreed::applies(call)? {
         let words = |error| restore_error(error).0;
@@ -131,7 +130,7 @@ fn restore(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             Policy::Replace => agreed::functions::restore(call, libraries, true, words),
         };
     }
-    let server = Arc::clone(&call.session.server);
+    let server = Arc::clone(call.server);
     let mut change = begin_change(call, &server)?;
     if policy == Policy::Flush {
         change.set.clear();
@@ -146,8 +145,8 @@ fn restore(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     call.ok()
 }
 
-fn restore_error(error: crate::scripting::libraries::AddError) -> ServerError {
-    use crate::scripting::libraries::AddError;
+fn restore_error(error: holdfast_engine::scripting::libraries::AddError) -> ServerError {
+    use holdfast_engine::scripting::libraries::AddError;
     match error {
         AddError::Library(name) => ServerError(format!(
             "ERR Library {} already exists",

@@ -5,14 +5,13 @@ use std::sync::Arc;
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, Group, Spec};
+use holdfast_engine::scripting::busy::{BUSY_FUNCTION, BUSY_SCRIPT, Kind, Unkillable};
+use holdfast_engine::scripting::cache::parse_sha;
+use holdfast_engine::scripting::local::Local;
+use holdfast_engine::session::Flow;
 
 use super::eval;
-use crate::commands::{Call, ServerCommand, ServerError, ServerResult, help};
-use crate::registry::Run;
-use crate::scripting::busy::{BUSY_FUNCTION, BUSY_SCRIPT, Kind, Unkillable};
-use crate::scripting::cache::parse_sha;
-use crate::scripting::local::Local;
-use crate::session::Flow;
+use crate::commands::{Action, Call, ServerCommand, ServerError, ServerResult, help};
 
 /// The family.
 pub const COMMANDS: &[&ServerCommand] = &[&SCRIPT, &DEBUG, &EXISTS, &FLUSH, &HELP, &KILL, &LOAD, &SHOW];
@@ -27,7 +26,7 @@ const SCRIPT: ServerCommand = ServerCommand {
         complexity: "Depends on the subcommand",
         ..Spec::DEFAULT
     },
-    run: Run::Container,
+    run: Action::Container,
 };
 
 const DEBUG: ServerCommand = ServerCommand {
@@ -50,7 +49,7 @@ const DEBUG: ServerCommand = ServerCommand {
         )],
         ..Spec::DEFAULT
     },
-    run: Run::Server(debug),
+    run: Action::Server(debug),
 };
 
 const EXISTS: ServerCommand = ServerCommand {
@@ -67,7 +66,7 @@ const EXISTS: ServerCommand = ServerCommand {
         args: &[Arg::string("sha1").multi()],
         ..Spec::DEFAULT
     },
-    run: Run::Server(exists),
+    run: Action::Server(exists),
 };
 
 const FLUSH: ServerCommand = ServerCommand {
@@ -88,7 +87,7 @@ const FLUSH: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
-    run: Run::Server(flush),
+    run: Action::Server(flush),
 };
 
 const HELP: ServerCommand = ServerCommand {
@@ -103,7 +102,7 @@ const HELP: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
-    run: Run::Server(show_help),
+    run: Action::Server(show_help),
 };
 
 const KILL: ServerCommand = ServerCommand {
@@ -119,7 +118,7 @@ const KILL: ServerCommand = ServerCommand {
         tips: &["request_policy:all_shards", "response_policy:one_succeeded"],
         ..Spec::DEFAULT
     },
-    run: Run::Server(kill),
+    run: Action::Server(kill),
 };
 
 const LOAD: ServerCommand = ServerCommand {
@@ -136,7 +135,7 @@ const LOAD: ServerCommand = ServerCommand {
         args: &[Arg::string("script")],
         ..Spec::DEFAULT
     },
-    run: Run::Server(load),
+    run: Action::Server(load),
 };
 
 const SHOW: ServerCommand = ServerCommand {
@@ -152,7 +151,7 @@ const SHOW: ServerCommand = ServerCommand {
         args: &[Arg::string("sha1")],
         ..Spec::DEFAULT
     },
-    run: Run::Server(show),
+    run: Action::Server(show),
 };
 
 fn debug(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
@@ -164,7 +163,7 @@ fn debug(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
 }
 
 fn exists(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
-    let cache = &call.session.server.scripts.cache;
+    let cache = &call.server.engine.scripts.cache;
     call.w.reply.array(args.len() - 2);
     for sha in args.from(2) {
         let known = parse_sha(sha).is_some_and(|sha| cache.get(&sha).is_some());
@@ -180,7 +179,7 @@ fn flush(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             "ERR SCRIPT FLUSH only support SYNC|ASYNC option",
         ));
     }
-    call.session.server.scripts.cache.flush();
+    call.server.engine.scripts.cache.flush();
     call.ok()
 }
 
@@ -211,7 +210,7 @@ fn kill(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
 
 /// SCRIPT KILL and FUNCTION KILL.
 pub(super) fn kill_kind(call: &mut Call<'_, '_>, kind: Kind) -> ServerResult {
-    match call.session.server.scripts.busy.kill(kind) {
+    match call.server.engine.scripts.busy.kill(kind) {
         Ok(()) => call.ok(),
         Err(Unkillable::None) => Err(ServerError::new("NOTBUSY No scripts in execution right now.")),
         Err(Unkillable::Other(Kind::Script)) => Err(ServerError::new(BUSY_SCRIPT)),
@@ -223,8 +222,8 @@ pub(super) fn kill_kind(call: &mut Call<'_, '_>, kind: Kind) -> ServerResult {
 }
 
 fn load(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
-    let server = Arc::clone(&call.session.server);
-    let mut local = Local::take(&server.scripts).map_err(ServerError)?;
+    let server = Arc::clone(call.server);
+    let mut local = Local::take(&server.engine.scripts).map_err(ServerError)?;
     let loaded = eval::load(&server, &mut local, args.get(2), true, call.w.steady_ms);
     local.give_back();
     call.w.reply.bulk(loaded?.script.hex.as_bytes());
@@ -233,7 +232,7 @@ fn load(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
 
 fn show(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let sha = parse_sha(args.get(2));
-    match sha.and_then(|sha| call.session.server.scripts.cache.get(&sha)) {
+    match sha.and_then(|sha| call.server.engine.scripts.cache.get(&sha)) {
         Some(script) => call.w.reply.bulk(&script.source),
         None => {
             return Err(ServerError::new("NOSCRIPT No matching script. Please use EVAL."));

@@ -7,13 +7,14 @@ use std::io;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 
+use holdfast_engine::client::flag;
+use holdfast_engine::gate::Open;
+use holdfast_engine::stats::Counters;
+use holdfast_engine::worker::Worker;
+use holdfast_persistence::aof::commit::CROWD;
+
 use super::{Connection, KEEP_BUFFER};
-use crate::aof::commit::CROWD;
-use crate::client::flag;
-use crate::gate::Open;
 use crate::server::Server;
-use crate::stats::Counters;
-use crate::worker::Worker;
 
 /// Output from which on a connection does not execute further commands until the client has read: 64 MiB, or 1 MiB when
 /// many connections hold output. What the client has sent meanwhile is kept, up to `client-query-buffer-limit`.
@@ -106,17 +107,17 @@ impl Connection {
     #[inline]
     fn awaits(&mut self, w: &Worker, saw: Option<u64>) -> Awaits {
         let mail = self.mail.take();
-        let server = &self.session.server;
-        if server.gate.is_wide_open(w.era) {
+        let engine = &self.session.engine;
+        if engine.gate.is_wide_open(w.era) {
             return Awaits::Nothing;
         }
         let offset = match saw {
             // Mail may tell of any write, and a replica does not note what its primary writes where.
-            _ if mail.is_some() || server.replication.is_replica() => server.log.changed_to(),
-            Some(logged_to) => server.gate.depends_on(logged_to),
+            _ if mail.is_some() || engine.role.is_replica() => engine.log.changed_to(),
+            Some(logged_to) => engine.gate.depends_on(logged_to),
             None => return Awaits::Nothing,
         };
-        let open = server.gate.open_for(&self.session.client, w.era);
+        let open = engine.gate.open_for(&self.session.client, w.era);
         Awaits::new(open, offset, mail == Some(true) || w.logged)
     }
 
@@ -152,20 +153,20 @@ impl Connection {
 
     /// What others have put into the output may tell of what they wrote just now, or of what they have seen.
     pub(super) fn hold(&mut self, tells_of_writes: bool) {
-        let server = &self.session.server;
-        let era = server.gate.era();
-        if server.gate.is_wide_open(era) {
+        let engine = &self.session.engine;
+        let era = engine.gate.era();
+        if engine.gate.is_wide_open(era) {
             return;
         }
-        let open = server.gate.open_for(&self.session.client, era);
-        let awaits = Awaits::new(open, server.log.changed_to(), tells_of_writes);
+        let open = engine.gate.open_for(&self.session.client, era);
+        let awaits = Awaits::new(open, engine.log.changed_to(), tells_of_writes);
         self.mark(awaits, era);
     }
 
     pub(super) fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         loop {
             let open = match self.out.is_held() {
-                true => self.session.server.gate.open_for(&self.session.client, self.era),
+                true => self.session.engine.gate.open_for(&self.session.client, self.era),
                 false => Open::WIDE,
             };
             while !self.out.sendable(open).is_empty() {
@@ -175,7 +176,7 @@ impl Connection {
                 }
                 self.out.advance(n);
                 // Who has waited long for this is not idle: `timeout` begins anew.
-                let steady_ms = self.session.server.steady_ms();
+                let steady_ms = self.session.engine.steady_ms();
                 self.session
                     .client
                     .last_active_ms
@@ -196,7 +197,7 @@ impl Connection {
             }
             match self.out.to_ask() {
                 // An era that ended just now has woken those that had asked before.
-                Some(offset) if self.wait_at_gate(offset) && self.session.server.gate.era() == self.era => {
+                Some(offset) if self.wait_at_gate(offset) && self.session.engine.gate.era() == self.era => {
                     return Poll::Pending;
                 }
                 Some(_) => {}
@@ -207,18 +208,18 @@ impl Connection {
 
     /// Has the connection woken when the gate is open for an offset. False: it is.
     fn wait_at_gate(&self, offset: u64) -> bool {
-        let server = &self.session.server;
+        let engine = &self.session.engine;
         let lane = Worker::with(|w, _| w.id);
-        let waits = server.gate.wait(lane, offset, &self.session.client);
-        if server.gate.times_asked(lane) >= CROWD {
+        let waits = engine.gate.wait(lane, offset, &self.session.client);
+        if engine.gate.times_asked(lane) >= CROWD {
             // This thread has no time to sleep, and its clients do not wait for that.
-            commit_asked(server, lane);
+            commit_asked(&self.server, lane);
         }
         waits
     }
 
     pub(super) fn output_high(&self) -> usize {
-        if self.session.server.is_output_crowded() {
+        if self.session.engine.is_output_crowded() {
             OUTPUT_HIGH_CROWDED
         } else {
             OUTPUT_HIGH
@@ -240,7 +241,7 @@ impl Connection {
             self.count_overflow();
             return true;
         }
-        let over = self.session.server.over_hard_limit(&self.session.client, pending);
+        let over = self.session.engine.over_hard_limit(&self.session.client, pending);
         if over {
             self.note_overflow(pending);
         }
@@ -270,7 +271,11 @@ impl Connection {
 /// else to do.
 pub fn before_sleep(server: &Server, lane: usize) {
     // They are slower than they would be if they had the core that serves them to themselves: up to two syncs' time.
-    if server.gate.lingers(lane, 2 * server.aof.usual_sync(server)) {
+    if server
+        .engine
+        .gate
+        .lingers(lane, 2 * server.persistence.aof.usual_sync(&server.persistence))
+    {
         // Those who are waited for may want this core.
         std::thread::yield_now();
     } else {
@@ -279,7 +284,7 @@ pub fn before_sleep(server: &Server, lane: usize) {
 }
 
 fn commit_asked(server: &Server, lane: usize) {
-    if let Some(offset) = server.gate.take_asked(lane) {
-        server.aof.commit(server, offset);
+    if let Some(offset) = server.engine.gate.take_asked(lane) {
+        server.persistence.aof.commit(&server.persistence, offset);
     }
 }

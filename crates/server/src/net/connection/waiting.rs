@@ -8,13 +8,13 @@ use std::sync::Arc;
 use std::task::Context;
 use std::time::Duration;
 
+use holdfast_engine::blocking::{self, Waiter};
+use holdfast_engine::session::{Flow, Wait};
+use holdfast_engine::worker::Worker;
 use holdfast_resp::OwnedFrame;
 use tokio::time::Sleep;
 
 use super::Connection;
-use crate::blocking::{self, Waiter};
-use crate::session::{Flow, Wait};
-use crate::worker::Worker;
 
 #[derive(Debug)]
 pub(super) enum Waiting {
@@ -39,11 +39,11 @@ impl Connection {
 
     pub(super) fn wait_for_unpause(&mut self, frame: OwnedFrame) {
         let held = std::mem::take(&mut self.session.is_held);
-        let server = &self.session.server;
-        let ms = match server.pause_left_ms() {
+        let engine = &self.session.engine;
+        let ms = match engine.pause_left_ms() {
             _ if !held => 1,
             // Who is held back by a throttle is woken at its end; he looks by himself, too.
-            0 if server.throttle.is_on() => server.throttle.tick_ms(),
+            0 if engine.throttle.is_on() => engine.throttle.tick_ms(),
             ms => ms.max(1),
         };
         self.waiting = Waiting::Pause {
@@ -67,7 +67,7 @@ impl Connection {
                 }
                 if timer.as_mut().is_some_and(|t| t.as_mut().poll(cx).is_ready()) {
                     let waiter = Arc::clone(waiter);
-                    if blocking::cancel(&self.session.server, &waiter) {
+                    if blocking::cancel(&self.session.engine, &waiter) {
                         let reply = blocking::timeout_reply(&waiter);
                         self.out.buffer().extend_from_slice(&reply);
                         self.hold(false);
@@ -81,10 +81,10 @@ impl Connection {
                 false
             }
             Waiting::Pause { timer, held, .. } => {
-                if (!*held || self.session.server.is_holding()) && timer.as_mut().poll(cx).is_pending() {
+                if (!*held || self.session.engine.is_holding()) && timer.as_mut().poll(cx).is_pending() {
                     return false;
                 }
-                self.session.let_go_ms = self.session.server.steady_ms();
+                self.session.let_go_ms = self.session.engine.steady_ms();
                 if let Waiting::Pause { frame, .. } = std::mem::replace(&mut self.waiting, Waiting::Nothing) {
                     self.run_one(&frame, cx);
                 }
@@ -107,7 +107,7 @@ impl Connection {
                 Flow::Close => self.close_after_reply(),
                 Flow::Blocked(wait) => self.wait_for_keys(wait),
                 Flow::Paused(frame) => self.wait_for_unpause(frame),
-                Flow::Replica(attachment) => self.attached = Some(*attachment),
+                Flow::Replica(attachment) => self.attached = attachment.downcast().ok().map(|it| *it),
             }
             w.end_batch();
         });

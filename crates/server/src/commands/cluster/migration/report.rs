@@ -4,12 +4,12 @@
 
 use std::sync::Arc;
 
+use holdfast_cluster::migration::{BY_OPERATOR, comes_here, goes_from_here, table};
 use holdfast_consensus::SlotSet;
 use holdfast_consensus::state::Phase;
 use holdfast_resp::Reply;
 
 use super::{Ask, Outcome, Then, named};
-use crate::cluster::migration::{BY_OPERATOR, comes_here, goes_from_here, table};
 
 pub(super) fn status(ask: &mut Ask<'_, '_>) -> Outcome {
     let migrations = named(ask)?;

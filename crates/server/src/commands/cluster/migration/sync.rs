@@ -6,21 +6,19 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use holdfast_cluster::migration::import;
+use holdfast_cluster::{in_sync, strays};
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, Group, Spec};
 use holdfast_consensus::MigrationId;
+use holdfast_engine::acl::Acl;
+use holdfast_engine::session::Flow;
 
-use super::super::{job, off};
+use super::super::off;
 use super::error;
-use crate::acl::Acl;
-use crate::blocking;
-use crate::cluster::migration::import::Importing;
-use crate::cluster::{in_sync, strays};
-use crate::commands::{Call, ServerCommand, ServerError, ServerResult};
-use crate::registry::Run;
+use crate::commands::{Action, Call, ServerCommand, ServerError, ServerResult};
 use crate::server::Server;
-use crate::session::{Flow, Wait};
 
 /// How often it is looked at what replicas have acknowledged, while writers wait.
 const LOOK: Duration = Duration::from_millis(1);
@@ -44,12 +42,12 @@ pub(super) const CLUSTER_SYNCSLOTS: ServerCommand = ServerCommand {
         )],
         ..Spec::DEFAULT
     },
-    run: Run::Server(sync_slots),
+    run: Action::Server(sync_slots),
 };
 
 /// CLUSTER SYNCSLOTS BEGIN id | ACK mark | REPLICAS timeout
 fn sync_slots(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
-    let server = Arc::clone(&call.session.server);
+    let server = Arc::clone(call.server);
     let cluster = server.cluster.get().ok_or_else(off)?;
     match args.get(2).to_ascii_uppercase().as_slice() {
         b"BEGIN" => {
@@ -61,9 +59,7 @@ fn sync_slots(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             let mark = args.int(3)?;
             let importing = call.session.importing.as_ref();
             let importing = importing.ok_or_else(brings_none)?;
-            importing
-                .confirm(&cluster.migrations, call.w.now_ms)
-                .map_err(ServerError)?;
+            import::confirm(importing, &cluster.migrations, call.w.now_ms).map_err(ServerError)?;
             call.w.reply.int(mark);
             Ok(Flow::Continue)
         }
@@ -85,26 +81,23 @@ fn replicas(call: &mut Call<'_, '_>, server: &Arc<Server>, patience: Duration) -
     if call.session.importing.is_none() {
         return Err(brings_none());
     }
-    let offset = call.session.seen_to.min(server.log.end_offset());
-    server.replication.primary.ask_for_acks(server, offset);
-    let waiter = job::enter(call);
-    let (job, server) = (Arc::clone(&waiter), Arc::clone(server));
-    tokio::spawn(async move {
+    let offset = call.session.seen_to.min(server.engine.log.end_offset());
+    server
+        .replication
+        .primary
+        .ask_for_acks(&server.replication, offset);
+    let server = Arc::clone(server);
+    call.reply_later(async move {
         let began = Instant::now();
         let lacking = || {
             let cluster = server.cluster.get();
-            cluster.map_or(0, |cluster| in_sync::lacking(&server, &cluster.view(), offset))
+            cluster.map_or(0, |cluster| in_sync::lacking(cluster, &cluster.view(), offset))
         };
         while lacking() > 0 && began.elapsed() < patience {
             tokio::time::sleep(LOOK).await;
         }
-        let lacking = lacking();
-        blocking::unblock(&server, None, &job, format!(":{lacking}\r\n").as_bytes());
-    });
-    Ok(Flow::Blocked(Wait {
-        waiter,
-        timeout_ms: None,
-    }))
+        format!(":{}\r\n", lacking()).into_bytes()
+    })
 }
 
 /// The connection brings the keys of a migration from now on. Answered when those of earlier tries are gone.
@@ -113,23 +106,18 @@ fn begin(call: &mut Call<'_, '_>, server: &Arc<Server>, id: MigrationId) -> Serv
     if call.session.importing.is_some() || tokio::runtime::Handle::try_current().is_err() {
         return Err(error("a connection brings the slots of one migration, once"));
     }
-    let importing = Importing::begin(server, cluster, id).map_err(ServerError::new)?;
+    let importing = import::begin(cluster, id).map_err(ServerError::new)?;
     // Whoever may say this has the right to change everything; what comes has been let in at the source.
-    if !call.session.log_in(Acl::own_account(&server.config)) {
+    if !call.session.log_in(Acl::own_account(&server.engine.config)) {
         return Err(error("no account for a migration"));
     }
     let (slots, over) = (Arc::clone(importing.slots()), Arc::clone(importing.over()));
     tracing::info!("Migration {id}: {} slots begin to come", slots.len());
     call.session.importing = Some(Box::new(importing));
-    let waiter = job::enter(call);
-    let (job, server) = (Arc::clone(&waiter), Arc::clone(server));
-    tokio::spawn(async move {
+    let server = Arc::clone(server);
+    call.reply_later(async move {
         let is_over = || over.load(Ordering::Acquire);
-        strays::purge(Arc::clone(&server), slots, is_over).await;
-        blocking::unblock(&server, None, &job, b"+OK\r\n");
-    });
-    Ok(Flow::Blocked(Wait {
-        waiter,
-        timeout_ms: None,
-    }))
+        strays::purge(Arc::clone(&server.engine), slots, is_over).await;
+        b"+OK\r\n".to_vec()
+    })
 }

@@ -1,0 +1,148 @@
+//! Keys that were loaded at the start, and slots that are not this node's: a slot that nobody has becomes this node's; one
+//! that another has is marked as importing, so that the keys are neither served nor lost, and `redis-cli --cluster fix`
+//! finds them. As Redis 7.0 does. Must not know: files.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_consensus::state::{Entry, Route, View};
+use holdfast_consensus::{SLOTS, SlotSet};
+
+use super::{migration, react, slots};
+use crate::Cluster;
+
+/// A pause while nothing can be agreed on.
+const ASK_AGAIN: Duration = Duration::from_millis(500);
+
+/// Looks at what has been loaded. A replica is left alone: its primary tells it what to have.
+pub async fn loaded(cluster: &Arc<Cluster>) {
+    let Some(counts) = count(cluster).await else {
+        return;
+    };
+    cluster.plane().loaded(counts.iter().any(|keys| *keys > 0));
+    if cluster.is_converting() {
+        return;
+    }
+    if is_undecided(cluster) {
+        let cluster = Arc::clone(cluster);
+        tokio::spawn(async move { when_decided(&cluster).await });
+    } else {
+        claim(cluster, &counts).await;
+    }
+}
+
+/// Whether several nodes wait for their slots: from an operator, from `cluster-initial-primaries`, or as they had them in a Redis
+/// Cluster. Who took some for its keys would have the others' go to nobody.
+fn is_undecided(cluster: &Cluster) -> bool {
+    let state = &cluster.view().state;
+    state.nodes.len() > 1 && state.assigned() == 0
+}
+
+async fn when_decided(cluster: &Arc<Cluster>) {
+    while is_undecided(cluster) {
+        tokio::select! {
+            () = cluster.engine.shutdown.cancelled() => return,
+            () = tokio::time::sleep(ASK_AGAIN) => {}
+        }
+    }
+    unclaimed(cluster).await;
+}
+
+/// Looks at what is there once this node is what it was in a Redis Cluster: slots may have been on their way.
+pub async fn unclaimed(cluster: &Arc<Cluster>) {
+    if let Some(counts) = count(cluster).await {
+        claim(cluster, &counts).await;
+    }
+}
+
+/// The number of keys in each slot.
+async fn count(cluster: &Arc<Cluster>) -> Option<Box<[u64]>> {
+    let cluster = Arc::clone(cluster);
+    let counted = holdfast_threads::blocking(move || slots::count_all(&cluster.engine.keyspace));
+    counted.await.ok()
+}
+
+async fn claim(cluster: &Arc<Cluster>, counts: &[u64]) {
+    let view = cluster.view();
+    if !view.is_primary() {
+        return;
+    }
+    let (me, mut free, mut others) = (view.me, SlotSet::new(), 0);
+    let travelled = travelled(&view);
+    tokio::spawn(abandon_travelled(Arc::clone(cluster)));
+    let mut changes = Vec::new();
+    for slot in (0..SLOTS).filter(|slot| counts[usize::from(*slot)] > 0) {
+        match view.route(slot) {
+            Route::Mine { .. } | Route::Elsewhere { importing: true, .. } => {}
+            // They came half, or have gone: nobody misses them here.
+            Route::Elsewhere { importing: false, .. } if is_in_transit(&view, slot, &travelled) => {}
+            Route::Unassigned { .. } => free.insert(slot),
+            Route::Elsewhere { importing: false, .. } => {
+                others += 1;
+                let importer = Some(me);
+                changes.push(Entry::MarkImporting { slot, importer });
+            }
+        }
+    }
+    if others > 0 {
+        tracing::warn!(
+            "I have keys for {others} slots that are assigned to other nodes. Setting them to importing state."
+        );
+    }
+    if !free.is_empty() {
+        tracing::warn!(
+            "I have keys for {} unassigned slots. Taking responsibility for them.",
+            free.len()
+        );
+        changes.push(Entry::AssignSlots {
+            node: me,
+            slots: free,
+        });
+    }
+    for change in changes {
+        if let Err(error) = cluster.plane().propose(change).await {
+            tracing::warn!("slots of keys that were loaded could not be claimed: {error}");
+        }
+    }
+    let following = Arc::clone(cluster);
+    let _shown_by_cron_too = holdfast_threads::blocking(move || react::to_view(&following)).await;
+}
+
+/// Has keys removed that migrations have left behind. What this node knew when it ended may be older than its keys: so it is
+/// asked first what has been agreed on since.
+async fn abandon_travelled(cluster: Arc<Cluster>) {
+    loop {
+        tokio::select! {
+            () = cluster.engine.shutdown.cancelled() => return,
+            known = cluster.plane().propose(Entry::Barrier) => {
+                if known.is_ok() {
+                    let slots = travelled(&cluster.view());
+                    if !slots.is_empty() {
+                        react::abandon(&cluster, &slots);
+                    }
+                    return;
+                }
+            }
+        }
+        tokio::time::sleep(ASK_AGAIN).await;
+    }
+}
+
+/// Slots of migrations that are over and that this node's shard does not have: what it has of their keys was left behind.
+fn travelled(view: &View) -> SlotSet {
+    let mut slots = SlotSet::new();
+    for migration in &view.state.finished_migrations {
+        if migration::goes_from_here(view, migration) || migration::comes_here(view, migration) {
+            slots.extend_from(&migration.slots);
+        }
+    }
+    slots
+        .iter()
+        .filter(|slot| matches!(view.route(*slot), Route::Elsewhere { importing: false, .. }))
+        .collect()
+}
+
+fn is_in_transit(view: &View, slot: u16, travelled: &SlotSet) -> bool {
+    let mut running = view.state.migrations.values();
+    travelled.contains(slot) || running.any(|m| m.slots.contains(slot) && migration::comes_here(view, m))
+}

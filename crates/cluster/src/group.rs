@@ -1,0 +1,327 @@
+//! The control plane of a node among others: the Raft group of `holdfast_consensus`. Must not know: clients, commands, data.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Instant;
+
+use holdfast_config::Param;
+use holdfast_consensus::engine::{self, Address, Event, Founding, ProposeError, Report, Seeds};
+use holdfast_consensus::runtime::{self, ClusterHandle, Options, Published, Security, StartError};
+use holdfast_consensus::state::{Applied, Endpoint, Entry, Shard, View, ViewCell};
+use holdfast_consensus::storage::StoreError;
+use holdfast_consensus::{NodeId, ShardId};
+use holdfast_engine::Engine;
+use holdfast_engine::routing::plane::{ControlPlane, GroupStatus, Link, PeerStatus, Pending, PlaneError};
+use holdfast_engine::routing::{endpoint, failover_time};
+use holdfast_wire::{bind, tls};
+use rand::Rng;
+
+use super::convert::Conversion;
+use crate::seeds::seeds;
+
+/// Voters of the group at most.
+const MAX_VOTERS: usize = 5;
+/// Entries of the log after which it is compacted.
+const SNAPSHOT_EVERY: u64 = 10_000;
+
+/// See the module's documentation.
+#[derive(Debug)]
+pub struct Group {
+    handle: Arc<ClusterHandle>,
+    /// How long a failover takes, in ms.
+    failover_ms: i64,
+    started: Instant,
+}
+
+impl Group {
+    /// Starts the node's part of the group; `told` hears what happens to it, and must not block. `conversion`: what it was in a
+    /// Redis Cluster.
+    ///
+    /// # Errors
+    /// The text is for the operator.
+    pub fn start(
+        engine: &Arc<Engine>,
+        path: &Path,
+        conversion: Option<&Conversion>,
+        told: impl Fn(&Event) + Send + 'static,
+    ) -> Result<Self, String> {
+        let config = &engine.config;
+        let mut rng = rand::rng();
+        let security = security(engine)?;
+        let endpoint = endpoint::own(config);
+        let seeds = match conversion {
+            Some(conversion) => conversion.seeds(config, &BTreeSet::new())?,
+            None => seeds(config)?.into(),
+        };
+        let bus_port = config
+            .cluster_bus_port()
+            .ok_or("there is no port for the cluster bus: set cluster-port")?;
+        let options = Options {
+            engine: engine::Config {
+                endpoint,
+                failover_ms: failover_time(config).as_millis() as u64,
+                max_voters: MAX_VOTERS,
+                seeds,
+                random: rng.random(),
+                snapshot_every: SNAPSHOT_EVERY,
+            },
+            founding: Founding {
+                node: conversion.map_or_else(|| NodeId::from_bytes(rng.random()), Conversion::me),
+                shard: ShardId::from_bytes(rng.random()),
+                created_ms: engine.started_ms as u64,
+            },
+            path: path.to_owned(),
+            listen: bind::bind_bus(config, bus_port).map_err(|error| error.to_string())?,
+            security,
+            observer: Box::new(told),
+            published: published(engine),
+        };
+        let handle = runtime::start(options).map_err(|error| start_error(&error, path))?;
+        if handle.is_open() {
+            tracing::warn!(
+                "Whoever reaches port {bus_port} may speak on the cluster bus: set cluster-bus-secret, or tls-cluster"
+            );
+        }
+        tracing::info!("Cluster bus on port {bus_port}, I'm {}", handle.view().get().me);
+        Ok(Self {
+            handle: Arc::new(handle),
+            failover_ms: failover_time(config).as_millis() as i64,
+            started: Instant::now(),
+        })
+    }
+}
+
+/// Tells those who listen here what was published on another node.
+fn published(engine: &Arc<Engine>) -> Published {
+    // The server has the group.
+    let engine = Arc::downgrade(engine);
+    Arc::new(move |channel, message, sharded| {
+        let Some(engine) = engine.upgrade() else { return };
+        match sharded {
+            true => engine.pubsub.spublish(channel, message),
+            false => engine.pubsub.publish(channel, message),
+        };
+    })
+}
+
+fn start_error(error: &StartError, path: &Path) -> String {
+    let path = path.display();
+    match error {
+        StartError::Store(StoreError::InUse) => format!(
+            "Sorry, the cluster configuration file {path} is already used by a different cluster node. Please make sure \
+             that different nodes use different cluster configuration files."
+        ),
+        StartError::Store(StoreError::Foreign) => format!(
+            "The cluster configuration file {path}: neither Holdfast nor a node of a Redis Cluster has written it, or it is \
+             damaged. Each node needs a file of its own."
+        ),
+        StartError::Store(StoreError::Damaged(_)) | StartError::Malformed(_) => format!(
+            "The cluster configuration file {path}: {error}. Put back a copy that was taken while the node was stopped. Without \
+             one, move the file away: this node starts as a new one then (docs/cluster.md, \"Setting one up\")."
+        ),
+        StartError::Store(StoreError::Database(_)) => {
+            format!("The cluster configuration file {path}: {error}")
+        }
+        StartError::Io(_) | StartError::Tls(_) => error.to_string(),
+    }
+}
+
+/// When the leader was in contact last, in unix ms; None: nobody leads.
+fn contact_ms(handle: &ClusterHandle) -> Option<i64> {
+    let now = std::time::SystemTime::now()
+        .duration_since(std::time::UNIX_EPOCH)
+        .ok()?;
+    let now = i64::try_from(now.as_millis()).ok()?;
+    let silent = i64::try_from(handle.silent_ms()).ok()?;
+    handle.status().in_contact.then_some(now - silent)
+}
+
+/// Who may speak on the bus.
+fn security(engine: &Engine) -> Result<Security, String> {
+    let config = &engine.config;
+    let secret = config.text(Param::ClusterBusSecret);
+    let secret = (!secret.is_empty()).then(|| secret.to_vec());
+    if !config.flag(Param::TlsCluster) {
+        return Ok(secret.map_or(Security::Open, Security::Secret));
+    }
+    let pems = tls::pems(config).map_err(|error| format!("tls-cluster: {error}"))?;
+    let client = engine.tls.current().client;
+    let tls = runtime::Tls {
+        authority: pems.authorities,
+        certificate: pems.certificate,
+        key: pems.key,
+        client: client.ok_or("tls-cluster: TLS is not configured")?,
+    };
+    Ok(Security::Mutual(tls, secret))
+}
+
+impl Group {
+    /// See [`PeerStatus::suspected`]. Without a leader all nodes speak with the voters.
+    fn suspects(&self, view: &View, node: NodeId, heard_ms: i64) -> bool {
+        let is_voter = view.state.nodes.get(&node).is_some_and(|node| node.voter);
+        if !is_voter || node == view.me || self.handle.status().in_contact {
+            return false;
+        }
+        let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
+        let now = now.map_or(0, |now| i64::try_from(now.as_millis()).unwrap_or(i64::MAX));
+        let has_waited = self.started.elapsed().as_millis() as i64 > self.failover_ms;
+        has_waited && now - heard_ms > self.failover_ms
+    }
+}
+
+impl ControlPlane for Group {
+    fn view(&self) -> &Arc<ViewCell> {
+        self.handle.view()
+    }
+
+    fn propose(&self, entry: Entry) -> Pending<Applied> {
+        let handle = Arc::clone(&self.handle);
+        Box::pin(async move {
+            handle.propose(entry).await.map_err(|error| match error {
+                ProposeError::Rejected(why) => PlaneError::Rejected(why),
+                ProposeError::Busy => PlaneError::Unavailable(error.to_string()),
+                ProposeError::Unknown => PlaneError::Unknown(error.to_string()),
+            })
+        })
+    }
+
+    fn meet(&self, ip: IpAddr, port: u16, bus_port: u16) -> Pending<()> {
+        let handle = Arc::clone(&self.handle);
+        let port = match bus_port {
+            0 => port.saturating_add(holdfast_engine::routing::BUS_OFFSET),
+            port => port,
+        };
+        Box::pin(async move {
+            let host = ip.to_string();
+            let met = handle.meet(Address { host, port }).await;
+            met.map_err(|error| PlaneError::Failed(format!("the nodes did not meet: {error}")))
+        })
+    }
+
+    fn seek(&self, seeds: Seeds) {
+        self.handle.seek(seeds);
+    }
+
+    fn reset(&self, hard: bool) -> Pending<()> {
+        let handle = Arc::clone(&self.handle);
+        Box::pin(async move {
+            let (node, shard) = {
+                let mut rng = rand::rng();
+                let node = hard.then(|| NodeId::from_bytes(rng.random()));
+                (node, ShardId::from_bytes(rng.random()))
+            };
+            handle.reset(node, shard).await;
+            Ok(())
+        })
+    }
+
+    fn lease_holds(&self) -> bool {
+        self.handle.lease_holds()
+    }
+
+    fn silent_ms(&self) -> u64 {
+        self.handle.silent_ms()
+    }
+
+    fn is_behind(&self) -> bool {
+        self.handle.is_behind()
+    }
+
+    fn peer(&self, node: NodeId) -> PeerStatus {
+        let peer = self.handle.peer(node);
+        // A node that is not the leader hears of the others from it.
+        let told = || contact_ms(&self.handle).filter(|_| !peer.down).unwrap_or(0);
+        let view = self.handle.view().get();
+        let shard = view.state.shard_of(node).filter(|shard| shard.primary != node);
+        let lacks_data = |shard: &Shard| !peer.readable.unwrap_or_else(|| shard.in_sync.contains(&node));
+        PeerStatus {
+            heard_ms: told().max(peer.heard_ms as i64),
+            failed: peer.down,
+            suspected: self.suspects(&view, node, peer.heard_ms as i64),
+            lacks_data: shard.is_some_and(lacks_data),
+            // Nodes speak with the leader, which tells the others who is alive.
+            linked: peer.outbound_ms.is_some()
+                || peer.inbound_ms.is_some()
+                || (!peer.down && self.handle.status().in_contact),
+            offset: peer.offset,
+        }
+    }
+
+    fn links(&self) -> Vec<Link> {
+        let view = self.handle.view().get();
+        let mut links = Vec::new();
+        for node in view.state.nodes.keys().filter(|node| **node != view.me) {
+            let peer = self.handle.peer(*node);
+            let mut link = |since: Option<u64>, inbound: bool| {
+                if let Some(created) = since {
+                    links.push(Link {
+                        node: *node,
+                        inbound,
+                        created_ms: created as i64,
+                        queued: if inbound { 0 } else { peer.queued },
+                    });
+                }
+            };
+            link(peer.outbound_ms, false);
+            link(peer.inbound_ms, true);
+        }
+        links
+    }
+
+    fn group(&self) -> GroupStatus {
+        let status = self.handle.status();
+        let [sent, received, ..] = self.handle.traffic();
+        GroupStatus {
+            role: status.role,
+            leader: status.leader,
+            term: status.term,
+            committed: status.commit_index,
+            last: (status.last_term, status.last_index),
+            log_fails: self.handle.log_fails(),
+            sent,
+            received,
+        }
+    }
+
+    fn report(&self, offset: u64, ready: bool, priority: u32) {
+        self.handle.report(Report {
+            offset,
+            ready,
+            priority,
+        });
+    }
+
+    fn loaded(&self, kept: bool) {
+        self.handle.loaded(kept);
+    }
+
+    fn hand_over(&self, epoch: u64, offset: u64) {
+        self.handle.hand_over(epoch, offset);
+    }
+
+    fn publish(&self, channel: &[u8], message: &[u8], sharded: bool) {
+        self.handle.publish(channel, message, sharded);
+    }
+
+    fn is_crowded(&self) -> bool {
+        self.handle.is_crowded()
+    }
+
+    fn offer(&self, to: NodeId) {
+        self.handle.offer(to);
+    }
+
+    fn resign(&self) {
+        self.handle.resign();
+    }
+
+    fn set_endpoint(&self, endpoint: Endpoint) {
+        self.handle.set_endpoint(endpoint);
+    }
+
+    fn stop(&self) {
+        self.handle.stop();
+    }
+}

@@ -1,0 +1,52 @@
+//! Writers of the slots wait while the last of them is sent and their owner changes.
+//!
+//! Must not know: what is sent meanwhile.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use holdfast_consensus::state::Migration;
+use holdfast_engine::Engine;
+use holdfast_engine::routing::handoff::{Handoff, Hold};
+
+use super::super::Migrations;
+
+/// Writers of the slots wait for as long as this lives.
+pub(super) struct Pause<'a> {
+    engine: &'a Engine,
+    migrations: &'a Migrations,
+    migration: &'a Migration,
+    began: Instant,
+    _hold: Hold,
+}
+
+impl<'a> Pause<'a> {
+    /// Has them wait: when this returns, none of them is writing.
+    pub(super) fn begin(
+        engine: &'a Engine,
+        handoff: &Arc<Handoff>,
+        migrations: &'a Migrations,
+        migration: &'a Migration,
+    ) -> Self {
+        Self {
+            engine,
+            migrations,
+            migration,
+            began: Instant::now(),
+            _hold: handoff.hold(&engine.keyspace, migration.slots.clone()),
+        }
+    }
+
+    /// How long it has lasted.
+    pub(super) fn lasts(&self) -> Duration {
+        self.began.elapsed()
+    }
+}
+
+impl Drop for Pause<'_> {
+    fn drop(&mut self) {
+        let ms = self.lasts().as_millis() as u64;
+        let (id, now_ms) = (self.migration.id, self.engine.now_ms());
+        self.migrations.table.note(id, now_ms, |told| told.pause_ms = ms);
+    }
+}

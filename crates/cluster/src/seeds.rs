@@ -1,0 +1,30 @@
+//! Parses the directive `cluster-seeds`.
+
+use holdfast_config::{Config, Param};
+use holdfast_consensus::engine::Address;
+
+/// `cluster-seeds`
+///
+/// # Errors
+/// The text is for the operator.
+pub fn seeds(config: &Config) -> Result<Vec<Address>, String> {
+    let text = String::from_utf8_lossy(&config.text(Param::ClusterSeeds)).into_owned();
+    text.split([',', ' '])
+        .filter(|word| !word.is_empty())
+        .map(|word| {
+            let (host, port) = word
+                .rsplit_once(':')
+                .ok_or_else(|| format!("cluster-seeds: '{word}' is no host:port"))?;
+            let port: u16 = port
+                .parse()
+                .map_err(|_| format!("cluster-seeds: '{word}' has no port"))?;
+            let port = port
+                .checked_add(holdfast_engine::routing::BUS_OFFSET)
+                .ok_or_else(|| format!("cluster-seeds: the bus port of '{word}' would be above 65535"))?;
+            Ok(Address {
+                host: host.trim_matches(['[', ']']).to_owned(),
+                port,
+            })
+        })
+        .collect()
+}

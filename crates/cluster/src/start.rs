@@ -1,0 +1,131 @@
+//! Starts cluster mode, and registers the cluster with the layers below it.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use holdfast_config::Param;
+use holdfast_consensus::engine::Event;
+use holdfast_engine::changes::{ChangeContext, ChangeListener};
+use holdfast_engine::routing::failover_time;
+use holdfast_engine::routing::plane::ControlPlane;
+use holdfast_replication::primary::Attached;
+use holdfast_replication::{ClusterHooks, Replication};
+use tokio::sync::Notify;
+
+use super::handover::{self, HandOver, Wish};
+use super::{ApplySetting, Cluster, convert, form, group, in_sync, react};
+
+/// How often the control plane is told how the data stand, at most.
+const REPORT: Duration = Duration::from_millis(50);
+
+/// Makes the server a node of a cluster, if it is to be one. Its threads must not have begun yet.
+///
+/// # Errors
+/// The text is for the operator.
+pub fn start(
+    replication: &Arc<Replication>,
+    settings: Weak<dyn ApplySetting>,
+) -> Result<Arc<Cluster>, String> {
+    let engine = &replication.engine;
+    if engine.config.cluster_bus_port().is_none() {
+        return Err(format!(
+            "Redis port number too high for cluster mode: the cluster bus port is the port plus {}, and must be at most \
+             65535. Set cluster-port.",
+            10_000
+        ));
+    }
+    let name = String::from_utf8_lossy(&engine.config.text(Param::ClusterConfigFile)).into_owned();
+    // CONFIG SET dir must not move it: it is opened again after an error of the disk.
+    let path = std::path::absolute(&name)
+        .map_err(|error| format!("The cluster configuration file {name}: {error}"))?;
+    let changed = Arc::new(Notify::new());
+    let hand_over = Arc::<HandOver>::default();
+    let (notify, wishes) = (Arc::clone(&changed), Arc::clone(&hand_over));
+    let told = move |event: &Event| match event {
+        Event::HandOver { to, epoch, offset } => wishes.asked(Wish {
+            to: *to,
+            epoch: *epoch,
+            offset: *offset,
+        }),
+        Event::Offer { epoch } => wishes.offered(*epoch),
+        _ => notify.notify_one(),
+    };
+    let conversion = convert::begin(&path)?;
+    let plane = group::Group::start(engine, &path, conversion.as_ref(), told).inspect_err(|_| {
+        if let Some(conversion) = &conversion {
+            conversion.undo(&path);
+        }
+    })?;
+    let cluster = attach(replication, settings, Box::new(plane), hand_over);
+    *cluster.conversion.lock() = conversion.map(Arc::new);
+    form::warn(&cluster);
+    follow(&cluster, changed)?;
+    Ok(cluster)
+}
+
+/// Makes the server a node of the cluster that `plane` belongs to, and applies the current view.
+///
+/// # Panics
+/// Panics if the server is a cluster node already.
+pub fn attach(
+    replication: &Arc<Replication>,
+    settings: Weak<dyn ApplySetting>,
+    plane: Box<dyn ControlPlane>,
+    hand_over: Arc<HandOver>,
+) -> Arc<Cluster> {
+    let cluster = Arc::new(Cluster::new(replication, settings, plane, hand_over));
+    let is_first = cluster.engine.routing.set(Arc::clone(&cluster.routing)).is_ok()
+        && replication.hooks.set(Arc::<Cluster>::downgrade(&cluster)).is_ok();
+    assert!(is_first, "a server is a node of one cluster");
+    cluster.engine.listeners.add(&cluster);
+    react::to_view(&cluster);
+    cluster
+}
+
+impl ChangeListener for Cluster {
+    fn flushed(&self, _: &ChangeContext<'_, '_>, _emptied_all: bool) {
+        self.migrations.note_flush();
+    }
+}
+
+impl ClusterHooks for Cluster {
+    fn acknowledged(&self, replica: &Arc<Attached>) {
+        in_sync::watch::acknowledged(self, replica);
+    }
+
+    fn migration_offset(&self) -> Option<u64> {
+        self.migrations.place()
+    }
+}
+
+/// A thread that reacts to new views at once, and tells the control plane several times in the length of a lease how the
+/// data stand.
+fn follow(cluster: &Arc<Cluster>, changed: Arc<Notify>) -> Result<(), String> {
+    let cluster = Arc::clone(cluster);
+    let spawned = holdfast_threads::spawn("cluster-view", move || {
+        let Ok(runtime) = holdfast_threads::runtime().enable_time().build() else {
+            return; // cron follows the view, too, if later
+        };
+        runtime.block_on(async {
+            let hand_over = &cluster.hand_over;
+            let mut reports = tokio::time::interval(REPORT.min(failover_time(&cluster.engine.config) / 20));
+            reports.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+            loop {
+                tokio::select! {
+                    _ = reports.tick() => {
+                        in_sync::watch::look(&cluster);
+                        react::report(&cluster);
+                        handover::look(&cluster);
+                    }
+                    () = hand_over.changed.notified() => handover::look(&cluster),
+                    () = changed.notified() => {
+                        react::to_view(&cluster);
+                        handover::look(&cluster);
+                    }
+                    () = cluster.engine.shutdown.cancelled() => return,
+                }
+            }
+        });
+    });
+    spawned.map(drop).map_err(|error| error.to_string())
+}

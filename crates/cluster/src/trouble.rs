@@ -1,0 +1,72 @@
+//! Why this node does not serve, in words for an operator: for the log and for CLUSTER INFO. Must not know: who asks.
+
+use std::fmt::Write;
+
+use holdfast_config::Config;
+use holdfast_consensus::SLOTS;
+use holdfast_consensus::state::{Node, View};
+use holdfast_engine::routing::endpoint;
+
+use super::Cluster;
+
+/// Nodes that a text names at most.
+const NAMED: usize = 10;
+
+impl Cluster {
+    /// Why `cluster_state` is `fail`, as far as this node can tell. None: it is `ok`.
+    pub fn trouble(&self, config: &Config, view: &View) -> Option<String> {
+        if self.routing.is_ok(config, view) {
+            return None;
+        }
+        if !self.routing.is_up(config, view) {
+            return Some(self.missing_majority(view));
+        }
+        let unassigned = usize::from(SLOTS) - view.state.assigned();
+        if unassigned > 0 {
+            return Some(format!("{unassigned} slots are assigned to no node"));
+        }
+        let dead: Vec<&Node> = view
+            .state
+            .shards
+            .values()
+            .filter(|shard| view.state.has_slots(shard.id) && self.plane().peer(shard.primary).failed)
+            .filter_map(|shard| view.state.nodes.get(&shard.primary))
+            .collect();
+        Some(format!(
+            "primaries are dead, and no replica can take their place by itself: {}",
+            names(&dead)
+        ))
+    }
+
+    /// Why no leader lets this node serve.
+    fn missing_majority(&self, view: &View) -> String {
+        let voters: Vec<&Node> = view.state.voters().collect();
+        let silent: Vec<&Node> = voters
+            .iter()
+            .copied()
+            .filter(|node| self.plane().peer(node.id).suspected)
+            .collect();
+        if 2 * (voters.len() - silent.len()) > voters.len() {
+            return "no leader lets this node serve at the moment".to_owned();
+        }
+        format!(
+            "{} of {} voters are not reached: {}. Start them; if they are lost for good, see \"A lost majority\" in docs/cluster.md",
+            silent.len(),
+            voters.len(),
+            names(&silent)
+        )
+    }
+}
+
+fn names(nodes: &[&Node]) -> String {
+    let mut text = String::new();
+    for node in nodes.iter().take(NAMED) {
+        let comma = if text.is_empty() { "" } else { ", " };
+        let at = &node.endpoint;
+        let _always = write!(text, "{comma}{}:{}", at.ip, endpoint::port(at, false));
+    }
+    if nodes.len() > NAMED {
+        let _always = write!(text, " and {} more", nodes.len() - NAMED);
+    }
+    text
+}

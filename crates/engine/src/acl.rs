@@ -1,0 +1,126 @@
+//! Access control in the running server: may this connection run this command, who must go when users change, the log.
+//!
+//! What a user may do is [`holdfast_acl`]'s; here it meets sessions, the registry and files.
+
+mod disconnect;
+mod file;
+mod permit;
+
+use std::sync::{Arc, OnceLock};
+
+use holdfast_acl::{Account, AclLog, Catalog, Defaults, RuleError, User, Users, join_selectors};
+use holdfast_config::{AclPubsubDefault, Config, Param};
+use parking_lot::Mutex;
+
+use crate::registry::Registry;
+
+pub use disconnect::{end_connections_of, end_listeners_of};
+pub use file::{load, load_at_start, read_users, save};
+pub use permit::{Origin, allows, note_wrong_password, permit, permit_waiter};
+
+/// The users and what they were denied.
+#[derive(Debug)]
+pub struct Acl {
+    /// The users.
+    pub users: Users,
+    /// ACL LOG.
+    pub log: Mutex<AclLog>,
+    /// Held while the ACL file is read or written.
+    file: Mutex<()>,
+}
+
+/// The commands, as rules name them. The numbers are those of the registry.
+pub fn catalog() -> &'static Catalog {
+    static CATALOG: OnceLock<Catalog> = OnceLock::new();
+    CATALOG.get_or_init(|| {
+        let registry = Registry::get();
+        Catalog::new((0..registry.count()).filter_map(|id| Some(registry.by_id(id)?.spec)))
+    })
+}
+
+/// What rules are read against, as configured now.
+pub fn defaults(config: &Config) -> Defaults<'static> {
+    Defaults {
+        catalog: catalog(),
+        all_channels: config.acl_pubsub_default() == AclPubsubDefault::AllChannels,
+    }
+}
+
+impl Acl {
+    /// The default user alone, with the configured password.
+    pub fn new(config: &Config) -> Self {
+        let acl = Self {
+            users: Users::new(&defaults(config)),
+            log: Mutex::default(),
+            file: Mutex::default(),
+        };
+        acl.apply_requirepass(config);
+        acl
+    }
+
+    /// An account of the server itself, which may do everything whatever users there are.
+    pub fn own_account(config: &Config) -> Arc<Account> {
+        Arc::clone(Users::new(&defaults(config)).default_account())
+    }
+
+    /// Gives the default user the password that `requirepass` says.
+    pub fn apply_requirepass(&self, config: &Config) {
+        let password = config.text(Param::Requirepass);
+        if !password.is_empty() || !self.users.default_is_open() {
+            self.users.set_default_password(&password, &defaults(config));
+        }
+    }
+}
+
+/// What is wrong with a `user` line of the configuration file, the first word of which is the name.
+///
+/// # Errors
+/// The reason, in Redis's words.
+pub fn check_declaration(words: &[Vec<u8>]) -> Result<(), String> {
+    let defaults = Defaults {
+        catalog: catalog(),
+        all_channels: false,
+    };
+    declared(words, &defaults).map(drop)
+}
+
+/// The user of this name with rules in the text of ACL SAVE.
+///
+/// # Errors
+/// The reason, in Redis's words.
+pub fn user_of_rules(name: &[u8], rules: &[u8], defaults: &Defaults<'_>) -> Result<User, String> {
+    let rules = rules.split(|byte| *byte == b' ').map(<[u8]>::to_vec);
+    let words: Vec<Vec<u8>> = std::iter::once(name.to_vec()).chain(rules).collect();
+    declared(&words, defaults)
+}
+
+/// A user that may do nothing, and whom nobody can be.
+pub fn nobody(config: &Config) -> User {
+    User::new(&Defaults {
+        all_channels: false,
+        ..defaults(config)
+    })
+}
+
+fn declared(words: &[Vec<u8>], defaults: &Defaults<'_>) -> Result<User, String> {
+    let Some((name, rules)) = words.split_first() else {
+        return Err("a user needs a name".to_owned());
+    };
+    if holdfast_acl::check_name(name).is_err() {
+        return Err("Spaces not allowed in ACL usernames".to_owned());
+    }
+    let fault = |rule: &[u8], error: &str| {
+        format!(
+            "Error in user declaration '{}': {error}",
+            String::from_utf8_lossy(rule)
+        )
+    };
+    let rules = join_selectors(rules.iter().map(Vec::as_slice))
+        .map_err(|word| fault(word, "Unmatched parenthesis in selector definition."))?;
+    let mut user = User::new(defaults);
+    for rule in rules {
+        user.apply(&rule, defaults)
+            .map_err(|error: RuleError| fault(&rule, &error.to_string()))?;
+    }
+    Ok(user)
+}

@@ -1,0 +1,60 @@
+//! Closes the connections that a change of users no longer allows.
+
+use std::sync::Arc;
+
+use holdfast_acl::Account;
+use holdfast_storage::keyspace::Locked;
+
+use crate::client::{Client, flag};
+use crate::{Engine, blocking};
+
+/// Ends the connections of a removed user. True if `me` is one of them: its reply still leaves.
+pub fn end_connections_of(
+    engine: &Engine,
+    account: &Arc<Account>,
+    me: u64,
+    locked: Option<&mut Locked<'_>>,
+) -> bool {
+    end_where(engine, account, me, locked, |_| true)
+}
+
+/// Ends the connections of a user that listen to channels which the user may not listen to any more. True as above.
+pub fn end_listeners_of(
+    engine: &Engine,
+    account: &Arc<Account>,
+    me: u64,
+    locked: Option<&mut Locked<'_>>,
+) -> bool {
+    let user = account.user();
+    end_where(engine, account, me, locked, |client| {
+        client.has_flag(flag::PUBSUB)
+            && engine
+                .pubsub
+                .listens_beyond(client.id, |name, is_pattern| user.may_listen(name, is_pattern))
+    })
+}
+
+fn end_where(
+    engine: &Engine,
+    account: &Arc<Account>,
+    me: u64,
+    mut locked: Option<&mut Locked<'_>>,
+    must_go: impl Fn(&Client) -> bool,
+) -> bool {
+    let mut ends_me = false;
+    for client in engine.clients.open() {
+        let is_theirs = client.account().is_some_and(|its| Arc::ptr_eq(&its, account));
+        if !is_theirs || !must_go(&client) {
+            continue;
+        }
+        if client.id == me {
+            ends_me = true;
+            continue;
+        }
+        client.kill();
+        if let Some(waiter) = client.waiter() {
+            blocking::unblock(engine, locked.as_deref_mut(), &waiter, b"");
+        }
+    }
+    ends_me
+}

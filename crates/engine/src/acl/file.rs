@@ -1,0 +1,115 @@
+//! Loads users from the configuration or the ACL file, and saves that file.
+
+use std::path::Path;
+
+use holdfast_acl::{Declared, parse_file, print_file};
+use holdfast_config::{Param, replace_file};
+use holdfast_storage::keyspace::Locked;
+
+use super::{declared, defaults, end_connections_of, end_listeners_of};
+use crate::Engine;
+
+/// A larger ACL file is none.
+const MOST_FILE_BYTES: u64 = 16 << 20;
+
+const NO_FILE: &str = "This Redis instance is not configured to use an ACL file. You may want to specify users via the ACL SETUSER command and then issue a CONFIG REWRITE (assuming you have a Redis configuration file set) in order to store users in the Redis configuration.";
+
+/// Takes the users from the configuration file or the ACL file.
+///
+/// # Errors
+/// The text is for the operator: both are given, or one of them is wrong.
+pub fn load_at_start(engine: &Engine) -> Result<(), String> {
+    let lines: Vec<_> = engine.config.lines(Param::User).collect();
+    let has_file = engine.config.aclfile().is_some();
+    if has_file && !lines.is_empty() {
+        return Err(
+            "Users are declared in the configuration file, and aclfile names a file of users: there may be one of both, or it would not be clear who may do what."
+                .to_owned(),
+        );
+    }
+    if has_file {
+        return match load(engine, None) {
+            Ok(_) => Ok(()),
+            Err(error) => Err(format!("Aborting startup because of ACL errors: {error}")),
+        };
+    }
+    let defaults = defaults(&engine.config);
+    for words in lines {
+        // A declaration makes the user anew, `default` included.
+        let user = declared(words, &defaults)?;
+        engine
+            .acl
+            .users
+            .put(&words[0], user, &defaults)
+            .map_err(|error| error.to_string())?;
+    }
+    Ok(())
+}
+
+/// Reads the ACL file anew. The users in it take the place of all others; connections of users that are gone are ended,
+/// and those that listen to what they may not any more. True if `me` is one of them.
+///
+/// # Errors
+/// The text of the reply without its code word; no user has changed.
+pub fn load(engine: &Engine, me: Option<(u64, Option<&mut Locked<'_>>)>) -> Result<bool, String> {
+    let users = read_users(engine)?;
+    let defaults = defaults(&engine.config);
+    let replaced = engine.acl.users.replace_all(users, &defaults);
+    let (me, mut locked) = me.unwrap_or_default();
+    let mut ends_me = false;
+    for account in &replaced.gone {
+        ends_me |= end_connections_of(engine, account, me, locked.as_deref_mut());
+    }
+    for account in &replaced.kept {
+        ends_me |= end_listeners_of(engine, account, me, locked.as_deref_mut());
+    }
+    Ok(ends_me)
+}
+
+/// The users of the ACL file.
+///
+/// # Errors
+/// The text of a reply without its code word.
+pub fn read_users(engine: &Engine) -> Result<Vec<Declared>, String> {
+    let path = engine.config.aclfile().ok_or(NO_FILE)?;
+    let _reading = engine.acl.file.lock();
+    let shown = path.display().to_string();
+    let text = read(&path).map_err(|error| format!("Error loading ACLs, opening file '{shown}': {error}"))?;
+    parse_file(&shown, &text, &defaults(&engine.config))
+}
+
+/// Writes the ACL file: a new file takes the old one's place at once, after it reached the disk.
+///
+/// # Errors
+/// The text of the reply without its code word.
+pub fn save(engine: &Engine) -> Result<(), String> {
+    let path = engine.config.aclfile().ok_or(NO_FILE)?;
+    let _writing = engine.acl.file.lock();
+    let accounts = engine.acl.users.all();
+    let text = print_file(accounts.iter().map(|a| (a.name(), a.user().text())));
+    if text.len() as u64 > MOST_FILE_BYTES {
+        return Err("The users need more than 16 megabytes, and no start reads a larger file".to_owned());
+    }
+    replace_file(&path, &text).map_err(|error| {
+        tracing::warn!(path = %path.display(), %error, "Saving ACL file");
+        "There was an error trying to save the ACLs. Please check the server logs for more information"
+            .to_owned()
+    })
+}
+
+fn read(path: &Path) -> Result<Vec<u8>, String> {
+    use std::io::Read;
+    let words = |error: std::io::Error| match error.raw_os_error() {
+        Some(code) => nix::errno::Errno::from_raw(code).desc().to_owned(),
+        None => error.to_string(),
+    };
+    let mut text = Vec::new();
+    let file = std::fs::File::open(path).map_err(words)?;
+    file.take(MOST_FILE_BYTES + 1)
+        .read_to_end(&mut text)
+        .map_err(words)?;
+    if text.len() as u64 > MOST_FILE_BYTES {
+        return Err("larger than 16 megabytes".to_owned());
+    }
+    Ok(text)
+}

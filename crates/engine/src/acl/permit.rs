@@ -1,0 +1,200 @@
+//! Checks a command against the user's rules, and records denials in ACL LOG.
+
+use holdfast_acl::{Account, Context, Denied, Incident, SortOption};
+use holdfast_config::Param;
+use holdfast_resp::Frame;
+
+use crate::client::{Client, client_line};
+use crate::registry::Entry;
+use crate::session::Session;
+use crate::worker::Worker;
+
+/// On whose word a command runs; errors and the log tell these apart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Origin {
+    /// A client's, which may be inside MULTI.
+    Client,
+    /// A queue's, in EXEC: the rules may have changed since it was queued.
+    Exec,
+    /// A script's.
+    Script,
+}
+
+/// Checks a command of a session whose user has not every right ([`Session::is_unrestricted`]).
+///
+/// # Errors
+/// The error reply, code word included. It has been counted and logged.
+pub fn permit(
+    session: &mut Session,
+    w: &mut Worker,
+    entry: &Entry,
+    frame: &Frame<'_>,
+    origin: Origin,
+) -> Result<(), String> {
+    let user = session.login.user();
+    let queued = origin == Origin::Client && session.multi.is_some();
+    let Err(denied) = user.check(entry.id, entry.spec, frame, session.db) else {
+        // Within a transaction this is the reply of EXEC.
+        if queued || !matches!(entry.spec.name, "sort" | "sort_ro") {
+            return Ok(());
+        }
+        return match user.forbidden_sort_option(entry.id, entry.spec, frame, session.db) {
+            None => Ok(()),
+            Some(option) => Err(sort_text(option)),
+        };
+    };
+    let context = match origin {
+        Origin::Client if queued => Context::Multi,
+        Origin::Client => Context::Toplevel,
+        Origin::Exec => Context::Multi,
+        Origin::Script => Context::Lua,
+    };
+    note_denied(
+        w,
+        &session.client,
+        session.login.account(),
+        entry,
+        frame,
+        denied,
+        context,
+    );
+    Err(text(denied, entry, origin))
+}
+
+/// Whether the session's user may run a command, without noting anything (`redis.acl_check_cmd`).
+pub fn allows(session: &mut Session, entry: &Entry, frame: &Frame<'_>) -> bool {
+    let db = session.db;
+    session.is_unrestricted()
+        || session
+            .login
+            .user()
+            .check(entry.id, entry.spec, frame, db)
+            .is_ok()
+}
+
+/// Checks the command of a client that waits, which may have lost rights meanwhile.
+///
+/// # Errors
+/// As [`permit`].
+pub fn permit_waiter(
+    w: &mut Worker,
+    client: &Client,
+    entry: &Entry,
+    frame: &Frame<'_>,
+    db: u32,
+) -> Result<(), String> {
+    let Some(account) = client.account() else {
+        return Ok(());
+    };
+    if account.is_unrestricted() {
+        return Ok(());
+    }
+    account
+        .user()
+        .check(entry.id, entry.spec, frame, db)
+        .map_err(|denied| {
+            note_denied(w, client, &account, entry, frame, denied, Context::Toplevel);
+            text(denied, entry, Origin::Client)
+        })
+}
+
+/// Notes a name and password that were wrong; `command` is AUTH or HELLO as the client wrote it.
+pub fn note_wrong_password(session: &Session, w: &mut Worker, command: &[u8], username: &[u8]) {
+    w.counters.auth_failures += 1;
+    let context = match session.multi {
+        Some(_) => Context::Multi,
+        None => Context::Toplevel,
+    };
+    let incident = Incident {
+        reason: "auth",
+        context,
+        object: command.into(),
+        username: username.into(),
+    };
+    add_to_log(w, &session.client, incident);
+}
+
+fn note_denied(
+    w: &mut Worker,
+    client: &Client,
+    account: &Account,
+    entry: &Entry,
+    frame: &Frame<'_>,
+    denied: Denied,
+    context: Context,
+) {
+    let number;
+    let (reason, object, counter) = match denied {
+        Denied::Database(db) => {
+            number = db.to_string();
+            (
+                "database",
+                number.as_bytes(),
+                &mut w.counters.acl_denied_databases,
+            )
+        }
+        Denied::Command => (
+            "command",
+            entry.spec.name.as_bytes(),
+            &mut w.counters.acl_denied_commands,
+        ),
+        Denied::Key(at) => ("key", frame.arg(at), &mut w.counters.acl_denied_keys),
+        Denied::Channel(at) => ("channel", frame.arg(at), &mut w.counters.acl_denied_channels),
+    };
+    *counter += 1;
+    let incident = Incident {
+        reason,
+        context,
+        object: object.into(),
+        username: account.name().into(),
+    };
+    add_to_log(w, client, incident);
+}
+
+fn add_to_log(w: &Worker, client: &Client, incident: Incident) {
+    let most = usize::try_from(w.engine.config.int(Param::AcllogMaxLen)).unwrap_or(0);
+    let line = client_line(client, w.steady_ms);
+    w.engine.acl.log.lock().add(incident, line, w.now_ms, most);
+}
+
+fn text(denied: Denied, entry: &Entry, origin: Origin) -> String {
+    let name = entry.spec.name;
+    match (origin, denied) {
+        (Origin::Client, Denied::Command) => {
+            format!("NOPERM this user has no permissions to run the '{name}' command")
+        }
+        (Origin::Client, Denied::Key(_)) => {
+            "NOPERM this user has no permissions to access one of the keys used as arguments".to_owned()
+        }
+        (Origin::Client, Denied::Channel(_)) => {
+            "NOPERM this user has no permissions to access one of the channels used as arguments".to_owned()
+        }
+        (Origin::Client, Denied::Database(_)) => "NOPERM No permissions to access database".to_owned(),
+        (Origin::Exec, denied) => format!(
+            "NOPERM ACLs rules changed between the moment the transaction was accumulated and the EXEC call. This command is no longer allowed for the following reason: {}",
+            match denied {
+                Denied::Command => "no permission to execute the command or subcommand",
+                Denied::Database(_) => "no permission to access the database",
+                Denied::Key(_) => "no permission to touch the specified keys",
+                Denied::Channel(_) => "no permission to access one of the channels used as arguments",
+            }
+        ),
+        (Origin::Script, denied) => format!(
+            "ERR The user executing the script can't {}",
+            match denied {
+                Denied::Command => "run this command or subcommand",
+                Denied::Database(_) => "access the database",
+                Denied::Key(_) => "access at least one of the keys mentioned in the command arguments",
+                Denied::Channel(_) => "publish to the channel mentioned in the command",
+            }
+        ),
+    }
+}
+
+fn sort_text(option: SortOption) -> String {
+    let option = match option {
+        SortOption::By => "BY",
+        SortOption::Get => "GET",
+    };
+    format!("ERR {option} option of SORT denied due to insufficient ACL permissions.")
+}

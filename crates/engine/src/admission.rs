@@ -1,0 +1,195 @@
+//! Decides whether a command may run now. [`admit`] is the one ordered list of checks, for sessions, EXEC, scripts
+//! and blocked clients. The first check that fails decides which error the client sees.
+//!
+//! Must not know: how a caller answers or retries a command that was not admitted.
+
+mod checks;
+
+use std::borrow::Cow;
+
+use holdfast_resp::{Frame, Mark, OwnedFrame};
+use holdfast_scripting::ScriptFlags;
+use holdfast_storage::keyspace::{KeyHash, Locked};
+
+use crate::acl::{self, Origin};
+use crate::blocking::Waiter;
+use crate::registry::Entry;
+use crate::routing::check;
+use crate::routing::route::Redirect;
+use crate::session::Session;
+use crate::worker::Worker;
+
+/// The point in the life of a command at which it is checked.
+#[derive(Clone, Copy, Debug)]
+pub enum Moment<'a, 'k> {
+    /// The caller has not asked for the command's shards yet.
+    BeforeLock,
+    /// The shards are locked. Slots and roles may have changed during the wait, but cannot change now.
+    Locked(&'a Locked<'k>),
+    /// The handler of a data command is about to run.
+    Run,
+    /// The command has run, and its shards are still locked.
+    Done {
+        /// Whether the command may have changed data.
+        wrote: bool,
+    },
+}
+
+/// The caller that wants to run the command, with the state that its checks need.
+#[derive(Debug)]
+pub enum Requester<'a> {
+    /// A client's command, and the hash of its only key. Routing computes the hash if it is missing.
+    Client(&'a mut Session, &'a mut Option<KeyHash>),
+    /// EXEC, for its whole queue.
+    Exec(&'a mut Session, &'a [(&'static Entry, OwnedFrame)]),
+    /// One command of the queue that EXEC is running.
+    Queued(&'a mut Session),
+    /// A script or function that is about to start.
+    Script(&'a mut Session, &'a mut ScriptState),
+    /// A command that a script calls.
+    ScriptCall(&'a mut Session, &'a mut ScriptState),
+    /// A blocked command whose key has become ready.
+    Blocked(&'a Waiter),
+    /// Any caller, at [`Moment::Run`] and [`Moment::Done`].
+    Any,
+}
+
+/// The facts about one run of a script that the checks read and update.
+#[derive(Clone, Copy, Debug)]
+pub struct ScriptState {
+    /// The flags that the script declares.
+    pub flags: ScriptFlags,
+    /// `false` for EVAL_RO, FCALL_RO and the flag `no-writes`.
+    pub may_write: bool,
+    /// Whether EXEC runs the script.
+    pub in_exec: bool,
+    /// Whether the user had ACL restrictions when the script started.
+    pub is_restricted: bool,
+    /// Whether memory was over `maxmemory` when the script started.
+    pub out_of_memory: bool,
+    /// Whether the script has called a write command.
+    pub wrote: bool,
+    /// The hash slot of the keys that the script has declared or used.
+    pub slot: Option<u16>,
+}
+
+/// The reason why a command may not run now.
+#[derive(Debug)]
+pub enum Denial {
+    /// The command fails with this error reply.
+    Error(Cow<'static, str>),
+    /// This node does not serve the command's slot now.
+    Redirect(Redirect),
+    /// The command must wait, and be checked again later.
+    Wait,
+}
+
+/// Runs the checks for `moment` and `requester`, in order.
+///
+/// Always inlined, because both are constants at each call: the compiler then drops the other rows.
+///
+/// # Errors
+/// Returns the denial of the first check that fails.
+#[inline(always)]
+pub fn admit(
+    moment: Moment<'_, '_>,
+    mut requester: Requester<'_>,
+    w: &mut Worker,
+    entry: &'static Entry,
+    frame: &Frame<'_>,
+) -> Result<(), Denial> {
+    use Moment::{BeforeLock, Done, Locked, Run};
+    use Requester::{Blocked, Client, Exec, Queued, Script, ScriptCall};
+
+    macro_rules! in_order {
+        ($($moment:pat, $requester:pat => $check:expr;)*) => {
+            $(if let ($moment, $requester) = (moment, &mut requester) { $check?; })*
+        };
+    }
+    in_order! {
+        // The command is valid, and the user may run it.
+        BeforeLock, Client(..)                   => checks::arity(entry, frame);
+        BeforeLock, ScriptCall(..)               => checks::callable_from_script(entry, frame);
+        BeforeLock, Client(s, _)                 => checks::enabled(s, entry);
+        BeforeLock, Client(s, _)                 => checks::authenticated(s, entry);
+        BeforeLock, Client(s, _)                 => checks::acl(s, w, entry, frame, Origin::Client);
+        BeforeLock, ScriptCall(s, script)        => checks::script_acl(s, script, w, entry, frame);
+        BeforeLock, ScriptCall(_, script)        => checks::script_may_write(script, entry);
+        // This node serves the keys.
+        BeforeLock, Client(s, hash)              => checks::slot(s, w, entry, frame, hash);
+        BeforeLock, Client(s, _)                 => checks::bus_capacity(s, w, entry);
+        // Memory, disk, role and replicas allow it.
+        BeforeLock, Client(s, _)                 => checks::memory(s, w, entry);
+        BeforeLock, Client(s, _)                 => checks::server_state(s, entry);
+        BeforeLock, Script(_, script)            => checks::script_role(script, w);
+        BeforeLock, Script(_, script)            => checks::script_memory_and_disk(script, w);
+        BeforeLock, ScriptCall(_, script)        => checks::server_state_until_first_write(script, w, entry);
+        // The mode of the connection allows it, and nothing delays it.
+        BeforeLock, Client(s, _)                 => checks::subscriber_mode(s, entry, frame);
+        BeforeLock, Client(s, _)                 => checks::replica_mode(s, entry);
+        BeforeLock, Client(s, _)                 => checks::no_busy_script(s, entry);
+        BeforeLock, Client(s, _)                 => checks::not_paused(s, w, entry);
+        BeforeLock, Client(s, _)                 => checks::allowed_in_multi(s, entry);
+        // Users and slots may have changed since the command arrived.
+        Locked(_),  Queued(s)                    => checks::acl(s, w, entry, frame, Origin::Exec);
+        Locked(_),  Blocked(b)                   => acl::permit_waiter(w, &b.client, entry, frame, b.db);
+        Locked(l),  Client(s, _) | Script(s, _)  => checks::slot_again(s, w, entry, frame, l);
+        Locked(l),  Exec(s, queue)               => check::queue(s, w, queue, Some(l));
+        Locked(l),  ScriptCall(s, script)        => checks::script_slot(s, script, w, entry, frame, l);
+        Locked(_),  Blocked(b)                   => checks::waiter_slot(w, b);
+        Run,        _                            => checks::role(w, entry);
+        // Another node may have been promoted while the command ran.
+        Done { wrote }, _                        => checks::lease(w, wrote);
+    }
+    Ok(())
+}
+
+/// Runs the checks of [`Moment::Done`]. If one fails, its error replaces the reply that starts at `mark`.
+pub fn confirm_reply(w: &mut Worker, entry: &'static Entry, frame: &Frame<'_>, mark: Mark, wrote: bool) {
+    if let Err(denial) = admit(Moment::Done { wrote }, Requester::Any, w, entry, frame) {
+        w.reply.truncate_to(mark);
+        denial.reply(w);
+    }
+}
+
+impl Denial {
+    /// Returns `true` if the command should be retried instead of answered.
+    pub fn is_wait(&self) -> bool {
+        matches!(self, Self::Wait | Self::Redirect(Redirect::Wait))
+    }
+
+    /// Returns the error reply. For a wait, this is the error for a caller that cannot wait.
+    pub fn into_text(self) -> String {
+        match self {
+            Self::Error(text) => text.into_owned(),
+            Self::Redirect(redirect) => redirect.text(),
+            Self::Wait => Redirect::Wait.text(),
+        }
+    }
+
+    /// Writes and counts the error reply.
+    #[cold]
+    pub fn reply(self, w: &mut Worker) {
+        let text = self.into_text();
+        w.reply.error(&text);
+        w.count_error(text.as_bytes());
+    }
+}
+
+impl From<&'static str> for Denial {
+    fn from(text: &'static str) -> Self {
+        Self::Error(text.into())
+    }
+}
+
+impl From<String> for Denial {
+    fn from(text: String) -> Self {
+        Self::Error(text.into())
+    }
+}
+
+impl From<Redirect> for Denial {
+    fn from(redirect: Redirect) -> Self {
+        Self::Redirect(redirect)
+    }
+}

@@ -1,0 +1,381 @@
+//! The single checks, in the order in which [`super::admit`] lists them.
+
+use std::sync::Arc;
+
+use holdfast_commands::spec::Flags;
+use holdfast_resp::{Frame, Proto};
+use holdfast_scripting::ScriptFlags;
+use holdfast_storage::keyspace::{KeyHash, Locked};
+
+use super::{Denial, ScriptState};
+use crate::acl::{self, Origin};
+use crate::blocking::Waiter;
+use crate::registry::Entry;
+use crate::routing::{check, waiters};
+use crate::session::{Session, runs_inside_multi};
+use crate::worker::{Source, Worker};
+use crate::{READONLY, STALE, observe};
+
+type Checked = Result<(), Denial>;
+
+const OOM: &str = "OOM command not allowed when used memory > 'maxmemory'.";
+
+/// Who was held back for a moment and let go is not held back for a moment again within so many ms: the rest of what he
+/// has sent belongs to it.
+const PASS_MS: i64 = 1;
+
+/// Checks the number of arguments.
+#[inline]
+pub(super) fn arity(entry: &Entry, frame: &Frame<'_>) -> Checked {
+    if entry.spec.arity_ok(frame.len()) {
+        return Ok(());
+    }
+    Err(format!("ERR wrong number of arguments for '{}' command", entry.spec.name).into())
+}
+
+/// Checks the number of arguments, and that scripts may call the command.
+#[inline]
+pub(super) fn callable_from_script(entry: &Entry, frame: &Frame<'_>) -> Checked {
+    deny_if(
+        !entry.spec.arity_ok(frame.len()),
+        "ERR Wrong number of args calling Redis command from script",
+    )?;
+    deny_if(
+        entry.is(Flags::NOSCRIPT) || refuses_scripts(entry),
+        "ERR This Redis command is not allowed from script",
+    )
+}
+
+/// Applies `enable-debug-command` and `enable-module-command`.
+#[inline]
+pub(super) fn enabled(session: &Session, entry: &Entry) -> Checked {
+    if session.engine.is_protected(entry, &session.client) {
+        return Err(protected_text(entry).into());
+    }
+    Ok(())
+}
+
+/// Checks that the client has logged in.
+#[inline]
+pub(super) fn authenticated(session: &Session, entry: &Entry) -> Checked {
+    deny_if(
+        session.must_log_in() && !entry.is(Flags::NO_AUTH),
+        "NOAUTH Authentication required.",
+    )
+}
+
+/// Applies the user's ACL rules.
+#[inline]
+pub(super) fn acl(
+    session: &mut Session,
+    w: &mut Worker,
+    entry: &Entry,
+    frame: &Frame<'_>,
+    origin: Origin,
+) -> Checked {
+    if !session.is_unrestricted() {
+        acl::permit(session, w, entry, frame, origin)?;
+    }
+    Ok(())
+}
+
+/// Applies the ACL rules that the user had when the script started.
+#[inline]
+pub(super) fn script_acl(
+    session: &mut Session,
+    script: &ScriptState,
+    w: &mut Worker,
+    entry: &Entry,
+    frame: &Frame<'_>,
+) -> Checked {
+    if script.is_restricted {
+        acl::permit(session, w, entry, frame, Origin::Script)?;
+    }
+    Ok(())
+}
+
+/// Refuses writes in a read-only script.
+#[inline]
+pub(super) fn script_may_write(script: &ScriptState, entry: &Entry) -> Checked {
+    let writes = entry.spec.flags.any(Flags::WRITE.or(Flags::MAY_REPLICATE));
+    deny_if(
+        writes && !script.may_write,
+        "ERR Write commands are not allowed from read-only scripts.",
+    )
+}
+
+/// Routes the command in cluster mode.
+#[inline]
+pub(super) fn slot(
+    session: &Session,
+    w: &mut Worker,
+    entry: &'static Entry,
+    frame: &Frame<'_>,
+    hash: &mut Option<KeyHash>,
+) -> Checked {
+    if w.router.is_some() {
+        check::command(session, w, entry, frame, hash)?;
+    }
+    Ok(())
+}
+
+/// Delays PUBLISH while the queues of the cluster bus are full.
+#[inline]
+pub(super) fn bus_capacity(session: &Session, w: &Worker, entry: &Entry) -> Checked {
+    let is_full = || {
+        w.engine
+            .routing
+            .get()
+            .is_some_and(|routing| routing.plane().is_crowded())
+    };
+    if w.router.is_some() && session.multi.is_none() && publishes(entry) && is_full() {
+        return Err(Denial::Wait);
+    }
+    Ok(())
+}
+
+/// Evicts keys if memory is over `maxmemory`. If that fails, refuses commands that need memory.
+#[inline]
+pub(super) fn memory(session: &Session, w: &mut Worker, entry: &Entry) -> Checked {
+    let needs_memory = || match &session.multi {
+        Some(multi) if entry.spec.name == "exec" => multi.queue.iter().any(|(e, _)| e.is(Flags::DENYOOM)),
+        Some(_) => !runs_inside_multi(entry),
+        None => entry.is(Flags::DENYOOM),
+    };
+    deny_if(
+        w.maxmemory > 0 && !session.engine.make_room(w) && needs_memory(),
+        OOM,
+    )
+}
+
+/// Refuses commands because of disk errors, too few replicas, the role, or loading.
+#[inline]
+pub(super) fn server_state(session: &Session, entry: &Entry) -> Checked {
+    match session.engine.refusal(entry, session.multi.as_ref()) {
+        Some(text) => Err(Denial::Error(text)),
+        None => Ok(()),
+    }
+}
+
+/// Refuses a script on a stale or read-only replica, unless its flags allow that.
+#[inline]
+pub(super) fn script_role(script: &ScriptState, w: &Worker) -> Checked {
+    deny_if(
+        w.engine.is_stale() && !script.flags.has(ScriptFlags::ALLOW_STALE),
+        STALE,
+    )?;
+    deny_if(declares_writes(script) && w.engine.is_read_only(), READONLY)
+}
+
+/// Evicts keys, sets `out_of_memory`, and refuses a script whose declared writes would fail.
+#[inline]
+pub(super) fn script_memory_and_disk(script: &mut ScriptState, w: &mut Worker) -> Checked {
+    let is_over = w.maxmemory > 0
+        && match script.in_exec {
+            // Keys cannot be evicted while shards are held.
+            true => w.engine.is_over(w.maxmemory),
+            false => !Arc::clone(&w.engine).make_room(w),
+        };
+    script.out_of_memory = is_over && !script.flags.has(ScriptFlags::ALLOW_OOM);
+    if declares_writes(script) {
+        accepts_writes(w)?;
+        deny_if(script.out_of_memory, OOM)?;
+    }
+    Ok(())
+}
+
+/// Checks replicas, disk and memory. Passes once the script has written, because it must then run to its end.
+#[inline]
+pub(super) fn server_state_until_first_write(script: &ScriptState, w: &Worker, entry: &Entry) -> Checked {
+    if script.wrote {
+        return Ok(());
+    }
+    if let Some(text) = w.engine.too_few_replicas() {
+        deny_if(entry.is(Flags::WRITE), text)?;
+    }
+    deny_if(
+        !entry.is(Flags::STALE) && w.engine.is_stale(),
+        "ERR Can not execute the command on a stale replica",
+    )?;
+    if entry.is(Flags::WRITE) {
+        accepts_writes(w)?;
+    }
+    deny_if(script.out_of_memory && entry.is(Flags::DENYOOM), OOM)
+}
+
+/// Limits a subscribed RESP2 client to the subscription commands.
+#[inline]
+pub(super) fn subscriber_mode(session: &Session, entry: &Entry, frame: &Frame<'_>) -> Checked {
+    if session.proto == Proto::Resp2 && session.subscriptions() > 0 && !allowed_when_subscribed(entry) {
+        let name = String::from_utf8_lossy(frame.name()).to_lowercase();
+        let allowed = "(P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET";
+        return Err(format!("ERR Can't execute '{name}': only {allowed} are allowed in this context").into());
+    }
+    Ok(())
+}
+
+/// Refuses data commands on the connection of a replica or a monitor.
+#[inline]
+pub(super) fn replica_mode(session: &Session, entry: &Entry) -> Checked {
+    deny_if(
+        (session.is_monitor || session.is_replica) && uses_keyspace(entry),
+        "ERR Replica can't interact with the keyspace",
+    )
+}
+
+/// Answers BUSY while a script is over `busy-reply-threshold`.
+#[inline]
+pub(super) fn no_busy_script(session: &Session, entry: &Entry) -> Checked {
+    match session.engine.scripts.busy.text() {
+        Some(text) => deny_if(!entry.is(Flags::ALLOW_BUSY), text),
+        None => Ok(()),
+    }
+}
+
+/// Delays the command during CLIENT PAUSE, a failover, a shutdown, or while writers are throttled.
+#[inline]
+pub(super) fn not_paused(session: &mut Session, w: &Worker, entry: &Entry) -> Checked {
+    let has_waited = w.steady_ms <= session.let_go_ms + PASS_MS;
+    if !session.is_replica && session.engine.pauses(entry, session.multi.as_ref(), has_waited) {
+        session.is_held = true;
+        return Err(Denial::Wait);
+    }
+    Ok(())
+}
+
+/// Refuses commands that MULTI cannot queue.
+#[inline]
+pub(super) fn allowed_in_multi(session: &Session, entry: &Entry) -> Checked {
+    deny_if(
+        session.multi.is_some() && entry.is(Flags::NO_MULTI) && !runs_inside_multi(entry),
+        "ERR Command not allowed inside a transaction",
+    )
+}
+
+/// Routes the command again if the first result may be out of date.
+#[inline]
+pub(super) fn slot_again(
+    session: &Session,
+    w: &mut Worker,
+    entry: &'static Entry,
+    frame: &Frame<'_>,
+    locked: &Locked<'_>,
+) -> Checked {
+    if w.router
+        .as_ref()
+        .is_some_and(|router| router.must_look_again(&session.engine))
+    {
+        check::locked_command(session, w, entry, frame, locked)?;
+    }
+    Ok(())
+}
+
+/// Checks that this node serves the keys of a script's command, and that they share one slot if required.
+#[inline]
+pub(super) fn script_slot(
+    session: &Session,
+    script: &mut ScriptState,
+    w: &mut Worker,
+    entry: &'static Entry,
+    frame: &Frame<'_>,
+    locked: &Locked<'_>,
+) -> Checked {
+    if w.router.is_some() {
+        let one_slot =
+            !script.flags.has(ScriptFlags::COMPAT) && !script.flags.has(ScriptFlags::ALLOW_CROSS_SLOT_KEYS);
+        check::from_script(
+            session,
+            w,
+            entry,
+            frame,
+            locked,
+            one_slot.then_some(&mut script.slot),
+        )?;
+    }
+    Ok(())
+}
+
+/// Redirects a blocked client whose slot has moved, and delays it while the slot changes its owner.
+#[inline]
+pub(super) fn waiter_slot(w: &Worker, waiter: &Waiter) -> Checked {
+    match waiters::elsewhere(&w.engine, waiter) {
+        Some(text) => Err(text.into()),
+        None if waiters::holds_back(&w.engine, waiter) => Err(Denial::Wait),
+        None => Ok(()),
+    }
+}
+
+/// Refuses a client's write if the server has become a read-only replica since the command arrived.
+#[inline]
+pub(super) fn role(w: &Worker, entry: &Entry) -> Checked {
+    deny_if(
+        entry.is(Flags::WRITE) && w.source == Source::Clients && w.engine.is_read_only(),
+        READONLY,
+    )
+}
+
+/// Checks that this primary still holds its lease.
+#[inline]
+pub(super) fn lease(w: &Worker, wrote: bool) -> Checked {
+    check::late(w, wrote).map_or(Ok(()), |text| Err(text.into()))
+}
+
+#[inline]
+fn deny_if(is_denied: bool, text: &'static str) -> Checked {
+    if is_denied { Err(text.into()) } else { Ok(()) }
+}
+
+/// Returns `true` for a script that has a shebang line and lacks the flag `no-writes`.
+fn declares_writes(script: &ScriptState) -> bool {
+    !script.flags.has(ScriptFlags::COMPAT) && !script.flags.has(ScriptFlags::NO_WRITES)
+}
+
+/// Refuses a client's write after a disk error or a Sentinel failover. Commands from a log always pass.
+fn accepts_writes(w: &Worker) -> Checked {
+    match w.engine.write_refusal() {
+        Some(text) if w.source == Source::Clients => Err(Denial::Error(text)),
+        Some(_) | None => Ok(()),
+    }
+}
+
+fn publishes(entry: &Entry) -> bool {
+    matches!(entry.spec.name, "publish" | "spublish")
+}
+
+/// What Redis refuses to replicas, and to monitors, which it counts among them.
+fn uses_keyspace(entry: &Entry) -> bool {
+    entry
+        .spec
+        .flags
+        .any(Flags::READONLY.or(Flags::WRITE).or(Flags::MAY_REPLICATE))
+        || publishes(entry)
+        || observe::runs_others(entry)
+}
+
+fn allowed_when_subscribed(entry: &Entry) -> bool {
+    matches!(
+        entry.spec.name,
+        "subscribe"
+            | "unsubscribe"
+            | "psubscribe"
+            | "punsubscribe"
+            | "ssubscribe"
+            | "sunsubscribe"
+            | "ping"
+            | "quit"
+            | "reset"
+    )
+}
+
+fn protected_text(entry: &Entry) -> String {
+    let container = entry.spec.name.split('|').next().unwrap_or(entry.spec.name);
+    format!(
+        "ERR {} command not allowed. If the enable-{container}-command option is set to \"local\", you can run it from a local connection, otherwise you need to set this option in the configuration file, and then restart the server.",
+        container.to_uppercase()
+    )
+}
+
+/// Blocking commands that scripts may call as of Redis 7.2 answer at once; those that wait for others cannot.
+fn refuses_scripts(entry: &Entry) -> bool {
+    matches!(entry.spec.name, "wait" | "waitaof")
+}

@@ -1,0 +1,81 @@
+//! Reports changes of the data to the parts that depend on them: client tracking, saving and slot migration.
+//!
+//! Must not know: any listener.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
+
+use holdfast_storage::keyspace::Locked;
+use parking_lot::RwLock;
+
+use crate::client::Clients;
+
+/// Receives changes after they are logged, while their shards are still locked.
+///
+/// A listener must not lock shards or wait. A transaction or a script is reported at its end, and before each read by
+/// a tracking client. Keys that are loaded at startup or in a full synchronization are not reported one by one.
+pub trait ChangeListener: Send + Sync {
+    /// Called with the database and the name of each key that was written, deleted, expired or evicted.
+    /// Keys are collected only while a [`KeyInterest`] is registered.
+    fn changed(&self, _context: &ChangeContext<'_, '_>, _keys: &[(u32, Box<[u8]>)]) {}
+
+    /// Called when whole databases were emptied, swapped or replaced. `emptied_all` is `true` for FLUSHALL.
+    fn flushed(&self, _context: &ChangeContext<'_, '_>, _emptied_all: bool) {}
+}
+
+/// The state that a [`ChangeListener`] may read.
+#[derive(Debug)]
+pub struct ChangeContext<'a, 'k> {
+    /// The locked shards, with the new values.
+    pub locked: &'a Locked<'k>,
+    /// The connected clients.
+    pub clients: &'a Clients,
+    /// The id of the client that made the change; 0 if the server made it.
+    pub client_id: u64,
+}
+
+/// Counts the users of [`ChangeListener::changed`], because collecting keys costs an allocation per write.
+#[derive(Clone, Debug, Default)]
+pub struct KeyInterest(Arc<AtomicUsize>);
+
+impl KeyInterest {
+    /// Registers one user.
+    pub fn register(&self) {
+        self.0.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Undoes one call of [`Self::register`].
+    pub fn unregister(&self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// The listeners of one engine, in the order in which they were added.
+#[derive(Debug, Default)]
+pub struct Listeners {
+    all: RwLock<Vec<Weak<dyn ChangeListener>>>,
+    key_interest: KeyInterest,
+}
+
+impl Listeners {
+    /// Adds a listener. It is called until its owner drops it.
+    pub fn add<L: ChangeListener + 'static>(&self, listener: &Arc<L>) {
+        self.all.write().push(Arc::<L>::downgrade(listener));
+    }
+
+    /// Returns the counter with which a listener asks for changed keys.
+    pub fn key_interest(&self) -> KeyInterest {
+        self.key_interest.clone()
+    }
+
+    #[inline]
+    pub(crate) fn want_keys(&self) -> bool {
+        self.key_interest.0.load(Ordering::Relaxed) > 0
+    }
+
+    pub(crate) fn each(&self, call: impl Fn(&dyn ChangeListener)) {
+        for listener in self.all.read().iter().filter_map(Weak::upgrade) {
+            call(&*listener);
+        }
+    }
+}

@@ -1,0 +1,611 @@
+//! From a command on locked data to its effects: run, propagate, react.
+//!
+//! One way for all origins: a client's command, each command of EXEC, and a blocked client's command that is served
+//! by another thread.
+
+use std::sync::atomic::Ordering;
+
+use holdfast_commands::args::Args;
+use holdfast_commands::ctx::{Ctx, Handler, Outcome, Wait};
+use holdfast_commands::key_positions::{KeyRefs, find_keys, needs_all_shards};
+use holdfast_commands::spec::{Flags, KeyFlags};
+use holdfast_config::Param;
+use holdfast_log::Record;
+use holdfast_resp::{Frame, OwnedFrame, encode_command};
+use holdfast_storage::data::{Data, OnExpired};
+use holdfast_storage::effects::Gone;
+use holdfast_storage::keyspace::{KeyHash, Keyspace, Locked, ShardSet};
+use smallvec::SmallVec;
+
+use crate::admission::{Moment, Requester, admit};
+use crate::blocking;
+use crate::changes::ChangeContext;
+use crate::crash::{self, Phase};
+use crate::observe::latency::Event;
+use crate::observe::{self, Ended};
+use crate::registry::{Entry, KeyPlan, wants_all};
+use crate::worker::{Source, Transaction, Worker};
+
+/// On whose behalf a data command runs.
+#[derive(Clone, Copy, Debug)]
+pub struct Caller {
+    /// Selected database.
+    pub db: u32,
+    /// The command may wait for keys.
+    pub may_block: bool,
+    /// Accesses are not noted.
+    pub no_touch: bool,
+    /// An argument that is a key, and its hash, if it has been computed already.
+    pub known: Option<(u8, KeyHash)>,
+}
+
+/// The shards that a command needs. A frame whose keys cannot be told gets none: its handler answers with the error.
+pub fn shards_of(keyspace: &Keyspace, entry: &Entry, frame: &Frame<'_>) -> ShardSet {
+    let mut set = ShardSet::none();
+    match entry.keys {
+        KeyPlan::None => {}
+        KeyPlan::All => return ShardSet::All,
+        KeyPlan::Roam => set.add(0),
+        KeyPlan::One(i) => {
+            if let Some(key) = frame.get(i as usize) {
+                set.add(keyspace.shard_of(keyspace.hash(key).slot));
+            }
+        }
+        KeyPlan::Specs => {
+            if needs_all_shards(entry.spec, frame) {
+                return ShardSet::All;
+            }
+            let mut keys = KeyRefs::new();
+            // Arguments that do not fit are answered by the handler; the keys that it touches before are found.
+            let _misfit = find_keys(entry.spec, frame, &mut keys);
+            for key in keys {
+                set.add(keyspace.shard_of(keyspace.hash(frame.arg(key.index as usize)).slot));
+            }
+        }
+    }
+    set
+}
+
+/// Runs a data command on its locked shards, writes its reply and propagates its effects. Some: it must wait, and
+/// nothing has been written.
+pub fn run_locked(
+    w: &mut Worker,
+    caller: &Caller,
+    entry: &'static Entry,
+    handler: Handler,
+    args: Args<'_>,
+    locked: &mut Locked<'_>,
+) -> Option<Wait> {
+    let began = observe::begin(w);
+    let (mark, logged_before) = (w.reply.mark(), w.written_to);
+    w.propagation.clear();
+    if let Err(denial) = admit(Moment::Run, Requester::Any, w, entry, &args.frame()) {
+        denial.reply(w);
+        let ended = Ended {
+            entry,
+            args,
+            db: caller.db,
+            failed: true,
+        };
+        observe::end(w, began, &ended);
+        return None;
+    }
+    w.note_trackers();
+    if entry.is(Flags::WRITE)
+        && let Some((_, hash)) = caller.known
+    {
+        let shard = w.engine.keyspace.shard_of(hash.slot);
+        if locked.shard(shard).dbs[caller.db as usize].has_expired_beside(hash, w.now_ms) {
+            expire_beside(w, caller.db, hash, locked);
+        }
+    }
+    let on_expired = expired_key_policy(w, entry.is(Flags::WRITE));
+    let mut data = Data::new(locked, caller.db, w.now_ms, &mut w.effects, &mut w.rng);
+    data.access = w.access;
+    data.access.no_touch = caller.no_touch;
+    data.on_expired = on_expired;
+    if let Some((i, hash)) = caller.known {
+        data.know(args.get(i as usize), hash);
+    }
+    let mut ctx = Ctx {
+        data,
+        reply: &mut w.reply,
+        log: &mut w.propagation,
+        limits: &w.limits,
+        may_block: caller.may_block,
+        in_script: w.meter.in_script,
+    };
+    if entry.is(Flags::WRITE) {
+        crash::begin_change();
+    }
+    let result = handler(&mut ctx, args);
+    let failed = result.is_err();
+    let wait = match result {
+        Ok(Outcome::Done) => None,
+        Ok(Outcome::Block(wait)) => Some(wait),
+        Err(error) => {
+            w.reply.truncate_to(mark);
+            let text = error.to_string();
+            w.reply.error(&text);
+            w.count_error(text.as_bytes());
+            None
+        }
+    };
+    if !w.effects.is_clean() {
+        crash::point(Phase::Changed);
+        propagate(w, caller.db, args, entry.is(Flags::WRITE));
+    }
+    if w.written_to != logged_before {
+        locked.note_logged(w.written_to);
+    }
+    match entry.keys {
+        // Only the last of the shards that it has visited is still locked.
+        KeyPlan::Roam => w.saw(w.engine.log.changed_to()),
+        KeyPlan::None | KeyPlan::One(_) | KeyPlan::Specs | KeyPlan::All => w.saw(locked.logged_to()),
+    }
+    if entry.is(Flags::WRITE) && w.transaction.is_none() {
+        crash::end_change();
+    }
+    report_changes(w, locked);
+    if w.tracker.is_some() && entry.is(Flags::READONLY) {
+        remember_read(w, entry, &args.frame(), locked);
+    }
+    let ended = Ended {
+        entry,
+        args,
+        db: caller.db,
+        failed,
+    };
+    match wait {
+        None => observe::end(w, began, &ended),
+        Some(_) => observe::suspend(w, &ended),
+    }
+    wait
+}
+
+#[cold]
+fn remember_read(w: &mut Worker, entry: &Entry, frame: &Frame<'_>, locked: &Locked<'_>) {
+    // What has changed before, in the same transaction or because its time was over, is not what has been read now.
+    notify_listeners(w, locked, w.client_id);
+    let mut keys = KeyRefs::new();
+    // Arguments that do not fit were answered with an error; what was found before is remembered, as in Redis.
+    let _misfit = find_keys(entry.spec, frame, &mut keys);
+    let keys = keys
+        .iter()
+        .filter(|key| !key.flags.has(KeyFlags::NOT_KEY))
+        .map(|key| frame.arg(key.index as usize));
+    remember_keys(w, keys);
+}
+
+/// Remembers for the client whose command runs, if it tracks what it reads, that it has been told these keys' values.
+/// They are still locked.
+pub fn remember_keys<'k>(w: &Worker, keys: impl Iterator<Item = &'k [u8]>) {
+    if let Some(client) = w.tracker.as_deref().filter(|c| c.remembers()) {
+        let engine = &w.engine;
+        engine
+            .tracking
+            .remember(&engine.clients, client, keys, w.tracking_max_keys);
+    }
+}
+
+/// Writes what the command did to the replication log, while its shards are still locked, so that the log's order
+/// agrees with every key's order.
+fn propagate(w: &mut Worker, db: u32, args: Args<'_>, is_write: bool) {
+    if w.source != Source::Clients {
+        w.counters.dirty += std::mem::take(&mut w.effects.dirty);
+        w.effects.removals.clear();
+        w.effects.field_removals.clear();
+        return;
+    }
+    log_removals(w);
+    if w.effects.dirty > 0 {
+        w.counters.dirty += std::mem::take(&mut w.effects.dirty);
+        w.log_buf.clear();
+        match w.propagation.rewritten() {
+            None if is_write => match args.frame().raw() {
+                Some(raw) => w.log_buf.extend_from_slice(raw),
+                None => {
+                    let argv: SmallVec<[&[u8]; 8]> = args.frame().iter().collect();
+                    encode_command(&mut w.log_buf, &argv);
+                }
+            },
+            None => {}
+            Some((bytes, count)) if count > 1 && w.transaction.is_none() => {
+                encode_command(&mut w.log_buf, &[b"MULTI"]);
+                w.log_buf.extend_from_slice(bytes);
+                encode_command(&mut w.log_buf, &[b"EXEC"]);
+            }
+            Some((bytes, _)) => w.log_buf.extend_from_slice(bytes),
+        }
+        if !w.log_buf.is_empty() && !w.unlogged {
+            append(w, db, w.propagation.rewritten().map_or(1, |(_, count)| count));
+        }
+    }
+}
+
+/// Logs a command of the server that has changed something beside the data, as it is.
+pub fn log_call(w: &mut Worker, db: u32, args: Args<'_>) {
+    let argv: SmallVec<[&[u8]; 8]> = args.frame().iter().collect();
+    w.counters.dirty += 1;
+    w.log_buf.clear();
+    encode_command(&mut w.log_buf, &argv);
+    append(w, db, 1);
+}
+
+/// Logs the fields and the keys that went away by themselves.
+pub fn log_removals(w: &mut Worker) {
+    w.counters.expired_fields += std::mem::take(&mut w.effects.expired_fields);
+    for i in 0..w.effects.field_removals.len() {
+        let removal = &w.effects.field_removals[i];
+        let mut argv: Vec<&[u8]> = vec![b"HDEL", &removal.key];
+        argv.extend(removal.fields.iter().map(|field| &**field));
+        w.log_buf.clear();
+        encode_command(&mut w.log_buf, &argv);
+        append(w, w.effects.field_removals[i].db, 1);
+    }
+    w.effects.field_removals.clear();
+    for i in 0..w.effects.removals.len() {
+        let removal = &w.effects.removals[i];
+        match removal.why {
+            Gone::Expired => w.counters.expired += 1,
+            Gone::Evicted => w.counters.evicted += 1,
+            Gone::Emptied => {}
+        }
+        w.log_buf.clear();
+        encode_command(&mut w.log_buf, &[b"DEL", &removal.key]);
+        append(w, w.effects.removals[i].db, 1);
+    }
+    w.effects.removals.clear();
+}
+
+/// Deletes keys of a database on behalf of a server's command, and propagates that as one DEL. Their shards are locked.
+pub fn delete_keys(w: &mut Worker, db: u32, keys: &[&[u8]], locked: &mut Locked<'_>) {
+    let mut data = Data::new(locked, db, w.now_ms, &mut w.effects, &mut w.rng);
+    let gone = keys.iter().copied().filter(|key| data.delete(key));
+    let words: Vec<&[u8]> = [&b"DEL"[..]].into_iter().chain(gone).collect();
+    let frame = OwnedFrame::from_args(words.iter().copied());
+    if let Some(frame) = frame.frame()
+        && !w.effects.is_clean()
+    {
+        w.propagation.clear();
+        propagate(w, db, Args::new(frame), words.len() > 1);
+        locked.note_logged(w.engine.log.changed_to());
+    }
+    report_changes(w, locked);
+}
+
+/// Logs what is in `log_buf`: `count` commands of one database.
+fn append(w: &mut Worker, db: u32, count: usize) {
+    // A replica's log is its primary's: what clients change here, if they may, stays here.
+    if w.source != Source::Clients || w.engine.role.is_replica() {
+        return;
+    }
+    match &mut w.transaction {
+        None => {
+            w.written_to = w.engine.log.append(Record {
+                db,
+                commands: &w.log_buf,
+            });
+            w.saw(w.written_to);
+            w.logged = true;
+            crash::point(Phase::Logged);
+        }
+        Some(transaction) => {
+            transaction.count += count;
+            transaction.commands.push((db, w.log_buf.clone()));
+        }
+    }
+}
+
+/// Has those who listen on replicas get a message, too: its command is in the log behind what the running transaction changes.
+pub fn log_message(w: &mut Worker, args: Args<'_>) {
+    // Where nobody has followed this server there is nobody to be told.
+    if w.source != Source::Clients || !w.engine.role.has_backlog() {
+        return;
+    }
+    let argv: SmallVec<[&[u8]; 8]> = args.frame().iter().collect();
+    let mut command = Vec::new();
+    encode_command(&mut command, &argv);
+    match &mut w.transaction {
+        Some(transaction) => transaction.messages.append(&mut command),
+        None => append_messages(w, &command),
+    }
+}
+
+fn append_messages(w: &mut Worker, commands: &[u8]) {
+    let owner = w.engine.role.owner();
+    w.logged |= owner.is_some_and(|owner| owner.append_message(commands).is_some());
+}
+
+/// Writes a finished transaction to the log as one MULTI block. `locked`: its shards.
+pub fn end_transaction(w: &mut Worker, locked: &mut Locked<'_>) {
+    let Some(transaction) = w.transaction.take().filter(|transaction| !transaction.is_void) else {
+        return report_changes(w, locked);
+    };
+    let logged_before = w.written_to;
+    let messages = append_transaction(w, transaction);
+    if w.written_to != logged_before {
+        locked.note_logged(w.written_to);
+    }
+    if !messages.is_empty() {
+        append_messages(w, &messages);
+    }
+    crash::end_change();
+    report_changes(w, locked);
+}
+
+/// Logs what a transaction changes, and gives back its messages.
+fn append_transaction(w: &mut Worker, transaction: Transaction) -> Vec<u8> {
+    let Transaction {
+        commands,
+        count,
+        messages,
+        is_void: _,
+    } = transaction;
+    let Some((first_db, _)) = commands.first() else {
+        return messages;
+    };
+    if w.engine.role.is_replica() {
+        return messages; // it has become one in this very transaction
+    }
+    let mut db = *first_db;
+    w.log_buf.clear();
+    if count > 1 {
+        encode_command(&mut w.log_buf, &[b"MULTI"]);
+    }
+    for (d, bytes) in &commands {
+        if *d != db {
+            db = *d;
+            encode_command(&mut w.log_buf, &[b"SELECT", d.to_string().as_bytes()]);
+        }
+        w.log_buf.extend_from_slice(bytes);
+    }
+    if count > 1 {
+        encode_command(&mut w.log_buf, &[b"EXEC"]);
+    }
+    w.written_to = w.engine.log.append_block(*first_db, db, &w.log_buf);
+    w.saw(w.written_to);
+    w.logged = true;
+    messages
+}
+
+/// Does what is left when the locks are released: statistics, events, garbage, and clients that wait for keys.
+pub fn react(w: &mut Worker) {
+    after_unlock(w);
+    if !w.effects.ready.is_empty() {
+        blocking::serve_ready(w);
+    }
+}
+
+/// As [`react`], for a caller that has locked shards: clients that wait for keys are served later.
+pub fn after_unlock(w: &mut Worker) {
+    crash::point(Phase::Unlocked);
+    if w.logged && !w.in_batch() {
+        w.notify_log();
+    }
+    w.counters.hits += std::mem::take(&mut w.effects.hits);
+    w.counters.misses += std::mem::take(&mut w.effects.misses);
+    debug_assert!(
+        w.effects.touched.is_empty() && !w.effects.flushed,
+        "changes are reported before unlocking"
+    );
+    if !w.effects.events.is_empty() {
+        let events = std::mem::take(&mut w.effects.events);
+        // Who hears of an event finds it counted.
+        w.engine.stats.add(w.id, &mut w.counters);
+        w.engine.publish_events(&events);
+    }
+    if !w.effects.garbage.is_empty() {
+        w.engine.reclaim.throw(std::mem::take(&mut w.effects.garbage));
+        w.meter.skip(); // where too much waits already, it was freed here
+    }
+}
+
+/// Evicts one key. False: it was gone, or the policy lets it stay, or the primary decides. No lock may be held.
+pub fn evict(w: &mut Worker, db: u32, key: &[u8]) -> bool {
+    if w.engine.keyspace.hidden.has(key) {
+        return false;
+    }
+    let volatile_only = w.policy.volatile_only();
+    // What goes to the reclaiming thread is still in use when the next key is chosen, and too many would be evicted.
+    let free_now = !w.engine.config.flag(Param::LazyfreeLazyEviction);
+    let engine = std::sync::Arc::clone(&w.engine);
+    remove_one(w, db, key, free_now, |data, key| {
+        // The role stays as it is while the key's shard is locked: on a replica the removal would not be logged.
+        !engine.leaves_eviction() && data.evict(key, volatile_only)
+    })
+}
+
+/// Returns `false` while expired keys and fields stay: on a replica, in import mode, while clients are paused.
+pub fn may_expire(w: &Worker) -> bool {
+    !w.import_mode && !w.engine.role.is_replica() && !w.engine.stands_still_at(w.steady_ms)
+}
+
+/// Removes one key if its time is over, unless clients are paused. No lock may be held.
+pub fn expire(w: &mut Worker, db: u32, key: &[u8]) {
+    if !may_expire(w) || w.engine.keyspace.hidden.has(key) {
+        return;
+    }
+    let began = w.engine.observe.begin_event(&w.engine.config);
+    remove_one(w, db, key, false, |data, key| {
+        data.expire_if_due(key);
+        true
+    });
+    w.engine.observe.end_event(Event::ExpireDel, began, w.now_ms);
+}
+
+/// Removes expired keys of one table chunk, [`EXPIRE_BATCH`] at most. No lock may be held.
+pub fn expire_chunk(w: &mut Worker, db: u32, shard: u16, chunk: usize) -> ChunkState {
+    let engine = std::sync::Arc::clone(&w.engine);
+    let mut locked = engine.keyspace.lock_one(shard);
+    // The role changes while every shard is locked.
+    if !may_expire(w) {
+        return ChunkState::Missing;
+    }
+    let table = &mut locked.shard(shard).dbs[db as usize].table;
+    if chunk >= table.chunk_count() {
+        return ChunkState::Missing;
+    }
+    let mut due = Vec::new();
+    let complete = table.expired_in_chunk(chunk, w.now_ms, EXPIRE_BATCH, &mut due);
+    due.retain(|key| !engine.keyspace.hidden.has(key));
+    let removes = !due.is_empty();
+    if removes {
+        let began = engine.observe.begin_event(&engine.config);
+        w.note_trackers();
+        let mut data = Data::new(&mut locked, db, w.now_ms, &mut w.effects, &mut w.rng);
+        due.iter().for_each(|key| data.expire_if_due(key));
+        log_removals(w);
+        report_changes(w, &locked);
+        drop(locked);
+        after_unlock(w);
+        // A member of a group that waits for a stream is told that the stream has gone.
+        if !w.effects.ready.is_empty() {
+            blocking::serve_ready(w);
+        }
+        engine.observe.end_event(Event::ExpireDel, began, w.now_ms);
+    }
+    if complete || !removes {
+        ChunkState::Clean
+    } else {
+        ChunkState::HasMore
+    }
+}
+
+/// Keys that [`expire_chunk`] removes at most while it holds the shard's lock.
+const EXPIRE_BATCH: usize = 64;
+
+/// What [`expire_chunk`] has found.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ChunkState {
+    /// The table has no such chunk, or nothing may expire now.
+    Missing,
+    /// No expired key is left that may be removed.
+    Clean,
+    /// There are more expired keys.
+    HasMore,
+}
+
+/// Removes expired keys near the key that a command is about to write, in the shard that the command has locked. A thread
+/// that creates keys with short lifetimes thus removes them as fast as it creates them.
+#[cold]
+fn expire_beside(w: &mut Worker, db: u32, hash: KeyHash, locked: &mut Locked<'_>) {
+    // A transaction logs only what it changes itself.
+    if w.source != Source::Clients
+        || w.imports_slots
+        || w.transaction.is_some()
+        || !w.engine.active_expire.load(Ordering::Relaxed)
+        || !may_expire(w)
+    {
+        return;
+    }
+    Data::new(locked, db, w.now_ms, &mut w.effects, &mut w.rng).expire_beside(hash);
+    log_removals(w);
+    // A client that is not told of its own changes (NOLOOP) is told of these.
+    notify_listeners(w, locked, 0);
+}
+
+/// Removes some of a hash's fields whose time is over, unless clients are paused. True: there are more. No lock may be
+/// held.
+pub fn expire_fields(w: &mut Worker, db: u32, key: &[u8]) -> bool {
+    may_expire(w)
+        && !w.engine.keyspace.hidden.has(key)
+        && remove_one(w, db, key, false, |data, key| data.expire_fields_if_due(key))
+}
+
+fn remove_one(
+    w: &mut Worker,
+    db: u32,
+    key: &[u8],
+    free_now: bool,
+    how: impl FnOnce(&mut Data<'_, '_>, &[u8]) -> bool,
+) -> bool {
+    let engine = std::sync::Arc::clone(&w.engine);
+    let shard = engine.keyspace.shard_of(engine.keyspace.hash(key).slot);
+    let mut locked = engine.keyspace.lock_one(shard);
+    w.note_trackers();
+    let mut data = Data::new(&mut locked, db, w.now_ms, &mut w.effects, &mut w.rng);
+    crash::begin_change();
+    let done = how(&mut data, key);
+    let logged_before = w.written_to;
+    log_removals(w);
+    if w.written_to != logged_before {
+        locked.note_logged(w.written_to);
+    }
+    crash::end_change();
+    // The server made this change, so a client with NOLOOP is notified, too.
+    notify_listeners(w, &locked, 0);
+    drop(locked);
+    if free_now {
+        w.effects.garbage.clear();
+    }
+    after_unlock(w);
+    // A member of a group that waits for a stream is told that the stream has gone.
+    if !w.effects.ready.is_empty() {
+        blocking::serve_ready(w);
+    }
+    done
+}
+
+/// Reports the changes of the running command to the listeners. Must be called before the shards are unlocked.
+/// Does nothing inside a transaction, because [`end_transaction`] reports them.
+#[inline]
+pub fn report_changes(w: &mut Worker, locked: &Locked<'_>) {
+    if (!w.effects.touched.is_empty() || w.effects.flushed) && w.transaction.is_none() {
+        notify_listeners(w, locked, w.client_id);
+    }
+}
+
+#[cold]
+fn notify_listeners(w: &mut Worker, locked: &Locked<'_>, client_id: u64) {
+    let context = ChangeContext {
+        locked,
+        clients: &w.engine.clients,
+        client_id,
+    };
+    let keys = std::mem::take(&mut w.effects.touched);
+    if !keys.is_empty() {
+        w.engine
+            .listeners
+            .each(|listener| listener.changed(&context, &keys));
+    }
+    if std::mem::take(&mut w.effects.flushed) {
+        let emptied_all = std::mem::take(&mut w.effects.emptied);
+        w.engine
+            .listeners
+            .each(|listener| listener.flushed(&context, emptied_all));
+    }
+}
+
+/// Adds the shards of queued commands to a set.
+pub fn add_shards_of_queue(
+    keyspace: &Keyspace,
+    queue: &[(&'static Entry, OwnedFrame)],
+    mut all: ShardSet,
+) -> ShardSet {
+    for (entry, owned) in queue {
+        if wants_all(entry) {
+            return ShardSet::All;
+        }
+        let Some(frame) = owned.frame() else { continue };
+        match shards_of(keyspace, entry, &frame) {
+            ShardSet::All => return ShardSet::All,
+            ShardSet::Some(shards) => shards.into_iter().for_each(|s| all.add(s)),
+        }
+    }
+    all
+}
+
+/// Decides how the running command treats a key that has expired.
+#[inline]
+fn expired_key_policy(w: &Worker, writes: bool) -> OnExpired {
+    if w.source != Source::Clients || w.imports_slots || (w.import_mode && w.import_source) {
+        // The server that sent the command decides when keys expire.
+        OnExpired::Ignore
+    } else if !writes && (w.import_mode || w.engine.role.is_replica() || w.engine.is_paused_at(w.steady_ms)) {
+        // A read must not change the data in these states.
+        OnExpired::Hide
+    } else {
+        OnExpired::Remove
+    }
+}

@@ -1,0 +1,47 @@
+//! Runs the commands of a session on the shared data.
+//!
+//! | step of a command | module |
+//! |---|---|
+//! | decoding, the MULTI queue | [`session`] |
+//! | the checks that may refuse or delay it | [`admission`] |
+//! | handler, replication log, listeners | [`execute`], [`changes`] |
+//! | waiting for keys | [`blocking`] |
+//! | holding the reply until the write is durable | [`gate`] |
+//!
+//! Must not know: data files, replicas, other nodes, the handlers of server commands.
+
+#![forbid(unsafe_code)]
+
+pub mod acks;
+pub mod acl;
+pub mod activity;
+pub mod admission;
+pub mod apply;
+pub mod blocking;
+pub mod changes;
+pub mod client;
+pub mod client_memory;
+pub mod clock;
+pub mod crash;
+mod engine;
+pub mod execute;
+pub mod gate;
+pub mod logging;
+pub mod memory;
+pub mod observe;
+pub mod pubsub;
+pub mod reclaim;
+pub mod registry;
+pub mod role;
+pub mod routing;
+pub mod scripting;
+pub mod session;
+pub mod stats;
+pub mod throttle;
+pub mod tracking;
+pub mod worker;
+
+pub use engine::{
+    APPLIER_ROW, CROWDED, EXTRA_ROWS, Engine, Hold, LOADER_ROW, PauseMode, READONLY, REDIS_VERSION,
+    SPARE_ROW, STALE, UNREAD_LOG, VERSION,
+};

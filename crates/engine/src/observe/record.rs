@@ -1,0 +1,205 @@
+//! Times each command, and feeds the command logs, MONITOR and the statistics.
+
+use holdfast_commands::key_positions::{KeyRefs, find_keys};
+use holdfast_commands::spec::Flags;
+use holdfast_config::Param;
+use holdfast_resp::Frame;
+use holdfast_storage::slot::key_slot;
+use smallvec::SmallVec;
+
+use super::command_log::{LogKind, Sender};
+use super::hot_keys::Cost;
+use super::latency::Event;
+use super::monitor::Source;
+use super::redact::Secrets;
+use super::{Began, CLOCK_LASTS_NS, Ended, cpu_ms};
+use crate::registry::Entry;
+use crate::worker::Worker;
+
+/// The worker has its locks. The time that it has waited for them is no command's time; if that was long, the clocks are
+/// read again.
+#[inline]
+pub fn locked(w: &mut Worker) {
+    if w.meter.skip_long() {
+        w.read_clocks();
+    }
+}
+
+/// Begins a command.
+#[inline]
+pub fn begin(w: &Worker) -> Began {
+    Began {
+        ticks: w.meter.mark,
+        reply: w.reply.len(),
+    }
+}
+
+/// Notes that a command has ended. Its reply is the last in the buffer.
+#[inline]
+pub fn end(w: &mut Worker, began: Began, ended: &Ended<'_>) {
+    let now = w.meter.clock.ticks();
+    let nanos = w.meter.clock.nanos(began.ticks, now);
+    w.meter.mark = now;
+    let row = w.engine.stats.command(w.id, ended.entry.id);
+    row.call(ended.failed, nanos, w.meter.tracking);
+    let reply = w.reply.len().saturating_sub(began.reply);
+    if nanos >= w.meter.notice_ns
+        || reply >= w.meter.notice_reply
+        || ended.args.frame().size_bound() >= w.meter.notice_request
+        || w.meter.watched
+    {
+        notice(w, ended, nanos, reply);
+    }
+}
+
+/// Notes that a command has to wait: it has not ended, but who watches sees it now.
+pub fn suspend(w: &mut Worker, ended: &Ended<'_>) {
+    if w.meter.watched && !w.meter.resumed {
+        tell(w, ended);
+    }
+}
+
+/// Commands that run others are told before those; all others when they have run, as in Redis.
+pub fn tell_before(w: &mut Worker, ended: &Ended<'_>) {
+    if w.meter.watched && runs_others(ended.entry) {
+        show(w, ended);
+    }
+}
+
+/// EVAL and its like. EXEC is shown behind the commands that it ran.
+pub fn runs_others(entry: &Entry) -> bool {
+    entry.is(Flags::SKIP_MONITOR) && entry.spec.name != "exec"
+}
+
+#[cold]
+fn notice(w: &mut Worker, ended: &Ended<'_>, nanos: u64, reply: usize) {
+    // All commands of a transaction and of a script run at the time at which it began.
+    if nanos >= CLOCK_LASTS_NS && !w.meter.in_script && w.transaction.is_none() {
+        w.read_clocks();
+    }
+    if w.meter.watched {
+        if !w.meter.resumed {
+            tell(w, ended);
+        }
+        count_cost(w, ended, nanos, reply);
+    }
+    let config = &w.engine.config;
+    let observe = &w.engine.observe;
+    let time = w.now_ms / 1000;
+    let ms = nanos / 1_000_000;
+    let threshold = config.int(Param::LatencyMonitorThreshold);
+    if threshold > 0 && ms >= threshold as u64 {
+        let event = match () {
+            () if w.meter.resumed => Event::CommandUnblocking,
+            () if ended.entry.is(Flags::FAST) => Event::FastCommand,
+            () => Event::Command,
+        };
+        observe.latency.add(event, time, ms);
+    }
+    if ended.entry.is(Flags::SKIP_SLOWLOG) {
+        return;
+    }
+    let frame = ended.args.frame();
+    let over = |param: Param, value: u64| u64::try_from(config.int(param)).is_ok_and(|least| value >= least);
+    let request = request_bytes(&frame);
+    let micros = nanos / 1000;
+    for (kind, param, most, value) in [
+        (
+            LogKind::Slow,
+            Param::SlowlogLogSlowerThan,
+            Param::SlowlogMaxLen,
+            micros,
+        ),
+        (
+            LogKind::LargeRequest,
+            Param::CommandlogRequestLargerThan,
+            Param::CommandlogLargeRequestMaxLen,
+            request as u64,
+        ),
+        (
+            LogKind::LargeReply,
+            Param::CommandlogReplyLargerThan,
+            Param::CommandlogLargeReplyMaxLen,
+            reply as u64,
+        ),
+    ] {
+        if over(param, value) {
+            let most = config.int(most).max(0) as usize;
+            let secrets = Secrets::of(ended.entry, &frame);
+            observe
+                .logs
+                .of(kind)
+                .push(&frame, secrets, &sender(w), time, value, most);
+        }
+    }
+}
+
+/// Adds a command to what its keys and their slot have cost. Those that run others are left out: the others are added.
+fn count_cost(w: &Worker, ended: &Ended<'_>, nanos: u64, reply: usize) {
+    if ended.entry.spec.name == "exec" || runs_others(ended.entry) {
+        return;
+    }
+    let frame = ended.args.frame();
+    let mut found = KeyRefs::new();
+    // What does not fit has been answered with an error; its keys cost nothing.
+    let _misfit = find_keys(ended.entry.spec, &frame, &mut found);
+    let keys: SmallVec<[(&[u8], u16); 8]> = found
+        .iter()
+        .filter_map(|key| frame.get(key.index as usize))
+        .map(|key| (key, key_slot(key)))
+        .collect();
+    let observe = &w.engine.observe;
+    let request = request_bytes(&frame);
+    let bytes = (request + reply) as u64;
+    if observe.hot_keys.is_running() && !observe.hot_keys.add(Cost { nanos, bytes }, &keys, cpu_ms) {
+        observe.changed();
+    }
+    if w.meter.slots
+        && let Some((_, slot)) = keys.first()
+        && keys.iter().all(|(_, other)| other == slot)
+    {
+        observe.slot_stats.add(w.id, *slot, nanos, request, reply);
+    }
+}
+
+/// A script's commands are sent by nobody, as in Redis.
+fn sender(w: &Worker) -> Sender {
+    match &w.client {
+        Some(client) if !w.meter.in_script => Sender {
+            addr: client.addr.clone(),
+            name: client.names.lock().name.clone(),
+        },
+        Some(_) | None => Sender {
+            addr: "?:0".to_owned(),
+            name: String::new(),
+        },
+    }
+}
+
+fn tell(w: &Worker, ended: &Ended<'_>) {
+    if !runs_others(ended.entry) {
+        show(w, ended);
+    }
+}
+
+/// Commands of administrators are not for everyone's eyes.
+fn show(w: &Worker, ended: &Ended<'_>) {
+    let monitors = &w.engine.observe.monitors;
+    if !monitors.any() || ended.entry.is(Flags::ADMIN) {
+        return;
+    }
+    let source = match &w.client {
+        Some(client) if !w.meter.in_script => Source::Client(client),
+        Some(_) | None => Source::Script,
+    };
+    let frame = ended.args.frame();
+    monitors.tell(source, ended.db, &frame, Secrets::of(ended.entry, &frame));
+}
+
+/// Bytes of a command as it was sent.
+fn request_bytes(frame: &Frame<'_>) -> usize {
+    let digits = |n: usize| n.checked_ilog10().unwrap_or(0) as usize + 1;
+    let header = |n: usize| digits(n) + 3;
+    let args = frame.iter().map(|arg| header(arg.len()) + arg.len() + 2);
+    header(frame.len()) + args.sum::<usize>()
+}

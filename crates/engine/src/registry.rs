@@ -1,0 +1,406 @@
+//! All commands by name: the data commands of the commands crate and the server's own. Built once from the
+//! declarations; everything that lists commands goes through here. Clients know them by the names that `rename-command` gives.
+
+use std::collections::HashMap;
+use std::sync::OnceLock;
+
+use holdfast_commands::ctx::Handler;
+use holdfast_commands::spec::{Arg, Begin, Find, Flags, Group, Spec};
+use holdfast_resp::Frame;
+
+/// How a command is run.
+#[derive(Clone, Copy, Debug)]
+pub enum Run {
+    /// On locked data.
+    Data(Handler),
+    /// By the server, with the session at hand.
+    Server(u16),
+    /// Only through its subcommands.
+    Container,
+}
+
+/// How the shards to lock are found.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KeyPlan {
+    /// No key.
+    None,
+    /// One key, at this index.
+    One(u8),
+    /// By the key specs.
+    Specs,
+    /// All shards.
+    All,
+    /// One shard after the other.
+    Roam,
+}
+
+/// One command, or one subcommand.
+#[derive(Debug)]
+pub struct Entry {
+    /// Its declaration.
+    pub spec: &'static Spec,
+    /// How it runs.
+    pub run: Run,
+    /// How its shards are found.
+    pub keys: KeyPlan,
+    /// Index of the argument that is the element which the command looks up in its one key's collection.
+    pub element: Option<u8>,
+    /// Its time grows with the data.
+    pub may_take_long: bool,
+    /// Number for statistics: 0.. without gaps.
+    pub id: usize,
+    /// Subcommands, in order of their names.
+    pub subs: Vec<&'static Entry>,
+}
+
+impl Entry {
+    /// True if the declaration has the flag.
+    #[inline]
+    pub fn is(&self, flag: Flags) -> bool {
+        self.spec.flags.has(flag)
+    }
+
+    /// Index of the first key, if every call has it at the same place.
+    pub fn first_key(&self) -> Option<usize> {
+        let spec = self.spec.keys.first()?;
+        match (spec.begin, spec.find) {
+            (Begin::Index(first), Find::Range { .. }) => Some(first.into()),
+            (Begin::Index(begin), Find::KeyNum { first, .. }) => Some(usize::from(begin + first)),
+            _ => None,
+        }
+    }
+
+    /// Returns `false` if no log contains the command: it changes no data, or its changes are logged as other commands. Such
+    /// a command may wait, end the process, or lock shards that the thread which applies the log holds.
+    pub fn may_be_logged(&self) -> bool {
+        match self.run {
+            Run::Data(_) => true,
+            Run::Server(_) => self.is(Flags::LOGGED),
+            Run::Container => false,
+        }
+    }
+
+    /// The name without its container.
+    pub fn short_name(&self) -> &'static str {
+        self.spec.name.rsplit('|').next().unwrap_or(self.spec.name)
+    }
+}
+
+/// Why a command could not be found.
+#[derive(Debug, PartialEq, Eq)]
+pub enum LookupError {
+    /// No such command.
+    Unknown,
+    /// The container exists, the subcommand does not.
+    UnknownSub(&'static str),
+}
+
+type Names = HashMap<&'static [u8], &'static Entry, foldhash::fast::FixedState>;
+
+/// What is wrong with a `rename-command`.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RenameError {
+    /// Nothing is called so.
+    #[error("No such command in rename-command: '{0}'")]
+    Unknown(String),
+    /// Another command is called so.
+    #[error("Target command name already exists: '{0}'")]
+    Taken(String),
+    /// It is longer than any name is.
+    #[error("The new name in rename-command is longer than {LONGEST} bytes: '{0}'")]
+    Long(String),
+    /// Commands have been renamed before.
+    #[error("commands can be renamed only once")]
+    Late,
+}
+
+/// The table.
+#[derive(Debug)]
+pub struct Registry {
+    /// As declared.
+    by_name: Names,
+    /// As clients call them, if that differs.
+    renamed: OnceLock<Names>,
+    /// Commands without subcommands, in order of their names.
+    top: Vec<&'static Entry>,
+    /// In order of their ids.
+    by_id: Vec<&'static Entry>,
+}
+
+/// Bytes of a name, also of one that `rename-command` gives.
+const LONGEST: usize = 64;
+
+static REGISTRY: OnceLock<Registry> = OnceLock::new();
+
+impl Registry {
+    /// The one registry of the process.
+    pub fn get() -> &'static Self {
+        REGISTRY.get().expect("the commands are installed at startup")
+    }
+
+    /// Builds the registry of the process from the data commands plus `server_commands`. Later calls return the same registry.
+    pub fn install(server_commands: impl IntoIterator<Item = (&'static Spec, Run)>) -> &'static Self {
+        REGISTRY.get_or_init(|| Self::build(server_commands))
+    }
+
+    /// Gives commands other names for clients, or none (an empty one). Comes once, before there are clients. ACL rules use the declared
+    /// names, so they may be read before. What is logged may have either name ([`Registry::resolve_logged`]).
+    ///
+    /// # Errors
+    /// See [`RenameError`].
+    pub fn rename<'w>(&self, lines: impl Iterator<Item = &'w [Vec<u8>]>) -> Result<(), RenameError> {
+        let mut lines = lines.peekable();
+        if lines.peek().is_none() {
+            return Ok(());
+        }
+        let mut called = self.by_name.clone();
+        for line in lines {
+            if let [old, new] = line {
+                rename_one(&mut called, old, new)?;
+            }
+        }
+        self.renamed.set(called).map_err(|_| RenameError::Late)
+    }
+
+    #[inline]
+    fn called(&self) -> &Names {
+        self.renamed.get().unwrap_or(&self.by_name)
+    }
+
+    fn build(server_commands: impl IntoIterator<Item = (&'static Spec, Run)>) -> Self {
+        let mut specs: Vec<(&'static Spec, Run)> = holdfast_commands::all()
+            .map(|c| (c.spec, Run::Data(c.run)))
+            .collect();
+        specs.extend(server_commands);
+        specs.sort_by_key(|(s, _)| s.name);
+        let mut by_id: Vec<&'static Entry> = Vec::new();
+        let mut entry = |spec: &'static Spec, run, subs| {
+            let entry = &*Box::leak(Box::new(Entry {
+                spec,
+                run,
+                keys: key_plan(spec),
+                element: element(spec),
+                may_take_long: !spec.flags.has(Flags::FAST) && !spec.complexity.starts_with("O(1)"),
+                id: by_id.len(),
+                subs,
+            }));
+            by_id.push(entry);
+            entry
+        };
+        let mut by_name = Names::default();
+        let mut top = Vec::new();
+        for &(spec, run) in specs.iter().filter(|(s, _)| !s.name.contains('|')) {
+            let prefix = format!("{}|", spec.name);
+            let subs = specs
+                .iter()
+                .filter(|(s, _)| s.name.starts_with(&prefix))
+                .map(|&(s, r)| entry(s, r, Vec::new()))
+                .collect();
+            let e = entry(spec, run, subs);
+            by_name.insert(spec.name.as_bytes(), e);
+            top.push(e);
+        }
+        Self {
+            renamed: OnceLock::new(),
+            by_name,
+            top,
+            by_id,
+        }
+    }
+
+    /// Commands, subcommands left out.
+    pub fn top(&self) -> &[&'static Entry] {
+        &self.top
+    }
+
+    /// Commands and subcommands.
+    pub fn all(&self) -> impl Iterator<Item = &'static Entry> {
+        self.top
+            .iter()
+            .flat_map(|e| std::iter::once(*e).chain(e.subs.iter().copied()))
+    }
+
+    /// Number of commands and subcommands: the ids are below it.
+    pub fn count(&self) -> usize {
+        self.by_id.len()
+    }
+
+    /// The command or subcommand with this id.
+    pub fn by_id(&self, id: usize) -> Option<&'static Entry> {
+        self.by_id.get(id).copied()
+    }
+
+    /// Commands and subcommands that clients may call.
+    pub fn offered(&self) -> impl Iterator<Item = &'static Entry> {
+        let is_called = |e: &&&'static Entry| self.called().values().any(|called| called.id == e.id);
+        self.top
+            .iter()
+            .filter(is_called)
+            .flat_map(|e| std::iter::once(*e).chain(e.subs.iter().copied()))
+    }
+
+    /// A top-level command by its declared name in any case.
+    pub fn find(&self, name: &[u8]) -> Option<&'static Entry> {
+        look(&self.by_name, name)
+    }
+
+    /// A command by `name` or `container|sub`.
+    pub fn find_full(&self, name: &[u8]) -> Option<&'static Entry> {
+        match name.iter().position(|&b| b == b'|') {
+            None => self.find(name),
+            Some(at) => find_sub(self.find(&name[..at])?, &name[at + 1..]),
+        }
+    }
+
+    /// The command that a client's frame calls; for a container, its subcommand.
+    #[inline]
+    pub fn resolve(&self, frame: &Frame<'_>) -> Result<&'static Entry, LookupError> {
+        resolve_in(self.called(), frame)
+    }
+
+    /// The same for what comes from a file or a primary: clients' commands are there as they were called, others as declared.
+    #[inline]
+    pub fn resolve_logged(&self, frame: &Frame<'_>) -> Result<&'static Entry, LookupError> {
+        resolve_in(self.called(), frame).or_else(|_| resolve_in(&self.by_name, frame))
+    }
+}
+
+fn rename_one(called: &mut Names, old: &[u8], new: &[u8]) -> Result<(), RenameError> {
+    let shown = |name: &[u8]| String::from_utf8_lossy(name).into_owned();
+    let entry = called.remove(&*old.to_ascii_lowercase());
+    let entry = entry.ok_or_else(|| RenameError::Unknown(shown(old)))?;
+    if new.is_empty() {
+        return Ok(());
+    }
+    let name: &'static [u8] = Vec::leak(new.to_ascii_lowercase());
+    if name.len() > LONGEST {
+        return Err(RenameError::Long(shown(new)));
+    }
+    if called.insert(name, entry).is_some() {
+        return Err(RenameError::Taken(shown(new)));
+    }
+    Ok(())
+}
+
+#[inline]
+fn look(names: &Names, name: &[u8]) -> Option<&'static Entry> {
+    let mut lower = [0u8; LONGEST];
+    let lower = lower.get_mut(..name.len())?;
+    lower.copy_from_slice(name);
+    lower.make_ascii_lowercase();
+    names.get(&*lower).copied()
+}
+
+#[inline]
+fn resolve_in(names: &Names, frame: &Frame<'_>) -> Result<&'static Entry, LookupError> {
+    let entry = look(names, frame.name()).ok_or(LookupError::Unknown)?;
+    if entry.subs.is_empty() {
+        return Ok(entry);
+    }
+    match frame.get(1) {
+        None => Ok(entry),
+        Some(sub) => match find_sub(entry, sub) {
+            Some(e) => Ok(e),
+            None => Err(LookupError::UnknownSub(entry.spec.name)),
+        },
+    }
+}
+
+fn find_sub(container: &'static Entry, name: &[u8]) -> Option<&'static Entry> {
+    container
+        .subs
+        .iter()
+        .copied()
+        .find(|e| e.short_name().as_bytes().eq_ignore_ascii_case(name))
+}
+
+/// The first element of the commands that look one up, by what the declaration calls it.
+fn element(spec: &Spec) -> Option<u8> {
+    let collection = matches!(spec.group, Group::Hash | Group::Set | Group::SortedSet);
+    let at = |args: &[Arg], names: &[&str]| match args {
+        [_, Arg { name, .. }, ..] if names.contains(name) => Some(2),
+        [
+            _,
+            Arg {
+                name,
+                args: [Arg { name: first, .. }, ..],
+                ..
+            },
+            ..,
+        ] if *name == "field_value" && names.contains(first) => Some(2),
+        _ => None,
+    };
+    let found = at(spec.args, &["field", "member"]);
+    match spec.name {
+        // Without options the score stands in between.
+        "zadd" => Some(3),
+        _ => found.filter(|_| collection && key_plan(spec) == KeyPlan::One(1)),
+    }
+}
+
+fn key_plan(spec: &Spec) -> KeyPlan {
+    if spec.flags.has(Flags::ALL_SHARDS) {
+        return KeyPlan::All;
+    }
+    if spec.flags.has(Flags::ROAM) {
+        return KeyPlan::Roam;
+    }
+    match spec.keys {
+        [] => KeyPlan::None,
+        [k] => match (k.begin, k.find) {
+            (Begin::Index(i), Find::Range { last: 0, .. }) => KeyPlan::One(i),
+            _ => KeyPlan::Specs,
+        },
+        _ => KeyPlan::Specs,
+    }
+}
+
+/// The server's own commands may look at any data (INFO, DEBUG, MEMORY), except for those that surely do not.
+pub fn wants_all(entry: &Entry) -> bool {
+    match (entry.run, entry.keys) {
+        (Run::Server(_), _) => !matches!(
+            entry.spec.name,
+            "ping" | "echo" | "time" | "select" | "publish" | "spublish" | "wait" | "waitaof" | "unwatch"
+        ),
+        (_, KeyPlan::All | KeyPlan::Roam) => true,
+        (Run::Data(_) | Run::Container, KeyPlan::None | KeyPlan::One(_) | KeyPlan::Specs) => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn commands_have_the_names_that_they_are_given() {
+        let registry = Registry::build([]);
+        let mut names = registry.by_name.clone();
+        let hidden = b"B840FC02d524045429941cc15f59e41cb7be6c52";
+        let word = |text: &[u8]| text.to_vec();
+        let lines = [
+            [word(b"flushall"), word(b"")],
+            [word(b"Keys"), word(hidden)],
+            [word(b"GET"), word(b"keys")],
+        ];
+        let lines = || lines.iter().map(|line| &line[..]);
+        assert!(
+            registry.find(b"get").is_some(),
+            "an ACL rule may name a command before"
+        );
+        registry.rename(lines()).unwrap();
+        assert_eq!(registry.rename(lines()), Err(RenameError::Late));
+        let called = |name: &[u8]| look(registry.called(), name).map(|e| e.spec.name);
+        assert_eq!(called(b"FLUSHALL"), None);
+        assert_eq!(called(hidden), Some("keys"));
+        assert_eq!(called(b"KEYS"), Some("get"));
+        assert_eq!(registry.find(b"flushall").map(|e| e.spec.name), Some("flushall"));
+        assert!(registry.offered().all(|e| e.spec.name != "flushall"));
+        rename_one(&mut names, b"get", b"").unwrap();
+        let unknown = RenameError::Unknown("get".to_owned());
+        assert_eq!(rename_one(&mut names, b"get", b"x"), Err(unknown));
+        let taken = RenameError::Taken("SET".to_owned());
+        assert_eq!(rename_one(&mut names, b"del", b"SET"), Err(taken));
+        let long = rename_one(&mut names, b"incr", &[b'x'; LONGEST + 1]);
+        assert!(matches!(long, Err(RenameError::Long(_))));
+    }
+}

@@ -1,0 +1,79 @@
+//! The replication role, as commands see it. The `replication` crate writes it.
+//!
+//! Must not know: replicas, links, sockets.
+
+mod deposed;
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
+
+use holdfast_log::ReplId;
+use rand::Rng;
+
+pub use deposed::Deposed;
+
+/// Whether this server is a primary or a replica.
+#[derive(Debug, Default)]
+pub struct Role {
+    is_replica: AtomicBool,
+    has_backlog: AtomicBool,
+    /// Whether Sentinel has announced another primary.
+    pub deposed: Deposed,
+    owner: OnceLock<Weak<dyn RoleOwner>>,
+}
+
+/// The operations of the replication layer that need its locks. GET and SET on a primary call none of them.
+pub trait RoleOwner: Send + Sync {
+    /// Returns `true` if the link to the primary is up.
+    fn is_link_up(&self) -> bool;
+    /// Appends commands that change no data to the log. Returns the new end offset, or `None` if the log must not grow.
+    fn append_message(&self, commands: &[u8]) -> Option<u64>;
+    /// Returns the replication id under which other servers know the log up to the offset `end`.
+    fn id_at(&self, end: u64) -> ReplId;
+    /// Called when the data has been loaded.
+    fn load_finished(&self);
+}
+
+impl Role {
+    /// Returns `true` on a replica. The answer cannot change while the caller holds a shard.
+    #[inline]
+    pub fn is_replica(&self) -> bool {
+        self.is_replica.load(Ordering::Acquire)
+    }
+
+    /// Changes the role. The caller holds all shards.
+    pub fn set_replica(&self, on: bool) {
+        self.is_replica.store(on, Ordering::Release);
+    }
+
+    /// Returns `true` if the log keeps a backlog for replicas.
+    pub fn has_backlog(&self) -> bool {
+        self.has_backlog.load(Ordering::Relaxed)
+    }
+
+    /// Records whether the log keeps a backlog for replicas.
+    pub fn set_backlog(&self, on: bool) {
+        self.has_backlog.store(on, Ordering::Relaxed);
+    }
+
+    /// Returns the replication layer, or `None` if the engine runs without one.
+    pub fn owner(&self) -> Option<Arc<dyn RoleOwner>> {
+        self.owner.get()?.upgrade()
+    }
+
+    /// Registers the replication layer.
+    ///
+    /// # Panics
+    /// Panics on a second call.
+    pub fn set_owner(&self, owner: Weak<dyn RoleOwner>) {
+        assert!(
+            self.owner.set(owner).is_ok(),
+            "an engine has one replication layer"
+        );
+    }
+}
+
+/// A random id.
+pub fn new_id() -> ReplId {
+    ReplId::new(rand::rng().random())
+}

@@ -1,0 +1,161 @@
+//! A primary that Sentinel has replaced refuses writes, before Sentinel makes it a replica.
+//!
+//! After a failover Sentinel leaves the old primary as it is for eight seconds, if it is alive. What clients write there is lost. But
+//! sentinels publish the primary's address on every server each two seconds, with a configuration epoch that grows with each
+//! failover. So this server learns that another one has taken its place.
+//!
+//! A message counts only if its sender may also make this server a replica (REPLICAOF). So a forged message gives nobody a power that
+//! the sender does not have. It must also name the same primary that a sentinel has called this server before.
+//!
+//! Must not know: commands, how writes are refused.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::{AtomicI64, Ordering};
+
+use holdfast_resp::parse_i64;
+use parking_lot::Mutex;
+
+/// Time in ms for which a message refuses writes: five intervals of the sentinels' messages. Without a further message this server
+/// takes writes again, because no sentinel is there to make it a replica.
+const REFUSED_MS: i64 = 10_000;
+/// Names of primaries that are remembered: sentinels of different operators may watch one server.
+const MAX_NAMES: usize = 16;
+
+/// What a sentinel says of a primary.
+#[derive(Debug, PartialEq, Eq)]
+struct Hello<'m> {
+    /// The name that the sentinels have for the primary.
+    name: &'m [u8],
+    address: SocketAddr,
+    /// Grows with each failover.
+    epoch: i64,
+}
+
+impl<'m> Hello<'m> {
+    /// Reads `ip,port,runid,current_epoch,name,ip,port,epoch`: first the sentinel, then the primary. `None` if the message is
+    /// another one, or names the primary by a host name.
+    fn parse(message: &'m [u8]) -> Option<Self> {
+        let mut fields = message.split(|byte| *byte == b',').skip(4);
+        let (name, ip) = (fields.next()?, fields.next()?);
+        let port = u16::try_from(parse_i64(fields.next()?)?).ok()?;
+        let epoch = parse_i64(fields.next()?)?;
+        let ip: IpAddr = std::str::from_utf8(ip).ok()?.parse().ok()?;
+        let is_whole = fields.next().is_none();
+        is_whole.then_some(Self {
+            name,
+            address: SocketAddr::new(ip, port),
+            epoch,
+        })
+    }
+}
+
+/// What sentinels have said of this server.
+#[derive(Debug, Default)]
+pub struct Deposed {
+    /// The newest configuration epoch in which this server was the primary of a name.
+    primary_in: Mutex<BTreeMap<Box<[u8]>, i64>>,
+    /// Unix ms until which writes are refused.
+    until_ms: AtomicI64,
+}
+
+impl Deposed {
+    /// Takes a message that was published on `own`, the address at which the sentinel reaches this server, a primary. Returns the
+    /// address of the new primary if the message is the first that names one.
+    pub fn hear(&self, own: SocketAddr, message: &[u8], now_ms: i64) -> Option<SocketAddr> {
+        let hello = Hello::parse(message)?;
+        let own = SocketAddr::new(own.ip().to_canonical(), own.port());
+        let mut primary_in = self.primary_in.lock();
+        if hello.address == own {
+            let is_known = primary_in.contains_key(hello.name);
+            if is_known || primary_in.len() < MAX_NAMES {
+                let newest = primary_in.entry(hello.name.into()).or_insert(hello.epoch);
+                if hello.epoch > *newest {
+                    *newest = hello.epoch;
+                    self.until_ms.store(0, Ordering::Relaxed);
+                }
+            }
+            return None;
+        }
+        if primary_in
+            .get(hello.name)
+            .is_none_or(|epoch| hello.epoch <= *epoch)
+        {
+            return None;
+        }
+        let until = self.until_ms.swap(now_ms + REFUSED_MS, Ordering::Relaxed);
+        (until <= now_ms).then_some(hello.address)
+    }
+
+    /// Whether writes are refused.
+    pub fn refuses(&self, now_ms: i64) -> bool {
+        now_ms < self.until_ms.load(Ordering::Relaxed)
+    }
+
+    /// An operator or a sentinel has given this server a role: what was said before does not count.
+    pub fn forget(&self) {
+        self.primary_in.lock().clear();
+        self.until_ms.store(0, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const OWN: &str = "127.0.0.1:7000";
+
+    fn hear(deposed: &Deposed, name: &str, primary: &str, epoch: u32, now_ms: i64) -> Option<SocketAddr> {
+        let primary = primary.replace(':', ",");
+        let message = format!("127.0.0.1,26379,{},9,{name},{primary},{epoch}", "a".repeat(40));
+        deposed.hear(OWN.parse().unwrap(), message.as_bytes(), now_ms)
+    }
+
+    #[test]
+    fn a_newer_epoch_with_another_primary_refuses_writes_for_a_while() {
+        let deposed = Deposed::default();
+        assert_eq!(
+            hear(&deposed, "m", "127.0.0.1:7001", 5, 0),
+            None,
+            "never was the primary"
+        );
+        hear(&deposed, "m", OWN, 5, 0);
+        assert_eq!(
+            hear(&deposed, "m", "127.0.0.1:7001", 5, 0),
+            None,
+            "not a newer epoch"
+        );
+        assert_eq!(
+            hear(&deposed, "n", "127.0.0.1:7001", 6, 0),
+            None,
+            "another primary"
+        );
+        assert!(!deposed.refuses(0));
+        let new = Some("127.0.0.1:7001".parse().unwrap());
+        assert_eq!(hear(&deposed, "m", "127.0.0.1:7001", 6, 1000), new);
+        assert_eq!(
+            hear(&deposed, "m", "127.0.0.1:7001", 6, 3000),
+            None,
+            "it is known"
+        );
+        assert!(deposed.refuses(12_999) && !deposed.refuses(13_000));
+        // A sentinel that has not heard of the failover yet changes nothing, one that knows of a newer one does.
+        hear(&deposed, "m", OWN, 5, 3000);
+        assert!(deposed.refuses(3000));
+        hear(&deposed, "m", OWN, 7, 3000);
+        assert!(!deposed.refuses(3000));
+    }
+
+    #[test]
+    fn other_messages_are_no_word_on_the_primary() {
+        for message in [
+            "",
+            "a,b",
+            "1,2,3,4,m,host,7001,6",
+            "1,2,3,4,m,127.0.0.1,70000,6",
+            "1,2,3,4,m,127.0.0.1,7001,6,7",
+        ] {
+            assert_eq!(Hello::parse(message.as_bytes()), None, "{message}");
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! Decides whether blocked clients and subscribers of shard channels may stay on this node.
+
+use std::sync::atomic::Ordering;
+
+use holdfast_commands::spec::Flags;
+use holdfast_consensus::state::{Route, View};
+use holdfast_storage::slot::key_slot;
+
+use super::endpoint;
+use crate::Engine;
+use crate::blocking::Waiter;
+use crate::client::flag;
+
+/// What a client that waits for keys is told in place of its command's reply: another node has them now, or nobody
+/// serves them. None: it may be served here.
+pub fn elsewhere(engine: &Engine, waiter: &Waiter) -> Option<String> {
+    let cluster = engine.routing.get()?;
+    let view = cluster.view();
+    let is_ok = cluster.is_ok(&engine.config, &view);
+    redirection(engine, &view, is_ok, waiter)
+}
+
+/// Whether a client goes on waiting though there is something for it: its command writes, and its slot is being handed over.
+/// What it took would be logged behind what the new owner gets. Its key's shard is locked. [`cron`] has it served later.
+pub fn holds_back(engine: &Engine, waiter: &Waiter) -> bool {
+    let (Some(cluster), Some(key)) = (engine.routing.get(), waiter.first_key()) else {
+        return false;
+    };
+    let is_handed_over = || cluster.is_sealed() || cluster.handoff.holds(key_slot(key));
+    let waits = waiter.entry.is(Flags::WRITE) && is_handed_over();
+    if waits {
+        cluster.passed_over.store(true, Ordering::Release);
+    }
+    waits
+}
+
+/// Returns the error for a blocked client that this node cannot serve under `view`. `is_ok` is the cluster state.
+pub fn redirection(engine: &Engine, view: &View, is_ok: bool, waiter: &Waiter) -> Option<String> {
+    let slot = key_slot(waiter.first_key()?);
+    if !is_ok {
+        return Some("CLUSTERDOWN The cluster is down".into());
+    }
+    let moved = |node| {
+        let preferred = endpoint::preferred(&engine.config);
+        let address = endpoint::address(node, preferred, waiter.client.has_flag(flag::TLS));
+        Some(format!("MOVED {slot} {address}"))
+    };
+    let only_reads = waiter.client.has_flag(flag::READONLY) && !waiter.entry.is(Flags::WRITE);
+    match view.route(slot) {
+        Route::Mine { .. } if view.is_primary() || only_reads => None,
+        Route::Mine { .. } => {
+            let primary = view
+                .my_shard()
+                .and_then(|shard| view.state.nodes.get(&shard.primary))?;
+            moved(primary)
+        }
+        Route::Elsewhere { importing: true, .. } => None,
+        Route::Elsewhere { primary, .. } => moved(primary),
+        Route::Unassigned { importing: true } => None,
+        Route::Unassigned { importing: false } => Some("CLUSTERDOWN Hash slot not served".into()),
+    }
+}
+
+/// The channels among these that are another shard's.
+pub fn foreign_channels<'c>(
+    engine: &Engine,
+    channels: impl Iterator<Item = &'c Box<[u8]>>,
+) -> Vec<Box<[u8]>> {
+    let Some(cluster) = engine.routing.get() else {
+        return Vec::new();
+    };
+    let view = cluster.view();
+    channels
+        .filter(|channel| !has(&view, key_slot(channel)))
+        .cloned()
+        .collect()
+}
+
+/// Whether this node's shard has the slot.
+pub fn has(view: &View, slot: u16) -> bool {
+    matches!(view.route(slot), Route::Mine { .. })
+}

@@ -1,0 +1,357 @@
+//! What a running script asks for, answered by the server: the same way for its commands as for anybody's, with the
+//! script's own checks in front.
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use holdfast_commands::args::Args;
+use holdfast_commands::key_positions::needs_all_shards;
+use holdfast_commands::spec::Flags;
+use holdfast_config::Param;
+use holdfast_resp::{Frame, Proto};
+use holdfast_scripting::{Called, Host, LogLevel, Tick};
+use holdfast_storage::keyspace::{Extender, KeyHash, Locked, ShardSet};
+
+use super::busy::{Kind, Running};
+use crate::admission::{Denial, Moment, Requester, ScriptState, admit};
+use crate::client::flag;
+use crate::execute::{self, Caller};
+use crate::registry::{Entry, KeyPlan, Registry, Run, wants_all};
+use crate::routing::check;
+use crate::session::Session;
+use crate::worker::Worker;
+use crate::{acl, memory};
+
+/// One run on locked shards.
+pub(super) struct ScriptHost<'a, 'k> {
+    pub(super) session: &'a mut Session,
+    pub(super) w: &'a mut Worker,
+    pub(super) locked: &'a mut Locked<'k>,
+    pub(super) rules: Rules<'a>,
+    pub(super) seen: Seen,
+    pub(super) state: ScriptState,
+    /// Noted once the run has lasted a while.
+    pub(super) running: Option<Arc<Running>>,
+}
+
+/// What the run may do.
+pub(super) struct Rules<'a> {
+    pub(super) kind: Kind,
+    pub(super) name: &'a str,
+    /// The command that runs the script.
+    pub(super) command: Frame<'a>,
+    /// Shards of the keys that it has declared.
+    pub(super) declared: &'a ShardSet,
+    pub(super) beyond: Beyond<'a, 'a>,
+    /// Bytes that the Lua state may use until the run has written.
+    pub(super) memory_limit: usize,
+}
+
+/// What becomes of a run that needs a shard which is not locked.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Beyond<'e, 'k> {
+    /// All are locked.
+    Nothing,
+    /// It starts over with all shards while it has no effect yet. Later it takes the others, with the right to do so; a script of
+    /// which its source tells that it keeps to its keys, or that does not write, has none and needs none.
+    StartOver(Option<&'e Extender<'k>>),
+}
+
+/// What the run has done.
+#[derive(Debug, Default)]
+pub(super) struct Seen {
+    /// Somebody was told something: a message, a line of the log.
+    pub(super) told: bool,
+    /// It touched a shard that it has not declared.
+    pub(super) strayed: bool,
+    /// It was aborted and has to run again.
+    pub(super) starts_over: bool,
+}
+
+/// Why a command does not run.
+enum Refusal {
+    Error(String),
+    Stop,
+}
+
+impl From<Denial> for Refusal {
+    fn from(denial: Denial) -> Self {
+        Self::Error(denial.into_text())
+    }
+}
+
+impl From<&str> for Refusal {
+    fn from(text: &str) -> Self {
+        Self::Error(text.to_owned())
+    }
+}
+
+impl ScriptHost<'_, '_> {
+    /// Runs a command; its reply is in the worker's buffer.
+    fn run(&mut self, frame: Frame<'_>) -> Result<(), Refusal> {
+        let entry = Registry::get()
+            .resolve(&frame)
+            .map_err(|_| "ERR Unknown Redis command called from script")?;
+        admit(
+            Moment::BeforeLock,
+            Requester::ScriptCall(self.session, &mut self.state),
+            self.w,
+            entry,
+            &frame,
+        )?;
+        let args = Args::new(frame);
+        match entry.run {
+            Run::Data(handler) => {
+                let known = self.reach(entry, &frame)?;
+                self.admit_locked(entry, &frame)?;
+                self.note_write(entry)?;
+                let caller = Caller {
+                    db: self.session.db,
+                    may_block: false,
+                    no_touch: self.session.client.has_flag(flag::NO_TOUCH),
+                    known,
+                };
+                self.w.counters.commands += 1;
+                execute::run_locked(self.w, &caller, entry, handler, args, self.locked);
+            }
+            Run::Server(handler) => {
+                if wants_all(entry) {
+                    self.reach_all()?;
+                }
+                self.admit_locked(entry, &frame)?;
+                self.note_write(entry)?;
+                self.seen.told |= !matches!(entry.spec.name, "ping" | "echo" | "select" | "time");
+                self.w.counters.commands += 1;
+                self.session
+                    .run_server(entry, handler, args, self.w, Some(&mut *self.locked));
+            }
+            Run::Container => return Err("ERR Unknown Redis command called from script".into()),
+        }
+        Ok(())
+    }
+
+    fn admit_locked(&mut self, entry: &'static Entry, frame: &Frame<'_>) -> Result<(), Denial> {
+        let requester = Requester::ScriptCall(self.session, &mut self.state);
+        admit(Moment::Locked(self.locked), requester, self.w, entry, frame)
+    }
+
+    /// Notes a write before it happens. A run that somebody wants to end is not let begin to write: it could then not be
+    /// ended any more.
+    fn note_write(&mut self, entry: &Entry) -> Result<(), Refusal> {
+        if !entry.is(Flags::WRITE) {
+            return Ok(());
+        }
+        if let Some(running) = &self.running {
+            if running.is_killed() && !self.state.wrote {
+                return Err(Refusal::Stop);
+            }
+            running.wrote.store(true, Ordering::Release);
+        }
+        self.state.wrote = true;
+        Ok(())
+    }
+
+    /// Makes sure that the shards of a command's keys are locked. The hash of its only key.
+    fn reach(&mut self, entry: &Entry, frame: &Frame<'_>) -> Result<Option<(u8, KeyHash)>, Refusal> {
+        let keyspace = self.locked.keyspace();
+        match entry.keys {
+            KeyPlan::None => Ok(None),
+            KeyPlan::One(i) => {
+                let Some(key) = frame.get(i as usize) else {
+                    return Ok(None);
+                };
+                let hash = keyspace.hash(key);
+                self.reach_shard(keyspace.shard_of(hash.slot))?;
+                Ok(Some((i, hash)))
+            }
+            KeyPlan::All | KeyPlan::Roam => self.reach_all().map(|()| None),
+            KeyPlan::Specs => {
+                if needs_all_shards(entry.spec, frame) {
+                    return self.reach_all().map(|()| None);
+                }
+                match execute::shards_of(keyspace, entry, frame) {
+                    ShardSet::All => self.reach_all()?,
+                    ShardSet::Some(shards) => {
+                        for shard in shards {
+                            self.reach_shard(shard)?;
+                        }
+                    }
+                }
+                Ok(None)
+            }
+        }
+    }
+
+    fn reach_shard(&mut self, shard: u16) -> Result<(), Refusal> {
+        let declared = match self.rules.declared {
+            ShardSet::All => true,
+            ShardSet::Some(shards) => shards.binary_search(&shard).is_ok(),
+        };
+        self.seen.strayed |= !declared;
+        if self.locked.holds(shard) {
+            return Ok(());
+        }
+        self.take_all()
+    }
+
+    fn reach_all(&mut self) -> Result<(), Refusal> {
+        self.seen.strayed = true;
+        if self.locked.holds_all() {
+            return Ok(());
+        }
+        self.take_all()
+    }
+
+    /// Gets all shards for a script that had promised to need a few only.
+    #[cold]
+    fn take_all(&mut self) -> Result<(), Refusal> {
+        let Beyond::StartOver(extender) = self.rules.beyond else {
+            return Ok(());
+        };
+        // What a script that does not write has told may be told twice.
+        if !self.state.wrote && (!self.seen.told || !self.state.may_write) {
+            self.seen.starts_over = true;
+            return Err(Refusal::Stop);
+        }
+        let Some(extender) = extender else {
+            debug_assert!(false, "its source told that it keeps to its keys");
+            return Err(
+                "ERR The script uses a key that it did not declare. Pass the names of all keys as KEYS."
+                    .into(),
+            );
+        };
+        self.locked.extend_to_all(extender);
+        if !self.state.wrote {
+            check::let_in(self.w); // it may have held none until now
+        }
+        Ok(())
+    }
+
+    fn error(&mut self, text: &str) {
+        self.w.reply.error(text);
+        self.w.count_error(text.as_bytes());
+    }
+}
+
+impl Host for ScriptHost<'_, '_> {
+    fn call(&mut self, argv: Frame<'_>, proto: Proto) -> Called<'_> {
+        self.w.reply.clear();
+        self.w.reply.set_proto(proto);
+        match self.run(argv) {
+            Ok(()) => {}
+            Err(Refusal::Error(text)) => self.error(&text),
+            Err(Refusal::Stop) => return Called::Stop,
+        }
+        Called::Reply(self.w.reply.as_bytes())
+    }
+
+    fn memory_limit(&self) -> Option<usize> {
+        // An error for want of memory would leave half of what it writes.
+        let is_limited = self.state.wrote && self.rules.memory_limit != 0;
+        is_limited.then(|| self.rules.memory_limit.max(memory_after_write()))
+    }
+
+    fn may_call(&mut self, argv: Frame<'_>) -> Option<bool> {
+        let entry = Registry::get().resolve(&argv).ok()?;
+        Some(acl::allows(self.session, entry, &argv))
+    }
+
+    fn log(&mut self, level: LogLevel, text: &[u8]) {
+        self.seen.told = true;
+        log_line(level, text);
+    }
+
+    fn set_repl(&mut self, bits: u8) {
+        self.w.unlogged = bits == 0;
+    }
+
+    fn tick(&mut self) -> Tick {
+        let engine = Arc::clone(&self.w.engine);
+        let (rules, row, wrote) = (&self.rules, self.w.id, self.state.wrote);
+        let running = self.running.get_or_insert_with(|| {
+            let command = rules.command.iter().map(Box::from).collect();
+            engine
+                .scripts
+                .busy
+                .enter(rules.kind, rules.name.to_owned(), command, row, wrote)
+        });
+        if running.is_killed() && !wrote {
+            tracing::info!("Lua script killed by user with SCRIPT KILL.");
+            return Tick::Stop;
+        }
+        let threshold = engine.config.int(Param::BusyReplyThreshold).max(0) as u64;
+        engine.scripts.busy.note_slow(running, threshold);
+        let has_had_time = || engine.shutdown_elapsed().is_none_or(|time| time > LAST_RUN);
+        if engine.shutdown.is_cancelled() {
+            if wrote && !running.is_slow() && !has_had_time() {
+                return Tick::Continue;
+            }
+            if wrote && let Some(transaction) = &mut self.w.transaction {
+                tracing::warn!(
+                    "The server ends while a script runs that has written. Nothing of it is logged."
+                );
+                transaction.is_void = true;
+            }
+            return Tick::Stop;
+        }
+        // The save before the end waits for the keys of this run. With a log that is not needed: see `watchdog`.
+        let keeps_from_saving = !wrote || !engine.gate.waits_for(crate::gate::Source::AppendOnlyFile);
+        if engine.shutdown_elapsed().is_some() && keeps_from_saving && has_had_time() {
+            tracing::warn!("A script is ended, as the server is to end. What it has written so far is kept.");
+            return Tick::Stop;
+        }
+        Tick::Continue
+    }
+}
+
+impl Drop for ScriptHost<'_, '_> {
+    fn drop(&mut self) {
+        if let Some(running) = &self.running {
+            self.w.engine.scripts.busy.leave(running);
+        }
+    }
+}
+
+/// Time that a script gets when the server is to end.
+const LAST_RUN: Duration = Duration::from_secs(5);
+
+/// Bytes that the Lua state of a run may use once the run has written: half of the memory there is. Beyond that the system would
+/// soon end the server.
+fn memory_after_write() -> usize {
+    static HALF: OnceLock<usize> = OnceLock::new();
+    *HALF.get_or_init(|| (memory::available_at_most() / 2) as usize)
+}
+
+fn log_line(level: LogLevel, text: &[u8]) {
+    let text = String::from_utf8_lossy(text);
+    match level {
+        LogLevel::Debug => tracing::trace!("{text}"),
+        LogLevel::Verbose => tracing::debug!("{text}"),
+        LogLevel::Notice => tracing::info!("{text}"),
+        LogLevel::Warning => tracing::warn!("{text}"),
+    }
+}
+
+/// The host of a library that is being loaded: it may write to the log, on the thread that was asked to load it.
+pub(super) struct LoadingHost {
+    pub(super) quiet: bool,
+}
+
+impl Host for LoadingHost {
+    fn call(&mut self, _: Frame<'_>, _: Proto) -> Called<'_> {
+        Called::Stop
+    }
+    fn may_call(&mut self, _: Frame<'_>) -> Option<bool> {
+        None
+    }
+    fn log(&mut self, level: LogLevel, text: &[u8]) {
+        if !self.quiet {
+            log_line(level, text);
+        }
+    }
+    fn set_repl(&mut self, _: u8) {}
+    fn tick(&mut self) -> Tick {
+        Tick::Continue
+    }
+}

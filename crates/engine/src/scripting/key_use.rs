@@ -1,0 +1,50 @@
+//! Which arguments of a command are keys, told by its name alone.
+
+use holdfast_commands::spec::{Begin, Find, Flags};
+use holdfast_resp::OwnedFrame;
+use holdfast_scripting::{KeyArgs, uses_only_its_keys};
+
+use super::Learned;
+use crate::registry::{KeyPlan, Registry, Run, wants_all};
+
+/// What the source of a script tells about its keys.
+pub(super) fn learn(source: &[u8]) -> Learned {
+    if uses_only_its_keys(source, &keys_of) {
+        Learned::certain()
+    } else {
+        Learned::default()
+    }
+}
+
+/// None: it needs more than its name to tell, or the command needs all shards.
+pub fn keys_of(name: &[u8]) -> Option<Vec<KeyArgs>> {
+    let call = OwnedFrame::from_args([name]);
+    let entry = Registry::get().resolve(&call.frame()?).ok()?;
+    if !entry.subs.is_empty() {
+        return None; // its subcommands have keys
+    }
+    let needs_all = match entry.run {
+        Run::Data(_) => matches!(entry.keys, KeyPlan::All | KeyPlan::Roam) || entry.is(Flags::ALL_SHARDS),
+        Run::Server(_) => wants_all(entry),
+        Run::Container => true,
+    };
+    if needs_all {
+        return None;
+    }
+    let ranges = entry.spec.keys.iter().map(|spec| match (spec.begin, spec.find) {
+        (
+            Begin::Index(first),
+            Find::Range {
+                last,
+                step,
+                limit: 0 | 1,
+            },
+        ) => Some(KeyArgs {
+            first: first.into(),
+            last: usize::try_from(last).ok().map(|last| usize::from(first) + last),
+            step: step.into(),
+        }),
+        _ => None,
+    });
+    ranges.collect()
+}

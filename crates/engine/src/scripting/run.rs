@@ -1,0 +1,310 @@
+//! One run of a script or function: which shards it locks, what becomes of its effects, its reply.
+//!
+//! ```text
+//! certain     the shards of its keys: its source tells that it uses no others (key_use)
+//! unknown     all shards; kept to its keys -> declared, else undeclared
+//! declared    the shards of its keys, beside commands and certain scripts, but one such script at a time (Extender).
+//!             Touches another: nothing written yet -> aborted, undeclared, again with all shards
+//!                              else                -> takes all the others (Locked::extend_to_all)
+//! undeclared  all shards
+//! ```
+//!
+//! A run that has written is never ended from outside, unless the server ends.
+
+use std::sync::Arc;
+
+use holdfast_config::Param;
+use holdfast_resp::Frame;
+use holdfast_scripting::{Answer, Host, LoadError, Registered, ScriptError, ScriptFlags, Vm, library_header};
+use holdfast_storage::keyspace::{Locked, ShardSet};
+
+use super::Learned;
+use super::busy::Kind;
+use super::host::{Beyond, LoadingHost, Rules, ScriptHost, Seen};
+use super::libraries::{Function, Library};
+use super::local::Local;
+use crate::admission::{Denial, Moment, Requester, ScriptState, admit};
+use crate::routing::check;
+use crate::session::{Flow, ServerError, ServerRequest, ServerResult};
+use crate::worker::Transaction;
+use crate::{Engine, execute};
+
+/// What is to run.
+pub struct Job<'j> {
+    /// Script or function.
+    pub kind: Kind,
+    /// Digest or name, for errors.
+    pub name: &'j str,
+    /// What it says about itself.
+    pub flags: ScriptFlags,
+    /// Called by a command that must not write.
+    pub read_only: bool,
+    /// Whether it keeps to its keys.
+    pub learned: &'j Learned,
+    /// The command that runs it.
+    pub command: Frame<'j>,
+    /// Number of keys, which begin at argument 3.
+    pub keys: usize,
+}
+
+/// Index of the first key in EVAL, FCALL and their kin.
+const FIRST_KEY: usize = 3;
+
+impl<'j> Job<'j> {
+    /// The arguments that are keys.
+    pub fn keys(&self) -> impl Iterator<Item = &'j [u8]> + use<'j> {
+        self.command.iter().skip(FIRST_KEY).take(self.keys)
+    }
+
+    /// The others.
+    pub fn argv(&self) -> impl Iterator<Item = &'j [u8]> + use<'j> {
+        self.command.iter().skip(FIRST_KEY + self.keys)
+    }
+
+    fn declared(&self, keyspace: &holdfast_storage::keyspace::Keyspace) -> ShardSet {
+        let mut set = ShardSet::none();
+        for key in self.keys() {
+            set.add(keyspace.shard_of(keyspace.hash(key).slot));
+        }
+        set
+    }
+}
+
+/// Runs a job and writes its reply. `invoke` runs it in the Lua state.
+///
+/// # Errors
+/// It failed, or could not run.
+pub fn run(
+    call: &mut ServerRequest<'_, '_>,
+    local: &mut Local,
+    job: &Job<'_>,
+    invoke: impl Fn(&Vm, &mut dyn Host, usize) -> Result<Answer, ScriptError>,
+) -> ServerResult {
+    let engine = Arc::clone(&call.session.engine);
+    let mut state = ScriptState {
+        flags: job.flags,
+        may_write: !job.read_only && !job.flags.has(ScriptFlags::NO_WRITES),
+        in_exec: call.locked.is_some(),
+        is_restricted: false,
+        out_of_memory: false,
+        wrote: false,
+        slot: job.keys().next().map(|key| engine.keyspace.hash(key).slot),
+    };
+    let refused = |denial: Denial| ServerError(denial.into_text());
+    let requester = Requester::Script(call.session, &mut state);
+    admit(Moment::BeforeLock, requester, call.w, call.entry, &job.command).map_err(refused)?;
+    let initial_state = state;
+    let declared = job.declared(&engine.keyspace);
+    let limit = engine.config.int(Param::LuaMemoryLimit).max(0) as usize;
+
+    let mut once = |call: &mut ServerRequest<'_, '_>, locked: &mut Locked<'_>, beyond: Beyond<'_, '_>| {
+        let db = call.session.db;
+        call.session.login.pin(true);
+        let mut host = ScriptHost {
+            rules: Rules {
+                kind: job.kind,
+                name: job.name,
+                command: job.command,
+                declared: &declared,
+                beyond,
+                memory_limit: limit,
+            },
+            state: ScriptState {
+                is_restricted: !call.session.is_unrestricted(),
+                ..initial_state
+            },
+            session: call.session,
+            w: call.w,
+            locked,
+            seen: Seen::default(),
+            running: None,
+        };
+        std::mem::swap(&mut host.w.reply, &mut local.reply);
+        let result = invoke(&local.vm, &mut host, limit);
+        std::mem::swap(&mut host.w.reply, &mut local.reply);
+        let (seen, wrote) = (std::mem::take(&mut host.seen), host.state.wrote);
+        drop(host);
+        call.w.unlogged = false;
+        call.w.propagation.clear();
+        call.session.login.pin(false);
+        call.session.select(db);
+        (result, seen, wrote)
+    };
+    let result = match call.locked.take() {
+        Some(locked) => {
+            let (result, seen, _) = once(call, locked, Beyond::Nothing);
+            if result.is_ok() || seen.strayed {
+                job.learned.note(!seen.strayed);
+            }
+            call.locked = Some(locked);
+            result
+        }
+        None => loop {
+            let few = job.learned.is_declared();
+            let set = if few { &declared } else { &ShardSet::All };
+            let busy = &engine.scripts.busy;
+            // Before the first shard: a run that has written must be able to take all of them.
+            let mut extender = None;
+            if few && state.may_write && !job.learned.is_certain() {
+                extender = engine.keyspace.extender_unless(&busy.flag);
+                if extender.is_none() {
+                    return Err(ServerError::new(busy.text_now()));
+                }
+            }
+            let Some(mut locked) = engine.keyspace.lock_unless(set, &busy.flag) else {
+                return Err(ServerError::new(busy.text_now()));
+            };
+            let beyond = match few {
+                true => Beyond::StartOver(extender.as_ref()),
+                false => Beyond::Nothing,
+            };
+            let requester = Requester::Script(call.session, &mut state);
+            match admit(
+                Moment::Locked(&locked),
+                requester,
+                call.w,
+                call.entry,
+                &job.command,
+            ) {
+                Ok(()) => {}
+                Err(denial) if denial.is_wait() => return Ok(Flow::Paused(job.command.to_owned())),
+                Err(denial) => return Err(refused(denial)),
+            }
+            check::let_in(call.w);
+            // The script has one time. It may have waited for its keys.
+            call.w.read_clocks();
+            call.w.transaction = Some(Transaction::default());
+            let (result, seen, wrote) = once(call, &mut locked, beyond);
+            execute::end_transaction(call.w, &mut locked);
+            let has_keys = wrote || job.keys().next().is_some();
+            let confirmed = match has_keys {
+                true => admit(
+                    Moment::Done { wrote },
+                    Requester::Any,
+                    call.w,
+                    call.entry,
+                    &job.command,
+                ),
+                false => Ok(()),
+            };
+            drop(locked);
+            if seen.strayed || job.learned.is_unknown() && result.is_ok() {
+                job.learned.note(!seen.strayed);
+            }
+            confirmed.map_err(refused)?;
+            if !seen.starts_over {
+                break result;
+            }
+        },
+    };
+    let answered = answer(call, local, job, result);
+    engine.scripts.busy.end_silent(call.w.id);
+    answered
+}
+
+fn answer(
+    call: &mut ServerRequest<'_, '_>,
+    local: &Local,
+    job: &Job<'_>,
+    result: Result<Answer, ScriptError>,
+) -> ServerResult {
+    let error = match result {
+        Ok(answer) => {
+            let begin = call.w.reply.len();
+            let counted = local.vm.is_counted(&answer);
+            let most = call.session.engine.reply_limit(&call.session.client);
+            local.vm.write(answer, &mut call.w.reply, most);
+            let reply = &call.w.reply.as_bytes()[begin..];
+            if let Some(text) = reply.strip_prefix(b"-")
+                && !counted
+            {
+                let text = text.to_vec();
+                call.w.count_error(&text);
+            }
+            return Ok(Flow::Continue);
+        }
+        Err(error) => error,
+    };
+    let mut text = error.text;
+    text.extend_from_slice(format!(" script: {}", job.name).as_bytes());
+    if let Some((source, line)) = error.place {
+        text.extend_from_slice(format!(", on {source}:{line}.").as_bytes());
+    }
+    match String::from_utf8(text) {
+        Ok(text) if !error.counted => Err(ServerError(text)),
+        text => {
+            let text = text.map_or_else(std::string::FromUtf8Error::into_bytes, String::into_bytes);
+            call.w.reply.error_bytes(&text);
+            if !error.counted {
+                call.w.count_error(&text);
+            }
+            Ok(Flow::Continue)
+        }
+    }
+}
+
+/// Brings this thread's functions up to the libraries that there are.
+pub fn refresh(engine: &Engine, local: &mut Local) {
+    if local.vm.functions_version == engine.scripts.libraries.version() {
+        return;
+    }
+    let set = engine.scripts.libraries.get();
+    local.vm.clear_functions();
+    for library in set.iter() {
+        match load(engine, local, &library.code, true) {
+            Ok(functions) => local.vm.add_functions(functions),
+            Err(error) => tracing::warn!(
+                library = %String::from_utf8_lossy(&library.name),
+                %error,
+                "a library cannot be loaded on this thread"
+            ),
+        }
+    }
+    local.vm.functions_version = set.version;
+    local.libraries = set;
+}
+
+/// Runs a library's code on this thread.
+///
+/// # Errors
+/// As [`LoadError`] says.
+pub fn load(engine: &Engine, local: &Local, code: &[u8], quiet: bool) -> Result<Vec<Registered>, LoadError> {
+    let limit = engine.config.int(Param::LuaMemoryLimit).max(0) as usize;
+    let header = library_header(code).map_err(|e| LoadError::Compile(e.to_string()))?;
+    local
+        .vm
+        .load_library(header.body, limit, &mut LoadingHost { quiet })
+}
+
+/// Runs a library's code to see which functions it has.
+///
+/// # Errors
+/// It is no library.
+pub fn read_library(engine: &Engine, code: &[u8]) -> Result<Library, ServerError> {
+    let name = library_header(code)
+        .map_err(|e| ServerError(format!("ERR {e}")))?
+        .name
+        .to_vec();
+    let local = Local::take(&engine.scripts).map_err(ServerError)?;
+    let registered = load(engine, &local, code, false);
+    local.give_back();
+    let function = |Registered {
+                        name,
+                        description,
+                        flags,
+                        ..
+                    }: Registered| {
+        Arc::new(Function {
+            name,
+            description,
+            flags,
+            learned: Learned::default(),
+        })
+    };
+    let registered = registered.map_err(|e| ServerError(format!("ERR {e}")))?;
+    Ok(Library {
+        name,
+        code: code.to_vec(),
+        functions: registered.into_iter().map(function).collect(),
+    })
+}

@@ -1,0 +1,99 @@
+//! Commands that came together: their keys are asked for from memory before the first of them runs.
+//!
+//! Must not know: what may run.
+
+use holdfast_resp::{DecodeScratch, Frame};
+use smallvec::SmallVec;
+
+use super::{Flow, Plan, Session};
+use crate::registry::{Entry, KeyPlan, Registry};
+use crate::worker::Worker;
+
+/// Commands that are looked at before the first of them runs.
+pub(super) const LOOK_AHEAD: usize = 32;
+
+impl Session {
+    /// Executes commands that lie ready in `input`. Their keys are hashed and asked for from memory before the first of
+    /// them runs, so that waiting for one does not stop the others: with 100,000 keys the look-ups took 42 % of the time of
+    /// a SET at pipeline 64 without this.
+    pub(super) fn execute_batch(
+        &mut self,
+        input: &mut &[u8],
+        scratch: &DecodeScratch,
+        count: usize,
+        w: &mut Worker,
+        reply_budget: usize,
+    ) -> Flow {
+        let whole = *input;
+        let keyspace = &self.engine.keyspace;
+        let mut plans: SmallVec<[Plan; LOOK_AHEAD]> = SmallVec::new();
+        // Not for a single command, which would only wait here, nor again for a key that is named in a row.
+        let mut asked = None;
+        for i in 0..count {
+            let frame = scratch.frame(whole, i).0;
+            let found = Registry::get().resolve(&frame);
+            let hash = match found {
+                Ok(Entry {
+                    keys: KeyPlan::One(at),
+                    ..
+                }) => frame.get(*at as usize).map(|key| keyspace.hash(key)),
+                Ok(_) | Err(_) => None,
+            };
+            if let Some(hash) = hash
+                && count > 1
+                && asked.replace(hash) != Some(hash)
+            {
+                keyspace.prefetch_bucket(self.db, hash);
+            }
+            plans.push(Plan { found, hash });
+        }
+        asked = None;
+        for hash in plans.iter().filter_map(|p| p.hash) {
+            if count > 1 && asked.replace(hash) != Some(hash) {
+                keyspace.prefetch_entry(self.db, hash);
+            }
+        }
+        self.prefetch_elements(&plans, |i| scratch.frame(whole, i).0);
+        w.meter.skip();
+        for (i, plan) in plans.into_iter().enumerate() {
+            let (frame, end) = scratch.frame(whole, i);
+            *input = &whole[end..];
+            match self.execute_planned(frame, plan, w) {
+                Flow::Continue if w.reply.len() > reply_budget => break,
+                Flow::Continue => {}
+                other => return other,
+            }
+        }
+        Flow::Continue
+    }
+
+    /// Asks for the elements that commands in a row look up in the same collection: a look-up in a big hash is two waits
+    /// for memory, one after the other.
+    fn prefetch_elements<'f>(&self, plans: &[Plan], frame: impl Fn(usize) -> Frame<'f> + Copy) {
+        let mut at = 0;
+        while let Some(plan) = plans.get(at) {
+            let hash = plan.hash;
+            let run = plans[at..].iter().take_while(|other| other.hash == hash).count();
+            let in_run = at..at + run;
+            at += run;
+            let (Some(hash), true) = (hash, run > 1) else {
+                continue;
+            };
+            let element = |i: usize| {
+                let found = plans[i].found.as_ref().ok()?;
+                frame(i).get(usize::from(found.element?))
+            };
+            if let Ok(Entry {
+                keys: KeyPlan::One(key),
+                element: Some(_),
+                ..
+            }) = plan.found
+                && let Some(key) = frame(in_run.start).get(usize::from(*key))
+            {
+                self.engine
+                    .keyspace
+                    .prefetch_elements(self.db, (key, hash), in_run.filter_map(element));
+            }
+        }
+    }
+}

@@ -1,0 +1,158 @@
+//! Whether a command may run now: what is looked at before it does, and what the client is told if it may not.
+//!
+//! Must not know: how a command runs.
+
+use holdfast_resp::Frame;
+
+use super::multi::runs_inside_multi;
+use super::{Arrival, Flow, Plan, Session};
+use crate::admission::{Denial, Moment, Requester, admit};
+use crate::registry::{Entry, LookupError};
+use crate::routing::{check, route};
+use crate::worker::Worker;
+
+/// Time in ms for which a command waits at most before it is sent to another node, if this node may be about to become the owner of
+/// the slot: the slot travels here, or this node has not applied yet what the others have agreed on. The former owner may know
+/// already, and would send the client back. Clients follow few redirections (go-redis three, most five).
+const ARRIVAL_MS: i64 = 250;
+
+/// Bytes of a client's words that an error repeats.
+const SHOWN: usize = 128;
+
+impl Session {
+    pub(super) fn check_and_run(&mut self, frame: Frame<'_>, plan: &mut Plan, w: &mut Worker) -> Flow {
+        w.counters.commands += 1;
+        let entry = match plan.found {
+            Ok(entry) => entry,
+            Err(LookupError::Unknown) if is_http(frame.name()) => {
+                self.engine.warn_of_attack(&self.client);
+                // Whatever the request has provoked is of no use to a browser: nothing is sent back.
+                w.reply.clear();
+                return Flow::Close;
+            }
+            Err(LookupError::Unknown) => {
+                self.note_command(usize::MAX);
+                return self.reject(w, unknown_command(&frame));
+            }
+            Err(LookupError::UnknownSub(container)) => {
+                self.note_command(usize::MAX);
+                return self.reject(w, unknown_subcommand(container, frame.get(1).unwrap_or_default()));
+            }
+        };
+        self.note_command(entry.id);
+        if let Err(denial) = admit(
+            Moment::BeforeLock,
+            Requester::Client(self, &mut plan.hash),
+            w,
+            entry,
+            &frame,
+        ) {
+            return self.deny(entry, frame, denial, w);
+        }
+        if self.multi.is_some() && !runs_inside_multi(entry) {
+            return self.enqueue(entry, frame, w);
+        }
+        self.run(entry, frame, plan.hash, w)
+    }
+
+    /// Answers or postpones a command that was not admitted.
+    #[cold]
+    pub(super) fn deny(&mut self, entry: &Entry, frame: Frame<'_>, denial: Denial, w: &mut Worker) -> Flow {
+        match denial {
+            Denial::Error(text) => self.refuse(entry, w, &text),
+            Denial::Redirect(redirect) => self.redirect(entry, w, &redirect, frame),
+            Denial::Wait => Flow::Paused(frame.to_owned()),
+        }
+    }
+
+    /// Answers with an error; inside MULTI, EXEC will refuse.
+    pub fn reject(&mut self, w: &mut Worker, text: impl AsRef<[u8]>) -> Flow {
+        w.reply.error_bytes(text.as_ref());
+        w.count_error(text.as_ref());
+        if let Some(multi) = &mut self.multi {
+            multi.aborted = true;
+        }
+        Flow::Continue
+    }
+
+    /// Answers a known command with an error. An EXEC that may not run ends its transaction.
+    pub(super) fn refuse(&mut self, entry: &Entry, w: &mut Worker, text: &str) -> Flow {
+        w.engine.stats.command(w.id, entry.id).reject();
+        if entry.spec.name != "exec" {
+            return self.reject(w, text);
+        }
+        self.discard();
+        let text = text.strip_prefix("ERR ").unwrap_or(text);
+        self.reject(w, format!("EXECABORT Transaction discarded because of: {text}"))
+    }
+
+    /// Sends the client elsewhere, or has it wait. An EXEC that is sent elsewhere ends its transaction: all of it runs there.
+    fn redirect(
+        &mut self,
+        entry: &Entry,
+        w: &mut Worker,
+        redirect: &route::Redirect,
+        frame: Frame<'_>,
+    ) -> Flow {
+        let waits = match redirect {
+            route::Redirect::Wait => true,
+            route::Redirect::Moved(slot, _) => {
+                (check::is_coming(w, *slot) || check::is_behind(w)) && self.awaits_arrival(w.steady_ms)
+            }
+            _ => false,
+        };
+        if waits && !self.is_replica {
+            return Flow::Paused(frame.to_owned());
+        }
+        w.engine.stats.command(w.id, entry.id).reject();
+        if entry.spec.name == "exec" && self.multi.is_some() {
+            self.discard();
+        }
+        self.reject(w, redirect.text())
+    }
+
+    /// Whether a command waits for its slot. When one has waited in vain, what else came with it is sent away at once.
+    fn awaits_arrival(&mut self, steady_ms: i64) -> bool {
+        self.arrival = match self.arrival {
+            Arrival::NotAwaited => Arrival::AwaitedSince(steady_ms),
+            Arrival::AwaitedSince(since) if steady_ms - since >= ARRIVAL_MS => Arrival::InVain,
+            as_it_is => as_it_is,
+        };
+        matches!(self.arrival, Arrival::AwaitedSince(_))
+    }
+}
+
+/// A request line of HTTP: somebody makes a browser talk to this port.
+fn is_http(name: &[u8]) -> bool {
+    name.eq_ignore_ascii_case(b"POST") || name.eq_ignore_ascii_case(b"Host:")
+}
+
+/// Redis's text: the name and the first arguments, 128 bytes at most of each part, none of them beyond a NUL.
+fn unknown_command(frame: &Frame<'_>) -> Vec<u8> {
+    let mut text = b"ERR unknown command '".to_vec();
+    text.extend_from_slice(shown(frame.name(), SHOWN));
+    text.extend_from_slice(b"', with args beginning with: ");
+    let before = text.len();
+    for arg in frame.iter().skip(1) {
+        let args = text.len() - before;
+        if args >= SHOWN {
+            break;
+        }
+        text.push(b'\'');
+        text.extend_from_slice(shown(arg, SHOWN - args));
+        text.extend_from_slice(b"' ");
+    }
+    text
+}
+
+fn unknown_subcommand(container: &str, sub: &[u8]) -> Vec<u8> {
+    let mut text = b"ERR unknown subcommand '".to_vec();
+    text.extend_from_slice(shown(sub, SHOWN));
+    text.extend_from_slice(format!("'. Try {} HELP.", container.to_uppercase()).as_bytes());
+    text
+}
+
+fn shown(word: &[u8], most: usize) -> &[u8] {
+    let word = word.split(|&b| b == 0).next().unwrap_or_default();
+    &word[..word.len().min(most)]
+}

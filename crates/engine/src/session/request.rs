@@ -1,0 +1,56 @@
+//! The interface through which a session runs a server command such as CONFIG, EXEC or EVAL.
+//!
+//! Must not know: the handlers.
+
+use std::fmt::Display;
+use std::sync::Arc;
+
+use holdfast_commands::args::Args;
+use holdfast_commands::error::CmdError;
+use holdfast_storage::keyspace::Locked;
+
+use crate::registry::Entry;
+use crate::session::{Flow, Session};
+use crate::worker::Worker;
+
+/// Runs the commands that need more than the data. The `server` crate implements it.
+pub trait ServerCommands: Send + Sync {
+    /// Runs the command that was registered as [`crate::registry::Run::Server`] with the number `handler`.
+    ///
+    /// # Errors
+    /// Returns the text of the error reply.
+    fn run(self: Arc<Self>, handler: u16, request: ServerRequest<'_, '_>, args: Args<'_>) -> ServerResult;
+}
+
+/// One call of a server command.
+#[derive(Debug)]
+pub struct ServerRequest<'a, 'k> {
+    /// The calling session.
+    pub session: &'a mut Session,
+    /// The state of the running thread.
+    pub w: &'a mut Worker,
+    /// The command.
+    pub entry: &'static Entry,
+    /// The shards that the enclosing transaction or script holds.
+    pub locked: Option<&'a mut Locked<'k>>,
+}
+
+/// Its result.
+pub type ServerResult = Result<Flow, ServerError>;
+
+/// An error reply, code word included.
+#[derive(Debug)]
+pub struct ServerError(pub String);
+
+impl ServerError {
+    /// A text with the code word in front.
+    pub fn new(text: impl Display) -> Self {
+        Self(text.to_string())
+    }
+}
+
+impl From<CmdError> for ServerError {
+    fn from(e: CmdError) -> Self {
+        Self(e.to_string())
+    }
+}

@@ -1,0 +1,315 @@
+//! Decodes the commands of a session, locks their keys and runs them.
+//!
+//! Must not know: sockets.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use holdfast_commands::args::Args;
+use holdfast_commands::spec::Flags;
+use holdfast_resp::{Frame, ProtocolError};
+use holdfast_storage::keyspace::KeyHash;
+
+use super::batch::LOOK_AHEAD;
+use super::{Flow, Plan, Replies, ServerError, ServerRequest, Session, WHOLE_LOG, Wait};
+use crate::admission::{self, Moment, Requester, admit};
+use crate::blocking::Blocked;
+use crate::client::flag;
+use crate::execute::{self, Caller};
+use crate::observe::{self, Ended};
+use crate::registry::{Entry, KeyPlan, Registry, Run};
+use crate::routing::import::Importing;
+use crate::worker::Worker;
+
+impl Session {
+    /// Executes the commands in `input` and advances it past what was consumed. Stops early if the flow changes or if
+    /// the reply buffer grows beyond `reply_budget` bytes.
+    pub fn process(&mut self, input: &mut &[u8], w: &mut Worker, reply_budget: usize) -> Flow {
+        w.reply.set_proto(self.proto);
+        w.reply.set_limit(self.engine.reply_limit(&self.client));
+        w.serve(&self.client);
+        let mut decoder = std::mem::take(&mut self.decoder);
+        let mut scratch = std::mem::take(&mut w.scratch);
+        let flow = loop {
+            w.decode_limits.authenticated = !self.must_log_in();
+            let limits = match &self.importing {
+                None => w.decode_limits,
+                Some(_) => Importing::decode_limits(w.decode_limits),
+            };
+            let ahead = if limits.authenticated {
+                decoder.batch(input, &mut scratch, &limits, LOOK_AHEAD)
+            } else {
+                0
+            };
+            let flow = if ahead > 1 {
+                self.execute_batch(input, &scratch, ahead, w, reply_budget)
+            } else {
+                match decoder.next(input, &mut scratch, &limits) {
+                    Ok(None) => break Flow::Continue,
+                    Ok(Some(frame)) => self.execute(frame, w),
+                    Err(error) => {
+                        tracing::debug!(client = self.client.id, %error, "closing a connection");
+                        if matches!(error, ProtocolError::QueryBufferLimit) {
+                            w.counters.query_limit_disconnections += 1;
+                        }
+                        error.write_reply(&mut w.reply);
+                        break Flow::Close;
+                    }
+                }
+            };
+            match flow {
+                Flow::Continue if w.reply.len() > reply_budget => break Flow::Continue,
+                Flow::Continue => {}
+                other => break other,
+            }
+        };
+        self.decoder = decoder;
+        w.scratch = scratch;
+        self.client
+            .query_buffer
+            .store(self.decoder.buffered(), Ordering::Relaxed);
+        flow
+    }
+
+    /// Executes one command, or queues it inside MULTI.
+    pub fn execute(&mut self, frame: Frame<'_>, w: &mut Worker) -> Flow {
+        w.serve(&self.client);
+        let plan = Plan {
+            found: Registry::get().resolve(&frame),
+            hash: None,
+        };
+        w.meter.skip();
+        self.execute_planned(frame, plan, w)
+    }
+
+    /// Executes a command and drops its reply if the client wants none.
+    pub(super) fn execute_planned(&mut self, frame: Frame<'_>, mut plan: Plan, w: &mut Worker) -> Flow {
+        let mark = w.reply.mark();
+        w.client_id = self.client.id;
+        self.note_tracker(w);
+        w.import_source = w.import_mode && self.client.has_flag(flag::IMPORT_SOURCE);
+        let is_client = self.tracks
+            && plan
+                .found
+                .as_ref()
+                .is_ok_and(|e| e.spec.name.starts_with("client|"));
+        w.written_to = 0;
+        let asked = self.asking;
+        if self.importing.is_some() {
+            return self.import(frame, &mut plan, w);
+        }
+        let flow = self.check_and_run(frame, &mut plan, w);
+        if asked && self.multi.is_none() && !matches!(flow, Flow::Paused(_)) {
+            // ASKING was about this command, or about the whole transaction.
+            self.asking &= plan.found.is_ok_and(|e| e.spec.name == "asking");
+        }
+        self.note_seen(w);
+        if self.tracks && !is_client && self.multi.is_none() && !matches!(flow, Flow::Paused(_)) {
+            // CLIENT CACHING was about this command, or about the whole transaction.
+            self.client.set_flag(flag::TRACKING_CACHING, false);
+        }
+        if self.replies != Replies::On && !matches!(flow, Flow::Paused(_)) {
+            w.reply.truncate_to(mark);
+            self.replies = match self.replies {
+                Replies::On | Replies::Skip => Replies::On,
+                Replies::SkipNext => Replies::Skip,
+                Replies::Off => Replies::Off,
+            };
+        }
+        flow
+    }
+
+    /// Notes how far the log goes that has what the last command wrote or saw. Lower than before is right, too: the log of a
+    /// primary that is followed may begin anew, and this server may be one again. A command that waits for keys is served by
+    /// others, who log what it writes: it has seen everything, too.
+    fn note_seen(&mut self, w: &Worker) {
+        self.seen_to = if w.written_to == 0 {
+            WHOLE_LOG
+        } else {
+            w.written_to
+        };
+    }
+
+    /// Executes a command of a migration. Only what the source waits for is answered; after an error nothing more is done, and
+    /// the source is told when it asks.
+    fn import(&mut self, frame: Frame<'_>, plan: &mut Plan, w: &mut Worker) -> Flow {
+        let asks = plan
+            .found
+            .as_ref()
+            .is_ok_and(|e| e.spec.name == "cluster|syncslots");
+        if asks {
+            return self.check_and_run(frame, plan, w);
+        }
+        if self
+            .importing
+            .as_ref()
+            .is_some_and(|importing| importing.has_failed())
+        {
+            return Flow::Continue;
+        }
+        if let (Ok(entry), Some(importing)) = (&plan.found, &mut self.importing)
+            && !entry.may_be_logged()
+        {
+            let text = format!("-ERR a migration cannot contain '{}'", entry.spec.name);
+            importing.fail(text.as_bytes());
+            return Flow::Continue;
+        }
+        let (mark, begin, errors) = (w.reply.mark(), w.reply.len(), w.errors);
+        w.imports_slots = true;
+        let flow = self.check_and_run(frame, plan, w);
+        w.imports_slots = false;
+        self.note_seen(w);
+        if w.errors != errors
+            && let Some(importing) = &mut self.importing
+        {
+            importing.fail(&w.reply.as_bytes()[begin..]);
+        }
+        if !matches!(flow, Flow::Paused(_)) {
+            w.reply.truncate_to(mark);
+        }
+        flow
+    }
+
+    pub(super) fn run(
+        &mut self,
+        entry: &'static Entry,
+        frame: Frame<'_>,
+        hash: Option<KeyHash>,
+        w: &mut Worker,
+    ) -> Flow {
+        let args = Args::new(frame);
+        if entry.may_take_long {
+            w.engine.activity.note_command(w.id, entry, &frame);
+        }
+        match entry.run {
+            Run::Data(handler) => {
+                let engine = Arc::clone(&self.engine);
+                let mut caller = Caller {
+                    db: self.db,
+                    may_block: true,
+                    no_touch: self.client.has_flag(flag::NO_TOUCH),
+                    known: None,
+                };
+                let locked = match entry.keys {
+                    KeyPlan::One(i) => {
+                        let hash = hash.unwrap_or_else(|| engine.keyspace.hash(frame.arg(i as usize)));
+                        caller.known = Some((i, hash));
+                        let shard = engine.keyspace.shard_of(hash.slot);
+                        engine.keyspace.try_lock_one(shard).or_else(|| {
+                            let locked = engine.keyspace.lock_one_unless(shard, &engine.scripts.busy.flag);
+                            observe::locked(w);
+                            locked
+                        })
+                    }
+                    KeyPlan::None | KeyPlan::Specs | KeyPlan::All | KeyPlan::Roam => {
+                        let shards = execute::shards_of(&engine.keyspace, entry, &frame);
+                        let locked = engine.keyspace.lock_unless(&shards, &engine.scripts.busy.flag);
+                        observe::locked(w);
+                        locked
+                    }
+                };
+                let Some(mut locked) = locked else {
+                    return self.refuse(entry, w, engine.scripts.busy.text_now());
+                };
+                if let Err(denial) = admit(
+                    Moment::Locked(&locked),
+                    Requester::Client(self, &mut None),
+                    w,
+                    entry,
+                    &frame,
+                ) {
+                    drop(locked);
+                    return self.deny(entry, frame, denial, w);
+                }
+                let mark = w.reply.mark();
+                let wait = execute::run_locked(w, &caller, entry, handler, args, &mut locked);
+                // Who waits is answered later, under the lease that there is then.
+                if wait.is_none() && w.router.is_some() && !entry.spec.keys.is_empty() {
+                    admission::confirm_reply(w, entry, &frame, mark, entry.is(Flags::WRITE));
+                }
+                let waiter = wait.as_ref().map(|wait| {
+                    let blocked = Blocked {
+                        entry,
+                        args,
+                        db: self.db,
+                        proto: self.proto,
+                        muted: self.replies != Replies::On,
+                        wait,
+                        steady_ms: w.steady_ms,
+                    };
+                    engine.blocking.enter(&mut locked, &self.client, &blocked)
+                });
+                drop(locked);
+                self.react(w);
+                match (waiter, wait) {
+                    (Some(waiter), Some(wait)) => Flow::Blocked(Wait {
+                        waiter,
+                        timeout_ms: wait.timeout_ms,
+                    }),
+                    _ => Flow::Continue,
+                }
+            }
+            Run::Server(handler) => {
+                let flow = self.run_server(entry, handler, args, w, None);
+                self.react(w);
+                flow
+            }
+            Run::Container => {
+                let text = format!("ERR wrong number of arguments for '{}' command", entry.spec.name);
+                self.reject(w, &text)
+            }
+        }
+    }
+
+    /// Runs one of the server's own commands. `locked`: all shards, inside EXEC.
+    pub fn run_server(
+        &mut self,
+        entry: &'static Entry,
+        handler: u16,
+        args: Args<'_>,
+        w: &mut Worker,
+        locked: Option<&mut holdfast_storage::keyspace::Locked<'_>>,
+    ) -> Flow {
+        let began = observe::begin(w);
+        let mark = w.reply.mark();
+        let mut ended = Ended {
+            entry,
+            args,
+            db: self.db,
+            failed: false,
+        };
+        observe::tell_before(w, &ended);
+        let in_script = w.meter.in_script;
+        w.meter.in_script |= observe::runs_others(entry);
+        let commands = self.commands.upgrade();
+        let request = ServerRequest {
+            session: self,
+            w,
+            entry,
+            locked,
+        };
+        let result = match commands {
+            Some(commands) => commands.run(handler, request, args),
+            None => Err(ServerError::new("ERR the server is shutting down")),
+        };
+        w.meter.in_script = in_script;
+        let flow = match result {
+            Ok(flow) => flow,
+            Err(ServerError(error)) => {
+                w.reply.truncate_to(mark);
+                w.reply.error_bytes(error.as_bytes());
+                w.count_error(error.as_bytes());
+                ended.failed = true;
+                Flow::Continue
+            }
+        };
+        ended.db = self.db;
+        observe::end(w, began, &ended);
+        flow
+    }
+
+    /// After the locks are released: events, garbage, blocked clients.
+    pub fn react(&mut self, w: &mut Worker) {
+        execute::react(w);
+    }
+}

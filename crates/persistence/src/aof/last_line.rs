@@ -1,0 +1,74 @@
+//! The last line of an append-only file whose server has ended in order: the place in a history that its data are at, so that
+//! replicas go on from there.
+//!
+//! ```text
+//! #HISTORY:<id>:<offset of the log>:<database selected there>:<bytes of the file before this line>
+//! ```
+//!
+//! Other readers pass it over, as any annotation. What it says stays true as long as nothing stands behind it: whoever goes on
+//! from the file begins a history of his own there. The number of bytes shows whether somebody has changed the file, to
+//! take a FLUSHALL out, say: replicas have not done that.
+
+use holdfast_files::aof::Note;
+use holdfast_log::{LogPlace, MOST_OFFSET, ReplId};
+
+const NAME: &str = "HISTORY:";
+
+/// The line, with its end. `before`: bytes of all parts up to here.
+pub fn write(place: LogPlace, before: u64) -> String {
+    let LogPlace { id, offset, db } = place;
+    format!("#{NAME}{id}:{offset}:{db}:{before}\r\n")
+}
+
+/// What the last note of a file says; None: it is another one, or not of this file. `before`: bytes of the parts before.
+pub fn read(note: &Note, before: u64) -> Option<LogPlace> {
+    let text = std::str::from_utf8(&note.text).ok()?.strip_prefix(NAME)?;
+    let mut fields = text.split(':');
+    let id = ReplId::parse(fields.next()?.as_bytes())?;
+    let offset = fields
+        .next()?
+        .parse()
+        .ok()
+        .filter(|offset| *offset < MOST_OFFSET)?;
+    let db = fields.next()?.parse().ok()?;
+    let bytes: u64 = fields.next()?.parse().ok()?;
+    let is_whole = fields.next().is_none() && Some(bytes) == before.checked_add(note.at);
+    is_whole.then_some(LogPlace { id, offset, db })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn it_is_read_where_it_was_written_and_nowhere_else() {
+        let place = LogPlace {
+            id: ReplId::new([0xa7; 20]),
+            offset: MOST_OFFSET - 1,
+            db: u32::MAX,
+        };
+        let line = write(place, u64::MAX);
+        assert!(
+            line.len() < 128,
+            "redis-server reads lines of so many bytes: {line}"
+        );
+        let note = |at, text: &str| Note {
+            at,
+            text: text.trim_end().trim_start_matches('#').into(),
+        };
+        assert_eq!(read(&note(u64::MAX - 5, &line), 5), Some(place));
+        assert_eq!(read(&note(u64::MAX - 5, &line), 4), None, "the file was changed");
+        assert_eq!(read(&note(u64::MAX - 5, &line), 6), None);
+        let line = write(LogPlace { offset: 7, ..place }, 100);
+        assert!(read(&note(100, &line), 0).is_some());
+        for wrong in [
+            "HISTORY:",
+            "TS:5",
+            &line[..line.len() - 4],
+            &line.replace("a7", "x7"),
+            &format!("{}:1", line.trim_end()),
+        ] {
+            assert_eq!(read(&note(100, wrong), 0), None, "{wrong}");
+        }
+    }
+}

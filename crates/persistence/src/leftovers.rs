@@ -1,0 +1,67 @@
+//! Snapshots that were being written when their process was killed: each start removes them, as they would fill the disk.
+//!
+//! Must not know: what is in them.
+
+use nix::errno::Errno;
+use nix::sys::signal::kill;
+use nix::unistd::Pid;
+
+use crate::Persistence;
+
+/// The process that has written a temporary snapshot of this name, here or in Redis.
+fn writer_of(name: &str) -> Option<i32> {
+    let number = name.strip_prefix("temp-")?.strip_suffix(".rdb")?;
+    number.strip_prefix("repl-").unwrap_or(number).parse().ok()
+}
+
+/// Removes temporary snapshots from the working directory. Does nothing if another server may work there.
+pub fn remove(persistence: &Persistence) {
+    if !persistence.saving.neighbours.is_alone() {
+        return;
+    }
+    let fs = &persistence.saving.fs;
+    let found = fs.working_dir().and_then(|dir| Ok((fs.list(&dir)?, dir)));
+    let (names, dir) = match found {
+        Ok(found) => found,
+        Err(error) => {
+            tracing::debug!(%error, "the working directory cannot be read");
+            return;
+        }
+    };
+    for name in names {
+        let Some(process) = writer_of(&name.to_string_lossy()) else {
+            continue;
+        };
+        // In containers, each server may have the same number.
+        let is_own = process == std::process::id() as i32;
+        let is_gone = process > 0 && kill(Pid::from_raw(process), None) == Err(Errno::ESRCH);
+        if !is_own && !is_gone {
+            continue;
+        }
+        let path = dir.join(&name);
+        match fs.remove(&path) {
+            Ok(()) => tracing::info!("Removed {}, which a killed process has left", path.display()),
+            Err(error) => tracing::warn!("{} cannot be removed: {error}", path.display()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_temporary_snapshots_have_a_writer() {
+        assert_eq!(writer_of("temp-17.rdb"), Some(17));
+        assert_eq!(writer_of("temp-repl-17.rdb"), Some(17));
+        for other in [
+            "dump.rdb",
+            "temp-.rdb",
+            "temp-x.rdb",
+            "temp-17.aof",
+            "temp-17.rdb.old",
+        ] {
+            assert_eq!(writer_of(other), None, "{other}");
+        }
+    }
+}

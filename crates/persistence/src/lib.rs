@@ -1,0 +1,122 @@
+//! Snapshots, the append-only file and loading, for a running server. The file formats are in the crate `files`.
+//!
+//! Must not know: replicas, other nodes, sockets.
+
+#![forbid(unsafe_code)]
+
+pub mod aof;
+pub mod encryption;
+pub mod images;
+pub mod leftovers;
+pub mod loading;
+pub mod neighbours;
+pub mod saving;
+pub mod snapshots;
+pub mod testing;
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use holdfast_config::Param;
+use holdfast_engine::Engine;
+use holdfast_engine::changes::{ChangeContext, ChangeListener};
+use holdfast_engine::session::ServerCommands;
+use holdfast_files::fs::{Fs, RealFs};
+use holdfast_log::LogPlace;
+use holdfast_storage::keyspace::Locked;
+
+use aof::Aof;
+use loading::{Loaded, Loading};
+use saving::Saving;
+use snapshots::Snapshots;
+
+/// The files of one server.
+#[derive(Debug)]
+pub struct Persistence {
+    /// The data and the clients.
+    pub engine: Arc<Engine>,
+    /// Runs the server commands that a replayed log contains.
+    pub commands: Weak<dyn ServerCommands>,
+    /// The file system and its timeouts.
+    pub disk: DiskOptions,
+    /// The snapshot file.
+    pub saving: Saving,
+    /// The snapshot that is in progress, if any.
+    pub snapshots: Arc<Snapshots>,
+    /// The append-only file.
+    pub aof: Aof,
+    /// The load that is in progress, if any.
+    pub loading: Loading,
+}
+
+/// The file system that a server uses. The default is the real one; tests use one in memory.
+#[derive(Debug)]
+pub struct DiskOptions {
+    /// The file system, without encryption.
+    pub fs: Arc<dyn Fs>,
+    /// Whether the append-only directory is locked against other processes.
+    pub lock_directory: bool,
+    /// Interval between attempts to write the append-only file after an error.
+    pub retry_interval: Duration,
+    /// Maximum time that a shutdown waits for the first base of the append-only file.
+    pub first_base_timeout: Duration,
+}
+
+/// Resumes the replication history that the files record. The `replication` crate implements it.
+/// `all` holds every shard.
+pub trait HistoryKeeper {
+    /// Called at startup before the snapshot file is loaded.
+    fn before_snapshot_load(&self);
+    /// Called at startup after the snapshot file is loaded. `loaded` is `None` if there is no file.
+    fn after_snapshot_load(&self, all: &Locked<'_>, loaded: Option<&Loaded>);
+    /// Called at startup with the position that the last line of the append-only file records.
+    fn restore_place(&self, all: &Locked<'_>, place: LogPlace);
+    /// Returns the position to record at shutdown, or `None` if no other server knows this history.
+    fn place(&self, all: &Locked<'_>) -> Option<LogPlace>;
+}
+
+impl Default for DiskOptions {
+    fn default() -> Self {
+        Self {
+            fs: Arc::new(RealFs),
+            lock_directory: true,
+            retry_interval: Duration::from_secs(1),
+            first_base_timeout: Duration::from_secs(5),
+        }
+    }
+}
+
+impl Persistence {
+    /// Creates the persistence layer of `engine`. Opens no file.
+    pub fn new(engine: &Arc<Engine>, commands: Weak<dyn ServerCommands>, disk: DiskOptions) -> Arc<Self> {
+        let persistence = Arc::new(Self {
+            engine: Arc::clone(engine),
+            commands,
+            saving: Saving::new(Arc::clone(&disk.fs), engine.started_ms),
+            disk,
+            snapshots: Arc::default(),
+            aof: Aof::default(),
+            loading: Loading::default(),
+        });
+        persistence
+            .loading
+            .set_key_delay(engine.config.int(Param::KeyLoadDelay));
+        engine.listeners.add(&persistence);
+        persistence
+    }
+
+    /// True while new data are loaded beside those that serve.
+    pub fn is_async_loading(&self) -> bool {
+        !self.engine.is_loading() && self.loading.current().is_some()
+    }
+}
+
+impl ChangeListener for Persistence {
+    /// Schedules a save after FLUSHALL, because the old snapshot would bring the data back after a crash.
+    fn flushed(&self, _: &ChangeContext<'_, '_>, emptied_all: bool) {
+        if emptied_all && !self.engine.config.save_points().is_empty() {
+            self.saving.scheduled.store(true, Ordering::Relaxed);
+        }
+    }
+}

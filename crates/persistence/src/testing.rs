@@ -1,0 +1,46 @@
+//! A persistence layer on a file system in memory, for the tests of this crate and of the crates above it.
+
+use std::ffi::OsString;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use holdfast_commands::args::Args;
+use holdfast_config::{Invocation, parse_command_line};
+use holdfast_engine::Engine;
+use holdfast_engine::registry::Registry;
+use holdfast_engine::session::{ServerCommands, ServerRequest, ServerResult};
+use holdfast_files::fs::Fs;
+
+use crate::{DiskOptions, Persistence};
+
+/// Returns options for `fs` that take no real lock and wait as little as possible.
+pub fn disk(fs: Arc<dyn Fs>) -> DiskOptions {
+    DiskOptions {
+        fs,
+        lock_directory: false,
+        retry_interval: Duration::from_millis(5),
+        first_base_timeout: Duration::ZERO,
+    }
+}
+
+/// Creates an engine with the data commands only, and its persistence layer on `fs`.
+///
+/// # Panics
+/// Panics if `args` is not a valid command line.
+pub fn persistence(fs: Arc<dyn Fs>, args: &[&str]) -> Arc<Persistence> {
+    Registry::install([]);
+    let args: Vec<OsString> = ["--save", ""].iter().chain(args).map(Into::into).collect();
+    let Ok(Invocation::Run { config }) = parse_command_line(&args, &mut std::io::empty(), |_| Ok(())) else {
+        panic!("{args:?} starts no server");
+    };
+    let (engine, _garbage) = Engine::new(*config, 1);
+    Persistence::new(&engine, Weak::<NoCommands>::new(), disk(fs))
+}
+
+enum NoCommands {}
+
+impl ServerCommands for NoCommands {
+    fn run(self: Arc<Self>, _: u16, _: ServerRequest<'_, '_>, _: Args<'_>) -> ServerResult {
+        match *self {}
+    }
+}

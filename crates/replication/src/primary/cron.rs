@@ -1,0 +1,309 @@
+//! What happens to replicas with time: snapshots that are due, pings, timeouts, limits of their lag; and the pace of writers
+//! while replicas are given a snapshot.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use holdfast_config::Param;
+use holdfast_engine::memory;
+use holdfast_engine::stats::Counters;
+use holdfast_engine::throttle::Cause;
+use holdfast_log::{Door, Look};
+
+use super::{Attached, Stage, sync};
+use crate::Replication;
+
+const PING: &[u8] = b"*1\r\n$4\r\nPING\r\n";
+
+/// When things were done last.
+#[derive(Debug, Default)]
+pub struct Clock {
+    second_ms: i64,
+    ping_ms: i64,
+}
+
+/// The periodic job, at each tick.
+pub fn run(replication: &Arc<Replication>, steady_ms: i64) {
+    sync::begin_due(replication);
+    limit_lag(replication, steady_ms);
+    let primary = &replication.primary;
+    let mut clock = primary.clock.lock();
+    if steady_ms - clock.second_ms < 1000 {
+        return;
+    }
+    clock.second_ms = steady_ms;
+    end_silent(replication, steady_ms);
+    primary.refresh_good(replication);
+    let period_ms = replication.engine.config.int(Param::ReplPingReplicaPeriod) * 1000;
+    if steady_ms - clock.ping_ms >= period_ms {
+        clock.ping_ms = steady_ms;
+        if primary.count() > 0 && replication.append_aside(PING).is_some() {
+            replication.engine.log.notify();
+        }
+    }
+    let ttl_s = replication.engine.config.int(Param::ReplBacklogTtl);
+    if primary.drop_unused_backlog(replication, steady_ms, ttl_s) {
+        tracing::info!("Replication backlog freed after {ttl_s} seconds without connected replicas.");
+    }
+}
+
+/// Ends replicas that are too far behind the log: `client-output-buffer-limit replica` says what that is. Those that are on
+/// their way through a full synchronization are waited for instead.
+fn limit_lag(replication: &Replication, steady_ms: i64) {
+    let primary = &replication.primary;
+    for replica in primary.replicas() {
+        let lag = match replica.stage() {
+            Stage::Online => replication
+                .engine
+                .log
+                .end_offset()
+                .saturating_sub(replica.place()),
+            Stage::Waiting | Stage::Sending | Stage::Sent => 0,
+        };
+        let client = &replica.client;
+        client.output.store(lag as usize, Ordering::Relaxed);
+        if replica.is_catching_up() || client.is_killed() {
+            continue;
+        }
+        if replication.engine.over_hard_limit(client, lag as usize)
+            || replication.engine.over_soft_limit(client, steady_ms)
+        {
+            end_lagging(replication, &replica, lag, steady_ms);
+        }
+    }
+}
+
+/// Ends a replica that is so many bytes behind the log.
+fn end_lagging(replication: &Replication, replica: &Attached, lag: u64, steady_ms: i64) {
+    let primary = &replication.primary;
+    tracing::warn!(
+        "Client {} scheduled to be closed ASAP for overcoming of output buffer limits: replica {} is {lag} bytes behind.",
+        holdfast_engine::client::client_line(&replica.client, steady_ms),
+        replica.name()
+    );
+    primary.counts.lagged.fetch_add(1, Ordering::Relaxed);
+    primary.lagged.lock().note(replica, steady_ms);
+    let mut counters = Counters {
+        output_limit_disconnections: 1,
+        ..Counters::default()
+    };
+    replication
+        .engine
+        .stats
+        .add(replication.engine.threads, &mut counters);
+    replica.client.kill();
+}
+
+/// Ends replicas from which nothing is heard, and those that take nothing of their snapshot.
+fn end_silent(replication: &Replication, steady_ms: i64) {
+    let timeout_ms = replication.engine.config.int(Param::ReplTimeout) * 1000;
+    let primary = &replication.primary;
+    for replica in primary.replicas() {
+        let what = match replica.stage() {
+            Stage::Online if !replica.is_old && replica.silent_ms(steady_ms) > timeout_ms => "streaming sync",
+            Stage::Sending if replica.stuck_ms(steady_ms) > timeout_ms => "full sync",
+            Stage::Online | Stage::Sending | Stage::Waiting | Stage::Sent => continue,
+        };
+        if !replica.client.is_killed() {
+            tracing::warn!("Disconnecting timedout replica ({what}): {}", replica.name());
+            primary.counts.timed_out.fetch_add(1, Ordering::Relaxed);
+            replica.client.kill();
+        }
+    }
+}
+
+/// Replicas that were dropped for their lag: from the second time on their next full synchronization waits, longer each
+/// time, so that a replica that can never keep up does not cost one after the other.
+#[derive(Debug, Default)]
+pub struct Lagged(HashMap<String, (u32, i64)>);
+
+impl Lagged {
+    /// After this time it is forgotten.
+    const KEPT_MS: i64 = 3600 * 1000;
+    const FIRST: Duration = Duration::from_secs(10);
+    const LONGEST: Duration = Duration::from_secs(600);
+    const MOST: usize = 128;
+
+    fn note(&mut self, replica: &Attached, steady_ms: i64) {
+        self.note_name(replica.name(), steady_ms);
+    }
+
+    fn note_name(&mut self, name: String, steady_ms: i64) {
+        self.0.retain(|_, (_, at)| steady_ms - *at < Self::KEPT_MS);
+        if self.0.len() < Self::MOST {
+            let (times, at) = self.0.entry(name).or_default();
+            *times = times.saturating_add(1);
+            *at = steady_ms;
+        }
+    }
+
+    /// How long a replica has to wait for its next full synchronization.
+    pub fn penalty(&mut self, replica: &Attached, steady_ms: i64) -> Option<Duration> {
+        self.penalty_of(&replica.name(), steady_ms)
+    }
+
+    fn penalty_of(&self, name: &str, steady_ms: i64) -> Option<Duration> {
+        let (times, at) = self.0.get(name)?;
+        let again = times.checked_sub(2).filter(|_| steady_ms - at < Self::KEPT_MS)?;
+        let wait = Self::FIRST.saturating_mul(1u32.checked_shl(again).unwrap_or(u32::MAX));
+        Some(wait.min(Self::LONGEST))
+    }
+}
+
+// ---- the pace of writers ----
+
+/// Memory that full synchronizations may take beside 5 % of what is in use.
+const FIXED: u64 = 64 << 20;
+/// Writers are not slowed longer for a replica that seems to stand still.
+const STOPPED_MS: i64 = 10_000;
+/// How often the pace is set while much is held, and at most and at least while little is, in ms.
+const QUICK_MS: u64 = 2;
+const SLOW_MS: u64 = 20;
+/// Between two looks while little is held, writers at this rate write less than a quarter of the bound, in bytes per ms.
+const FASTEST: u64 = 800_000;
+
+/// Slows writers while replicas are on their way, on a thread of its own that ends with the last of them.
+pub fn begin_pacing(replication: &Arc<Replication>) {
+    let primary = &replication.primary;
+    if primary.pacing.swap(true, Ordering::AcqRel) {
+        return;
+    }
+    let paced = Arc::clone(replication);
+    let thread = holdfast_threads::spawn("sync-pace", move || pace(&paced));
+    if let Err(error) = thread {
+        primary.pacing.store(false, Ordering::Release);
+        tracing::warn!(%error, "no thread that slows writers during a full synchronization");
+    }
+}
+
+fn pace(replication: &Arc<Replication>) {
+    let began = Instant::now();
+    let mut door = Door::default();
+    let primary = &replication.primary;
+    loop {
+        let end = replication.engine.log.end_offset();
+        let replicas = primary.replicas();
+        let oldest = replicas
+            .iter()
+            .filter(|r| r.is_catching_up())
+            .map(|r| r.place())
+            .chain(migration_place(replication))
+            .min();
+        let Some(oldest) = oldest.filter(|_| !replication.engine.shutdown.is_cancelled()) else {
+            replication
+                .engine
+                .throttle
+                .set(&replication.engine.clients, Cause::FullSync, false);
+            primary.pacing.store(false, Ordering::Release);
+            // One that has come since the look has found this thread at work.
+            if (primary.replicas().iter().any(|r| r.is_catching_up())
+                || migration_place(replication).is_some())
+                && !replication.engine.shutdown.is_cancelled()
+                && !primary.pacing.swap(true, Ordering::AcqRel)
+            {
+                continue;
+            }
+            return;
+        };
+        let look = Look {
+            now_ms: began.elapsed().as_millis() as u64,
+            held: end.saturating_sub(oldest) + replication.persistence.snapshots.images.bytes().0,
+            bound: bound(replication),
+            end,
+        };
+        primary.held.store(look.held, Ordering::Relaxed);
+        let open = door.is_open(look);
+        replication
+            .engine
+            .throttle
+            .set(&replication.engine.clients, Cause::FullSync, !open);
+        if look.is_full() {
+            drop_furthest(replication, &replicas, oldest, end.saturating_sub(oldest));
+        }
+        // Writers may also stand still for images that wait for a replica's socket.
+        if replication.engine.throttle.stops() {
+            drop_stopped(replication, &replicas);
+        }
+        let little_ms = (look.bound / 4 / FASTEST).clamp(QUICK_MS, SLOW_MS);
+        let ms = if look.held > look.bound / 4 {
+            QUICK_MS
+        } else {
+            little_ms
+        };
+        std::thread::sleep(Duration::from_millis(ms));
+    }
+}
+
+/// Offset from which on the log is kept for slots that migrate: the target is waited for as a replica on its way is.
+fn migration_place(replication: &Replication) -> Option<u64> {
+    replication.hooks()?.migration_offset()
+}
+
+/// Ends the replicas on their way for which the log is kept from `place` on: they need too long.
+fn drop_furthest(replication: &Replication, replicas: &[Arc<Attached>], place: u64, lag: u64) {
+    for replica in replicas {
+        if replica.is_catching_up() && replica.place() == place && !replica.client.is_killed() {
+            end_lagging(replication, replica, lag, replication.engine.steady_ms());
+        }
+    }
+}
+
+/// Ends replicas on their way that stand still, while writers are slowed for them.
+fn drop_stopped(replication: &Replication, replicas: &[Arc<Attached>]) {
+    let timeout_ms = STOPPED_MS.min(replication.engine.config.int(Param::ReplTimeout) * 1000);
+    let steady_ms = replication.engine.steady_ms();
+    for replica in replicas.iter().filter(|r| r.is_catching_up()) {
+        if replica.stuck_ms(steady_ms) > timeout_ms && !replica.client.is_killed() {
+            tracing::warn!(
+                "Disconnecting timedout replica (full sync): {}. Writers were slowed for it, and it has taken nothing for {} s",
+                replica.name(),
+                timeout_ms / 1000
+            );
+            replication
+                .primary
+                .counts
+                .timed_out
+                .fetch_add(1, Ordering::Relaxed);
+            replica.client.kill();
+        }
+    }
+}
+
+/// Bytes that full synchronizations may take: `repl-full-sync-buffer`.
+fn bound(replication: &Replication) -> u64 {
+    match replication.engine.config.int(Param::ReplFullSyncBuffer) {
+        0 => FIXED + memory::used() / 20,
+        bytes => bytes.unsigned_abs(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn who_is_dropped_again_waits_longer() {
+        let mut lagged = Lagged::default();
+        let mut waits = Vec::new();
+        for _ in 0..12 {
+            lagged.note_name("a".to_owned(), 1000);
+            waits.push(lagged.penalty_of("a", 2000).map_or(0, |wait| wait.as_secs()));
+        }
+        assert_eq!(waits[..8], [0, 10, 20, 40, 80, 160, 320, 600]);
+        assert!(waits[8..].iter().all(|wait| *wait == 600));
+        assert_eq!(lagged.penalty_of("b", 2000), None);
+        assert_eq!(lagged.penalty_of("a", 1000 + Lagged::KEPT_MS), None);
+        lagged.note_name("a".to_owned(), 1000 + Lagged::KEPT_MS);
+        assert_eq!(
+            lagged.penalty_of("a", 1000 + Lagged::KEPT_MS),
+            None,
+            "it begins anew"
+        );
+        for i in 0..1000 {
+            lagged.note_name(i.to_string(), 1000 + Lagged::KEPT_MS);
+        }
+        assert!(lagged.0.len() <= Lagged::MOST);
+    }
+}

@@ -1,0 +1,49 @@
+//! The command line: runs the server or one of the tools.
+
+use std::ffi::OsString;
+use std::io::Read;
+use std::process::ExitCode;
+
+use holdfast_config::{self as config, Invocation, LoadError};
+use holdfast_engine::acl;
+
+use crate::commands;
+use crate::startup::{self, End};
+
+/// Runs the program. `args` starts with the name of the program.
+pub fn run(args: &[OsString]) -> ExitCode {
+    if let Some(code) = holdfast_tools::run(args) {
+        return code;
+    }
+    let args = args.get(1..).unwrap_or_default();
+    let invocation = match parse_command_line(args, &mut std::io::stdin()) {
+        Ok(invocation) => invocation,
+        Err(error) => {
+            eprintln!("{error}");
+            return ExitCode::FAILURE;
+        }
+    };
+    match invocation {
+        Invocation::Version => println!("{}", config::version_line()),
+        Invocation::SampleConfig => print!("{}", config::sample_conf()),
+        Invocation::Help => print!("{}", config::help_text()),
+        Invocation::Run { config } => match startup::run(*config) {
+            Ok(End::Asked) => {}
+            Ok(End::Failed) => return ExitCode::FAILURE,
+            Err(error) => {
+                eprintln!("{error:#}");
+                return ExitCode::FAILURE;
+            }
+        },
+    }
+    ExitCode::SUCCESS
+}
+
+/// Registers the commands, then parses the arguments that follow the name of the program.
+///
+/// # Errors
+/// Returns an error that names the file and the line of an invalid directive.
+pub fn parse_command_line(args: &[OsString], stdin: &mut dyn Read) -> Result<Invocation, LoadError> {
+    commands::registry();
+    config::parse_command_line(args, stdin, acl::check_declaration)
+}

@@ -1,0 +1,176 @@
+//! The declaration of a server command, and the context that its handler receives.
+//!
+//! Must not know: any single command.
+
+use std::sync::Arc;
+
+use holdfast_commands::args::Args;
+use holdfast_commands::spec::{Flags, Spec};
+use holdfast_engine::blocking::{self, Waiter};
+use holdfast_engine::execute;
+use holdfast_engine::registry::Entry;
+use holdfast_engine::session::{Flow, Replies, ServerError, ServerRequest, ServerResult, Session, Wait};
+use holdfast_engine::worker::Worker;
+use holdfast_resp::Reply;
+use holdfast_storage::keyspace::{Locked, ShardSet};
+
+use crate::server::Server;
+
+/// A declared command of the server.
+#[derive(Debug)]
+pub struct ServerCommand {
+    /// What it declares.
+    pub spec: &'static Spec,
+    /// What it does.
+    pub run: Action,
+}
+
+/// The way a server command runs.
+#[derive(Clone, Copy, Debug)]
+pub enum Action {
+    /// The command has this handler.
+    Server(ServerHandler),
+    /// The command only groups subcommands.
+    Container,
+}
+
+/// What a handler of the server may use.
+#[derive(Debug)]
+pub struct Call<'a, 'k> {
+    /// The server.
+    pub server: &'a Arc<Server>,
+    /// The connection.
+    pub session: &'a mut Session,
+    /// The thread; the reply is built in it.
+    pub w: &'a mut Worker,
+    /// The command or subcommand itself.
+    pub entry: &'static Entry,
+    /// All shards, inside EXEC.
+    pub locked: Option<&'a mut Locked<'k>>,
+}
+
+/// A handler of the server: writes exactly one reply and says how the connection goes on.
+pub type ServerHandler = fn(&mut Call<'_, '_>, Args<'_>) -> ServerResult;
+
+impl<'k> Call<'_, 'k> {
+    /// Blocks the client until a background job calls [`blocking::unblock`] with the returned waiter.
+    /// The handler must return the returned flow.
+    pub fn wait_for_job(&self) -> (Arc<Waiter>, Flow) {
+        let session = &*self.session;
+        let muted = session.replies != Replies::On;
+        let blocking = &session.engine.blocking;
+        let waiter = blocking.enter_job(&session.client, self.entry, session.db, session.proto, muted);
+        let wait = Wait {
+            waiter: Arc::clone(&waiter),
+            timeout_ms: None,
+        };
+        (waiter, Flow::Blocked(wait))
+    }
+
+    /// Runs `job` as a task of this worker, and blocks the client until it returns the encoded reply.
+    pub fn reply_later(&self, job: impl Future<Output = Vec<u8>> + Send + 'static) -> ServerResult {
+        let (waiter, blocked) = self.wait_for_job();
+        let engine = Arc::clone(&self.server.engine);
+        tokio::spawn(async move {
+            let reply = job.await;
+            blocking::unblock(&engine, None, &waiter, &reply);
+        });
+        Ok(blocked)
+    }
+
+    /// Returns this call in the form that the engine takes.
+    pub fn request(&mut self) -> ServerRequest<'_, 'k> {
+        ServerRequest {
+            session: self.session,
+            w: self.w,
+            entry: self.entry,
+            locked: self.locked.as_deref_mut(),
+        }
+    }
+
+    /// The end of a handler that answers OK.
+    pub fn ok(&mut self) -> ServerResult {
+        self.w.reply.ok();
+        Ok(Flow::Continue)
+    }
+
+    /// Puts what is in the client's mailbox into the reply, at `at`. A subscription's last messages come before the
+    /// reply that ends it, or they would be taken for replies to the commands that follow.
+    pub fn deliver_mail(&mut self, at: usize) {
+        if self.session.client.has_mail() && self.session.replies == Replies::On {
+            let mut reply = self.w.reply.take();
+            let behind = reply.split_off(at);
+            self.session.client.take_mail(&mut reply);
+            reply.extend_from_slice(&behind);
+            self.w.reply = Reply::new(reply, self.session.proto);
+        }
+    }
+
+    /// Runs `f` with every shard locked.
+    pub fn with_all<R>(&mut self, f: impl FnOnce(&mut Locked<'_>, &mut Worker) -> R) -> R {
+        self.with_shards(&ShardSet::All, f)
+    }
+
+    /// Runs `f` with the shard of `key` locked.
+    pub fn with_key<R>(&mut self, key: &[u8], f: impl FnOnce(&mut Locked<'_>, &mut Worker) -> R) -> R {
+        let keyspace = &self.server.engine.keyspace;
+        let mut shards = ShardSet::none();
+        shards.add(keyspace.shard_of(keyspace.hash(key).slot));
+        let is_read = self.entry.is(Flags::READONLY);
+        self.with_shards(&shards, |locked, w| {
+            let result = f(locked, w);
+            if is_read {
+                execute::remember_keys(w, std::iter::once(key));
+            }
+            result
+        })
+    }
+
+    /// Calls `f` with `shards` locked, or with the locks of the enclosing transaction.
+    fn with_shards<R>(&mut self, shards: &ShardSet, f: impl FnOnce(&mut Locked<'_>, &mut Worker) -> R) -> R {
+        let run = |locked: &mut Locked<'_>, w: &mut Worker| {
+            w.note_trackers();
+            w.saw(locked.logged_to());
+            let result = f(locked, w);
+            execute::report_changes(w, locked);
+            result
+        };
+        match &mut self.locked {
+            Some(locked) => run(locked, self.w),
+            None => run(&mut self.server.engine.keyspace.lock(shards), self.w),
+        }
+    }
+}
+
+/// The reply of a container's HELP: usage and explanation of each subcommand.
+pub fn help(call: &mut Call<'_, '_>, container: &str, lines: &[(&str, &str)]) -> ServerResult {
+    help_lines(&mut call.w.reply, container, lines);
+    Ok(Flow::Continue)
+}
+
+/// Writes the reply of a HELP subcommand.
+pub fn help_lines(reply: &mut Reply, container: &str, lines: &[(&str, &str)]) {
+    reply.array(2 * lines.len() + 3);
+    reply.simple(&format!(
+        "{container} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:"
+    ));
+    for (usage, text) in lines.iter().chain(&[("HELP", "Prints this help.")]) {
+        reply.simple(usage);
+        reply.simple(&format!("    {text}"));
+    }
+}
+
+/// A subcommand whose number of arguments only its handler can judge.
+pub fn wrong_subcommand(entry: &Entry, args: Args<'_>) -> ServerError {
+    let container = entry
+        .spec
+        .name
+        .split('|')
+        .next()
+        .unwrap_or(entry.spec.name)
+        .to_uppercase();
+    let sub = String::from_utf8_lossy(args.opt(1).unwrap_or_default()).into_owned();
+    ServerError(format!(
+        "ERR unknown subcommand or wrong number of arguments for '{sub}'. Try {container} HELP."
+    ))
+}

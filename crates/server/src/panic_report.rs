@@ -1,0 +1,77 @@
+//! The panic hook: writes a report to the log, and aborts the process if it cannot continue safely.
+
+use std::backtrace::Backtrace;
+use std::panic::PanicHookInfo;
+use std::sync::{Arc, OnceLock, Weak};
+
+use holdfast_engine::crash;
+
+use crate::server::Server;
+use crate::watchdog;
+
+static SERVER: OnceLock<Weak<Server>> = OnceLock::new();
+
+/// Has every panic reported in the log. To be called once the log is there.
+pub fn install() {
+    std::panic::set_hook(Box::new(report));
+}
+
+/// Names the server that panics are about.
+pub fn watch(server: &Arc<Server>) {
+    let _first = SERVER.set(Arc::downgrade(server));
+}
+
+/// Ends the server if a task panics without which it serves nobody. The task keeps this as long as it runs.
+#[derive(Debug)]
+pub struct Needed;
+
+impl Drop for Needed {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            tracing::error!("The server cannot do without this task, and ends.");
+            end();
+        }
+    }
+}
+
+fn report(panic: &PanicHookInfo<'_>) {
+    let payload = panic.payload();
+    let message = match (payload.downcast_ref::<&str>(), payload.downcast_ref::<String>()) {
+        (Some(text), _) => text,
+        (_, Some(text)) => text.as_str(),
+        (None, None) => "no message",
+    };
+    let thread = std::thread::current();
+    let name = thread.name().unwrap_or("without a name");
+    let place = panic.location().map(ToString::to_string).unwrap_or_default();
+    let server = SERVER.get().and_then(Weak::upgrade);
+    let command = match (&server, crash::row()) {
+        (Some(server), Some(row)) => server.engine.activity.describe(&server.engine.clients, row),
+        _ => "no command".to_owned(),
+    };
+    let backtrace = Backtrace::force_capture();
+    tracing::error!(
+        "=== HOLDFAST BUG REPORT START ===\nBacktrace:\n{backtrace}\nPanic: {message}\nPlace: {place}\nThread: {name}\nIt ran: {command}\n=== HOLDFAST BUG REPORT END ==="
+    );
+    // The runtime of a worker catches what its tasks panic with, and drops the connection.
+    let is_task = tokio::task::try_id().is_some();
+    if crash::has_unlogged_change() {
+        tracing::error!(
+            "The data may differ from the log. The server ends; a restart loads what has been logged."
+        );
+        end();
+    } else if crash::is_contained() || is_task {
+        tracing::warn!("The server goes on; the connection or job that panicked has ended.");
+    } else {
+        tracing::error!("The server cannot do without this thread, and ends.");
+        end();
+    }
+}
+
+/// Ends the process by a signal, so that what supervises it sees a crash. What has been acknowledged is written first.
+fn end() -> ! {
+    if let Some(server) = SERVER.get().and_then(Weak::upgrade) {
+        watchdog::sync_log(&server);
+    }
+    std::process::abort()
+}

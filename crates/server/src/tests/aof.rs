@@ -1,0 +1,499 @@
+//! The server's own sequence of file operations, stopped and made to fail at each of them, on disks in memory.
+
+mod accidents;
+
+use std::sync::Arc;
+use std::sync::mpsc::channel;
+use std::time::Duration;
+
+use holdfast_config::{Appendfsync, Param};
+use holdfast_engine::role::RoleOwner;
+use holdfast_engine::session::Session;
+use holdfast_files::fs::{FailingFs, Fault, Fs, MemoryFs, Survives};
+use holdfast_persistence::aof::{load, *};
+use holdfast_persistence::snapshots::Purpose;
+use holdfast_storage::keyspace::ShardSet;
+
+use crate::tests::Desk;
+
+/// Nothing takes longer.
+const LONG: Duration = Duration::from_secs(60);
+
+/// A server whose files are on this disk, with what it has loaded.
+struct Run {
+    desk: Desk,
+    session: Session,
+    /// Next number to be written.
+    next: u32,
+    /// Every number below was acknowledged.
+    acknowledged: u32,
+}
+
+impl Run {
+    fn start(fs: Arc<dyn Fs>, words: &[&str]) -> Result<Self, load::StartError> {
+        let mut desk = Desk::with_files(fs, words);
+        load::at_start(&desk.server.persistence, &*desk.server.replication)?;
+        let session = desk.session();
+        let next = desk.run(&mut desk.session(), "LLEN l");
+        let next = next.trim().trim_start_matches(':').parse().expect("a number");
+        Ok(Self {
+            desk,
+            session,
+            next,
+            acknowledged: next,
+        })
+    }
+
+    fn run(&mut self, lines: &str) -> String {
+        self.desk.run(&mut self.session, lines)
+    }
+
+    fn numbers(&mut self) -> Vec<u32> {
+        let reply = self.run("LRANGE l 0 -1");
+        let words = reply.split(' ').filter(|word| !word.starts_with(['*', '$']));
+        words.filter_map(|word| word.parse().ok()).collect()
+    }
+
+    /// Waits until what was written may be acknowledged. False: the disk fails.
+    fn synced(&self) -> bool {
+        let server = &self.desk.server;
+        let end = server.engine.log.end_offset();
+        loop {
+            if server.engine.gate.open_to() >= end {
+                return true;
+            }
+            if server.engine.aof_error().is_some() {
+                return false;
+            }
+            if server.engine.config.appendfsync() != Appendfsync::Always {
+                // As a worker does before it sleeps.
+                server.persistence.aof.commit(&server.persistence, end);
+            }
+            std::thread::yield_now();
+        }
+    }
+
+    /// Writes numbers, one after the other, in transactions that say each twice. False: the disk fails.
+    fn write(&mut self, count: u32) -> bool {
+        (0..count).all(|_| {
+            let n = self.next;
+            let reply = self.run(&format!(
+                "SELECT {}\nMULTI\nSET last {n}\nSELECT 0\nRPUSH l {n}\nEXEC",
+                n % 3
+            ));
+            if reply.contains("MISCONF") {
+                return false;
+            }
+            self.next += 1;
+            let synced = self.synced();
+            if synced {
+                self.acknowledged = self.next;
+            }
+            synced
+        })
+    }
+
+    /// The data are replaced, as by a full synchronization: the file holds another history, and is given up.
+    fn replace_log(&self) {
+        let server = &self.desk.server;
+        server.engine.log.start_at(10_000_000);
+        while server.persistence.aof.state() != State::Off {
+            std::thread::yield_now();
+        }
+    }
+
+    fn rewrite(&self) -> bool {
+        let server = &self.desk.server;
+        let claim = server
+            .persistence
+            .snapshots
+            .claim_in_turn(Purpose::Rewrite, false);
+        let begun = rewrite::begin_in_background(&server.persistence, claim).is_ok();
+        while server.persistence.snapshots.running().is_some() {
+            std::thread::yield_now();
+        }
+        begun && !server.persistence.aof.rewriting.last_failed()
+    }
+}
+
+impl Drop for Run {
+    fn drop(&mut self) {
+        self.desk.server.persistence.snapshots.cancel();
+        let _disk_may_fail = self
+            .desk
+            .server
+            .persistence
+            .aof
+            .stop(&self.desk.server.persistence);
+    }
+}
+
+const ALL: [Survives; 4] = [
+    Survives::Everything,
+    Survives::Synced,
+    Survives::HalfOfTheRest,
+    Survives::OtherHalf,
+];
+const ALWAYS: &[&str] = &["--appendonly", "yes", "--appendfsync", "always"];
+const COMMANDS: &[&str] = &[
+    "--appendonly",
+    "yes",
+    "--appendfsync",
+    "always",
+    "--aof-use-rdb-preamble",
+    "no",
+];
+
+/// Starts, writes, rewrites, writes, and starts again: until the disk fails. How many numbers were acknowledged, and how
+/// many were written.
+fn campaign(fs: &Arc<dyn Fs>, words: &[&str]) -> (u32, u32) {
+    let mut counts = (0, 0);
+    for _ in 0..2 {
+        let Ok(mut run) = Run::start(Arc::clone(fs), words) else {
+            return counts;
+        };
+        run.acknowledged = counts.0;
+        let done = run.write(5) && run.rewrite() && run.write(5);
+        counts = (run.acknowledged, run.next);
+        if !done {
+            return counts;
+        }
+    }
+    counts
+}
+
+fn found(fs: MemoryFs) -> Vec<u32> {
+    let mut run =
+        Run::start(Arc::new(fs), ALWAYS).unwrap_or_else(|e| panic!("what is there can be loaded: {e}"));
+    run.numbers()
+}
+
+#[test]
+fn nothing_acknowledged_is_lost_wherever_the_machine_stops() {
+    for words in [ALWAYS, COMMANDS] {
+        let counter = FailingFs::new(MemoryFs::new(), u64::MAX, Fault::Stop);
+        let fs: Arc<dyn Fs> = Arc::new(counter.clone());
+        assert_eq!(campaign(&fs, words), (20, 20));
+        let operations = counter.operations();
+        assert!(operations > 50, "{operations}");
+        for stop in 0..operations {
+            let disk = MemoryFs::new();
+            let fs: Arc<dyn Fs> = Arc::new(FailingFs::new(disk.clone(), stop, Fault::Stop));
+            let (acknowledged, written) = campaign(&fs, words);
+            for survives in ALL {
+                let numbers = found(disk.after_crash(survives));
+                let count = numbers.len() as u32;
+                assert_eq!(
+                    numbers,
+                    (0..count).collect::<Vec<_>>(),
+                    "operation {stop}, {survives:?}"
+                );
+                assert!(
+                    (acknowledged..=written).contains(&count),
+                    "operation {stop}, {survives:?}: {count} of {acknowledged} to {written}"
+                );
+            }
+        }
+    }
+}
+
+/// The process is killed, and the machine keeps running: before the disk fails, while it fails, and afterwards.
+#[test]
+fn without_syncs_nothing_acknowledged_is_lost_with_the_process() {
+    for policy in ["everysec", "no"] {
+        let words = ["--appendonly", "yes", "--appendfsync", policy];
+        for fault in [Fault::Full, Fault::Error(std::io::ErrorKind::Other)] {
+            for at in (0..90).step_by(2) {
+                let disk = MemoryFs::new();
+                let failing = FailingFs::new(disk.clone(), at, fault);
+                let Ok(mut run) = Run::start(Arc::new(failing.clone()), &words) else {
+                    continue;
+                };
+                let check = |run: &Run, when: &str| {
+                    let numbers = found(disk.after_crash(Survives::Everything));
+                    let count = numbers.len() as u32;
+                    assert_eq!(
+                        numbers,
+                        (0..count).collect::<Vec<_>>(),
+                        "{policy}, {fault:?}, {at}, {when}"
+                    );
+                    let expected = run.acknowledged..=run.next;
+                    assert!(
+                        expected.contains(&count),
+                        "{policy}, {fault:?}, {at}, {when}: {count}, {expected:?}"
+                    );
+                };
+                let _may_fail = run.write(5) && run.rewrite() && run.write(5);
+                check(&run, "while the disk fails");
+                failing.heal();
+                let server = Arc::clone(&run.desk.server);
+                while server.engine.aof_error().is_some()
+                    || server.engine.gate.open_to() < server.engine.log.end_offset()
+                {
+                    std::thread::yield_now();
+                }
+                run.acknowledged = run.next;
+                assert!(run.write(2), "{policy}, {fault:?}, {at}");
+                check(&run, "afterwards");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_disk_that_fails_and_comes_back_loses_and_tears_nothing() {
+    let faults = [
+        Fault::Full,
+        Fault::Error(std::io::ErrorKind::Other),
+        Fault::Error(std::io::ErrorKind::StorageFull),
+    ];
+    for fault in faults {
+        for at in 0..90 {
+            let disk = MemoryFs::new();
+            let failing = FailingFs::new(disk.clone(), at, fault);
+            let Ok(mut run) = Run::start(Arc::new(failing.clone()), ALWAYS) else {
+                // It says so and does not start; what is there is no worse than before.
+                assert_eq!(found(disk.after_crash(Survives::Synced)), []);
+                continue;
+            };
+            let mut done = run.write(5);
+            let _may_fail = run.rewrite();
+            done = done && run.write(5);
+            if !done {
+                let wrote = run.next;
+                assert!(run.desk.server.engine.gate.open_to() < u64::MAX);
+                assert_eq!(
+                    run.run("SELECT 0\nLLEN l"),
+                    format!("+OK :{wrote} "),
+                    "reads go on"
+                );
+            }
+            failing.heal();
+            let server = Arc::clone(&run.desk.server);
+            while server.engine.aof_error().is_some()
+                || server.engine.gate.open_to() < server.engine.log.end_offset()
+            {
+                std::thread::yield_now();
+            }
+            assert!(run.write(2), "operation {at}, {fault:?}");
+            assert!(run.rewrite(), "operation {at}, {fault:?}");
+            assert!(run.write(1), "operation {at}, {fault:?}");
+            let expected: Vec<u32> = (0..run.next).collect();
+            for survives in [Survives::Everything, Survives::Synced] {
+                assert_eq!(
+                    found(disk.after_crash(survives)),
+                    expected,
+                    "operation {at}, {fault:?}, {survives:?}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn while_the_disk_fails_writes_are_refused_and_reads_are_not() {
+    let disk = MemoryFs::new();
+    // Everything up to the first write works.
+    let counter = FailingFs::new(MemoryFs::new(), u64::MAX, Fault::Full);
+    drop(Run::start(Arc::new(counter.clone()), ALWAYS).expect("it starts"));
+    let failing = FailingFs::new(disk, counter.operations() - 1, Fault::Full);
+    let mut run = Run::start(Arc::new(failing.clone()), ALWAYS).expect("it starts");
+    let server = Arc::clone(&run.desk.server);
+    run.run("SET a 1");
+    while server.engine.aof_error().is_none() {
+        std::thread::yield_now();
+    }
+    let refused = run.run("SET b 1\nGET a\nPING");
+    assert!(
+        refused.starts_with("-MISCONF Errors writing to the AOF file: ") && refused.contains("$1 1 "),
+        "{refused}"
+    );
+    assert!(server.engine.gate.is_stuck());
+    failing.heal();
+    while server.engine.aof_error().is_some() {
+        std::thread::yield_now();
+    }
+    assert_eq!(run.run("SET b 1\nPING"), "+OK +PONG ");
+    assert!(run.synced());
+}
+
+#[test]
+fn a_log_that_begins_anew_is_followed_by_a_new_base() {
+    let disk = MemoryFs::new();
+    let mut run = Run::start(Arc::new(disk.clone()), ALWAYS).expect("it starts");
+    assert!(run.write(3));
+    let server = Arc::clone(&run.desk.server);
+    run.run("FLUSHALL");
+    server.engine.log.start_at(10_000_000);
+    run.next = 0;
+    run.run("SET other 1");
+    while server.persistence.aof.state() != State::Off {
+        std::thread::yield_now();
+    }
+    assert_eq!(
+        server.engine.gate.open_to(),
+        u64::MAX,
+        "nobody waits for what cannot come"
+    );
+    assert!(run.rewrite());
+    assert_eq!(server.persistence.aof.state(), State::On);
+    assert!(run.write(2));
+    let mut again = Run::start(Arc::new(disk.after_crash(Survives::Synced)), ALWAYS).expect("it starts");
+    assert_eq!(again.numbers(), [0, 1]);
+    assert_eq!(again.run("EXISTS other"), ":1 ");
+}
+
+/// A replica's full synchronization, on a disk that has no room for the new base: who makes it the primary must not take writes that
+/// a restart would not find.
+#[test]
+fn without_a_base_for_new_data_writes_are_refused() {
+    let disk = MemoryFs::new();
+    let failing = FailingFs::new(disk.clone(), u64::MAX, Fault::Full);
+    let mut run = Run::start(Arc::new(failing.clone()), ALWAYS).expect("it starts");
+    assert!(run.write(3));
+    failing.fail_from_now_on();
+    run.replace_log();
+    assert!(!run.rewrite());
+    let refused = run.run("SELECT 0\nSET other 1\nLLEN l");
+    assert!(
+        refused.starts_with("+OK -MISCONF Errors writing to the AOF file: "),
+        "{refused}"
+    );
+    assert!(refused.ends_with(":3 "), "{refused}");
+    failing.heal();
+    assert!(run.rewrite());
+    assert_eq!(run.run("SET other 1"), "+OK ");
+    assert!(run.synced());
+    let mut again = Run::start(Arc::new(disk.after_crash(Survives::Synced)), ALWAYS).expect("it starts");
+    assert_eq!(again.run("EXISTS other"), ":1 ");
+}
+
+/// Turned off, nobody relies on it.
+#[test]
+fn who_turns_a_file_off_that_has_no_base_may_write() {
+    let failing = FailingFs::new(MemoryFs::new(), u64::MAX, Fault::Full);
+    let mut run = Run::start(Arc::new(failing.clone()), ALWAYS).expect("it starts");
+    failing.fail_from_now_on();
+    run.replace_log();
+    assert!(!run.rewrite());
+    assert!(run.run("SET a 1").starts_with("-MISCONF"));
+    assert_eq!(run.run("CONFIG SET appendonly no\nSET a 1"), "+OK +OK ");
+}
+
+/// Who changes the role holds all shards, and writes the configuration.
+#[test]
+fn a_file_that_is_turned_on_does_not_hold_the_configuration_while_it_waits_for_shards() {
+    let run = Run::start(Arc::new(MemoryFs::new()), &[]).expect("it starts");
+    let server = Arc::clone(&run.desk.server);
+    let all = server.engine.keyspace.lock(&ShardSet::All);
+    let (done, set) = channel();
+    let setter = std::thread::spawn({
+        let server = Arc::clone(&server);
+        move || {
+            let pairs: &[(&[u8], &[u8])] = &[(b"appendonly", b"yes")];
+            let changed = server.engine.config.set_and_apply(pairs, true, |_| {
+                let applied = server.persistence.aof.apply_wanted(&server.persistence, true);
+                applied.map_err(|error| (Param::Appendonly, error))
+            });
+            done.send(changed.is_ok()).expect("somebody waits");
+            server.persistence.aof.wait_for_begin()
+        }
+    });
+    assert_eq!(set.recv_timeout(LONG), Ok(true), "it keeps the configuration");
+    server
+        .engine
+        .config
+        .store(Param::Masteruser, &[b"somebody"])
+        .expect("it is set");
+    drop(all);
+    setter.join().expect("no panic").expect("it begins");
+    assert!(server.persistence.aof.state() != State::Off);
+}
+
+/// EXEC holds shards that the other's cut needs.
+#[test]
+fn who_sets_something_else_does_not_wait_for_a_file_that_another_turns_on() {
+    let mut run = Run::start(Arc::new(MemoryFs::new()), &[]).expect("it starts");
+    let server = Arc::clone(&run.desk.server);
+    let all = server.engine.keyspace.lock(&ShardSet::All);
+    let pairs: &[(&[u8], &[u8])] = &[(b"appendonly", b"yes")];
+    let changed = server.engine.config.set_and_apply(pairs, true, |_| {
+        let applied = server.persistence.aof.apply_wanted(&server.persistence, true);
+        applied.map_err(|error| (Param::Appendonly, error))
+    });
+    assert!(changed.is_ok());
+    assert_eq!(run.run("CONFIG SET hz 11"), "+OK ");
+    drop(all);
+    server.persistence.aof.wait_for_begin().expect("it begins");
+}
+
+/// A server with a replica writes and ends in order. How many numbers were acknowledged and written, and where its log ended.
+fn to_the_end(fs: Arc<dyn Fs>) -> (u32, u32, u64) {
+    let Ok(mut run) = Run::start(fs, ALWAYS) else {
+        return (0, 0, 0);
+    };
+    let server = Arc::clone(&run.desk.server);
+    server.replication.primary.keep_backlog(&server.replication);
+    run.write(5);
+    end(&server.persistence, &*server.replication);
+    (run.acknowledged, run.next, server.engine.log.end_offset())
+}
+
+#[test]
+fn a_history_goes_on_after_an_orderly_end_and_not_after_another() {
+    let disk = MemoryFs::new();
+    let (.., end) = to_the_end(Arc::new(disk.clone()));
+    let mut run = Run::start(Arc::new(disk.clone()), ALWAYS).expect("it starts");
+    let second = run.desk.server.replication.history().second();
+    assert_eq!(second.map(|second| second.end), Some(end));
+    assert_eq!(run.desk.server.engine.log.end_offset(), end);
+    assert!(run.write(1));
+    let again = Run::start(Arc::new(disk.after_crash(Survives::Synced)), ALWAYS).expect("it starts");
+    assert_eq!(again.desk.server.replication.history().second(), None);
+}
+
+#[test]
+fn who_learns_late_that_it_is_a_replica_is_where_its_file_is_unless_it_has_written() {
+    for writes in [false, true] {
+        let disk = MemoryFs::new();
+        to_the_end(Arc::new(disk.clone()));
+        let mut run = Run::start(Arc::new(disk), ALWAYS).expect("it starts");
+        let server = Arc::clone(&run.desk.server);
+        let own = server.replication.history();
+        let old = own.second().expect("the file's");
+        assert!(!writes || run.write(1));
+        let all = server.engine.keyspace.lock(&ShardSet::All);
+        let known = server.replication.id_at(server.engine.log.end_offset());
+        server
+            .replication
+            .become_replica(&all, "primary".to_owned(), 1, None);
+        let expected = if writes { own.id() } else { old.id };
+        assert_eq!((known, server.replication.history().id()), (expected, expected));
+    }
+}
+
+#[test]
+fn the_last_line_costs_no_data_wherever_the_machine_stops_or_the_disk_fails() {
+    let counter = FailingFs::new(MemoryFs::new(), u64::MAX, Fault::Stop);
+    assert_eq!(to_the_end(Arc::new(counter.clone())).0, 5);
+    for fault in [Fault::Stop, Fault::Full, Fault::Error(std::io::ErrorKind::Other)] {
+        for at in 0..counter.operations() {
+            let disk = MemoryFs::new();
+            let (acknowledged, written, end) = to_the_end(Arc::new(FailingFs::new(disk.clone(), at, fault)));
+            for survives in ALL {
+                let mut run = Run::start(Arc::new(disk.after_crash(survives)), ALWAYS)
+                    .unwrap_or_else(|e| panic!("operation {at}, {fault:?}, {survives:?}: {e}"));
+                let numbers = run.numbers().len() as u32;
+                assert!(
+                    (acknowledged..=written).contains(&numbers),
+                    "operation {at}, {fault:?}, {survives:?}"
+                );
+                let second = run.desk.server.replication.history().second();
+                assert!(
+                    second.is_none_or(|second| (second.end, numbers) == (end, written)),
+                    "operation {at}, {fault:?}, {survives:?}: {second:?}"
+                );
+            }
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! What other hands, other threads and an end without order do to the file.
+
+use std::path::PathBuf;
+use std::time::Instant;
+
+use super::*;
+
+const WRITTEN_ONLY: &[&str] = &["--appendonly", "yes", "--appendfsync", "no"];
+
+fn until(what: &str, mut is_so: impl FnMut() -> bool) {
+    let began = Instant::now();
+    while !is_so() {
+        assert!(began.elapsed() < LONG, "{what}");
+        std::thread::yield_now();
+    }
+}
+
+impl Run {
+    /// Waits until everything is in the file, synced if that is wanted now.
+    fn settled(&self) {
+        let server = &self.desk.server;
+        until("it is written", || {
+            server.persistence.aof.behind(&server.persistence) == 0
+        });
+    }
+
+    fn parts(&self) -> Vec<PathBuf> {
+        self.desk.server.persistence.aof.paths()
+    }
+}
+
+#[test]
+fn parts_that_somebody_has_removed_are_replaced_by_a_rewrite() {
+    let disk = MemoryFs::new();
+    let mut run = Run::start(Arc::new(disk.clone()), ALWAYS).expect("it starts");
+    for which in [0, 1] {
+        assert!(run.write(2));
+        disk.remove(&run.parts()[which]).expect("it is there");
+        assert!(run.rewrite(), "part {which}");
+        assert!(run.write(2), "part {which}");
+        let expected: Vec<u32> = (0..run.next).collect();
+        assert_eq!(
+            found(disk.after_crash(Survives::Synced)),
+            expected,
+            "part {which}"
+        );
+    }
+}
+
+#[test]
+fn what_a_killed_server_did_not_sync_is_synced_before_more_is_written_behind_it() {
+    let disk = MemoryFs::new();
+    let mut run = Run::start(Arc::new(disk.clone()), WRITTEN_ONLY).expect("it starts");
+    run.write(3);
+    run.settled();
+    let killed = disk.after_crash(Survives::Everything);
+    let mut again = Run::start(Arc::new(killed.clone()), ALWAYS).expect("it starts");
+    assert!(again.write(2));
+    assert_eq!(found(killed.after_crash(Survives::Synced)), [0, 1, 2, 3, 4]);
+}
+
+#[test]
+fn a_server_whose_disk_fails_at_the_start_serves_what_it_has_and_writes_when_it_can() {
+    let disk = MemoryFs::new();
+    assert!(
+        Run::start(Arc::new(disk.clone()), ALWAYS)
+            .expect("it starts")
+            .write(3)
+    );
+    for fault in [Fault::Full, Fault::Error(std::io::ErrorKind::Other)] {
+        for at in 0..20 {
+            let disk = disk.after_crash(Survives::Everything);
+            let failing = FailingFs::new(disk.clone(), at, fault);
+            let Ok(mut run) = Run::start(Arc::new(failing.clone()), ALWAYS) else {
+                assert_ne!(fault, Fault::Full, "it can be read");
+                assert_eq!(found(disk), [0, 1, 2], "operation {at}");
+                continue;
+            };
+            assert_eq!(run.numbers(), [0, 1, 2], "operation {at}, {fault:?}");
+            if fault == Fault::Full && at == 0 {
+                assert!(
+                    run.run("SET a 1")
+                        .starts_with("-MISCONF Errors writing to the AOF file: ")
+                );
+            }
+            failing.heal();
+            let server = Arc::clone(&run.desk.server);
+            until("it writes again", || server.engine.aof_error().is_none());
+            assert!(run.write(2), "operation {at}, {fault:?}");
+            assert_eq!(
+                found(disk.after_crash(Survives::Synced)),
+                [0, 1, 2, 3, 4],
+                "operation {at}, {fault:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn what_was_only_written_is_synced_when_that_is_wanted_again() {
+    let disk = MemoryFs::new();
+    let words = [ALWAYS, &["--no-appendfsync-on-rewrite", "yes"]].concat();
+    let mut run = Run::start(Arc::new(disk.clone()), &words).expect("it starts");
+    let server = Arc::clone(&run.desk.server);
+    let claim = server.persistence.snapshots.claim(Purpose::Save);
+    run.run("RPUSH l 0");
+    run.settled();
+    let last = run.parts().pop().expect("an increment");
+    let synced = || disk.after_crash(Survives::Synced).content(&last);
+    assert_ne!(synced(), disk.content(&last), "the disk is left to the save");
+    drop(claim);
+    until("it is synced", || synced() == disk.content(&last));
+}
+
+#[test]
+fn a_file_that_is_turned_off_before_it_has_begun_stays_off_and_leaves_nothing() {
+    let disk = MemoryFs::new();
+    let run = Run::start(Arc::new(disk.clone()), &[]).expect("it starts");
+    let server = Arc::clone(&run.desk.server);
+    let all = server.engine.keyspace.lock(&ShardSet::All);
+    let set = |value: &[u8]| {
+        let pairs: &[(&[u8], &[u8])] = &[(b"appendonly", value)];
+        let changed = server.engine.config.set_and_apply(pairs, true, |_| {
+            let applied = server.persistence.aof.apply_wanted(&server.persistence, true);
+            applied.map_err(|error| (Param::Appendonly, error))
+        });
+        assert!(changed.is_ok());
+    };
+    let dir = server.engine.config.dir().join("appendonlydir");
+    let files = || disk.list(&dir).expect("memory");
+    set(b"yes");
+    until("it waits for the shards", || !files().is_empty());
+    set(b"no");
+    drop(all);
+    until("the rewrite ends", || {
+        server.persistence.snapshots.running().is_none()
+    });
+    assert_eq!(server.persistence.aof.state(), State::Off);
+    assert_eq!(files(), Vec::<PathBuf>::new());
+}

@@ -1,0 +1,316 @@
+//! Slots that leave this node, or come back: what scripts, waiting clients and listeners see of it.
+
+use std::thread;
+
+use holdfast_cluster::in_sync;
+use holdfast_commands::args::Args;
+use holdfast_engine::apply::Applier;
+use holdfast_engine::execute::Caller;
+use holdfast_engine::registry::Run;
+use holdfast_engine::routing::handoff::Handoff;
+use holdfast_engine::worker::Source;
+use holdfast_resp::OwnedFrame;
+
+use super::*;
+
+impl Node {
+    fn handoff(&self) -> Arc<Handoff> {
+        let cluster = self.desk.server.cluster.get().expect("cluster mode");
+        Arc::clone(&cluster.routing.handoff)
+    }
+
+    fn cron(&mut self) {
+        cluster::react::cron(&self.desk.cluster(), &mut self.desk.w);
+    }
+
+    fn fence(&self) -> Fence {
+        let view = self.desk.server.cluster.get().expect("cluster mode").view();
+        let shard = view.my_shard().expect("a shard");
+        Fence {
+            shard: shard.id,
+            epoch: shard.epoch,
+        }
+    }
+
+    /// Makes the other node the primary of all slots, and this one its replica.
+    fn follow(&mut self) {
+        let other = self.other;
+        let endpoint = Endpoint {
+            ip: "127.0.0.1".into(),
+            port: 1, // nobody is there
+            ..newcomer(2, SlotSet::new()).endpoint
+        };
+        self.agree(Change::NodeInfo {
+            node: other,
+            endpoint,
+        });
+        self.agree(Change::MoveSlots {
+            to: other,
+            slots: SlotSet::all(),
+            fences: Vec::new(),
+        });
+        self.agree(Change::SetReplica {
+            node: self.me,
+            primary: other,
+        });
+    }
+
+    /// Runs a CLUSTER subcommand as the server does: another task answers it. What happens before that is `meanwhile`'s.
+    fn run_job(&mut self, s: &mut Session, line: &str, meanwhile: impl FnOnce(&mut Self)) -> String {
+        Worker::install(Worker::new(Arc::clone(&self.desk.server.engine), 0));
+        let runtime = tokio::runtime::Builder::new_current_thread().build();
+        let runtime = runtime.expect("a runtime");
+        let at_once = {
+            let _inside = runtime.enter();
+            self.desk.run(s, line)
+        };
+        assert_eq!(at_once, "", "{line}");
+        meanwhile(self);
+        runtime.block_on(async {
+            while self.desk.server.engine.blocking.clients() > 0 {
+                tokio::task::yield_now().await;
+            }
+        });
+        mail(s)
+    }
+}
+
+fn mail(s: &Session) -> String {
+    let mut mail = Vec::new();
+    s.client.take_mail(&mut mail);
+    String::from_utf8_lossy(&mail).replace("\r\n", " ")
+}
+
+/// The lease ends after each number of looks at it.
+#[test]
+fn a_script_writes_all_or_nothing_whenever_the_lease_ends() {
+    const SCRIPT: &str = "EVAL redis.call('set',KEYS[1],1);return(redis.call('set',KEYS[2],1)) 2 a {a}x";
+    let transaction = format!("MULTI\nSET {{a}}y 1\n{SCRIPT}\nEXEC");
+    for (lines, all) in [(SCRIPT, ":2 "), (&transaction[..], ":3 ")] {
+        let mut late = 0;
+        for looks in 0..30 {
+            let mut node = Node::new();
+            let mut s = node.desk.session();
+            node.lease.store(looks, Ordering::SeqCst);
+            let reply = node.desk.run(&mut s, lines);
+            node.lease.store(EVER, Ordering::SeqCst);
+            let mut other = node.desk.session();
+            let there = node.desk.run(&mut other, "EXISTS a {a}x {a}y");
+            assert!(
+                [":0 ", all].contains(&&there[..]),
+                "{there} after {looks}: {reply}"
+            );
+            late += u32::from(reply.ends_with(LATE));
+        }
+        assert!(late > 1, "{lines}");
+    }
+}
+
+#[test]
+fn slots_are_handed_over_once_a_script_has_come_to_its_end() {
+    // It goes on when somebody listens to `go`.
+    const SCRIPT: &str = "redis.call('set', KEYS[1], 1) redis.call('publish', 'begun', '') \
+                          repeat until redis.call('pubsub', 'numsub', 'go')[2] > 0 \
+                          return redis.call('set', KEYS[2], 1)";
+    let mut node = Node::new();
+    let (mut runs, mut hears) = (node.desk.session(), node.desk.session());
+    node.desk.run(&mut hears, "SUBSCRIBE begun");
+    let (server, handoff) = (Arc::clone(&node.desk.server), node.handoff());
+    let hold = thread::scope(|scope| {
+        let script = scope.spawn(|| {
+            let mut w = Worker::new(Arc::clone(&server.engine), 0);
+            let mut input = Vec::new();
+            encode_command(&mut input, &[b"EVAL", SCRIPT.as_bytes(), b"2", b"a", b"{a}x"]);
+            w.begin_batch();
+            let _flow = runs.process(&mut &input[..], &mut w, usize::MAX);
+            String::from_utf8(w.reply.take()).expect("text")
+        });
+        while !hears.client.has_mail() && !script.is_finished() {
+            thread::yield_now();
+        }
+        let hold = scope.spawn(|| handoff.hold(&server.engine.keyspace, SlotSet::from_iter([A])));
+        while !handoff.is_on() {
+            thread::yield_now();
+        }
+        node.desk.run(&mut hears, "SUBSCRIBE go");
+        assert_eq!(script.join().expect("no panic"), "+OK\r\n");
+        hold.join().expect("no panic")
+    });
+    let mut s = node.desk.session();
+    node.check(&mut s, &[("EXISTS a {a}x", ":2 "), ("SET a 2", "")]);
+    drop(hold);
+    node.check(&mut s, &[("SET a 2", "+OK ")]);
+}
+
+#[test]
+fn who_waits_for_a_key_takes_nothing_of_a_slot_that_is_handed_over() {
+    let mut node = Node::new();
+    let (mut waits, mut s) = (node.desk.session(), node.desk.session());
+    node.check(&mut waits, &[("BLPOP a 0", "")]);
+    // A push that is done; its thread is about to serve those who wait.
+    let entry = Registry::get().find(b"rpush").expect("it is there");
+    let Run::Data(handler) = entry.run else {
+        panic!("a command about data")
+    };
+    let frame = OwnedFrame::from_args([&b"RPUSH"[..], b"a", b"1"]);
+    let caller = Caller {
+        db: 0,
+        may_block: false,
+        no_touch: false,
+        known: None,
+    };
+    let server = Arc::clone(&node.desk.server);
+    let mut locked = server
+        .engine
+        .keyspace
+        .lock_one(server.engine.keyspace.shard_of(A));
+    let args = Args::new(frame.frame().expect("a whole one"));
+    execute::run_locked(&mut node.desk.w, &caller, entry, handler, args, &mut locked);
+    drop(locked);
+    let hold = node
+        .handoff()
+        .hold(&server.engine.keyspace, SlotSet::from_iter([A]));
+    blocking::serve_ready(&mut node.desk.w);
+    node.desk.w.reply.clear();
+    node.cron();
+    assert_eq!(mail(&waits), "");
+    node.check(&mut s, &[("LLEN a", ":1 ")]);
+    // Nothing came of it.
+    drop(hold);
+    node.cron();
+    assert_eq!(mail(&waits), "*2 $1 a $1 1 ");
+    node.check(&mut s, &[("LLEN a", ":0 ")]);
+}
+
+#[test]
+fn who_reads_from_a_replica_waits_there() {
+    let mut node = Node::new();
+    node.follow();
+    let mut s = node.desk.session();
+    node.check(
+        &mut s,
+        &[("READONLY", "+OK "), ("XREAD BLOCK 0 STREAMS {a}s $", "")],
+    );
+    node.agree(Change::NodeJoin(newcomer(3, SlotSet::new())));
+    assert_eq!(mail(&s), "", "a new view is no reason to go");
+    let words: [&[u8]; 5] = [b"XADD", b"{a}s", b"1-1", b"f", b"v"];
+    let mut raw = Vec::new();
+    encode_command(&mut raw, &words);
+    let mut applier = Applier::new(
+        &node.desk.server.engine,
+        &node.desk.server.persistence.commands,
+        0,
+        Source::Mirror,
+    );
+    let frame = OwnedFrame::from_args(words);
+    let applied = applier.command(frame.frame().expect("a whole one"), &raw);
+    applied.expect("a good command");
+    assert_eq!(mail(&s), "*1 *2 $4 {a}s *1 *2 $3 1-1 *2 $1 f $1 v ");
+}
+
+#[test]
+fn a_slot_that_comes_back_key_by_key_finds_nothing_of_before() {
+    let mut node = Node::new();
+    let mut s = node.desk.session();
+    node.check(&mut s, &[("MSET {a}1 x {a}2 x", "+OK "), ("SET {d}1 x", "+OK ")]);
+    node.give(A, node.other);
+    let line = format!("CLUSTER SETSLOT {A} IMPORTING {}", node.other);
+    assert_eq!(node.run_job(&mut s, &line, |_| ()), "+OK ");
+    node.check(
+        &mut s,
+        &[("CLUSTER COUNTKEYSINSLOT 15495", ":0 "), ("DBSIZE", ":1 ")],
+    );
+}
+
+#[test]
+fn a_replica_that_is_promoted_removes_what_its_primary_has_not() {
+    let mut node = Node::new();
+    let mut s = node.desk.session();
+    node.check(&mut s, &[("MSET {a}1 x {a}2 x", "+OK "), ("SET {d}1 x", "+OK ")]);
+    node.follow();
+    node.agree(Change::NodeJoin(newcomer(3, SlotSet::new())));
+    node.give(A, name(3));
+    node.cron();
+    node.check(&mut s, &[("CLUSTER COUNTKEYSINSLOT 15495", ":2 ")]);
+    node.agree(Change::Failover {
+        fence: node.fence(),
+        to: node.me,
+        kind: FailoverKind::Forced,
+        life: 0,
+    });
+    (0..10).for_each(|_| node.cron());
+    node.check(
+        &mut s,
+        &[("CLUSTER COUNTKEYSINSLOT 15495", ":0 "), ("DBSIZE", ":1 ")],
+    );
+}
+
+#[test]
+fn nothing_is_written_to_an_empty_slot_that_is_given_away() {
+    let mut node = Node::new();
+    let (mut s, mut writes) = (node.desk.session(), node.desk.session());
+    let line = format!("CLUSTER SETSLOT {A} NODE {}", node.other);
+    let told = node.run_job(&mut s, &line, |node| {
+        node.check(&mut writes, &[("SET a 1", ""), ("SET {d}1 1", "+OK ")]);
+    });
+    assert_eq!(told, "+OK ");
+    node.check(&mut writes, &[("SET a 1", MOVED_A)]);
+    assert!(!node.handoff().is_on());
+}
+
+/// A replica that would not be promoted does not answer for one that would.
+#[test]
+fn only_replicas_in_sync_are_asked_what_they_have() {
+    let mut node = Node::new();
+    node.agree(Change::NodeJoin(newcomer(3, SlotSet::new())));
+    node.agree(Change::SetReplica {
+        node: name(3),
+        primary: node.me,
+    });
+    node.agree(Change::InSync {
+        fence: node.fence(),
+        add: vec![name(3)],
+        remove: Vec::new(),
+    });
+    let server = Arc::clone(&node.desk.server);
+    let history = server.replication.history().id().to_string();
+    let [mut outsider, mut member] = [name(9), name(3)].map(|id| {
+        let mut s = node.desk.session();
+        let next = server.engine.log.end_offset() + 1;
+        let introduction = format!("REPLCONF set-cluster-node-id {id}");
+        assert_eq!(node.desk.run(&mut s, &introduction), "+OK ");
+        node.desk.run(&mut s, &format!("PSYNC {history} {next}"));
+        s
+    });
+    let mut s = node.desk.session();
+    node.check(&mut s, &[("SET a 1", "+OK ")]);
+    let end = server.engine.log.end_offset();
+    let lacking = || {
+        let cluster = server.cluster.get().expect("cluster mode");
+        in_sync::lacking(cluster, &cluster.view(), end)
+    };
+    assert_eq!(lacking(), 1);
+    node.desk.run(&mut outsider, &format!("REPLCONF ACK {end}"));
+    assert_eq!(lacking(), 1);
+    node.desk.run(&mut member, &format!("REPLCONF ACK {end}"));
+    assert_eq!(lacking(), 0);
+}
+
+#[test]
+fn who_subscribes_while_the_slot_leaves_is_sent_away_as_well() {
+    let mut node = Node::new();
+    let mut s = node.desk.session();
+    // The look at the door, and then the slot leaves.
+    node.check(&mut s, &[("GET a", "$-1 ")]);
+    node.give(A, node.other);
+    let entry = Registry::get().find(b"ssubscribe").expect("it is there");
+    let Run::Server(handler) = entry.run else {
+        panic!("a command of the server")
+    };
+    let frame = OwnedFrame::from_args([&b"SSUBSCRIBE"[..], b"a"]);
+    let args = Args::new(frame.frame().expect("a whole one"));
+    s.run_server(entry, handler, args, &mut node.desk.w, None);
+    assert!(s.client.has_flag(flag::LEAVES_SHARDS));
+    let told = String::from_utf8(s.leave_foreign_channels()).expect("text");
+    assert_eq!(told.replace("\r\n", " "), "*3 $12 sunsubscribe $1 a :0 ");
+}

@@ -1,0 +1,142 @@
+//! Thousands of clients that wait for the same thing. What they cost together may grow with their number, not with its square.
+
+use std::time::{Duration, Instant};
+
+use holdfast_engine::acks::Acked;
+
+use super::*;
+
+/// Clients of the small crowd. The large one has `MORE` times as many.
+const CLIENTS: usize = 400;
+const MORE: usize = 8;
+/// Highest ratio of the large crowd's time to the small one's. A cost that grows with the square makes it 64.
+const MOST: u32 = 28;
+
+/// One way to wait.
+#[derive(Clone, Copy)]
+struct Crowd {
+    /// Run once, before.
+    before: &'static str,
+    /// What each client runs.
+    joins: &'static str,
+    /// Run as often as there are clients, by another one. Empty: nothing.
+    then: &'static str,
+}
+
+const fn crowd(before: &'static str, joins: &'static str, then: &'static str) -> Crowd {
+    Crowd { before, joins, then }
+}
+
+const CROWDS: &[Crowd] = &[
+    crowd("", "BLPOP k 0", "RPUSH k a"),
+    crowd("", "BRPOP k k2 k3 k4 k 0", "RPUSH k3 a"),
+    crowd("", "BLPOP k 0", "SET other v"),
+    crowd("", "BLMOVE k to LEFT RIGHT 0", "RPUSH k a"),
+    crowd("", "BRPOPLPUSH k to 0", "RPUSH k a"),
+    crowd("", "BLMPOP 0 2 k k2 LEFT COUNT 5", "RPUSH k2 a"),
+    crowd(
+        "RPUSH k a",
+        "BLMOVEM k to LEFT LEFT 0 EXACTLY 9999999 BULK",
+        "LSET k 0 b",
+    ),
+    crowd("", "BZPOPMIN z z2 0", "ZADD z 1 a"),
+    crowd("", "BZPOPMAX z 0", "ZADD z 1 a"),
+    crowd("", "BZMPOP 0 1 z MIN", "ZADD z 1 a"),
+    crowd("", "XREAD BLOCK 0 STREAMS s s2 $ $", "XADD s2 * f v"),
+    crowd(
+        "XGROUP CREATE s g $ MKSTREAM",
+        "XREADGROUP GROUP g c BLOCK 0 STREAMS s >",
+        "XADD s * f v",
+    ),
+    crowd(
+        "XGROUP CREATE s g $ MKSTREAM",
+        "XREADGROUP GROUP g c BLOCK 0 STREAMS s >",
+        "XGROUP SETID s g $",
+    ),
+    crowd("", "SET k v\nWAIT 1 0", ""),
+    crowd("", "SET k v\nWAITAOF 0 1 0", ""),
+    crowd("", "WATCH k", "SET k v"),
+    crowd("", "SUBSCRIBE c", ""),
+    crowd("", "PSUBSCRIBE c*", ""),
+    crowd("SET k v", "HELLO 3\nCLIENT TRACKING ON\nGET k", ""),
+    crowd("", "CLIENT TRACKING ON BCAST PREFIX a", ""),
+];
+
+/// Time that this number of clients takes to connect, to be served and to disconnect.
+fn time(crowd: &Crowd, clients: usize) -> Duration {
+    let mut desk = Desk::new();
+    let mut other = desk.session();
+    desk.run(&mut other, crowd.before);
+    let began = Instant::now();
+    let mut sessions: Vec<Session> = (0..clients).map(|_| desk.session()).collect();
+    for session in &mut sessions {
+        desk.run(session, crowd.joins);
+    }
+    for i in 0..clients as u64 {
+        desk.run(&mut other, crowd.then);
+        if crowd.joins.contains("WAIT") {
+            // A replica that is behind.
+            let acked = Acked {
+                received: i % 2,
+                synced: 0,
+            };
+            desk.server
+                .engine
+                .acks
+                .acknowledged(&desk.server.engine, i % 3, acked);
+        }
+    }
+    for session in &mut sessions {
+        if let Some(waiter) = session.client.waiter() {
+            blocking::cancel(&desk.server.engine, &waiter);
+        }
+        session.close();
+    }
+    let time = began.elapsed();
+    assert_eq!(desk.server.engine.blocking.clients(), 0, "{}", crowd.joins);
+    time
+}
+
+/// Fails if the cost grows too much each time that it is looked at: other programs may disturb some of the looks.
+fn check_growth(what: &str, time: impl Fn(usize) -> Duration) {
+    let mut seen = Vec::new();
+    for _ in 0..6 {
+        let (few, many) = (time(CLIENTS), time(CLIENTS * MORE));
+        if many < few * MOST {
+            return;
+        }
+        seen.push((few, many));
+    }
+    panic!("{what}: {MORE} times as many cost too much: {seen:?}");
+}
+
+#[test]
+fn the_cost_of_waiting_clients_grows_with_their_number() {
+    for crowd in CROWDS {
+        check_growth(crowd.joins, |clients| time(crowd, clients));
+    }
+}
+
+#[test]
+fn the_cost_of_waiting_for_many_keys_grows_with_their_number() {
+    for (begin, id, end) in [
+        ("BLPOP", "", " 0"),
+        ("BZPOPMIN", "", " 0"),
+        ("XREAD BLOCK 0 STREAMS", " $", ""),
+    ] {
+        check_growth(begin, |clients| {
+            let keys = clients * 25;
+            let mut line = begin.to_owned();
+            (0..keys).for_each(|i| line += &format!(" k{i}"));
+            line += &id.repeat(keys);
+            line += end;
+            let mut desk = Desk::new();
+            let mut session = desk.session();
+            let began = Instant::now();
+            desk.run(&mut session, &line);
+            let waiter = session.client.waiter().expect("it waits");
+            assert!(blocking::cancel(&desk.server.engine, &waiter));
+            began.elapsed()
+        });
+    }
+}

@@ -1,0 +1,197 @@
+//! Every way in which a stream goes or changes under the clients that wait for it. Redis 8.8 and Valkey 9.1 answer like this.
+
+use holdfast_engine::execute;
+
+use super::*;
+use Member::{Entry, NoGroup, Waits, WrongType};
+
+/// What becomes of a client that waits as a member of a group (XREADGROUP).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Member {
+    /// It is told that there is no such group.
+    NoGroup,
+    /// It is told that the key is no stream.
+    WrongType,
+    /// It gets the new stream's entry.
+    Entry,
+    /// It waits on.
+    Waits,
+}
+
+/// Commands of another client, what a member of the group gets, and whether XREAD gets an entry.
+const WAYS: &[(&str, Member, bool)] = &[
+    ("DEL k", NoGroup, false),
+    ("UNLINK k", NoGroup, false),
+    ("PEXPIREAT k 1", NoGroup, false),
+    ("RENAME k other", NoGroup, false),
+    ("RENAMENX k other", NoGroup, false),
+    ("RPUSH l a\nRENAME l k", WrongType, false),
+    ("XADD s 5-1 a 1\nRENAME s k", NoGroup, true),
+    ("XADD s 5-1 a 1\nXGROUP CREATE s g 0\nRENAME s k", Entry, true),
+    ("FLUSHDB", NoGroup, false),
+    ("FLUSHDB ASYNC", NoGroup, false),
+    ("FLUSHALL", NoGroup, false),
+    ("FLUSHALL ASYNC", NoGroup, false),
+    ("SWAPDB 0 1", NoGroup, false),
+    ("SELECT 1\nRPUSH k a\nSWAPDB 0 1", WrongType, false),
+    ("SELECT 1\nXADD k 5-1 a 1\nSWAPDB 0 1", NoGroup, true),
+    (
+        "SELECT 1\nXADD k 5-1 a 1\nXGROUP CREATE k g 0\nSWAPDB 0 1",
+        Entry,
+        true,
+    ),
+    ("MOVE k 1", NoGroup, false),
+    ("SET s v\nCOPY s k REPLACE", WrongType, false),
+    (
+        "XADD s 5-1 a 1\nXGROUP CREATE s g 0\nCOPY s k REPLACE",
+        Entry,
+        true,
+    ),
+    ("RPUSH l 2 1\nSORT l STORE k", WrongType, false),
+    ("SORT none STORE k", NoGroup, false),
+    ("ZADD z 1 a\nZUNIONSTORE k 1 z", WrongType, false),
+    ("ZUNIONSTORE k 1 none", NoGroup, false),
+    ("SADD s a\nSUNIONSTORE k s", WrongType, false),
+    (
+        "GEOADD s 1 1 a\nGEOSEARCHSTORE k s FROMLONLAT 1 1 BYRADIUS 5 km",
+        WrongType,
+        false,
+    ),
+    ("SET s v\nBITOP NOT k s", WrongType, false),
+    ("SET k v", WrongType, false),
+    ("MSET k v", WrongType, false),
+    ("SETEX k 100 v", WrongType, false),
+    ("MULTI\nDEL k\nEXEC", NoGroup, false),
+    ("MULTI\nDEL k\nXADD k 9-1 a 1\nEXEC", NoGroup, true),
+    (
+        "MULTI\nDEL k\nXADD k 9-1 a 1\nXGROUP CREATE k g 0\nEXEC",
+        Entry,
+        true,
+    ),
+    (
+        "MULTI\nDEL k\nXADD k 9-1 a 1\nXGROUP CREATE k g $\nEXEC",
+        Waits,
+        true,
+    ),
+    ("XGROUP DESTROY k g", NoGroup, false),
+    (
+        "MULTI\nXGROUP DESTROY k g\nXGROUP CREATE k g 0\nEXEC",
+        Entry,
+        false,
+    ),
+    ("XTRIM k MAXLEN 0", Waits, false),
+    ("XDEL k 1-1", Waits, false),
+    ("XGROUP DELCONSUMER k g c", Waits, false),
+    ("EVAL return(redis.call('del','k')) 0", NoGroup, false),
+    ("EVAL return(redis.call('set','k','v')) 0", WrongType, false),
+    ("DEBUG RELOAD", Waits, false),
+];
+
+/// What happens to the stream, by the hand of the server.
+type Act = fn(&mut Desk, &mut Session);
+
+const ACTS: &[(&str, Act, Member, bool)] = &[
+    (
+        "its time is over, and the periodic job removes it",
+        |desk, other| {
+            desk.run(other, "PEXPIRE k 50");
+            desk.later(100);
+            execute::expire(&mut desk.w, 0, b"k");
+        },
+        NoGroup,
+        false,
+    ),
+    (
+        "its time is over, and a command finds it",
+        |desk, other| {
+            desk.run(other, "PEXPIRE k 50");
+            desk.later(100);
+            desk.run(other, "EXISTS k");
+        },
+        NoGroup,
+        false,
+    ),
+    (
+        "its time is over when another client watches it",
+        |desk, other| {
+            desk.run(other, "PEXPIRE k 50");
+            desk.later(100);
+            desk.run(other, "WATCH k");
+        },
+        NoGroup,
+        false,
+    ),
+    (
+        "it is evicted",
+        |desk, _| assert!(execute::evict(&mut desk.w, 0, b"k")),
+        NoGroup,
+        false,
+    ),
+    (
+        "RESTORE puts a string in its place",
+        |desk, other| {
+            let payload = desk.dump(other, "SET s v");
+            desk.restore(other, &payload);
+        },
+        WrongType,
+        false,
+    ),
+    (
+        "RESTORE puts a stream without the group in its place",
+        |desk, other| {
+            let payload = desk.dump(other, "XADD s 5-1 a 1");
+            desk.restore(other, &payload);
+        },
+        NoGroup,
+        true,
+    ),
+];
+
+impl Desk {
+    fn dump(&mut self, s: &mut Session, make: &str) -> Vec<u8> {
+        self.run(s, make);
+        self.w.begin_batch();
+        let mut input = Vec::new();
+        encode_command(&mut input, &[b"DUMP", b"s"]);
+        s.process(&mut &input[..], &mut self.w, usize::MAX);
+        let reply = self.w.reply.take();
+        let begin = reply.iter().position(|byte| *byte == b'\n').expect("a header") + 1;
+        reply[begin..reply.len() - 2].to_vec()
+    }
+
+    fn restore(&mut self, s: &mut Session, payload: &[u8]) {
+        let mut input = Vec::new();
+        encode_command(&mut input, &[b"RESTORE", b"k", b"0", payload, b"REPLACE"]);
+        assert_eq!(self.run_bytes(s, &input), "+OK ");
+    }
+}
+
+fn check(what: &str, act: impl FnOnce(&mut Desk, &mut Session), member: Member, reads: bool) {
+    let mut desk = Desk::new();
+    let (mut other, mut in_group, mut reader) = (desk.session(), desk.session(), desk.session());
+    desk.run(&mut other, "XADD k 1-1 a 1\nXGROUP CREATE k g $");
+    let waits = desk.run(&mut in_group, "XREADGROUP GROUP g c BLOCK 0 STREAMS k >")
+        + &desk.run(&mut reader, "XREAD BLOCK 0 STREAMS k $");
+    assert_eq!(waits, "", "{what}");
+    act(&mut desk, &mut other);
+    let got = desk.run(&mut in_group, "");
+    let got = match got.as_str() {
+        "" => Waits,
+        text if text.starts_with("-NOGROUP") => NoGroup,
+        text if text.starts_with("-WRONGTYPE") => WrongType,
+        text if text.starts_with("*1 ") => Entry,
+        text => panic!("{what}: {text}"),
+    };
+    assert_eq!(got, member, "{what}");
+    assert_eq!(!desk.run(&mut reader, "").is_empty(), reads, "{what}: XREAD");
+}
+
+#[test]
+fn a_client_that_waits_for_a_stream_is_told_when_it_goes() {
+    for (lines, member, reads) in WAYS {
+        check(lines, |desk, other| drop(desk.run(other, lines)), *member, *reads);
+    }
+    for (what, act, member, reads) in ACTS {
+        check(what, act, *member, *reads);
+    }
+}

@@ -1,0 +1,28 @@
+//! The key positions that script analysis derives from the declarations of all commands.
+
+use holdfast_engine::scripting::key_use::keys_of;
+use holdfast_scripting::KeyArgs;
+
+#[test]
+fn commands_whose_name_tells_their_keys() {
+    crate::registry();
+    let range = |first, last, step| Some(vec![KeyArgs { first, last, step }]);
+    assert_eq!(keys_of(b"GET"), range(1, Some(1), 1));
+    assert_eq!(keys_of(b"del"), range(1, None, 1));
+    assert_eq!(keys_of(b"mset"), range(1, None, 2));
+    assert_eq!(keys_of(b"publish"), Some(Vec::new()));
+    for other in [
+        "sort",
+        "keys",
+        "scan",
+        "randomkey",
+        "xread",
+        "zunionstore",
+        "eval",
+        "object",
+        "nosuch",
+        "flushall",
+    ] {
+        assert_eq!(keys_of(other.as_bytes()), None, "{other}");
+    }
+}

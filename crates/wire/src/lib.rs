@@ -1,0 +1,10 @@
+//! Sockets and TLS: listening, accepted streams, and connections to other servers.
+//!
+//! Must not know: commands, sessions, the data.
+
+#![forbid(unsafe_code)]
+
+pub mod bind;
+pub mod outbound;
+pub mod stream;
+pub mod tls;
