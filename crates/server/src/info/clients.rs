@@ -1,29 +1,30 @@
 //! `# Clients`.
 
-use super::Row;
+use super::row::InfoUnit::{Bytes, Number};
+use super::row::{InfoLines, gauge};
+use super::snapshot::Snapshot;
 use crate::config::Param;
 
-pub(super) const ROWS: &[Row] = &[
-    ("connected_clients", |s| s.connections.count.to_string()),
-    ("cluster_connections", |_| "0".to_owned()),
-    ("maxclients", |s| {
-        s.server.config.int(Param::Maxclients).to_string()
-    }),
-    ("client_recent_max_input_buffer", |s| {
-        s.connections.max_input.to_string()
-    }),
-    ("client_recent_max_output_buffer", |s| {
-        s.connections.max_output.to_string()
-    }),
-    ("blocked_clients", |s| s.server.blocking.clients().to_string()),
-    ("tracking_clients", |s| {
-        s.server.tracking.figures().clients.to_string()
-    }),
-    ("pubsub_clients", |s| s.connections.pubsub.to_string()),
-    ("watching_clients", |s| s.connections.watching.to_string()),
-    // Timeouts are kept by the runtime of each thread: there is no such table.
-    ("clients_in_timeout_table", |_| "0".to_owned()),
-    ("total_watched_keys", |s| s.interest.0.to_string()),
-    ("total_blocking_keys", |s| s.interest.1.to_string()),
-    ("total_blocking_keys_on_nokey", |_| "0".to_owned()),
-];
+pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
+    out.extend([
+        gauge("connected_clients", Number, s.connections.count).help("Open client connections."),
+        gauge("cluster_connections", Number, 0).help("Always 0: cluster bus connections are not counted."),
+        gauge("maxclients", Number, s.server.config.int(Param::Maxclients))
+            .help("Limit on client connections."),
+        gauge("client_recent_max_input_buffer", Bytes, s.connections.max_input)
+            .help("Largest input buffer of a client."),
+        gauge("client_recent_max_output_buffer", Bytes, s.connections.max_output)
+            .help("Largest output buffer of a client."),
+        gauge("blocked_clients", Number, s.server.blocking.clients())
+            .help("Clients waiting in a blocking command."),
+        gauge("tracking_clients", Number, s.server.tracking.figures().clients)
+            .help("Clients with CLIENT TRACKING enabled."),
+        gauge("pubsub_clients", Number, s.connections.pubsub).help("Clients with subscriptions."),
+        gauge("watching_clients", Number, s.connections.watching).help("Clients that watch keys."),
+        gauge("clients_in_timeout_table", Number, 0)
+            .help("Always 0: each thread's runtime keeps the timeouts."),
+        gauge("total_watched_keys", Number, s.interest.0).help("Keys that clients watch."),
+        gauge("total_blocking_keys", Number, s.interest.1).help("Keys that blocked clients wait for."),
+        gauge("total_blocking_keys_on_nokey", Number, 0).help("Always 0: not measured."),
+    ]);
+}

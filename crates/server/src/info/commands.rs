@@ -1,32 +1,35 @@
 //! `# Commandstats`, `# Errorstats` and `# Latencystats`: the counters of [`crate::stats`] by command and by code word of
 //! errors.
 
-use std::fmt::Write;
-
-use super::{Snapshot, fixed2, ratio};
+use super::row::InfoUnit::{Microseconds, Number};
+use super::row::{InfoLines, InfoValue, counter, fixed2, gauge};
+use super::snapshot::{Snapshot, ratio};
 use crate::registry::Registry;
 
-pub(super) fn commandstats(s: &Snapshot<'_>, out: &mut String) {
+pub(super) fn commandstats(s: &Snapshot<'_>, out: &mut InfoLines) {
     for entry in Registry::get().all() {
         let sum = s.server.stats.command_total(entry.id);
         if sum.calls == 0 && sum.rejected == 0 {
             continue;
         }
-        let usec = sum.nanos / 1000;
-        let _always = write!(
-            out,
-            "cmdstat_{}:calls={},usec={usec},usec_per_call={},rejected_calls={},failed_calls={}\r\n",
-            entry.spec.name,
-            sum.calls,
-            fixed2(ratio(sum.nanos, sum.calls) / 1000.0),
-            sum.rejected,
-            sum.failed
-        );
+        let rows = vec![
+            counter("calls", Number, sum.calls).help("Calls of the command."),
+            counter("usec", Microseconds, sum.nanos / 1000).help("Time spent in the command."),
+            gauge(
+                "usec_per_call",
+                Microseconds,
+                fixed2(ratio(sum.nanos, sum.calls) / 1000.0),
+            )
+            .help("Mean duration of a call."),
+            counter("rejected_calls", Number, sum.rejected).help("Calls refused before they ran."),
+            counter("failed_calls", Number, sum.failed).help("Calls that ran and returned an error."),
+        ];
+        out.group("cmdstat_", entry.spec.name, rows);
     }
 }
 
 /// Percentiles of the times of each command, in us.
-pub(super) fn latencystats(s: &Snapshot<'_>, out: &mut String) {
+pub(super) fn latencystats(s: &Snapshot<'_>, out: &mut InfoLines) {
     if !s.server.config.latency_tracking() {
         return;
     }
@@ -36,21 +39,17 @@ pub(super) fn latencystats(s: &Snapshot<'_>, out: &mut String) {
         if times.total() == 0 {
             continue;
         }
-        let values: Vec<String> = percentiles
-            .iter()
-            .map(|p| format!("p{p}={:.3}", times.percentile(*p) as f64 / 1000.0))
-            .collect();
-        let _always = write!(
-            out,
-            "latency_percentiles_usec_{}:{}\r\n",
-            entry.spec.name,
-            values.join(",")
-        );
+        let rows = percentiles.iter().map(|p| {
+            let time = InfoValue::Decimal(times.percentile(*p) as f64 / 1000.0, 3);
+            gauge(format!("p{p}"), Microseconds, time).help("Percentile of the command's duration.")
+        });
+        out.group("latency_percentiles_usec_", entry.spec.name, rows.collect());
     }
 }
 
-pub(super) fn errorstats(s: &Snapshot<'_>, out: &mut String) {
+pub(super) fn errorstats(s: &Snapshot<'_>, out: &mut InfoLines) {
     for (code, count) in s.server.stats.error_totals() {
-        let _always = write!(out, "errorstat_{code}:count={count}\r\n");
+        let row = counter("count", Number, count).help("Error replies with this code.");
+        out.group("errorstat_", code, vec![row]);
     }
 }

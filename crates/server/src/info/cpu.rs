@@ -1,34 +1,54 @@
 //! `# CPU`. The "main thread" is the one that answers: every worker is as main as the others.
 
 use nix::sys::resource::{Usage, UsageWho};
-use nix::sys::time::TimeVal;
+use nix::sys::time::{TimeVal, TimeValLike};
 
-use super::{Row, Snapshot};
+use super::row::InfoUnit::Seconds;
+use super::row::{InfoLines, InfoValue, counter, gauge};
+use super::snapshot::Snapshot;
 
-pub(super) const ROWS: &[Row] = &[
-    ("used_cpu_sys", |s| {
-        seconds(s, UsageWho::RUSAGE_SELF, Usage::system_time)
-    }),
-    ("used_cpu_user", |s| {
-        seconds(s, UsageWho::RUSAGE_SELF, Usage::user_time)
-    }),
-    ("used_cpu_sys_children", |s| {
-        seconds(s, UsageWho::RUSAGE_CHILDREN, Usage::system_time)
-    }),
-    ("used_cpu_user_children", |s| {
-        seconds(s, UsageWho::RUSAGE_CHILDREN, Usage::user_time)
-    }),
-    ("used_cpu_sys_main_thread", |s| {
-        seconds(s, UsageWho::RUSAGE_THREAD, Usage::system_time)
-    }),
-    ("used_cpu_user_main_thread", |s| {
-        seconds(s, UsageWho::RUSAGE_THREAD, Usage::user_time)
-    }),
-];
+pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
+    out.extend([
+        counter(
+            "used_cpu_sys",
+            Seconds,
+            seconds(s, UsageWho::RUSAGE_SELF, Usage::system_time),
+        )
+        .help("System CPU time of the process."),
+        counter(
+            "used_cpu_user",
+            Seconds,
+            seconds(s, UsageWho::RUSAGE_SELF, Usage::user_time),
+        )
+        .help("User CPU time of the process."),
+        counter(
+            "used_cpu_sys_children",
+            Seconds,
+            seconds(s, UsageWho::RUSAGE_CHILDREN, Usage::system_time),
+        )
+        .help("System CPU time of child processes."),
+        counter(
+            "used_cpu_user_children",
+            Seconds,
+            seconds(s, UsageWho::RUSAGE_CHILDREN, Usage::user_time),
+        )
+        .help("User CPU time of child processes."),
+        gauge(
+            "used_cpu_sys_main_thread",
+            Seconds,
+            seconds(s, UsageWho::RUSAGE_THREAD, Usage::system_time),
+        )
+        .help("System CPU time of the thread that serves this request."),
+        gauge(
+            "used_cpu_user_main_thread",
+            Seconds,
+            seconds(s, UsageWho::RUSAGE_THREAD, Usage::user_time),
+        )
+        .help("User CPU time of the thread that serves this request."),
+    ]);
+}
 
-fn seconds(s: &Snapshot<'_>, who: UsageWho, which: impl Fn(&Usage) -> TimeVal) -> String {
-    match s.usage(who).map(|usage| which(&usage)) {
-        Some(time) => format!("{}.{:06}", time.tv_sec(), time.tv_usec()),
-        None => "0.000000".to_owned(),
-    }
+fn seconds(s: &Snapshot<'_>, who: UsageWho, which: impl Fn(&Usage) -> TimeVal) -> InfoValue {
+    let micros = s.usage(who).map_or(0, |usage| which(&usage).num_microseconds());
+    InfoValue::Decimal(micros as f64 / 1e6, 6)
 }

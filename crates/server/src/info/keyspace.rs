@@ -1,23 +1,22 @@
 //! `# Keyspace`: one line for each database that is not empty.
 
-use std::fmt::Write;
+use super::row::InfoUnit::{Milliseconds, Number};
+use super::row::{InfoLines, gauge};
+use super::snapshot::Snapshot;
 
-use super::Snapshot;
-
-pub(super) fn lines(s: &Snapshot<'_>, out: &mut String) {
+pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
     for (index, db) in s.databases.iter().enumerate().filter(|(_, db)| db.keys > 0) {
         let (sum, count) = db.ttl_sample;
-        let _always = write!(
-            out,
-            "db{index}:keys={},expires={},avg_ttl={}",
-            db.keys,
-            db.expires,
-            sum.checked_div(count).unwrap_or(0)
-        );
+        let mut rows = vec![
+            gauge("keys", Number, db.keys).help("Keys in the database."),
+            gauge("expires", Number, db.expires).help("Keys with an expiry."),
+            gauge("avg_ttl", Milliseconds, sum.checked_div(count).unwrap_or(0))
+                .help("Mean time to live of a sample of keys."),
+        ];
         // As Redis 7.4, where there are such keys; else the line is that of Redis 7.2.
         if db.subexpiry > 0 {
-            let _always = write!(out, ",subexpiry={}", db.subexpiry);
+            rows.push(gauge("subexpiry", Number, db.subexpiry).help("Hashes with fields that expire."));
         }
-        out.push_str("\r\n");
+        out.group("db", index, rows);
     }
 }

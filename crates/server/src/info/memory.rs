@@ -2,107 +2,152 @@
 
 use holdfast_storage::numeric::bytes_human;
 
-use super::{Row, Snapshot, fixed2, ratio};
+use super::row::InfoUnit::{Bytes, Flag, Number, Percent, Ratio};
+use super::row::{InfoLines, InfoValue, counter, fixed2, gauge, text};
+use super::snapshot::{Snapshot, ratio};
 use crate::config::Param;
 
-pub(super) const ROWS: &[Row] = &[
-    ("used_memory", |s| s.used.to_string()),
-    ("used_memory_human", |s| bytes_human(s.used)),
-    ("used_memory_rss", |s| s.rss.to_string()),
-    ("used_memory_rss_human", |s| bytes_human(s.rss)),
-    ("used_memory_peak", |s| s.peak.to_string()),
-    ("used_memory_peak_human", |s| bytes_human(s.peak)),
-    ("used_memory_peak_perc", |s| percent(ratio(s.used * 100, s.peak))),
-    ("used_memory_overhead", |s| s.overhead().to_string()),
-    ("used_memory_startup", |s| s.server.startup_memory.to_string()),
-    ("used_memory_dataset", |s| s.dataset().to_string()),
-    ("used_memory_dataset_perc", |s| percent(s.dataset_percent())),
-    ("allocator_allocated", |s| s.figures.allocated.to_string()),
-    ("allocator_active", |s| s.figures.active.to_string()),
-    ("allocator_resident", |s| s.figures.resident.to_string()),
-    ("total_system_memory", |_| crate::memory::of_machine().to_string()),
-    ("total_system_memory_human", |_| {
-        bytes_human(crate::memory::of_machine())
-    }),
-    ("used_memory_lua", |_| zero()),
-    ("used_memory_vm_eval", |_| zero()),
-    ("used_memory_lua_human", |_| bytes_human(0)),
-    ("used_memory_scripts_eval", |s| {
-        s.server.scripts.cache.size().1.to_string()
-    }),
-    ("number_of_cached_scripts", |s| {
-        s.server.scripts.cache.size().0.to_string()
-    }),
-    ("number_of_functions", |s| {
-        s.server.scripts.libraries.get().counts().1.to_string()
-    }),
-    ("number_of_libraries", |s| {
-        s.server.scripts.libraries.get().counts().0.to_string()
-    }),
-    ("used_memory_vm_functions", |_| zero()),
-    ("used_memory_vm_total", |_| zero()),
-    ("used_memory_vm_total_human", |_| bytes_human(0)),
-    ("used_memory_functions", |_| zero()),
-    ("used_memory_scripts", |s| {
-        s.server.scripts.cache.size().1.to_string()
-    }),
-    ("used_memory_scripts_human", |s| {
-        bytes_human(s.server.scripts.cache.size().1 as u64)
-    }),
-    ("maxmemory", |s| maxmemory(s).to_string()),
-    ("maxmemory_human", |s| bytes_human(maxmemory(s))),
-    ("maxmemory_policy", |s| {
-        String::from_utf8_lossy(&s.server.config.print(Param::MaxmemoryPolicy)).into_owned()
-    }),
-    ("allocator_frag_ratio", |s| {
-        fixed2(ratio(s.figures.active, s.figures.allocated))
-    }),
-    ("allocator_frag_bytes", |s| {
-        minus(s.figures.active, s.figures.allocated)
-    }),
-    ("allocator_rss_ratio", |s| {
-        fixed2(ratio(s.figures.resident, s.figures.active))
-    }),
-    ("allocator_rss_bytes", |s| {
-        minus(s.figures.resident, s.figures.active)
-    }),
-    ("rss_overhead_ratio", |s| fixed2(ratio(s.rss, s.figures.resident))),
-    ("rss_overhead_bytes", |s| minus(s.rss, s.figures.resident)),
-    ("mem_fragmentation_ratio", |s| fixed2(ratio(s.rss, s.used))),
-    ("mem_fragmentation_bytes", |s| minus(s.rss, s.used)),
-    ("mem_not_counted_for_evict", |s| {
-        s.server.not_counted().to_string()
-    }),
-    // What is kept for replicas that are not there, and what is held beyond that for those that are slow.
-    ("mem_replication_backlog", |s| {
-        let extent = s.server.log.extent();
-        (extent.stored() - extent.held).to_string()
-    }),
-    ("mem_total_replication_buffers", |s| {
-        s.server.log.extent().stored().to_string()
-    }),
-    ("mem_clients_slaves", |s| s.server.log.extent().held.to_string()),
-    ("mem_clients_normal", |s| s.connections.memory.to_string()),
-    ("mem_cluster_links", |_| zero()),
-    ("mem_aof_buffer", |_| zero()),
-    ("mem_allocator", |_| crate::memory::ALLOCATOR.to_owned()),
-    ("active_defrag_running", |_| zero()),
-    ("lazyfree_pending_objects", |s| {
-        s.server.reclaim.pending().to_string()
-    }),
-    ("lazyfreed_objects", |s| s.totals.lazyfreed.to_string()),
-];
-
-fn zero() -> String {
-    "0".to_owned()
+pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
+    out.extend([
+        gauge("used_memory", Bytes, s.used).help("Allocated memory."),
+        text("used_memory_human", bytes_human(s.used)).help("used_memory in human-readable form."),
+        gauge("used_memory_rss", Bytes, s.rss).help("Resident set size of the process."),
+        text("used_memory_rss_human", bytes_human(s.rss)).help("used_memory_rss in human-readable form."),
+        gauge("used_memory_peak", Bytes, s.peak).help("Highest value of used_memory."),
+        text("used_memory_peak_human", bytes_human(s.peak)).help("used_memory_peak in human-readable form."),
+        gauge(
+            "used_memory_peak_perc",
+            Percent,
+            InfoValue::Percentage(ratio(s.used * 100, s.peak)),
+        )
+        .help("used_memory relative to its peak."),
+        gauge("used_memory_overhead", Bytes, s.overhead()).help("Memory used for anything but data."),
+        gauge("used_memory_startup", Bytes, s.server.startup_memory).help("Memory in use at startup."),
+        gauge("used_memory_dataset", Bytes, s.dataset()).help("Memory used for data."),
+        gauge(
+            "used_memory_dataset_perc",
+            Percent,
+            InfoValue::Percentage(s.dataset_percent()),
+        )
+        .help("Share of data in the memory allocated since startup."),
+        gauge("allocator_allocated", Bytes, s.figures.allocated)
+            .help("Memory that the allocator has handed out."),
+        gauge("allocator_active", Bytes, s.figures.active).help("Memory in the allocator's active pages."),
+        gauge("allocator_resident", Bytes, s.figures.resident).help("Resident memory of the allocator."),
+        gauge("total_system_memory", Bytes, crate::memory::of_machine())
+            .help("Physical memory of the machine."),
+        text(
+            "total_system_memory_human",
+            bytes_human(crate::memory::of_machine()),
+        )
+        .help("total_system_memory in human-readable form."),
+        gauge("used_memory_lua", Bytes, 0).help("Always 0: Lua memory is part of used_memory."),
+        gauge("used_memory_vm_eval", Bytes, 0).help("Always 0: Lua memory is part of used_memory."),
+        text("used_memory_lua_human", bytes_human(0)).help("used_memory_lua in human-readable form."),
+        gauge("used_memory_scripts_eval", Bytes, s.server.scripts.cache.size().1)
+            .help("Size of the cached EVAL scripts."),
+        gauge(
+            "number_of_cached_scripts",
+            Number,
+            s.server.scripts.cache.size().0,
+        )
+        .help("Cached EVAL scripts."),
+        gauge(
+            "number_of_functions",
+            Number,
+            s.server.scripts.libraries.get().counts().1,
+        )
+        .help("Loaded functions."),
+        gauge(
+            "number_of_libraries",
+            Number,
+            s.server.scripts.libraries.get().counts().0,
+        )
+        .help("Loaded function libraries."),
+        gauge("used_memory_vm_functions", Bytes, 0).help("Always 0: Lua memory is part of used_memory."),
+        gauge("used_memory_vm_total", Bytes, 0).help("Always 0: Lua memory is part of used_memory."),
+        text("used_memory_vm_total_human", bytes_human(0))
+            .help("used_memory_vm_total in human-readable form."),
+        gauge("used_memory_functions", Bytes, 0).help("Always 0: Lua memory is part of used_memory."),
+        gauge("used_memory_scripts", Bytes, s.server.scripts.cache.size().1)
+            .help("Size of the cached scripts."),
+        text(
+            "used_memory_scripts_human",
+            bytes_human(s.server.scripts.cache.size().1 as u64),
+        )
+        .help("used_memory_scripts in human-readable form."),
+        gauge("maxmemory", Bytes, maxmemory(s)).help("Memory limit, or 0 for none."),
+        text("maxmemory_human", bytes_human(maxmemory(s))).help("maxmemory in human-readable form."),
+        text(
+            "maxmemory_policy",
+            String::from_utf8_lossy(&s.server.config.print(Param::MaxmemoryPolicy)).into_owned(),
+        )
+        .help("Eviction policy."),
+        gauge(
+            "allocator_frag_ratio",
+            Ratio,
+            fixed2(ratio(s.figures.active, s.figures.allocated)),
+        )
+        .help("allocator_active divided by allocator_allocated."),
+        gauge(
+            "allocator_frag_bytes",
+            Bytes,
+            minus(s.figures.active, s.figures.allocated),
+        )
+        .help("allocator_active minus allocator_allocated."),
+        gauge(
+            "allocator_rss_ratio",
+            Ratio,
+            fixed2(ratio(s.figures.resident, s.figures.active)),
+        )
+        .help("allocator_resident divided by allocator_active."),
+        gauge(
+            "allocator_rss_bytes",
+            Bytes,
+            minus(s.figures.resident, s.figures.active),
+        )
+        .help("allocator_resident minus allocator_active."),
+        gauge(
+            "rss_overhead_ratio",
+            Ratio,
+            fixed2(ratio(s.rss, s.figures.resident)),
+        )
+        .help("used_memory_rss divided by allocator_resident."),
+        gauge("rss_overhead_bytes", Bytes, minus(s.rss, s.figures.resident))
+            .help("used_memory_rss minus allocator_resident."),
+        gauge("mem_fragmentation_ratio", Ratio, fixed2(ratio(s.rss, s.used)))
+            .help("used_memory_rss divided by used_memory."),
+        gauge("mem_fragmentation_bytes", Bytes, minus(s.rss, s.used))
+            .help("used_memory_rss minus used_memory."),
+        gauge("mem_not_counted_for_evict", Bytes, s.server.not_counted())
+            .help("Memory that does not count toward maxmemory."),
+        gauge("mem_replication_backlog", Bytes, {
+            let extent = s.server.log.extent();
+            extent.stored() - extent.held
+        })
+        .help("Replication log kept for partial resynchronization."),
+        gauge(
+            "mem_total_replication_buffers",
+            Bytes,
+            s.server.log.extent().stored(),
+        )
+        .help("Total size of the replication log in memory."),
+        gauge("mem_clients_slaves", Bytes, s.server.log.extent().held)
+            .help("Replication log kept beyond the backlog for slow replicas."),
+        gauge("mem_clients_normal", Bytes, s.connections.memory)
+            .help("Buffers and queues of client connections."),
+        gauge("mem_cluster_links", Bytes, 0).help("Always 0: not measured."),
+        gauge("mem_aof_buffer", Bytes, 0).help("Always 0: the AOF is written from the replication log."),
+        text("mem_allocator", crate::memory::ALLOCATOR).help("Memory allocator."),
+        gauge("active_defrag_running", Flag, 0).help("Always 0: there is no active defragmentation."),
+        gauge("lazyfree_pending_objects", Number, s.server.reclaim.pending())
+            .help("Objects waiting to be freed in the background."),
+        counter("lazyfreed_objects", Number, s.totals.lazyfreed).help("Objects freed in the background."),
+    ]);
 }
 
-fn percent(value: f64) -> String {
-    format!("{value:.2}%")
-}
-
-fn minus(a: u64, b: u64) -> String {
-    (a as i64 - b as i64).to_string()
+fn minus(a: u64, b: u64) -> i64 {
+    a as i64 - b as i64
 }
 
 fn maxmemory(s: &Snapshot<'_>) -> u64 {

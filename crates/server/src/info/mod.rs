@@ -1,10 +1,10 @@
-//! The fields of INFO. One file per section, one row per field: a name as Redis 7.2 spells it and a function that reads
-//! the value off a [`Snapshot`]. What does not exist in this server reports what Redis reports while it is off; nothing
-//! is made up.
+//! The fields of INFO: one file per section and one typed [`row::InfoRow`] per field, named as in Redis 7.2 and
+//! computed from a [`Snapshot`]. A feature that this server lacks reports what Redis reports while it is disabled.
 //!
 //! Source of names and forms: <https://redis.io/commands/info> and the answers of Redis 7.0.15.
 
 mod clients;
+mod cluster;
 mod commands;
 mod cpu;
 mod keyspace;
@@ -12,110 +12,81 @@ mod memory;
 mod persistence;
 mod replica;
 mod replication;
+pub mod row;
 mod server;
 mod snapshot;
 mod stats;
 
 use std::fmt::Write;
 
+use row::{InfoLine, InfoLines};
 pub use snapshot::Snapshot;
 
-/// One field.
-type Row = (&'static str, fn(&Snapshot<'_>) -> String);
-
-/// A piece of a section.
-#[derive(Clone, Copy)]
-enum Part {
-    /// Fields that are always there.
-    Rows(&'static [Row]),
-    /// Lines whose number depends on the state.
-    Lines(fn(&Snapshot<'_>, &mut String)),
-}
-
-impl Part {
-    fn write(self, snapshot: &Snapshot<'_>, out: &mut String) {
-        match self {
-            Self::Rows(rows) => {
-                for (name, value) in rows {
-                    let _always = write!(out, "{name}:{}\r\n", value(snapshot));
-                }
-            }
-            Self::Lines(lines) => lines(snapshot, out),
-        }
-    }
-}
-
-/// What a section consists of.
-enum Body {
-    /// Pieces.
-    Parts(&'static [Part]),
-    /// Fields that are always there.
-    Rows(&'static [Row]),
-    /// Lines whose number depends on the state.
-    Lines(fn(&Snapshot<'_>, &mut String)),
-}
-
 /// One section.
-struct Section {
+struct InfoSection {
     title: &'static str,
     by_default: bool,
-    body: Body,
+    fill: fn(&Snapshot<'_>, &mut InfoLines),
 }
 
-const fn section(title: &'static str, by_default: bool, body: Body) -> Section {
-    Section {
+const fn section(
+    title: &'static str,
+    by_default: bool,
+    fill: fn(&Snapshot<'_>, &mut InfoLines),
+) -> InfoSection {
+    InfoSection {
         title,
         by_default,
-        body,
+        fill,
     }
 }
 
 /// Every section in the order of the reply.
-const SECTIONS: &[Section] = &[
-    section("Server", true, Body::Parts(server::PARTS)),
-    section("Clients", true, Body::Rows(clients::ROWS)),
-    section("Memory", true, Body::Rows(memory::ROWS)),
-    section(
-        "Persistence",
-        true,
-        Body::Parts(&[Part::Rows(persistence::ROWS), Part::Lines(persistence::lines)]),
-    ),
-    section("Stats", true, Body::Rows(stats::ROWS)),
-    section("Replication", true, Body::Parts(replication::PARTS)),
-    section("CPU", true, Body::Rows(cpu::ROWS)),
-    section("Modules", true, Body::Rows(&[])),
-    section("Commandstats", false, Body::Lines(commands::commandstats)),
-    section("Errorstats", true, Body::Lines(commands::errorstats)),
-    section("Latencystats", false, Body::Lines(commands::latencystats)),
-    section(
-        "Cluster",
-        true,
-        Body::Rows(&[("cluster_enabled", |s| {
-            u8::from(s.server.cluster.get().is_some()).to_string()
-        })]),
-    ),
-    section("Keyspace", true, Body::Lines(keyspace::lines)),
+const SECTIONS: &[InfoSection] = &[
+    section("Server", true, server::lines),
+    section("Clients", true, clients::lines),
+    section("Memory", true, memory::lines),
+    section("Persistence", true, persistence::lines),
+    section("Stats", true, stats::lines),
+    section("Replication", true, replication::lines),
+    section("CPU", true, cpu::lines),
+    section("Modules", true, |_, _| {}),
+    section("Commandstats", false, commands::commandstats),
+    section("Errorstats", true, commands::errorstats),
+    section("Latencystats", false, commands::latencystats),
+    section("Cluster", true, cluster::lines),
+    section("Keyspace", true, keyspace::lines),
 ];
 
 /// The text of INFO. `wanted`: names of sections in any case, `default`, `all`, `everything`; none at all means
 /// `default`. Unknown names add nothing.
 pub fn text(snapshot: &Snapshot<'_>, wanted: &[&[u8]]) -> String {
     let mut out = String::with_capacity(8 << 10);
-    for section in SECTIONS.iter().filter(|s| is_wanted(s, wanted)) {
+    for (title, lines) in sections(snapshot, wanted) {
         if !out.is_empty() {
             out.push_str("\r\n");
         }
-        let _always = write!(out, "# {}\r\n", section.title);
-        match section.body {
-            Body::Parts(parts) => parts.iter().for_each(|part| part.write(snapshot, &mut out)),
-            Body::Rows(rows) => Part::Rows(rows).write(snapshot, &mut out),
-            Body::Lines(lines) => lines(snapshot, &mut out),
+        let _always = write!(out, "# {title}\r\n");
+        for line in lines {
+            let _always = write!(out, "{line}\r\n");
         }
     }
     out
 }
 
-fn is_wanted(section: &Section, wanted: &[&[u8]]) -> bool {
+/// Returns the title and the typed lines of each section that `wanted` selects, by the rules of [`text`].
+pub fn sections(
+    snapshot: &Snapshot<'_>,
+    wanted: &[&[u8]],
+) -> impl Iterator<Item = (&'static str, Vec<InfoLine>)> {
+    SECTIONS.iter().filter(|s| is_wanted(s, wanted)).map(|section| {
+        let mut lines = InfoLines::default();
+        (section.fill)(snapshot, &mut lines);
+        (section.title, lines.0)
+    })
+}
+
+fn is_wanted(section: &InfoSection, wanted: &[&[u8]]) -> bool {
     let is = |word: &[u8], name: &str| word.eq_ignore_ascii_case(name.as_bytes());
     if wanted.is_empty() {
         return section.by_default;
@@ -126,25 +97,6 @@ fn is_wanted(section: &Section, wanted: &[&[u8]]) -> bool {
             || is(word, "everything")
             || (is(word, "default") && section.by_default)
     })
-}
-
-/// A flag as INFO shows it.
-fn bit(on: bool) -> String {
-    u8::from(on).to_string()
-}
-
-/// A value with two digits behind the point.
-fn fixed2(value: f64) -> String {
-    format!("{value:.2}")
-}
-
-/// `part / whole`, 0 where there is no whole.
-fn ratio(part: u64, whole: u64) -> f64 {
-    if whole == 0 {
-        0.0
-    } else {
-        part as f64 / whole as f64
-    }
 }
 
 #[cfg(test)]

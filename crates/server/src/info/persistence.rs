@@ -1,10 +1,11 @@
 //! `# Persistence`. A fork never happens here, so what belongs to one stays 0 for good.
 
-use std::fmt::Write;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::{Row, Snapshot, bit, fixed2, ratio};
+use super::row::InfoUnit::{Bytes, Flag, Number, Percent, Seconds};
+use super::row::{InfoLines, counter, fixed2, gauge, text};
+use super::snapshot::{Snapshot, ratio};
 use crate::aof::State;
 use crate::aof::rewrite::Rewriting;
 use crate::images;
@@ -12,117 +13,135 @@ use crate::saving;
 use crate::snapshots::Purpose;
 use crate::throttle::Cause;
 
-pub(super) const ROWS: &[Row] = &[
-    ("loading", |s| u8::from(s.server.is_loading()).to_string()),
-    ("async_loading", |s| bit(s.server.is_async_loading())),
-    ("current_cow_peak", |s| {
-        s.server.snapshots.images.bytes().1.to_string()
-    }),
-    ("current_cow_size", |s| {
-        s.server.snapshots.images.bytes().0.to_string()
-    }),
-    ("current_cow_size_age", |_| zero()),
-    ("current_fork_perc", |s| {
-        let (done, total) = s.server.snapshots.keys();
-        fixed2(100.0 * ratio(done, total))
-    }),
-    ("current_save_keys_processed", |s| {
-        s.server.snapshots.keys().0.to_string()
-    }),
-    ("current_save_keys_total", |s| {
-        s.server.snapshots.keys().1.to_string()
-    }),
-    ("rdb_changes_since_last_save", |s| {
-        saving::changes(s.server).to_string()
-    }),
-    ("rdb_bgsave_in_progress", |s| {
-        u8::from(saving_for(s).is_some()).to_string()
-    }),
-    // The start counts as the first save, as in Redis.
-    ("rdb_last_save_time", |s| {
-        s.server.saving.last_save_s().to_string()
-    }),
-    ("rdb_last_bgsave_status", |s| {
-        if s.server.saving.last_failed() {
-            "err"
-        } else {
-            "ok"
-        }
-        .to_owned()
-    }),
-    ("rdb_last_bgsave_time_sec", |s| {
-        s.server.saving.last_took_s().to_string()
-    }),
-    ("rdb_current_bgsave_time_sec", |s| match saving_for(s) {
-        Some(time) => time.as_secs().to_string(),
-        None => never(),
-    }),
-    ("rdb_saves", |s| s.server.saving.saves().to_string()),
-    ("rdb_last_cow_size", |s| {
-        s.server
-            .snapshots
-            .last_save_images
-            .load(Ordering::Relaxed)
-            .to_string()
-    }),
-    ("rdb_last_load_keys_expired", |s| {
-        s.server.loading.expired.load(Ordering::Relaxed).to_string()
-    }),
-    ("rdb_last_load_keys_loaded", |s| {
-        s.server.loading.keys.load(Ordering::Relaxed).to_string()
-    }),
-    ("aof_enabled", |s| flag(s.server.aof.state() != State::Off)),
-    ("aof_rewrite_in_progress", |s| flag(rewriting_for(s).is_some())),
-    ("aof_rewrite_scheduled", |s| {
-        flag(rewriting(s).scheduled.load(Ordering::Relaxed))
-    }),
-    ("aof_last_rewrite_time_sec", |s| {
-        rewriting(s).last_took_s().to_string()
-    }),
-    ("aof_current_rewrite_time_sec", |s| match rewriting_for(s) {
-        Some(time) => time.as_secs().to_string(),
-        None => never(),
-    }),
-    ("aof_last_bgrewrite_status", |s| {
-        status(rewriting(s).last_failed())
-    }),
-    ("aof_rewrites", |s| {
-        rewriting(s).rewrites.load(Ordering::Relaxed).to_string()
-    }),
-    ("aof_rewrites_consecutive_failures", |s| {
-        rewriting(s).failures().to_string()
-    }),
-    ("aof_last_write_status", |s| {
-        status(s.server.aof.write_error().is_some())
-    }),
-    ("aof_last_cow_size", |s| {
-        s.server
-            .snapshots
-            .last_rewrite_images
-            .load(Ordering::Relaxed)
-            .to_string()
-    }),
-    ("module_fork_in_progress", |_| zero()),
-    ("module_fork_last_cow_size", |_| zero()),
-    ("snapshot_buffer_limit", |s| images::limit(s.server).to_string()),
-    ("snapshot_writers_slowed", |s| {
-        s.server.throttle.times(Cause::Snapshot).to_string()
-    }),
-    ("snapshot_writers_stopped", |s| {
-        s.server.throttle.times(Cause::SnapshotFull).to_string()
-    }),
-    ("snapshots_given_up", |s| {
-        s.server.snapshots.images.given_up().to_string()
-    }),
-    ("encryption_at_rest", |s| {
-        u8::from(s.server.saving.encryption.keys().is_some()).to_string()
-    }),
-    // The key that encrypts what is written from now on.
-    ("encryption_key_id", |s| {
-        let keys = s.server.saving.encryption.keys();
-        keys.map_or_else(String::new, |keys| keys.first_id().to_owned())
-    }),
-];
+pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
+    out.extend([
+        gauge("loading", Flag, s.server.is_loading()).help("Whether data is being loaded."),
+        gauge("async_loading", Flag, s.server.is_async_loading())
+            .help("Whether data is being loaded while the old data is served."),
+        gauge("current_cow_peak", Bytes, s.server.snapshots.images.bytes().1)
+            .help("Peak size of the old values kept for running snapshots."),
+        gauge("current_cow_size", Bytes, s.server.snapshots.images.bytes().0)
+            .help("Size of the old values kept for running snapshots."),
+        gauge("current_cow_size_age", Seconds, 0).help("Always 0: current_cow_size is always up to date."),
+        gauge("current_fork_perc", Percent, {
+            let (done, total) = s.server.snapshots.keys();
+            fixed2(100.0 * ratio(done, total))
+        })
+        .help("Progress of the running snapshot."),
+        gauge("current_save_keys_processed", Number, s.server.snapshots.keys().0)
+            .help("Keys that the running snapshot has written."),
+        gauge("current_save_keys_total", Number, s.server.snapshots.keys().1)
+            .help("Keys that the running snapshot contains."),
+        gauge("rdb_changes_since_last_save", Number, saving::changes(s.server))
+            .help("Changes since the last save."),
+        gauge("rdb_bgsave_in_progress", Flag, saving_for(s).is_some())
+            .help("Whether a background save or full synchronization is running."),
+        gauge("rdb_last_save_time", Seconds, s.server.saving.last_save_s())
+            .help("Unix time of the last successful save, or of startup."),
+        text("rdb_last_bgsave_status", status(s.server.saving.last_failed()))
+            .help("Result of the last save: ok or err."),
+        gauge("rdb_last_bgsave_time_sec", Seconds, s.server.saving.last_took_s())
+            .help("Duration of the last background save, or -1."),
+        gauge(
+            "rdb_current_bgsave_time_sec",
+            Seconds,
+            seconds_or_none(saving_for(s)),
+        )
+        .help("Age of the running background save, or -1."),
+        counter("rdb_saves", Number, s.server.saving.saves()).help("RDB saves."),
+        gauge(
+            "rdb_last_cow_size",
+            Bytes,
+            s.server.snapshots.last_save_images.load(Ordering::Relaxed),
+        )
+        .help("Size of the old values kept during the last save."),
+        gauge(
+            "rdb_last_load_keys_expired",
+            Number,
+            s.server.loading.expired.load(Ordering::Relaxed),
+        )
+        .help("Expired keys skipped by the last load."),
+        gauge(
+            "rdb_last_load_keys_loaded",
+            Number,
+            s.server.loading.keys.load(Ordering::Relaxed),
+        )
+        .help("Keys read by the last load."),
+        gauge("aof_enabled", Flag, s.server.aof.state() != State::Off).help("Whether the AOF is enabled."),
+        gauge("aof_rewrite_in_progress", Flag, rewriting_for(s).is_some())
+            .help("Whether an AOF rewrite is running."),
+        gauge(
+            "aof_rewrite_scheduled",
+            Flag,
+            rewriting(s).scheduled.load(Ordering::Relaxed),
+        )
+        .help("Whether an AOF rewrite is scheduled."),
+        gauge("aof_last_rewrite_time_sec", Seconds, rewriting(s).last_took_s())
+            .help("Duration of the last AOF rewrite, or -1."),
+        gauge(
+            "aof_current_rewrite_time_sec",
+            Seconds,
+            seconds_or_none(rewriting_for(s)),
+        )
+        .help("Age of the running AOF rewrite, or -1."),
+        text("aof_last_bgrewrite_status", status(rewriting(s).last_failed()))
+            .help("Result of the last AOF rewrite: ok or err."),
+        counter(
+            "aof_rewrites",
+            Number,
+            rewriting(s).rewrites.load(Ordering::Relaxed),
+        )
+        .help("AOF rewrites."),
+        gauge(
+            "aof_rewrites_consecutive_failures",
+            Number,
+            rewriting(s).failures(),
+        )
+        .help("AOF rewrites that failed in a row."),
+        text(
+            "aof_last_write_status",
+            status(s.server.aof.write_error().is_some()),
+        )
+        .help("Result of the last AOF write: ok or err."),
+        gauge(
+            "aof_last_cow_size",
+            Bytes,
+            s.server.snapshots.last_rewrite_images.load(Ordering::Relaxed),
+        )
+        .help("Size of the old values kept during the last AOF rewrite."),
+        gauge("module_fork_in_progress", Flag, 0).help("Always 0: the server never forks."),
+        gauge("module_fork_last_cow_size", Bytes, 0).help("Always 0: the server never forks."),
+        gauge("snapshot_buffer_limit", Bytes, images::limit(s.server))
+            .help("Limit on the old values kept for snapshots."),
+        counter(
+            "snapshot_writers_slowed",
+            Number,
+            s.server.throttle.times(Cause::Snapshot),
+        )
+        .help("Times that a snapshot throttled writers."),
+        counter(
+            "snapshot_writers_stopped",
+            Number,
+            s.server.throttle.times(Cause::SnapshotFull),
+        )
+        .help("Times that a full snapshot buffer stopped writers."),
+        counter("snapshots_given_up", Number, s.server.snapshots.images.given_up())
+            .help("Snapshots aborted because of the old values they kept."),
+        gauge(
+            "encryption_at_rest",
+            Flag,
+            s.server.saving.encryption.keys().is_some(),
+        )
+        .help("Whether files are encrypted."),
+        text("encryption_key_id", {
+            let keys = s.server.saving.encryption.keys();
+            keys.map_or_else(String::new, |keys| keys.first_id().to_owned())
+        })
+        .help("ID of the key that encrypts new files."),
+    ]);
+    aof_lines(s, out);
+    loading_lines(s, out);
+}
 
 /// How long a save or a full synchronization has been running: both are snapshots in Redis's sense.
 fn saving_for(s: &Snapshot<'_>) -> Option<Duration> {
@@ -131,47 +150,53 @@ fn saving_for(s: &Snapshot<'_>) -> Option<Duration> {
 }
 
 /// Fields that are there while the append-only file is written.
-fn aof_lines(s: &Snapshot<'_>, out: &mut String) {
+fn aof_lines(s: &Snapshot<'_>, out: &mut InfoLines) {
     let aof = &s.server.aof;
     if aof.state() == State::Off {
         return;
     }
     let scheduled = rewriting(s).scheduled.load(Ordering::Relaxed);
-    let rows = [
-        ("aof_current_size", aof.current_size()),
-        ("aof_base_size", rewriting(s).base_size()),
-        ("aof_pending_rewrite", u64::from(scheduled)),
-        // Bytes of the log that are not on the disk yet: they are in no buffer of their own.
-        ("aof_buffer_length", aof.behind(s.server)),
-        ("aof_pending_bio_fsync", u64::from(aof.is_syncing())),
-        ("aof_delayed_fsync", aof.delayed_fsync.load(Ordering::Relaxed)),
-        // How often writers had to wait because the disk was behind.
-        ("aof_throttled", s.server.throttle.times(Cause::AppendOnlyFile)),
-        // Connections whose replies wait for a sync.
-        ("aof_waiting_replies", s.server.gate.waiting() as u64),
-    ];
-    for (name, value) in rows {
-        let _always = write!(out, "{name}:{value}\r\n");
-    }
+    out.extend([
+        gauge("aof_current_size", Bytes, aof.current_size()).help("Size of the AOF."),
+        gauge("aof_base_size", Bytes, rewriting(s).base_size())
+            .help("Size of the AOF at startup or after the last rewrite."),
+        gauge("aof_pending_rewrite", Flag, scheduled).help("Whether an AOF rewrite is scheduled."),
+        gauge("aof_buffer_length", Bytes, aof.behind(s.server))
+            .help("Replication log that is not on disk yet."),
+        gauge("aof_pending_bio_fsync", Flag, aof.is_syncing())
+            .help("Whether an fsync of the AOF is running."),
+        counter(
+            "aof_delayed_fsync",
+            Number,
+            aof.delayed_fsync.load(Ordering::Relaxed),
+        )
+        .help("Delayed fsync calls of the AOF."),
+        counter(
+            "aof_throttled",
+            Number,
+            s.server.throttle.times(Cause::AppendOnlyFile),
+        )
+        .help("Times that a slow disk throttled writers."),
+        gauge("aof_waiting_replies", Number, s.server.gate.waiting() as u64)
+            .help("Connections whose replies wait for an fsync."),
+    ]);
 }
 
-/// Fields that depend on what is going on: about the append-only file, and about what is loaded.
-pub(super) fn lines(s: &Snapshot<'_>, out: &mut String) {
-    aof_lines(s, out);
+/// Adds the fields that exist only while data is being loaded.
+fn loading_lines(s: &Snapshot<'_>, out: &mut InfoLines) {
     let Some(load) = s.server.loading.current() else {
         return;
     };
-    let rows = [
-        ("loading_start_time", (load.began_ms / 1000).to_string()),
-        ("loading_total_bytes", load.total().to_string()),
-        ("loading_rdb_used_mem", load.used_mem().to_string()),
-        ("loading_loaded_bytes", load.bytes().to_string()),
-        ("loading_loaded_perc", fixed2(load.percent())),
-        ("loading_eta_seconds", load.eta_s().to_string()),
-    ];
-    for (name, value) in rows {
-        let _always = write!(out, "{name}:{value}\r\n");
-    }
+    out.extend([
+        gauge("loading_start_time", Seconds, load.began_ms / 1000)
+            .help("Unix time at which the load started."),
+        gauge("loading_total_bytes", Bytes, load.total()).help("Size of the data being loaded."),
+        gauge("loading_rdb_used_mem", Bytes, load.used_mem())
+            .help("Memory use of the server that wrote the RDB file."),
+        gauge("loading_loaded_bytes", Bytes, load.bytes()).help("Data loaded so far."),
+        gauge("loading_loaded_perc", Percent, fixed2(load.percent())).help("Progress of the load."),
+        gauge("loading_eta_seconds", Seconds, load.eta_s()).help("Estimated time until the load completes."),
+    ]);
 }
 
 fn rewriting<'s>(s: &'s Snapshot<'_>) -> &'s Rewriting {
@@ -182,18 +207,11 @@ fn rewriting_for(s: &Snapshot<'_>) -> Option<Duration> {
     s.server.snapshots.running_for(&[Purpose::Rewrite])
 }
 
-fn flag(on: bool) -> String {
-    u8::from(on).to_string()
+fn status(failed: bool) -> &'static str {
+    if failed { "err" } else { "ok" }
 }
 
-fn status(failed: bool) -> String {
-    if failed { "err" } else { "ok" }.to_owned()
-}
-
-fn zero() -> String {
-    "0".to_owned()
-}
-
-fn never() -> String {
-    "-1".to_owned()
+/// Returns whole seconds, or -1 for `None`.
+fn seconds_or_none(time: Option<Duration>) -> i64 {
+    time.map_or(-1, |time| time.as_secs() as i64)
 }

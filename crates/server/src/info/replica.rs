@@ -1,14 +1,14 @@
 //! The fields of `# Replication` that only a replica has.
 
-use std::fmt::Write;
-
-use super::{Snapshot, bit, ratio};
+use super::row::InfoUnit::{Bytes, Flag, Number, Percent, Seconds};
+use super::row::{InfoLines, fixed2, gauge, text};
+use super::snapshot::{Snapshot, ratio};
 use crate::config::Param;
 use crate::replication::Role;
 use crate::replication::replica::LinkState;
 
 /// Writes them, if this server is a replica.
-pub(super) fn lines(s: &Snapshot<'_>, out: &mut String) {
+pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
     let replication = &s.server.replication;
     let Role::Replica { host, port, .. } = replication.role() else {
         return;
@@ -25,30 +25,44 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut String) {
     };
     let waiting = link.as_ref().map_or(0, |link| link.waiting_bytes());
     let config = &s.server.config;
-    let mut field = |name: &str, value: &dyn std::fmt::Display| {
-        let _always = write!(out, "{name}:{value}\r\n");
-    };
-    field("master_host", &host);
-    field("master_port", &port);
-    field("master_link_status", &if up { "up" } else { "down" });
-    field("master_last_io_seconds_ago", &ago(heard.filter(|_| up)));
-    field("master_sync_in_progress", &bit(state == LinkState::Transfer));
-    field("slave_read_repl_offset", &(offset + waiting));
-    field("slave_repl_offset", &offset);
+    out.extend([
+        text("master_host", host).help("Host of the primary."),
+        gauge("master_port", Number, port).help("Port of the primary."),
+        text("master_link_status", if up { "up" } else { "down" })
+            .help("State of the link to the primary: up or down."),
+        gauge("master_last_io_seconds_ago", Seconds, ago(heard.filter(|_| up)))
+            .help("Time since the primary last sent data, or -1."),
+        gauge("master_sync_in_progress", Flag, state == LinkState::Transfer)
+            .help("Whether a snapshot is being received."),
+        gauge("slave_read_repl_offset", Bytes, offset + waiting)
+            .help("Replication offset received from the primary."),
+        gauge("slave_repl_offset", Bytes, offset).help("Replication offset applied."),
+    ]);
     if state == LinkState::Transfer {
         let (total, read) = link.as_ref().map_or((0, 0), |link| link.transfer());
         let percent = 100.0 * ratio(read, total);
-        field("master_sync_total_bytes", &total);
-        field("master_sync_read_bytes", &read);
-        field("master_sync_left_bytes", &(total as i64 - read as i64));
-        field("master_sync_perc", &format_args!("{percent:.2}"));
-        field("master_sync_last_io_seconds_ago", &ago(heard));
+        out.extend([
+            gauge("master_sync_total_bytes", Bytes, total)
+                .help("Size of the snapshot being received, or 0 if unknown."),
+            gauge("master_sync_read_bytes", Bytes, read).help("Part of the snapshot received so far."),
+            gauge("master_sync_left_bytes", Bytes, total as i64 - read as i64)
+                .help("Rest of the snapshot; negative if its size is unknown."),
+            gauge("master_sync_perc", Percent, fixed2(percent)).help("Progress of the snapshot transfer."),
+            gauge("master_sync_last_io_seconds_ago", Seconds, ago(heard))
+                .help("Time since snapshot data last arrived."),
+        ]);
     }
     if !up {
         let down = link.as_ref().and_then(|link| link.down_since_ms());
-        field("master_link_down_since_seconds", &ago(down));
+        out.extend([gauge("master_link_down_since_seconds", Seconds, ago(down))
+            .help("Time since the link to the primary went down, or -1.")]);
     }
-    field("slave_priority", &config.int(Param::ReplicaPriority));
-    field("slave_read_only", &bit(config.flag(Param::ReplicaReadOnly)));
-    field("replica_announced", &bit(config.flag(Param::ReplicaAnnounced)));
+    out.extend([
+        gauge("slave_priority", Number, config.int(Param::ReplicaPriority))
+            .help("Priority of this replica in a Sentinel failover."),
+        gauge("slave_read_only", Flag, config.flag(Param::ReplicaReadOnly))
+            .help("Whether this replica refuses writes."),
+        gauge("replica_announced", Flag, config.flag(Param::ReplicaAnnounced))
+            .help("Whether Sentinel announces this replica."),
+    ]);
 }

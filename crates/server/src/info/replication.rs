@@ -1,75 +1,87 @@
 //! `# Replication`: what this server is, its replicas, its history. The fields of a replica stand behind the role.
 
-use std::fmt::Write;
-
-use super::{Part, Row, Snapshot, bit};
+use super::row::InfoUnit::{Bytes, Flag, Number, Seconds};
+use super::row::{InfoLines, gauge, text};
+use super::snapshot::Snapshot;
 use crate::config::Param;
 
-pub(super) const PARTS: &[Part] = &[
-    Part::Rows(&[("role", |s| {
-        let replica = s.server.replication.is_replica();
-        if replica { "slave" } else { "master" }.to_owned()
-    })]),
-    Part::Lines(super::replica::lines),
-    Part::Rows(&[("connected_slaves", |s| {
-        s.server.replication.primary.count().to_string()
-    })]),
-    Part::Lines(replicas),
-    Part::Rows(HISTORY),
-];
+pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
+    let replica = s.server.replication.is_replica();
+    let role = if replica { "slave" } else { "master" };
+    out.extend([text("role", role).help("Replication role: master or slave.")]);
+    super::replica::lines(s, out);
+    let connected = s.server.replication.primary.count();
+    out.extend([gauge("connected_slaves", Number, connected).help("Connected replicas.")]);
+    replicas(s, out);
+    history(s, out);
+}
 
-const HISTORY: &[Row] = &[
-    ("master_failover_state", |s| {
-        s.server.replication.failover.state().name().to_owned()
-    }),
-    ("master_replid", |s| {
-        s.server.replication.history().id().to_string()
-    }),
-    ("master_replid2", |s| {
-        let second = s.server.replication.history().second();
-        second.map_or_else(|| "0".repeat(40), |second| second.id.to_string())
-    }),
-    ("master_repl_offset", |s| s.server.log.end_offset().to_string()),
-    ("second_repl_offset", |s| {
-        let second = s.server.replication.history().second();
-        second.map_or_else(|| "-1".to_owned(), |second| (second.end + 1).to_string())
-    }),
-    ("repl_backlog_active", |s| {
-        bit(s.server.replication.primary.has_backlog())
-    }),
-    ("repl_backlog_size", |s| {
-        s.server.config.int(Param::ReplBacklogSize).to_string()
-    }),
-    ("repl_backlog_first_byte_offset", |s| {
-        let first = s.server.log.extent().first + 1;
-        if_active(s, first)
-    }),
-    ("repl_backlog_histlen", |s| {
-        let extent = s.server.log.extent();
-        if_active(s, extent.end - extent.first)
-    }),
-];
+fn history(s: &Snapshot<'_>, out: &mut InfoLines) {
+    out.extend([
+        text(
+            "master_failover_state",
+            s.server.replication.failover.state().name(),
+        )
+        .help("State of the FAILOVER command."),
+        text("master_replid", s.server.replication.history().id().to_string())
+            .help("Current replication ID."),
+        text("master_replid2", {
+            let second = s.server.replication.history().second();
+            second.map_or_else(|| "0".repeat(40), |second| second.id.to_string())
+        })
+        .help("Previous replication ID."),
+        gauge("master_repl_offset", Bytes, s.server.log.end_offset()).help("Current replication offset."),
+        gauge("second_repl_offset", Bytes, {
+            let second = s.server.replication.history().second();
+            second.map_or(-1, |second| i128::from(second.end + 1))
+        })
+        .help("Offset up to which the previous replication ID is accepted, or -1."),
+        gauge(
+            "repl_backlog_active",
+            Flag,
+            s.server.replication.primary.has_backlog(),
+        )
+        .help("Whether a replication backlog is kept."),
+        gauge(
+            "repl_backlog_size",
+            Bytes,
+            s.server.config.int(Param::ReplBacklogSize),
+        )
+        .help("Configured size of the backlog."),
+        gauge("repl_backlog_first_byte_offset", Bytes, {
+            let first = s.server.log.extent().first + 1;
+            if_active(s, first)
+        })
+        .help("Offset of the first byte in the backlog."),
+        gauge("repl_backlog_histlen", Bytes, {
+            let extent = s.server.log.extent();
+            if_active(s, extent.end - extent.first)
+        })
+        .help("Data in the backlog."),
+    ]);
+}
 
-fn if_active(s: &Snapshot<'_>, value: u64) -> String {
+fn if_active(s: &Snapshot<'_>, value: u64) -> u64 {
     let active = s.server.replication.primary.has_backlog();
-    if active { value } else { 0 }.to_string()
+    if active { value } else { 0 }
 }
 
 /// One line for each replica, and how many of them are good where that matters.
-fn replicas(s: &Snapshot<'_>, out: &mut String) {
+fn replicas(s: &Snapshot<'_>, out: &mut InfoLines) {
     let (primary, config) = (&s.server.replication.primary, &s.server.config);
     if config.int(Param::MinReplicasToWrite) > 0 && config.int(Param::MinReplicasMaxLag) > 0 {
-        let _always = write!(out, "min_slaves_good_slaves:{}\r\n", primary.good());
+        out.extend([gauge("min_slaves_good_slaves", Number, primary.good())
+            .help("Replicas within min-replicas-max-lag.")]);
     }
     for (number, replica) in primary.replicas().iter().enumerate() {
-        let _always = write!(
-            out,
-            "slave{number}:ip={},port={},state={},offset={},lag={}\r\n",
-            replica.ip(),
-            replica.who.port,
-            replica.stage().name(),
-            replica.acked(),
-            replica.silent_ms(s.steady_ms) / 1000
-        );
+        let rows = vec![
+            text("ip", replica.ip()).help("Address of the replica."),
+            gauge("port", Number, replica.who.port).help("Port of the replica."),
+            text("state", replica.stage().name()).help("Synchronization state of the replica."),
+            gauge("offset", Bytes, replica.acked()).help("Offset that the replica has acknowledged."),
+            gauge("lag", Seconds, replica.silent_ms(s.steady_ms) / 1000)
+                .help("Time since the replica's last acknowledgment."),
+        ];
+        out.group("slave", number, rows);
     }
 }

@@ -1,71 +1,83 @@
 //! `# Server`.
 
-use std::fmt::Write;
 use std::sync::atomic::Ordering;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use super::{Part, Row, Snapshot};
+use super::row::InfoUnit::{Days, Flag, Microseconds, Milliseconds, Number, PerSecond, Seconds};
+use super::row::{InfoLines, gauge, text};
+use super::snapshot::Snapshot;
 use crate::config::Param;
 use crate::server::{REDIS_VERSION, VERSION};
 
-pub(super) const PARTS: &[Part] = &[Part::Rows(ROWS), Part::Lines(ending)];
-
-const ROWS: &[Row] = &[
-    ("redis_version", |_| REDIS_VERSION.to_owned()),
-    ("holdfast_version", |_| VERSION.to_owned()),
-    // No commit is compiled in: Redis says the same when it was built without a repository.
-    ("redis_git_sha1", |_| "00000000".to_owned()),
-    ("redis_git_dirty", |_| "0".to_owned()),
-    ("redis_build_id", |_| build_id()),
-    ("redis_mode", |s| {
-        let clustered = s.server.cluster.get().is_some();
-        if clustered { "cluster" } else { "standalone" }.to_owned()
-    }),
-    ("os", |_| os()),
-    ("arch_bits", |_| usize::BITS.to_string()),
-    ("monotonic_clock", |_| "POSIX clock_gettime".to_owned()),
-    ("multiplexing_api", |_| "epoll".to_owned()),
-    ("atomicvar_api", |_| "rust-core".to_owned()),
-    // What Redis says when another compiler built it.
-    ("gcc_version", |_| "0.0.0".to_owned()),
-    ("process_id", |_| std::process::id().to_string()),
-    ("process_supervised", |s| {
-        String::from_utf8_lossy(&s.server.config.print(Param::Supervised)).into_owned()
-    }),
-    ("run_id", |s| s.server.run_id.clone()),
-    ("tcp_port", |s| {
-        s.server.tcp_port.load(Ordering::Relaxed).to_string()
-    }),
-    ("server_time_usec", |_| {
-        SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .map_or(0, |d| d.as_micros())
-            .to_string()
-    }),
-    ("uptime_in_seconds", |s| uptime(s).to_string()),
-    ("uptime_in_days", |s| (uptime(s) / 86_400).to_string()),
-    ("hz", hz),
-    ("configured_hz", hz),
-    ("lru_clock", |s| {
-        holdfast_storage::access::lru_clock(s.steady_ms).to_string()
-    }),
-    ("executable", |_| {
-        std::env::current_exe().map_or_else(|_| String::new(), |path| path.display().to_string())
-    }),
-    ("config_file", |s| {
-        s.server
-            .config
-            .file()
-            .map_or_else(String::new, |path| path.display().to_string())
-    }),
-    ("io_threads_active", |s| super::bit(s.server.threads > 1)),
-    ("threads", |s| s.server.threads.to_string()),
-];
+pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
+    out.extend([
+        text("redis_version", REDIS_VERSION).help("Redis version that this server is compatible with."),
+        text("holdfast_version", VERSION).help("Holdfast version."),
+        text("redis_git_sha1", "00000000").help("Always zeros, as in a Redis built outside a repository."),
+        text("redis_git_dirty", "0").help("Always 0, as in a Redis built outside a repository."),
+        text("redis_build_id", build_id()).help("Hash of the version."),
+        text("redis_mode", {
+            let clustered = s.server.cluster.get().is_some();
+            if clustered { "cluster" } else { "standalone" }
+        })
+        .help("Server mode: standalone or cluster."),
+        text("os", os()).help("Operating system, release and architecture."),
+        gauge("arch_bits", Number, usize::BITS).help("Bits in a pointer."),
+        text("monotonic_clock", "POSIX clock_gettime").help("Source of monotonic time."),
+        text("multiplexing_api", "epoll").help("Event notification mechanism."),
+        text("atomicvar_api", "rust-core").help("Implementation of atomic variables."),
+        text("gcc_version", "0.0.0").help("Always 0.0.0, as in a Redis built by another compiler."),
+        gauge("process_id", Number, std::process::id()).help("Process ID."),
+        text(
+            "process_supervised",
+            String::from_utf8_lossy(&s.server.config.print(Param::Supervised)).into_owned(),
+        )
+        .help("Value of the supervised directive."),
+        text("run_id", s.server.run_id.clone()).help("Random ID of this run of the server."),
+        gauge("tcp_port", Number, s.server.tcp_port.load(Ordering::Relaxed)).help("TCP port for clients."),
+        gauge(
+            "server_time_usec",
+            Microseconds,
+            SystemTime::now()
+                .duration_since(UNIX_EPOCH)
+                .map_or(0, |d| d.as_micros()),
+        )
+        .help("Current Unix time."),
+        gauge("uptime_in_seconds", Seconds, uptime(s)).help("Time since startup."),
+        gauge("uptime_in_days", Days, uptime(s) / 86_400).help("Time since startup."),
+        gauge("hz", PerSecond, hz(s)).help("Frequency of periodic tasks."),
+        gauge("configured_hz", PerSecond, hz(s)).help("Value of the hz directive."),
+        gauge(
+            "lru_clock",
+            Number,
+            holdfast_storage::access::lru_clock(s.steady_ms),
+        )
+        .help("Clock used for LRU eviction."),
+        text(
+            "executable",
+            std::env::current_exe().map_or_else(|_| String::new(), |path| path.display().to_string()),
+        )
+        .help("Path of the executable."),
+        text(
+            "config_file",
+            s.server
+                .config
+                .file()
+                .map_or_else(String::new, |path| path.display().to_string()),
+        )
+        .help("Path of the configuration file."),
+        gauge("io_threads_active", Flag, s.server.threads > 1)
+            .help("Whether there is more than one worker thread."),
+        gauge("threads", Number, s.server.threads).help("Worker threads."),
+    ]);
+    pending_shutdown(s, out);
+}
 
 /// While the server waits for its replicas before it ends.
-fn ending(s: &Snapshot<'_>, out: &mut String) {
+fn pending_shutdown(s: &Snapshot<'_>, out: &mut InfoLines) {
     if let Some(left) = s.server.ending.time_left() {
-        let _always = write!(out, "shutdown_in_milliseconds:{}\r\n", left.as_millis());
+        out.extend([gauge("shutdown_in_milliseconds", Milliseconds, left.as_millis())
+            .help("Time left for replicas to catch up before shutdown.")]);
     }
 }
 
@@ -73,8 +85,8 @@ fn uptime(s: &Snapshot<'_>) -> u64 {
     s.server.started.elapsed().as_secs()
 }
 
-fn hz(s: &Snapshot<'_>) -> String {
-    s.server.config.int(Param::Hz).to_string()
+fn hz(s: &Snapshot<'_>) -> i64 {
+    s.server.config.int(Param::Hz)
 }
 
 /// 16 hex digits that tell builds of different versions apart.

@@ -137,7 +137,7 @@ impl<'a> Snapshot<'a> {
     /// Share of the data in what was allocated since the start, in percent.
     pub fn dataset_percent(&self) -> f64 {
         let grown = self.used.saturating_sub(self.server.startup_memory);
-        super::ratio(self.dataset() * 100, grown).min(100.0)
+        ratio(self.dataset() * 100, grown).min(100.0)
     }
 
     /// CPU time.
@@ -177,5 +177,14 @@ impl Connections {
             sum.max_output = sum.max_output.max(output);
         }
         sum
+    }
+}
+
+/// `part / whole`, 0 where there is no whole.
+pub(super) fn ratio(part: u64, whole: u64) -> f64 {
+    if whole == 0 {
+        0.0
+    } else {
+        part as f64 / whole as f64
     }
 }

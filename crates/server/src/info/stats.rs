@@ -2,147 +2,209 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::{Row, Snapshot, fixed2};
+use super::row::InfoUnit::{
+    Bytes, KibibytesPerSecond, Microseconds, Milliseconds, Number, PerSecond, Percent,
+};
+use super::row::{InfoLines, InfoValue, counter, fixed2, gauge};
+use super::snapshot::Snapshot;
 use crate::commands::migrate;
 use crate::observe::runs_others;
 use crate::registry::Registry;
 use crate::replication::primary::Counts;
 use crate::throttle::Cause;
 
-pub(super) const ROWS: &[Row] = &[
-    ("total_connections_received", |s| s.totals.connections.to_string()),
-    ("total_commands_processed", |s| s.totals.commands.to_string()),
-    ("instantaneous_ops_per_sec", |s| format!("{:.0}", s.rates.ops)),
-    ("total_net_input_bytes", |s| {
-        (s.totals.net_in + from_primary(s)).to_string()
-    }),
-    ("total_net_output_bytes", |s| s.totals.net_out.to_string()),
-    ("total_net_repl_input_bytes", |s| from_primary(s).to_string()),
-    ("total_net_repl_output_bytes", |s| count(s, |c| &c.sent)),
-    ("instantaneous_input_kbps", |s| fixed2(s.rates.net_in / 1024.0)),
-    ("instantaneous_output_kbps", |s| fixed2(s.rates.net_out / 1024.0)),
-    ("instantaneous_input_repl_kbps", |s| {
-        fixed2(s.rates.repl_in / 1024.0)
-    }),
-    ("instantaneous_output_repl_kbps", |s| {
-        fixed2(s.rates.repl_out / 1024.0)
-    }),
-    ("rejected_connections", |s| {
-        s.totals.rejected_connections.to_string()
-    }),
-    ("sync_full", |s| count(s, |c| &c.full)),
-    ("sync_partial_ok", |s| count(s, |c| &c.partial)),
-    ("sync_partial_err", |s| count(s, |c| &c.refused)),
-    // How often writers were slowed for full synchronizations, what these hold, and replicas that were dropped or put off.
-    ("sync_writers_slowed", |s| {
-        s.server.throttle.times(Cause::FullSync).to_string()
-    }),
-    ("sync_held_bytes", |s| {
-        s.server
-            .replication
-            .primary
-            .held
-            .load(Ordering::Relaxed)
-            .to_string()
-    }),
-    ("sync_put_off", |s| count(s, |c| &c.put_off)),
-    ("replicas_dropped_lag", |s| count(s, |c| &c.lagged)),
-    ("replicas_dropped_timeout", |s| count(s, |c| &c.timed_out)),
-    ("expired_keys", |s| s.totals.expired.to_string()),
-    // The names that Redis and Valkey have for the same number.
-    ("expired_subkeys", |s| s.totals.expired_fields.to_string()),
-    ("expired_fields", |s| s.totals.expired_fields.to_string()),
-    // The search for expired keys visits only groups with a key that is due: there is no estimate of what it missed.
-    ("expired_stale_perc", |_| "0.00".to_owned()),
-    ("expired_time_cap_reached_count", |s| {
-        s.server.stats.expire_caps.load(Ordering::Relaxed).to_string()
-    }),
-    ("expire_cycle_cpu_milliseconds", |s| {
-        (s.server.stats.expire_us.load(Ordering::Relaxed) / 1000).to_string()
-    }),
-    ("evicted_keys", |s| s.totals.evicted.to_string()),
-    ("evicted_clients", |s| {
-        s.server.client_memory.evicted().to_string()
-    }),
-    ("total_eviction_exceeded_time", |s| {
-        s.server.stats.exceeded_ms(s.steady_ms).0.to_string()
-    }),
-    ("current_eviction_exceeded_time", |s| {
-        s.server.stats.exceeded_ms(s.steady_ms).1.to_string()
-    }),
-    ("keyspace_hits", |s| s.totals.hits.to_string()),
-    ("keyspace_misses", |s| s.totals.misses.to_string()),
-    ("pubsub_channels", |s| s.server.pubsub.channel_count().to_string()),
-    ("pubsub_patterns", |s| s.server.pubsub.pattern_count().to_string()),
-    ("pubsubshard_channels", |s| {
-        s.server.pubsub.shard_channel_count().to_string()
-    }),
-    // This server never forks.
-    ("latest_fork_usec", |_| zero()),
-    ("total_forks", |_| zero()),
-    ("migrate_cached_sockets", |_| {
-        migrate::open_connections().to_string()
-    }),
-    ("slave_expires_tracked_keys", |_| zero()),
-    ("active_defrag_hits", |_| zero()),
-    ("active_defrag_misses", |_| zero()),
-    ("active_defrag_key_hits", |_| zero()),
-    ("active_defrag_key_misses", |_| zero()),
-    ("total_active_defrag_time", |_| zero()),
-    ("current_active_defrag_time", |_| zero()),
-    ("tracking_total_keys", |s| {
-        s.server.tracking.figures().keys.to_string()
-    }),
-    ("tracking_total_items", |s| {
-        s.server.tracking.figures().items.to_string()
-    }),
-    ("tracking_total_prefixes", |s| {
-        s.server.tracking.figures().prefixes.to_string()
-    }),
-    ("unexpected_error_replies", |_| zero()),
-    ("total_error_replies", |s| s.totals.errors.to_string()),
-    ("dump_payload_sanitizations", |_| zero()),
-    ("total_reads_processed", |s| s.totals.reads.to_string()),
-    ("total_writes_processed", |s| s.totals.writes.to_string()),
-    ("io_threaded_reads_processed", |_| zero()),
-    ("io_threaded_writes_processed", |_| zero()),
-    // Reply buffers belong to the threads and keep their size.
-    ("reply_buffer_shrinks", |_| zero()),
-    ("reply_buffer_expands", |_| zero()),
-    // A cycle is one batch of a worker: from the first command of what was read to the sending of the replies.
-    ("eventloop_cycles", |s| s.totals.cycles.to_string()),
-    ("eventloop_duration_sum", |s| {
-        (s.totals.cycle_nanos / 1000).to_string()
-    }),
-    ("eventloop_duration_cmd_sum", |s| {
-        (command_nanos(s) / 1000).to_string()
-    }),
-    // Cycles that took longer than a second.
-    ("eventloop_stalls", |s| s.server.progress.stalls().to_string()),
-    ("instantaneous_eventloop_cycles_per_sec", |s| {
-        format!("{:.0}", s.rates.cycles)
-    }),
-    ("instantaneous_eventloop_duration_usec", |s| {
-        format!("{:.0}", s.rates.cycle_us)
-    }),
-    ("client_query_buffer_limit_disconnections", |s| {
-        s.totals.query_limit_disconnections.to_string()
-    }),
-    ("client_output_buffer_limit_disconnections", |s| {
-        s.totals.output_limit_disconnections.to_string()
-    }),
-    ("acl_access_denied_auth", |s| s.totals.auth_failures.to_string()),
-    ("acl_access_denied_cmd", |s| {
-        s.totals.acl_denied_commands.to_string()
-    }),
-    ("acl_access_denied_key", |s| s.totals.acl_denied_keys.to_string()),
-    ("acl_access_denied_db", |s| {
-        s.totals.acl_denied_databases.to_string()
-    }),
-    ("acl_access_denied_channel", |s| {
-        s.totals.acl_denied_channels.to_string()
-    }),
-];
+pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
+    out.extend([
+        counter("total_connections_received", Number, s.totals.connections).help("Connections accepted."),
+        counter("total_commands_processed", Number, s.totals.commands).help("Commands processed."),
+        gauge(
+            "instantaneous_ops_per_sec",
+            PerSecond,
+            InfoValue::Decimal(s.rates.ops, 0),
+        )
+        .help("Recent command rate."),
+        counter("total_net_input_bytes", Bytes, s.totals.net_in + from_primary(s))
+            .help("Data read from the network."),
+        counter("total_net_output_bytes", Bytes, s.totals.net_out).help("Data written to the network."),
+        counter("total_net_repl_input_bytes", Bytes, from_primary(s)).help("Data received from primaries."),
+        counter("total_net_repl_output_bytes", Bytes, count(s, |c| &c.sent)).help("Data sent to replicas."),
+        gauge(
+            "instantaneous_input_kbps",
+            KibibytesPerSecond,
+            fixed2(s.rates.net_in / 1024.0),
+        )
+        .help("Recent network read rate."),
+        gauge(
+            "instantaneous_output_kbps",
+            KibibytesPerSecond,
+            fixed2(s.rates.net_out / 1024.0),
+        )
+        .help("Recent network write rate."),
+        gauge(
+            "instantaneous_input_repl_kbps",
+            KibibytesPerSecond,
+            fixed2(s.rates.repl_in / 1024.0),
+        )
+        .help("Recent rate of data from the primary."),
+        gauge(
+            "instantaneous_output_repl_kbps",
+            KibibytesPerSecond,
+            fixed2(s.rates.repl_out / 1024.0),
+        )
+        .help("Recent rate of data to replicas."),
+        counter("rejected_connections", Number, s.totals.rejected_connections).help("Connections rejected."),
+        counter("sync_full", Number, count(s, |c| &c.full)).help("Full synchronizations of replicas."),
+        counter("sync_partial_ok", Number, count(s, |c| &c.partial))
+            .help("Partial resynchronizations accepted."),
+        counter("sync_partial_err", Number, count(s, |c| &c.refused))
+            .help("Partial resynchronizations refused."),
+        counter(
+            "sync_writers_slowed",
+            Number,
+            s.server.throttle.times(Cause::FullSync),
+        )
+        .help("Times that a full synchronization throttled writers."),
+        gauge(
+            "sync_held_bytes",
+            Bytes,
+            s.server.replication.primary.held.load(Ordering::Relaxed),
+        )
+        .help("Memory held for full synchronizations."),
+        counter("sync_put_off", Number, count(s, |c| &c.put_off)).help("Full synchronizations postponed."),
+        counter("replicas_dropped_lag", Number, count(s, |c| &c.lagged))
+            .help("Replicas disconnected because they lagged too far."),
+        counter("replicas_dropped_timeout", Number, count(s, |c| &c.timed_out))
+            .help("Replicas disconnected because they timed out."),
+        counter("expired_keys", Number, s.totals.expired).help("Keys expired."),
+        counter("expired_subkeys", Number, s.totals.expired_fields)
+            .help("Hash fields expired (the name in Redis)."),
+        counter("expired_fields", Number, s.totals.expired_fields)
+            .help("Hash fields expired (the name in Valkey)."),
+        gauge("expired_stale_perc", Percent, fixed2(0.0))
+            .help("Always 0: active expiry does not sample, so it has no estimate."),
+        counter(
+            "expired_time_cap_reached_count",
+            Number,
+            s.server.stats.expire_caps.load(Ordering::Relaxed),
+        )
+        .help("Active expiry cycles that hit their time limit."),
+        counter(
+            "expire_cycle_cpu_milliseconds",
+            Milliseconds,
+            s.server.stats.expire_us.load(Ordering::Relaxed) / 1000,
+        )
+        .help("Time spent in active expiry."),
+        counter("evicted_keys", Number, s.totals.evicted).help("Keys evicted because of maxmemory."),
+        counter("evicted_clients", Number, s.server.client_memory.evicted())
+            .help("Clients evicted because of maxmemory-clients."),
+        counter(
+            "total_eviction_exceeded_time",
+            Milliseconds,
+            s.server.stats.exceeded_ms(s.steady_ms).0,
+        )
+        .help("Total time spent above maxmemory."),
+        gauge(
+            "current_eviction_exceeded_time",
+            Milliseconds,
+            s.server.stats.exceeded_ms(s.steady_ms).1,
+        )
+        .help("Time since memory use rose above maxmemory."),
+        counter("keyspace_hits", Number, s.totals.hits).help("Lookups that found the key."),
+        counter("keyspace_misses", Number, s.totals.misses).help("Lookups that did not find the key."),
+        gauge("pubsub_channels", Number, s.server.pubsub.channel_count()).help("Channels with subscribers."),
+        gauge("pubsub_patterns", Number, s.server.pubsub.pattern_count()).help("Patterns with subscribers."),
+        gauge(
+            "pubsubshard_channels",
+            Number,
+            s.server.pubsub.shard_channel_count(),
+        )
+        .help("Shard channels with subscribers."),
+        gauge("latest_fork_usec", Microseconds, 0).help("Always 0: the server never forks."),
+        counter("total_forks", Number, 0).help("Always 0: the server never forks."),
+        gauge("migrate_cached_sockets", Number, migrate::open_connections())
+            .help("Connections kept open for MIGRATE."),
+        gauge("slave_expires_tracked_keys", Number, 0).help("Always 0: not measured."),
+        counter("active_defrag_hits", Number, 0).help("Always 0: there is no active defragmentation."),
+        counter("active_defrag_misses", Number, 0).help("Always 0: there is no active defragmentation."),
+        counter("active_defrag_key_hits", Number, 0).help("Always 0: there is no active defragmentation."),
+        counter("active_defrag_key_misses", Number, 0).help("Always 0: there is no active defragmentation."),
+        counter("total_active_defrag_time", Milliseconds, 0)
+            .help("Always 0: there is no active defragmentation."),
+        gauge("current_active_defrag_time", Milliseconds, 0)
+            .help("Always 0: there is no active defragmentation."),
+        gauge("tracking_total_keys", Number, s.server.tracking.figures().keys)
+            .help("Keys tracked for client-side caching."),
+        gauge("tracking_total_items", Number, s.server.tracking.figures().items)
+            .help("Pairs of a tracked key and a client."),
+        gauge(
+            "tracking_total_prefixes",
+            Number,
+            s.server.tracking.figures().prefixes,
+        )
+        .help("Prefixes tracked in broadcast mode."),
+        counter("unexpected_error_replies", Number, 0).help("Always 0: not measured."),
+        counter("total_error_replies", Number, s.totals.errors).help("Error replies."),
+        counter("dump_payload_sanitizations", Number, 0).help("Always 0: not measured."),
+        counter("total_reads_processed", Number, s.totals.reads).help("Reads from client sockets."),
+        counter("total_writes_processed", Number, s.totals.writes).help("Writes to client sockets."),
+        counter("io_threaded_reads_processed", Number, 0)
+            .help("Always 0: there are no separate I/O threads."),
+        counter("io_threaded_writes_processed", Number, 0)
+            .help("Always 0: there are no separate I/O threads."),
+        counter("reply_buffer_shrinks", Number, 0)
+            .help("Always 0: reply buffers belong to threads and keep their size."),
+        counter("reply_buffer_expands", Number, 0)
+            .help("Always 0: reply buffers belong to threads and keep their size."),
+        counter("eventloop_cycles", Number, s.totals.cycles)
+            .help("Batches run by workers, each from its first command to sending its replies."),
+        counter(
+            "eventloop_duration_sum",
+            Microseconds,
+            s.totals.cycle_nanos / 1000,
+        )
+        .help("Time spent in batches."),
+        counter(
+            "eventloop_duration_cmd_sum",
+            Microseconds,
+            command_nanos(s) / 1000,
+        )
+        .help("Time spent in commands."),
+        counter("eventloop_stalls", Number, s.server.progress.stalls())
+            .help("Batches that took longer than a second."),
+        gauge(
+            "instantaneous_eventloop_cycles_per_sec",
+            PerSecond,
+            InfoValue::Decimal(s.rates.cycles, 0),
+        )
+        .help("Recent batch rate."),
+        gauge(
+            "instantaneous_eventloop_duration_usec",
+            Microseconds,
+            InfoValue::Decimal(s.rates.cycle_us, 0),
+        )
+        .help("Recent mean duration of a batch."),
+        counter(
+            "client_query_buffer_limit_disconnections",
+            Number,
+            s.totals.query_limit_disconnections,
+        )
+        .help("Clients disconnected by the query buffer limit."),
+        counter(
+            "client_output_buffer_limit_disconnections",
+            Number,
+            s.totals.output_limit_disconnections,
+        )
+        .help("Clients disconnected by an output buffer limit."),
+        counter("acl_access_denied_auth", Number, s.totals.auth_failures).help("Failed authentications."),
+        counter("acl_access_denied_cmd", Number, s.totals.acl_denied_commands)
+            .help("ACL denials of a command."),
+        counter("acl_access_denied_key", Number, s.totals.acl_denied_keys).help("ACL denials of a key."),
+        counter("acl_access_denied_db", Number, s.totals.acl_denied_databases)
+            .help("ACL denials of a database."),
+        counter("acl_access_denied_channel", Number, s.totals.acl_denied_channels)
+            .help("ACL denials of a channel."),
+    ]);
+}
 
 /// Commands that run others are left out: those others are counted.
 fn command_nanos(s: &Snapshot<'_>) -> u64 {
@@ -155,17 +217,11 @@ fn command_nanos(s: &Snapshot<'_>) -> u64 {
 }
 
 /// A count of the primary's.
-fn count(s: &Snapshot<'_>, which: fn(&Counts) -> &AtomicU64) -> String {
-    which(&s.server.replication.primary.counts)
-        .load(Ordering::Relaxed)
-        .to_string()
+fn count(s: &Snapshot<'_>, which: fn(&Counts) -> &AtomicU64) -> u64 {
+    which(&s.server.replication.primary.counts).load(Ordering::Relaxed)
 }
 
 /// Bytes that have come from primaries.
 fn from_primary(s: &Snapshot<'_>) -> u64 {
     s.server.replication.follower.received.load(Ordering::Relaxed)
-}
-
-fn zero() -> String {
-    "0".to_owned()
 }

@@ -1,6 +1,11 @@
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
+use super::row::{InfoUnit, InfoValue, counter, fixed2, gauge};
 use super::*;
+use crate::config::{Invocation, parse_command_line};
+use crate::server::Server;
+use crate::worker::Worker;
 
 /// The fields of Redis 7.0.15 and 7.2, by section.
 const REDIS: &[(&str, &str)] = &[
@@ -35,31 +40,54 @@ const REDIS: &[(&str, &str)] = &[
     ("Cluster", "cluster_enabled"),
 ];
 
-fn rows(section: &Section) -> Vec<Row> {
-    let of = |part: &Part| match part {
-        Part::Rows(rows) => rows.to_vec(),
-        Part::Lines(_) => Vec::new(),
+/// Returns the names of the single fields in `section` on a new server.
+fn field_names(section: &str) -> Vec<String> {
+    let Ok(Invocation::Run { config }) = parse_command_line(&[], &mut std::io::empty()) else {
+        panic!("the command line starts no server");
     };
-    match section.body {
-        Body::Parts(parts) => parts.iter().flat_map(of).collect(),
-        Body::Rows(rows) => rows.to_vec(),
-        Body::Lines(_) => Vec::new(),
-    }
+    let (server, _garbage) = Server::new(*config, 1);
+    let snapshot = Snapshot::take(&server, &mut Worker::new(Arc::clone(&server), 0), None);
+    sections(&snapshot, &[section.as_bytes()])
+        .flat_map(|(_, lines)| lines)
+        .filter_map(|line| match line {
+            InfoLine::Single(row) => Some(row.name.into_owned()),
+            InfoLine::Group { .. } => None,
+        })
+        .collect()
+}
+
+#[test]
+fn lines_print_in_the_format_of_redis() {
+    let mut lines = InfoLines::default();
+    lines.extend([
+        counter("a", InfoUnit::Number, u64::MAX).help(""),
+        gauge("b", InfoUnit::Percent, InfoValue::Percentage(12.5)).help(""),
+    ]);
+    let rows = vec![
+        gauge("c", InfoUnit::Flag, true).help(""),
+        gauge("d", InfoUnit::Ratio, fixed2(-1.0)).help(""),
+        row::text("e", "up").help(""),
+    ];
+    lines.group("db", 3, rows);
+    let printed: Vec<_> = lines.0.iter().map(ToString::to_string).collect();
+    assert_eq!(
+        printed,
+        ["a:18446744073709551615", "b:12.50%", "db3:c=1,d=-1.00,e=up"]
+    );
 }
 
 #[test]
 fn names_are_unique() {
     let mut seen = BTreeSet::new();
-    for (name, _) in SECTIONS.iter().flat_map(rows) {
-        assert!(seen.insert(name), "{name} stands twice");
+    for name in field_names("everything") {
+        assert!(seen.insert(name.clone()), "{name} stands twice");
     }
 }
 
 #[test]
 fn every_field_of_redis_is_in_its_section() {
     for (title, names) in REDIS {
-        let section = SECTIONS.iter().find(|s| s.title == *title).unwrap();
-        let ours: BTreeSet<&str> = rows(section).into_iter().map(|(name, _)| name).collect();
+        let ours = BTreeSet::from_iter(field_names(title));
         for name in names.split_whitespace() {
             assert!(ours.contains(name), "{title}: {name} is missing");
         }
