@@ -23,25 +23,18 @@ impl Digest {
     ///
     /// # Errors
     /// [`RuleError::BadHash`].
-    pub fn parse(hex: &[u8]) -> Result<Self, RuleError> {
-        let value = |digit: u8| match digit {
-            b'0'..=b'9' => Ok(digit - b'0'),
-            b'a'..=b'f' => Ok(digit - b'a' + 10),
-            _ => Err(RuleError::BadHash),
-        };
-        let mut bytes = [0; 32];
-        if hex.len() != 2 * bytes.len() {
+    pub fn parse(digits: &[u8]) -> Result<Self, RuleError> {
+        if digits.iter().any(u8::is_ascii_uppercase) {
             return Err(RuleError::BadHash);
         }
-        for (byte, pair) in bytes.iter_mut().zip(hex.chunks_exact(2)) {
-            *byte = value(pair[0])? << 4 | value(pair[1])?;
-        }
+        let mut bytes = [0; 32];
+        hex::decode_to_slice(digits, &mut bytes).map_err(|_| RuleError::BadHash)?;
         Ok(Self(bytes))
     }
 
     /// 64 hexadecimal digits.
     pub fn hex(&self) -> String {
-        self.0.iter().map(|byte| format!("{byte:02x}")).collect()
+        hex::encode(self.0)
     }
 }
 
@@ -168,11 +161,6 @@ impl User {
     /// True if any password will do.
     pub fn needs_no_password(&self) -> bool {
         self.no_password
-    }
-
-    /// True if payloads of RESTORE are not checked in depth for this user.
-    pub fn skips_sanitizing(&self) -> bool {
-        self.sanitize == Sanitize::Skip
     }
 
     /// True if nothing is forbidden.

@@ -21,12 +21,8 @@ macro_rules! hex_id {
 
             /// The identifier of 20 bytes (random ones, for a new one).
             pub fn from_bytes(bytes: [u8; ID_LEN / 2]) -> Self {
-                const HEX: &[u8; 16] = b"0123456789abcdef";
                 let mut digits = [0; ID_LEN];
-                for (pair, byte) in digits.chunks_exact_mut(2).zip(bytes) {
-                    pair[0] = HEX[usize::from(byte >> 4)];
-                    pair[1] = HEX[usize::from(byte & 15)];
-                }
+                hex::encode_to_slice(bytes, &mut digits).expect("each byte has two digits");
                 Self(digits)
             }
 

@@ -24,12 +24,8 @@ pub struct ReplId([u8; 40]);
 impl ReplId {
     /// Of random bytes.
     pub fn new(random: [u8; 20]) -> Self {
-        const DIGITS: &[u8; 16] = b"0123456789abcdef";
         let mut id = [0; 40];
-        for (pair, byte) in id.chunks_exact_mut(2).zip(random) {
-            pair[0] = DIGITS[usize::from(byte >> 4)];
-            pair[1] = DIGITS[usize::from(byte & 15)];
-        }
+        hex::encode_to_slice(random, &mut id).expect("each byte has two digits");
         Self(id)
     }
 

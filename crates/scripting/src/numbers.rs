@@ -1,7 +1,6 @@
 //! `math.random` as Redis has it, and SHA1.
 
 use std::cell::Cell;
-use std::fmt::Write;
 
 use sha1::{Digest, Sha1};
 
@@ -44,9 +43,5 @@ pub(crate) fn c_int(x: f64) -> i32 {
 
 /// SHA1 as 40 lower-case hex digits.
 pub fn sha1_hex(bytes: &[u8]) -> String {
-    let mut hex = String::with_capacity(40);
-    for byte in Sha1::digest(bytes) {
-        let _to_a_string = write!(hex, "{byte:02x}");
-    }
-    hex
+    hex::encode(Sha1::digest(bytes))
 }

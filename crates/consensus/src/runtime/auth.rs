@@ -155,22 +155,11 @@ fn keyed(key: &[u8], text: &str) -> Hmac<Sha256> {
 }
 
 fn sign(key: &[u8], text: &str) -> String {
-    let code = keyed(key, text).finalize().into_bytes();
-    code.iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(keyed(key, text).finalize().into_bytes())
 }
 
 fn is_signed(key: &[u8], text: &str, code: &str) -> bool {
-    unhex(code).is_some_and(|code| keyed(key, text).verify_slice(&code).is_ok())
-}
-
-fn unhex(text: &str) -> Option<Vec<u8>> {
-    if !text.len().is_multiple_of(2) || !text.is_ascii() {
-        return None;
-    }
-    (0..text.len())
-        .step_by(2)
-        .map(|at| u8::from_str_radix(&text[at..at + 2], 16).ok())
-        .collect()
+    hex::decode(code).is_ok_and(|code| keyed(key, text).verify_slice(&code).is_ok())
 }
 
 #[cfg(test)]

@@ -79,12 +79,10 @@ impl KeyRing {
     pub fn new_line(id: &str) -> io::Result<Zeroizing<String>> {
         let mut key = Zeroizing::new([0; 32]);
         OsRng.try_fill_bytes(&mut *key).map_err(io::Error::other)?;
+        let mut digits = Zeroizing::new([0; 64]);
+        hex::encode_to_slice(key.as_slice(), &mut *digits).map_err(io::Error::other)?;
         let mut line = Zeroizing::new(format!("{id} "));
-        for byte in key.iter() {
-            for nibble in [byte >> 4, byte & 15] {
-                line.push(char::from_digit(nibble.into(), 16).expect("a nibble is a digit"));
-            }
-        }
+        line.extend(digits.iter().copied().map(char::from));
         match Self::parse(&line) {
             Ok(_) => Ok(line),
             Err(error) => Err(io::Error::new(io::ErrorKind::InvalidInput, error)),
@@ -186,14 +184,7 @@ impl std::fmt::Debug for KeyRing {
 }
 
 fn parse_hex(digits: &str) -> Option<Zeroizing<[u8; 32]>> {
-    let digits = digits.as_bytes();
     let mut key = Zeroizing::new([0; 32]);
-    if digits.len() != 2 * key.len() {
-        return None;
-    }
-    for (byte, pair) in key.iter_mut().zip(digits.chunks_exact(2)) {
-        let nibble = |digit: u8| (digit as char).to_digit(16);
-        *byte = (nibble(pair[0])? << 4 | nibble(pair[1])?) as u8;
-    }
+    hex::decode_to_slice(digits, &mut *key).ok()?;
     Some(key)
 }

@@ -48,7 +48,7 @@ impl Script {
         let header = script_header(source)?;
         Ok(Self {
             sha,
-            hex: hex(&sha),
+            hex: hex::encode(sha),
             flags: header.flags,
             source: source.into(),
             learned: key_use::learn(header.body),
@@ -79,19 +79,10 @@ pub fn sha_of(source: &[u8]) -> Sha {
     Sha1::digest(source).into()
 }
 
-/// Hex digits, lower case.
-pub fn hex(sha: &Sha) -> String {
-    sha.iter().map(|b| format!("{b:02x}")).collect()
-}
-
 /// A digest from 40 hex digits in any case.
 pub fn parse_sha(text: &[u8]) -> Option<Sha> {
     let mut sha = Sha::default();
-    let text = Some(text).filter(|t| t.len() == 40 && t.iter().all(u8::is_ascii_hexdigit))?;
-    for (byte, digits) in sha.iter_mut().zip(text.chunks_exact(2)) {
-        let digits = std::str::from_utf8(digits).ok()?;
-        *byte = u8::from_str_radix(digits, 16).ok()?;
-    }
+    hex::decode_to_slice(text, &mut sha).ok()?;
     Some(sha)
 }
 

@@ -158,7 +158,7 @@ fn generate_password(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let mut bytes = vec![0u8; digits.div_ceil(2)];
     // Seeded by the system and cryptographically strong, unlike the worker's generator.
     rand::rng().fill_bytes(&mut bytes);
-    let mut text: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    let mut text = hex::encode(bytes);
     text.truncate(digits);
     call.w.reply.bulk(text.as_bytes());
     Ok(Flow::Continue)
