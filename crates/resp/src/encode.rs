@@ -351,11 +351,6 @@ impl Reply {
         self.finish(deferred, self.kind(b'~'), len);
     }
 
-    /// The deferred aggregate is a push of `len` elements.
-    pub fn finish_push(&mut self, deferred: Deferred, len: usize) {
-        self.finish(deferred, self.kind(b'>'), len);
-    }
-
     fn finish(&mut self, deferred: Deferred, kind: u8, len: usize) {
         let Deferred { at } = deferred;
         self.buf[at] = kind;

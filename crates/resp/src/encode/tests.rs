@@ -115,10 +115,8 @@ fn deferred_lengths() {
     let write = |r: &mut Reply| {
         let set = r.defer();
         r.finish_set(set, 12);
-        let push = r.defer();
-        r.finish_push(push, 3);
     };
-    check(write, "*12\r\n*3\r\n", "~12\r\n>3\r\n");
+    check(write, "*12\r\n", "~12\r\n");
 }
 
 #[test]

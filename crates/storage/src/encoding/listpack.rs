@@ -373,13 +373,6 @@ impl Listpack {
         pos
     }
 
-    /// Puts a value after the entry at `pos` and returns where it is.
-    pub fn insert_after(&mut self, pos: Position, value: &[u8]) -> Position {
-        let after = pos.offset() + span_at(self.as_bytes(), pos.offset());
-        self.splice(after, 0, 0, &[Encoded::of(value)]);
-        Position::new(after)
-    }
-
     /// Replaces the value at `pos`; the position stays valid.
     pub fn replace(&mut self, pos: Position, value: &[u8]) {
         let span = span_at(self.as_bytes(), pos.offset());

@@ -151,7 +151,6 @@ enum Op {
     PushFront(Vec<u8>),
     Pair(usize, Vec<u8>, Vec<u8>),
     InsertBefore(usize, Vec<u8>),
-    InsertAfter(usize, Vec<u8>),
     Replace(usize, Vec<u8>),
     Remove(usize, usize),
     RemoveMany(usize),
@@ -165,7 +164,6 @@ fn op() -> impl Strategy<Value = Op> {
         value().prop_map(Op::PushFront),
         (0..100_usize, value(), value()).prop_map(|(at, a, b)| Op::Pair(at, a, b)),
         (0..100_usize, value()).prop_map(|(at, v)| Op::InsertBefore(at, v)),
-        (0..100_usize, value()).prop_map(|(at, v)| Op::InsertAfter(at, v)),
         (0..100_usize, value()).prop_map(|(at, v)| Op::Replace(at, v)),
         (0..100_usize, 0..4_usize).prop_map(|(at, n)| Op::Remove(at, n)),
         (2..9_usize).prop_map(Op::RemoveMany),
@@ -206,14 +204,6 @@ fn apply(op: Op, pack: &mut Listpack, model: &mut Vec<Vec<u8>>) {
             let new = pack.insert_before(pos, &value);
             assert!(pack.at(new).eq_bytes(&value));
             model.insert(index, value);
-        }
-        Op::InsertAfter(index, value) => {
-            let Some((index, pos)) = at(index, pack) else {
-                return;
-            };
-            let new = pack.insert_after(pos, &value);
-            assert!(pack.at(new).eq_bytes(&value));
-            model.insert(index + 1, value);
         }
         Op::Replace(index, value) => {
             let Some((index, pos)) = at(index, pack) else {

@@ -1,26 +1,13 @@
-//! The seeded hash of fields and members. Knows bytes only, never what they mean.
+//! The seeded hash of fields and members. Must not know: the meaning of the bytes.
 //!
-//! One seed for the process, chosen at random on first use, so that nobody outside can aim at one bucket.
-//! A simulation that needs the same iteration order in every run sets the seed before the first hash.
+//! The process picks one random seed on first use, so that an attacker cannot target a bucket.
 
 use std::hash::{BuildHasher, Hasher};
 use std::sync::OnceLock;
 
-use foldhash::SharedSeed;
 use foldhash::fast::SeedableRandomState;
 
-static SHARED: OnceLock<SharedSeed> = OnceLock::new();
 static STATE: OnceLock<SeedableRandomState> = OnceLock::new();
-
-/// Sets the seed of every table of this process. Answers false, and changes nothing, once a hash was computed.
-pub fn seed_process(seed: u64) -> bool {
-    let mut ours = false;
-    STATE.get_or_init(|| {
-        ours = true;
-        SeedableRandomState::with_seed(seed, SHARED.get_or_init(|| SharedSeed::from_u64(seed)))
-    });
-    ours
-}
 
 /// The 64-bit hash of a field or member; the same for equal bytes as long as the process lives.
 #[inline]
