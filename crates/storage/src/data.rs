@@ -26,7 +26,7 @@ use crate::effects::{Class, Effects, Event, Garbage, Gone, Removal};
 use crate::encoding::entry::Entry;
 use crate::encoding::table::Pos;
 use crate::keyspace::{Db, KeyHash, Keyspace, Locked, Shard};
-use crate::snapshot;
+use crate::snapshot::{self, Cut};
 use crate::value::{Kind, Value, ValueMut};
 
 /// The key holds a value of another type.
@@ -293,7 +293,7 @@ impl<'a, 'k> Data<'a, 'k> {
         if let Some(big) = ValueMut::of(&mut value).into_undoable_open()
             && let Some(origin) = big.origin()
         {
-            origin.cut.moved(origin.id, db, key);
+            Cut::of(origin).moved(origin.id, db, key);
         }
         let (s, pos) = self.insert_entry(db, key, value, expire_at_ms);
         if let Some(old_kind) = old_kind {
@@ -452,7 +452,7 @@ fn discard(effects: &mut Effects, mut value: Value) {
     if let Some(big) = ValueMut::of(&mut value).into_undoable_open()
         && let Some(origin) = big.origin().cloned()
     {
-        return origin.cut.removed(&origin, value);
+        return Cut::of(&origin).removed(&origin, value);
     }
     if value.free_effort() > FREE_EFFORT || matches!(&value, Value::Heap(h) if h.as_slice().len() > 1 << 20) {
         effects.garbage.push(Garbage::Value(value));

@@ -24,6 +24,7 @@ pub use waiting::{Place, Queue, Waiting};
 
 use crate::encoding::prefetch::Stage;
 use crate::encoding::table::Table;
+use crate::encoding::undo::UndoLedger;
 use crate::slot;
 use crate::snapshot::Cut;
 use crate::value::ValueRef;

@@ -1,6 +1,10 @@
 //! The value of a key: owned, borrowed and borrowed to be changed. Matches on these enums have no wildcard, so a new
 //! type leads the compiler to every place that must know it.
 
+mod kind;
+
+pub use kind::Kind;
+
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -15,42 +19,6 @@ use crate::types::list::List;
 use crate::types::set::Set;
 use crate::types::stream::Stream;
 use crate::types::zset::Zset;
-
-/// Type of a value, as TYPE names it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[allow(missing_docs)]
-pub enum Kind {
-    String,
-    List,
-    Set,
-    Zset,
-    Hash,
-    Stream,
-}
-
-impl Kind {
-    /// Every kind.
-    pub const ALL: [Self; 6] = [
-        Self::String,
-        Self::List,
-        Self::Set,
-        Self::Zset,
-        Self::Hash,
-        Self::Stream,
-    ];
-
-    /// The name that TYPE answers.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::String => "string",
-            Self::List => "list",
-            Self::Set => "set",
-            Self::Zset => "zset",
-            Self::Hash => "hash",
-            Self::Stream => "stream",
-        }
-    }
-}
 
 /// A string with an allocation of its own: shared with the network while nobody changes it, growable once somebody does.
 #[derive(Debug)]

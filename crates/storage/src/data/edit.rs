@@ -9,6 +9,7 @@ use super::{Collection, Data, WrongType, discard, keep_state, note_touched, remo
 use crate::effects::{Effects, Event};
 use crate::encoding::table::Pos;
 use crate::keyspace::{Keyspace, Shard};
+use crate::snapshot::Cut;
 use crate::value::{Kind, ValueMut};
 
 /// A collection lent to be changed. End it with [`Edit::finish`] or [`Edit::unchanged`]; an empty collection's key is
@@ -132,7 +133,7 @@ impl<T: Collection> Edit<'_, T> {
         {
             // The snapshot's walk goes on with the old value; the copy for the caller costs what the change costs.
             let copy = value.as_ref().duplicate();
-            origin.cut.removed(&origin, std::mem::replace(&mut value, copy));
+            Cut::of(&origin).removed(&origin, std::mem::replace(&mut value, copy));
         }
         T::from_value(value).unwrap_or_else(T::empty)
     }

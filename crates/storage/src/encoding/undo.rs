@@ -3,12 +3,13 @@
 //!
 //! Must not know: keys, files, how a collection is stored.
 
+use std::any::Any;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::big_zset::BigZset;
 use super::packed_table::SetTable;
-use crate::snapshot::{Cut, Element, Meta, SnapshotError};
+use crate::snapshot::{Element, Meta, SnapshotError};
 use crate::value::Kind;
 
 /// A collection from this many elements on is walked in slices; below, it is copied.
@@ -23,6 +24,21 @@ pub(crate) fn weight(bytes: usize) -> usize {
     1 + bytes / BYTES_AS_ONE
 }
 
+/// A running snapshot as a collection sees it. This is a trait because the snapshot holds whole values and tables,
+/// which an encoding must not know.
+pub(crate) trait UndoLedger: Any + Send + Sync + std::fmt::Debug {
+    /// Returns `true` once the snapshot needs no more old values.
+    fn is_over(&self) -> bool;
+    /// Adds to the memory that is kept for the snapshot.
+    fn add_bytes(&self, bytes: usize);
+    /// Subtracts from the memory that is kept for the snapshot.
+    fn sub_bytes(&self, bytes: usize);
+    /// Queues `spent` to be freed when the snapshot's thread holds no lock.
+    fn dispose(&self, spent: Box<dyn Send>);
+    /// Marks the snapshot as failed. Only the first reason is kept.
+    fn fail(&self, why: SnapshotError);
+}
+
 /// Which collection it was at the cut.
 #[derive(Debug)]
 pub struct Origin {
@@ -32,7 +48,7 @@ pub struct Origin {
     pub(crate) expire_at_ms: Option<i64>,
     pub(crate) access: u32,
     pub(crate) len: usize,
-    pub(crate) cut: Arc<Cut>,
+    pub(crate) cut: Arc<dyn UndoLedger>,
 }
 
 impl Origin {

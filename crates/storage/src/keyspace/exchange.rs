@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 
 use super::{Keyspace, Locked, ShardSet};
 use crate::effects::{Effects, Garbage};
+use crate::encoding::undo::UndoLedger;
 use crate::snapshot::SnapshotError;
 use crate::value::Kind;
 

@@ -3,6 +3,7 @@
 //!
 //! Must not know: sinks; in which order the walk goes.
 
+use std::any::Any;
 use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -13,7 +14,7 @@ use super::SnapshotError;
 use super::pressure::{Gauge, PressureWatcher};
 use crate::encoding::entry::Entry;
 use crate::encoding::table::Table;
-use crate::encoding::undo::Origin;
+use crate::encoding::undo::{Origin, UndoLedger};
 use crate::value::{HeapStr, Value, ValueMut};
 
 /// A value as it was at the cut, on its way to the walk.
@@ -102,7 +103,35 @@ pub struct Cut {
     pub(super) failed: OnceLock<SnapshotError>,
 }
 
+impl UndoLedger for Cut {
+    fn is_over(&self) -> bool {
+        self.over.load(Ordering::Acquire)
+    }
+
+    fn add_bytes(&self, bytes: usize) {
+        self.pressure.add(bytes);
+    }
+
+    fn sub_bytes(&self, bytes: usize) {
+        self.pressure.sub(bytes);
+    }
+
+    fn dispose(&self, spent: Box<dyn Send>) {
+        self.spent.lock().push(Spent { _freed: spent });
+    }
+
+    fn fail(&self, why: SnapshotError) {
+        let _first = self.failed.set(why);
+    }
+}
+
 impl Cut {
+    /// Returns the snapshot that is scanning the collection with this `origin`.
+    pub(crate) fn of(origin: &Origin) -> &Self {
+        let ledger: &dyn Any = &*origin.cut;
+        ledger.downcast_ref().expect("only a `Cut` creates origins")
+    }
+
     /// Bytes of images that wait for the walk.
     pub fn waiting_bytes(&self) -> usize {
         self.pressure.bytes()
@@ -139,32 +168,9 @@ impl Cut {
         self.free_spent();
     }
 
-    /// True once nobody needs images any more.
-    pub(crate) fn is_over(&self) -> bool {
-        self.over.load(Ordering::Acquire)
-    }
-
-    pub(crate) fn add_bytes(&self, bytes: usize) {
-        self.pressure.add(bytes);
-    }
-
-    pub(crate) fn sub_bytes(&self, bytes: usize) {
-        self.pressure.sub(bytes);
-    }
-
-    /// Has the walk free something when it holds no lock.
-    pub(crate) fn dispose(&self, spent: Box<dyn Send>) {
-        self.spent.lock().push(Spent { _freed: spent });
-    }
-
     pub(super) fn free_spent(&self) {
         let spent = std::mem::take(&mut *self.spent.lock());
         drop(spent);
-    }
-
-    /// The snapshot would be wrong, or is not wanted: the first reason counts.
-    pub(crate) fn fail(&self, why: SnapshotError) {
-        let _first = self.failed.set(why);
     }
 
     fn push(&self, mut image: Image) {
@@ -257,7 +263,7 @@ fn open_big(cut: &Arc<Cut>, entry: &mut Entry, db: u32, cut_db: u32) -> bool {
         expire_at_ms,
         access,
         len: big.elements(),
-        cut: Arc::clone(cut),
+        cut: Arc::<Cut>::clone(cut),
     }));
     true
 }

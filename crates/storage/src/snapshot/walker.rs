@@ -9,6 +9,7 @@ use super::cut::{Cut, Image, keep};
 use super::{Meta, Progress, Sink, SnapshotError, meta_of};
 use crate::encoding::entry::Entry;
 use crate::encoding::table::Table;
+use crate::encoding::undo::UndoLedger;
 use crate::encoding::undo::Undoable;
 use crate::keyspace::{Keyspace, Locked, Shard};
 use crate::value::{ValueMut, ValueRef};
