@@ -292,15 +292,6 @@ pub fn oom_text(args: &[&[u8]]) -> Result<Vec<u8>, ValueError> {
     Ok(args.join(&b' '))
 }
 
-/// Scores of a canonical text: primary, replica, background child.
-pub fn oom_scores(text: &[u8]) -> [i64; 3] {
-    let mut scores = [0; 3];
-    for (score, word) in scores.iter_mut().zip(canonical_words(text)) {
-        *score = strict_integer(word).unwrap_or(0);
-    }
-    scores
-}
-
 /// The canonical text of percentiles between 0 and 100; an empty word is none.
 pub fn percentiles_text(args: &[&[u8]]) -> Result<Vec<u8>, ValueError> {
     if matches!(args, [b""]) {

@@ -41,9 +41,9 @@ fn fault(result: Result<Config, LoadError>) -> (usize, String, String) {
 fn lines_comments_and_quotes() {
     let text = "# comment\n\n  \tPORT\t7312 \r\n  # indented\n\"maxmemory\" \"10\"\nmasterauth 'a b'\ndbfilename x\"y\"\n";
     let config = read(text.as_bytes()).unwrap();
-    assert_eq!((config.port(), config.maxmemory()), (7312, 10));
-    assert_eq!(config.masterauth().as_deref(), Some(&b"a b"[..]));
-    assert_eq!(config.dbfilename(), Some("xy".into()));
+    assert_eq!((config.port(), config.int(Param::Maxmemory)), (7312, 10));
+    assert_eq!(&*config.text(Param::Masterauth), b"a b");
+    assert_eq!(config.path(Param::Dbfilename), Some("xy".into()));
 }
 
 #[test]
@@ -172,7 +172,10 @@ fn repeated_directives() {
     let config =
         read(b"hz 10\nhz 20\nbind 127.0.0.1\nbind ::1 -10.0.0.1\nslave-priority 1\nreplica-priority 2")
             .unwrap();
-    assert_eq!((config.hz(), config.replica_priority()), (20, 2));
+    assert_eq!(
+        (config.int(Param::Hz), config.int(Param::ReplicaPriority)),
+        (20, 2)
+    );
     assert_eq!(print(&config, "bind"), "::1 -10.0.0.1");
     for (text, save) in [
         ("hz 10", "3600 1 300 100 60 10000"),
@@ -236,7 +239,7 @@ fn includes_take_wildcards_and_relative_paths_and_end() {
         dir.path().display()
     );
     let config = read(main.as_bytes()).unwrap();
-    assert_eq!((config.hz(), config.timeout_seconds()), (2, 3));
+    assert_eq!((config.int(Param::Hz), config.int(Param::Timeout)), (2, 3));
     let main = format!("dir {}\ninclude nope.conf", dir.path().display());
     assert!(matches!(read(main.as_bytes()), Err(LoadError::Unreadable { .. })));
 
@@ -330,7 +333,10 @@ fn the_file_comes_before_the_options() {
     let path = dir.path().join("x.conf");
     std::fs::write(&path, "hz 7\nsave 5 5").unwrap();
     let config = command_line(&[path.to_str().unwrap(), "--hz", "9", "--save", "100", "1"], "").unwrap();
-    assert_eq!((config.hz(), print(&config, "save").as_str()), (9, "5 5 100 1"));
+    assert_eq!(
+        (config.int(Param::Hz), print(&config, "save").as_str()),
+        (9, "5 5 100 1")
+    );
     assert_eq!(config.file(), Some(path.as_path()));
 }
 
@@ -356,17 +362,17 @@ fn what_is_no_server_start() {
 #[test]
 fn hostile_files() {
     let long = [b"masterauth ".to_vec(), vec![b'a'; 1 << 20]].concat();
-    assert_eq!(
-        read(&long).unwrap().masterauth().map(|text| text.len()),
-        Some(1 << 20)
-    );
+    assert_eq!(read(&long).unwrap().text(Param::Masterauth).len(), 1 << 20);
     assert_eq!(
         fault(read(b"masterauth a\0b")).2,
         "NUL byte in configuration line"
     );
     let config = read(b"masterauth \xff\xfe\ndbfilename \xff").unwrap();
-    assert_eq!(config.masterauth().as_deref(), Some(&b"\xff\xfe"[..]));
-    assert_eq!(config.dbfilename(), Some(OsString::from_vec(vec![0xff]).into()));
+    assert_eq!(&*config.text(Param::Masterauth), b"\xff\xfe");
+    assert_eq!(
+        config.path(Param::Dbfilename),
+        Some(OsString::from_vec(vec![0xff]).into())
+    );
     assert_eq!(
         fault(read(b"\xff\xfe 1")).2,
         "Bad directive or wrong number of arguments"

@@ -49,6 +49,10 @@ const NO_CHILD: &str = "there is no child process";
 const NO_DEFRAG: &str = "the allocator offers no active defragmentation";
 const NO_GOSSIP: &str = "the cluster has no gossip";
 const NO_REHASH: &str = "tables grow in small steps and are never rehashed as a whole";
+const ALWAYS_LAZY: &str = "large values are always freed in the background";
+const NO_OOM_SCORE: &str = "the server does not change its OOM score";
+const NO_REPLICA_MIGRATION: &str = "replicas never move to another primary automatically";
+const NO_SYSLOG: &str = "logging to syslog is not supported";
 const BY_RUSTLS: &str = "the TLS library chooses";
 
 macro_rules! table {
@@ -145,7 +149,8 @@ table! {
     AutoAofRewritePercentage => Row::new("auto-aof-rewrite-percentage", NATURAL, "100",
         "Growth, in percent since the last rewrite, at which the append-only file is rewritten; 0 never.");
     AvailabilityZone => Row::new("availability-zone", Text, "",
-        "Zone of this server, shown by INFO and HELLO for clients that prefer a near server.");
+        "Zone of this server, shown by INFO and HELLO for clients that prefer a near server.")
+        .ignored("INFO and HELLO do not report a zone");
     BgsaveCpulist => Row::new("bgsave_cpulist", Text, "",
         "CPUs for the process that writes a snapshot.").fixed().ignored(NO_CHILD);
     Bind => Row::new("bind", Kind::Words { max: 16 }, "* -::*",
@@ -166,13 +171,15 @@ table! {
     ClusterAllowReadsWhenDown => Row::new("cluster-allow-reads-when-down", Bool, "no",
         "Serve reads of own slots while the cluster is down.");
     ClusterAllowReplicaMigration => Row::new("cluster-allow-replica-migration", Bool, "yes",
-        "Let a replica move to a primary that has none.");
+        "Let a replica move to a primary that has none.")
+        .ignored(NO_REPLICA_MIGRATION);
     ClusterAnnounceBusPort => Row::new("cluster-announce-bus-port", PORT, "0",
         "Port of the cluster bus that others are told; 0 is the real one.");
     ClusterAnnounceHostname => Row::new("cluster-announce-hostname", Text, "",
         "Host name that clients are told.").check(hostname);
     ClusterAnnounceHumanNodename => Row::new("cluster-announce-human-nodename", Text, "",
-        "Name of this node in logs.").check(node_name);
+        "Name of this node in logs.").check(node_name)
+        .ignored("logs identify nodes by ID or address");
     ClusterAnnounceIp => Row::new("cluster-announce-ip", Text, "",
         "Address that others are told; empty is the real one.");
     ClusterAnnouncePort => Row::new("cluster-announce-port", PORT, "0",
@@ -195,7 +202,8 @@ table! {
     ClusterLinkSendbufLimit => Row::new("cluster-link-sendbuf-limit", MEMORY_U64, "0",
         "Most bytes waiting on one link of the bus.").ignored(NO_GOSSIP);
     ClusterMigrationBarrier => Row::new("cluster-migration-barrier", NATURAL, "1",
-        "Replicas that a primary keeps when one moves to another primary.");
+        "Replicas that a primary keeps when one moves to another primary.")
+        .ignored(NO_REPLICA_MIGRATION);
     ClusterNodeTimeout => Row::new("cluster-node-timeout", int(0, LONG_MAX), "15000",
         "Milliseconds of silence after which a node counts as failed.");
     ClusterPingInterval => Row::new("cluster-ping-interval", int(1, INT_MAX), "1000",
@@ -208,7 +216,8 @@ table! {
         "Never promote this replica by itself.").alias("cluster-slave-no-failover");
     ClusterReplicaValidityFactor => Row::new("cluster-replica-validity-factor", NATURAL, "10",
         "Node timeouts without contact after which a replica is too old to be promoted; 0 \
-         never.").alias("cluster-slave-validity-factor");
+         never.").alias("cluster-slave-validity-factor")
+        .ignored("only an in-sync replica is promoted automatically");
     ClusterReplicasPerPrimary => Row::new("cluster-replicas-per-primary", int(0, 100), "0",
         "Replicas of each primary of a cluster that forms itself.").fixed();
     ClusterRequireFullCoverage => Row::new("cluster-require-full-coverage", Bool, "yes",
@@ -233,7 +242,8 @@ table! {
         "Bytes of a reply from which its command is kept for COMMANDLOG; -1 keeps none, 0 every one.");
     CommandlogRequestLargerThan => Row::new("commandlog-request-larger-than", int(-1, LONG_MAX), "1048576",
         "Bytes of a command from which it is kept for COMMANDLOG; -1 keeps none, 0 every one.");
-    CrashLogEnabled => Row::new("crash-log-enabled", Bool, "yes", "Log a report when the server crashes.");
+    CrashLogEnabled => Row::new("crash-log-enabled", Bool, "yes", "Log a report when the server crashes.")
+        .ignored("a crash is always logged");
     CrashMemcheckEnabled => Row::new("crash-memcheck-enabled", Bool, "yes",
         "Test memory after a crash.").ignored("memory is not tested after a crash");
     Daemonize => Row::new("daemonize", Bool, "no", "Run in the background and write `pidfile`.").fixed();
@@ -277,7 +287,8 @@ table! {
     IoThreadsDoReads => Row::new("io-threads-do-reads", Bool, "no",
         "Let I/O threads read as well.").fixed().ignored("every worker reads, runs and writes");
     JemallocBgThread => Row::new("jemalloc-bg-thread", Bool, "yes",
-        "Let the allocator return memory in a thread of its own.");
+        "Let the allocator return memory in a thread of its own.")
+        .ignored("the allocator's background thread cannot be switched");
     KeyLoadDelay => Row::new("key-load-delay", int(i32::MIN as i64, INT_MAX), "0",
         "For tests: microseconds to wait after each key loaded; a negative number spreads one over that \
          many keys.").hidden();
@@ -287,31 +298,39 @@ table! {
     LatencyTrackingInfoPercentiles => Row::new("latency-tracking-info-percentiles", Kind::Percentiles, "50 99 99.9",
         "Percentiles that INFO latencystats shows.");
     LazyexpireNestedArbitraryKeys => Row::new("lazyexpire-nested-arbitrary-keys", Bool, "yes",
-        "For tests: delete expired keys that a script touches undeclared.").hidden();
+        "For tests: delete expired keys that a script touches undeclared.").hidden()
+        .ignored("expiry inside scripts and transactions is not configurable");
     LazyfreeLazyEviction => Row::new("lazyfree-lazy-eviction", Bool, "no",
         "Free evicted values in the background.");
     LazyfreeLazyExpire => Row::new("lazyfree-lazy-expire", Bool, "no",
-        "Free expired values in the background.");
+        "Free expired values in the background.")
+        .ignored(ALWAYS_LAZY);
     LazyfreeLazyServerDel => Row::new("lazyfree-lazy-server-del", Bool, "no",
-        "Free overwritten values in the background.");
-    LazyfreeLazyUserDel => Row::new("lazyfree-lazy-user-del", Bool, "no", "Let DEL do what UNLINK does.");
+        "Free overwritten values in the background.")
+        .ignored(ALWAYS_LAZY);
+    LazyfreeLazyUserDel => Row::new("lazyfree-lazy-user-del", Bool, "no", "Let DEL do what UNLINK does.")
+        .ignored(ALWAYS_LAZY);
     LazyfreeLazyUserFlush => Row::new("lazyfree-lazy-user-flush", Bool, "no",
         "Let FLUSHDB, FLUSHALL, SCRIPT FLUSH and FUNCTION FLUSH free in the background unless told \
-         otherwise.");
+         otherwise.")
+        .ignored("the default flush mode is not configurable");
     LfuDecayTime => Row::new("lfu-decay-time", NATURAL, "1",
         "Minutes after which a key's use counter is lowered by one; 0 never lowers it.");
     LfuLogFactor => Row::new("lfu-log-factor", NATURAL, "10", "How slowly the use counter grows.");
     ListCompressDepth => Row::new("list-compress-depth", NATURAL, "0",
-        "Nodes at each end of a list that stay uncompressed; 0 compresses none.");
+        "Nodes at each end of a list that stay uncompressed; 0 compresses none.")
+        .ignored("list nodes are never compressed in memory");
     ListMaxListpackSize => Row::new("list-max-listpack-size", int(i32::MIN as i64, INT_MAX), "-2",
         "Size of a list node: entries if positive; -1 to -5 are 4, 8, 16, 32, 64 \
          kilobytes.").alias("list-max-ziplist-size");
     LoadingProcessEventsIntervalBytes => Row::new("loading-process-events-interval-bytes", int(1024, INT_MAX), "2097152",
-        "Bytes loaded between two looks at clients.").hidden();
+        "Bytes loaded between two looks at clients.").hidden()
+        .ignored("other threads serve clients during a load");
     Loadmodule => Row::new("loadmodule", lines(1, usize::MAX), "",
         "Loads a module. Holdfast has no modules and refuses to start with one.");
     LocaleCollate => Row::new("locale-collate", Text, "",
-        "Locale by which SORT ALPHA compares; empty is the environment's.");
+        "Locale by which SORT ALPHA compares; empty is the environment's.")
+        .ignored("SORT ALPHA compares bytes");
     Logfile => Row::new("logfile", Text, "", "File of the log; empty is standard output.").fixed();
     Loglevel => Row::new("loglevel", Choice(LogLevel::CHOICES), "notice",
         "Least important message that is logged.");
@@ -346,9 +365,11 @@ table! {
         "Events published on Pub/Sub: K and E choose the channels, the other letters the classes, A most \
          classes.");
     OomScoreAdj => Row::new("oom-score-adj", Choice(OOM_SCORE_ADJ), "no",
-        "Let the server set how soon the system kills it when memory runs out.");
+        "Let the server set how soon the system kills it when memory runs out.")
+        .ignored(NO_OOM_SCORE);
     OomScoreAdjValues => Row::new("oom-score-adj-values", Kind::OomScores, "0 200 800",
-        "Scores of a primary, a replica and a background child.");
+        "Scores of a primary, a replica and a background child.")
+        .ignored(NO_OOM_SCORE);
     Pidfile => Row::new("pidfile", Text, "",
         "File for the process id; with daemonize, a default one is used.").fixed();
     Port => Row::new("port", PORT, "6379", "TCP port; 0 listens on none.");
@@ -361,7 +382,8 @@ table! {
     ProtoMaxBulkLen => Row::new("proto-max-bulk-len", STRING_LEN, "536870912",
         "Most bytes of one argument or string value.");
     RdbDelSyncFiles => Row::new("rdb-del-sync-files", Bool, "no",
-        "Delete snapshot files that only replication needed.");
+        "Delete snapshot files that only replication needed.")
+        .ignored("deleting RDB files after a synchronization is not supported");
     RdbDialect => Row::new("rdb-dialect", Choice(RdbDialect::CHOICES), "redis",
         "Whose form snapshots and DUMP use for hashes whose fields expire, the only data that need a newer one \
          than Redis 7.0 reads: `redis` is version 12 (Redis 7.4), `valkey` version 80 (Valkey 9).");
@@ -425,7 +447,8 @@ table! {
          failover loses nothing that was answered, or at once (`none`).");
     Requirepass => Row::new("requirepass", Secret, "", "Password of the default user; empty asks for none.");
     SanitizeDumpPayload => Row::new("sanitize-dump-payload", Choice(Sanitize::CHOICES), "no",
-        "Whose payloads and files are checked in depth when they are loaded.");
+        "Whose payloads and files are checked in depth when they are loaded.")
+        .ignored("payloads are always checked in depth");
     Save => Row::new("save", Kind::Save, "3600 1 300 100 60 10000",
         "Seconds and changes after which a snapshot is written, in pairs; an empty value writes none.");
     ServerCpulist => Row::new("server_cpulist", Text, "",
@@ -456,7 +479,8 @@ table! {
         "Milliseconds that a snapshot which cannot be written may hold writers back before it is given up and \
          has failed; 0 is for ever.");
     SocketMarkId => Row::new("socket-mark-id", int(0, u32::MAX as i64), "0",
-        "Mark of listening sockets for packet filters.").fixed();
+        "Mark of listening sockets for packet filters.").fixed()
+        .ignored("sockets are not marked");
     StopWritesOnBgsaveError => Row::new("stop-writes-on-bgsave-error", Bool, "yes",
         "Refuse writes after a snapshot failed.");
     StreamNodeMaxBytes => Row::new("stream-node-max-bytes", memory(0), "4096",
@@ -465,10 +489,13 @@ table! {
         "Entries of a stream node; 0 is no limit.");
     Supervised => Row::new("supervised", Choice(Supervised::CHOICES), "no",
         "Service manager to tell when the server is ready.").fixed();
-    SyslogEnabled => Row::new("syslog-enabled", Bool, "no", "Log to the system log as well.").fixed();
+    SyslogEnabled => Row::new("syslog-enabled", Bool, "no", "Log to the system log as well.").fixed()
+        .ignored(NO_SYSLOG);
     SyslogFacility => Row::new("syslog-facility", Choice(SyslogFacility::CHOICES), "local0",
-        "Facility in the system log.").fixed();
-    SyslogIdent => Row::new("syslog-ident", Text, "redis", "Name in the system log.").fixed();
+        "Facility in the system log.").fixed()
+        .ignored(NO_SYSLOG);
+    SyslogIdent => Row::new("syslog-ident", Text, "redis", "Name in the system log.").fixed()
+        .ignored(NO_SYSLOG);
     TcpBacklog => Row::new("tcp-backlog", NATURAL, "511",
         "Connections that may wait to be accepted.").fixed();
     TcpKeepalive => Row::new("tcp-keepalive", NATURAL, "300",
@@ -510,7 +537,8 @@ table! {
     Unixsocketperm => Row::new("unixsocketperm", Kind::Octal { max: 0o777 }, "0",
         "Permissions of that socket, octal; 0 leaves them to the system.").fixed();
     UseExitOnPanic => Row::new("use-exit-on-panic", Bool, "no",
-        "For tests: end quietly instead of aborting.").hidden();
+        "For tests: end quietly instead of aborting.").hidden()
+        .ignored("the reaction to a panic is not configurable");
     User => Row::new("user", lines(1, usize::MAX), "", "Declares an ACL user: a name and its rules.");
     WatchdogPeriod => Row::new("watchdog-period", NATURAL, "0",
         "Milliseconds after which a stuck command is reported.").hidden().ignored("no watchdog signal is used");

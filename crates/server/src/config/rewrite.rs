@@ -511,7 +511,7 @@ mod tests {
             Config::from_settings(settings)
         };
         let config = start();
-        assert_eq!(config.timeout_seconds(), 7);
+        assert_eq!(config.int(Param::Timeout), 7);
         let pairs: [(&[u8], &[u8]); 3] = [(b"timeout", b"5"), (b"lfu-log-factor", b"10"), (b"save", b"8 8")];
         config.set(&pairs, true).unwrap();
         config.store(Param::Replicaof, &[b"no", b"one"]).unwrap();

@@ -103,17 +103,17 @@ fn set_is_all_or_nothing_and_counts_versions() {
         set(&config, &[("hz", "20"), ("timeout", "abc")]),
         failed("timeout", "argument couldn't be parsed into an integer")
     );
-    assert_eq!((config.hz(), config.version()), (10, 0));
+    assert_eq!((config.int(Param::Hz), config.version()), (10, 0));
     assert_eq!(
         set(&config, &[("hz", "20"), ("timeout", "0")]),
         Ok(vec![Param::Hz])
     );
-    assert_eq!((config.hz(), config.version()), (20, 1));
+    assert_eq!((config.int(Param::Hz), config.version()), (20, 1));
     assert_eq!(
         set(&config, &[("slave-priority", "1"), ("replica-priority", "2")]),
         Ok(vec![Param::ReplicaPriority])
     );
-    assert_eq!(config.replica_priority(), 2);
+    assert_eq!(config.int(Param::ReplicaPriority), 2);
 }
 
 #[test]
@@ -146,7 +146,7 @@ fn a_change_that_cannot_be_applied_is_undone() {
     let config = Config::default();
     let mut seen = Vec::new();
     let result = config.set_and_apply(&[(b"Port", b"1"), (b"hz", b"50")], false, |changed| {
-        seen.push((changed.to_vec(), config.port(), config.hz()));
+        seen.push((changed.to_vec(), config.port(), config.int(Param::Hz)));
         if config.port() == 1 {
             Err((Param::Port, "busy".to_owned()))
         } else {
@@ -171,7 +171,7 @@ fn protected_rows_follow_the_guard() {
         config.set(&[(b"dbfilename", b"x.rdb")], true),
         Ok(vec![Param::Dbfilename])
     );
-    assert_eq!(config.dbfilename(), Some("x.rdb".into()));
+    assert_eq!(config.path(Param::Dbfilename), Some("x.rdb".into()));
 }
 
 /// Name, value, and what CONFIG GET then says or why it is refused; read off redis-server 7.0.15.
@@ -378,7 +378,7 @@ fn values_are_read_and_printed_as_redis_does() {
 #[test]
 fn typed_access() {
     let config = Config::default();
-    assert_eq!(config.maxmemory_policy(), MaxmemoryPolicy::Noeviction);
+    assert_eq!(config.appendfsync(), Appendfsync::EverySecond);
     assert_eq!(config.save_points().len(), 3);
     let replica = OutputLimit {
         hard_bytes: 256 << 20,
@@ -388,16 +388,15 @@ fn typed_access() {
     assert_eq!(config.client_output_limit(ClientClass::Replica), replica);
     assert_eq!(config.bind(), [("*".to_owned(), false), ("::*".to_owned(), true)]);
     assert_eq!(config.latency_percentiles(), [50.0, 99.0, 99.9]);
-    assert_eq!(config.oom_score_adj_values(), [0, 200, 800]);
     assert_eq!(config.cluster_bus_port(), Some(16379));
-    assert!(config.io_threads() >= 1);
+    assert!(config.int(Param::IoThreads) >= 1);
     assert_eq!(get(&config, "threads"), get(&config, "io-threads"));
     assert_eq!(config.replicaof(), None);
     config.store(Param::Replicaof, &[b"::1", b"7000"]).unwrap();
     assert_eq!(config.replicaof(), Some(("::1".to_owned(), 7000)));
     assert_eq!(get(&config, "slaveof"), "::1 7000");
     assert!(config.dir().is_absolute());
-    assert!(config.requirepass().is_none());
+    assert!(config.aclfile().is_none());
 }
 
 #[test]
@@ -408,7 +407,7 @@ fn a_password_may_hold_any_bytes_and_a_path_no_nul() {
         config.set(&[(b"requirepass", password)], false),
         Ok(vec![Param::Requirepass])
     );
-    assert_eq!(config.requirepass().as_deref(), Some(&password[..]));
+    assert_eq!(&*config.text(Param::Requirepass), password);
     assert!(config.set(&[(b"tls-cert-file", b"a\0b")], false).is_err());
 }
 
