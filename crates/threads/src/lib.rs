@@ -1,5 +1,5 @@
 //! Starts threads and runtimes whose memory counts for `maxmemory`. No other code of the server starts a thread or builds a
-//! runtime; `tests/tests/architecture.rs` checks that.
+//! runtime; `tests/tests/architecture` checks that.
 //!
 //! The allocator counts for each thread what it allocates and frees. A thread that fills a buffer, and another one that frees
 //! it, each have a part of the sum. So the sum is right only if every thread publishes its part, also when it ends.

@@ -1,4 +1,15 @@
-//! The crates look one way: checked over `cargo metadata`, as ARCHITECTURE.md says.
+//! Structural rules of the workspace: the dependency direction between crates, checked over `cargo metadata`, and
+//! rules that are checked by scanning the source text.
+
+mod cycles;
+mod dependencies;
+mod directives;
+mod language;
+mod lexer;
+mod modules;
+mod size;
+mod type_names;
+mod workspace;
 
 use std::collections::BTreeMap;
 
@@ -85,23 +96,9 @@ fn crates_look_one_way() {
 
 /// Calls `check` with the path and the text of each source file of these folders of the workspace, this one excepted.
 fn each_source(folders: &[&str], check: impl Fn(&str, &str)) {
-    let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR"))
-        .parent()
-        .expect("the workspace is above");
-    let mut files: Vec<_> = folders.iter().map(|folder| root.join(folder)).collect();
-    while let Some(path) = files.pop() {
-        if path.is_dir() {
-            let entries = std::fs::read_dir(&path).expect("a folder of the workspace");
-            files.extend(
-                entries
-                    .map(|e| e.expect("an entry").path())
-                    .filter(|p| !p.ends_with("target")),
-            );
-        } else if path.extension().is_some_and(|e| e == "rs")
-            && !path.ends_with("tests/tests/architecture.rs")
-        {
-            let text = std::fs::read_to_string(&path).expect("source is text");
-            check(&path.to_string_lossy(), &text);
+    for path in folders.iter().flat_map(|folder| workspace::files(folder)) {
+        if path.ends_with(".rs") && !path.starts_with("tests/tests/architecture/") {
+            check(&path, &workspace::read(&path));
         }
     }
 }
