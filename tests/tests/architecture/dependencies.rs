@@ -74,14 +74,6 @@ fn code_with_includes(path: &str) -> Vec<SourceToken> {
     [tokens, included].concat()
 }
 
-/// Returns the name by which code refers to `package`.
-fn library_name(package: &str) -> String {
-    match package {
-        "holdfast" => "holdfast_server".to_owned(),
-        _ => package.replace('-', "_"),
-    }
-}
-
 /// Returns the dependencies in `table` that start no path in `code`.
 fn unused<'a>(manifest: &'a str, table: &str, code: &[SourceToken]) -> Vec<&'a str> {
     let starts_path = |at: &usize| {
@@ -93,7 +85,7 @@ fn unused<'a>(manifest: &'a str, table: &str, code: &[SourceToken]) -> Vec<&'a s
         .map(|at| text_at(code, at))
         .collect();
     let mut names = declared(manifest, table);
-    names.retain(|name| !named.contains(library_name(name).as_str()));
+    names.retain(|name| !named.contains(name.replace('-', "_").as_str()));
     names
 }
 
