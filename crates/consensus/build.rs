@@ -1,4 +1,4 @@
-//! Makes the bus's messages out of proto/cluster.proto. `protox` reads it, so no protoc is needed.
+//! Generates the bus message types from proto/cluster.proto. `protox` parses the file, so protoc is not needed.
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed=../../proto/cluster.proto");

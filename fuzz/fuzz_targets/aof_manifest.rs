@@ -1,4 +1,4 @@
-//! Manifests of an append-only file.
+//! Fuzzes AOF manifests.
 
 #![no_main]
 

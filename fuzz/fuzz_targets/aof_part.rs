@@ -1,4 +1,4 @@
-//! Parts of an append-only file.
+//! Fuzzes AOF files.
 
 #![no_main]
 

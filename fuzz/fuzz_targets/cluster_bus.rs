@@ -1,4 +1,4 @@
-//! Messages of the cluster's bus.
+//! Fuzzes cluster bus messages.
 
 #![no_main]
 

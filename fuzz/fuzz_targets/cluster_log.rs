@@ -1,4 +1,4 @@
-//! Records of the log of a cluster.s node.
+//! Fuzzes the records in a cluster node's log.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! Files that are encrypted at rest.
+//! Fuzzes encrypted files.
 
 #![no_main]
 

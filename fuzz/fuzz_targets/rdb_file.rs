@@ -1,4 +1,4 @@
-//! Whole RDB files.
+//! Fuzzes whole RDB files.
 
 #![no_main]
 

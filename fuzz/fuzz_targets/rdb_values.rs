@@ -1,4 +1,4 @@
-//! Bodies of DUMP payloads.
+//! Fuzzes the bodies of DUMP payloads.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! Streams of commands, however they are cut into reads.
+//! Fuzzes command streams with arbitrary read boundaries.
 
 #![no_main]
 

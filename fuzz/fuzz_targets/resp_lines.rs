@@ -1,4 +1,4 @@
-//! Lines of inline commands and config files.
+//! Fuzzes inline commands and config file lines.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! Replies, read and written back.
+//! Fuzzes reply decoding and re-encoding.
 
 #![no_main]
 

@@ -1,37 +1,38 @@
-//! What tests ask a server again and again: a reply on one line, fields of INFO, the digest of its data.
+//! Common test queries: a reply as one line, INFO fields, and the data digest.
 
 use anyhow::{Context, Result};
 
 use crate::client::Client;
 
-/// The reply to a command line, in the form of [`crate::reply::Reply::lines`] with spaces between the lines.
+/// Runs a command line and returns the reply's [`crate::reply::Reply::lines`], joined with spaces.
 ///
 /// # Errors
-/// The server does not answer.
+/// Fails if the server does not reply.
 pub fn text(client: &mut Client, line: &str) -> Result<String> {
     Ok(client.command(line)?.lines().join(" "))
 }
 
-/// A field of a section of INFO; empty if it is not there, as some are in one role only.
+/// Returns a field from an INFO section. Returns an empty string if it is missing, because some fields exist in only
+/// one role.
 ///
 /// # Errors
-/// The server does not answer.
+/// Fails if the server does not reply.
 pub fn info(client: &mut Client, section: &str, field: &str) -> Result<String> {
     Ok(look_up(client, section, field)?.unwrap_or_default())
 }
 
-/// A field of INFO persistence.
+/// Returns a field from INFO persistence.
 ///
 /// # Errors
-/// The server does not answer, or has no such field.
+/// Fails if the server does not reply or the field is missing.
 pub fn persistence(client: &mut Client, field: &str) -> Result<String> {
     look_up(client, "persistence", field)?.with_context(|| format!("INFO persistence has no {field}"))
 }
 
-/// A field of a section of INFO that is a number.
+/// Returns a numeric field from an INFO section.
 ///
 /// # Errors
-/// The server does not answer, or the field is none.
+/// Fails if the server does not reply or the field is not a number.
 pub fn number(client: &mut Client, section: &str, field: &str) -> Result<u64> {
     let value = info(client, section, field)?;
     value
@@ -48,10 +49,10 @@ fn look_up(client: &mut Client, section: &str, field: &str) -> Result<Option<Str
     Ok(value.map(str::to_owned))
 }
 
-/// DEBUG DIGEST: the same for the same data.
+/// Returns DEBUG DIGEST, which is identical for identical data.
 ///
 /// # Errors
-/// The server does not answer.
+/// Fails if the server does not reply.
 pub fn digest(client: &mut Client) -> Result<String> {
     let reply = client.command("DEBUG DIGEST")?;
     Ok(reply.text().context("a digest")?.to_owned())

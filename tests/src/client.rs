@@ -1,6 +1,7 @@
 //! A small blocking client for RESP2 and RESP3 over TCP.
 //!
-//! Every read has a deadline, so a server that hangs fails a test instead of stopping it. Knows nothing of commands.
+//! Every read has a deadline, so a hung server fails a test instead of stalling it. The client knows no specific
+//! commands.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -17,7 +18,7 @@ pub const REPLY_TIMEOUT: Duration = Duration::from_secs(90);
 pub struct Client {
     stream: TcpStream,
     address: SocketAddr,
-    /// Received bytes; those before `read_at` are used up.
+    /// Received bytes. Those before `read_at` have been consumed.
     buffer: Vec<u8>,
     read_at: usize,
     timeout: Duration,
@@ -27,16 +28,16 @@ impl Client {
     /// Connects to a server.
     ///
     /// # Errors
-    /// When nobody listens at `address`.
+    /// Fails if no server is listening at `address`.
     pub fn connect(address: SocketAddr) -> Result<Client> {
         let stream = TcpStream::connect(address).with_context(|| format!("connecting to {address}"))?;
         Client::over(stream, address)
     }
 
-    /// Connects to a server that may be out of reach: waits so long at most.
+    /// Connects to a server that may be unreachable, waiting at most `wait`.
     ///
     /// # Errors
-    /// When nobody listens at `address`, or nothing comes back in time.
+    /// Fails if no server is listening at `address` or the attempt times out.
     pub fn connect_within(address: SocketAddr, wait: Duration) -> Result<Client> {
         let stream =
             TcpStream::connect_timeout(&address, wait).with_context(|| format!("connecting to {address}"))?;
@@ -54,7 +55,7 @@ impl Client {
         })
     }
 
-    /// Where this client is connected to.
+    /// Returns the server's address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
@@ -64,61 +65,61 @@ impl Client {
         self.timeout = timeout;
     }
 
-    /// Sends one command and waits for its reply. An error reply is a reply.
+    /// Sends one command and waits for its reply. An error reply is returned as `Ok`.
     ///
     /// # Errors
-    /// A broken connection, a deadline that passed, bytes that are no reply.
+    /// Fails on a broken connection, a timeout or a malformed reply.
     pub fn call<A: AsRef<[u8]>>(&mut self, args: &[A]) -> Result<Reply> {
         self.send(args)?;
         self.receive()
     }
 
-    /// Like [`Client::call`], for a command line in the form of [`crate::words::split`].
+    /// Splits a command line with [`crate::words::split`], sends it and waits for the reply.
     ///
     /// # Errors
-    /// As for [`Client::call`].
+    /// Fails if [`Client::call`] fails.
     pub fn command(&mut self, line: &str) -> Result<Reply> {
         self.call(&crate::words::split(line)?)
             .with_context(|| line.to_owned())
     }
 
-    /// Like [`Client::call`], for a reply that must be text.
+    /// Sends one command and returns its reply as text.
     ///
     /// # Errors
-    /// As for [`Client::call`], or it is none.
+    /// Fails if [`Client::call`] fails or the reply is not text.
     pub fn text(&mut self, words: &[&str]) -> Result<String> {
         let reply = self.call(words)?;
         let text = reply.text().map(str::to_owned);
         text.with_context(|| format!("{words:?}: {reply:?}"))
     }
 
-    /// Sends one command and does not wait.
+    /// Sends one command without waiting for the reply.
     ///
     /// # Errors
-    /// A broken connection.
+    /// Fails if the connection is broken.
     pub fn send<A: AsRef<[u8]>>(&mut self, args: &[A]) -> Result<()> {
         let mut bytes = Vec::new();
         encode_command(args, &mut bytes);
         self.send_raw(&bytes)
     }
 
-    /// Sends bytes as they are.
+    /// Sends raw bytes.
     ///
     /// # Errors
-    /// A broken connection.
+    /// Fails if the connection is broken.
     pub fn send_raw(&mut self, bytes: &[u8]) -> Result<()> {
         self.stream
             .write_all(bytes)
             .with_context(|| format!("writing to {}", self.address))
     }
 
-    /// Sends commands in one write and reads as many replies.
+    /// Sends commands in one write and reads one reply for each.
     ///
-    /// Replies are drained while writing is still going on only by the kernel's buffers: keep a batch under a few
-    /// hundred kilobytes.
+    /// Keep a batch under a few hundred kilobytes, because only the kernel's buffers absorb replies until the write
+    /// finishes.
     ///
     /// # Errors
-    /// As for [`Client::call`].
+    /// Fails in the same cases as [`Client::call`].
     pub fn pipeline<A: AsRef<[u8]>>(&mut self, commands: &[Vec<A>]) -> Result<Vec<Reply>> {
         let mut bytes = Vec::new();
         for args in commands {
@@ -131,7 +132,7 @@ impl Client {
     /// Waits for the next reply.
     ///
     /// # Errors
-    /// A connection closed by the server, a deadline that passed, bytes that are no reply.
+    /// Fails on a closed connection, a timeout or a malformed reply.
     pub fn receive(&mut self) -> Result<Reply> {
         let deadline = Instant::now() + self.timeout;
         loop {
@@ -148,10 +149,10 @@ impl Client {
         }
     }
 
-    /// The next reply if it arrives within `wait`; `None` if it does not.
+    /// Returns the next reply, or `None` if it does not arrive within `wait`.
     ///
     /// # Errors
-    /// As for [`Client::receive`].
+    /// Fails on a closed connection or a malformed reply.
     pub fn receive_within(&mut self, wait: Duration) -> Result<Option<Reply>> {
         let deadline = Instant::now() + wait;
         loop {
@@ -168,11 +169,11 @@ impl Client {
         }
     }
 
-    /// Everything the server sends until it closes the connection, or until it is silent for `quiet`.
-    /// The flag says whether it closed.
+    /// Reads until the server closes the connection or is silent for `quiet`. Returns the bytes and whether the
+    /// connection was closed.
     ///
     /// # Errors
-    /// A failing socket, a reset by the server excepted: that counts as closing.
+    /// Never fails: a socket error, such as a reset by the server, counts as a close.
     pub fn drain(&mut self, quiet: Duration) -> Result<(Vec<u8>, bool)> {
         let closed = loop {
             match self.fill(quiet) {
@@ -187,7 +188,7 @@ impl Client {
         Ok((bytes, closed))
     }
 
-    /// The socket itself, for tests that misuse it.
+    /// Returns the underlying socket, for tests that deliberately misuse it.
     pub fn stream(&self) -> &TcpStream {
         &self.stream
     }
@@ -221,7 +222,7 @@ impl Client {
         }
     }
 
-    /// Reads once: the number of bytes, or `None` when nothing came within `wait`.
+    /// Reads once. Returns the number of bytes, or `None` if nothing arrived within `wait`.
     fn fill(&mut self, wait: Duration) -> Result<Option<usize>> {
         const CHUNK: usize = 64 * 1024;
         const BIG_CHUNK: usize = 4 * 1024 * 1024;
@@ -252,7 +253,8 @@ impl Client {
     }
 }
 
-/// Spares decoding a big bulk string again and again: its header says how many bytes must be there.
+/// Returns `false` if a bulk string's header shows that bytes are still missing. This avoids decoding a large string
+/// repeatedly.
 fn could_be_complete(pending: &[u8]) -> bool {
     if pending.first() != Some(&b'$') {
         return true;

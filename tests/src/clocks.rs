@@ -1,6 +1,6 @@
-//! Wall clocks that are wrong, under servers that are real: `libfaketime` stands between a process and the time of day. Clocks
-//! that only count on (CLOCK_MONOTONIC, CLOCK_BOOTTIME) are left as they are. `redis-server` is not always able to start with it: its
-//! allocator asks for the time before the library is ready.
+//! Runs real servers with a skewed wall clock, using `libfaketime`. Monotonic clocks (CLOCK_MONOTONIC, CLOCK_BOOTTIME)
+//! are unaffected. `redis-server` sometimes fails to start this way, because its allocator reads the time before the
+//! library is ready.
 
 use std::path::PathBuf;
 
@@ -10,19 +10,19 @@ use tempfile::TempDir;
 use crate::client::Client;
 use crate::server::tool;
 
-/// The library that Debian's `faketime` loads into programs with threads; the linker knows what `$LIB` is.
+/// The library that Debian's `faketime` preloads into multithreaded programs. The dynamic linker expands `$LIB`.
 const LIBRARY: &str = "/usr/$LIB/faketime/libfaketimeMT.so.1";
 
-/// The time of day as the servers see it that are started with this clock.
+/// A fake wall clock, shared by the servers started with it.
 pub struct WallClock {
     dir: TempDir,
 }
 
 impl WallClock {
-    /// A clock that is so many seconds ahead of this machine's; negative: behind it.
+    /// Creates a clock that is `ahead` seconds ahead of this machine's. A negative value sets it back.
     ///
     /// # Errors
-    /// `faketime` is missing.
+    /// Fails if `faketime` is not installed.
     pub fn new(ahead: i64) -> Result<WallClock> {
         tool("faketime", "apt-get install faketime")?;
         let dir = tempfile::Builder::new().prefix("holdfast-clock-").tempdir()?;
@@ -35,7 +35,7 @@ impl WallClock {
         self.dir.path().join("ahead")
     }
 
-    /// The program, with its arguments, that starts another one by this clock: for [`crate::server::Options::wrapper`].
+    /// Returns the command prefix that runs a program with this clock, for [`crate::server::Options::wrapper`].
     pub fn wrapper(&self) -> Vec<String> {
         vec![
             "env".to_owned(),
@@ -47,22 +47,22 @@ impl WallClock {
         ]
     }
 
-    /// Sets it, also for servers that run: within about two seconds they see it.
+    /// Sets the clock offset in seconds. Running servers see the change within about two seconds.
     ///
     /// # Errors
-    /// Its file cannot be written.
+    /// Fails if the offset file cannot be written.
     pub fn set(&self, ahead: i64) -> Result<()> {
-        // In one step, so that nobody reads half a number.
+        // Replace the file atomically, so that no server reads a partial number.
         let new = self.dir.path().join("new");
         std::fs::write(&new, format!("{ahead:+}\n"))?;
         Ok(std::fs::rename(new, self.file())?)
     }
 }
 
-/// How many seconds a server's clock is ahead of this machine's, by its TIME.
+/// Returns how many seconds a server's clock is ahead of this machine's, according to TIME.
 ///
 /// # Errors
-/// It does not answer.
+/// Fails if the server does not reply.
 pub fn ahead(client: &mut Client) -> Result<i64> {
     let reply = client.command("TIME")?;
     let seconds = reply
@@ -85,7 +85,7 @@ mod tests {
         let server = Server::start(Role::Subject, &Options::new().wrapper(&clock.wrapper()))?;
         let mut client = server.connect()?;
         let found = ahead(&mut client)?;
-        // The question takes its time.
+        // Allow for the time that the query takes.
         assert!((3595..=3601).contains(&found), "{found}");
         clock.set(-7200)?;
         wait_until("the clock has jumped", || Ok(ahead(&mut client)? < -7100))

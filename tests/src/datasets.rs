@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 
 use crate::client::Client;
 
-/// What is not a plain write of one key, or is logged as something else than what was sent.
+/// Commands that are not plain single-key writes, or that are rewritten for the log.
 pub const LOGGED_OTHERWISE: &[&str] = &[
     "SET relative v EX 100000",
     "SETEX also 100000 v",
@@ -62,7 +62,7 @@ pub const LOGGED_OTHERWISE: &[&str] = &[
     "RENAME near far",
 ];
 
-/// Keys of every kind: small ones, large ones, and what stands on the borders.
+/// Returns commands that create keys of every type: small, large and at encoding boundaries.
 pub fn every_encoding() -> Vec<Vec<Vec<u8>>> {
     let mut commands: Vec<Vec<Vec<u8>>> = Vec::new();
     let mut add = |words: Vec<Vec<u8>>| commands.push(words);
@@ -160,10 +160,12 @@ pub fn every_encoding() -> Vec<Vec<Vec<u8>>> {
     commands
 }
 
-/// What stands on both sides of every border between encodings, and what files have a form of their own for: integers of
-/// every size, texts that compress and that do not, binary keys, expiries, several databases, groups with consumers and
-/// pending entries, libraries of functions. Times are far in the future or in the past of streams: nothing depends on
-/// when it is sent. Needs 16 databases; ends in database 0.
+/// Returns commands that create data on both sides of every encoding threshold, and data with a special form in files.
+/// This covers integers of every size, compressible and incompressible strings, binary keys, expiries, several
+/// databases, groups with consumers and pending entries, and function libraries.
+///
+/// Timestamps are far in the future, or in the past for streams, so the result does not depend on when the commands
+/// run. They need 16 databases and leave database 0 selected.
 pub fn borders() -> Vec<Vec<Vec<u8>>> {
     let mut commands = every_encoding();
     strings(&mut commands);
@@ -173,7 +175,8 @@ pub fn borders() -> Vec<Vec<Vec<u8>>> {
     commands
 }
 
-/// Keys with access clocks as RESTORE sets them: `clock` is `IDLETIME` or `FREQ`, `payload` a value from DUMP.
+/// Returns RESTORE commands that create keys with various access clocks. `clock` is `IDLETIME` or `FREQ`, and `payload`
+/// comes from DUMP.
 pub fn clocks(clock: &str, payload: &[u8]) -> Vec<Vec<Vec<u8>>> {
     let values: &[u32] = match clock {
         "FREQ" => &[0, 1, 5, 99, 254, 255],
@@ -201,7 +204,7 @@ fn command<A: AsRef<[u8]>>(words: &[A]) -> Vec<Vec<u8>> {
     words.iter().map(|w| w.as_ref().to_vec()).collect()
 }
 
-/// Bytes without order, so that nothing compresses them.
+/// Returns incompressible pseudo-random bytes.
 fn noise(len: usize) -> Vec<u8> {
     let mut state = 0x2545_F491_4F6C_DD1D_u64;
     (0..len)
@@ -251,7 +254,7 @@ fn strings(commands: &mut Vec<Vec<Vec<u8>>>) {
 }
 
 fn collections(commands: &mut Vec<Vec<Vec<u8>>>) {
-    // Around the limits of entries (128, 512) and of values (64).
+    // Sizes around the limits on entry count (128, 512) and value length (64).
     for count in [1, 127, 128, 129, 511, 512, 513] {
         for i in 0..count {
             let (member, number) = (format!("m{i}"), (i * i).to_string());
@@ -305,7 +308,7 @@ fn collections(commands: &mut Vec<Vec<Vec<u8>>>) {
         let score = (f64::from(i) / 7.0).to_string();
         commands.push(command(&["ZADD", "scores:many", &score, &format!("member {i}")]));
     }
-    // Many nodes, some of one large element, with holes.
+    // Build a list with many nodes and with gaps. Some nodes hold a single large element.
     for i in 0..300 {
         let element = noise(1 + i * 37 % 1000);
         commands.push(command(&[
@@ -324,7 +327,7 @@ fn collections(commands: &mut Vec<Vec<Vec<u8>>>) {
 fn stream_groups(commands: &mut Vec<Vec<Vec<u8>>>) {
     let mut add = |line: &str| commands.push(line.split(' ').map(|w| w.as_bytes().to_vec()).collect());
     for i in 1..=350 {
-        // The same fields, and others; ids with gaps.
+        // Mix entries with shared and with different fields, and leave gaps in the IDs.
         let fields = match i % 5 {
             0 => format!("other {i} field {}", i * 1000),
             _ => format!("name n{i} value {i}"),
@@ -415,10 +418,10 @@ fn databases(commands: &mut Vec<Vec<Vec<u8>>>) {
     }
 }
 
-/// Makes a key of every type and encoding.
+/// Creates a key of every type and encoding.
 ///
 /// # Errors
-/// The server refuses one.
+/// Fails if the server rejects a command.
 pub fn fill(client: &mut Client) -> Result<()> {
     for command in every_encoding() {
         let reply = client.call(&command)?;
@@ -427,10 +430,10 @@ pub fn fill(client: &mut Client) -> Result<()> {
     Ok(())
 }
 
-/// Loads a library whose function `f` answers 42.
+/// Loads a library whose function `f` returns 42.
 ///
 /// # Errors
-/// The server refuses it.
+/// Fails if the server rejects the library.
 pub fn load_library(client: &mut Client) -> Result<()> {
     let library = "#!lua name=lib\nredis.register_function('f', function() return 42 end)";
     let reply = client.call(&["FUNCTION", "LOAD", "REPLACE", library])?;
@@ -438,10 +441,10 @@ pub fn load_library(client: &mut Client) -> Result<()> {
     Ok(())
 }
 
-/// Runs commands, a hundred in one write.
+/// Runs commands in pipelines of 100.
 ///
 /// # Errors
-/// The server refuses one.
+/// Fails if the server rejects a command.
 pub fn send<A: AsRef<[u8]> + Debug>(client: &mut Client, commands: &[Vec<A>]) -> Result<()> {
     for chunk in commands.chunks(100) {
         for (reply, words) in client.pipeline(chunk)?.iter().zip(chunk) {
@@ -454,7 +457,7 @@ pub fn send<A: AsRef<[u8]> + Debug>(client: &mut Client, commands: &[Vec<A>]) ->
 /// Runs [`LOGGED_OTHERWISE`].
 ///
 /// # Errors
-/// The server refuses one; the payload of another version it may refuse.
+/// Fails if the server rejects a command other than RESTORE, whose payload may be from another version.
 pub fn send_logged_otherwise(client: &mut Client) -> Result<()> {
     for line in LOGGED_OTHERWISE {
         let reply = client.command(line)?;

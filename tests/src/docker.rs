@@ -1,5 +1,5 @@
-//! Images and containers of the tests, on the engine of this machine. Everything has a name of its own and is removed when
-//! it is dropped.
+//! Test images and containers on the local Docker engine. Each has a unique name, and containers are removed when
+//! dropped.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
@@ -13,15 +13,15 @@ use crate::wait::wait_until;
 
 const REMEDY: &str = "apt-get install docker.io docker-compose busybox-static, and start the engine";
 
-/// The repository's root.
+/// Returns the repository root.
 pub fn repository() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
-/// Runs a program and returns what it printed.
+/// Runs a program and returns its output.
 ///
 /// # Errors
-/// It failed; the message has its words.
+/// Fails if the program fails. The error includes its output.
 pub fn run(command: &mut Command) -> Result<String> {
     let output = command.output().with_context(|| format!("{command:?}"))?;
     ensure!(
@@ -33,28 +33,28 @@ pub fn run(command: &mut Command) -> Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
-/// `docker WORDS`.
+/// Runs `docker` with the given arguments.
 ///
 /// # Errors
-/// There is no engine, or it refuses; the message says how to get one.
+/// Fails if the command fails or Docker is missing, in which case the error says how to install it.
 pub fn docker(words: &[&str]) -> Result<String> {
     run(Command::new(tool("docker", REMEDY)?).args(words))
 }
 
-/// The image of the server under test, and the one below it that has a shell and redis-cli.
+/// The image of the server under test, and its base image with a shell and redis-cli.
 #[derive(Debug)]
 pub struct Images {
-    /// A shell and redis-cli.
+    /// The base image, with a shell and redis-cli.
     pub base: String,
-    /// The server, made by the repository's Dockerfile.
+    /// The server image, built from the repository's Dockerfile.
     pub server: String,
 }
 
 impl Images {
-    /// Made once for a process, under names that the next run uses again.
+    /// Builds the images once per process, under names that the next run reuses.
     ///
     /// # Errors
-    /// There is no engine, or the Dockerfile does not work.
+    /// Fails if Docker is unavailable or the build fails.
     pub fn get() -> Result<&'static Self> {
         static IMAGES: OnceLock<Result<Images, String>> = OnceLock::new();
         let made = IMAGES.get_or_init(|| Self::make().map_err(|e| format!("{e:#}")));
@@ -75,7 +75,8 @@ impl Images {
         run(Command::new(root.join("tests/docker/base-image")).arg(&images.base))?;
         let binary = Binary::find(Role::Subject)?;
         let context = tempfile::tempdir()?;
-        // The context is what the Dockerfile needs here: not the whole tree with its build folders.
+        // Put only the files that the Dockerfile needs in the context, rather than the whole tree with its build
+        // directories.
         for name in ["Dockerfile", ".dockerignore"] {
             std::fs::copy(root.join(name), context.path().join(name))?;
         }
@@ -99,15 +100,15 @@ impl Images {
 /// A container. Removed with its volumes when dropped.
 #[derive(Debug)]
 pub struct Container {
-    /// Its name.
+    /// The container name.
     pub name: String,
 }
 
 impl Container {
-    /// `docker run -d OPTIONS IMAGE ARGUMENTS`. `name` is part of its name.
+    /// Runs `docker run -d OPTIONS IMAGE ARGUMENTS`. `name` becomes part of the container name.
     ///
     /// # Errors
-    /// As [`docker`].
+    /// Fails if [`docker`] fails.
     pub fn start(name: &str, options: &[&str], image: &str, arguments: &[&str]) -> Result<Self> {
         let this = Self {
             name: format!("holdfast-test-{}-{name}", std::process::id()),
@@ -120,28 +121,28 @@ impl Container {
         Ok(this)
     }
 
-    /// Its address on the engine's network.
+    /// Returns the container's address on the Docker network.
     ///
     /// # Errors
-    /// As [`docker`].
+    /// Fails if [`docker`] fails.
     pub fn address(&self) -> Result<String> {
         let address = docker(&["inspect", "-f", "{{.NetworkSettings.IPAddress}}", &self.name])?;
         ensure!(!address.is_empty(), "{} has no address", self.name);
         Ok(address)
     }
 
-    /// `docker exec`.
+    /// Runs a command in the container with `docker exec`.
     ///
     /// # Errors
-    /// As [`docker`].
+    /// Fails if [`docker`] fails.
     pub fn exec(&self, words: &[&str]) -> Result<String> {
         docker(&[&["exec", &self.name], words].concat())
     }
 
-    /// Waits until its health check says that it is well.
+    /// Waits until the container's health check passes.
     ///
     /// # Errors
-    /// It does not within a minute; the message has its log.
+    /// Fails if it does not pass within a minute. The error includes the container's log.
     pub fn wait_until_healthy(&self) -> Result<()> {
         let mut status = String::new();
         wait_until("the container is healthy", || {

@@ -1,8 +1,9 @@
-//! Every command that writes, with values at the ends of what it takes: to check that what is logged for it is accepted by
-//! those who read the log, and gives the same data.
+//! Every write command with extreme argument values. Used to check that log readers accept the logged form and end up
+//! with the same data.
 //!
-//! A case is a line of [`EVERYWHERE`] or [`NEWER`]: commands with ` ; ` between them. Each `{int}`, `{float}`, `{time}`, `{text}` and
-//! `{id}` stands for all values of its pool, one after the other. `K`, `L` and `D` become keys of the case's own.
+//! A case is a line of [`EVERYWHERE`] or [`NEWER`], with commands separated by ` ; `. Each `{int}`, `{float}`,
+//! `{time}`, `{text}` and `{id}` takes every value of its pool in turn. `K`, `L` and `D` become keys that are unique to
+//! the case.
 
 /// Values of `{int}`.
 const INTS: &[&str] = &[
@@ -58,7 +59,7 @@ const POOLS: &[(&str, &[&str])] = &[
     ("{id}", IDS),
 ];
 
-/// A stream that two groups have read in part, in front of each case that begins with `@`.
+/// Setup for cases that start with `@`: a stream that two groups have partly read.
 const STREAM: &str = "XADD K 1-1 a 1 ; XADD K 1-2 a 2 ; XADD K 5-5 b 3 ; XADD K 6-1 b 4 ; XGROUP CREATE K g 0 ; XGROUP CREATE K h 0 ; \
                       XREADGROUP GROUP g c COUNT 3 STREAMS K > ; XREADGROUP GROUP h c COUNT 2 STREAMS K >";
 
@@ -205,7 +206,7 @@ pub struct Case {
     pub commands: Vec<Vec<String>>,
 }
 
-/// All cases of these lines. The keys of case `i` end in `:i`.
+/// Expands `lines` into cases. The keys of case `i` end in `:i`.
 pub fn cases(lines: impl IntoIterator<Item = &'static str>) -> Vec<Case> {
     let mut cases = Vec::new();
     for line in lines {
@@ -230,7 +231,7 @@ pub fn cases(lines: impl IntoIterator<Item = &'static str>) -> Vec<Case> {
     cases
 }
 
-/// A word of a line with the values of its round.
+/// Substitutes the values for `round` into one argument.
 fn fill(word: &str, round: usize, number: usize) -> String {
     if let "K" | "L" | "D" | "*L" | "1L" = word {
         return format!("{word}:{number}");
@@ -242,7 +243,7 @@ fn fill(word: &str, round: usize, number: usize) -> String {
     word
 }
 
-/// Tells which case the first key belongs to that a list of differences names.
+/// Appends to `differences` the case that wrote the first differing key.
 pub fn explain(cases: &[Case], differences: &str) -> String {
     let number = |name: &str| name.strip_suffix(':')?.rsplit(':').next()?.parse::<usize>().ok();
     let case = differences.lines().find_map(number).and_then(|n| cases.get(n));

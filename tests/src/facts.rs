@@ -1,6 +1,7 @@
-//! What can be told of a server's data from outside, so that two servers can be compared key by key.
+//! Collects externally visible facts about a server's data, to compare two servers key by key.
 //!
-//! A digest alone says that something differs; this says what. Nothing here changes the data or their clocks.
+//! A digest only shows that the data differs, while these facts show where. Collecting them changes neither the data
+//! nor the access clocks.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -13,25 +14,25 @@ use crate::reply::Reply;
 /// How the access clocks are read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Clock {
-    /// They mean nothing.
+    /// Ignore the access clocks.
     None,
-    /// They mean nothing, nor does when consumers of streams were seen: a log does not tell that.
+    /// Ignore the access clocks and the seen times of stream consumers, because a log does not record them.
     Replayed,
-    /// An LRU policy: seconds without use. Compared by thousands, as time goes on.
+    /// LRU policy: compare idle times in units of 1000 seconds, because they keep growing.
     Idle,
-    /// An LFU policy: counters. `lfu-decay-time 0` keeps them as they are.
+    /// LFU policy: compare the counters. `lfu-decay-time 0` keeps them stable.
     Frequency,
 }
 
-/// Name of a thing (a key, the libraries, a database's size) and what is known of it.
+/// A map from an item (a key, the libraries, a database size) to its description.
 pub type Facts = BTreeMap<String, String>;
 
-/// Everything that two servers with the same data agree on, over databases 0 to `databases`.
+/// Collects the facts on which two servers with the same data must agree, for databases `0..databases`.
 ///
-/// Encodings are told as Redis 7.0 names them: a `listpack` list is a `quicklist` there.
+/// Encodings use the Redis 7.0 names, so a `listpack` list is reported as `quicklist`.
 ///
 /// # Errors
-/// A server that does not answer, or not as Redis does.
+/// Fails if the server does not reply, or does not reply like Redis.
 pub fn of(client: &mut Client, databases: u32, clock: Clock) -> Result<Facts> {
     let mut facts = Facts::new();
     facts.insert("digest".into(), line(client, &["DEBUG", "DIGEST"])?);
@@ -51,12 +52,15 @@ pub fn of(client: &mut Client, databases: u32, clock: Clock) -> Result<Facts> {
     Ok(facts)
 }
 
-/// What differs, a line each; empty if nothing does.
+/// Lists the differences. Returns an empty string if there are none.
 pub fn differences(left: &Facts, right: &Facts) -> String {
-    const SHOWN: usize = 20;
+    const MAX_DIFFERENCES_SHOWN: usize = 20;
     let names = left.keys().chain(right.keys().filter(|k| !left.contains_key(*k)));
     let mut text = String::new();
-    for name in names.filter(|n| left.get(*n) != right.get(*n)).take(SHOWN) {
+    for name in names
+        .filter(|n| left.get(*n) != right.get(*n))
+        .take(MAX_DIFFERENCES_SHOWN)
+    {
         let of = |facts: &Facts| facts.get(name).cloned().unwrap_or_else(|| "(not there)".into());
         let _always = writeln!(text, "{name}:\n   {}\n   {}", of(left), of(right));
     }
@@ -72,7 +76,7 @@ fn of_key(client: &mut Client, key: &[u8], clock: Clock) -> Result<String> {
         let words = words.iter().map(|w| w.as_bytes().to_vec());
         words.chain([key.to_vec()]).collect()
     };
-    // No command here winds the clock, XINFO excepted.
+    // Of the commands used here, only XINFO updates the access clock.
     let clock_text = match clock {
         Clock::None | Clock::Replayed => String::new(),
         Clock::Idle => {
@@ -85,7 +89,7 @@ fn of_key(client: &mut Client, key: &[u8], clock: Clock) -> Result<String> {
     let encoding = line(client, &with(&["OBJECT", "ENCODING"]))?;
     let encoding = match (&kind[..], &encoding[..]) {
         ("+list", _) => "quicklist",
-        // A short text is `raw` after it was changed in place, until it has been in a file.
+        // A short string that was modified in place is `raw` until it is saved and reloaded.
         (_, "\"raw\"" | "\"embstr\"") => "text",
         (_, other) => other,
     };
@@ -105,7 +109,7 @@ fn of_key(client: &mut Client, key: &[u8], clock: Clock) -> Result<String> {
     Ok(told)
 }
 
-/// XINFO STREAM FULL as text, without what Redis 7.0 does not tell, or tells of its own structures.
+/// Formats XINFO STREAM FULL, omitting fields that Redis 7.0 lacks or that describe its internal structures.
 fn stream(info: &Reply, seen_times: bool) -> String {
     const LEFT_OUT: [&str; 8] = [
         "radix-tree-keys",
@@ -136,7 +140,7 @@ fn stream(info: &Reply, seen_times: bool) -> String {
     text + "]"
 }
 
-/// Libraries of functions with their code, by name.
+/// Returns the function libraries with their code, sorted by name.
 fn libraries(client: &mut Client) -> Result<String> {
     let reply = client.command("FUNCTION LIST WITHCODE")?;
     let mut all: Vec<String> = reply

@@ -1,5 +1,5 @@
-//! Planned failovers under load: two servers swap their roles by FAILOVER again and again, while clients write numbered keys
-//! to whoever takes them. What was acknowledged must be there in the end, and each client notes for how long it stood still.
+//! Planned failovers under load. Two servers repeatedly swap roles with FAILOVER while clients write numbered keys to
+//! the current primary. Every acknowledged write must survive, and each client records how long it stalled.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -15,43 +15,43 @@ use crate::reply::Reply;
 use crate::server::{Options, Role, Server};
 use crate::wait::{time_until, wait_until};
 
-/// Writes of each client between two failovers.
-const BETWEEN: u64 = 200;
-/// A client that nobody takes a write from tries again after this time.
+/// Number of writes per client between two failovers.
+const WRITES_BETWEEN_FAILOVERS: u64 = 200;
+/// Delay before a client retries when neither server accepts its write.
 const BACK_OFF: Duration = Duration::from_millis(1);
 
-/// What is done.
+/// The parameters of a run.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
-    /// Both servers.
+    /// The implementation of both servers.
     pub role: Role,
-    /// How often they swap.
+    /// Number of failovers.
     pub failovers: usize,
-    /// Clients that write, each one write at a time.
+    /// Number of writing clients. Each sends one write at a time.
     pub writers: usize,
-    /// Keys that are there before.
+    /// Number of preloaded keys.
     pub keys: usize,
 }
 
-/// What came of it.
+/// The results of a run.
 #[derive(Debug, Default)]
 pub struct Report {
-    /// The longest time between two acknowledged writes: one for each client and failover.
+    /// The longest gap between two acknowledged writes, per client and failover.
     pub pauses: Vec<Duration>,
-    /// From FAILOVER until the target says that it is the primary.
+    /// Time from each FAILOVER until the target reports that it is the primary.
     pub took: Vec<Duration>,
     /// Acknowledged writes.
     pub acked: usize,
     /// Keys of acknowledged writes that are gone.
     pub lost: Vec<String>,
-    /// Full synchronizations of both servers; the first is needed.
+    /// Number of full syncs on both servers. Only the initial one is necessary.
     pub full_syncs: u64,
     /// Time under load.
     pub time: Duration,
 }
 
 impl Report {
-    /// Takes up what another run came to.
+    /// Merges in the results of another run.
     pub fn add(&mut self, other: Report) {
         self.pauses.extend(other.pauses);
         self.took.extend(other.took);
@@ -62,7 +62,7 @@ impl Report {
     }
 }
 
-/// The middle and the longest of some times; zeros if there are none.
+/// Returns the median and maximum of `times`, or zeros if it is empty.
 pub fn median_and_worst(times: &[Duration]) -> (Duration, Duration) {
     let mut times = times.to_vec();
     times.sort_unstable();
@@ -73,7 +73,7 @@ pub fn median_and_worst(times: &[Duration]) -> (Duration, Duration) {
 /// Runs the plan.
 ///
 /// # Errors
-/// The servers do not start, a failover does not come to its end, or the data of both differ in the end.
+/// Fails if the servers do not start, a failover does not complete, or the servers end up with different data.
 pub fn campaign(plan: Plan) -> Result<Report> {
     let options = Options::new()
         .directive("repl-diskless-sync-delay", "0")
@@ -120,17 +120,17 @@ pub fn campaign(plan: Plan) -> Result<Report> {
     Ok(report)
 }
 
-/// Has `old` give way to `new`, and waits until both say so. How long that took.
+/// Fails over from `old` to `new` and waits until both report their new roles. Returns the time taken.
 ///
 /// # Errors
-/// It never comes to its end; the message carries the logs.
+/// Fails if the failover does not complete. The error includes the logs.
 pub fn fail_over(old: &Server, new: &Server) -> Result<Duration> {
     let (mut of, mut to) = (old.connect()?, new.connect()?);
     let command = format!("FAILOVER TO 127.0.0.1 {} TIMEOUT 30000", new.address().port());
     let mut began = Instant::now();
     wait_until("the replica may take over", || {
         began = Instant::now();
-        // It is not known as one before it has presented itself.
+        // The primary does not recognize the replica until it has completed its handshake.
         Ok(of.command(&command)? == Reply::ok())
     })?;
     time_until("the replica takes over", || {
@@ -147,7 +147,10 @@ pub fn fail_over(old: &Server, new: &Server) -> Result<Duration> {
 }
 
 fn wait_for_writes(writers: &[Writer]) -> Result<()> {
-    let goals: Vec<u64> = writers.iter().map(|w| w.count() + BETWEEN).collect();
+    let goals: Vec<u64> = writers
+        .iter()
+        .map(|w| w.count() + WRITES_BETWEEN_FAILOVERS)
+        .collect();
     wait_until("all clients write", || {
         let late = writers.iter().zip(&goals).find(|(w, goal)| w.count() < **goal);
         if let Some((writer, _)) = late {
@@ -157,7 +160,7 @@ fn wait_for_writes(writers: &[Writer]) -> Result<()> {
     })
 }
 
-/// The keys of acknowledged writes that are not there.
+/// Returns the keys of acknowledged writes that are missing.
 fn missing(client: &mut Client, number: usize, acked: &[u64]) -> Result<Vec<String>> {
     let mut missing = Vec::new();
     for numbers in acked.chunks(1000) {
@@ -181,7 +184,7 @@ fn key(writer: usize, n: u64) -> String {
 #[derive(Debug, Default)]
 struct Shared {
     stop: AtomicBool,
-    /// Number of the failover that was begun last.
+    /// Index of the most recently started failover.
     round: AtomicUsize,
     acked: AtomicU64,
 }
@@ -193,7 +196,7 @@ struct Writer {
     thread: Option<JoinHandle<Result<Done>>>,
 }
 
-/// What a client has done.
+/// The results of one writer.
 #[derive(Debug)]
 struct Done {
     acked: Vec<u64>,

@@ -1,5 +1,5 @@
-//! Disks that are full, read-only or broken, under servers that are real: a small file system that only the server sees
-//! (`unshare`, `mount`), and system calls that fail (`strace`).
+//! Runs real servers on full, read-only or failing disks. Uses a small private file system (`unshare`, `mount`) and
+//! system call fault injection (`strace`).
 
 use std::io::{BufRead, BufReader, Write};
 use std::ops::Deref;
@@ -12,25 +12,25 @@ use tempfile::TempDir;
 
 use crate::server::{Options, Role, Server, signal, tool};
 
-/// A small file system in memory, which only the servers see that are started on it. It outlives them, and is gone with this.
+/// A small in-memory file system, visible only to the servers started on it. It outlives them and is removed on drop.
 pub struct SmallDisk {
-    /// Sleeps in the namespace of the mount, and keeps it so.
+    /// A sleeping process that keeps the mount namespace alive.
     keeper: Child,
     mount: TempDir,
 }
 
 impl SmallDisk {
-    /// Mounts one that takes so many kilobytes.
+    /// Mounts a file system of the given size.
     ///
     /// # Errors
-    /// No file system can be mounted, even with a user namespace.
+    /// Fails if mounting is not possible, even in a user namespace.
     pub fn new(kilobytes: u32) -> Result<SmallDisk> {
         let mount = tempfile::Builder::new().prefix("holdfast-disk-").tempdir()?;
         let script = format!(
             "mount -t tmpfs -o size={kilobytes}k none '{}' && echo mounted && exec sleep infinity",
             mount.path().display()
         );
-        // Root inside, whoever the tests run as: mounting takes that.
+        // Map the current user to root inside the namespace, because mounting requires root.
         let mut keeper = Command::new(tool("unshare", "apt-get install util-linux")?)
             .args(["--map-root-user", "--mount", "sh", "-c", &script])
             .stdin(Stdio::null())
@@ -44,10 +44,10 @@ impl SmallDisk {
         Ok(disk)
     }
 
-    /// The program, with its arguments, that starts another one where the file system is seen: for [`Options::wrapper`].
+    /// Returns the command prefix that runs a program in the disk's mount namespace, for [`Options::wrapper`].
     ///
     /// # Errors
-    /// `nsenter` is missing.
+    /// Fails if `nsenter` is not installed.
     pub fn wrapper(&self) -> Result<Vec<String>> {
         let nsenter = tool("nsenter", "apt-get install util-linux")?;
         let mut words = vec![nsenter.to_string_lossy().into_owned()];
@@ -56,12 +56,12 @@ impl SmallDisk {
         Ok(words)
     }
 
-    /// Where it is, for the servers on it.
+    /// Returns the mount point as the servers see it.
     pub fn path(&self) -> &Path {
         self.mount.path()
     }
 
-    /// The same, seen from here.
+    /// Returns a path through which the test process can reach the disk.
     pub fn dir(&self) -> PathBuf {
         let inside = self.mount.path();
         let inside = inside.strip_prefix("/").unwrap_or(inside);
@@ -71,10 +71,10 @@ impl SmallDisk {
             .join(inside)
     }
 
-    /// Mounts it again with other options: `size=64m`, `ro`, `rw`.
+    /// Remounts the disk with other options, such as `size=64m`, `ro` or `rw`.
     ///
     /// # Errors
-    /// The system refuses.
+    /// Fails if `mount` fails.
     pub fn remount(&self, options: &str) -> Result<()> {
         let wrapper = self.wrapper()?;
         let (nsenter, words) = wrapper.split_first().context("a program")?;
@@ -87,10 +87,10 @@ impl SmallDisk {
         Ok(())
     }
 
-    /// Puts a file there that takes all that is left.
+    /// Creates a ballast file that uses all remaining space.
     ///
     /// # Errors
-    /// The file cannot be made.
+    /// Fails if the file cannot be created.
     pub fn fill(&self) -> Result<()> {
         let mut file = std::fs::File::create(self.dir().join("ballast"))?;
         for size in [1 << 16, 1 << 12, 1] {
@@ -99,10 +99,10 @@ impl SmallDisk {
         Ok(())
     }
 
-    /// Takes it away.
+    /// Removes the ballast file.
     ///
     /// # Errors
-    /// It cannot be removed.
+    /// Fails if the file cannot be removed.
     pub fn free(&self) -> Result<()> {
         Ok(std::fs::remove_file(self.dir().join("ballast"))?)
     }
@@ -116,10 +116,10 @@ pub struct OnSmallDisk {
 }
 
 impl OnSmallDisk {
-    /// Starts a server whose folder takes so many kilobytes.
+    /// Starts a server on a disk of the given size.
     ///
     /// # Errors
-    /// As for [`SmallDisk::new`] and [`Server::start`].
+    /// Fails if [`SmallDisk::new`] or [`Server::start`] fails.
     pub fn start(role: Role, options: Options, kilobytes: u32) -> Result<OnSmallDisk> {
         let disk = SmallDisk::new(kilobytes)?;
         let options = options.dir(disk.path()).wrapper(&disk.wrapper()?);
@@ -138,23 +138,23 @@ impl Deref for OnSmallDisk {
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        // Both fail only when it is gone already.
+        // These calls fail only if the process has already exited.
         let _ = self.keeper.kill();
         let _ = self.keeper.wait();
     }
 }
 
-/// System calls of a server that fail, until this is dropped.
+/// A guard that makes a server's system calls fail until it is dropped.
 pub struct Failing {
     tracer: Child,
 }
 
 impl Failing {
-    /// Has `calls` (`fsync,fdatasync`) of `server` on the file `path`, or on any, fail as `fault` says (`error=EIO`,
-    /// `error=ENOSPC:when=3+`). Without a path, what wakes threads or goes to clients may fail, too.
+    /// Injects `fault` (e.g. `error=EIO`, `error=ENOSPC:when=3+`) into the server's `calls` (e.g. `fsync,fdatasync`) on
+    /// the file `path`. Without a path, all files are affected, so thread wakeups and writes to clients may fail too.
     ///
     /// # Errors
-    /// `strace` is missing, or may not trace.
+    /// Fails if `strace` is missing or is not permitted to trace.
     pub fn begin(server: &Server, calls: &str, path: Option<&Path>, fault: &str) -> Result<Failing> {
         let mut command = Command::new(tool("strace", "apt-get install strace")?);
         if let Some(path) = path {
@@ -175,7 +175,7 @@ impl Failing {
         let mut lines = BufReader::new(said).lines();
         let first = lines.next().transpose()?.unwrap_or_default();
         ensure!(first.contains("attached"), "strace: {first}");
-        // It says more as threads come; nobody reads it, so it must have somewhere to go.
+        // strace prints more as threads start, so keep draining its output.
         std::thread::spawn(move || lines.for_each(drop));
         Ok(Failing { tracer })
     }
@@ -185,13 +185,13 @@ impl Failing {
     /// Lets the calls succeed again.
     ///
     /// # Errors
-    /// The tracer does not let go.
+    /// Fails if the tracer does not detach.
     pub fn end(mut self) -> Result<()> {
         self.let_go()
     }
 
     fn let_go(&mut self) -> Result<()> {
-        // It lets go of the server when it is asked to end; killed, it would leave it stopped.
+        // strace detaches on SIGTERM. SIGKILL would leave the server stopped.
         if self.tracer.try_wait()?.is_none() {
             signal(self.tracer.id(), Signal::SIGTERM)?;
             self.tracer.wait()?;

@@ -1,8 +1,9 @@
-//! Commands with up to 100,000 arguments, sent to one server after the other: how long do other clients wait meanwhile, and
-//! how much memory does the server take?
+//! Sends commands with up to 100,000 arguments to each server in turn. Measures how long other clients wait and how
+//! much memory the server uses.
 //!
-//! A command that names one key many times, or many sources, must not cost arguments times size. [`lines`] has a line for each
-//! command that takes many arguments; all others of COMMAND LIST get one key again and again, which most of them refuse.
+//! If a command repeats a key or has many sources, its cost must not be the argument count times the value size.
+//! [`lines`] has a template for each variadic command. All other commands in COMMAND LIST get one key repeated, which
+//! most of them reject.
 
 mod lines;
 mod measure;
@@ -17,7 +18,7 @@ pub use measure::{Cost, Plan};
 /// The commands of a run.
 #[derive(Debug, Clone)]
 pub struct Selection {
-    /// Also commands that wait for keys, and those that refuse many arguments.
+    /// Include blocking commands and commands that reject many arguments.
     pub every_command: bool,
     /// How large each command is.
     pub plans: &'static [Plan],
@@ -25,24 +26,24 @@ pub struct Selection {
     pub only: Option<String>,
 }
 
-/// A line, how it was filled, and what it cost.
+/// A command template, its size and its measured cost.
 #[derive(Debug, Clone)]
 pub struct Row {
-    /// The line of the command.
+    /// The command template.
     pub line: String,
     /// Number of arguments, and bytes of each value.
     pub plan: Plan,
     /// The subject's costs.
     pub ours: Cost,
-    /// The oracle's, if it was asked and has not refused what the subject takes, or the other way round.
+    /// The oracle's costs. `None` if it was not run, or if only one of the servers rejected the command.
     pub theirs: Option<Cost>,
 }
 
-/// Runs every command with every plan. `oracle`: redis-server runs the same, one after the other with the subject.
-/// `tell` gets each row as soon as it is known.
+/// Runs every command with every plan. If `oracle` is set, redis-server also runs each one after the subject. Calls
+/// `tell` with each row as soon as it is measured.
 ///
 /// # Errors
-/// A server that does not start, or ends.
+/// Fails if a server does not start or exits.
 pub fn run(selection: &Selection, oracle: bool, mut tell: impl FnMut(&Row)) -> Result<Vec<Row>> {
     let mut subject = measure::start(Role::Subject)?;
     let mut redis = match oracle {
@@ -79,7 +80,8 @@ pub fn run(selection: &Selection, oracle: bool, mut tell: impl FnMut(&Row)) -> R
     Ok(rows)
 }
 
-/// The lines of [`lines::LINES`], and if `every_command`, those that wait, and one for each command of the server that has none there.
+/// Returns [`lines::LINES`]. If `every_command` is set, adds the blocking commands and a template for each remaining
+/// server command.
 fn all_lines(server: &Server, every_command: bool) -> Result<Vec<String>> {
     if !every_command {
         return Ok(lines::LINES.iter().map(|line| (*line).to_owned()).collect());

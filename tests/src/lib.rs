@@ -1,26 +1,26 @@
-//! End-to-end tests: what a client, an operator and a benchmark see of the server.
+//! End-to-end tests of the server as clients, operators and benchmarks see it.
 //!
-//! Nothing here uses the server's own crates. What is right is decided by `redis-server` 7.0 (the *oracle*); the server
+//! This crate uses none of the server's crates. `redis-server` 7.0 (the *oracle*) defines correct behaviour. The server
 //! under test is the *subject*.
 //!
-//! - [`server`], [`ports`], [`client`], [`reply`], [`words`]: start servers and speak to them
-//! - [`ask`], [`wait`]: ask servers for what tests often ask for, and wait until it is so
-//! - [`failover`]: two servers swap their roles under load
-//! - [`cluster`]: clusters whose nodes are killed, stopped and cut off under writes
-//! - [`faults`]: disks that are full or broken
-//! - [`clocks`]: wall clocks that are wrong
-//! - [`namespaces`]: hosts with addresses of their own, and links that are cut or slow
-//! - [`page`]: pages of the documentation whose lines are run
-//! - [`rdb_file`]: files of any version of Redis, byte by byte
-//! - [`torture`]: servers that are killed under load
-//! - [`replication`]: primaries and replicas, and a primary that misbehaves
-//! - [`resync`]: a replica's connection ends again and again
-//! - [`sentinel`]: real sentinels fail a primary over, again and again
-//! - [`slots`]: clusters between whose nodes slots migrate
+//! - [`server`], [`ports`], [`client`], [`reply`], [`words`]: starting servers and talking to them
+//! - [`ask`], [`wait`]: common queries, and waiting for conditions
+//! - [`failover`]: two servers that swap roles under load
+//! - [`cluster`]: clusters whose nodes are killed, frozen and partitioned under write load
+//! - [`faults`]: full or failing disks
+//! - [`clocks`]: skewed wall clocks
+//! - [`namespaces`]: simulated hosts with their own addresses, and broken or slow links
+//! - [`page`]: running the commands in documentation pages
+//! - [`rdb_file`]: hand-built RDB files of any Redis version
+//! - [`torture`]: killing servers under load
+//! - [`replication`]: primaries, replicas and a misbehaving fake primary
+//! - [`resync`]: repeated replica disconnects
+//! - [`sentinel`]: repeated failovers with real sentinels
+//! - [`slots`]: slot migration between cluster nodes
 //! - [`transcript`]: `> SET k v` / `+OK` files, run against subject and oracle
-//! - [`facts`]: what can be told of the data, to compare servers key by key
-//! - [`differential`]: random command streams, every reply compared
-//! - [`mod@bench`]: CPU, memory and throughput beside Redis
+//! - [`facts`]: comparing servers key by key
+//! - [`differential`]: random command streams with every reply compared
+//! - [`mod@bench`]: CPU, memory and throughput compared with Redis
 
 pub mod ask;
 pub mod bench;

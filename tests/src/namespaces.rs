@@ -1,10 +1,10 @@
-//! Hosts with addresses of their own, as network namespaces, joined by a wire that is this process: each packet between
-//! two hosts comes out of a TUN device here, and goes into the other host's, or is lost, or waits. So a link is cut or slow
-//! in either direction at once, without firewall rules and queueing disciplines, which not every kernel has.
+//! Simulates hosts as network namespaces, with this process routing between them. Each packet is read from the sender's
+//! TUN device and is then forwarded, dropped or delayed. A link can therefore be cut or slowed immediately in either
+//! direction. This needs no firewall rules or queueing disciplines, which some kernels lack.
 //!
-//! Namespaces and devices have no names and belong to no other process: they end with the [`Network`], after a panic and
-//! a SIGKILL, too. Every network is a world of its own, so all of them use the same addresses, and no packet of theirs
-//! reaches a real one. It takes root, and the kernel's `tun`.
+//! The namespaces and devices are anonymous and owned only by this process. They disappear with the [`Network`], even
+//! after a panic or SIGKILL. Networks are isolated from each other and from real networks, so they all use the same
+//! addresses. Requires root and the kernel's `tun` driver.
 //!
 //! Must not know: what runs on the hosts.
 
@@ -29,16 +29,16 @@ use crate::server::{Options, Role, Server, tool};
 /// Hosts are 10.90.0.1, 10.90.0.2 and so on.
 const PREFIX: [u8; 3] = [10, 90, 0];
 
-/// Bytes of the largest packet. Larger than Ethernet's: fewer packets pass this process.
+/// Maximum packet size in bytes. It is larger than Ethernet's, so this process forwards fewer packets.
 const MTU: u16 = 9000;
 
-/// Packets that wait on slow links at most; what comes beyond that is lost, as in a full queue of a router.
-const WAITING: usize = 20_000;
+/// Maximum number of packets queued on slow links. Further packets are dropped, as in a router with a full queue.
+const MAX_DELAYED_PACKETS: usize = 20_000;
 
-/// A packet that waits: when it is due, its number (for those that are due at once), the host it goes to, and itself.
+/// A delayed packet: due time, sequence number (to break ties), destination host and contents.
 type Late = Reverse<(Instant, u64, usize, Vec<u8>)>;
 
-/// What links do to packets, by the numbers of the hosts, from and to.
+/// The link faults, keyed by source and destination host index.
 #[derive(Default)]
 struct Links {
     cut: Vec<(usize, usize)>,
@@ -52,7 +52,7 @@ struct Wire {
     devices: Vec<SyncDevice>,
     links: Mutex<Links>,
     changed: Condvar,
-    /// Wakes those who read devices when all is over.
+    /// Wakes the device reader threads at shutdown.
     over: InterruptEvent,
 }
 
@@ -61,7 +61,7 @@ impl Wire {
         self.links.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Carries what this host sends, until all is over.
+    /// Forwards the packets of host `from` until shutdown.
     fn carry(&self, from: usize) {
         let mut packet = vec![0; usize::from(MTU)];
         loop {
@@ -82,7 +82,7 @@ impl Wire {
             if let Some(delay) = links.delay.get(&(from, to)).copied() {
                 links.number += 1;
                 let number = links.number;
-                if links.late.len() < WAITING {
+                if links.late.len() < MAX_DELAYED_PACKETS {
                     let due = Instant::now() + delay;
                     links
                         .late
@@ -97,11 +97,11 @@ impl Wire {
     }
 
     fn deliver(&self, to: usize, packet: &[u8]) {
-        // A host that takes no packet loses it.
+        // Drop the packet if the host does not accept it.
         let _lost = self.devices[to].send(packet);
     }
 
-    /// Delivers what waits, when it is due, until all is over.
+    /// Delivers delayed packets when they are due, until shutdown.
     fn carry_late(&self) {
         let mut links = self.links();
         while !links.over {
@@ -126,30 +126,30 @@ impl Wire {
     }
 }
 
-/// The number of the host that an IPv4 packet goes to.
+/// Returns the index of an IPv4 packet's destination host.
 fn destination(packet: &[u8]) -> Option<usize> {
     let address = packet.get(16..20).filter(|_| packet[0] >> 4 == 4)?;
     (address[..3] == PREFIX).then(|| usize::from(address[3]).checked_sub(1))?
 }
 
-/// Some hosts and the wire between them.
+/// A set of simulated hosts and the links between them.
 pub struct Network {
     hosts: Vec<Host>,
     wire: Arc<Wire>,
     threads: Vec<JoinHandle<()>>,
 }
 
-/// One of them.
+/// A simulated host.
 pub struct Host {
     number: usize,
     namespace: File,
 }
 
 impl Network {
-    /// So many hosts, of whom each reaches every other one.
+    /// Creates a fully connected network with the given number of hosts.
     ///
     /// # Errors
-    /// It is not root who asks, or the kernel has no TUN devices.
+    /// Fails if the caller is not root or the kernel has no TUN support.
     pub fn new(hosts: usize) -> Result<Network> {
         ensure!(hosts < 255, "a network has less than 255 hosts, not {hosts}");
         ensure!(
@@ -184,20 +184,20 @@ impl Network {
         })
     }
 
-    /// The host of this number, from 0.
+    /// Returns the host with the given zero-based index.
     ///
     /// # Panics
-    /// There are not so many.
+    /// Panics if the index is out of range.
     pub fn host(&self, number: usize) -> &Host {
         &self.hosts[number]
     }
 
-    /// All hosts.
+    /// Returns all hosts.
     pub fn hosts(&self) -> &[Host] {
         &self.hosts
     }
 
-    /// Loses everything that `from` sends to `to` from now on; the other direction goes on.
+    /// Starts dropping all packets from `from` to `to`. The other direction is unaffected.
     pub fn cut_way(&self, from: usize, to: usize) {
         let mut links = self.wire.links();
         if !links.cut.contains(&(from, to)) {
@@ -211,7 +211,7 @@ impl Network {
         self.cut_way(other, one);
     }
 
-    /// Cuts all links between hosts of the one and of the other side.
+    /// Cuts all links between two groups of hosts.
     pub fn part(&self, one: &[usize], other: &[usize]) {
         for a in one {
             for b in other {
@@ -227,18 +227,18 @@ impl Network {
         }
     }
 
-    /// Ends what was cut between two hosts.
+    /// Restores the link between two hosts.
     pub fn heal(&self, one: usize, other: usize) {
         let ends = [(one, other), (other, one)];
         self.wire.links().cut.retain(|link| !ends.contains(link));
     }
 
-    /// Ends everything that was cut. What is slow stays so.
+    /// Restores all cut links. Delays remain in effect.
     pub fn heal_all(&self) {
         self.wire.links().cut.clear();
     }
 
-    /// Every packet from and to this host takes so much longer; zero ends it. What waits already keeps its time.
+    /// Delays every packet to or from `host`. A zero `delay` removes the delay. Queued packets keep their due time.
     pub fn slow(&self, host: usize, delay: Duration) {
         let mut links = self.wire.links();
         for other in (0..self.hosts.len()).filter(|other| *other != host) {
@@ -265,7 +265,7 @@ impl Drop for Network {
     }
 }
 
-/// Runs it in a thread of its own, which may leave the namespace of this process.
+/// Runs `work` on a separate thread, which is free to switch namespaces.
 fn aside<T: Send>(work: impl FnOnce() -> T + Send) -> Result<T> {
     std::thread::scope(|scope| match scope.spawn(work).join() {
         Ok(done) => Ok(done),
@@ -273,7 +273,7 @@ fn aside<T: Send>(work: impl FnOnce() -> T + Send) -> Result<T> {
     })
 }
 
-/// Makes a namespace, to which this thread then belongs, and the device that joins it to the wire.
+/// Moves this thread into a new namespace and creates the TUN device that connects it to the network.
 fn make(number: usize) -> Result<(File, SyncDevice)> {
     unshare(CloneFlags::CLONE_NEWNET).context("making a network namespace, which takes root")?;
     let namespace = File::open("/proc/thread-self/ns/net")?;
@@ -287,28 +287,27 @@ fn make(number: usize) -> Result<(File, SyncDevice)> {
     Ok((namespace, device))
 }
 
-/// The address of the host of this number.
+/// Returns the address of the host with the given index.
 fn address_of(number: usize) -> Ipv4Addr {
     let [a, b, c] = PREFIX;
     Ipv4Addr::new(a, b, c, u8::try_from(number + 1).unwrap_or(u8::MAX))
 }
 
 impl Host {
-    /// Its address.
+    /// Returns the host's address.
     pub fn address(&self) -> IpAddr {
         address_of(self.number).into()
     }
 
-    /// Its number in the network.
+    /// Returns the host's index in the network.
     pub fn number(&self) -> usize {
         self.number
     }
 
-    /// Runs something on this host: sockets that are made and programs that are started there belong to it, and stay its
-    /// own.
+    /// Runs `work` on this host. The sockets and processes that it creates stay on the host.
     ///
     /// # Errors
-    /// The namespace cannot be entered.
+    /// Fails if the namespace cannot be entered.
     pub fn inside<T: Send>(&self, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
         aside(|| {
             setns(&self.namespace, CloneFlags::CLONE_NEWNET).context("entering a network namespace")?;
@@ -316,11 +315,11 @@ impl Host {
         })?
     }
 
-    /// Starts a server there, which every other host reaches at [`Server::address`], and which needs no password for that.
-    /// [`Server::connect`] does not reach it: [`Host::connect`] does.
+    /// Starts a server on this host. Other hosts can reach it at [`Server::address`] without a password. Use
+    /// [`Host::connect`], because [`Server::connect`] cannot reach it.
     ///
     /// # Errors
-    /// As for [`Server::start`].
+    /// Fails if [`Server::start`] fails.
     pub fn start(&self, role: Role, options: &Options) -> Result<Server> {
         let options = options
             .clone()
@@ -329,10 +328,10 @@ impl Host {
         self.inside(|| Server::start(role, &options))
     }
 
-    /// Connects from this host to an address on one of this network's.
+    /// Connects from this host to an address in the network.
     ///
     /// # Errors
-    /// Nobody listens there, no packet comes through within 5 s, or it is no address of such a host.
+    /// Fails if no server is listening, the attempt times out after 5 s, or the address is outside the network.
     pub fn connect(&self, to: SocketAddr) -> Result<Client> {
         let ours = match to.ip() {
             IpAddr::V4(ip) => ip.octets()[..3] == PREFIX || ip.is_loopback(),
@@ -368,7 +367,7 @@ mod tests {
         let mut two = network.host(2).connect(server.address())?;
         ping(&mut one)?;
         ping(&mut two)?;
-        // What is asked comes through, what is answered does not.
+        // Requests get through, but replies do not.
         network.cut_way(0, 1);
         one.send(&["SET", "a", "1"])?;
         wait_until("the command came through", || {

@@ -1,5 +1,5 @@
-//! Nodes of a cluster on the loopback that know each other, without slots unless a test gives them some: for what holds on all
-//! nodes, whoever serves.
+//! Cluster nodes on loopback that know each other but have no slots unless a test assigns some. Used to test
+//! cluster-wide state that does not depend on slot ownership.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -13,7 +13,7 @@ use crate::reply::Reply;
 use crate::server::{Options, Role, Server};
 use crate::wait::wait_until;
 
-/// A node whose files and bus port stay when it is killed.
+/// A node whose files and bus port survive restarts.
 pub struct Node {
     dir: TempDir,
     bus_port: u16,
@@ -22,10 +22,10 @@ pub struct Node {
 }
 
 impl Node {
-    /// Starts a node that is alone, with these directives.
+    /// Starts a node with the given directives, not yet joined to others.
     ///
     /// # Errors
-    /// It does not start.
+    /// Fails if the node does not start.
     pub fn start(directives: &[(&str, &str)]) -> Result<Node> {
         let own = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
         let mut node = Node {
@@ -38,15 +38,15 @@ impl Node {
         Ok(node)
     }
 
-    /// Gives it a directive, from its next start on.
+    /// Adds a directive that takes effect at the next start.
     pub fn set(&mut self, name: &str, value: &str) {
         self.directives.push((name.to_owned(), value.to_owned()));
     }
 
-    /// Starts it again, on another port for clients.
+    /// Restarts the node on a new client port.
     ///
     /// # Errors
-    /// It does not start.
+    /// Fails if the node does not start.
     pub fn restart(&mut self) -> Result<()> {
         self.kill();
         let mut options = Options::new()
@@ -60,81 +60,81 @@ impl Node {
         Ok(())
     }
 
-    /// kill -9.
+    /// Kills the node with SIGKILL.
     pub fn kill(&mut self) {
         self.server = None;
     }
 
-    /// Ends it in order.
+    /// Shuts the node down gracefully.
     ///
     /// # Errors
-    /// It does not end.
+    /// Fails if the node does not exit.
     pub fn end(&mut self) -> Result<()> {
         self.server.take().map_or(Ok(()), Server::terminate)
     }
 
-    /// The process.
+    /// Returns the server process.
     ///
     /// # Errors
-    /// It is dead.
+    /// Fails if the node is down.
     pub fn server(&self) -> Result<&Server> {
         self.server.as_ref().context("the node is dead")
     }
 
-    /// Where its files are.
+    /// Returns the data directory.
     pub fn dir(&self) -> &Path {
         self.dir.path()
     }
 
-    /// Where clients reach it.
+    /// Returns the address for clients.
     ///
     /// # Errors
-    /// It is dead.
+    /// Fails if the node is down.
     pub fn address(&self) -> Result<SocketAddr> {
         Ok(self.server()?.address())
     }
 
-    /// Port of the bus.
+    /// Returns the cluster bus port.
     pub fn bus_port(&self) -> u16 {
         self.bus_port
     }
 
-    /// A new connection.
+    /// Opens a new connection.
     ///
     /// # Errors
-    /// It is dead.
+    /// Fails if the node is down.
     pub fn connect(&self) -> Result<Client> {
         self.server()?.connect()
     }
 
-    /// Runs a command on a connection of its own.
+    /// Runs a command on a new connection.
     ///
     /// # Errors
-    /// It is dead.
+    /// Fails if the node is down.
     pub fn call(&self, words: &[&str]) -> Result<Reply> {
         self.connect()?
             .call(words)
             .with_context(|| format!("{words:?}: {}", self.log()))
     }
 
-    /// The same, and the reply is a text.
+    /// Runs a command on a new connection and returns the reply as text.
     ///
     /// # Errors
-    /// The reply is none, or an error.
+    /// Fails if the reply is an error or is not text.
     pub fn text(&self, words: &[&str]) -> Result<String> {
         self.connect()?.text(words).with_context(|| self.log())
     }
 
-    /// Its log so far.
+    /// Returns the node's log so far.
     pub fn log(&self) -> String {
         self.server.as_ref().map(Server::log).unwrap_or_default()
     }
 }
 
-/// Starts so many nodes and has them meet.
+/// Starts `count` nodes and joins them with CLUSTER MEET.
 ///
 /// # Errors
-/// They do not become one cluster.
+/// Fails if the nodes do not form one cluster.
 pub fn start(count: usize, directives: &[(&str, &str)]) -> Result<Vec<Node>> {
     let nodes: Vec<Node> = (0..count)
         .map(|_| Node::start(directives))
@@ -154,10 +154,10 @@ pub fn start(count: usize, directives: &[(&str, &str)]) -> Result<Vec<Node>> {
     Ok(nodes)
 }
 
-/// A primary of all slots with a replica that has its data, and so many nodes more.
+/// Starts a primary that owns all slots, a synced replica, and `more` additional nodes.
 ///
 /// # Errors
-/// They do not become one cluster.
+/// Fails if the nodes do not form one cluster.
 pub fn one_shard(more: usize) -> Result<Vec<Node>> {
     let nodes = start(2 + more, &[("repl-diskless-sync-delay", "0")])?;
     nodes[0].text(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"])?;
@@ -172,10 +172,10 @@ pub fn one_shard(more: usize) -> Result<Vec<Node>> {
     Ok(nodes)
 }
 
-/// CLUSTER MEET.
+/// Introduces `other` to `first` with CLUSTER MEET.
 ///
 /// # Errors
-/// It is refused.
+/// Fails if the command is rejected.
 pub fn meet(first: &Node, other: &Node) -> Result<()> {
     let address = other.address()?;
     let (ip, port) = (address.ip().to_string(), address.port().to_string());

@@ -1,5 +1,7 @@
-//! Documentation that is run: in blocks of a page, a line behind `$ ` is for a shell, and what follows is what it prints. Must not
-//! know: which page.
+//! Runs the examples in a documentation page. In a code block, a line that starts with `$ ` is a shell command, and the
+//! following lines are its expected output.
+//!
+//! Must not know: which page it runs.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -9,10 +11,10 @@ use anyhow::{Context, Result, ensure};
 
 use crate::wait::wait_until;
 
-/// A line for a shell, and what it prints.
+/// A shell command and its expected output.
 pub type Line = (String, String);
 
-/// The lines of a page under each heading that has some.
+/// The shell commands of a page, grouped by heading. Headings without commands are omitted.
 pub struct Page {
     steps: VecDeque<(String, Vec<Line>)>,
 }
@@ -43,10 +45,10 @@ impl Page {
         Page { steps }
     }
 
-    /// The lines under the next heading, which must be this one.
+    /// Returns the commands under the next heading.
     ///
     /// # Errors
-    /// It is another one.
+    /// Fails if the next heading is not `name`.
     pub fn step(&mut self, name: &str) -> Result<Vec<Line>> {
         let (heading, lines) = self.steps.pop_front().context("the page is shorter")?;
         ensure!(
@@ -56,10 +58,10 @@ impl Page {
         Ok(lines)
     }
 
-    /// Every line was asked for.
+    /// Checks that all commands were consumed.
     ///
     /// # Errors
-    /// The page is longer.
+    /// Fails if the page has more commands.
     pub fn end(&self) -> Result<()> {
         let next = self.steps.front().map(|(heading, _)| heading);
         ensure!(next.is_none(), "the page goes on with {next:?}");
@@ -67,17 +69,18 @@ impl Page {
     }
 }
 
-/// Runs lines in this folder, each until it prints what it should. `adapt` puts in what is different here.
+/// Runs each command in `dir`, retrying until it prints the expected output. `adapt` rewrites a command for the test
+/// environment.
 ///
 /// # Errors
-/// One never does; the message has what it prints.
+/// Fails if the output never matches. The error includes the actual output.
 pub fn run(lines: &[Line], dir: &Path, adapt: impl Fn(&str) -> String) -> Result<()> {
     for (line, expected) in lines {
         let command = adapt(line);
         let mut printed = String::new();
         wait_until(line, || {
             let mut shell = Command::new("sh");
-            // redis-cli colours what it prints where the terminal can show it, also for a pipe.
+            // If the terminal supports colour, redis-cli colours its output even when it is piped.
             shell.args(["-c", &command]).current_dir(dir).env("TERM", "dumb");
             let output = shell.output()?;
             printed = String::from_utf8_lossy(&output.stdout).replace('\r', "");
@@ -88,7 +91,8 @@ pub fn run(lines: &[Line], dir: &Path, adapt: impl Fn(&str) -> String) -> Result
     Ok(())
 }
 
-/// `...` on the page stands for a number or a digest: one word, which no error is. Blank lines at the ends do not count.
+/// Returns `true` if the output matches, ignoring leading and trailing blank lines. `...` stands for a number or a
+/// digest. It matches a single word, so it cannot match an error message.
 fn is_as_said(printed: &str, expected: &str) -> bool {
     let (printed, expected) = (printed.trim(), expected.trim());
     printed.lines().count() == expected.lines().count()

@@ -1,71 +1,76 @@
-//! Ports for servers, which nobody else takes between the choice and the server's bind.
+//! Allocates server ports that no other process takes before the server binds them.
 //!
-//! They lie below the ports that the system gives to outgoing connections, and a port and its cluster bus in bands of their
-//! own:
+//! The ports are below the ephemeral range. Client ports and cluster bus ports have separate bands:
 //!
 //! ```text
 //! |  10,000 ports  |  10,000 bus ports, each 10,000 above its port  |  outgoing connections ...
 //! ```
 //!
-//! A process never hands out a port twice, and begins at a place that follows from its id, so that processes which run at the
-//! same time meet at different ports.
+//! A process never hands out a port twice. Its starting point depends on its PID, so concurrent processes use different
+//! ports.
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use anyhow::{Context, Result};
 
-/// Ports in each of the two bands, which is also how far a node's bus is above its port, unless it is told otherwise.
-const BAND: u32 = 10_000;
-/// Ports between the places at which processes with neighbouring ids begin; has no divisor in common with [`BAND`].
+/// Number of ports in each band. This is also the default offset from a node's client port to its bus port.
+const PORTS_PER_BAND: u32 = 10_000;
+/// Distance between the starting ports of processes with consecutive PIDs. Coprime with [`PORTS_PER_BAND`].
 const STRIDE: u32 = 301;
-/// The first port that takes no special right.
-const UNPRIVILEGED: u32 = 1024;
+/// The first unprivileged port.
+const FIRST_UNPRIVILEGED_PORT: u32 = 1024;
 
-/// A TCP port that nobody uses.
+/// Returns an unused TCP port.
 ///
 /// # Errors
-/// None is left.
+/// Fails if no port is left.
 pub fn free_port() -> Result<u16> {
     next(|port| can_be_bound(port).then_some(port))
 }
 
-/// Ports of a cluster's node: for clients, and for its bus.
+/// Returns an unused client port and bus port for a cluster node.
 ///
 /// # Errors
-/// None are left.
+/// Fails if no ports are left.
 pub fn free_cluster_ports() -> Result<(u16, u16)> {
     next(|port| {
-        let bus = port + BAND as u16;
+        let bus = port + PORTS_PER_BAND as u16;
         (can_be_bound(port) && can_be_bound(bus)).then_some((port, bus))
     })
 }
 
-/// Goes on through the band from where the last one was found.
+/// Finds a port that `fits` accepts, continuing from where the last search stopped.
 fn next<T>(fits: impl Fn(u16) -> Option<T>) -> Result<T> {
     static TAKEN: AtomicU32 = AtomicU32::new(0);
     let first = first_of_band(&std::fs::read_to_string(
         "/proc/sys/net/ipv4/ip_local_port_range",
     )?)?;
-    let begin = std::process::id().wrapping_mul(STRIDE) % BAND;
+    let begin = std::process::id().wrapping_mul(STRIDE) % PORTS_PER_BAND;
     loop {
         let taken = TAKEN.fetch_add(1, Ordering::Relaxed);
-        anyhow::ensure!(taken < BAND, "all ports of this process have been handed out");
-        let port = first + (begin + taken) % BAND;
+        anyhow::ensure!(
+            taken < PORTS_PER_BAND,
+            "all ports of this process have been handed out"
+        );
+        let port = first + (begin + taken) % PORTS_PER_BAND;
         if let Some(found) = fits(u16::try_from(port)?) {
             return Ok(found);
         }
     }
 }
 
-/// Where the band of ports begins, from the range of outgoing connections. Where there is no room below that, they overlap.
+/// Returns the first port of the band, given the ephemeral port range. The bands overlap that range if they do not fit
+/// below it.
 fn first_of_band(outgoing: &str) -> Result<u32> {
     let lowest: u32 = outgoing
         .split_whitespace()
         .next()
         .context("a range of ports")?
         .parse()?;
-    Ok(lowest.saturating_sub(2 * BAND).max(UNPRIVILEGED))
+    Ok(lowest
+        .saturating_sub(2 * PORTS_PER_BAND)
+        .max(FIRST_UNPRIVILEGED_PORT))
 }
 
 fn can_be_bound(port: u16) -> bool {
@@ -89,8 +94,8 @@ mod tests {
     #[test]
     fn both_bands_lie_below_outgoing_connections() {
         let first = first_of_band("32768\t60999\n").unwrap();
-        assert_eq!(first + 2 * BAND, 32768);
-        assert_eq!(first_of_band("1024 65535").unwrap(), UNPRIVILEGED);
+        assert_eq!(first + 2 * PORTS_PER_BAND, 32768);
+        assert_eq!(first_of_band("1024 65535").unwrap(), FIRST_UNPRIVILEGED_PORT);
         assert!(first_of_band("").is_err());
     }
 

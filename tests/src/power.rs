@@ -1,12 +1,12 @@
-//! Loss of power under a server that is real: its data folder is a file system of its own in an image file, and what the image
-//! holds at a moment is what a disk would hold after a loss of power at that moment.
+//! Simulates power loss for a real server. Its data directory is a dedicated file system backed by an image file. At
+//! any moment, the image holds what a disk would hold after a power loss.
 //!
 //! ```text
 //! server -> page cache of the mounted file system -> image file
 //!           lost with the power                      kept
 //! ```
 //!
-//! Bytes reach the image when the server syncs them, or when the kernel writes them back by itself.
+//! Data reaches the image when the server syncs it or when the kernel writes it back.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -18,8 +18,9 @@ use tempfile::TempDir;
 
 use crate::server::{Server, copy_folder, tool};
 
-/// The image is copied again until two copies are equal. Write-back by the kernel takes some milliseconds every few seconds.
-const COPIES: usize = 20;
+/// Maximum number of attempts to get two identical copies of the image. Kernel write-back changes it for a few
+/// milliseconds every few seconds.
+const MAX_COPY_ATTEMPTS: usize = 20;
 
 /// A file system in an image file, mounted until this is dropped.
 pub struct Disk {
@@ -28,10 +29,10 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Makes a file system of this size and mounts it.
+    /// Creates and mounts a file system of the given size.
     ///
     /// # Errors
-    /// The programs for it are missing, or the caller is not root and has no `sudo` without a password.
+    /// Fails if the required tools are missing, or the caller has neither root nor passwordless `sudo`.
     pub fn new(megabytes: u64) -> Result<Disk> {
         let home = tempfile::Builder::new().prefix("holdfast-power-").tempdir()?;
         let disk = Disk { home };
@@ -42,7 +43,7 @@ impl Disk {
         Ok(disk)
     }
 
-    /// The mounted folder.
+    /// Returns the mount point.
     pub fn path(&self) -> PathBuf {
         self.home.path().join("data")
     }
@@ -51,13 +52,13 @@ impl Disk {
         self.home.path().join("image")
     }
 
-    /// Stops the server on this disk at once, and returns a folder with the files that a machine would find after a loss of power
-    /// at this moment.
+    /// Stops the server immediately and returns a directory with the files that would survive a power loss at this
+    /// moment.
     ///
     /// # Errors
-    /// The image cannot be copied or mounted.
+    /// Fails if the image cannot be copied or mounted.
     pub fn lose_power(&self, server: Server) -> Result<TempDir> {
-        // All threads stand when this returns: nothing more is written or synced.
+        // All threads are stopped when this returns, so nothing more is written or synced.
         server.signal(Signal::SIGSTOP)?;
         let kept = self.copy_of_image()?;
         server.kill()?;
@@ -69,26 +70,26 @@ impl Disk {
         );
         std::fs::write(&image, kept)?;
         std::fs::create_dir(&mounted)?;
-        // The file system replays its journal now, as after a start of the machine.
+        // Mounting replays the file system's journal, as after a reboot.
         mount(&image, &mounted)?;
         let copied = copy_folder(&mounted, files.path());
         unmount(&mounted)?;
         copied?;
-        // It belongs to the file system.
+        // `lost+found` belongs to the file system, not the server.
         std::fs::remove_dir_all(files.path().join("lost+found"))?;
         Ok(files)
     }
 
     fn copy_of_image(&self) -> Result<Vec<u8>> {
         let mut last = std::fs::read(self.image())?;
-        for _ in 0..COPIES {
+        for _ in 0..MAX_COPY_ATTEMPTS {
             let next = std::fs::read(self.image())?;
             if next == last {
                 return Ok(next);
             }
             last = next;
         }
-        bail!("the image of the disk changed during each of {COPIES} copies")
+        bail!("the image of the disk changed during each of {MAX_COPY_ATTEMPTS} copies")
     }
 }
 
@@ -100,7 +101,7 @@ impl Drop for Disk {
     }
 }
 
-/// `mkfs.ext4`, which is not on every user's path.
+/// Locates `mkfs.ext4`, which is not on every user's `PATH`.
 fn mkfs() -> Result<PathBuf> {
     let usual = Path::new("/usr/sbin/mkfs.ext4");
     if usual.exists() {

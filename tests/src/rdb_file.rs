@@ -1,19 +1,19 @@
-//! RDB files of any version, byte by byte, after the description of the format: what old Redis versions wrote, and what
-//! none ever writes. Written apart from the server's own code, so that it cannot share a mistake with it.
+//! Builds RDB files of any version byte by byte, following the format description. This covers files from old Redis
+//! versions and files that no version writes. It is independent of the server's code, so the two cannot share a bug.
 
-/// Kinds of values by their number in the file.
+/// The RDB value type codes.
 pub mod kind {
-    /// Text.
+    /// A string.
     pub const STRING: u8 = 0;
-    /// Strings in a row.
+    /// A list, as a sequence of strings.
     pub const LIST: u8 = 1;
-    /// The same without order.
+    /// A set, as an unordered sequence of strings.
     pub const SET: u8 = 2;
-    /// Scores as text.
+    /// A sorted set with scores as text.
     pub const ZSET: u8 = 3;
-    /// Fields and values.
+    /// A hash, as a sequence of fields and values.
     pub const HASH: u8 = 4;
-    /// Scores in 8 bytes.
+    /// A sorted set with 8-byte binary scores.
     pub const ZSET_2: u8 = 5;
     /// A module's value.
     pub const MODULE_2: u8 = 7;
@@ -27,7 +27,7 @@ pub mod kind {
     pub const ZSET_ZIPLIST: u8 = 12;
     /// Fields and values in a ziplist.
     pub const HASH_ZIPLIST: u8 = 13;
-    /// Ziplists in a row.
+    /// A list, as a sequence of ziplists.
     pub const LIST_QUICKLIST: u8 = 14;
     /// A stream of Redis 5.
     pub const STREAM: u8 = 15;
@@ -35,7 +35,7 @@ pub mod kind {
     pub const HASH_LISTPACK: u8 = 16;
     /// Members and scores in a listpack.
     pub const ZSET_LISTPACK: u8 = 17;
-    /// Listpacks in a row.
+    /// A list, as a sequence of listpacks.
     pub const LIST_QUICKLIST_2: u8 = 18;
     /// A stream of Redis 7.0.
     pub const STREAM_2: u8 = 19;
@@ -43,15 +43,15 @@ pub mod kind {
     pub const SET_LISTPACK: u8 = 20;
     /// A stream of Redis 7.2.
     pub const STREAM_3: u8 = 21;
-    /// Valkey 9: field, value, 8 bytes of time.
+    /// A Valkey 9 hash: field, value and 8-byte expiry time.
     pub const HASH_VALKEY: u8 = 22;
-    /// Redis 7.4: fields with times, relative to the earliest.
+    /// A Redis 7.4 hash with field expiry times, stored relative to the earliest.
     pub const HASH_METADATA: u8 = 24;
-    /// Redis 7.4: the same in a listpack.
+    /// A Redis 7.4 hash with field expiry times, in a listpack.
     pub const HASH_LISTPACK_EX: u8 = 25;
 }
 
-/// A file that is being put together.
+/// An RDB file builder.
 #[derive(Debug, Clone)]
 pub struct RdbFile {
     bytes: Vec<u8>,
@@ -59,7 +59,7 @@ pub struct RdbFile {
 }
 
 impl RdbFile {
-    /// Begins a file of Redis's version, or of Valkey's from 80 on.
+    /// Starts a file with the given RDB version. Versions from 80 up use Valkey's header.
     pub fn new(version: u16) -> RdbFile {
         let magic = if version < 80 {
             format!("REDIS{version:04}")
@@ -72,30 +72,30 @@ impl RdbFile {
         }
     }
 
-    /// Bytes as they are.
+    /// Appends raw bytes.
     pub fn raw(&mut self, bytes: &[u8]) -> &mut RdbFile {
         self.bytes.extend_from_slice(bytes);
         self
     }
 
-    /// A note about the file (since version 7).
+    /// Appends an auxiliary field (version 7 and later).
     pub fn aux(&mut self, name: &str, value: &str) -> &mut RdbFile {
         self.raw(&[0xFA])
             .raw(&string(name.as_bytes()))
             .raw(&string(value.as_bytes()))
     }
 
-    /// What follows belongs to this database.
+    /// Selects the database for the keys that follow.
     pub fn select(&mut self, db: u8) -> &mut RdbFile {
         self.raw(&[0xFE]).raw(&length(u64::from(db)))
     }
 
-    /// A key with a value of this kind.
+    /// Appends a key with a value of type `kind`.
     pub fn key(&mut self, kind: u8, key: &str, value: &[u8]) -> &mut RdbFile {
         self.raw(&[kind]).raw(&string(key.as_bytes())).raw(value)
     }
 
-    /// The file, ended as its version asks for.
+    /// Returns the file with the trailer that its version requires.
     pub fn finish(&self) -> Vec<u8> {
         let mut bytes = self.bytes.clone();
         bytes.push(0xFF);
@@ -107,7 +107,7 @@ impl RdbFile {
     }
 }
 
-/// A number in front of something.
+/// Encodes a length prefix.
 pub fn length(n: u64) -> Vec<u8> {
     match n {
         0..0x40 => vec![n as u8],
@@ -117,12 +117,12 @@ pub fn length(n: u64) -> Vec<u8> {
     }
 }
 
-/// A string as it is.
+/// Encodes an uncompressed string.
 pub fn string(text: &[u8]) -> Vec<u8> {
     [length(text.len() as u64), text.to_vec()].concat()
 }
 
-/// A string that is a number, in the smallest form for it.
+/// Encodes a numeric string in the smallest integer form.
 pub fn integer(n: i32) -> Vec<u8> {
     if let Ok(n) = i8::try_from(n) {
         vec![0xC0, n as u8]
@@ -133,12 +133,12 @@ pub fn integer(n: i32) -> Vec<u8> {
     }
 }
 
-/// A string of `count` times the same byte, compressed: a literal, then references to what stands one byte before.
+/// Encodes `count` copies of `byte` as a compressed string: one literal, then back-references to the previous byte.
 pub fn compressed(byte: u8, count: usize) -> Vec<u8> {
-    const LONGEST: usize = 264;
+    const MAX_MATCH_BYTES: usize = 264;
     let (mut packed, mut left) = (vec![0, byte], count - 1);
     while left > 0 {
-        let run = left.min(LONGEST);
+        let run = left.min(MAX_MATCH_BYTES);
         match run {
             1 | 2 => packed.extend([vec![run as u8 - 1], vec![byte; run]].concat()),
             3..=8 => packed.extend([((run - 2) << 5) as u8, 0]),
@@ -155,13 +155,13 @@ pub fn compressed(byte: u8, count: usize) -> Vec<u8> {
     .concat()
 }
 
-/// Strings with their number in front.
+/// Encodes a count followed by the strings.
 pub fn strings(items: &[&str]) -> Vec<u8> {
     let items_bytes: Vec<u8> = items.iter().flat_map(|i| string(i.as_bytes())).collect();
     [length(items.len() as u64), items_bytes].concat()
 }
 
-/// A hash of few fields, as Redis 2.4 and older had it, with `free` unused bytes behind each value.
+/// Encodes a zipmap, the small hash format of Redis 2.4 and older, with `free` unused bytes after each value.
 pub fn zipmap(pairs: &[(&str, &str)], free: u8) -> Vec<u8> {
     let len = |text: &str| match u8::try_from(text.len()) {
         Ok(n) if n < 254 => vec![n],
@@ -176,7 +176,7 @@ pub fn zipmap(pairs: &[(&str, &str)], free: u8) -> Vec<u8> {
     string(&bytes)
 }
 
-/// Elements one after the other, each with the length of the one before, as Redis up to 6.2 had them.
+/// Encodes a ziplist, as used up to Redis 6.2. Each element stores the length of the previous one.
 pub fn ziplist(items: &[&str]) -> Vec<u8> {
     let (mut body, mut previous, mut tail) = (Vec::new(), 0_usize, 10);
     for item in items {
@@ -198,7 +198,7 @@ pub fn ziplist(items: &[&str]) -> Vec<u8> {
 }
 
 fn ziplist_entry(item: &str) -> Vec<u8> {
-    // Only what reads the same when it is written again is a number.
+    // Use an integer encoding only if the text round-trips.
     if let Some(n) = item.parse::<i64>().ok().filter(|n| n.to_string() == item) {
         let le = n.to_le_bytes();
         return match n {
@@ -219,7 +219,7 @@ fn ziplist_entry(item: &str) -> Vec<u8> {
     [head, text.to_vec()].concat()
 }
 
-/// Sorted integers of 2, 4 or 8 bytes.
+/// Encodes an intset: sorted integers of 2, 4 or 8 bytes.
 pub fn intset(width: u32, items: &[i64]) -> Vec<u8> {
     let mut bytes = [width.to_le_bytes(), (items.len() as u32).to_le_bytes()].concat();
     for item in items {
@@ -228,8 +228,8 @@ pub fn intset(width: u32, items: &[i64]) -> Vec<u8> {
     string(&bytes)
 }
 
-/// Elements one after the other, each with its own length behind it, as Redis 7 has them. Texts of at most 63 bytes;
-/// numbers are kept as such.
+/// Encodes a Redis 7 listpack, in which each element is followed by its own length. Strings are limited to 63 bytes,
+/// and numbers are stored as integers.
 pub fn listpack(items: &[&str]) -> Vec<u8> {
     let mut body = Vec::new();
     for item in items {
@@ -252,16 +252,16 @@ pub fn listpack(items: &[&str]) -> Vec<u8> {
     string(&bytes)
 }
 
-/// An id as 16 bytes.
+/// Encodes a stream ID as 16 bytes.
 pub fn id(ms: u64, seq: u64) -> Vec<u8> {
     [ms.to_be_bytes(), seq.to_be_bytes()].concat()
 }
 
-/// A stream with the entries 1-1 (`f` `a`) and 1-2 (`f` `b`), and a group `g` of which consumer `c` has both pending.
-/// `kind` is one of the three kinds of streams.
+/// Encodes a stream with entries 1-1 (`f` `a`) and 1-2 (`f` `b`), both pending for consumer `c` in group `g`. `kind` is
+/// one of the three stream type codes.
 pub fn stream(kind: u8) -> Vec<u8> {
-    // The head: entries, deleted ones, number of the shared fields, these, an end. Entries: flags (2: the shared fields),
-    // offset of the id, values, number of elements.
+    // Header: entry count, deleted count, shared field count, shared fields, terminator. Each entry: flags (2 means
+    // shared fields), ID delta, values, element count.
     let pack = listpack(&[
         "2", "0", "1", "f", "0", "2", "0", "0", "a", "4", "2", "0", "1", "b", "4",
     ]);
@@ -307,7 +307,7 @@ pub fn stream(kind: u8) -> Vec<u8> {
     bytes
 }
 
-/// CRC-64 of Jones, bit by bit.
+/// Computes CRC-64/Jones, bit by bit.
 pub fn crc64(bytes: &[u8]) -> u64 {
     const POLYNOMIAL: u64 = 0x95AC_9329_AC4B_C9B5;
     bytes.iter().fold(0, |crc, byte| {

@@ -1,4 +1,4 @@
-//! Primaries and replicas in tests: waiting for them, comparing them, and a primary that misbehaves.
+//! Replication test helpers: waiting for replicas, comparing their data, and a misbehaving fake primary.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
@@ -14,10 +14,10 @@ use crate::reply::{DecodeError, Reply};
 use crate::server::Server;
 use crate::wait::wait_until;
 
-/// Makes `replica` follow `primary`.
+/// Makes `replica` replicate from `primary`.
 ///
 /// # Errors
-/// It does not want to.
+/// Fails if REPLICAOF is rejected.
 pub fn follow(replica: &Server, primary: SocketAddr) -> Result<()> {
     let reply = replica
         .connect()?
@@ -29,7 +29,7 @@ pub fn follow(replica: &Server, primary: SocketAddr) -> Result<()> {
 /// Waits until the replica's link is up.
 ///
 /// # Errors
-/// It never is; the message carries its log.
+/// Fails if the wait times out. The error includes the replica's log.
 pub fn wait_for_link(replica: &Server) -> Result<()> {
     let mut client = replica.connect()?;
     wait_until("the link is up", || {
@@ -38,25 +38,26 @@ pub fn wait_for_link(replica: &Server) -> Result<()> {
     .with_context(|| replica.log())
 }
 
-/// Waits until the replica has all that the primary has, which nobody writes to.
+/// Waits until the replica has caught up with the primary, which must not be receiving writes.
 ///
 /// # Errors
-/// It never has; the message carries its log.
+/// Fails if the wait times out. The error includes the logs.
 pub fn wait_for_sync(primary: &Server, replica: &Server) -> Result<()> {
     let (mut p, mut r) = (primary.connect()?, replica.connect()?);
     wait_until("the replica has everything", || {
         let up = info(&mut r, "replication", "master_link_status")? == "up";
-        // The primary's pings move its offset: read last.
+        // Read the primary's offset last, because its pings advance it.
         let has = info(&mut r, "replication", "slave_repl_offset")?;
         Ok(up && has == info(&mut p, "replication", "master_repl_offset")?)
     })
     .with_context(|| format!("replica:\n{}\nprimary:\n{}", replica.log(), primary.log()))
 }
 
-/// Compares the data of both at the same offset. Nobody writes, but keys may expire: then it is looked at again.
+/// Compares the data of both servers at the same offset. No client may be writing. Retries if keys expire during the
+/// comparison.
 ///
 /// # Errors
-/// They differ.
+/// Fails if the data differs.
 pub fn assert_same(primary: &Server, replica: &Server) -> Result<()> {
     let offset = |server: &Server| info(&mut server.connect()?, "replication", "master_repl_offset");
     wait_until("both hold the same", || {
@@ -74,7 +75,7 @@ pub fn assert_same(primary: &Server, replica: &Server) -> Result<()> {
     })
 }
 
-/// An RDB with the keys `k0..kn` of database 0, without a checksum.
+/// Returns an RDB with the keys `k0..kn` in database 0 and no checksum.
 pub fn small_rdb(keys: usize) -> Vec<u8> {
     let mut rdb = b"REDIS0009\xfe\x00".to_vec();
     for i in 0..keys {
@@ -87,7 +88,7 @@ pub fn small_rdb(keys: usize) -> Vec<u8> {
     rdb
 }
 
-/// What the fake primary has been asked for: the arguments of PSYNC.
+/// The arguments of a PSYNC received by the fake primary.
 pub type Asked = Vec<String>;
 
 /// One connection of a replica to the fake primary.
@@ -98,12 +99,12 @@ pub struct Link {
 }
 
 impl Link {
-    /// Sends; a replica that has gone is no error.
+    /// Sends bytes, ignoring the error if the replica has disconnected.
     pub fn send(&mut self, bytes: &[u8]) {
         let _gone = self.stream.write_all(bytes);
     }
 
-    /// The next command, or None: the replica has closed, or the test is over.
+    /// Returns the next command, or `None` if the replica has disconnected or the test is over.
     pub fn command(&mut self) -> Option<Vec<String>> {
         loop {
             while self.buffer.first() == Some(&b'\n') {
@@ -150,7 +151,7 @@ impl Link {
         }
     }
 
-    /// Answers as a primary does up to PSYNC, and returns its arguments.
+    /// Plays the primary's side of the handshake and returns the PSYNC arguments.
     pub fn shake_hands(&mut self) -> Option<Asked> {
         loop {
             let words = self.command()?;
@@ -162,14 +163,14 @@ impl Link {
         }
     }
 
-    /// A whole full synchronization.
+    /// Sends a complete full sync.
     pub fn full_sync(&mut self, id: &str, offset: u64, rdb: &[u8]) {
         self.send(format!("+FULLRESYNC {id} {offset}\r\n${}\r\n", rdb.len()).as_bytes());
         self.send(rdb);
     }
 }
 
-/// A primary of our own that does what a test wants; it ends with the test.
+/// A fake primary whose behaviour the test defines. It stops when the test ends.
 pub struct FakePrimary {
     address: SocketAddr,
     stop: Arc<AtomicBool>,
@@ -178,10 +179,10 @@ pub struct FakePrimary {
 }
 
 impl FakePrimary {
-    /// Serves one connection after the other; `behave` is told how many there were before.
+    /// Serves connections one at a time. `behave` receives the number of earlier connections.
     ///
     /// # Errors
-    /// No port is to be had.
+    /// Fails if no port is available.
     pub fn start(behave: impl Fn(usize, &mut Link, &dyn Fn(Asked)) + Send + 'static) -> Result<FakePrimary> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         let address = listener.local_addr()?;
@@ -215,20 +216,20 @@ impl FakePrimary {
         })
     }
 
-    /// Where it listens.
+    /// Returns the listening address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// What it has been asked for so far.
+    /// Returns the PSYNC requests received so far.
     pub fn asked(&self) -> Vec<Asked> {
         self.asked.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Waits until it has been asked so often.
+    /// Waits until `count` PSYNC requests have arrived.
     ///
     /// # Errors
-    /// It never is.
+    /// Fails if the wait times out.
     pub fn wait_for_questions(&self, count: usize) -> Result<Vec<Asked>> {
         wait_until("questions", || Ok(self.asked().len() >= count))?;
         Ok(self.asked())
@@ -238,7 +239,7 @@ impl FakePrimary {
 impl Drop for FakePrimary {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
-        // Wakes the accept; nothing more is wanted of it.
+        // Connect only to wake the accept loop.
         let _ = TcpStream::connect(self.address);
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
@@ -246,10 +247,10 @@ impl Drop for FakePrimary {
     }
 }
 
-/// Cuts the link to the primary (CLIENT KILL TYPE master) and says whether there was one.
+/// Closes the link to the primary (CLIENT KILL TYPE master). Returns `true` if there was one.
 ///
 /// # Errors
-/// The server does not answer.
+/// Fails if the server does not reply.
 pub fn cut_link(replica: &Server) -> Result<bool> {
     match replica.connect()?.command("CLIENT KILL TYPE master")? {
         Reply::Integer(n) => Ok(n > 0),

@@ -42,7 +42,7 @@ pub enum Reply {
     Verbatim(Vec<u8>),
 }
 
-/// Why bytes are not (yet) a reply.
+/// The reason why bytes cannot be decoded as a reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DecodeError {
     /// More bytes are needed.
@@ -64,12 +64,12 @@ impl Reply {
         Ok((reply, decoder.at))
     }
 
-    /// `+OK`.
+    /// Returns `+OK`.
     pub fn ok() -> Reply {
         Reply::Simple(b"OK".to_vec())
     }
 
-    /// The bytes of a simple string, bulk string or verbatim string.
+    /// Returns the bytes of a simple, bulk or verbatim string.
     pub fn bytes(&self) -> Option<&[u8]> {
         match self {
             Reply::Simple(bytes) | Reply::Bulk(bytes) => Some(bytes),
@@ -89,12 +89,12 @@ impl Reply {
         }
     }
 
-    /// The text of [`Reply::bytes`], where it is text.
+    /// Returns [`Reply::bytes`] as text, if it is valid UTF-8.
     pub fn text(&self) -> Option<&str> {
         self.bytes().and_then(|bytes| std::str::from_utf8(bytes).ok())
     }
 
-    /// The number of an integer reply.
+    /// Returns the value of an integer reply.
     pub fn integer(&self) -> Option<i64> {
         if let Reply::Integer(number) = self {
             Some(*number)
@@ -103,7 +103,7 @@ impl Reply {
         }
     }
 
-    /// The elements of an array, set or push; a map gives keys and values in turn.
+    /// Returns the elements of an array, set or push, or the alternating keys and values of a map.
     pub fn elements(&self) -> Option<Vec<&Reply>> {
         match self {
             Reply::Array(items) | Reply::Set(items) | Reply::Push(items) => Some(items.iter().collect()),
@@ -122,17 +122,17 @@ impl Reply {
         }
     }
 
-    /// Whether this is an error reply.
+    /// Returns `true` for an error reply.
     pub fn is_error(&self) -> bool {
         matches!(self, Reply::Error(_))
     }
 
-    /// Whether this is one of the three nulls.
+    /// Returns `true` for any of the three null types.
     pub fn is_null(&self) -> bool {
         matches!(self, Reply::NullBulk | Reply::NullArray | Reply::Null)
     }
 
-    /// The text form as lines without indentation of the whole; nested elements are indented by two spaces.
+    /// Returns the text form as lines. Each nesting level is indented by two spaces, starting from none.
     pub fn lines(&self) -> Vec<String> {
         let mut lines = Vec::new();
         self.write_lines(0, &mut lines);
@@ -175,7 +175,7 @@ fn write_items(sign: char, items: &[Reply], depth: usize, pad: &str, lines: &mut
     }
 }
 
-/// Simple strings and errors stand as they are unless that would lose something at the ends of the line.
+/// Formats a simple string or error, quoting it only if the plain form would lose information.
 fn plain_or_quoted(text: &[u8]) -> String {
     let plain = text.iter().all(|byte| matches!(byte, 0x20..=0x7e))
         && text.first() != Some(&b'"')
@@ -188,7 +188,7 @@ fn plain_or_quoted(text: &[u8]) -> String {
 }
 
 impl fmt::Debug for Reply {
-    /// One line, cut short: meant for messages.
+    /// Formats the reply as one truncated line, for messages.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const LIMIT: usize = 1500;
         let text = self

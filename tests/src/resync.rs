@@ -1,5 +1,5 @@
-//! A replica whose connection is ended again and again while clients write to a data set of all types: it goes on where it
-//! was each time, and holds the same in the end. Between, it is measured how far it lags behind.
+//! Repeatedly disconnects a replica while clients write to a data set of all types. The replica must resume with a
+//! partial resync each time and end up with the same data. Its lag is measured between disconnects.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -17,56 +17,56 @@ use crate::reply::Reply;
 use crate::server::{Options, Role, Server};
 use crate::wait::{time_until, wait_until};
 
-/// Commands of one pipeline.
-const BATCH: usize = 64;
-/// For so long it is measured how fast the clients are.
-const MEASURED: Duration = Duration::from_secs(3);
-/// A client that was slow makes up for so long of it.
+/// Number of commands per pipeline.
+const BATCH_COMMANDS: usize = 64;
+/// Duration of the run that measures the clients' maximum rate.
+const CALIBRATION_TIME: Duration = Duration::from_secs(3);
+/// Maximum amount of lost time that a stalled client makes up for.
 const CATCH_UP: Duration = Duration::from_millis(200);
-/// Looks at the lag between two disconnects.
-const LOOKS: u64 = 5;
+/// Number of lag samples between two disconnects.
+const LAG_SAMPLES: u64 = 5;
 
-/// What is done.
+/// The parameters of a run.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
     /// The primary.
     pub of: Role,
     /// The replica.
     pub at: Role,
-    /// Keys of the data set.
+    /// Number of keys in the data set.
     pub keys: u64,
-    /// How often the connection is ended.
+    /// Number of disconnects.
     pub disconnects: u64,
-    /// Clients that write, in pipelines.
+    /// Number of clients that send pipelined writes.
     pub writers: u64,
-    /// The part of the rate that these clients reach without a replica at which they write: who writes as fast as the
-    /// primary can, on the cores of both, leaves a replica behind for good.
+    /// Write rate, as a fraction of the rate that the clients reach without a replica. At the full rate, a replica on
+    /// the same cores would never catch up.
     pub share: f64,
 }
 
-/// What came of it; the data of both were equal.
+/// The results of a run that ended with equal data on both servers.
 #[derive(Debug)]
 pub struct Report {
-    /// Synchronizations that went on where the replica was, and whole ones; the first is needed.
+    /// Number of partial resyncs.
     pub partial: u64,
-    /// See there.
+    /// Number of full syncs. Only the initial one is necessary.
     pub full: u64,
-    /// From the first REPLICAOF until the link was up.
+    /// Time from the first REPLICAOF until the link was up.
     pub first_sync: Duration,
-    /// Writes per second without a replica and without a pause.
+    /// Unthrottled writes per second without a replica.
     pub most: f64,
     /// Writes under load.
     pub writes: u64,
     /// Time under load.
     pub time: Duration,
-    /// From the reply to a write until the replica shows it.
+    /// Lag samples: the time from a write's reply until it is visible on the replica.
     pub lags: Vec<Duration>,
 }
 
 /// Runs the plan.
 ///
 /// # Errors
-/// The replica does not come back, or holds something else in the end.
+/// Fails if the replica does not reconnect or ends up with different data.
 pub fn run(plan: Plan) -> Result<Report> {
     let options = Options::new()
         .directive("repl-backlog-size", "1gb")
@@ -75,8 +75,8 @@ pub fn run(plan: Plan) -> Result<Report> {
     let primary = Server::start(plan.of, &options)?;
     let replica = Server::start(plan.at, &options)?;
     let mut client = primary.connect()?;
-    for begin in (0..plan.keys).step_by(BATCH) {
-        let commands: Vec<_> = (begin..plan.keys.min(begin + BATCH as u64))
+    for begin in (0..plan.keys).step_by(BATCH_COMMANDS) {
+        let commands: Vec<_> = (begin..plan.keys.min(begin + BATCH_COMMANDS as u64))
             .map(|n| command(n, n))
             .collect();
         send(&mut client, &commands)?;
@@ -121,19 +121,20 @@ struct Load {
 }
 
 impl Load {
-    /// Writes per second without a pause.
+    /// Measures the unthrottled rate, in writes per second.
     fn most(&self, writers: u64) -> Result<f64> {
         let began = Instant::now();
         self.during(writers, None, || {
-            std::thread::sleep(MEASURED);
+            std::thread::sleep(CALIBRATION_TIME);
             Ok(())
         })?;
         Ok(self.writes.swap(0, Ordering::Relaxed) as f64 / began.elapsed().as_secs_f64())
     }
 
-    /// Has clients write while something is done, so many writes per second at most.
+    /// Runs `work` while the clients send at most `per_second` writes per second.
     fn during(&self, writers: u64, per_second: Option<f64>, work: impl FnOnce() -> Result<()>) -> Result<()> {
-        let pause = per_second.map(|all| Duration::from_secs_f64((BATCH as u64 * writers) as f64 / all));
+        let pause =
+            per_second.map(|all| Duration::from_secs_f64((BATCH_COMMANDS as u64 * writers) as f64 / all));
         self.stop.store(false, Ordering::Relaxed);
         std::thread::scope(|scope| {
             let threads: Vec<_> = (0..writers)
@@ -148,19 +149,19 @@ impl Load {
         })
     }
 
-    /// One client; `pause`: from the begin of a pipeline to that of the next one.
+    /// Runs one client. `pause` is the interval between the starts of consecutive pipelines.
     fn write(&self, writer: u64, pause: Option<Duration>) -> Result<()> {
         let mut client = Client::connect(self.address)?;
         let mut rng = StdRng::seed_from_u64(writer);
         let mut due = Instant::now();
         while !self.stop.load(Ordering::Relaxed) {
-            let commands: Vec<_> = (0..BATCH)
+            let commands: Vec<_> = (0..BATCH_COMMANDS)
                 .map(|_| command(rng.random_range(0..self.keys), rng.random()))
                 .collect();
             send(&mut client, &commands)?;
-            self.writes.fetch_add(BATCH as u64, Ordering::Relaxed);
+            self.writes.fetch_add(BATCH_COMMANDS as u64, Ordering::Relaxed);
             if let Some(pause) = pause {
-                // What was missed in a stall is made up for, and not all at once.
+                // Catch up after a stall, but limit the burst.
                 due = (due + pause).max(Instant::now().checked_sub(CATCH_UP).unwrap_or(due));
                 std::thread::sleep(due.saturating_duration_since(Instant::now()));
             }
@@ -176,8 +177,8 @@ fn under_load(plan: &Plan, primary: &Server, replica: &Server, report: &mut Repo
     report.first_sync = began.elapsed();
     let (mut of, mut at) = (primary.connect()?, replica.connect()?);
     for n in 1..=plan.disconnects {
-        for look in 0..LOOKS {
-            report.lags.push(lag(&mut of, &mut at, n * LOOKS + look)?);
+        for look in 0..LAG_SAMPLES {
+            report.lags.push(lag(&mut of, &mut at, n * LAG_SAMPLES + look)?);
         }
         let killed = of.command("CLIENT KILL TYPE replica")?;
         ensure!(killed == Reply::Integer(1), "{killed:?} connections were ended");
@@ -189,7 +190,7 @@ fn under_load(plan: &Plan, primary: &Server, replica: &Server, report: &mut Repo
     Ok(())
 }
 
-/// From the reply to a write until the replica shows it.
+/// Measures the time from a write's reply until it is visible on the replica.
 fn lag(of: &mut Client, at: &mut Client, n: u64) -> Result<Duration> {
     let value = n.to_string();
     of.command(&format!("SET lag {value}"))?;
@@ -202,7 +203,7 @@ fn count(client: &mut Client, field: &str) -> Result<u64> {
     number(client, "stats", field)
 }
 
-/// A write to a key, whose number says of which type it is.
+/// Builds a write command. The key number determines the data type.
 fn command(key: u64, n: u64) -> Vec<String> {
     let small = n % 10;
     let line = match key % 8 {

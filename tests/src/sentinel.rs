@@ -1,7 +1,7 @@
-//! A deployment as operators have it: three real `redis-sentinel` watch a primary and two replicas. A campaign makes the
-//! primary fail again and again under writes, and looks for what was acknowledged and is gone.
+//! A production-like deployment in which three real `redis-sentinel` processes monitor a primary and two replicas. A
+//! campaign repeatedly fails the primary under write load and checks for lost acknowledged writes.
 //!
-//! Each write is followed by WAIT 1: it counts as acknowledged once a replica has it.
+//! Each write is followed by WAIT 1 and counts as acknowledged once a replica has it.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -49,10 +49,10 @@ impl Node {
         })
     }
 
-    /// Starts it, and waits until it answers.
+    /// Starts the process and waits until it replies.
     ///
     /// # Errors
-    /// It does not.
+    /// Fails if the process does not reply in time.
     pub fn start(&mut self) -> Result<()> {
         let log = File::options()
             .create(true)
@@ -71,12 +71,12 @@ impl Node {
         .with_context(|| self.log())
     }
 
-    /// Where it listens.
+    /// Returns the listening address.
     pub fn address(&self) -> SocketAddr {
         SocketAddr::from((Ipv4Addr::LOCALHOST, self.port))
     }
 
-    /// Its log.
+    /// Returns the process's log.
     pub fn log(&self) -> String {
         fs::read_to_string(self.dir.join("log")).unwrap_or_default()
     }
@@ -87,7 +87,7 @@ impl Node {
 
     fn end(&mut self) {
         if let Some(mut child) = self.child.take() {
-            // It may have gone already.
+            // The process may already have exited.
             let _ = child.kill();
             let _ = child.wait();
         }
@@ -103,9 +103,9 @@ impl Drop for Node {
 /// How the primary fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// The process is killed, and started again when the others have gone on.
+    /// The process is killed, then restarted after the failover.
     Kill,
-    /// The process stands still, and goes on when the others have.
+    /// The process is frozen, then resumed after the failover.
     Stop,
 }
 
@@ -117,10 +117,10 @@ pub struct Deployment {
 }
 
 impl Deployment {
-    /// One primary, two replicas, three sentinels that agree on them.
+    /// Starts one primary, two replicas and three sentinels, and waits until the sentinels agree on the topology.
     ///
     /// # Errors
-    /// A program is missing, or they do not find each other.
+    /// Fails if a program is missing or the processes do not discover each other.
     pub fn start(role: Role) -> Result<Deployment> {
         let dir = tempfile::Builder::new().prefix("holdfast-sentinel-").tempdir()?;
         let binary = Binary::find(role)?;
@@ -146,7 +146,7 @@ impl Deployment {
             let own = dir.path().join(format!("sentinel{n}"));
             let mut sentinel = Node::new(&program, &["--sentinel"], own, &config)?;
             sentinel.start()?;
-            // Its habits are made for networks of continents.
+            // Sentinel's default periods are tuned for wide-area networks.
             Client::connect(sentinel.address())?
                 .command("SENTINEL DEBUG INFO-PERIOD 500 PUBLISH-PERIOD 200 ASK-PERIOD 200")?;
             sentinels.push(sentinel);
@@ -160,25 +160,26 @@ impl Deployment {
         Ok(deployment)
     }
 
-    /// Where clients find the sentinels.
+    /// Returns the sentinels' addresses.
     pub fn sentinels(&self) -> Vec<SocketAddr> {
         self.sentinels.iter().map(Node::address).collect()
     }
 
-    /// Whom the sentinels call the primary.
+    /// Returns the primary's address according to the sentinels.
     ///
     /// # Errors
-    /// Nobody says.
+    /// Fails if no sentinel reports a primary.
     pub fn primary(&self) -> Result<SocketAddr> {
         ask(&self.sentinels()).context("no sentinel knows a primary")
     }
 
-    /// Waits until every sentinel knows the others and both replicas, and both follow the primary.
+    /// Waits until every sentinel knows the other sentinels and both replicas, and both replicas replicate from the
+    /// primary.
     ///
     /// # Errors
-    /// They never do; the message carries the logs.
+    /// Fails if the wait times out. The error includes the logs.
     pub fn wait_until_whole(&self) -> Result<()> {
-        // A sentinel that changes a role ends the connections of clients, also of this one.
+        // When a sentinel changes a server's role, it closes all client connections, including this one.
         wait_until("the deployment is whole", || Ok(self.is_whole().unwrap_or(false)))
             .with_context(|| self.logs())
     }
@@ -218,11 +219,11 @@ impl Deployment {
         Ok(online == 2)
     }
 
-    /// Has the primary fail, waits until another one takes writes, and until all are together again. How long nobody took
-    /// writes.
+    /// Fails the primary, then waits until a new one accepts writes and the deployment has recovered. Returns the
+    /// duration of the write outage.
     ///
     /// # Errors
-    /// Nobody takes over, or the failed one does not come back as a replica.
+    /// Fails if no replica takes over or the old primary does not rejoin as a replica.
     pub fn fail_over(&mut self, failure: Failure, writer: &Writer) -> Result<Duration> {
         let old = self.primary()?;
         let failed = self
@@ -277,7 +278,7 @@ pub fn ask(sentinels: &[SocketAddr]) -> Option<SocketAddr> {
     })
 }
 
-/// Writes numbered keys to whoever is the primary, each with WAIT 1.
+/// A client that writes numbered keys to the current primary, each with WAIT 1.
 pub struct Writer {
     stop: Arc<AtomicBool>,
     count: Arc<AtomicUsize>,
@@ -286,7 +287,7 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Begins to write.
+    /// Starts writing.
     pub fn start(sentinels: Vec<SocketAddr>) -> Writer {
         let (stop, count) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
         let acked = Arc::new(Mutex::new(BTreeSet::new()));
@@ -314,7 +315,7 @@ impl Writer {
                         acked.insert(n);
                         count.fetch_add(1, Ordering::Relaxed);
                     }
-                    // Not acknowledged by a replica: it may be there or not.
+                    // No replica acknowledged the write, so it may or may not survive.
                     Ok(false) => {}
                     Err(_) => client = None,
                 }
@@ -328,12 +329,12 @@ impl Writer {
         }
     }
 
-    /// Acknowledged writes.
+    /// Returns the number of acknowledged writes.
     pub fn count(&self) -> usize {
         self.count.load(Ordering::Relaxed)
     }
 
-    /// Ends, and tells which numbers were acknowledged.
+    /// Stops the writer and returns the acknowledged key numbers.
     pub fn finish(mut self) -> BTreeSet<u64> {
         self.end();
         std::mem::take(&mut *self.acked.lock().unwrap_or_else(PoisonError::into_inner))
@@ -353,7 +354,7 @@ impl Drop for Writer {
     }
 }
 
-/// True once a replica has it, too.
+/// Writes one key. Returns `true` if a replica confirmed the write.
 fn write(client: &mut Client, n: u64) -> Result<bool> {
     let set = client.command(&format!("SET n:{n} {n}"))?;
     ensure!(set == Reply::ok(), "{set:?}");
@@ -363,21 +364,21 @@ fn write(client: &mut Client, n: u64) -> Result<bool> {
     }
 }
 
-/// What a campaign found.
+/// The results of a campaign.
 #[derive(Debug)]
 pub struct Report {
-    /// For each failover: how, and how long nobody took writes.
+    /// The failure type and write outage of each failover.
     pub outages: Vec<(Failure, Duration)>,
     /// Acknowledged writes.
     pub acked: usize,
-    /// Those of them that are gone.
+    /// Acknowledged writes that were lost.
     pub lost: Vec<u64>,
 }
 
-/// Has the primary fail so often, in turn by a kill and by standing still.
+/// Fails the primary `failovers` times, alternating between killing and freezing it.
 ///
 /// # Errors
-/// A failover does not come to its end.
+/// Fails if a failover does not complete.
 pub fn campaign(role: Role, failovers: usize) -> Result<Report> {
     let mut deployment = Deployment::start(role)?;
     let writer = Writer::start(deployment.sentinels());

@@ -1,8 +1,8 @@
-//! Starts and stops the server under test (the *subject*) and the server that is right by definition (the *oracle*).
+//! Starts and stops the server under test (the *subject*) and the reference server (the *oracle*).
 //!
-//! The subject is the `holdfast` binary that cargo built beside the running test, or whatever `HOLDFAST_BIN` names.
-//! Naming a `redis-server` there is how the tests test themselves. The oracle is the `redis-server` on the `PATH`.
-//! A server is ready when its log says so.
+//! The subject is the `holdfast` binary that cargo built alongside the running test, or the binary in `HOLDFAST_BIN`.
+//! Pointing that variable at a `redis-server` validates the tests. The oracle is the `redis-server` on the `PATH`. A
+//! server counts as ready when it logs that it is.
 
 mod binary;
 mod log;
@@ -29,7 +29,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 const START_ATTEMPTS: usize = 5;
 const READY: &str = "Ready to accept connections";
 
-/// How to start a server, beyond the settings that every test shares.
+/// Server start options, in addition to the settings that all tests share.
 #[derive(Debug, Clone, Default)]
 pub struct Options {
     arguments: Vec<String>,
@@ -44,7 +44,7 @@ pub struct Options {
 }
 
 impl Options {
-    /// The shared settings alone.
+    /// Creates options with only the shared settings.
     pub fn new() -> Options {
         Options::default()
     }
@@ -70,36 +70,35 @@ impl Options {
         self
     }
 
-    /// Has the subject encode everything as Redis 7.0 does, which has no listpack for sets. Ignored by a `redis-server`.
+    /// Makes the subject use the encodings of Redis 7.0, which has no listpack sets. Ignored by `redis-server`.
     #[must_use]
     pub fn encodings_of_redis(mut self) -> Options {
         self.encodings_of_redis = true;
         self
     }
 
-    /// Keeps the data in this folder, which must be there and stays when the server is gone: for servers that follow each
-    /// other on the same data.
+    /// Uses an existing data directory that outlives the server, so successive servers can run on the same data.
     #[must_use]
     pub fn dir(mut self, dir: &Path) -> Options {
         self.dir = Some(dir.to_path_buf());
         self
     }
 
-    /// Copies what is in this folder into the server's own before it starts.
+    /// Copies the contents of `dir` into the server's data directory before it starts.
     #[must_use]
     pub fn files_of(mut self, dir: &Path) -> Options {
         self.files_of = Some(dir.to_path_buf());
         self
     }
 
-    /// Listens there, not at 127.0.0.1: for servers on hosts of [`crate::namespaces`].
+    /// Listens on `address` instead of 127.0.0.1, for servers on [`crate::namespaces`] hosts.
     #[must_use]
     pub fn bind(mut self, address: IpAddr) -> Options {
         self.bind = Some(address);
         self
     }
 
-    /// Listens at this port, not at a free one: for servers that come back at the same address.
+    /// Listens on `port` instead of any free port, for servers that restart at the same address.
     #[must_use]
     pub fn port(mut self, port: u16) -> Options {
         self.port = Some(port);
@@ -137,10 +136,10 @@ impl DataDir {
     }
 }
 
-/// Copies a folder with all that is in it.
+/// Copies a directory recursively.
 ///
 /// # Errors
-/// Something cannot be read or written.
+/// Fails if a read or write fails.
 pub fn copy_folder(from: &Path, to: &Path) -> Result<()> {
     std::fs::create_dir_all(to)?;
     for entry in std::fs::read_dir(from)? {
@@ -159,7 +158,7 @@ impl Server {
     /// Starts the subject with the shared settings.
     ///
     /// # Errors
-    /// As for [`Server::start`].
+    /// Fails if [`Server::start`] fails.
     pub fn subject() -> Result<Server> {
         Server::start(Role::Subject, &Options::new())
     }
@@ -167,15 +166,15 @@ impl Server {
     /// Starts the oracle with the shared settings.
     ///
     /// # Errors
-    /// As for [`Server::start`].
+    /// Fails if [`Server::start`] fails.
     pub fn oracle() -> Result<Server> {
         Server::start(Role::Oracle, &Options::new())
     }
 
-    /// Starts a server on a free port, in a folder of its own, and waits until it is ready.
+    /// Starts a server on a free port with its own directory, and waits until it is ready.
     ///
     /// # Errors
-    /// A missing binary, or a server that ends or is not ready in time; the message carries its log.
+    /// Fails if the binary is missing, or the server exits or is not ready in time. The error includes its log.
     pub fn start(role: Role, options: &Options) -> Result<Server> {
         let binary = Binary::find(role)?;
         let mut attempt = 1;
@@ -183,7 +182,7 @@ impl Server {
             let started = Server::spawn(&binary, options);
             match started.and_then(|mut s| s.wait_until_ready().map(|()| s)) {
                 Ok(server) => return Ok(server),
-                // Another process may take the port between our asking for a free one and the server's bind.
+                // Another process may take the chosen port before the server binds it.
                 Err(error)
                     if attempt < START_ATTEMPTS && format!("{error:#}").contains("Failed listening") =>
                 {
@@ -194,10 +193,10 @@ impl Server {
         }
     }
 
-    /// Starts a server and does not wait until it is ready.
+    /// Starts a server without waiting until it is ready.
     ///
     /// # Errors
-    /// A missing binary.
+    /// Fails if the binary is missing.
     pub fn launch(role: Role, options: &Options) -> Result<Server> {
         Server::spawn(&Binary::find(role)?, options)
     }
@@ -234,7 +233,8 @@ impl Server {
             command.args(["--set-max-listpack-entries", "0"]);
         }
         command.args(&options.arguments);
-        // SORT ... ALPHA of redis-server follows the locale; bytes compare the same everywhere.
+        // In redis-server, SORT ... ALPHA depends on the locale. The C locale compares bytes, which is the same
+        // everywhere.
         command
             .env("LC_ALL", "C")
             .stdin(Stdio::null())
@@ -256,10 +256,10 @@ impl Server {
         })
     }
 
-    /// Waits until a server that was only launched is ready.
+    /// Waits until a server started with `launch` is ready.
     ///
     /// # Errors
-    /// It ends, or is not ready in time; the message carries its log.
+    /// Fails if the server exits or is not ready in time. The error includes its log.
     pub fn wait_until_ready(&mut self) -> Result<()> {
         let deadline = Instant::now() + START_TIMEOUT;
         loop {
@@ -284,86 +284,86 @@ impl Server {
         }
     }
 
-    /// Where it listens.
+    /// Returns the listening address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Its process id.
+    /// Returns the process ID.
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// What it is.
+    /// Returns the binary that the server runs.
     pub fn binary(&self) -> &Binary {
         &self.binary
     }
 
-    /// Its data folder: its own, removed with the server, unless [`Options::dir`] names another.
+    /// Returns the data directory. It is removed with the server unless it was set with [`Options::dir`].
     pub fn dir(&self) -> &Path {
         self.dir.path()
     }
 
-    /// A new connection.
+    /// Opens a new connection.
     ///
     /// # Errors
-    /// A server that no longer accepts; the message carries its log.
+    /// Fails if the server no longer accepts connections. The error includes its log.
     pub fn connect(&self) -> Result<Client> {
         Client::connect(self.address).with_context(|| format!("the server's log ends with:\n{}", self.log()))
     }
 
-    /// The last lines of its log.
+    /// Returns the last lines of the server's log.
     pub fn log(&self) -> String {
         self.log.text()
     }
 
-    /// Whether the process still runs.
+    /// Returns `true` if the process is still running.
     ///
     /// # Errors
-    /// When the process cannot be asked for.
+    /// Fails if the process status cannot be read.
     pub fn is_running(&mut self) -> Result<bool> {
         Ok(self.child.try_wait()?.is_none())
     }
 
-    /// The resident set, in bytes.
+    /// Returns the resident set size in bytes.
     ///
     /// # Errors
-    /// When the process is gone or `/proc` is not readable.
+    /// Fails if the process has exited or `/proc` is not readable.
     pub fn resident_bytes(&self) -> Result<u64> {
         resident_bytes(self.pid())
     }
 
-    /// Sends the process a signal.
+    /// Sends a signal to the process.
     ///
     /// # Errors
-    /// When it is gone.
+    /// Fails if the process has exited.
     pub fn signal(&self, signal: Signal) -> Result<()> {
         self::signal(self.pid(), signal)
     }
 
-    /// Asks the process to end with SIGTERM and waits for it.
+    /// Sends SIGTERM and waits for the process to exit.
     ///
     /// # Errors
-    /// When it does not end in time.
+    /// Fails if the process does not exit in time.
     pub fn terminate(self) -> Result<()> {
         self.signal(Signal::SIGTERM)?;
         self.wait_for_end()
     }
 
-    /// Ends the process with SIGKILL, as a crash does.
+    /// Kills the process with SIGKILL to simulate a crash.
     ///
     /// # Errors
-    /// When it cannot be killed.
+    /// Fails if the process cannot be killed.
     pub fn kill(mut self) -> Result<()> {
         self.child.kill()?;
         self.child.wait()?;
         Ok(())
     }
 
-    /// Waits for a process that was told to end.
+    /// Waits for the process to exit after a shutdown request.
     ///
     /// # Errors
-    /// When it does not end in time.
+    /// Fails if the process does not exit in time.
     pub fn wait_for_end(mut self) -> Result<()> {
         let child = &mut self.child;
         wait_within(STOP_TIMEOUT, "the process ends", || Ok(child.try_wait()?))
@@ -380,10 +380,10 @@ impl Drop for Server {
     }
 }
 
-/// Sends a process a signal. After SIGSTOP it stands when this returns.
+/// Sends a signal to a process. For SIGSTOP, also waits until the process has stopped.
 ///
 /// # Errors
-/// When it is gone.
+/// Fails if the process has exited.
 pub fn signal(pid: u32, signal: Signal) -> Result<()> {
     kill(Pid::from_raw(i32::try_from(pid)?), signal)?;
     if signal == Signal::SIGSTOP {
@@ -392,15 +392,15 @@ pub fn signal(pid: u32, signal: Signal) -> Result<()> {
     Ok(())
 }
 
-/// Whether all threads of a process are stopped. A signal takes effect on each when it next enters the kernel, which on a busy
-/// machine is later than the sender goes on.
+/// Returns `true` if all threads of a process are stopped. A signal affects each thread when it next enters the kernel.
+/// On a busy machine, that can be after the sender's call returns.
 fn stands(pid: u32) -> Result<bool> {
     for thread in std::fs::read_dir(format!("/proc/{pid}/task"))? {
-        // A thread that has ended meanwhile does nothing more.
+        // Ignore threads that have exited in the meantime.
         let Ok(stat) = std::fs::read_to_string(thread?.path().join("stat")) else {
             continue;
         };
-        // Behind the name, which may hold anything.
+        // The state follows the thread name, which may contain any character.
         let state = stat.rsplit(") ").next().and_then(|rest| rest.chars().next());
         if state != Some('T') {
             return Ok(false);
@@ -409,10 +409,10 @@ fn stands(pid: u32) -> Result<bool> {
     Ok(true)
 }
 
-/// The resident set of a process, in bytes, from `/proc/PID/status`.
+/// Returns the resident set size of a process in bytes, from `/proc/PID/status`.
 ///
 /// # Errors
-/// When the process is gone or `/proc` is not readable.
+/// Fails if the process has exited or `/proc` is not readable.
 pub fn resident_bytes(pid: u32) -> Result<u64> {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
     let line = status

@@ -1,5 +1,5 @@
-//! Clusters of a few nodes between which slots migrate: nodes that come back at their address, a client that follows
-//! redirects, writers that know what each key must be, and a relay that cuts a node off.
+//! Small clusters for slot migration tests. Provides nodes that restart at the same address, a client that follows
+//! redirects, writers that verify each key, and a relay that can disconnect a node.
 
 pub mod relay;
 pub mod torture;
@@ -22,47 +22,47 @@ use crate::wait::{Pauses, wait_until, wait_within};
 
 /// Number of hash slots.
 pub const SLOTS: u16 = 16384;
-/// How long a client goes on asking before it gives up.
-const PATIENCE: Duration = Duration::from_secs(90);
+/// How long a client retries before it gives up.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// A node and what it takes to start it again.
+/// A node and the settings needed to restart it.
 pub struct Node {
     /// The process; None while it is down.
     pub server: Option<Server>,
     options: Options,
-    /// Where clients reach it.
+    /// The address for clients.
     pub address: SocketAddr,
     bus: u16,
-    /// Its name.
+    /// The node ID.
     pub id: String,
 }
 
 impl Node {
-    /// The process.
+    /// Returns the server process.
     ///
     /// # Errors
-    /// It is down.
+    /// Fails if the node is down.
     pub fn server(&self) -> Result<&Server> {
         self.server.as_ref().context("the node is down")
     }
 
-    /// A connection to it.
+    /// Opens a connection to the node.
     ///
     /// # Errors
-    /// It is down.
+    /// Fails if the node is down.
     pub fn connect(&self) -> Result<Client> {
         self.server()?.connect()
     }
 
-    /// kill -9.
+    /// Kills the node with SIGKILL.
     pub fn kill(&mut self) {
         self.server = None;
     }
 
-    /// Starts it again, with its files, at its address.
+    /// Restarts the node with the same files and address.
     ///
     /// # Errors
-    /// It does not start.
+    /// Fails if the node does not start.
     pub fn restart(&mut self) -> Result<()> {
         self.server = Some(Server::start(Role::Subject, &self.options)?);
         Ok(())
@@ -77,10 +77,10 @@ pub struct Nodes {
 }
 
 impl Nodes {
-    /// `primaries` nodes that know each other, of which the first has all slots; `directives` for each.
+    /// Starts a cluster of `primaries` nodes, each with `directives`. The first node owns all slots.
     ///
     /// # Errors
-    /// They do not come together; the message carries a log.
+    /// Fails if the cluster does not form. The error includes a log.
     pub fn start(primaries: usize, directives: &[(&str, &str)]) -> Result<Self> {
         let dirs = tempfile::tempdir()?;
         let mut nodes = Vec::new();
@@ -98,10 +98,10 @@ impl Nodes {
         Ok(cluster)
     }
 
-    /// One more node, not yet a member; `own`: directives of its own.
+    /// Starts a new node and joins it to the cluster. `own` holds directives for this node only.
     ///
     /// # Errors
-    /// It does not start.
+    /// Fails if the node does not start.
     pub fn add(&mut self, directives: &[(&str, &str)], own: &[(String, String)]) -> Result<usize> {
         let dir = self.dirs.path().join(self.nodes.len().to_string());
         self.nodes.push(node(dir, directives, own)?);
@@ -109,10 +109,10 @@ impl Nodes {
         Ok(self.nodes.len() - 1)
     }
 
-    /// The same behind a relay, which others take for the node.
+    /// Adds a node that the other nodes reach through `relay`.
     ///
     /// # Errors
-    /// It does not start.
+    /// Fails if the node does not start.
     pub fn add_behind(&mut self, relay: &relay::Relay, own: &[(String, String)]) -> Result<usize> {
         let dir = self.dirs.path().join(self.nodes.len().to_string());
         let node = node(dir, &[], own)?;
@@ -146,10 +146,10 @@ impl Nodes {
         })
     }
 
-    /// Waits until it is so on every node that runs.
+    /// Waits until `is_so` returns `true` for every running node.
     ///
     /// # Errors
-    /// It never is.
+    /// Fails if the wait times out.
     pub fn wait_for_all(&self, what: &str, mut is_so: impl FnMut(&mut Client) -> Result<bool>) -> Result<()> {
         for node in self.nodes.iter().filter(|node| node.server.is_some()) {
             let mut client = node.connect()?;
@@ -159,20 +159,20 @@ impl Nodes {
         Ok(())
     }
 
-    /// Waits until all nodes serve.
+    /// Waits until all nodes report `cluster_state:ok`.
     ///
     /// # Errors
-    /// They never do.
+    /// Fails if the wait times out.
     pub fn wait_until_ok(&self) -> Result<()> {
         self.wait_for_all("the cluster is well", |client| {
             Ok(client.text(&["CLUSTER", "INFO"])?.contains("cluster_state:ok"))
         })
     }
 
-    /// Makes one node the replica of another, and waits until it may be promoted.
+    /// Makes one node a replica of another and waits until it can be promoted.
     ///
     /// # Errors
-    /// It does not follow.
+    /// Fails if replication does not start.
     pub fn replicate(&self, replica: usize, primary: usize) -> Result<()> {
         let mut client = self.nodes[replica].connect()?;
         let reply = client.call(&["CLUSTER", "REPLICATE", &self.nodes[primary].id])?;
@@ -180,10 +180,10 @@ impl Nodes {
         crate::replication::wait_for_link(self.nodes[replica].server()?)
     }
 
-    /// Begins a migration of slots `first..=last`, and returns its name.
+    /// Starts migrating slots `first..=last` and returns the migration's name.
     ///
     /// # Errors
-    /// It is refused.
+    /// Fails if the request is rejected.
     pub fn migrate(&self, from: usize, to: usize, first: u16, last: u16) -> Result<String> {
         let mut client = self.nodes[from].connect()?;
         let (first, last) = (first.to_string(), last.to_string());
@@ -200,9 +200,9 @@ impl Nodes {
         wait_until("slots begin to travel", || {
             let reply = client.call(&words)?;
             let says = |end: &[u8]| matches!(&reply, Reply::Error(text) if text.ends_with(end));
-            // A node may hear later than another that the slots have become its own.
+            // The source may not have learned yet that it owns the slots.
             let too_early = says(b"is not owned by the source of the migration");
-            // A majority that is slow to answer may have agreed all the same.
+            // The request may have been committed even though the majority was slow to reply.
             let open = says(b"the cluster's majority did not answer");
             let begun = asked_before && says(b"being migrated already");
             asked_before |= open;
@@ -219,23 +219,23 @@ impl Nodes {
         Ok(newest["name"].clone())
     }
 
-    /// What a node tells of a migration; None: nothing.
+    /// Returns a node's status for a migration, or `None` if the node does not list it.
     ///
     /// # Errors
-    /// It does not answer.
+    /// Fails if the node does not reply.
     pub fn migration(&self, node: usize, name: &str) -> Result<Option<BTreeMap<String, String>>> {
         migration(&mut self.nodes[node].connect()?, name)
     }
 
-    /// Waits until a migration is over, and returns how it ended.
+    /// Waits until a migration ends and returns its final state.
     ///
     /// # Errors
-    /// It never is.
+    /// Fails if the wait times out.
     pub fn wait_for_end(&self, node: usize, name: &str) -> Result<String> {
         let server = self.nodes[node].server()?;
         let mut client = server.connect()?;
         let mut last = String::new();
-        wait_within(PATIENCE * 2, "the migration ends", || {
+        wait_within(RETRY_TIMEOUT * 2, "the migration ends", || {
             let row = migration(&mut client, name)?.context("it is forgotten")?;
             last = format!("{row:?}");
             Ok(has_ended(&row).then(|| row["state"].clone()))
@@ -243,10 +243,10 @@ impl Nodes {
         .with_context(|| format!("{last}\n{}", server.log()))
     }
 
-    /// Waits until a node has no key of slots that are not its own.
+    /// Waits until a node that gave up its slots has deleted all their keys.
     ///
     /// # Errors
-    /// It keeps some.
+    /// Fails if keys remain after the timeout.
     pub fn wait_until_empty(&self, node: usize) -> Result<()> {
         let mut client = self.nodes[node].connect()?;
         wait_until("the keys are gone", || {
@@ -255,7 +255,7 @@ impl Nodes {
         .with_context(|| self.nodes[node].server().map_or(String::new(), Server::log))
     }
 
-    /// A client of the cluster.
+    /// Creates a cluster client.
     pub fn client(&self) -> ClusterClient {
         ClusterClient::new(self.nodes.iter().map(|node| node.address).collect())
     }
@@ -291,29 +291,29 @@ fn node(dir: PathBuf, directives: &[(&str, &str)], own: &[(String, String)]) -> 
     })
 }
 
-/// The rows of CLUSTER GETSLOTMIGRATIONS.
+/// Returns the rows of CLUSTER GETSLOTMIGRATIONS.
 ///
 /// # Errors
-/// The node does not answer as it should.
+/// Fails if the reply is missing or malformed.
 pub fn rows(client: &mut Client) -> Result<Vec<BTreeMap<String, String>>> {
     let reply = client.command("CLUSTER GETSLOTMIGRATIONS")?;
     fields(&reply)
 }
 
-/// What a node tells of a migration; None: nothing.
+/// Returns a node's status for a migration, or `None` if the node does not list it.
 fn migration(client: &mut Client, name: &str) -> Result<Option<BTreeMap<String, String>>> {
     Ok(rows(client)?.into_iter().find(|row| row["name"] == name))
 }
 
-/// Whether a row tells that its migration is over.
+/// Returns `true` if the row's migration has ended.
 fn has_ended(row: &BTreeMap<String, String>) -> bool {
     matches!(row["state"].as_str(), "success" | "failed" | "cancelled")
 }
 
-/// Rows of names and values.
+/// Parses a reply as rows of name-value pairs.
 ///
 /// # Errors
-/// They are not.
+/// Fails if the reply has another format.
 pub fn fields(reply: &Reply) -> Result<Vec<BTreeMap<String, String>>> {
     let rows = reply.elements().with_context(|| format!("{reply:?}"))?;
     rows.iter()
@@ -334,7 +334,7 @@ pub fn fields(reply: &Reply) -> Result<Vec<BTreeMap<String, String>>> {
         .collect()
 }
 
-/// The slot of a key (the Redis Cluster specification).
+/// Returns a key's slot, as defined by the Redis Cluster specification.
 pub fn key_slot(key: &[u8]) -> u16 {
     let tag = key.iter().position(|b| *b == b'{').and_then(|open| {
         let rest = &key[open + 1..];
@@ -353,32 +353,32 @@ pub fn key_slot(key: &[u8]) -> u16 {
     crc % SLOTS
 }
 
-/// What came of a command.
+/// The outcome of a command.
 #[derive(Debug)]
 pub enum Answer {
-    /// A reply that is no redirect.
+    /// A reply other than a redirect.
     Reply(Reply),
-    /// The connection broke, or the node lost its lease meanwhile: it may have run, or not.
+    /// The command may or may not have run, because the connection broke or the node lost its lease.
     Unknown,
 }
 
-/// A client that follows redirects, and asks again while nobody serves.
+/// A client that follows redirects and retries while a slot is not served.
 pub struct ClusterClient {
     seeds: Vec<SocketAddr>,
     owners: BTreeMap<u16, SocketAddr>,
     links: BTreeMap<SocketAddr, Client>,
-    /// MOVED that it got.
+    /// Number of MOVED redirects received.
     pub moved: u64,
-    /// ASK that it got.
+    /// Number of ASK redirects received.
     pub asked: u64,
-    /// Times that nobody served.
+    /// Number of times that no node served the slot.
     pub down: u64,
-    /// The longest time that an answer took, redirects included.
+    /// Maximum reply latency, including redirects.
     pub longest: Duration,
 }
 
 impl ClusterClient {
-    /// A client that knows these nodes.
+    /// Creates a client with the given seed nodes.
     pub fn new(seeds: Vec<SocketAddr>) -> Self {
         Self {
             seeds,
@@ -398,22 +398,23 @@ impl ClusterClient {
         })
     }
 
-    /// Runs commands for one slot in one write. Of several, none or all are redirected: they are a transaction.
+    /// Runs commands for one slot in one pipeline. Multiple commands must form a transaction, so they are redirected
+    /// together.
     ///
     /// # Errors
-    /// Nobody serves for very long.
+    /// Fails if no node serves the slot before the timeout.
     pub fn call<A: AsRef<[u8]>>(&mut self, slot: u16, commands: &[Vec<A>]) -> Result<Answer> {
         let (began, mut turn, mut pauses) = (Instant::now(), 0, Pauses::default());
         loop {
             ensure!(
-                began.elapsed() < PATIENCE,
-                "nobody has served slot {slot} for {PATIENCE:?}"
+                began.elapsed() < RETRY_TIMEOUT,
+                "nobody has served slot {slot} for {RETRY_TIMEOUT:?}"
             );
             let seed = self.seeds[turn % self.seeds.len()];
             let address = self.owners.get(&slot).copied().unwrap_or(seed);
             turn += 1;
             let Ok(link) = self.link(address) else {
-                // It never got anything: somebody else is asked.
+                // Nothing was sent, so try another node.
                 self.owners.remove(&slot);
                 pauses.rest();
                 continue;
@@ -423,7 +424,7 @@ impl ClusterClient {
                 self.owners.remove(&slot);
                 return Ok(Answer::Unknown);
             };
-            // The first error says where all of it goes: a transaction with a redirect in it does nothing.
+            // The first error redirects all commands, because a transaction that contains a redirect has no effect.
             let error = replies.iter().find_map(|reply| match reply {
                 Reply::Error(error) => Some(String::from_utf8_lossy(error).into_owned()),
                 _ => None,
@@ -447,7 +448,7 @@ impl ClusterClient {
                 self.owners.remove(&slot);
                 pauses.rest();
             } else if error.starts_with("ERR The lease of this node ended") {
-                // It stood still while the command ran, as on a machine that is busy.
+                // The node stalled while the command ran, which can happen on a busy machine.
                 self.owners.remove(&slot);
                 return Ok(Answer::Unknown);
             } else {
@@ -456,10 +457,10 @@ impl ClusterClient {
         }
     }
 
-    /// One command about one key; asked again if the connection breaks, so it must do no harm to run twice.
+    /// Runs one single-key command. It is retried if the connection breaks, so it must be safe to run twice.
     ///
     /// # Errors
-    /// As [`Self::call`].
+    /// Fails if [`Self::call`] fails.
     pub fn one<A: AsRef<[u8]> + Clone>(&mut self, words: &[A]) -> Result<Reply> {
         let slot = key_slot(words.get(1).context("a key")?.as_ref());
         loop {

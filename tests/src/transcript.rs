@@ -1,4 +1,4 @@
-//! Transcripts: command lines and the replies they get, in a form that people read and write.
+//! Transcripts: commands and their expected replies, in a format that is easy to read and write.
 //!
 //! ```text
 //! # A remark.
@@ -18,14 +18,15 @@
 //!   "x"
 //! ```
 //!
-//! `N>` sends on connection N (1 when left out), `N<` reads what arrives there unasked or late. Replies are in the form
-//! of [`Reply::lines`]: one unindented line per reply, nested elements indented. In their place may stand
+//! `N>` sends on connection N (default 1), and `N<` reads an unsolicited or delayed reply from it. Replies use the
+//! format of [`Reply::lines`]: one unindented line per reply, with nested elements indented. These special forms are
+//! also allowed:
 //!
 //! | form | meaning |
 //! |---|---|
-//! | `(any)` | any one reply or element |
-//! | `(integer A..B)` | an integer, A and B included |
-//! | `(error CODE)` | an error of that code, whatever its text |
+//! | `(any)` | any single reply or element |
+//! | `(integer A..B)` | an integer from A to B inclusive |
+//! | `(error CODE)` | an error with that code and any text |
 //! | `(text PART)` | a string that contains PART |
 //! | `(any order)` | on the line before an array: its elements may come in any order |
 //! | `(waits)` | the client blocks; its reply is read by a later `N<` |
@@ -33,10 +34,10 @@
 //! | `(closed)` | the server closes the connection |
 //! | `(until)` | on the line before a reply: the command is repeated until it gets that reply |
 //!
-//! Where the subject differs from the oracle on purpose, `[redis]` and `[holdfast] the reason` stand on lines before
-//! the reply of each.
+//! If the subject intentionally differs from the oracle, the lines `[redis]` and `[holdfast] the reason` introduce the
+//! respective replies.
 //!
-//! Knows neither sockets nor the server: it runs against an [`Endpoint`].
+//! Transcripts run against an [`Endpoint`], so they depend on neither sockets nor the server.
 
 mod file;
 mod matching;
@@ -54,21 +55,21 @@ use crate::wait::{look_for, wait_until};
 pub use file::Transcript;
 use file::{Action, Item, Step};
 
-/// How long a late reply is waited for while recording, where the file does not yet say that there is one.
+/// How long recording waits for a delayed reply that the file does not list yet.
 const RECORD_WAIT: Duration = Duration::from_millis(300);
-/// How long a command is repeated until it gets the reply that is due.
-const UNTIL_PATIENCE: Duration = crate::wait::PATIENCE;
+/// How long an `(until)` command is retried.
+const UNTIL_TIMEOUT: Duration = crate::wait::WAIT_TIMEOUT;
 /// The connection that asks the server about its state.
 const CONTROL: u32 = 0;
 
-/// What came from a connection.
+/// The result of reading from a connection.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Received {
     /// A reply.
     Reply(Reply),
-    /// Nothing, for as long as was waited.
+    /// Nothing arrived before the timeout.
     Nothing,
-    /// The end of the connection.
+    /// The connection was closed.
     Closed,
 }
 
@@ -77,13 +78,13 @@ pub trait Endpoint {
     /// Sends a command on a connection.
     ///
     /// # Errors
-    /// A connection that cannot be opened or written.
+    /// Fails if the connection cannot be opened or written to.
     fn send(&mut self, connection: u32, args: &[Vec<u8>]) -> Result<()>;
 
     /// Waits for the next reply on a connection.
     ///
     /// # Errors
-    /// Bytes that are no reply.
+    /// Fails if the reply is malformed.
     fn receive(&mut self, connection: u32, wait: Duration) -> Result<Received>;
 }
 
@@ -94,7 +95,7 @@ pub struct Sockets<'a> {
 }
 
 impl<'a> Sockets<'a> {
-    /// Connections to `server`, none of them open yet.
+    /// Creates an endpoint for `server`. Connections are opened on first use.
     pub fn new(server: &'a Server) -> Sockets<'a> {
         Sockets {
             server,
@@ -136,19 +137,19 @@ fn is_close(error: &anyhow::Error) -> bool {
     text.contains("closed the connection") || text.contains("reset by peer")
 }
 
-/// Whose replies a run expects.
+/// The set of replies that a run expects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Expect {
-    /// Those of Redis, the alternatives marked `[redis]` among them.
+    /// Redis's replies, including the alternatives marked `[redis]`.
     Redis,
-    /// Those marked `[holdfast]` where there are any, else Redis's.
+    /// The replies marked `[holdfast]` where present, and Redis's otherwise.
     Holdfast,
 }
 
-/// Runs a transcript and returns what did not match, one message each.
+/// Runs a transcript and returns one message per mismatch.
 ///
 /// # Errors
-/// A connection that breaks where the transcript does not say so.
+/// Fails if a connection breaks unexpectedly.
 pub fn run(transcript: &Transcript, endpoint: &mut dyn Endpoint, expect: Expect) -> Result<Vec<String>> {
     let mut failures = Vec::new();
     for item in &transcript.items {
@@ -168,11 +169,11 @@ pub fn run(transcript: &Transcript, endpoint: &mut dyn Endpoint, expect: Expect)
     Ok(failures)
 }
 
-/// Runs a transcript against the oracle and writes the replies that it got into it. Forms with room, such as `(any)`,
-/// stay where they still match.
+/// Runs a transcript against the oracle and records the replies in it. Wildcards such as `(any)` are kept if they still
+/// match.
 ///
 /// # Errors
-/// A connection that breaks where the transcript does not say so.
+/// Fails if a connection breaks unexpectedly.
 pub fn record(transcript: &mut Transcript, endpoint: &mut dyn Endpoint) -> Result<()> {
     let name = transcript.name.clone();
     for item in &mut transcript.items {
@@ -192,14 +193,14 @@ pub fn record(transcript: &mut Transcript, endpoint: &mut dyn Endpoint) -> Resul
 /// Reads, records and writes back the transcript at `path`.
 ///
 /// # Errors
-/// An unreadable file, or as for [`record`].
+/// Fails if the file is unreadable or [`record`] fails.
 pub fn record_file(path: &Path, endpoint: &mut dyn Endpoint) -> Result<()> {
     let mut transcript = Transcript::read(path)?;
     record(&mut transcript, endpoint)?;
     std::fs::write(path, transcript.to_text()).with_context(|| format!("writing {}", path.display()))
 }
 
-/// Performs one step; the lines are those a transcript would hold.
+/// Performs one step and returns its replies as transcript lines.
 fn perform(step: &Step, expected: &[String], endpoint: &mut dyn Endpoint) -> Result<Vec<String>> {
     let Action::Send(args) = &step.action else {
         return read_replies(step.connection, replies_wanted(step, expected), endpoint);
@@ -211,7 +212,7 @@ fn perform(step: &Step, expected: &[String], endpoint: &mut dyn Endpoint) -> Res
         return Ok(vec![file::WAITS.to_owned()]);
     }
     let repeat = expected.first().is_some_and(|line| line == file::UNTIL);
-    let patience = if repeat { UNTIL_PATIENCE } else { Duration::ZERO };
+    let patience = if repeat { UNTIL_TIMEOUT } else { Duration::ZERO };
     let mut actual = Vec::new();
     look_for(patience, || {
         endpoint.send(step.connection, args)?;

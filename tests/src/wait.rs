@@ -1,60 +1,60 @@
-//! Waiting for what servers and threads do: a look at once, then after 1 ms, 2 ms, 4 ms and so on, at most 20 ms between two
-//! looks. Whoever waits leaves the cores to those that are waited for. Knows nothing of servers.
+//! Polling helpers for waiting on servers and threads. They check immediately, then after 1 ms, 2 ms, 4 ms and so on,
+//! up to 20 ms between checks. Sleeping leaves the CPU to the work being waited for. This module knows nothing about
+//! servers.
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
-/// How long anything that is waited for may take on a machine that is busy with other things, or does not run at all for
-/// some tens of seconds, as a virtual one may.
-pub const PATIENCE: Duration = Duration::from_secs(180);
+/// Default timeout for waits. It allows for a busy machine, or a virtual machine that stalls for tens of seconds.
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(180);
 
-/// Looks again and again until it is so.
+/// Polls until `is_so` returns `true`.
 ///
 /// # Errors
-/// It never was; the message says what. Or what `is_so` failed with.
+/// Fails if `is_so` fails or the wait times out. The error includes `what`.
 pub fn wait_until(what: &str, mut is_so: impl FnMut() -> Result<bool>) -> Result<()> {
     wait_for(what, || Ok(is_so()?.then_some(())))
 }
 
-/// Looks again and again until something is found.
+/// Polls until `look` returns a value.
 ///
 /// # Errors
-/// As for [`wait_until`].
+/// Fails if `look` fails or the wait times out.
 pub fn wait_for<T>(what: &str, look: impl FnMut() -> Result<Option<T>>) -> Result<T> {
-    wait_within(PATIENCE, what, look)
+    wait_within(WAIT_TIMEOUT, what, look)
 }
 
-/// [`wait_for`] with a patience of its own.
+/// Polls like [`wait_for`], with a custom timeout.
 ///
 /// # Errors
-/// As for [`wait_until`].
+/// Fails if `look` fails or the wait times out.
 pub fn wait_within<T>(patience: Duration, what: &str, look: impl FnMut() -> Result<Option<T>>) -> Result<T> {
     look_for(patience, look)
         .with_context(|| what.to_owned())?
         .with_context(|| format!("waited in vain for {patience:?}: {what}"))
 }
 
-/// How long it takes until it is so. Looks without a pause, which may be longer than what is measured: each look has to be a
-/// question to a server, so that waiting for the answer is the pause.
+/// Measures the time until `is_so` returns `true`. Polls without sleeping, because a sleep could exceed the measured
+/// time. Each check must query a server, so that waiting for the reply yields the CPU.
 ///
 /// # Errors
-/// As for [`wait_until`].
+/// Fails if `is_so` fails or the wait times out.
 pub fn time_until(what: &str, mut is_so: impl FnMut() -> Result<bool>) -> Result<Duration> {
     let began = Instant::now();
     while !is_so().with_context(|| what.to_owned())? {
         ensure!(
-            began.elapsed() < PATIENCE,
-            "waited in vain for {PATIENCE:?}: {what}"
+            began.elapsed() < WAIT_TIMEOUT,
+            "waited in vain for {WAIT_TIMEOUT:?}: {what}"
         );
     }
     Ok(began.elapsed())
 }
 
-/// Looks again and again until something is found; None if nothing was within `patience`.
+/// Polls until `look` returns a value. Returns `None` once `patience` has elapsed.
 ///
 /// # Errors
-/// What `look` failed with.
+/// Fails if `look` fails.
 pub fn look_for<T>(patience: Duration, mut look: impl FnMut() -> Result<Option<T>>) -> Result<Option<T>> {
     let deadline = Instant::now() + patience;
     let mut pauses = Pauses::default();
@@ -67,16 +67,16 @@ pub fn look_for<T>(patience: Duration, mut look: impl FnMut() -> Result<Option<T
     }
 }
 
-/// The pauses between the looks of a loop that cannot be told as [`look_for`].
+/// Exponential backoff for polling loops that cannot use [`look_for`].
 #[derive(Debug, Default)]
 pub struct Pauses {
     taken: u32,
 }
 
 impl Pauses {
-    const LONGEST: Duration = Duration::from_millis(20);
+    const MAX_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-    /// Takes the next pause.
+    /// Sleeps for the next backoff interval.
     pub fn rest(&mut self) {
         std::thread::sleep(self.next());
     }
@@ -84,7 +84,7 @@ impl Pauses {
     fn next(&mut self) -> Duration {
         let pause = Duration::from_millis(1 << self.taken.min(8));
         self.taken += 1;
-        pause.min(Self::LONGEST)
+        pause.min(Self::MAX_POLL_INTERVAL)
     }
 }
 
@@ -109,7 +109,7 @@ mod tests {
             Ok(None::<()>)
         });
         assert!(format!("{:#}", error.unwrap_err()).contains("the moon falls"));
-        // After 0, 1, 3, 7, 15, 31 and 51 ms at the earliest.
+        // Polls happen after 0, 1, 3, 7, 15, 31 and 51 ms at the earliest.
         assert!(looks <= 7, "{looks}");
     }
 }

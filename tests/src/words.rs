@@ -1,7 +1,7 @@
-//! Words of a command line, quoted the way `redis-cli` quotes them.
+//! Splits and quotes command lines the way `redis-cli` does.
 //!
-//! Splits a line into binary arguments and writes bytes back in a readable form that splits to the same bytes.
-//! Knows nothing of commands or replies.
+//! A line is split into binary arguments. Quoting produces readable text that splits back into the same bytes. This
+//! module knows nothing about commands or replies.
 
 /// Writes `bytes` in double quotes; everything outside printable ASCII becomes an escape, so the text is lossless.
 pub fn quote(bytes: &[u8]) -> String {
@@ -24,7 +24,7 @@ pub fn quote(bytes: &[u8]) -> String {
     out
 }
 
-/// Writes an argument bare where it can stand bare on a command line, quoted otherwise.
+/// Formats an argument for a command line, quoting it only if necessary.
 pub fn quote_if_needed(bytes: &[u8]) -> String {
     let bare = !bytes.is_empty()
         && bytes
@@ -37,7 +37,7 @@ pub fn quote_if_needed(bytes: &[u8]) -> String {
     }
 }
 
-/// A command as one line.
+/// Formats a command as one line.
 pub fn join(args: &[Vec<u8>]) -> String {
     args.iter()
         .map(|arg| quote_if_needed(arg))
@@ -45,7 +45,7 @@ pub fn join(args: &[Vec<u8>]) -> String {
         .join(" ")
 }
 
-/// Like [`join`], with long arguments and long lists cut short, for messages.
+/// Formats a command like [`join`], but truncates long arguments and long argument lists for use in messages.
 pub fn join_short(args: &[Vec<u8>]) -> String {
     const ARGS: usize = 24;
     const BYTES: usize = 48;
@@ -63,11 +63,11 @@ pub fn join_short(args: &[Vec<u8>]) -> String {
     words.join(" ")
 }
 
-/// Splits a line into arguments. Words stand bare, in double quotes with escapes (`\n \r \t \a \b \\ \" \xHH`), or in
-/// single quotes.
+/// Splits a line into arguments. An argument is unquoted, double-quoted with escapes (`\n \r \t \a \b \\ \" \xHH`), or
+/// single-quoted.
 ///
 /// # Errors
-/// A quote that is not closed, or one that is followed by something other than a space.
+/// Fails if a quote is not closed, or a closing quote is followed by anything other than a space.
 pub fn split(line: &str) -> anyhow::Result<Vec<Vec<u8>>> {
     let bytes = line.as_bytes();
     let mut at = 0;

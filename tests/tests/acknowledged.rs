@@ -1,5 +1,5 @@
-//! An answered write survives the loss of any one node of a cluster (`replication-acks in-sync`), and WAIT counts only what a
-//! failover keeps (`docs/cluster.md`).
+//! An acknowledged write survives the loss of any one cluster node (`replication-acks in-sync`), and WAIT counts only
+//! copies that survive a failover (`docs/cluster.md`).
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
@@ -13,13 +13,14 @@ use holdfast_tests::reply::Reply;
 use holdfast_tests::server::Role;
 use holdfast_tests::wait::wait_until;
 
-/// One cluster at a time: its processes and their clients are enough for a small machine.
+/// Runs one cluster at a time, because its processes and clients can saturate a small machine.
 fn alone() -> MutexGuard<'static, ()> {
     static ONE: Mutex<()> = Mutex::new(());
     ONE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Six nodes on hosts of their own. On a busy machine a node may not run for a while: it is not to be taken for dead at once.
+/// Configures six nodes on separate hosts. Timeouts are long so that a node that stalls on a busy machine is not
+/// declared dead.
 fn setup() -> Setup {
     Setup::new(Role::Subject)
         .on_hosts()
@@ -27,7 +28,7 @@ fn setup() -> Setup {
         .directive("replica-lag-max", "1500")
 }
 
-/// A primary that does not lead the control plane, nor do its replicas; and a key that it owns.
+/// Returns a primary outside the control plane leader's node group, its replicas, and a key that it owns.
 fn follower(cluster: &Cluster) -> Result<(usize, Vec<usize>, String)> {
     let leader = cluster.leader().context("a leader")?;
     let leads = cluster.primary_of(leader)?.unwrap_or(leader);
@@ -64,7 +65,7 @@ fn a_primary_that_is_cut_off_answers_nothing_that_is_lost() -> Result<()> {
             "{told} were answered, {there} are there\n{}",
             cluster.logs()
         );
-        // The next round has the same primary.
+        // Fail back, so that the next round has the same primary.
         cluster.connect(primary)?.call(&["CLUSTER", "FAILOVER"])?;
         wait_until("it is the primary again", || {
             Ok(cluster.primaries().contains(&primary))
@@ -152,7 +153,7 @@ fn a_primary_without_a_replica_in_sync_refuses_writes_if_it_is_to() -> Result<()
     cluster.kill(replicas[0]);
     let mut beside = cluster.connect(primary)?;
     wait_until("writes are refused", || {
-        // One that was under way when the replica died gets no answer: its connection ends.
+        // A write that was in flight when the replica died gets no reply. Its connection is closed.
         let Ok(reply) = beside.call(&["SET", &format!("{{{key}}}x"), "2"]) else {
             beside = cluster.connect(primary)?;
             return Ok(false);

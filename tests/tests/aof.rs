@@ -1,5 +1,5 @@
-//! The append-only file: what one server writes, the other loads; what a crash leaves; when replies may leave; turning it
-//! on and off; rewrites; a disk that is full.
+//! Append-only file tests: compatibility with Redis in both directions, crash recovery, reply timing, enabling and
+//! disabling, rewrites, and a full disk.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -31,7 +31,7 @@ fn start(role: Role, dir: &Path) -> Result<Server> {
     Server::start(role, &options(dir))
 }
 
-/// Files of the append-only directory, locks left out.
+/// Lists the files in the AOF directory, excluding lock files.
 fn files(dir: &Path) -> Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in std::fs::read_dir(dir.join("appendonlydir"))? {
@@ -49,7 +49,7 @@ fn increments(dir: &Path) -> Result<Vec<PathBuf>> {
     Ok(names.map(|name| dir.join("appendonlydir").join(name)).collect())
 }
 
-/// Every type, functions, transactions, scripts and several databases.
+/// Writes data that covers every type, functions, transactions, scripts and several databases.
 fn fill(client: &mut Client) -> Result<()> {
     datasets::fill(client)?;
     datasets::load_library(client)?;
@@ -179,7 +179,7 @@ fn what_was_acknowledged_is_there_after_a_kill() -> Result<()> {
         }
         assert_eq!(text(&mut client, "WAITAOF 1 0 5000")?, "*2   :1   :0");
         server.kill()?;
-        // It ends in unused room, which Redis passes over.
+        // The file ends in unused preallocated space, which Redis skips.
         let last = std::fs::read(increments(dir.path())?.pop().context("an increment")?)?;
         ensure!(last.ends_with(b"###\r\n"), "no room");
         check_aof(dir.path())?;
@@ -208,7 +208,7 @@ fn holdfast_check(dir: &Path, option: &[&str]) -> Result<(bool, String)> {
     ))
 }
 
-/// A loss of power while the last group of commands is written: a part of it is there, and in the middle a part is not.
+/// Simulates a power loss while the last group of commands is written, leaving a hole in the middle of the group.
 #[test]
 fn a_group_that_is_half_there_is_cut_off_and_one_that_has_changed_is_not() -> Result<()> {
     let dir = TempDir::new()?;
@@ -321,7 +321,7 @@ fn it_is_turned_on_and_off_while_the_server_runs() -> Result<()> {
     let server = Server::start(Role::Subject, &Options::new().dir(dir.path()))?;
     let mut client = server.connect()?;
     client.command("SET fresh 1")?;
-    // The old files stay until the new base is there, and go then.
+    // The old files are deleted only once the new base exists.
     assert_eq!(text(&mut client, "CONFIG SET appendonly yes")?, "+OK");
     assert_eq!(text(&mut client, "WAITAOF 1 0 30000")?, "*2   :1   :0");
     rewritten(&mut client)?;
@@ -338,7 +338,7 @@ fn the_server_does_not_end_before_its_first_base_is_there() -> Result<()> {
     let server = Server::start(Role::Subject, &Options::new().dir(dir.path()))?;
     let mut client = server.connect()?;
     client.command("DEBUG POPULATE 3000 key 10")?;
-    // The base takes 30 s then: SHUTDOWN waits for it for 5 s.
+    // This makes the base take 30 s to write, while SHUTDOWN waits only 5 s for it.
     client.command("CONFIG SET rdb-key-save-delay 10000")?;
     assert_eq!(text(&mut client, "CONFIG SET appendonly yes")?, "+OK");
     assert!(text(&mut client, "SHUTDOWN NOSAVE")?.starts_with("-ERR Errors trying to SHUTDOWN"));
@@ -384,7 +384,7 @@ fn a_torn_end_is_cut_off_and_writing_goes_on() -> Result<()> {
     server.terminate()?;
     let last = increments(dir.path())?.pop().context("an increment")?;
     let whole = std::fs::read(&last)?;
-    // In the middle of the transaction: all of it goes.
+    // Truncate inside the transaction, so all of it is discarded.
     std::fs::write(&last, &whole[..whole.len() - 20])?;
     let strict = Server::start(
         Role::Subject,
@@ -568,7 +568,7 @@ fn a_file_that_is_not_there_does_not_take_the_place_of_the_data() -> Result<()> 
     Ok(())
 }
 
-/// A file system of this size that is gone afterwards. None: this machine does not let us make one.
+/// A temporary file system of limited size. `new` returns `None` if this machine does not allow mounting one.
 struct SmallDisk(TempDir);
 
 impl SmallDisk {
@@ -600,7 +600,7 @@ impl Drop for SmallDisk {
 #[test]
 fn a_full_disk_refuses_writes_until_there_is_room() -> Result<()> {
     let Some(disk) = SmallDisk::new(512 << 10)? else {
-        // The same is tested on disks in memory, at every operation.
+        // Tests with in-memory disks cover this case for every operation.
         println!("no file system can be mounted here");
         return Ok(());
     };
@@ -615,7 +615,7 @@ fn a_full_disk_refuses_writes_until_there_is_room() -> Result<()> {
     let push = format!("RPUSH l {}", "x".repeat(10_000));
     let mut writer = server.connect()?;
     let mut pushed = 0;
-    // The write that meets the error is answered when there is room.
+    // The write that hits the error gets its reply once space is available.
     while persistence(&mut client, "aof_last_write_status")? == "ok" {
         writer.send(&push.split(' ').collect::<Vec<_>>())?;
         pushed += 1;

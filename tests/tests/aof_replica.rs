@@ -1,5 +1,5 @@
-//! A replica with an append-only file of its own: a full synchronization replaces what the file holds, and a restart finds
-//! the primary's data and what came after them, whoever the primary is.
+//! Tests of a replica with its own AOF. A full sync replaces the file's contents, and a restart recovers the primary's
+//! data and all later writes. The primary may be Redis or Holdfast.
 
 use std::path::Path;
 
@@ -19,7 +19,7 @@ fn with_file(dir: &Path, policy: &str) -> Options {
         .directive("save", "")
 }
 
-/// The replica has all that the primary has, and its file has a base of that.
+/// Waits until the replica has caught up and its AOF has a base with the synced data.
 fn in_step(primary: &mut Client, replica: &mut Client) -> Result<()> {
     wait_until("the replica is in step", || {
         Ok(info(replica, "replication", "master_link_status")? == "up"
@@ -59,7 +59,7 @@ fn a_restart_after_a_full_synchronization_finds_the_new_data() -> Result<()> {
         let digest = text(&mut source, "DEBUG DIGEST")?;
         assert_eq!(text(&mut client, "DEBUG DIGEST")?, digest, "{role:?} {policy}");
         if role == Role::Subject {
-            // What the replica says that it has synced survives the worst.
+            // Data that the replica reports as fsynced must survive a kill.
             assert_eq!(text(&mut source, "SET last 1")?, "+OK");
             assert_eq!(text(&mut source, "WAITAOF 0 1 60000")?, "*2   :0   :1");
             let digest = text(&mut source, "DEBUG DIGEST")?;
@@ -73,7 +73,7 @@ fn a_restart_after_a_full_synchronization_finds_the_new_data() -> Result<()> {
     Ok(())
 }
 
-/// A server on its own, of either kind, finds these data in the file.
+/// Checks that standalone Redis and Holdfast servers both load the expected data from the file.
 fn found(dir: &Path, policy: &str, digest: &str) -> Result<()> {
     for reader in [Role::Oracle, Role::Subject] {
         let server = Server::start(reader, &with_file(dir, policy))?;
@@ -91,7 +91,7 @@ fn who_is_killed_while_it_synchronizes_finds_the_old_data_or_the_new() -> Result
     let mut source = primary.connect()?;
     source.command("DEBUG POPULATE 20000 new 100")?;
     let new = text(&mut source, "DEBUG DIGEST")?;
-    // At one moment after the other on the way: when it begins, while it is loaded, when it is in place.
+    // Kill the replica at each stage of the sync: at the start, during loading, and after completion.
     for moment in [
         "master_sync_in_progress:1",
         "async_loading:1",
@@ -103,7 +103,7 @@ fn who_is_killed_while_it_synchronizes_finds_the_old_data_or_the_new() -> Result
         ensure!(text(&mut client, "SET old 1")? == "+OK");
         let old = text(&mut client, "DEBUG DIGEST")?;
         if moment != "master_link_status:up" {
-            // A second for each key: it does not come to its end.
+            // At one second per key, loading does not finish during the test.
             client.command("CONFIG SET key-load-delay 1000000")?;
         }
         client.command(&format!("REPLICAOF 127.0.0.1 {}", primary.address().port()))?;

@@ -1,4 +1,4 @@
-//! The benchmark runs and writes its tables. What they say is not judged here: see docs/benchmarks.md.
+//! Checks that the benchmark runs and writes its tables. The results are not evaluated here. See docs/benchmarks.md.
 
 use std::process::Command;
 

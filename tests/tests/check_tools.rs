@@ -1,5 +1,5 @@
-//! The offline tools: what they say of good and of damaged files, beside `redis-check-rdb` and `redis-check-aof`; how they
-//! mend; how they convert.
+//! Tests of the offline tools: their reports on valid and damaged files (compared with `redis-check-rdb` and
+//! `redis-check-aof`), repairs and conversions.
 
 use std::fs;
 use std::io::Write;
@@ -20,7 +20,7 @@ fn ours(args: &[&str]) -> Result<Output> {
     ours_asked(args, "")
 }
 
-/// Runs a tool that is answered `answer`.
+/// Runs a tool with `answer` on its standard input.
 fn ours_asked(args: &[&str], answer: &str) -> Result<Output> {
     let mut child = Command::new(Binary::find(Role::Subject)?.path())
         .args(args)
@@ -29,7 +29,7 @@ fn ours_asked(args: &[&str], answer: &str) -> Result<Output> {
         .stderr(Stdio::piped())
         .spawn()?;
     let mut input = child.stdin.take().context("it was piped")?;
-    // A tool that asks nothing may have ended.
+    // A tool that does not prompt may already have exited.
     let _ = input.write_all(answer.as_bytes());
     drop(input);
     Ok(child.wait_with_output()?)
@@ -49,7 +49,7 @@ fn text(path: &Path) -> &str {
     path.to_str().expect("a path of a test is text")
 }
 
-/// A folder with dump.rdb and an append-only directory with a base, an increment and times in it, made by redis-server.
+/// Uses redis-server to create a dump.rdb and an AOF directory with a base, an incremental file and timestamps.
 fn redis_files() -> Result<tempfile::TempDir> {
     let dir = tempfile::tempdir()?;
     let options = Options::new()
@@ -127,7 +127,7 @@ fn both_say_the_same_of_good_files() -> Result<()> {
     }
     assert!(mine_said.contains("All AOF files and manifest are valid"));
     assert!(mine_said.contains(" 1 transactions"), "{mine_said}");
-    // The directory stands for its manifest; a part may be looked at alone.
+    // The tool accepts the directory instead of the manifest, and also a single file.
     assert!(
         ours(&["check-aof", text(&dir.path().join("appendonlydir"))])?
             .status
@@ -171,13 +171,13 @@ fn both_refuse_the_same_damaged_snapshots() -> Result<()> {
     Ok(())
 }
 
-/// Whether the byte is in the middle of a line `#TS:...`.
+/// Returns `true` if the byte is inside a `#TS:...` line.
 fn is_in_annotation(file: &[u8], at: usize) -> bool {
     let line = file[..at].rsplit(|byte| *byte == b'\n').next();
     line.is_some_and(|line| line.starts_with(b"#"))
 }
 
-/// Where the numbers of the protocol stand: `*3` and `$5` with their line ends.
+/// Returns `true` if the byte is protocol framing, such as `*3`, `$5` or a line ending.
 fn is_protocol(bytes: &[u8], at: usize) -> bool {
     let begin = bytes[..at]
         .iter()
@@ -213,9 +213,9 @@ fn both_find_the_same_whole_part_of_damaged_logs() -> Result<()> {
                 same += 1;
                 continue;
             }
-            // Redis reads `*3x` as 3 and takes any line end for one; here a number is a number.
+            // Redis parses `*3x` as 3 and accepts any line ending. Holdfast parses strictly.
             let stricter = mine.status.code() == Some(1) && mine_to <= redis_to;
-            // And the beginning of an annotation (which there is where a second begins) is a whole one to Redis.
+            // Redis also accepts a truncated annotation as complete. An annotation marks each new second.
             let in_annotation = cut && is_in_annotation(&whole, at);
             assert!(
                 stricter && (in_annotation || !cut && is_protocol(&whole, at)),
@@ -223,7 +223,7 @@ fn both_find_the_same_whole_part_of_damaged_logs() -> Result<()> {
             );
         }
     }
-    // Every third byte, cut and changed: three of four say the same.
+    // The file was truncated and corrupted at every third byte. The tools must agree in three of four cases.
     assert!(same > whole.len() / 2, "{same} of {}", 2 * whole.len() / 3);
     Ok(())
 }
@@ -244,7 +244,7 @@ fn a_cut_log_is_mended_behind_its_last_whole_transaction() -> Result<()> {
             continue;
         }
         assert_eq!(checked.status.code(), Some(1), "{len}: {}", said(&checked));
-        // A No changes nothing, and so does silence.
+        // Answering no, or not answering, leaves the file unchanged.
         for answer in ["n\n", "", "\n"] {
             let asked = ours_asked(&["check-aof", "--fix", text(&manifest)], answer)?;
             assert_eq!(asked.status.code(), Some(1));
@@ -376,7 +376,7 @@ fn files_are_encrypted_and_decrypted_into_what_they_were() -> Result<()> {
         let is_manifest = text(Path::new(&name)).ends_with(".manifest");
         assert_eq!(encrypted.starts_with(b"HOLDFENC"), !is_manifest);
     }
-    // The tools look into them with the key, and a server loads them.
+    // Given the key, the tools can check the files and a server can load them.
     for (tool, file) in [("check-rdb", "dump.enc"), ("check-aof", "aof.enc")] {
         let checked = ours(&[tool, "--key-file", text(&keys), text(&path(file))])?;
         assert!(checked.status.success(), "{}", said(&checked));
@@ -388,7 +388,7 @@ fn files_are_encrypted_and_decrypted_into_what_they_were() -> Result<()> {
             said(&blind)
         );
     }
-    // What is not encrypted cannot be decrypted; what is damaged leaves nothing behind.
+    // A plain file cannot be decrypted, and a damaged file leaves no output.
     assert!(said(&run("decrypt", "dump.rdb", "new")?).contains("is not encrypted"));
     let mut damaged = fs::read(path("dump.enc"))?;
     let len = damaged.len();
@@ -414,7 +414,7 @@ fn an_encrypted_log_with_a_torn_end_is_mended() -> Result<()> {
     fs::set_permissions(path("keys"), fs::Permissions::from_mode(0o600))?;
     let (keys, part) = (path("keys"), increment(dir.path())?);
     let plain = fs::read(&part)?;
-    // The log ends in the middle of a command, within one block; then the block itself is torn.
+    // First the log ends mid-command inside an intact block. Then the block itself is torn.
     fs::write(path("cut.aof"), &plain[..plain.len() - 4])?;
     let encrypted = path("cut.enc");
     ours(&[
@@ -445,7 +445,7 @@ fn an_encrypted_log_with_a_torn_end_is_mended() -> Result<()> {
             None => assert!(size > plain.len() as u64 / 2 && size < plain.len() as u64),
         }
     }
-    // With another key under the same id nothing is cut.
+    // With the wrong key under the same ID, the file is not truncated.
     fs::write(&encrypted, &whole)?;
     fs::write(&keys, KEYS.replace('0', "a"))?;
     let fixed = ours(&[
@@ -461,7 +461,7 @@ fn an_encrypted_log_with_a_torn_end_is_mended() -> Result<()> {
     Ok(())
 }
 
-/// Files whose lengths lie: the tools end with 1 within a bound of memory that is far below what they claim.
+/// For files with false length fields, the tools exit with status 1 and use far less memory than the lengths claim.
 #[test]
 fn lengths_that_lie_take_no_memory() -> Result<()> {
     let dir = tempfile::tempdir()?;

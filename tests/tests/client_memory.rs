@@ -1,11 +1,10 @@
-//! Memory that connections take: `maxmemory-clients`, and limits of output per class that change while clients are
-//! connected.
+//! Tests of client memory: `maxmemory-clients`, and per-class output limits that change while clients are connected.
 
 use anyhow::{Context, Result};
 use holdfast_tests::client::Client;
 use holdfast_tests::server::{Options, Role, Server};
 
-/// A field of INFO.
+/// Returns a numeric INFO field.
 fn field(client: &mut Client, name: &str) -> Result<u64> {
     let info = client.command("INFO everything")?;
     let text = info.text().context("a text")?;
@@ -16,7 +15,7 @@ fn field(client: &mut Client, name: &str) -> Result<u64> {
     Ok(value.trim().parse()?)
 }
 
-/// Sends a command but for its last bytes: what has come of it waits in the server.
+/// Sends all but the last bytes of a command, so the server has to buffer it.
 fn send_in_part(client: &mut Client, bytes: usize) -> Result<()> {
     let head = format!("*2\r\n$4\r\nECHO\r\n${}\r\n", bytes + 10);
     client.send_raw(head.as_bytes())?;
@@ -47,7 +46,7 @@ fn over_maxmemory_clients_the_largest_connection_is_ended() -> Result<()> {
     let list = list.text().context("a text")?;
     let memory = list.split(' ').find_map(|word| word.strip_prefix("tot-mem="));
     assert!(memory.context("tot-mem")?.parse::<u64>()? > 1_600_000, "{list}");
-    // The rest goes where the limit is made smaller, whoever is busy.
+    // Lowering the limit evicts the remaining unprotected client, whether or not it is active.
     watcher.command("CONFIG SET maxmemory-clients 2mb")?;
     assert!(is_closed(&mut small));
     assert_eq!(field(&mut watcher, "evicted_clients")?, 2);
@@ -65,7 +64,7 @@ fn a_new_limit_of_output_holds_for_those_who_are_connected() -> Result<()> {
     slow.command("SUBSCRIBE c")?;
     publisher.call(&["CONFIG", "SET", "client-output-buffer-limit", "pubsub 1mb 0 0"])?;
     let message = "x".repeat(100_000);
-    // What the sockets' own buffers take is not the server's.
+    // Data in the kernel's socket buffers does not count toward the limit.
     let gone = (0..10_000).any(|_| {
         let receivers = publisher.call(&["PUBLISH", "c", &message]);
         receivers.is_ok_and(|reply| reply.integer() == Some(0))
@@ -110,7 +109,7 @@ fn a_reply_over_the_hard_limit_is_not_built() -> Result<()> {
     );
     let peak = field(&mut watcher, "used_memory_peak")?;
     assert!(peak < 80_000_000, "{peak}");
-    // A reply within the limit is whole.
+    // A reply within the limit arrives complete.
     let reply = watcher.call(&words[..11])?.lines();
     assert_eq!(reply.len(), 11, "the head and ten values");
     Ok(())

@@ -16,7 +16,7 @@ fn server() -> Result<Server> {
     Server::start(Role::Subject, &Options::new().threads(2))
 }
 
-/// Runs a program to its end and returns what it printed.
+/// Runs a program to completion and returns its output.
 fn output(command: &mut Command) -> Result<String> {
     let output = command.output().with_context(|| format!("running {command:?}"))?;
     let text = format!(
@@ -124,7 +124,8 @@ fn redis_py_works() -> Result<()> {
     Ok(())
 }
 
-/// Asks the sentinels for the primary, has them change it, and goes on with the same two objects.
+/// A script that discovers the primary through the sentinels, triggers a failover, and keeps using the same two client
+/// objects.
 const BY_SENTINEL: &str = r#"
 import sys, time, redis
 from redis.sentinel import Sentinel
@@ -163,7 +164,8 @@ fn a_client_that_asks_sentinels_follows_the_primary() -> Result<()> {
     Ok(())
 }
 
-/// A Python that can import redis-py: in a virtual environment under the target folder, made at the first run.
+/// Returns a Python interpreter with redis-py installed. Its virtual environment is created in the target directory on
+/// first use.
 fn python_with_redis() -> Result<PathBuf> {
     static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
     let _making = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);

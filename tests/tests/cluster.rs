@@ -1,4 +1,5 @@
-//! Nodes of clusters as processes: what survives a restart, what keeps a node from starting, and redis-cli's own view.
+//! Tests of cluster node processes: state that survives a restart, startup failures, and redis-cli's view of the
+//! cluster.
 
 use std::path::Path;
 
@@ -10,7 +11,7 @@ use holdfast_tests::reply::Reply;
 use holdfast_tests::server::{Options, Role, Server};
 use holdfast_tests::wait::wait_until;
 
-/// A node in this directory, and its address for redis-cli.
+/// Starts a cluster node in `dir`.
 fn node(dir: &Path) -> Result<Server> {
     Server::start(Role::Subject, &options(dir)?)
 }
@@ -48,21 +49,21 @@ fn a_node_is_the_same_after_a_restart() -> Result<()> {
     let mut client = server.connect()?;
     assert_eq!(client.text(&["CLUSTER", "MYID"])?, id);
     assert_eq!(client.text(&["CLUSTER", "MYSHARDID"])?, shard);
-    // What was agreed on last is in force again once the node leads.
+    // The last committed state takes effect again once the node is the leader.
     serves(&mut client)?;
     let nodes = client.text(&["CLUSTER", "NODES"])?;
     assert!(nodes.trim_end().ends_with("connected 0-16383"), "{nodes}");
     Ok(())
 }
 
-/// Waits until the node serves its slots: it gets its lease a moment after its start.
+/// Waits until the node serves its slots. It gets its lease shortly after startup.
 fn serves(client: &mut Client) -> Result<()> {
     wait_until("the cluster is up", || {
         Ok(client.text(&["CLUSTER", "INFO"])?.contains("cluster_state:ok"))
     })
 }
 
-/// The text with which a node does not start.
+/// Returns the error with which a node fails to start.
 fn refusal(dir: &Path) -> Result<String> {
     match node(dir) {
         Ok(_) => anyhow::bail!("the node has started"),
@@ -118,7 +119,7 @@ fn a_hard_reset_gives_another_name_and_a_soft_one_does_not() -> Result<()> {
     Ok(())
 }
 
-/// It can never take over.
+/// A replica outside the cluster can never be promoted.
 #[test]
 fn a_replica_that_is_no_node_does_not_count_for_wait() -> Result<()> {
     let dir = tempfile::tempdir()?;
@@ -188,7 +189,7 @@ fn redis_cli_checks_and_mends_a_node() -> Result<()> {
         found.contains("Not all 16384 slots are covered by nodes"),
         "{found}"
     );
-    // The slot without keys is given to the node: redis-cli does so in a transaction of its own.
+    // redis-cli assigns the empty slot to the node, using a transaction.
     ask_redis_cli(&["--cluster", "fix", &address])?;
     let found = redis_cli(&["--cluster", "check", &address])?;
     assert!(found.contains("[OK] All 16384 slots covered."), "{found}");

@@ -1,5 +1,5 @@
-//! Strangers on the cluster bus: they are refused, the log says so in words that an operator understands, and the cluster
-//! goes on. The way out of a lost majority.
+//! Unknown peers on the cluster bus are rejected with a clear log message, and the cluster keeps working. Also tests
+//! recovery from a lost majority.
 
 mod authority;
 
@@ -26,7 +26,7 @@ fn knows(node: &Node, count: usize) -> Result<bool> {
     Ok(node.text(&["CLUSTER", "NODES"])?.lines().count() == count)
 }
 
-/// Changes are still agreed on.
+/// Checks that the cluster can still commit changes.
 fn goes_on(nodes: &[Node], value: &str) -> Result<()> {
     let set = ["CONFIG", "SET", "notify-keyspace-events", value];
     ensure!(nodes[0].text(&set)? == "OK");
@@ -41,7 +41,7 @@ fn goes_on(nodes: &[Node], value: &str) -> Result<()> {
     })
 }
 
-/// MEET fails, and both nodes stay what they were.
+/// Checks that CLUSTER MEET fails, leaving both nodes unchanged, and returns the error.
 fn meet_fails(first: &Node, other: &Node) -> Result<String> {
     let address = other.address()?;
     let words = [
@@ -57,7 +57,7 @@ fn meet_fails(first: &Node, other: &Node) -> Result<String> {
     }
 }
 
-/// Writes this to the bus of a node, which then ends the connection, whatever it says before.
+/// Sends `text` to a node's bus port and checks that the node closes the connection. Any reply is ignored.
 fn is_sent_away(node: &Node, text: &[u8]) -> Result<()> {
     let mut stream = TcpStream::connect(("127.0.0.1", node.bus_port()))?;
     stream.set_read_timeout(Some(Duration::from_secs(30)))?;
@@ -123,10 +123,10 @@ fn strangers_cannot_keep_peers_out() -> Result<()> {
     let secret = [("cluster-bus-secret", "ours")];
     let nodes = nodes::start(2, &secret)?;
     let connect = |_| Ok(TcpStream::connect(("127.0.0.1", nodes[0].bus_port()))?);
-    // A machine that is busy may need more time for a node to join than silent connections have.
+    // Retry, because on a busy machine the silent connections may time out before a node has joined.
     for members in 3..8 {
         let newcomer = Node::start(&secret)?;
-        // More than there are places.
+        // Open more connections than the bus admits.
         let silent = (0..300).map(connect).collect::<Result<Vec<_>>>()?;
         nodes::meet(&nodes[0], &newcomer)?;
         wait_until("it is a member", || knows(&newcomer, members))?;
@@ -141,7 +141,7 @@ fn strangers_cannot_keep_peers_out() -> Result<()> {
     anyhow::bail!("no node joined before the silent connections were over")
 }
 
-/// The certificate and the key of a node; no host's name is in it, as in those that Redis's own script makes.
+/// Creates a node certificate and key. Like those from Redis's own script, the certificate has no host name.
 fn sign(authority: &Authority) -> Result<[PathBuf; 2]> {
     authority.sign("node", &[])?;
     Ok(["node.crt", "node.key"].map(|name| authority.path(name)))
@@ -167,7 +167,7 @@ fn a_node_with_a_foreign_certificate_is_no_peer() -> Result<()> {
         "it is not open"
     );
     goes_on(&nodes, "AK")?;
-    // It believes another authority; or ours, with a certificate of the other.
+    // The peer has a foreign certificate, and trusts either the foreign authority or ours.
     for believed in [&theirs, &ours] {
         let stranger = Node::start(&secured(&believed.path("ca.crt"), &foreign))?;
         let text = meet_fails(&stranger, &nodes[0])?;
@@ -175,7 +175,7 @@ fn a_node_with_a_foreign_certificate_is_no_peer() -> Result<()> {
         wait_for_log(&stranger, "the cluster bus: peer 127.0.0.1")?;
         assert!(knows(&stranger, 1)? && knows(&nodes[0], 2)?);
     }
-    // One that speaks without TLS.
+    // A peer that does not use TLS.
     let mut stream = TcpStream::connect(("127.0.0.1", nodes[1].bus_port()))?;
     stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")?;
     wait_for_log(&nodes[1], "127.0.0.1 was sent away, as it does not speak TLS")?;
@@ -188,7 +188,7 @@ fn who_begins_tls_and_says_nothing_more_is_not_waited_for() -> Result<()> {
     let own = sign(&authority)?;
     let node = Node::start(&secured(&authority.path("ca.crt"), &own))?;
     is_sent_away(&node, &[0x16])?;
-    // A node that hangs: its machine takes the connection.
+    // Simulate a hung node whose kernel still accepts connections.
     let hangs = TcpListener::bind("127.0.0.1:0")?;
     let port = hangs.local_addr()?.port().to_string();
     let Reply::Error(text) = node.call(&["CLUSTER", "MEET", "127.0.0.1", "1", &port])? else {
@@ -237,7 +237,7 @@ fn one_node_is_made_the_truth_when_a_majority_is_lost() -> Result<()> {
     })?;
     let id = nodes[0].text(&["CLUSTER", "MYID"])?;
     nodes[0].end()?;
-    // One of two that answers may know more.
+    // Recovery must be refused if one of the other two voters responds, because it may have newer state.
     nodes[1].restart()?;
     let yes = "--yes-the-others-are-gone";
     let (good, text) = recover(&nodes[0], &[yes])?;
@@ -263,7 +263,7 @@ fn one_node_is_made_the_truth_when_a_majority_is_lost() -> Result<()> {
         !nodes[0].call(&["ACL", "GETUSER", "ann"])?.is_null(),
         "what was agreed on is there"
     );
-    // One that was left follows, with its old files.
+    // A surviving node rejoins as a follower, using its old files.
     nodes[1].restart()?;
     wait_until("the other follows", || {
         let info = nodes[1].text(&["CLUSTER", "INFO"])?;
@@ -278,7 +278,7 @@ fn who_joins_by_seeds_and_is_refused_says_so() -> Result<()> {
     let seed = format!("127.0.0.1:{}", nodes[0].bus_port() - 10_000);
     nodes[1].set("cluster-seeds", &seed);
     nodes[1].restart()?;
-    // The others were not told to forget it: to them it is a member that does not answer.
+    // The other nodes were not told to forget this one, so they see it as an unresponsive member.
     ensure!(nodes[1].text(&["CLUSTER", "RESET", "SOFT"])? == "OK");
     wait_for_log(&nodes[1], "The name is taken")?;
     assert!(

@@ -1,8 +1,9 @@
-//! Clusters of six processes that lose primaries under writes: killed, cut off, standing still, on slow links, with wrong clocks
-//! and full disks.
-//! The long form: `cargo run --release -p holdfast-tests --bin cluster -- --rounds 20`, and `-- --parted`.
+//! Six-node clusters that lose primaries under write load: kills, partitions, frozen processes, slow links, skewed
+//! clocks and full disks. For the long version, run `cargo run --release -p holdfast-tests --bin cluster -- --rounds
+//! 20`, and `-- --parted`.
 //!
-//! Nothing here depends on how soon anything happens: what is checked is who may acknowledge a write, and that none is lost.
+//! These tests do not depend on timing. They check which node may acknowledge a write, and that no acknowledged write
+//! is lost.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -15,13 +16,13 @@ use holdfast_tests::cluster::parted::{Cut, Outcome, cut_off, slow_links, stand_s
 use holdfast_tests::cluster::{Cluster, Setup, load};
 use holdfast_tests::server::Role;
 
-/// One cluster at a time: six processes and their clients are enough for a small machine.
+/// Runs one cluster at a time, because six processes and their clients can saturate a small machine.
 fn alone() -> MutexGuard<'static, ()> {
     static ONE: Mutex<()> = Mutex::new(());
     ONE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// On a machine that is busy with other things a node may not run for a while: it is not to be taken for dead at once.
+/// Uses long timeouts, so that a node that stalls on a busy machine is not declared dead.
 fn setup() -> Setup {
     Setup::new(Role::Subject)
         .directive("cluster-failover-time", "3000")
@@ -44,7 +45,7 @@ fn killed_primaries_are_replaced_and_nothing_acknowledged_is_lost() -> Result<()
     Ok(())
 }
 
-/// Back before anybody has missed it: nobody has taken its place, and it has no files.
+/// The primary restarts without data files, before its failure is detected and a replica is promoted.
 #[test]
 fn a_primary_that_comes_back_with_nothing_gives_way_to_who_has_the_data() -> Result<()> {
     let _one = alone();
@@ -77,10 +78,10 @@ fn a_primary_that_is_cut_off_acknowledges_nothing_once_another_serves() -> Resul
     nothing_lost(cut_off(setup(), Cut::Both)?)
 }
 
-/// The link between a primary and the node that leads the group breaks, for longer than a failover takes.
+/// The link between a primary and the Raft leader is down for longer than a failover takes.
 #[test]
 fn one_broken_link_replaces_no_primary() -> Result<()> {
-    const LASTS: Duration = Duration::from_secs(6);
+    const LINK_DOWN_TIME: Duration = Duration::from_secs(6);
     let _one = alone();
     let cluster = Cluster::start(setup().on_hosts())?;
     let leader = cluster.leader().context("a leader")?;
@@ -90,7 +91,7 @@ fn one_broken_link_replaces_no_primary() -> Result<()> {
     writers.iter().try_for_each(|writer| writer.wait_for(20))?;
     cluster.network()?.cut(leader, *other.context("another primary")?);
     let begin = Instant::now();
-    while begin.elapsed() < LASTS {
+    while begin.elapsed() < LINK_DOWN_TIME {
         writers.iter().try_for_each(|writer| writer.wait_for(20))?;
         let now = cluster.primaries();
         ensure!(
@@ -135,7 +136,7 @@ fn wall_clocks_that_jump_cost_nobody_his_role() -> Result<()> {
     Ok(())
 }
 
-/// No clocks are compared: neither who died nor who may serve depends on the time of day.
+/// Nodes never compare clocks. Neither failure detection nor the right to serve depends on wall-clock time.
 #[test]
 fn primaries_are_replaced_as_well_where_wall_clocks_differ() -> Result<()> {
     let _one = alone();

@@ -1,11 +1,11 @@
-//! What `redis-cli --cluster fix` makes of slots that were on their way when somebody stopped: no key is lost.
+//! `redis-cli --cluster fix` repairs an interrupted slot migration without losing keys.
 
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::cluster::{ask_redis_cli, redis_cli};
 use holdfast_tests::nodes::{self, Node};
 use holdfast_tests::wait::wait_until;
 
-/// Whoever has more keys of the slot becomes its owner, and gets the other's.
+/// The node with more of the slot's keys becomes the owner and receives the other node's keys.
 #[test]
 fn redis_cli_mends_a_reshard_that_stopped_in_the_middle_of_a_slot() -> Result<()> {
     const KEYS: usize = 10;

@@ -1,5 +1,5 @@
-//! Clusters of several nodes as processes: they are made and changed by redis-cli, primaries give way or are killed, the
-//! majority is lost. Times are generous, so that a busy machine is not taken for a dead one.
+//! Tests of multi-node clusters: creation and changes with redis-cli, manual failovers, killed primaries and loss of
+//! the majority. Timeouts are generous so that a busy machine is not mistaken for a dead one.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -17,7 +17,7 @@ use holdfast_tests::server::{Options, Role, Server, tool};
 use holdfast_tests::wait::{wait_for, wait_until};
 use tempfile::TempDir;
 
-/// A node that can come back at its address.
+/// A node that can restart at the same address.
 struct Node {
     options: Options,
     server: Option<Server>,
@@ -30,7 +30,7 @@ struct Nodes {
 }
 
 impl Nodes {
-    /// So many nodes, each alone.
+    /// Starts `count` nodes that do not know each other.
     fn start(count: usize, failover_ms: u32) -> Result<Self> {
         let dir = tempfile::Builder::new().prefix("holdfast-group-").tempdir()?;
         let mut nodes = Self {
@@ -63,7 +63,8 @@ impl Nodes {
         Ok(self.nodes.len() - 1)
     }
 
-    /// A shard of all slots on the first node, with the second as its replica; the others have nothing.
+    /// Starts a cluster in which the first node owns all slots and the second is its replica. The other nodes are
+    /// empty.
     fn one_shard(count: usize, failover_ms: u32) -> Result<Self> {
         let nodes = Self::start(count, failover_ms)?;
         nodes.ok(0, "CLUSTER ADDSLOTSRANGE 0 16383")?;
@@ -178,7 +179,7 @@ impl Nodes {
     }
 }
 
-/// Has a command executed by whoever has its key, as long as that takes.
+/// A client that follows redirects and retries until the key's owner runs the command.
 struct Follower {
     nodes: Vec<SocketAddr>,
     client: Option<Client>,
@@ -214,7 +215,7 @@ impl Follower {
                 .strip_prefix("MOVED ")
                 .and_then(|rest| rest.split(' ').nth(1));
             match to {
-                // It may be the one that is dead.
+                // The redirect may point to the dead node.
                 Some(to) => self.client = Client::connect(to.parse()?).ok(),
                 None if moved.starts_with("CLUSTERDOWN") => self.client = None,
                 None => bail!("{words:?}: {moved}"),
@@ -238,7 +239,7 @@ fn a_primary_gives_way_under_load_and_nothing_is_lost() -> Result<()> {
                     let mut counted = 0;
                     while !stop.load(Ordering::Relaxed) {
                         counted += 1;
-                        // Each is executed once: a write that was lost, or made twice, shows in the next number.
+                        // Each INCR must run exactly once. A lost or duplicated write shows up in the next value.
                         let reply = client.call(&["INCR", &key])?;
                         ensure!(reply == Reply::Integer(counted), "{counted}: {reply:?}");
                     }
@@ -247,7 +248,7 @@ fn a_primary_gives_way_under_load_and_nothing_is_lost() -> Result<()> {
             })
             .collect();
         let hand_over = || -> Result<()> {
-            // Who has logged nothing has no place to go on from.
+            // A node with an empty log has no offset to resume from.
             wait_until("something is written", || {
                 Ok(nodes.connect(0)?.command("DBSIZE")? == Reply::Integer(2))
             })?;
@@ -314,7 +315,7 @@ fn a_killed_primary_is_replaced_and_a_lost_majority_serves_nothing() -> Result<(
     .with_context(|| nodes.log(0))?;
     assert_eq!(nodes.id(0)?, old);
     nodes.wait_for_in_sync(1)?;
-    // Of three votes one is left.
+    // Leave only one of the three voters.
     nodes.kill(0);
     nodes.kill(2);
     wait_until("it serves no more", || {
@@ -323,7 +324,7 @@ fn a_killed_primary_is_replaced_and_a_lost_majority_serves_nothing() -> Result<(
         Ok(reply.is_ok_and(|reply| format!("{reply:?}").contains("CLUSTERDOWN")))
     })?;
     assert_eq!(nodes.field(1, "cluster_state")?, "fail");
-    // What an operator can do then is up to each node: nothing can be agreed on.
+    // Nothing can be committed now, so the operator has to configure each node separately.
     nodes.ok(1, "CONFIG SET cluster-allow-reads-when-down yes")?;
     assert_eq!(nodes.ask(1, "GET after")?, "1");
     nodes.kill(1);
@@ -336,7 +337,7 @@ fn a_killed_primary_is_replaced_and_a_lost_majority_serves_nothing() -> Result<(
 
 #[test]
 fn a_node_that_ends_in_order_has_given_way_before() -> Result<()> {
-    // Who waits for a lease to end waits for seconds.
+    // With this failover time, waiting for the lease to expire would take seconds.
     let mut nodes = Nodes::one_shard(3, 10_000)?;
     nodes.ok(0, "SET a 1")?;
     let server = nodes.nodes[0].server.take().context("it runs")?;
@@ -348,10 +349,11 @@ fn a_node_that_ends_in_order_has_given_way_before() -> Result<()> {
     Ok(())
 }
 
-/// Ends the primary and starts it again while others write: it follows its successor from where its files are.
+/// Stops and restarts the primary while clients write. It must replicate from its successor, resuming at the offset in
+/// its files.
 fn a_restart(end: impl Fn(Server) -> Result<()>, files: &[(&str, &str)]) -> Result<()> {
     let mut nodes = Nodes::one_shard(3, 2_000)?;
-    // What is written meanwhile is to be kept, however fast that is.
+    // The backlog must hold all writes during the restart, at any write rate.
     nodes.ok(1, "CONFIG SET repl-backlog-size 256mb")?;
     for (name, value) in files {
         nodes.ok(0, &format!("CONFIG SET {name} {value}"))?;
@@ -365,7 +367,7 @@ fn a_restart(end: impl Fn(Server) -> Result<()>, files: &[(&str, &str)]) -> Resu
                 && number(&mut client, "persistence", "aof_rewrite_scheduled")? == 0,
         )
     })?;
-    // Their time is over when the node comes back, before it knows that it is a replica.
+    // These keys have expired by the time the node restarts, before it learns that it is a replica.
     let over = SystemTime::now() + Duration::from_secs(2);
     let over_ms = over.duration_since(UNIX_EPOCH)?.as_millis();
     let mut client = nodes.connect(0)?;
@@ -428,7 +430,7 @@ fn a_planned_restart_of_a_primary_copies_nothing() -> Result<()> {
     a_restart(end, &[("appendonly", "yes")])
 }
 
-/// It starts as the primary that it was, and learns only then that it is none any more.
+/// The node starts as a primary and only then learns that it was replaced.
 #[test]
 fn a_primary_that_was_replaced_while_it_was_away_goes_on_from_its_files() -> Result<()> {
     let killed = |server: Server| {
@@ -468,7 +470,7 @@ fn slots_whose_owner_is_gone_for_long_are_not_covered() -> Result<()> {
         Ok(nodes.field(0, "cluster_state")? == "fail")
     })
     .with_context(|| nodes.log(0))?;
-    // A key of the slots that are served.
+    // This key is in a slot that has an owner.
     let reply = nodes.connect(0)?.command("SET bar 1")?;
     assert_eq!(reply, Reply::Error(b"CLUSTERDOWN The cluster is down".to_vec()));
     nodes.ok(0, "CONFIG SET cluster-require-full-coverage no")?;
@@ -482,7 +484,7 @@ fn slots_whose_owner_is_gone_for_long_are_not_covered() -> Result<()> {
     })
 }
 
-/// Has redis-cli fetch what each primary has; how many keys that is, by redis-check-rdb.
+/// Backs up every primary with redis-cli and returns the total key count reported by redis-check-rdb.
 fn keys_of_a_backup(node: &str) -> Result<usize> {
     let dir = tempfile::tempdir()?;
     let folder = dir.path().to_str().context("a path of letters")?;
@@ -529,7 +531,7 @@ fn redis_cli_makes_and_changes_a_cluster() -> Result<()> {
     for number in 0..KEYS {
         client.call(&["SET", &format!("key:{number}"), &number.to_string()])?;
     }
-    // Slots with their keys, one by one.
+    // Migrate slots and their keys one by one.
     let (from, to) = (nodes.id(0)?, nodes.id(1)?);
     redis_cli(&[
         "--cluster",
@@ -549,13 +551,13 @@ fn redis_cli_makes_and_changes_a_cluster() -> Result<()> {
         "{said}"
     );
     has_all(&mut client)?;
-    // Each gets a third again.
+    // Rebalance, so each primary owns a third of the slots again.
     redis_cli(&["--cluster", "rebalance", &first, "--cluster-threshold", "1"])?;
     let said = redis_cli(&["--cluster", "info", &first])?;
     ensure!(said.matches("| 546").count() == 3, "{said}");
     has_all(&mut client)?;
     assert_eq!(keys_of_a_backup(&first)?, KEYS);
-    // A fourth node, its slots, and a replica of it, which leaves again.
+    // Add a fourth node, give it slots, then add and remove a replica of it.
     let fourth = nodes.add(10_000)?;
     redis_cli(&["--cluster", "add-node", &nodes.address(fourth), &first])?;
     redis_cli(&[
@@ -604,7 +606,7 @@ fn redis_cli_makes_and_changes_a_cluster() -> Result<()> {
     ])?;
     redis_cli(&["--cluster", "del-node", &first, &primary])?;
     has_all(&mut client)?;
-    // What a server by itself has comes in.
+    // Import the data of a standalone server.
     let outside = Server::subject()?;
     let mut other = outside.connect()?;
     for number in 0..20 {

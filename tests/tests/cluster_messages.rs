@@ -1,14 +1,14 @@
-//! What is published on one node of a cluster, and who hears it on the others.
+//! Tests of pub/sub delivery between cluster nodes.
 
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::client::Client;
 use holdfast_tests::nodes::{Node, one_shard};
 use holdfast_tests::reply::Reply;
 
-/// Messages that are sent at once.
+/// Number of messages in one burst.
 const BURST: usize = 20_000;
 
-/// A connection that listens.
+/// Opens a subscribed connection.
 fn listener(node: &Node, command: &str) -> Result<Client> {
     let mut client = node.connect()?;
     let told = client.call(&[command, "news"])?;
@@ -16,7 +16,7 @@ fn listener(node: &Node, command: &str) -> Result<Client> {
     Ok(client)
 }
 
-/// The next message.
+/// Returns the next message.
 fn heard(client: &mut Client) -> Result<String> {
     let message = client.receive()?;
     let words = message.elements().with_context(|| format!("{message:?}"))?;
@@ -35,7 +35,7 @@ fn what_is_published_on_one_node_is_heard_on_all() -> Result<()> {
         .map(|node| listener(node, "SUBSCRIBE"))
         .collect::<Result<_>>()?;
     for (number, node) in nodes.iter().enumerate() {
-        // Each node counts its own listeners, as Redis does.
+        // Each node counts only its own subscribers, as in Redis.
         let count = node.call(&["PUBLISH", "news", &number.to_string()])?;
         assert_eq!(count, Reply::Integer(1));
         for listener in &mut listeners {
@@ -46,7 +46,7 @@ fn what_is_published_on_one_node_is_heard_on_all() -> Result<()> {
     for listener in &mut listeners {
         assert_eq!(heard(listener)?, "script");
     }
-    // More at once than wait for any node.
+    // Publish a burst that is larger than the queue for any node.
     let numbers: Vec<String> = (0..BURST).map(|number| number.to_string()).collect();
     let burst: Vec<Vec<&[u8]>> = numbers
         .iter()

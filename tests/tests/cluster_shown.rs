@@ -1,4 +1,4 @@
-//! What operators are shown of a cluster's nodes, and nodes that they take out.
+//! Tests of how cluster nodes are reported to operators, and of node removal.
 
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::cluster::redis_cli;
@@ -6,7 +6,7 @@ use holdfast_tests::nodes::{self, Node, meet, one_shard};
 use holdfast_tests::reply::Reply;
 use holdfast_tests::wait::wait_until;
 
-/// The line of a node in CLUSTER NODES, as another has it.
+/// Returns the CLUSTER NODES line that node `by` shows for node `id`.
 fn shown(by: &Node, id: &str) -> Result<String> {
     let nodes = by.text(&["CLUSTER", "NODES"])?;
     let line = nodes.lines().find(|line| line.starts_with(id));
@@ -44,7 +44,7 @@ fn redis_cli_takes_out_a_replica_that_has_data() -> Result<()> {
     Ok(())
 }
 
-/// How CLUSTER SLOTS and CLUSTER SHARDS of a node show another one.
+/// Returns whether CLUSTER SLOTS and CLUSTER SHARDS on `by` show the node at `port` as available.
 fn is_offered(by: &Node, port: u16) -> Result<(bool, bool)> {
     let slots = format!("{:?}", by.call(&["CLUSTER", "SLOTS"])?);
     let shards = format!("{:?}", by.call(&["CLUSTER", "SHARDS"])?);
@@ -53,7 +53,7 @@ fn is_offered(by: &Node, port: u16) -> Result<(bool, bool)> {
 
 #[test]
 fn a_replica_without_data_is_not_offered_to_clients() -> Result<()> {
-    // The primary waits for so long before it sends its data.
+    // The long delay keeps the primary from sending its data.
     let nodes = nodes::start(3, &[("repl-diskless-sync-delay", "3600")])?;
     nodes[0].text(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"])?;
     let (primary, port) = (nodes[0].text(&["CLUSTER", "MYID"])?, nodes[1].address()?.port());
@@ -95,7 +95,7 @@ fn a_shard_that_is_lost_for_good_can_be_forgotten() -> Result<()> {
             .iter()
             .all(|id| shown(&nodes[2], id).is_ok_and(|line| line.contains(",fail"))))
     })?;
-    // redis-cli tells every node.
+    // Send the command to every node, as redis-cli does.
     for id in &ids[..2] {
         for node in &nodes[2..] {
             let said = forget(node, id)?;

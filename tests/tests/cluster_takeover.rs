@@ -1,4 +1,4 @@
-//! An operator makes a replica the primary that would not become one by itself.
+//! An operator promotes a replica that would not be promoted automatically.
 
 use anyhow::{Result, ensure};
 use holdfast_tests::nodes;

@@ -1,4 +1,4 @@
-//! Users, functions and settings hold on all nodes of a cluster, whichever of them was asked, and on those that were away.
+//! Changes to users, functions and settings on any node apply to the whole cluster, including nodes that were down.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ const CODE: &str = "#!lua name=shop\nredis.register_function('price', function()
 const NEWER: &str = "#!lua name=shop\nredis.register_function('price', function() return 8 end)";
 const OTHER: &str = "#!lua name=other\nredis.register_function('other', function() return 1 end)";
 
-/// Waits until a command gives what is wanted on every node.
+/// Waits until the command's reply satisfies `is_so` on every node.
 fn everywhere(nodes: &[Node], words: &[&str], is_so: impl Fn(&Reply) -> bool) -> Result<()> {
     wait_until(&format!("{words:?} on all nodes"), || {
         for node in nodes {
@@ -89,7 +89,7 @@ fn a_user_is_the_same_on_all_nodes_and_passwords_are_nowhere() -> Result<()> {
             ensure!(!found, "a file has the password");
         }
     }
-    // Rules are added to what the user has, wherever that came from.
+    // New rules extend the user's existing rules, regardless of where those were set.
     assert_eq!(
         nodes[1].text(&["ACL", "SETUSER", "ann", "+get", "~other:*"])?,
         "OK"
@@ -103,7 +103,8 @@ fn a_user_is_the_same_on_all_nodes_and_passwords_are_nowhere() -> Result<()> {
         "{wrong}"
     );
 
-    // Somebody who is away meanwhile, a listener on another node, and the one who deletes himself.
+    // Delete the user from its own connection, while one node is down and a subscriber on another node is logged in as
+    // it.
     let mut listener = nodes[1].connect()?;
     listener.call(&["AUTH", "ann", secret])?;
     listener.call(&["SUBSCRIBE", "news"])?;
@@ -142,7 +143,7 @@ fn what_was_deleted_stays_so_where_a_file_has_it_and_files_are_read_for_all() ->
     )?;
     assert_eq!(nodes[0].text(&["ACL", "LOAD"])?, "OK");
     everywhere(&nodes, &["AUTH", "bob", "x"], |reply| reply.text() == Some("OK"))?;
-    // Every node can write its own file, and comes back with what is in it.
+    // Every node can save its own ACL file and restart from it.
     for node in &nodes {
         assert_eq!(node.text(&["ACL", "SAVE"])?, "OK");
         ensure!(std::fs::read_to_string(node.dir().join("users.acl"))?.contains("user bob on nopass"));
@@ -150,9 +151,9 @@ fn what_was_deleted_stays_so_where_a_file_has_it_and_files_are_read_for_all() ->
     assert_eq!(nodes[1].call(&["ACL", "DELUSER", "bob"])?, Reply::Integer(1));
     everywhere(&nodes, &["ACL", "GETUSER", "bob"], Reply::is_null)?;
     nodes[2].restart()?; // its file still has the user
-    // It may not know yet that what it has in its log was agreed on.
+    // The node may not know yet that the entries in its log are committed.
     everywhere(&nodes, &["ACL", "GETUSER", "bob"], Reply::is_null)?;
-    // A file without the user, and with a wrong line, changes nothing anywhere.
+    // Loading a file that omits the user and has an invalid line changes nothing on any node.
     std::fs::write(&file, "user eve on nopass ~* +@all\nuser broken nonsense\n")?;
     let text = error(&nodes[0], &["ACL", "LOAD"])?;
     assert!(text.contains("users.acl:2"), "{text}");
@@ -166,7 +167,7 @@ fn what_was_deleted_stays_so_where_a_file_has_it_and_files_are_read_for_all() ->
 fn functions_are_the_same_on_all_nodes_and_clients_that_load_on_each_are_welcome() -> Result<()> {
     let mut nodes = nodes::start(3, &[])?;
     for node in &nodes {
-        // As clients do today: on each node in turn.
+        // Load the library on each node in turn, as existing clients do.
         assert_eq!(node.text(&["FUNCTION", "LOAD", CODE])?, "shop");
         wait_for_libraries(&nodes, &["shop"])?;
     }
@@ -218,7 +219,7 @@ fn functions_are_the_same_on_all_nodes_and_clients_that_load_on_each_are_welcome
     wait_for_libraries(&nodes, &[])?;
     assert_eq!(restore(&nodes[1], "FLUSH")?.text(), Some("OK"));
     wait_for_libraries(&nodes, &["other", "shop"])?;
-    // A transaction cannot wait for others.
+    // A transaction cannot wait for other nodes.
     let mut client = nodes[0].connect()?;
     client.command("MULTI")?;
     client.command("FUNCTION FLUSH")?;
@@ -230,14 +231,14 @@ fn functions_are_the_same_on_all_nodes_and_clients_that_load_on_each_are_welcome
 
 #[test]
 fn functions_of_a_file_become_the_clusters_and_do_not_come_back_once_deleted() -> Result<()> {
-    // A server that was none of a cluster, with a library in its file.
+    // Start with a standalone server that has a library in its snapshot.
     let mut node = Node::start(&[("cluster-enabled", "no")])?;
     assert_eq!(node.text(&["FUNCTION", "LOAD", CODE])?, "shop");
     assert_eq!(node.text(&["SAVE"])?, "OK");
     node.set("cluster-enabled", "yes");
     node.restart()?;
     let other = Node::start(&[])?;
-    // Its cluster of one knows the library before it meets another node, whose cluster joins it or takes it in.
+    // The single-node cluster has the library before it merges with another cluster, in either direction.
     wait_until("the library is there", || Ok(libraries(&node)? == ["shop"]))?;
     let mut nodes = vec![node, other];
     assert_eq!(nodes[0].text(&["FUNCTION", "LOAD", OTHER])?, "other");
@@ -273,7 +274,7 @@ fn chosen_settings_hold_on_all_nodes_and_others_stay_each_nodes_own() -> Result<
         maxmemory(&nodes[0])? != maxmemory(&nodes[1])?,
         "it is one node's own"
     );
-    // All or nothing, before anybody else hears of it.
+    // All settings are validated together before any is sent to other nodes.
     let wrong = [
         "CONFIG",
         "SET",
@@ -294,7 +295,7 @@ fn chosen_settings_hold_on_all_nodes_and_others_stay_each_nodes_own() -> Result<
             "{policy:?}"
         );
     }
-    // A node's own file does not speak against the cluster.
+    // A node's local configuration does not override a cluster-wide setting.
     nodes[1].set("notify-keyspace-events", "Ex");
     nodes[1].restart()?;
     everywhere(&nodes, &["CONFIG", "GET", "notify-keyspace-events"], |reply| {

@@ -1,6 +1,6 @@
-//! docker-compose.yml, as a user runs it: a cluster that forms itself, clients on its network that write and are told what is
-//! kept, a primary whose container is stopped, one that is cut off, all with other addresses. No write that a replica
-//! acknowledged is lost.
+//! Runs docker-compose.yml as a user would. The cluster forms automatically, and clients on its network record their
+//! acknowledged writes. One primary is stopped, another is disconnected, and then all nodes get new addresses. No write
+//! that a replica acknowledged may be lost.
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -13,11 +13,11 @@ use holdfast_tests::server::tool;
 use holdfast_tests::wait::wait_within;
 
 const NODES: usize = 6;
-/// Many times what it takes on a machine that does nothing else.
-const PATIENCE: Duration = Duration::from_secs(180);
+/// Timeout for each step, many times longer than needed on an idle machine.
+const STEP_TIMEOUT: Duration = Duration::from_secs(180);
 
-/// The writer: numbers, each under its own name, through any node; whoever has it acknowledged by a replica is told. Ends when it
-/// is asked to.
+/// A script that writes numbered keys through any node and prints each number that a replica acknowledged. It stops on
+/// request.
 const WRITER: &str = r#"
 n=0
 while [ ! -e /tmp/stop ]; do
@@ -28,7 +28,7 @@ done
 echo done
 "#;
 
-/// The project: its containers, network and volumes are removed when it is dropped.
+/// A Compose project. Its containers, network and volumes are removed on drop.
 struct Project {
     name: String,
     image: &'static str,
@@ -56,7 +56,7 @@ impl Project {
             .args(words))
     }
 
-    /// The container of a node, 1 to 6.
+    /// Returns the container ID of a node, numbered 1 to 6.
     fn container(&self, node: usize) -> Result<String> {
         let id = self.compose(&["ps", "-q", &format!("node-{node}")])?;
         ensure!(!id.is_empty(), "node-{node} has no container");
@@ -67,7 +67,7 @@ impl Project {
         format!("{}_default", self.name)
     }
 
-    /// Commands on a node, from a container on the network; the whole of what is said.
+    /// Runs commands against a node from a container on the network, and returns the full output.
     fn ask(&self, node: usize, input: &str) -> Result<String> {
         let images = Images::get()?;
         let host = format!("node-{node}");
@@ -87,7 +87,7 @@ impl Project {
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
-    /// CLUSTER NODES as a node has it, line by line.
+    /// Returns a node's CLUSTER NODES output, split into lines and fields.
     fn nodes(&self, node: usize) -> Result<Vec<Vec<String>>> {
         let text = self.ask(node, "CLUSTER NODES\n")?;
         let line = |line: &str| line.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
@@ -98,10 +98,10 @@ impl Project {
             .collect())
     }
 
-    /// Waits until this node says that all is well: every slot is served, every primary has a replica that is in sync.
+    /// Waits until `node` reports that every slot is served and every primary has an in-sync replica.
     fn wait_until_whole(&self, node: usize) -> Result<()> {
         let mut seen = String::new();
-        wait_within(PATIENCE, "the cluster is whole", || {
+        wait_within(STEP_TIMEOUT, "the cluster is whole", || {
             let state = self.ask(node, "CLUSTER INFO\n")?;
             let nodes = self.nodes(node)?;
             let up = |words: &&Vec<String>| !words[2].contains("fail") && words[7] == "connected";
@@ -127,7 +127,7 @@ impl Project {
         .with_context(|| format!("{seen}\n{:?}", self.compose(&["logs", "--tail", "40"])))
     }
 
-    /// Whether every primary says that its replica is there.
+    /// Returns `true` if every primary reports a connected replica.
     fn replicas_are_attached(&self) -> Result<bool> {
         for node in 1..=NODES {
             let info = self.ask(node, "INFO replication\n")?;
@@ -149,7 +149,7 @@ impl Project {
         Ok(true)
     }
 
-    /// The number of a node that is a primary, by what another says.
+    /// Returns the number of a primary other than `but`.
     fn a_primary(&self, but: usize) -> Result<usize> {
         for node in (1..=NODES).filter(|node| *node != but) {
             if self.ask(node, "ROLE\n")?.starts_with("master") {
@@ -163,10 +163,10 @@ impl Project {
         Ok(self.ask(node, "CLUSTER MYID\n")?.trim().to_owned())
     }
 
-    /// Waits until a node says that another, by its id, is a primary no more.
+    /// Waits until node `by` reports that node `id` is no longer a primary.
     fn wait_until_replaced(&self, by: usize, id: &str) -> Result<()> {
         let mut nodes = Vec::new();
-        wait_within(PATIENCE, "somebody takes over", || {
+        wait_within(STEP_TIMEOUT, "somebody takes over", || {
             nodes = self.nodes(by)?;
             let follows = |words: &Vec<String>| words[0] == id && words[2].contains("slave");
             Ok(nodes.iter().any(follows).then_some(()))
@@ -203,7 +203,7 @@ impl Helper {
         Ok(this)
     }
 
-    /// The numbers that were acknowledged so far.
+    /// Returns the numbers acknowledged so far.
     fn kept(&self) -> Result<Vec<u64>> {
         let log = docker(&["logs", &self.0])?;
         Ok(log
@@ -212,10 +212,10 @@ impl Helper {
             .collect())
     }
 
-    /// Waits until so many more are acknowledged.
+    /// Waits until `more` additional writes are acknowledged.
     fn wait_for(&self, more: usize) -> Result<()> {
         let wanted = self.kept()?.len() + more;
-        wait_within(PATIENCE, "writes go on", || {
+        wait_within(STEP_TIMEOUT, "writes go on", || {
             Ok((self.kept()?.len() >= wanted).then_some(()))
         })
         .with_context(|| format!("{:?}", docker(&["logs", "--tail", "5", &self.0])))
@@ -246,7 +246,7 @@ fn the_cluster_forms_itself_and_heals_and_loses_no_acknowledged_write() -> Resul
     project.wait_until_whole(other)?;
     assert_eq!(project.id(stopped)?, id, "it is the same node");
 
-    // Another is cut off, and comes back at another address.
+    // Another primary is disconnected and returns with a new address.
     let cut = project.a_primary(stopped)?;
     let other = cut % NODES + 1;
     let id = project.id(cut)?;
@@ -266,7 +266,7 @@ fn the_cluster_forms_itself_and_heals_and_loses_no_acknowledged_write() -> Resul
     ])?;
     project.wait_until_whole(other)?;
 
-    // All containers are made anew, with other addresses: the volumes are what they are.
+    // Recreate all containers with new addresses and the same volumes.
     docker(&["exec", &writer.0, "touch", "/tmp/stop"])?;
     docker(&["wait", &writer.0])?;
     let ids: BTreeSet<String> = (1..=NODES).map(|node| project.id(node)).collect::<Result<_>>()?;

@@ -1,8 +1,7 @@
-//! Eight connections on threads of their own against a server with four workers: what one command or one transaction
-//! does, the others see as a whole or not at all.
+//! Checks that commands and transactions are atomic, using eight client threads against a server with four workers.
 //!
-//! Keys lie in different shards unless a test says otherwise, and come in changing order, so that a lock taken in the
-//! wrong order shows as a reply that never comes.
+//! Keys are in different shards unless a test says otherwise. Their order varies, so a lock ordering bug shows up as a
+//! missing reply.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Barrier;
@@ -22,7 +21,7 @@ fn server() -> Result<Server> {
     Server::start(Role::Subject, &Options::new().threads(WORKERS))
 }
 
-/// Runs `work` on as many connections as it asks for, all starting together.
+/// Runs `work` on the given number of connections, all starting together.
 fn race<T: Send>(
     server: &Server,
     connections: usize,
@@ -68,7 +67,7 @@ fn expect_ok(reply: &Reply) -> Result<()> {
     Ok(())
 }
 
-/// MULTI, the commands, EXEC, in one write; the replies of EXEC, or `None` when it was aborted.
+/// Sends MULTI, the commands and EXEC in one write. Returns the EXEC replies, or `None` if the transaction was aborted.
 fn transaction(client: &mut Client, commands: &[&str]) -> Result<Option<Vec<Reply>>> {
     let lines = [&["MULTI"][..], commands, &["EXEC"]].concat();
     let words = lines
@@ -96,7 +95,7 @@ fn counters_give_every_value_once() -> Result<()> {
             for reply in client.pipeline(&batch)? {
                 seen.entry(key.clone()).or_default().push(integer(reply)?);
             }
-            // What was acknowledged is there for everyone, this connection included.
+            // An acknowledged write is visible to every connection, including this one.
             let now: i64 = client
                 .command(&format!("GET {key}"))?
                 .text()
@@ -208,7 +207,7 @@ fn a_renamed_key_is_never_absent_nor_double() -> Result<()> {
         for round in 0..ROUNDS {
             if index < CONNECTIONS / 2 {
                 let (from, to) = ((index + round) % NAMES, (index * 2 + round * 5 + 1) % NAMES);
-                // The key is at one of the names only: most renames fail, and must leave nothing behind.
+                // Only one of the names exists at a time, so most renames fail. They must have no side effects.
                 let name = if round % 3 == 0 { "RENAMENX" } else { "RENAME" };
                 client.command(&format!("{name} name:{from} name:{to}"))?;
             } else {
@@ -294,7 +293,7 @@ fn blpop_gives_every_element_once() -> Result<()> {
         if index < PRODUCERS {
             for item in 0..PER_PRODUCER {
                 let list = (index + item) % 3;
-                // Sometimes two lists at once: one client must not be served twice.
+                // Sometimes push to two lists in one transaction. A client must not be served twice.
                 if item % 10 == 0 {
                     let push = format!("RPUSH jobs:{list} {index}-{item}");
                     transaction(client, &[&push, "LPUSH other x"])?;
@@ -333,7 +332,7 @@ fn blpop_gives_every_element_once() -> Result<()> {
         }
     })?;
     let mut all: Vec<String> = taken.into_iter().flatten().collect();
-    // An `end` may overtake items of other lists: those are still there.
+    // An `end` marker may overtake items in other lists, so collect the leftovers.
     let mut client = server.connect()?;
     for list in 0..3 {
         all.extend(
@@ -382,7 +381,7 @@ fn watch_makes_read_and_write_one_step() -> Result<()> {
         .command("MSET sum 0 account:0 1000 account:1 1000 account:2 1000")?;
     let retries = race(&server, CONNECTIONS, |index, client| {
         if index == 0 {
-            // The reader: money moves, but there is always as much.
+            // The reader checks that transfers keep the total constant.
             for _ in 0..ROUNDS * 10 {
                 let values = texts(&client.command("MGET account:2 account:0 account:1")?)?;
                 let total: i64 = values
@@ -495,7 +494,7 @@ fn every_subscriber_gets_every_message_in_order() -> Result<()> {
             }
             return Ok(());
         }
-        // All others wait here too, so an error must not come before.
+        // Reach the barrier before returning an error, because all other threads wait on it.
         let outcome = subscribe(client, index % 2 == 0, PUBLISHERS);
         subscribed.wait();
         outcome?;

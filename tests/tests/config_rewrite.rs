@@ -1,4 +1,4 @@
-//! What CONFIG REWRITE and ACL SAVE write is accepted by the next start, and means the same there.
+//! Files written by CONFIG REWRITE and ACL SAVE load at the next start and restore the same settings.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
@@ -10,7 +10,7 @@ use holdfast_tests::client::Client;
 use holdfast_tests::reply::Reply;
 use holdfast_tests::server::{Options, Role, Server};
 
-/// Directives that the test does not change, as the server would not start, or not be found.
+/// Directives that the test does not change, because the server would fail to start or be unreachable.
 const LEFT_ALONE: &[&str] = &[
     "aclfile",
     "appenddirname",
@@ -45,10 +45,10 @@ const LEFT_ALONE: &[&str] = &[
     "threads",
     "unixsocket",
 ];
-/// A value that needs quotes, and holds bytes that are no UTF-8.
+/// A value that needs quoting and is not valid UTF-8.
 const HOSTILE: &[u8] = b" a \"b\" 'c' \\x #\xe9\x01";
 
-/// All directives with their values.
+/// Returns all directives and their values.
 fn directives(client: &mut Client) -> Result<BTreeMap<String, Vec<u8>>> {
     let reply = client.command("CONFIG GET *")?;
     let words = reply.elements().context("pairs")?;
@@ -57,12 +57,12 @@ fn directives(client: &mut Client) -> Result<BTreeMap<String, Vec<u8>>> {
         Ok((name, pair[1].bytes().context("a value")?.to_vec()))
     });
     let mut all = pairs.collect::<Result<BTreeMap<_, _>>>()?;
-    // Each server of the tests has its own.
+    // Each test server has a different port.
     all.remove("port");
     Ok(all)
 }
 
-/// Other values that a directive with this one may have.
+/// Returns alternative values to try for a directive that is set to `value`.
 fn others(value: &[u8]) -> Vec<Vec<u8>> {
     let text = String::from_utf8_lossy(value);
     match (&*text, text.parse::<i64>()) {
@@ -86,7 +86,7 @@ fn others(value: &[u8]) -> Vec<Vec<u8>> {
     }
 }
 
-/// A word as a configuration file holds it.
+/// Quotes an argument for a configuration file.
 fn quoted(word: &[u8]) -> String {
     let bytes = word.iter().map(|byte| format!("\\x{byte:02x}"));
     format!("\"{}\"", bytes.collect::<String>())
@@ -97,7 +97,8 @@ fn start(file: &Path, dir: &Path) -> Result<Server> {
     Server::start(Role::Subject, &options)
 }
 
-/// Starts on a file, rewrites it, and starts again. Returns what `ask` says of both servers, which must be the same.
+/// Starts a server from `file`, rewrites the file and restarts. Checks that `ask` gives the same result both times, and
+/// returns it.
 fn rewritten<T: PartialEq + std::fmt::Debug>(
     file: &Path,
     dir: &Path,
@@ -128,7 +129,7 @@ fn every_directive_survives_a_rewrite() -> Result<()> {
     let server = start(&file, &dir)?;
     let mut client = server.connect()?;
     let defaults = directives(&mut client)?;
-    // What a client may set is checked by the server; the rest is tried at a start.
+    // Validate mutable directives with CONFIG SET, and the others by starting a server.
     let mut lines = String::new();
     for (name, value) in &defaults {
         let tls = name.starts_with("tls-");
@@ -209,7 +210,7 @@ fn users_survive_in_a_file_of_their_own() -> Result<()> {
     Ok(())
 }
 
-/// The service may have another user than the operator that sends the command, and must read its file at the next start.
+/// The service may run as a different user than the operator, and must be able to read the file at its next start.
 #[test]
 fn a_rewritten_file_keeps_its_owner_and_mode() -> Result<()> {
     let home = tempfile::tempdir()?;

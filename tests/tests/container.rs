@@ -1,4 +1,4 @@
-//! The image, as a user runs it: the Dockerfile, a volume, the health check, another user than root.
+//! Runs the image as a user would, covering the Dockerfile, a volume, the health check and a non-root user.
 
 use anyhow::Result;
 use holdfast_tests::docker::{Container, Images, docker};
@@ -20,7 +20,7 @@ fn an_image_keeps_its_data_in_a_volume_and_runs_as_nobody_special() -> Result<()
     let start = |name| Container::start(name, &["-v", &mount], &images.server, &["--save", "60 1"]);
     let first = start("first")?;
     first.wait_until_healthy()?;
-    // A client in a container of its own: protected mode does not shut it out.
+    // Protected mode must not reject a client in another container.
     let host = first.address()?;
     let client = ["run", "--rm", &images.base, "redis-cli", "-h", &host];
     assert_eq!(docker(&[&client[..], &["SET", "kept", "yes"]].concat())?, "OK");

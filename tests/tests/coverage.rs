@@ -32,7 +32,7 @@ fn every_command_has_a_transcript() -> Result<()> {
     Ok(())
 }
 
-/// Names of commands, `container|subcommand` for those of containers.
+/// Returns the server's command names, with subcommands as `container|subcommand`.
 fn listed(server: &Server) -> Result<BTreeSet<String>> {
     const SUBCOMMANDS: usize = 9;
     let mut names = BTreeSet::new();
@@ -55,7 +55,7 @@ fn listed(server: &Server) -> Result<BTreeSet<String>> {
     Ok(names)
 }
 
-/// Names that the transcripts call: each as a command, and as a container with its first argument.
+/// Returns the commands used in transcripts, each both as `name` and as `name|first-argument`.
 fn called() -> Result<BTreeSet<String>> {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("transcripts");
     let mut names = BTreeSet::new();

@@ -1,5 +1,6 @@
-//! Files that are cut off, changed or missing at the start: the server says what is wrong and where, ends with status 1 and
-//! leaves the files as they are; or loads what is whole, where that is allowed. `redis-server` is asked the same.
+//! Tests of startup with truncated, corrupted or missing files. The server reports the problem and its location, exits
+//! with status 1, and leaves the files unchanged. Where allowed, it loads the intact part instead. `redis-server` runs
+//! the same cases.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -11,7 +12,7 @@ use holdfast_tests::reply::encode_command;
 use holdfast_tests::server::{Binary, Options, Role, Server};
 use holdfast_tests::words;
 
-/// Every file below a folder, by its path in it.
+/// Reads every file under `dir`, keyed by relative path.
 fn files(dir: &Path) -> Result<BTreeMap<PathBuf, Vec<u8>>> {
     let mut found = BTreeMap::new();
     for entry in std::fs::read_dir(dir)? {
@@ -30,7 +31,7 @@ fn files(dir: &Path) -> Result<BTreeMap<PathBuf, Vec<u8>>> {
     Ok(found)
 }
 
-/// What a start on these files leads to: DEBUG DIGEST, or the log of the end.
+/// Starts a server on the files in `dir`. Returns its DEBUG DIGEST, or its log if it exits.
 fn start(role: Role, dir: &Path, options: &Options) -> Result<Result<(String, String), String>> {
     let before = files(dir)?;
     match Server::start(role, &options.clone().dir(dir)) {
@@ -42,9 +43,9 @@ fn start(role: Role, dir: &Path, options: &Options) -> Result<Result<(String, St
             let text = format!("{error:#}");
             ensure!(text.contains("exit status: 1"), "{text}");
             let mut after = files(dir)?;
-            // The lock of a directory says nothing about the data.
+            // Ignore the directory's lock file, which holds no data.
             after.retain(|name, _| before.contains_key(name) || !name.to_string_lossy().contains("lock"));
-            // Redis cuts an increment that is not the last one off before it says that it may not.
+            // Redis truncates a non-final incremental file before reporting that this is not allowed.
             let redis = Binary::find(role)?.is_redis();
             ensure!(redis || after == before, "{role:?} changed files: {text}");
             Ok(Err(text))
@@ -64,7 +65,7 @@ fn a_snapshot_with_any_fault() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let file = dir.path().join("dump.rdb");
     let mut bad = Vec::new();
-    // Every place in turn would take minutes; the crate's own tests do that.
+    // Trying every offset would take minutes here. The crate's unit tests cover that.
     for part in 0..16 {
         let at = good.len() * part / 16;
         bad.push((format!("cut at {at}"), good[..at].to_vec()));
@@ -100,7 +101,7 @@ fn commands(lines: &[&str]) -> Vec<u8> {
     bytes
 }
 
-/// The directory of a log: a base, two increments, and a manifest that names them.
+/// Builds an AOF directory with a base, two incremental files and a manifest.
 fn log_dir() -> BTreeMap<&'static str, Vec<u8>> {
     let mut base = RdbFile::new(10);
     base.aux("redis-ver", "7.0.15").aux("aof-base", "1").select(0);
@@ -135,14 +136,14 @@ fn log_dir() -> BTreeMap<&'static str, Vec<u8>> {
     ])
 }
 
-/// Both servers start on a damaged log, or both end; with these words in the log.
+/// A damaged AOF on which both servers start or both exit, with the expected log messages.
 struct Case {
     what: &'static str,
     damage: fn(&mut BTreeMap<&'static str, Vec<u8>>),
     truncated_allowed: bool,
-    /// In Redis's log; empty: it starts without a word.
+    /// Expected text in Redis's log. Empty if it starts without a message.
     theirs: &'static str,
-    /// In ours; empty: as in Redis's.
+    /// Expected text in Holdfast's log. Empty if it matches Redis's.
     ours: &'static str,
     starts: bool,
 }

@@ -52,7 +52,7 @@ fn differential_seed_4() -> Result<()> {
     differential(4)
 }
 
-/// The test must see what it is there to see: an encoding that changes at another size, for one.
+/// Validates the differential test by planting a different encoding threshold.
 #[test]
 fn a_planted_difference_is_found_and_shortened() -> Result<()> {
     let mut config = Config::new(5, 20_000);

@@ -1,5 +1,5 @@
-//! Snapshots on disks that fail: writes are refused while nothing can be saved, reads go on, the old file stays whole,
-//! and all is well without a restart when the disk is back.
+//! Tests of snapshots on failing disks. While saves fail, writes are rejected, reads continue and the old file stays
+//! intact. The server recovers without a restart once the disk works again.
 
 use std::path::Path;
 
@@ -18,7 +18,7 @@ const MISCONF: &str = "-MISCONF Redis is configured to save RDB snapshots, but i
     writes if RDB snapshotting fails (stop-writes-on-bgsave-error option). Please check the Redis logs for details about \
     the RDB error.";
 
-/// Saves in the background and waits for the end: `ok` or `err`.
+/// Runs BGSAVE to completion and returns its status, `ok` or `err`.
 fn bgsave(client: &mut Client) -> Result<String> {
     let began = text(client, "BGSAVE")?;
     ensure!(began == "+Background saving started", "{began}");
@@ -28,8 +28,8 @@ fn bgsave(client: &mut Client) -> Result<String> {
     persistence(client, "rdb_last_bgsave_status")
 }
 
-/// What a replica cannot write to its append-only file it has, and does not claim to have on its disk; when there is room it
-/// writes that as well.
+/// A replica that cannot write its AOF still applies writes, but does not report them as fsynced. It writes them once
+/// space is available.
 #[test]
 fn a_replica_on_a_full_disk_follows_and_says_what_is_not_synced() -> Result<()> {
     let options = Options::new().directive("repl-diskless-sync-delay", "0");
@@ -48,7 +48,7 @@ fn a_replica_on_a_full_disk_follows_and_says_what_is_not_synced() -> Result<()> 
         let reply = client.call(&["SET", &format!("big{}", i % 10), &value])?;
         ensure!(!reply.is_error(), "{reply:?}");
     }
-    // It has it, and not on its disk.
+    // The replica has the write in memory, but not on disk.
     assert_eq!(text(&mut client, "WAIT 1 30000")?, ":1");
     assert_eq!(text(&mut client, "WAITAOF 0 1 300")?, "*2   :0   :0");
     let mut reader = replica.server.connect()?;
@@ -65,7 +65,7 @@ fn a_replica_on_a_full_disk_follows_and_says_what_is_not_synced() -> Result<()> 
     wait_until("all is well", || {
         Ok(persistence(&mut reader, "aof_last_write_status")? == "ok")
     })?;
-    // A restart finds what was claimed.
+    // Reloading the AOF recovers everything that was reported as fsynced.
     let whole = text(&mut reader, "DEBUG DIGEST")?;
     assert_eq!(text(&mut reader, "REPLICAOF NO ONE")?, "+OK");
     assert_eq!(text(&mut reader, "DEBUG LOADAOF")?, "+OK");
@@ -77,8 +77,8 @@ fn with_save_point() -> Options {
     Options::new().directive("save", "3600 1000000").threads(2)
 }
 
-/// While saves fail: `begin` breaks the disk, `end` mends it. What was saved before must still be there, whole; what is
-/// in memory must be served, and saved in the end.
+/// Checks behaviour while saves fail. `begin` breaks the disk and `end` repairs it. The previous snapshot must stay
+/// intact, and the data in memory must be served and eventually saved.
 fn hold<F>(
     server: &Server,
     dir: &Path,
@@ -176,7 +176,7 @@ fn calls_that_fail() -> Result<()> {
     Ok(())
 }
 
-/// A directory stands where the file should.
+/// A directory occupies the snapshot's path.
 #[test]
 fn a_name_that_is_taken() -> Result<()> {
     let server = Server::start(Role::Subject, &with_save_point())?;
@@ -196,7 +196,7 @@ fn a_name_that_is_taken() -> Result<()> {
     )
 }
 
-/// The folder is gone: nothing can be saved there ever again, and the operator names another.
+/// The data directory is deleted, so saves fail until the operator configures another one.
 #[test]
 fn a_folder_that_is_gone() -> Result<()> {
     let (dir, other) = (tempfile::tempdir()?, tempfile::tempdir()?);

@@ -22,7 +22,7 @@ fn keys(client: &mut Client) -> Result<Vec<Vec<u8>>> {
     Ok(keys)
 }
 
-/// Moves every key over, and what came back once more.
+/// Copies every key to the other server and back.
 fn check(from: &Server, to: &Server, compressed: &str) -> Result<()> {
     let (mut from, mut to) = (from.connect()?, to.connect()?);
     for client in [&mut from, &mut to] {

@@ -1,5 +1,5 @@
-//! What survives which failure: a test for each cell of the table in docs/durability.md that is about one server. The cells about
-//! a replaced primary are in `acknowledged.rs`.
+//! One test for each single-server cell of the table in docs/durability.md. The cells about a replaced primary are
+//! tested in `acknowledged.rs`.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -14,12 +14,13 @@ use holdfast_tests::reply::Reply;
 use holdfast_tests::server::{Options, Role, Server};
 use holdfast_tests::wait::wait_until;
 
-/// What `appendfsync everysec` may lose with the power: the second between two syncs, and a sync that is under way.
-const EVERYSEC_LOSES: Duration = Duration::from_secs(2);
+/// Maximum span of writes that `appendfsync everysec` may lose in a power failure: the second between syncs, plus a
+/// sync in progress.
+const MAX_EVERYSEC_LOSS: Duration = Duration::from_secs(2);
 /// How long clients write before the failure.
-const LOAD: Duration = Duration::from_millis(3500);
+const LOAD_DURATION: Duration = Duration::from_millis(3500);
 
-/// How a server ends without having been asked to.
+/// A kind of crash.
 #[derive(Clone, Copy, Debug)]
 enum Failure {
     /// `kill -9`, the kernel's OOM killer, `docker kill`.
@@ -28,7 +29,7 @@ enum Failure {
     PowerLost,
 }
 
-/// A counter that one client increments until the server is gone: when each value was answered.
+/// A client that increments a counter until the server dies, and records when each value was acknowledged.
 struct Load(JoinHandle<Vec<Instant>>);
 
 impl Load {
@@ -49,16 +50,16 @@ impl Load {
     }
 }
 
-/// Writes under load, brings the failure about and starts again on what is left. Returns the moments at which values were answered, the moment of
-/// the failure, and the value that is found.
+/// Triggers `failure` under write load and restarts on the surviving files. Returns the acknowledgement times, the
+/// failure time and the recovered counter value.
 fn fail(failure: Failure, options: &Options) -> Result<(Vec<Instant>, Instant, usize)> {
     let disk = Disk::new(64)?;
     let options = options.clone().threads(2);
     let server = Server::start(Role::Subject, &options.clone().dir(&disk.path()))?;
     let load = Load::begin(server.address())?;
-    // The load must last longer than what may be lost, or nothing would be shown.
+    // The load must outlast the allowed loss window, or the test would prove nothing.
     let begin = Instant::now();
-    wait_until("the load has lasted", || Ok(begin.elapsed() >= LOAD))?;
+    wait_until("the load has lasted", || Ok(begin.elapsed() >= LOAD_DURATION))?;
     let moment = Instant::now();
     let found = match failure {
         Failure::ProcessKilled => {
@@ -73,7 +74,7 @@ fn fail(failure: Failure, options: &Options) -> Result<(Vec<Instant>, Instant, u
     Ok((load.end()?, moment, found))
 }
 
-/// The counter that a server finds that starts on these files.
+/// Starts a server on `files` and returns the counter's value.
 fn value_on(files: &Path, options: &Options) -> Result<usize> {
     let server = Server::start(Role::Subject, &options.clone().files_of(files))?;
     let value = server.connect()?.command("GET counter")?;
@@ -107,14 +108,14 @@ fn lost_power_loses_the_last_two_seconds_with_everysec() -> Result<()> {
     let (answered, moment, found) = fail(Failure::PowerLost, &logged("everysec"))?;
     let safe = answered
         .iter()
-        .filter(|at| moment - **at > EVERYSEC_LOSES)
+        .filter(|at| moment - **at > MAX_EVERYSEC_LOSS)
         .count();
     ensure!(safe > 0, "nothing was written early enough");
     ensure!(found >= safe, "{found} of {safe} (and {} later)", answered.len());
     Ok(())
 }
 
-/// The kernel writes back when it likes: the server promises no more than a start on what is there.
+/// The kernel decides when to write back, so the server only guarantees that the surviving file loads.
 #[test]
 fn lost_power_leaves_a_file_that_loads_without_syncs() -> Result<()> {
     let (answered, _, found) = fail(Failure::PowerLost, &logged("no"))?;

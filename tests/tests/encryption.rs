@@ -1,5 +1,5 @@
-//! Encryption at rest, end to end: what is on the disk, what a start with other keys or a damaged file says, how keys are
-//! changed while the server runs.
+//! End-to-end tests of encryption at rest: file contents, startup errors for wrong keys or damaged files, and key
+//! rotation at runtime.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -24,7 +24,7 @@ fn write_keys(dir: &Path, keys: &str) -> Result<()> {
     Ok(())
 }
 
-/// Options of a server with its files in `dir` and its keys, if it has any, in the file `keys` there.
+/// Returns options for a server in `dir`. If `encrypted` is set, it reads its keys from the file `keys` there.
 fn options(dir: &Path, encrypted: bool) -> Options {
     let options = Options::new().directive("dir", &dir.to_string_lossy());
     if encrypted {
@@ -38,7 +38,7 @@ fn start(dir: &Path, encrypted: bool) -> Result<Server> {
     Server::start(Role::Subject, &options(dir, encrypted))
 }
 
-/// What the server says when it does not start.
+/// Returns the error with which the server fails to start.
 fn refusal(dir: &Path) -> Result<String> {
     match start(dir, true) {
         Ok(_) => anyhow::bail!("it started"),
@@ -46,7 +46,7 @@ fn refusal(dir: &Path) -> Result<String> {
     }
 }
 
-/// A folder with an encrypted dump.rdb that holds one key.
+/// Creates a directory with an encrypted dump.rdb that holds one key.
 fn small_dump() -> Result<tempfile::TempDir> {
     let dir = tempfile::tempdir()?;
     write_keys(dir.path(), ONE)?;
@@ -61,7 +61,7 @@ fn small_dump() -> Result<tempfile::TempDir> {
 fn snapshots_are_encrypted_and_loaded() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let dump = dir.path().join("dump.rdb");
-    // Without keys, as ever.
+    // Without encryption keys, the snapshot is a plain file.
     let server = start(dir.path(), false)?;
     let mut client = server.connect()?;
     fill(&mut client)?;
@@ -116,7 +116,7 @@ fn a_start_that_cannot_decrypt_says_why_and_changes_nothing() -> Result<()> {
         assert!(!said.contains("0102030405"), "a part of a key is shown: {said}");
         assert_eq!(fs::read(&dump)?, whole);
     }
-    // Bytes behind the end are a changed file as well.
+    // Trailing bytes also count as a modification.
     write_keys(dir.path(), ONE)?;
     let longer = [&whole[..], b"x"].concat();
     fs::write(&dump, &longer)?;
@@ -147,7 +147,7 @@ fn damaged_files_are_refused_and_stay() -> Result<()> {
         assert_eq!(fs::read(&dump)?, bytes);
         Ok(said)
     };
-    // In the magic, the version, the id, the salt, a length, the data, the last tag.
+    // Corrupt the magic, the version, the key ID, the salt, a length, the data and the last tag.
     for (at, word) in [
         (3, "wrong signature"),
         (8, "format version"),
@@ -179,7 +179,7 @@ fn keys_are_rotated_while_the_server_runs() -> Result<()> {
     fill(&mut client)?;
     let before = digest(&mut client)?;
     assert_eq!(client.command("SAVE")?, Reply::ok());
-    // Another key under a known id, and a file that is none, are refused; the old keys stay.
+    // A different key under a known ID is rejected, as is a malformed file. The old keys stay in use.
     for (keys, word) in [
         (TWO.replace("two", "one"), "gives the key \"one\" another value"),
         ("nonsense".to_owned(), "line 1"),
@@ -192,7 +192,7 @@ fn keys_are_rotated_while_the_server_runs() -> Result<()> {
         assert!(error.contains(word), "{error}");
         assert_eq!(persistence(&mut client, "encryption_key_id")?, "one");
     }
-    // The same path again reads the file again.
+    // Setting the same path reloads the file.
     write_keys(dir.path(), &format!("{TWO}{ONE}"))?;
     assert_eq!(
         client.command("CONFIG SET encryption-key-file keys")?,
@@ -202,19 +202,19 @@ fn keys_are_rotated_while_the_server_runs() -> Result<()> {
     assert_eq!(&fs::read(&dump)?[11..14], b"one");
     assert_eq!(client.command("SAVE")?, Reply::ok());
     assert_eq!(&fs::read(&dump)?[11..14], b"two");
-    // The old key may go now.
+    // The old key can now be removed.
     write_keys(dir.path(), TWO)?;
     assert_eq!(
         client.command("CONFIG SET encryption-key-file keys")?,
         Reply::ok()
     );
-    // The log comes over a pipe of its own.
+    // The log arrives over a separate pipe, so it may lag the reply.
     wait_until("the log says so", || Ok(server.log().contains("has lost keys")))?;
     server.terminate()?;
     let server = start(dir.path(), true)?;
     let mut client = server.connect()?;
     assert_eq!(digest(&mut client)?, before);
-    // And off again.
+    // Turn encryption off again.
     assert_eq!(
         client.call(&["CONFIG", "SET", "encryption-key-file", ""])?,
         Reply::ok()
@@ -235,14 +235,14 @@ fn a_key_file_that_others_can_read_is_warned_of() -> Result<()> {
     Ok(())
 }
 
-/// Options of a server that logs every write before it answers.
+/// Returns options for a server that syncs every write to the AOF before replying.
 fn logging(dir: &Path) -> Options {
     options(dir, true)
         .directive("appendonly", "yes")
         .directive("appendfsync", "always")
 }
 
-/// The files that the manifest names, in order.
+/// Returns the files listed in the manifest, in order.
 fn parts(dir: &Path) -> Result<Vec<PathBuf>> {
     let dir = dir.join("appendonlydir");
     let manifest = fs::read_to_string(dir.join("appendonly.aof.manifest"))?;
@@ -287,7 +287,7 @@ fn the_append_only_file_is_encrypted_and_its_keys_are_changed() -> Result<()> {
     let server = Server::start(Role::Subject, &logging(dir.path()))?;
     let mut client = server.connect()?;
     assert_eq!(digest(&mut client)?, before);
-    // A new key, and everything anew with it.
+    // Add a new key and rewrite all files with it.
     write_keys(dir.path(), &format!("{TWO}{ONE}"))?;
     assert_eq!(
         client.command("CONFIG SET encryption-key-file keys")?,
@@ -347,7 +347,7 @@ fn a_torn_end_of_an_encrypted_log_is_that_of_a_plain_one() -> Result<()> {
         assert_eq!(client.command("LLEN list")?, Reply::Integer(4));
         assert_eq!(client.command("LINDEX list -1")?.text(), Some("3"));
     }
-    // A changed byte is no torn end.
+    // A corrupted byte must not be treated as a torn tail.
     let first = parts(dir.path())?.remove(1);
     let mut changed = fs::read(&first)?;
     let middle = changed.len() - 30;
@@ -394,7 +394,7 @@ fn a_plain_log_is_loaded_and_goes_on_encrypted() -> Result<()> {
     Ok(())
 }
 
-/// What this process has written it ends and replaces without being told the old key again.
+/// The server can finish and replace files that it wrote itself, even after the old key is removed.
 #[test]
 fn encryption_is_turned_off_and_keys_are_taken_out_while_the_log_is_written() -> Result<()> {
     for encrypted_after in [false, true] {

@@ -1,4 +1,4 @@
-//! The end of a server that has replicas: it waits for them, and SHUTDOWN ABORT calls it off; as in 7.0.15.
+//! Shutdown waits for replicas, and SHUTDOWN ABORT cancels it, as in Redis 7.0.15.
 
 use std::fs;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use nix::sys::signal::Signal;
 
 const ERRORS: &str = "-ERR Errors trying to SHUTDOWN. Check logs.";
 
-/// A primary whose replica stands still and lacks a write.
+/// Starts a primary and a frozen replica that is missing a write.
 fn pair(role: Role) -> Result<(Server, Server)> {
     let options = Options::new()
         .directive("repl-diskless-sync-delay", "0")
@@ -40,7 +40,8 @@ fn wait_for_the_end(client: &mut Client, waits: bool) -> Result<()> {
     })
 }
 
-/// 7.0.15 is not asked here: it crashed once when two clients had asked for its end and were told to go on. The cause is unknown.
+/// This test skips Redis 7.0.15, which once crashed when a shutdown requested by two clients was aborted. The cause is
+/// unknown.
 #[test]
 fn an_end_that_waits_for_replicas_is_called_off() -> Result<()> {
     let (primary, replica) = pair(Role::Subject)?;
@@ -52,7 +53,7 @@ fn an_end_that_waits_for_replicas_is_called_off() -> Result<()> {
     let mut asks = [primary.connect()?, primary.connect()?];
     asks[0].send(&["SHUTDOWN"])?;
     wait_for_the_end(&mut client, true)?;
-    // There is one end at a time.
+    // Only one shutdown runs at a time.
     asks[1].send(&["SHUTDOWN", "NOW"])?;
     let mut writes = primary.connect()?;
     writes.send(&["SET", "third", "3"])?;
@@ -65,7 +66,7 @@ fn an_end_that_waits_for_replicas_is_called_off() -> Result<()> {
         Reply::Bulk(b"2".to_vec()),
         "reads go on"
     );
-    // That is another pause.
+    // CLIENT UNPAUSE does not lift the shutdown's pause.
     assert_eq!(client.command("CLIENT UNPAUSE")?, Reply::ok());
     assert!(writes.receive_within(Duration::from_millis(100))?.is_none());
     assert!(asks[1].receive_within(Duration::ZERO)?.is_none());
@@ -82,13 +83,13 @@ fn an_end_that_waits_for_replicas_is_called_off() -> Result<()> {
         Ok(primary.log().contains("Shutdown manually aborted."))
     })?;
 
-    // A signal's is called off as well.
+    // A shutdown triggered by a signal can be aborted too.
     primary.signal(Signal::SIGTERM)?;
     wait_for_the_end(&mut client, true)?;
     assert_eq!(client.command("SHUTDOWN ABORT")?, Reply::ok());
     assert_eq!(client.command("SET fourth 4")?, Reply::ok());
 
-    // And in the end it ends, when the replica has everything.
+    // The shutdown completes once the replica has caught up.
     asks[0].send(&["SHUTDOWN", "NOSAVE"])?;
     wait_for_the_end(&mut client, true)?;
     replica.signal(Signal::SIGCONT)?;
@@ -146,7 +147,8 @@ fn who_lags_at_the_end_is_named() -> Result<()> {
     Ok(())
 }
 
-/// What its primary sends meanwhile is left to the primary: the file has one place in its log, and the replica goes on there.
+/// The replica does not apply the primary's stream during its final save. The file therefore matches a single offset,
+/// from which the replica resumes.
 #[test]
 fn a_replica_saves_once_at_its_end_while_its_primary_is_written_to() -> Result<()> {
     let dir = tempfile::tempdir()?;
@@ -156,12 +158,12 @@ fn a_replica_saves_once_at_its_end_while_its_primary_is_written_to() -> Result<(
     for i in 0..200 {
         client.command(&format!("SET key{i} v"))?;
     }
-    // The save takes long enough for some writes.
+    // Slow the save down so that some writes arrive during it.
     let slow = options().dir(dir.path()).directive("rdb-key-save-delay", "2000");
     let mut replica = Server::start(Role::Subject, &slow)?;
     follow(&replica, primary.address())?;
     wait_for_link(&replica)?;
-    // A save that fails leaves a replica that follows on.
+    // After a failed save, the replica continues to replicate.
     let dump = dir.path().join("dump.rdb");
     fs::create_dir(&dump)?;
     let refused = replica.connect()?.command("SHUTDOWN SAVE")?;

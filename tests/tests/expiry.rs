@@ -16,7 +16,7 @@ fn size(client: &mut Client) -> Result<usize> {
     Ok(usize::try_from(size)?)
 }
 
-/// Runs `batch(number)` until `rounds` lifetimes have passed. Returns the most commands that were sent within one lifetime.
+/// Runs `batch(number)` for `rounds` TTL periods. Returns the maximum number of commands sent in one period.
 fn write(client: &mut Client, rounds: u32, batch: impl Fn(usize) -> Vec<Vec<String>>) -> Result<usize> {
     let (mut sent, mut most) = (0, 0);
     for _ in 0..rounds {
@@ -42,7 +42,7 @@ fn words(line: String) -> Vec<String> {
 fn threads_that_write_remove_expired_keys_themselves() -> Result<()> {
     let server = Server::start(Role::Subject, &Options::new().threads(2))?;
     let mut client = server.connect()?;
-    // The periodic job stands still.
+    // Pause active expiry.
     client.command("DEBUG PAUSE-CRON 1")?;
     let ttl = TTL.as_millis();
     let most = write(&mut client, 30, |first| {
@@ -50,7 +50,7 @@ fn threads_that_write_remove_expired_keys_themselves() -> Result<()> {
         (first..first + BATCH).map(set).collect()
     })?;
     let left = size(&mut client)?;
-    // Keys that live, and a share of expired ones. Without removal there would be some 30 lifetimes' keys.
+    // Expect the live keys plus some expired ones. Without removal, the keys of about 30 TTL periods would remain.
     assert!(
         left < 4 * most,
         "{left} keys, but {most} were written in a lifetime"

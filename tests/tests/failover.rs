@@ -20,7 +20,7 @@ fn start(role: Role) -> Result<Server> {
     Server::start(role, &Options::new().directive("repl-diskless-sync-delay", "0"))
 }
 
-/// The first has the second as its replica.
+/// Starts a primary (`first`) and its replica (`second`).
 fn pair(first: Role, second: Role) -> Result<(Server, Server)> {
     let (primary, replica) = (start(first)?, start(second)?);
     follow(&replica, primary.address())?;
@@ -86,7 +86,7 @@ fn no_acknowledged_write_is_lost() -> Result<()> {
     assert_eq!(report.took.len(), 6);
     assert!(report.lost.is_empty(), "{:?}", report.lost);
     assert_eq!(report.full_syncs, 1, "the first");
-    // Each client has noted how long it stood still.
+    // Each client has recorded how long it stalled.
     assert!(report.pauses.len() == 24 && report.pauses.iter().all(|p| !p.is_zero()));
     Ok(())
 }
@@ -174,7 +174,7 @@ fn writes_wait_until_the_target_is_there_or_the_time_is_over() -> Result<()> {
         b.connect()?.command("FAILOVER")?,
         error("ERR FAILOVER is not valid when server is a replica.")
     );
-    // A replica that stands still does not acknowledge.
+    // A frozen replica does not acknowledge.
     b.signal(Signal::SIGSTOP)?;
     client.command("SET ahead 1")?;
     assert_eq!(
@@ -223,7 +223,7 @@ fn writes_wait_until_the_target_is_there_or_the_time_is_over() -> Result<()> {
     Ok(())
 }
 
-/// The target stands still until the time is over, and is made the primary all the same; or nobody is.
+/// The target is frozen past the timeout but is promoted anyway, unless the failover is aborted.
 #[test]
 fn who_is_forced_takes_over_as_soon_as_it_can() -> Result<()> {
     let (a, b) = pair(Role::Subject, Role::Subject)?;
@@ -255,7 +255,7 @@ fn who_is_forced_takes_over_as_soon_as_it_can() -> Result<()> {
     assert_eq!(heir.command("SET round 1")?, Reply::ok());
     assert_eq!(heir.command("WAIT 1 20000")?, Reply::Integer(1));
     assert_eq!(digest(&mut client)?, digest(&mut heir)?);
-    // Without a target it is whoever has everything.
+    // Without a target, FAILOVER picks a replica that has caught up.
     assert_eq!(heir.command("FAILOVER")?, Reply::ok());
     wait_until("the roles are as before", || {
         Ok(info(&mut client, "replication", "role")? == "master")

@@ -1,4 +1,4 @@
-//! Clients that mean no good, or know no better: others must not notice, and memory must stay bounded.
+//! Malicious or buggy clients must not affect other clients, and memory must stay bounded.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -16,31 +16,32 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
 const MEGABYTE: u64 = 1024 * 1024;
-/// What another client may have to wait while someone misbehaves.
-const UNHARMED: Duration = Duration::from_secs(90);
+/// Maximum time that another client may have to wait while one misbehaves.
+const MAX_OTHER_CLIENT_WAIT: Duration = Duration::from_secs(90);
 
-/// These tests fill memory, sockets and cores: one at a time, so that none takes another's load for the server's fault.
+/// Serializes these tests. They exhaust memory, sockets and cores, so one test's load could look like a server fault to
+/// another.
 fn alone() -> MutexGuard<'static, ()> {
     static ALONE: Mutex<()> = Mutex::new(());
     ALONE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Another client works as ever.
+/// Checks that another client is served normally.
 fn unharmed(server: &Server) -> Result<()> {
     let start = Instant::now();
     let mut client = server.connect()?;
-    client.set_timeout(UNHARMED);
+    client.set_timeout(MAX_OTHER_CLIENT_WAIT);
     anyhow::ensure!(client.command("SET other:{x} works")?.text() == Some("OK"));
     anyhow::ensure!(client.command("GET other:{x}")?.text() == Some("works"));
     anyhow::ensure!(
-        start.elapsed() < UNHARMED,
+        start.elapsed() < MAX_OTHER_CLIENT_WAIT,
         "another client waited {:?}",
         start.elapsed()
     );
     Ok(())
 }
 
-/// Allows as many open files as the system lets this process have.
+/// Raises the open file limit to the hard limit.
 fn raise_file_limit() -> Result<u64> {
     let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
     if soft < hard {
@@ -49,7 +50,7 @@ fn raise_file_limit() -> Result<u64> {
     Ok(hard)
 }
 
-/// The greatest resident set so far, in bytes.
+/// Returns the peak resident set size in bytes.
 fn peak_bytes(server: &Server) -> Result<u64> {
     let status = std::fs::read_to_string(format!("/proc/{}/status", server.pid()))?;
     let line = status
@@ -121,8 +122,8 @@ fn one_client_too_many_is_told_so() -> Result<()> {
         for client in &mut clients {
             client.command("PING")?;
         }
-        refusals.push(server.connect()?.drain(UNHARMED)?);
-        // One leaves, one may come.
+        refusals.push(server.connect()?.drain(MAX_OTHER_CLIENT_WAIT)?);
+        // When one client disconnects, another can connect.
         clients.pop();
         wait_until("the place that became free is given away", || {
             Ok(server.connect()?.command("PING").is_ok())
@@ -141,7 +142,7 @@ fn a_thousand_slow_readers() -> Result<()> {
     const GETS: usize = 64;
     const BOUND: u64 = 2048 * MEGABYTE;
     raise_file_limit()?;
-    // 16 MB for each of a thousand clients would be 16 GB; what they may hold is 1 MB each.
+    // A thousand clients with 16 MB each would need 16 GB. The limit allows 1 MB each.
     let options = Options::new()
         .threads(2)
         .directive("client-output-buffer-limit", "normal 1mb 0 0");
@@ -155,7 +156,7 @@ fn a_thousand_slow_readers() -> Result<()> {
     let mut readers = Vec::new();
     for number in 0..READERS {
         let mut stream = TcpStream::connect(server.address())?;
-        // The server may have cut this one off already when the write comes to an end.
+        // The server may close this connection before the write finishes.
         let _ = stream.write_all(&request);
         readers.push(stream);
         if number % 100 == 0 {
@@ -169,7 +170,7 @@ fn a_thousand_slow_readers() -> Result<()> {
         peak / MEGABYTE
     );
     assert!(peak < BOUND, "the resident set reached {} MB", peak / MEGABYTE);
-    // All are cut off or held back: what is read from any of them ends, with whole replies or in the midst of one.
+    // Every reader was disconnected or throttled, so its output stops after a complete reply or partway through one.
     drop(readers);
     unharmed(&server)
 }
@@ -185,7 +186,7 @@ fn a_subscriber_that_does_not_read_is_cut_off() -> Result<()> {
     slow.command("SUBSCRIBE news")?;
     let mut publisher = server.connect()?;
     let message = vec![b'm'; 100 * 1024];
-    // One message after the other, as fast as it takes them.
+    // Publish messages as fast as the server accepts them.
     time_until("the subscriber is cut off", || {
         let reached = publisher.call(&[&b"PUBLISH"[..], b"news", &message])?;
         Ok(reached.integer() != Some(1))
@@ -221,7 +222,7 @@ fn unfinished_frames_harm_nobody() -> Result<()> {
         for byte in &whole[*cut..] {
             stream.write_all(&[*byte])?;
         }
-        stream.set_read_timeout(Some(UNHARMED))?;
+        stream.set_read_timeout(Some(MAX_OTHER_CLIENT_WAIT))?;
         let mut reply = [0; 5];
         stream.read_exact(&mut reply)?;
         assert_eq!(&reply, b"+OK\r\n", "cut at {cut}");
@@ -260,7 +261,7 @@ fn garbage_harms_nobody() -> Result<()> {
                 garbage.extend_from_slice(pieces[random.random_range(0..pieces.len())]);
             }
         }
-        // The server may hang up in the midst of it.
+        // The server may close the connection during the write.
         let _ = stream.write_all(&garbage);
     }
     unharmed(&server)
@@ -413,7 +414,7 @@ fn a_query_buffer_has_its_limit() -> Result<()> {
         .directive("client-query-buffer-limit", "1mb");
     let server = Server::start(Role::Subject, &options)?;
     let mut greedy = server.connect()?;
-    // A promise of 400 MB, of which 64 are sent: the client is cut off after one.
+    // Announce 400 MB and send 64 MB. The client is disconnected after 1 MB.
     let mut outcome = greedy.send_raw(b"*2\r\n$4\r\nECHO\r\n$400000000\r\n");
     for _ in 0..64 {
         if outcome.is_err() {
@@ -427,8 +428,8 @@ fn a_query_buffer_has_its_limit() -> Result<()> {
     unharmed(&server)
 }
 
-/// Frames that break the protocol or come close. Each is followed by a PING, whose PONG shows that the connection
-/// survived; the replies must be those of `redis-server`, byte by byte.
+/// Returns invalid and borderline frames. Each is followed by a PING to show whether the connection survived. The
+/// replies must be byte-identical to those of `redis-server`.
 fn odd_frames() -> Vec<Vec<u8>> {
     let mut frames: Vec<Vec<u8>> = [
         &b"*0\r\n"[..],
@@ -522,7 +523,7 @@ fn strangers_get_the_replies_of_redis() -> Result<()> {
     same_replies(&frames.map(<[u8]>::to_vec), &[("requirepass", "secret")])
 }
 
-/// Frames to which the server answers otherwise on purpose, and why.
+/// Frames for which the reply intentionally differs from Redis, with the reason.
 const EXPLAINED: &[(&[u8], &str)] = &[
     (
         b"ECHO a\0b\r\n",
@@ -559,12 +560,13 @@ fn same_replies(frames: &[Vec<u8>], directives: &[(&str, &str)]) -> Result<()> {
         differing.len(),
         differing.join("\n")
     );
-    // Not `unharmed`: with a password nobody else may do anything either.
+    // `unharmed` would fail here, because with a password set, other clients cannot run commands either.
     subject.connect()?.command("PING")?;
     Ok(())
 }
 
-/// All that comes back until the server closes the connection: at the latest because this end has nothing more to say.
+/// Sends a frame and returns all output until the server closes the connection. Shutting down the write side guarantees
+/// that it does.
 fn answer(server: &Server, frame: &[u8]) -> Result<String> {
     let mut stream = TcpStream::connect(server.address())?;
     let mut bytes = frame.to_vec();
@@ -572,10 +574,10 @@ fn answer(server: &Server, frame: &[u8]) -> Result<String> {
     if frame.ends_with(b"\n") {
         bytes.extend_from_slice(b"*1\r\n$4\r\nPING\r\n");
     }
-    // Either may fail when the server hangs up at once.
+    // Either call may fail if the server closes the connection immediately.
     let _ = stream.write_all(&bytes);
     let _ = stream.shutdown(Shutdown::Write);
-    stream.set_read_timeout(Some(UNHARMED))?;
+    stream.set_read_timeout(Some(MAX_OTHER_CLIENT_WAIT))?;
     let mut received = Vec::new();
     let mut buffer = [0; 4096];
     loop {

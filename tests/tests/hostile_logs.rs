@@ -1,6 +1,6 @@
-//! Logs that contain what no server writes into them. Every command goes through each of the doors by which commands come that no
-//! client has sent: the stream of a primary, the append-only file, the session of a slot migration. The server answers clients
-//! afterwards, and SIGTERM ends it.
+//! Tests of logs with commands that no server would write. Every command is sent through each non-client path: a
+//! primary's stream, the append-only file and a slot migration session. Afterwards the server must still serve clients
+//! and exit on SIGTERM.
 
 use std::fs;
 
@@ -14,10 +14,10 @@ use holdfast_tests::wait::{wait_until, wait_within};
 
 const ID: &str = "0123456789abcdef0123456789abcdef01234567";
 
-/// Arguments that have been wrong, too large or without end for some command.
+/// Arguments that have proved invalid, too large or non-terminating for some command.
 const WORDS: [&str; 5] = ["0", "-1", "9223372036854775807", "k", "*"];
 
-/// Commands that would end the server, stop it, or change what it is, if a log could make it run them.
+/// Commands that would terminate, hang or reconfigure the server if it ran them from a log.
 const HARMFUL: [&str; 22] = [
     "SAVE",
     "BGSAVE SCHEDULE",
@@ -43,10 +43,10 @@ const HARMFUL: [&str; 22] = [
     "PSYNC ? -1",
 ];
 
-/// Commands that frame others. A file in which they do not fit each other is damaged, which is another matter.
+/// Transaction delimiters. A file in which they are unbalanced is corrupt, which is a separate case.
 const TRANSACTIONS: [&str; 3] = ["multi", "exec", "discard"];
 
-/// Every command and subcommand of the server with arguments of each kind, and the harmful ones.
+/// Returns every command and subcommand with each kind of argument, plus the harmful commands.
 fn commands(client: &mut Client) -> Result<Vec<Vec<String>>> {
     let mut all: Vec<Vec<String>> = HARMFUL
         .iter()
@@ -56,7 +56,7 @@ fn commands(client: &mut Client) -> Result<Vec<Vec<String>>> {
     for command in declared.elements().context("a list of commands")? {
         let fields = command.elements().context("the fields of a command")?;
         let subcommands = fields[9].elements().context("its subcommands")?;
-        // A container is no command by itself.
+        // A container cannot run without a subcommand.
         let itself = Some(command).filter(|_| subcommands.is_empty());
         for one in itself.into_iter().chain(subcommands) {
             let fields = one.elements().context("the fields of a command")?;
@@ -78,7 +78,8 @@ fn commands(client: &mut Client) -> Result<Vec<Vec<String>>> {
     Ok(all)
 }
 
-/// The commands as they stand in a log: each by itself, and each in a transaction. The last one is `SET end 1` in database 0.
+/// Encodes the commands as a log, each once alone and once in a transaction. The log ends with `SET end 1` in database
+/// 0.
 fn log(commands: &[Vec<String>]) -> Vec<u8> {
     let mut bytes = Vec::new();
     for words in commands {
@@ -92,7 +93,7 @@ fn log(commands: &[Vec<String>]) -> Vec<u8> {
     bytes
 }
 
-/// Waits until the last command of the log has been applied, and ends the server.
+/// Waits until the log's last command is applied, then shuts the server down.
 fn works_and_ends(server: Server) -> Result<()> {
     wait_until("the end of the log is applied", || {
         let mut client = server.connect()?;
@@ -133,7 +134,7 @@ fn no_command_in_the_append_only_file_stops_the_server() -> Result<()> {
     )?;
     let options = Options::new().dir(dir.path()).directive("appendonly", "yes");
     let server = Server::start(holdfast_tests::server::Role::Subject, &options)?;
-    // It is loaded once more, while every key is locked.
+    // Reload the file, this time with every key locked.
     let mut client = server.connect()?;
     let reply = client.command("DEBUG LOADAOF")?;
     ensure!(reply.text() == Some("OK"), "{reply:?}: {}", server.log());
@@ -147,7 +148,7 @@ fn no_command_of_a_slot_migration_stops_its_target() -> Result<()> {
     for i in 0..100 {
         source.call(&["SET", &format!("{{a}}{i}"), &"v".repeat(1000)])?;
     }
-    // It is on its way for longer than this test takes.
+    // The migration lasts longer than this test.
     let name = nodes.migrate(0, 1, 0, 16383)?;
     let mut target = nodes.nodes[1].connect()?;
     let commands = commands(&mut target)?;

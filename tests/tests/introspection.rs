@@ -1,7 +1,7 @@
-//! What COMMAND says about commands: the subject's declarations against `redis-server`.
+//! Compares the subject's COMMAND output with that of `redis-server`.
 //!
-//! Every command that both know must have the same COMMAND INFO, the same COMMAND DOCS apart from the texts that are
-//! our own, and the same keys for the same arguments. Differences on purpose stand in one table, with the reason.
+//! Every command that both support must have the same COMMAND INFO, the same COMMAND DOCS apart from descriptive texts,
+//! and the same keys for the same arguments. One table lists the intentional differences and their reasons.
 
 use std::collections::BTreeSet;
 
@@ -50,7 +50,7 @@ const EXPLAINED: &[(&str, &str)] = &[
     ),
 ];
 
-/// Arguments whose keys are compared.
+/// Command lines whose extracted keys are compared.
 const KEYS: &[&str] = &[
     "get k",
     "get",
@@ -184,7 +184,7 @@ const KEYS: &[&str] = &[
     "command getkeys get a",
 ];
 
-/// Operators take commands away from clients so, or hide them.
+/// Operators use `rename-command` to disable or hide commands.
 #[test]
 fn commands_are_called_what_the_configuration_says() -> Result<()> {
     let dir = tempfile::tempdir()?;
@@ -345,7 +345,7 @@ fn difference(what: &str, ours: &Reply, theirs: &Reply) -> String {
     format!("{what}\n  holdfast {ours:?}\n  redis    {theirs:?}")
 }
 
-/// Commands and subcommands.
+/// Returns the names of all commands and subcommands.
 fn names(client: &mut Client) -> Result<Vec<String>> {
     let list = client.command("command list")?;
     let mut names: Vec<String> = list
@@ -374,14 +374,15 @@ fn names(client: &mut Client) -> Result<Vec<String>> {
     Ok(names)
 }
 
-/// What both say about a command.
+/// The two servers' descriptions of a command.
 struct Part {
     what: &'static str,
     ours: Reply,
     theirs: Reply,
 }
 
-/// The comparable parts of INFO and DOCS of both; nothing if the subject does not know the command.
+/// Returns the comparable parts of COMMAND INFO and COMMAND DOCS from both servers. Returns nothing if the subject
+/// lacks the command.
 fn both(ours: &mut Client, theirs: &mut Client, name: &str) -> Result<Vec<Part>> {
     let info = ["COMMAND", "INFO", name];
     let (a, b) = (ours.call(&info)?, theirs.call(&info)?);
@@ -406,7 +407,7 @@ fn both(ours: &mut Client, theirs: &mut Client, name: &str) -> Result<Vec<Part>>
     ])
 }
 
-/// Subcommands are compared one by one, and the texts of key specs are our own.
+/// Strips the subcommands, which are compared separately, and the key spec notes, which Holdfast words differently.
 fn without_subcommands(info: Reply) -> Reply {
     let Reply::Array(mut entries) = info else {
         return info;
@@ -424,7 +425,7 @@ fn without_own_texts(docs: Reply) -> Reply {
     )
 }
 
-/// The reply without the pairs of maps that have these names. In RESP2 maps are arrays of names and values.
+/// Removes the map entries named in `dropped`. In RESP2, maps are flat arrays of names and values.
 fn without(reply: Reply, dropped: &[&str]) -> Reply {
     let is_dropped =
         |key: &Reply| matches!(key, Reply::Bulk(_)) && key.text().is_some_and(|text| dropped.contains(&text));
@@ -446,7 +447,7 @@ fn without_items(items: Vec<Reply>, is_dropped: impl Fn(&Reply) -> bool, dropped
     let mut kept = Vec::new();
     let mut items = items.into_iter().peekable();
     while let Some(item) = items.next() {
-        // An array of one name is a list of arguments; a pair needs a value behind it.
+        // A name counts as a map key only if a value follows. An array with a single name is an argument list.
         if is_dropped(&item) && items.peek().is_some() {
             items.next();
         } else {

@@ -1,12 +1,12 @@
-//! No command makes other clients wait far more than a hundred times as long if it has a hundred times as many arguments.
+//! A command with 100 times as many arguments must not delay other clients far more than 100 times as long.
 
 use anyhow::{Result, ensure};
 use holdfast_tests::large_commands::{Plan, Row, Selection, run};
 
-/// What is quicker than this may be noise of a loaded machine.
+/// Delay in ms below which a measurement may be noise from a loaded machine.
 const FLOOR_MS: f64 = 2_000.0;
-/// Times the arguments' growth.
-const MOST: f64 = 10.0;
+/// Maximum ratio of the growth in delay to the growth in argument count.
+const MAX_GROWTH_RATIO: f64 = 10.0;
 
 #[test]
 fn waits_grow_with_the_arguments() -> Result<()> {
@@ -21,7 +21,7 @@ fn waits_grow_with_the_arguments() -> Result<()> {
     for rows in rows.chunks(2) {
         let [few, many] = rows else { continue };
         let growth = (many.plan.repetitions / few.plan.repetitions) as f64;
-        if many.ours.held_ms > FLOOR_MS.max(few.ours.held_ms * growth * MOST) {
+        if many.ours.held_ms > FLOOR_MS.max(few.ours.held_ms * growth * MAX_GROWTH_RATIO) {
             wrong.push(describe(few, many));
         }
     }

@@ -1,5 +1,6 @@
-//! The append-only file on disks that fail: writes are refused or wait while nothing can be written, reads go on, and all is
-//! well without a restart when the disk is back; nothing that was acknowledged is lost, whenever the server is killed.
+//! Tests of the AOF on failing disks. While the disk fails, writes are rejected or wait, and reads continue. The server
+//! recovers without a restart once the disk works again. No acknowledged write is lost, no matter when the server is
+//! killed.
 
 use std::path::Path;
 use std::process::Command;
@@ -25,7 +26,7 @@ fn options(policy: &str) -> Options {
         .threads(2)
 }
 
-/// Waits; if it is in vain, the message carries the log.
+/// Waits for a condition. On timeout, the error includes the server's log.
 fn until(what: &str, server: &Server, is_so: impl FnMut() -> Result<bool>) -> Result<()> {
     wait_until(what, is_so).with_context(|| server.log())
 }
@@ -34,12 +35,13 @@ fn takes_writes(client: &mut Client) -> Result<bool> {
     Ok(client.command("SET after 1")? == Reply::ok())
 }
 
-/// Everything that the server holds is found by Redis's tool and by a server of each kind that starts on its files.
+/// Checks that the files pass `redis-check-aof`, and that both Redis and Holdfast load all of the server's data from
+/// them.
 fn is_on_disk(server: &Server, dir: &Path) -> Result<()> {
     let mut client = server.connect()?;
-    // What is acknowledged after the policy has changed is synced, and what came before it.
+    // After the policy change, an acknowledged write is synced along with all earlier writes.
     ensure!(text(&mut client, "CONFIG SET appendfsync always")? == "+OK");
-    // The thread that writes may just have met the fault's end.
+    // The writer thread may have hit the fault just before it ended.
     until("a write is taken", server, || {
         Ok(text(&mut client, "SET last-of-all 1")? == "+OK")
     })?;
@@ -66,8 +68,8 @@ fn is_on_disk(server: &Server, dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Under `everysec`: `begin` breaks the disk, `end` mends it. A write that meets the error is answered when it is in the file, and
-/// later ones are refused.
+/// Checks behaviour under `everysec` while the disk fails. `begin` breaks the disk and `end` repairs it. A write that
+/// hits the error gets its reply once it is in the file. Later writes are rejected.
 fn hold<F>(
     server: &Server,
     dir: &Path,
@@ -119,7 +121,7 @@ fn a_full_disk() -> Result<()> {
         let disk = OnSmallDisk::start(role, options("everysec"), 4096)?;
         let mend = |()| {
             if role == Role::Subject {
-                // It would end without what waits in memory.
+                // Shutting down now would lose the writes buffered in memory.
                 let reply = text(&mut disk.server.connect()?, "SHUTDOWN")?;
                 ensure!(reply.starts_with("-ERR Errors trying to SHUTDOWN"), "{reply}");
             }
@@ -152,7 +154,7 @@ fn writes_and_syncs_that_fail() -> Result<()> {
     Ok(())
 }
 
-/// Under `always` no write is acknowledged that is not on the disk: its reply waits until it is.
+/// Under `always`, a write's reply waits until the write is on disk.
 #[test]
 fn always_waits_for_the_disk() -> Result<()> {
     for fault in ["full", "fsync"] {
@@ -184,7 +186,7 @@ fn always_waits_for_the_disk() -> Result<()> {
             refusal.starts_with("-MISCONF Errors writing to the AOF file: "),
             "{refusal}"
         );
-        // Whoever is killed now has acknowledged nothing that is not there.
+        // A kill at this point would lose no acknowledged write.
         let killed = tempfile::tempdir()?;
         copy_folder(&dir, killed.path())?;
         let again = Server::start(Role::Subject, &options("always").files_of(killed.path()))?;
@@ -266,7 +268,8 @@ fn a_second_server_on_the_same_files() -> Result<()> {
     Ok(())
 }
 
-/// Threads that come late do not take the data for empty before they are loaded: a rewrite then would replace them.
+/// If threads start late, the data set must not be treated as empty before it is loaded. A rewrite at that point would
+/// destroy the data.
 #[test]
 fn a_slow_start_rewrites_nothing() -> Result<()> {
     tool("strace", "apt-get install strace")?;
@@ -275,7 +278,7 @@ fn a_slow_start_rewrites_nothing() -> Result<()> {
     fill(&mut first.connect()?)?;
     let digest = text(&mut first.connect()?, "DEBUG DIGEST")?;
     first.kill()?;
-    // Each thread after the first two takes a second and a half to come into being; periodic jobs run meanwhile.
+    // Creating each thread after the first two takes 1.5 s. Periodic jobs run in the meantime.
     let slow = [
         "-e",
         "trace=clone3,clone",
@@ -295,7 +298,7 @@ fn a_slow_start_rewrites_nothing() -> Result<()> {
     is_on_disk(&second, dir.path())
 }
 
-/// The data are in memory only while the first file cannot be created.
+/// Until the first AOF can be created, the data exists only in memory.
 #[test]
 fn a_file_that_cannot_be_created_keeps_the_server_from_ending() -> Result<()> {
     let disk = OnSmallDisk::start(Role::Subject, Options::new().threads(2), 100)?;

@@ -1,5 +1,5 @@
-//! What a write with extreme values leaves in the log is accepted by those who read the log: a replica, the next start, and
-//! another server, in both directions.
+//! The logged form of writes with extreme values must be accepted by every log reader: a replica, a restart, and the
+//! other implementation in both directions.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ fn replicate(of: Role, at: Role, cases: &[Case]) -> Result<Server> {
     wait_for_link(&replica)?;
     let mut client = primary.connect()?;
     for case in cases {
-        // Many commands are refused: what counts is what the others log.
+        // Many commands are rejected. Only the log of the accepted ones matters.
         client.pipeline(&case.commands)?;
     }
     wait_for_sync(&primary, &replica)?;
@@ -39,12 +39,13 @@ fn replicate(of: Role, at: Role, cases: &[Case]) -> Result<Server> {
     Ok(primary)
 }
 
-/// Keys whose time is over are removed at some later moment, and until then one side may count more of them than the other.
-const SETTLES: Duration = Duration::from_secs(20);
+/// Time allowed for the servers to converge. Expired keys are removed after a delay, so key counts may differ until
+/// then.
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(20);
 
 fn equal(cases: &[Case], left: &Server, right: &Server) -> Result<()> {
     let mut differ = String::new();
-    look_for(SETTLES, || {
+    look_for(CONVERGENCE_TIMEOUT, || {
         differ = differences(left, right)?;
         Ok(differ.is_empty().then_some(()))
     })?;
@@ -69,7 +70,7 @@ fn all_facts(server: &Server) -> Result<Facts> {
     facts::of(&mut server.connect()?, 1, Clock::Replayed)
 }
 
-/// What is known of a stream, without `entries-read` and `lag` of its groups.
+/// Removes the groups' `entries-read` and `lag` from a stream's description.
 fn without_progress(text: &str) -> String {
     let mut parts = text.split("\"entries-read\"");
     let first = parts.next().unwrap_or_default().to_owned();

@@ -1,5 +1,5 @@
-//! `used_memory` and `maxmemory`: what is free again counts no more, whichever thread has freed it; replies evict no keys;
-//! strangers get next to nothing.
+//! Tests of `used_memory` and `maxmemory`. Freed memory stops counting, regardless of which thread freed it. Replies do
+//! not cause eviction, and unauthenticated clients get almost no memory.
 
 use std::io::Write;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use holdfast_tests::wait::wait_until;
 
 const MB: u64 = 1_000_000;
 
-/// A server with 100 MB for keys.
+/// Starts a server with a `maxmemory` of 100 MB.
 fn start(policy: &str) -> Result<Server> {
     let options = Options::new()
         .threads(2)
@@ -24,7 +24,7 @@ fn start(policy: &str) -> Result<Server> {
     Server::start(Role::Subject, &options)
 }
 
-/// Makes a string of so many bytes.
+/// Creates a string of the given size.
 fn fill(client: &mut Client, key: &str, bytes: u64) -> Result<()> {
     let reply = client.command(&format!("SETRANGE {key} {} x", bytes - 1))?;
     ensure!(reply.integer() == Some(i64::try_from(bytes)?), "{reply:?}");
@@ -35,7 +35,7 @@ fn may_write(client: &mut Client) -> Result<bool> {
     Ok(client.command("SET a 1")?.text() == Some("OK"))
 }
 
-/// Connections whose threads are not `writer`'s: they are given to the threads in turn.
+/// Opens two connections on different workers, relying on connections being assigned to workers in turn.
 fn connect_elsewhere(server: &Server) -> Result<(Client, Client)> {
     let writer = server.connect()?;
     Ok((server.connect()?, writer))
@@ -46,7 +46,7 @@ fn memory_is_free_at_once_whichever_thread_has_freed_it() -> Result<()> {
     let server = start("noeviction")?;
     let (mut other, mut writer) = connect_elsewhere(&server)?;
 
-    // A large reply that the client has read, on a thread that has nothing else to do then.
+    // The client reads a large reply, after which its worker is idle.
     fill(&mut writer, "k", 40 * MB)?;
     other.command("MGET k k")?;
     assert!(may_write(&mut writer)?, "a reply has been read");
@@ -58,7 +58,7 @@ fn memory_is_free_at_once_whichever_thread_has_freed_it() -> Result<()> {
     drop(other);
     wait_until("the input is free", || may_write(&mut writer))?;
 
-    // Keys that go in each way, by the very connection that writes next.
+    // Free a key in each possible way, from the connection that writes next.
     for free in [
         "UNLINK l",
         "DEL l",
@@ -69,7 +69,7 @@ fn memory_is_free_at_once_whichever_thread_has_freed_it() -> Result<()> {
     ] {
         fill(&mut writer, "l", 110 * MB)?;
         ensure!(!may_write(&mut writer)?, "{free}: there was room");
-        // SET and RENAME need memory themselves, as far as the server knows.
+        // Lift the limit, because the server assumes that SET and RENAME need memory.
         writer.command("CONFIG SET maxmemory 0")?;
         writer.command("SET a 1")?;
         let reply = writer.command(free)?;
@@ -81,7 +81,7 @@ fn memory_is_free_at_once_whichever_thread_has_freed_it() -> Result<()> {
     writer.command("PEXPIRE l 1")?;
     wait_until("the key has expired", || may_write(&mut writer))?;
 
-    // What a script has used.
+    // Memory used by a script.
     writer.command("FLUSHALL")?;
     let script = "local t = {} for i = 1, 8 do t[i] = string.rep(i, 10000000) end return #t";
     assert_eq!(writer.call(&["EVAL", script, "0"])?.integer(), Some(8));
@@ -112,7 +112,7 @@ fn replies_evict_no_keys_unless_there_are_very_many() -> Result<()> {
     let reply = readers[0].receive()?;
     assert_eq!(reply.elements().context("values")?.len(), 800);
     assert_eq!(evicted(&mut writer)?, 0);
-    // Together they must not multiply the memory in use.
+    // Several unread replies together must not multiply memory use.
     for _ in 0..3 {
         let mut reader = server.connect()?;
         reader.send(&twice)?;
@@ -130,7 +130,7 @@ fn check(what: &str, server: &Server) -> Result<()> {
     wait_until(&format!("used_memory is right after {what}"), || {
         let used = ask::number(&mut client, "memory", "used_memory")?;
         let allocated = ask::number(&mut client, "memory", "allocator_allocated")?;
-        // The allocator counts what its threads keep for the next allocations.
+        // The allocator's figure includes its per-thread caches.
         Ok(used.abs_diff(allocated) < allocated / 20 + 3 * MB)
     })
 }
@@ -185,7 +185,7 @@ fn used_memory_is_what_the_allocator_says_after_all_kinds_of_work() -> Result<()
         check("a full synchronization", &server)?;
         check("a full synchronization, at the replica", &replica)?;
         let mut other = replica.connect()?;
-        // A new history: the next synchronization is a full one, too.
+        // Start a new replication history, so that the next sync is also a full one.
         other.command("REPLICAOF NO ONE")?;
         other.command("FLUSHALL ASYNC")?;
         other.command("SET z 1")?;
@@ -228,7 +228,7 @@ fn a_client_that_does_not_read_before_its_login_is_ended() -> Result<()> {
     }
     let ended = ask::number(&mut watcher, "stats", "client_output_buffer_limit_disconnections")?;
     assert_eq!(ended, 20);
-    // One that reads goes on.
+    // A client that reads its replies stays connected.
     let mut client = server.connect()?;
     let bad = vec![vec!["G"]; 1000];
     assert!(client.pipeline(&bad)?.iter().all(Reply::is_error));

@@ -1,4 +1,4 @@
-//! MIGRATE between servers of both kinds, and what happens to keys that change while they travel.
+//! Tests of MIGRATE between Holdfast and Redis, including keys that change while in flight.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -15,9 +15,9 @@ fn text(client: &mut Client, line: &str) -> Result<String> {
     Ok(ask::text(client, line)?.replace("   ", " "))
 }
 
-/// The same commands at a server, with another as the target: what is answered.
+/// Runs a fixed list of commands on `from` with `to` as the target, and returns the replies.
 fn answers(from: &Server, to: &Server) -> Result<Vec<(String, String)>> {
-    // A new one each time: Redis keeps its connections, authenticated as they are.
+    // Start a new target each time, because Redis caches authenticated MIGRATE connections.
     let locked = Server::start(Role::Oracle, &Options::new().directive("requirepass", "sesame"))?;
     let (mut f, mut t) = (from.connect()?, to.connect()?);
     let (target, guarded) = (to.address().port(), locked.address().port());
@@ -86,7 +86,7 @@ fn keys_move_between_servers_of_both_kinds() -> Result<()> {
     Ok(())
 }
 
-/// A target in the hands of the test.
+/// A fake MIGRATE target that the test controls.
 struct Puppet {
     listener: TcpListener,
     stream: Option<BufReader<TcpStream>>,
@@ -104,7 +104,7 @@ impl Puppet {
         Ok(self.listener.local_addr()?.port())
     }
 
-    /// The next command's words, payloads cut short.
+    /// Returns the next command's arguments, with payloads truncated.
     fn command(&mut self) -> Result<Vec<String>> {
         if self.stream.is_none() {
             self.stream = Some(BufReader::new(self.listener.accept()?.0));
@@ -170,13 +170,13 @@ fn what_changes_on_the_way_is_sent_again() -> Result<()> {
             (&["RESTORE".into(), key.into(), "0".into()][..], 4)
         );
     }
-    // Others work while the keys are on their way.
+    // Other clients are served while the keys are in flight.
     assert_eq!(other.command("INCR changed")?.integer(), Some(2));
     assert_eq!(other.command("DEL deleted")?.integer(), Some(1));
     assert_eq!(other.command("SET unrelated 2")?, Reply::ok());
-    // Who watches a stream is not told of this.
+    // This change does not trigger WATCH on the stream.
     assert_eq!(other.command("XACK stream g 1-1")?.integer(), Some(1));
-    // Another MIGRATE would take the key away from under this one.
+    // A second MIGRATE would remove the key while the first is still using it.
     let refused = text(&mut other, &format!("MIGRATE 127.0.0.1 {port} kept 0 1000"))?;
     assert!(refused.contains("another MIGRATE"), "{refused}");
     (0..4).try_for_each(|_| puppet.answer("+OK"))?;
@@ -235,7 +235,7 @@ fn a_target_that_fails_costs_nothing() -> Result<()> {
         )
     );
     assert_eq!(text(&mut client, "MGET a b c")?, "*3 (nil) \"2\" \"3\"");
-    // One that says nothing.
+    // A target that never replies.
     let silent = Puppet::new()?;
     let port = silent.port()?.to_string();
     let reply = client.command(&format!("MIGRATE 127.0.0.1 {port} b 0 50"))?;
@@ -282,7 +282,7 @@ fn a_key_that_never_rests_stays_here_alone() -> Result<()> {
         assert_eq!(other.command("INCR k")?.integer(), Some(sent));
         puppet.answer("+OK")?;
     }
-    // The last command was DEL: nothing old is left there.
+    // The last command was DEL, so no stale value remains on the target.
     puppet.answer(":1")?;
     let reply = mover.receive()?.lines().join(" ");
     assert!(reply.contains("keep changing"), "{reply}");
@@ -362,7 +362,7 @@ fn a_connection_stays_open_for_the_next_call() -> Result<()> {
         ask::number(&mut t, "stats", "total_connections_received")?,
         before + 1
     );
-    // One that the target has closed is not used again.
+    // A connection that the target has closed is not reused.
     t.command("CLIENT KILL TYPE normal")?;
     wait_until("it is closed", || {
         Ok(ask::number(&mut t, "clients", "connected_clients")? == 1)
@@ -408,7 +408,7 @@ fn who_migrates_to_the_server_itself_keeps_the_keys() -> Result<()> {
     let reply = client.command(&format!("{to} 0 5000 REPLACE"))?;
     assert!(reply.is_error(), "{reply:?}");
     assert_eq!(text(&mut client, "GET k")?, "\"1\"");
-    // Another database is another place.
+    // Another database counts as a different destination.
     assert_eq!(client.command(&format!("{to} 1 5000"))?, Reply::ok());
     assert_eq!(text(&mut client, "EXISTS k")?, ":0");
     Ok(())

@@ -1,5 +1,5 @@
-//! docs/migrate-from-redis.md, line by line: every line behind a `$` is run by a shell, with our ports in the place of
-//! 6379 (Redis) and 6380 (Holdfast), until it prints what the page says; writers work wherever the page lets them.
+//! Runs docs/migrate-from-redis.md. Each `$` line is run in a shell until it prints the documented output, with test
+//! ports replacing 6379 (Redis) and 6380 (Holdfast). Writers run wherever the page allows.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -23,7 +23,7 @@ struct Move {
 }
 
 impl Move {
-    /// Runs the lines of a heading, each until it prints what it should.
+    /// Runs the commands under a heading, retrying each until it prints the expected output.
     fn run(&self, lines: &[Line]) -> Result<()> {
         let port = |server: &Server| server.address().port().to_string();
         let (redis, holdfast) = (port(&self.redis), port(&self.holdfast));
@@ -33,7 +33,7 @@ impl Move {
     }
 }
 
-/// Writers on `server` while `during` runs; they stop before it returns.
+/// Runs the writers against `server` while `during` runs, and stops them before returning.
 fn under_load(server: &Server, writers: &[Writer], during: impl FnOnce() -> Result<()>) -> Result<()> {
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
@@ -42,7 +42,7 @@ fn under_load(server: &Server, writers: &[Writer], during: impl FnOnce() -> Resu
             .map(|writer| scope.spawn(|| writer.run(SEED, server.address(), &stop)))
             .collect();
         let done = during();
-        // Each has written a while.
+        // Wait until every writer has made some progress.
         let far = |w: &Writer| w.acknowledged.load(Ordering::SeqCst);
         let goals: Vec<u64> = writers.iter().map(|w| far(w) + 50).collect();
         let far_enough = wait_until("all writers write", || {
@@ -57,7 +57,7 @@ fn under_load(server: &Server, writers: &[Writer], during: impl FnOnce() -> Resu
     })
 }
 
-/// Everything that was acknowledged is on `server`, and nothing else.
+/// Checks that `server` holds exactly the acknowledged writes.
 fn holds(server: &Server, writers: &[Writer], models: &mut [Model]) -> Result<()> {
     let mut client = server.connect()?;
     for (writer, model) in writers.iter().zip(models.iter_mut()) {

@@ -1,5 +1,5 @@
-//! docs/migrate-cluster.md, line by line: a Redis Cluster with data of every type becomes one of Holdfast on the same files, and goes
-//! back. A node that is missing is waited for, unless it is said to be gone.
+//! Runs docs/migrate-cluster.md. A Redis Cluster with data of every type is converted to Holdfast on the same files,
+//! and back again. The conversion waits for a missing node unless it is declared gone.
 
 use std::path::Path;
 
@@ -20,7 +20,7 @@ fn client(cluster: &Cluster) -> Routed {
     Routed::new(cluster.connect_from(0, PATIENCE), cluster.addresses(), PATIENCE)
 }
 
-/// Keys of every type and encoding, where their slots are.
+/// Writes keys of every type and encoding to their slot owners.
 fn fill(cluster: &Cluster) -> Result<()> {
     let mut client = client(cluster);
     for words in every_encoding() {
@@ -35,7 +35,8 @@ fn fill(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Who is what, as a node tells it: name, address, whom it follows, slots. Nodes of Redis hear of a new replica some time later.
+/// Returns each node's ID, address, primary and slots as one node reports them. Waits first, because Redis nodes learn
+/// of a new replica after a delay.
 fn layout(cluster: &Cluster) -> Result<Vec<String>> {
     wait_for("every replica is known as one", || {
         let told = cluster.connect(0)?.text(&["CLUSTER", "NODES"])?;
@@ -51,7 +52,7 @@ fn layout(cluster: &Cluster) -> Result<Vec<String>> {
     })
 }
 
-/// What each node has, when each primary's replica has the same.
+/// Returns each node's digest, once every replica matches its primary.
 fn digests(cluster: &Cluster) -> Result<Vec<String>> {
     wait_for("replicas have what their primaries have", || {
         let digests = (0..cluster.count()).map(|node| digest(&mut cluster.connect(node)?));
@@ -61,7 +62,7 @@ fn digests(cluster: &Cluster) -> Result<Vec<String>> {
     })
 }
 
-/// Runs the lines of a heading, each beside every node before the next.
+/// Runs the commands under a heading. Each runs for every node before the next one starts.
 fn on_each(cluster: &Cluster, dirs: &[std::path::PathBuf], lines: &[Line]) -> Result<()> {
     for line in lines {
         for (address, dir) in cluster.addresses().iter().zip(dirs) {
@@ -88,7 +89,7 @@ fn a_redis_cluster_moves_in_and_out_with_its_files() -> Result<()> {
 
     on_each(&cluster, &dirs, &page.step("Stop Redis")?)?;
     cluster.becomes(Role::Subject)?;
-    // The one with the first name founds the cluster: without it the others would not meet.
+    // The node with the lowest ID creates the cluster. Without it, the others would not meet.
     let founder = (0..cluster.count()).min_by_key(|node| cluster.id(*node).to_owned());
     let last = (0..cluster.count()).rfind(|node| founder != Some(*node));
     let last = last.context("there are several nodes")?;
@@ -128,7 +129,7 @@ fn a_redis_cluster_moves_in_and_out_with_its_files() -> Result<()> {
     page.end()
 }
 
-/// A node whose folder has this `nodes.conf`.
+/// Starts a node with the given `nodes.conf`.
 fn node(dir: &Path, (port, bus): (u16, u16), nodes: &str) -> Result<Server> {
     if !nodes.is_empty() {
         std::fs::write(dir.join("nodes.conf"), nodes)?;
@@ -141,7 +142,8 @@ fn node(dir: &Path, (port, bus): (u16, u16), nodes: &str) -> Result<Server> {
     Server::start(Role::Subject, &options)
 }
 
-/// Two of three nodes are there, with these names. Both say this of the third until it is forgotten where `forgotten_on` says.
+/// Starts two of three nodes, with IDs from `names`. Both report `says` about the third until it is forgotten on the
+/// nodes in `forgotten_on`.
 fn goes_on_without(gone: usize, names: [usize; 2], says: &str, forgotten_on: &[usize]) -> Result<()> {
     let (ports, dirs) = (
         [free_cluster_ports()?, free_cluster_ports()?],
@@ -200,8 +202,8 @@ fn another_node_founds_the_cluster_if_its_founder_is_gone_for_good() -> Result<(
     goes_on_without(1, [2, 3], "find each other by ID (127.0.0.1:1)", &[1, 0])
 }
 
-/// Two nodes of a Redis Cluster by their files: what each says of itself behind its address, and a key that it has. The first one founds
-/// the cluster.
+/// Two nodes started from Redis Cluster files. Each is defined by a key and by the part of its `nodes.conf` line after
+/// the address. The first node creates the cluster.
 struct Two {
     nodes: Vec<Server>,
     ports: [(u16, u16); 2],
@@ -214,7 +216,7 @@ const IDS: [&str; 2] = [
 ];
 
 impl Two {
-    /// `has_file`: whether the nodes find their `nodes.conf`.
+    /// Starts both nodes. `has_file` says which of them have a `nodes.conf`.
     fn start(lines: [&str; 2], keys: [Option<&str>; 2], has_file: [bool; 2]) -> Result<Self> {
         let ports = [free_cluster_ports()?, free_cluster_ports()?];
         let dirs = [tempfile::tempdir()?, tempfile::tempdir()?];
@@ -230,7 +232,7 @@ impl Two {
             for n in 0..2 {
                 let (port, bus) = ports[n];
                 let myself = if n == me { "myself," } else { "" };
-                // Only its own line says what is on its way.
+                // Only a node's own line lists its migrating slots.
                 let line = match lines[n].split_once(" [") {
                     Some((line, _)) if n != me => line,
                     _ => lines[n],

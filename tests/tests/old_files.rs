@@ -1,5 +1,5 @@
-//! RDB files that no server here writes any more, or not yet: those of Redis 1.2 to 8, and of Valkey. What Redis 7.0 can
-//! read (versions 1 to 10), it reads as we do; what is newer is compared with the same data made by commands.
+//! Tests of older and newer RDB formats, from Redis 1.2 to 8 and Valkey. For versions 1 to 10, Holdfast must load the
+//! same data as Redis 7.0. Newer files are compared with the same data created by commands.
 
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::facts::{self, Clock};
@@ -35,7 +35,7 @@ const MIXED: [&str; 18] = [
     LONG[1],
 ];
 
-/// A file with everything that Redis wrote in this version.
+/// Builds a file with every feature of the given RDB version.
 fn file_of(version: u16) -> Vec<u8> {
     let mut file = RdbFile::new(version);
     if version >= 7 {
@@ -206,7 +206,7 @@ fn files_of_versions_1_to_10_are_read_as_redis_reads_them() -> Result<()> {
     Ok(())
 }
 
-/// What the newest files add, and the commands that make the same.
+/// Builds a file with the features of the newest versions, and the commands that create the same data.
 fn newest(version: u16) -> (Vec<u8>, Vec<&'static str>) {
     let mut file = RdbFile::new(version);
     file.aux(
@@ -226,7 +226,7 @@ fn newest(version: u16) -> (Vec<u8>, Vec<&'static str>) {
         "XCLAIM stream g c 0 1-2 TIME 1600000000123 RETRYCOUNT 5 JUSTID",
     ];
     if version >= 12 {
-        // Keys of a slot, as cluster nodes write it: slot, keys, expiring keys.
+        // Slot info, as written by cluster nodes: slot, key count and expiring key count.
         file.raw(&[0xF4])
             .raw(&length(12_345))
             .raw(&length(2))
@@ -326,7 +326,7 @@ fn files_newer_than_redis_7_0_are_read() -> Result<()> {
             "HPEXPIRETIME hash FIELDS 3 f g h",
             "HPEXPIRETIME packed FIELDS 3 f g h",
         ] {
-            // The order of a set is its own.
+            // The order of a set is unspecified.
             let sorted = |mut lines: Vec<String>| {
                 lines.sort();
                 lines
@@ -348,7 +348,7 @@ fn files_newer_than_redis_7_0_are_read() -> Result<()> {
 
 #[test]
 fn what_cannot_be_held_is_refused_by_name() -> Result<()> {
-    // "testmodul" in letters of six bits, and version 1.
+    // The module ID: "testmodul" in 6-bit characters, and version 1.
     let letters = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     let code = |letter: u8| {
         letters
@@ -412,7 +412,7 @@ fn what_cannot_be_held_is_refused_by_name() -> Result<()> {
                         &length(1)[..],
                         &string(&id(1, 1)),
                         &listpack(&["x"]),
-                        // Eight numbers about it, and no groups.
+                        // Eight stream metadata numbers, and zero groups.
                         &length(0).repeat(9),
                     ]
                     .concat(),

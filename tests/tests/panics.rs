@@ -1,15 +1,15 @@
-//! A panic costs a connection or a job, and the server only if its data and its log may differ. Debug builds only: release builds
-//! have no places at which DEBUG PANIC can make a command panic.
+//! A panic ends one connection or job. It ends the server only if the data and the log may have diverged. These tests
+//! need a debug build, because release builds have no DEBUG PANIC injection points.
 #![cfg(debug_assertions)]
 
 use anyhow::{Result, ensure};
 use holdfast_tests::client::Client;
 use holdfast_tests::server::{Options, Role, Server};
-use holdfast_tests::wait::{PATIENCE, wait_until};
+use holdfast_tests::wait::{WAIT_TIMEOUT, wait_until};
 
 fn connect(server: &Server) -> Result<Client> {
     let mut client = server.connect()?;
-    client.set_timeout(PATIENCE);
+    client.set_timeout(WAIT_TIMEOUT);
     Ok(client)
 }
 
@@ -22,7 +22,7 @@ fn is_reported(server: &Server, text: &str) -> Result<()> {
 
 #[test]
 fn a_panic_that_leaves_the_data_as_they_are_costs_the_connection() -> Result<()> {
-    // A client's command is unlocked behind this one, so that is where UNLOCKED strikes, too.
+    // DEBUG PANIC is itself followed by an unlock, so the UNLOCKED panic also hits this command.
     for phase in ["HERE", "LOCKED", "UNLOCKED"] {
         let mut server = Server::start(Role::Subject, &Options::new().threads(1))?;
         let (mut victim, mut other) = (connect(&server)?, connect(&server)?);
@@ -65,7 +65,7 @@ fn a_panic_between_the_data_and_the_log_ends_the_server() -> Result<()> {
         ensure!(!is_answered || commands.is_empty(), "{phase}: it was answered");
         is_reported(&server, "The server")?;
         server.wait_for_end()?;
-        // What was acknowledged is there, and of the other command all or nothing.
+        // Acknowledged writes survive, and the panicking command is applied fully or not at all.
         let server = Server::start(Role::Subject, &options)?;
         assert_eq!(
             connect(&server)?.command("DBSIZE")?.integer(),

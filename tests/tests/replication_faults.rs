@@ -1,5 +1,5 @@
-//! A replica whose primary does what none should: whatever comes, the old data stay until the new are whole, the log says
-//! what happened, and it is tried again.
+//! Tests of a replica with a misbehaving primary. In every case, the replica keeps its old data until the new data is
+//! complete, logs the problem and retries.
 
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
 
@@ -15,7 +15,7 @@ const ID: &str = "0123456789abcdef0123456789abcdef01234567";
 const OTHER: &str = "89abcdef0123456789abcdef0123456789abcdef";
 const MARK: &str = "mmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmm";
 
-/// A replica with a key of its own, that gives up a silent primary soon.
+/// Starts a server with one key and a short replication timeout.
 fn replica() -> Result<Server> {
     let server = Server::start(Role::Subject, &Options::new().directive("repl-timeout", "2"))?;
     server.connect()?.command("SET old data")?;
@@ -33,7 +33,7 @@ fn keys(server: &Server) -> Result<i64> {
     }
 }
 
-/// After some misbehaviour a whole synchronization.
+/// Checks that a full sync succeeds after the primary has misbehaved `times` times.
 fn recovers(bad: impl Fn(usize, &mut Link) + Send + 'static, times: usize) -> Result<(Server, Vec<Asked>)> {
     let primary = FakePrimary::start(move |n, link, note| {
         if n < times {
@@ -78,7 +78,7 @@ fn a_peer_that_is_no_primary_is_asked_again() -> Result<()> {
     let (server, _) = recovers(
         move |n, link| {
             link.send(&answers[n]);
-            // Then it closes, whether the replica has seen it or not.
+            // The primary then closes the connection, whether or not the replica has read the reply.
             if n % 2 == 0 {
                 link.command();
             }
@@ -122,7 +122,7 @@ fn refusals_of_psync_are_waited_out() -> Result<()> {
 
 #[test]
 fn another_primary_is_followed_while_the_first_does_not_answer() -> Result<()> {
-    // Its queue takes one connection; the system lets all others wait.
+    // The accept queue holds one connection, so the kernel leaves further attempts pending.
     let full = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     listen(&full, Backlog::new(0)?)?;
     let _in_the_queue = TcpStream::connect(full.local_addr()?)?;
@@ -141,7 +141,7 @@ fn another_primary_is_followed_while_the_first_does_not_answer() -> Result<()> {
     })?;
     follow(&server, primary.address())?;
     wait_for_link(&server)?;
-    // The first was left before its time was over.
+    // The first connection attempt was abandoned before it timed out.
     let log = server.log();
     assert!(!log.contains("Error condition on socket for SYNC"), "{log}");
     Ok(())
@@ -238,7 +238,7 @@ fn ten_full_synchronizations_that_break_change_nothing() -> Result<()> {
     primary.wait_for_questions(11)?;
     wait_for_link(&server)?;
     assert_eq!(keys(&server)?, 20);
-    // The history is its own until the primary's data are there: each time it asks to go on from there.
+    // The replica keeps its own history until the sync completes, so every PSYNC asks for the same position.
     assert!(
         primary.asked()[..11]
             .iter()
@@ -247,7 +247,7 @@ fn ten_full_synchronizations_that_break_change_nothing() -> Result<()> {
     Ok(())
 }
 
-/// The most that a process has had in memory, in bytes.
+/// Returns the peak resident set size in bytes.
 fn peak(server: &Server) -> Result<u64> {
     let status = std::fs::read_to_string(format!("/proc/{}/status", server.pid()))?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
@@ -259,20 +259,20 @@ fn peak(server: &Server) -> Result<u64> {
 fn a_payload_without_end_takes_no_memory() -> Result<()> {
     const MB: usize = 1 << 20;
     const SENT: usize = 80;
-    // A note that no file has, of a megabyte: `0xfa`, its name, its length in 32 bits, itself.
+    // An unrealistic 1 MB auxiliary field: `0xfa`, the name, a 32-bit length and the value.
     let note = [&b"\xfa\x01x\x80\x00\x10\x00\x00"[..], &vec![b'x'; MB]].concat();
     let primary = FakePrimary::start(move |n, link, tell| {
         let Some(asked) = link.shake_hands() else { return };
         tell(asked);
         link.send(format!("+FULLRESYNC {ID} 100\r\n").as_bytes());
         let endless = match n {
-            // It is preparing for ever.
+            // The primary never finishes preparing the snapshot.
             0 => vec![b'\n'; MB],
             1 => {
                 link.send(format!("$EOF:{MARK}\r\nREDIS0009").as_bytes());
                 note.clone()
             }
-            // The snapshot is whole, and something follows that is as long as a number can say.
+            // A complete snapshot, followed by trailing data up to the largest possible declared length.
             2 => {
                 link.send(format!("${}\r\n", i64::MAX).as_bytes());
                 link.send(&small_rdb(3));
@@ -298,7 +298,7 @@ fn a_payload_without_end_takes_no_memory() -> Result<()> {
         primary.wait_for_questions(n)?;
         assert!(has_old(&server)?);
     }
-    // The fourth question comes when the third payload has broken off.
+    // The fourth PSYNC arrives after the third payload is cut off.
     primary.wait_for_questions(4)?;
     let grown = peak(&server)?.saturating_sub(before);
     assert!(grown < 48 * MB as u64, "{grown} bytes more");
@@ -313,7 +313,7 @@ fn a_stream_that_is_none_is_followed_by_everything_anew() -> Result<()> {
         let Some(asked) = link.shake_hands() else { return };
         note(asked);
         if n == 1 {
-            // An answer that is none does not make the data good.
+            // An error reply to PSYNC must not make the replica trust its data again.
             return link.send(b"-LOADING Redis is loading the dataset in memory\r\n");
         }
         link.full_sync(ID, 100, &small_rdb(2 + n));
@@ -322,7 +322,7 @@ fn a_stream_that_is_none_is_followed_by_everything_anew() -> Result<()> {
             2 => link.send(b"*2\r\n$3\r\nGET\r\n:7\r\n"),
             3 => link.send(b"*1\r\n$99999999999\r\n"),
             4 => link.send(b"*99999999999999\r\n"),
-            // A link that breaks in the middle of a command is no such thing.
+            // A disconnect in the middle of a command does not count as a corrupt stream.
             5 => return link.send(b"*3\r\n$3\r\nSET\r\n$1\r\na\r\n$100\r\nhalf"),
             _ => link.send(b"*1\r\n$4\r\nPING\r\n"),
         }
@@ -348,12 +348,12 @@ fn a_primary_may_change_its_id_and_go_back_in_time() -> Result<()> {
         match n {
             0 => link.full_sync(ID, 5_000, &small_rdb(5)),
             1 => link.send(format!("+CONTINUE {OTHER}\r\n").as_bytes()),
-            // What it was promised is gone: it takes what it gets.
+            // The expected history is gone, so the replica accepts a full sync.
             2 => link.full_sync(OTHER, 10, &small_rdb(2)),
             _ => link.send(b"+CONTINUE\r\n"),
         }
         link.send(b"*1\r\n$4\r\nPING\r\n");
-        // Until the replica has acknowledged something.
+        // Wait until the replica acknowledges some data.
         while let Some(words) = link.command() {
             if words[0] == "REPLCONF"
                 && words[1] == "ACK"
@@ -442,7 +442,7 @@ fn a_replica_that_waits_for_everything_has_no_offset() -> Result<()> {
         note(asked);
         match n {
             0 => link.full_sync(ID, 5_000, &small_rdb(5)),
-            // Its history is another one, and its data do not come.
+            // The primary announces a different history but never sends its data.
             _ => link.send(format!("+FULLRESYNC {OTHER} 10\r\n").as_bytes()),
         }
         link.wait_for_close();
@@ -453,7 +453,7 @@ fn a_replica_that_waits_for_everything_has_no_offset() -> Result<()> {
     let offset = || info(&mut server.connect()?, "replication", "slave_repl_offset");
     assert_eq!(offset()?, "5000");
     ensure!(cut_link(&server)?);
-    // Sentinel would promote it for its old offset.
+    // If the replica kept reporting its old offset, Sentinel would promote it.
     wait_until("the offset says nothing", || Ok(offset()? == "0"))?;
     assert_eq!(keys(&server)?, 5, "the old data serve");
     Ok(())

@@ -1,7 +1,7 @@
-//! What was acknowledged by a replica is there in the end, whatever happens to the hosts and the links between them: cut in
-//! one direction or both, slow, standing still, killed, two primaries after a partition. And forced disconnects under load.
+//! Writes acknowledged by a replica survive host and link faults: one-way and two-way partitions, slow links, frozen
+//! and killed processes, and split brain. Also tests forced disconnects under load.
 //!
-//! `REPLICATION_ROUNDS=20` goes through all of it so often.
+//! `REPLICATION_ROUNDS=20` repeats all scenarios 20 times.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -36,7 +36,7 @@ fn start(network: &Network, host: usize) -> Result<Server> {
         .directive("repl-diskless-sync-delay", "0")
         .directive("repl-backlog-size", "64mb")
         .directive("repl-ping-replica-period", "1")
-        // The shortest that does not depend on how quick a busy machine is.
+        // The shortest timeout that is reliable on a busy machine.
         .directive("repl-timeout", "6");
     network.host(host).start(Role::Subject, &options)
 }
@@ -60,7 +60,7 @@ impl Pair {
         1 - self.primary
     }
 
-    /// A connection from the node's own host: it is there whatever is cut.
+    /// Connects from the node's own host, which works during any partition.
     fn client(&self, node: usize) -> Result<Client> {
         self.network.host(node).connect(self.nodes[node].address())
     }
@@ -113,7 +113,7 @@ impl Pair {
         *self.to.lock().unwrap_or_else(PoisonError::into_inner) = self.nodes[self.primary].address();
     }
 
-    /// FAILOVER.
+    /// Swaps the roles with FAILOVER.
     fn fail_over(&mut self) -> Result<()> {
         let target = self.nodes[self.replica()].address();
         let mut client = self.client(self.primary)?;
@@ -130,7 +130,7 @@ impl Pair {
         self.wait_for_link()
     }
 
-    /// The replica is made the primary, whatever has become of the old one.
+    /// Promotes the replica, regardless of the old primary's state.
     fn promote(&mut self) -> Result<()> {
         let reply = self.client(self.replica())?.command("REPLICAOF NO ONE")?;
         ensure!(!reply.is_error(), "{reply:?}");
@@ -143,7 +143,7 @@ impl Pair {
         Ok(count(0)? + count(1)?)
     }
 
-    /// Nobody writes: both hold the same at the same offset.
+    /// Checks that both servers hold the same data at the same offset. No client may be writing.
     fn compare(&self) -> Result<()> {
         let (primary, replica) = (self.primary, self.replica());
         let offset = |node| self.field(node, "replication", "master_repl_offset");
@@ -162,7 +162,7 @@ impl Pair {
     }
 }
 
-/// Writes numbered keys to whoever is the primary, each with WAIT 1.
+/// A client that writes numbered keys to the current primary, each with WAIT 1.
 struct Writer {
     stop: Arc<AtomicBool>,
     count: Arc<AtomicUsize>,
@@ -197,7 +197,7 @@ impl Writer {
                         acked.insert(n);
                         counted.fetch_add(1, Ordering::Relaxed);
                     }
-                    // It may be there or not.
+                    // The write may or may not survive.
                     Ok(false) => {}
                     Err(_) => client = None,
                 }
@@ -240,7 +240,7 @@ fn cut_and_slow(pair: &mut Pair, writer: &Writer) -> Result<()> {
     pair.wait_for_loss()?;
     pair.heal()?;
     writer.go_on()?;
-    // The replica hears everything, and nothing is heard of it.
+    // The replica can receive but not send.
     pair.network.cut_way(replica, primary);
     pair.wait_until_alone()?;
     pair.heal()?;
@@ -266,7 +266,7 @@ fn cut_and_slow(pair: &mut Pair, writer: &Writer) -> Result<()> {
 }
 
 fn lose_the_primary(pair: &mut Pair, writer: &Writer) -> Result<()> {
-    // It stands still, and finds itself replaced.
+    // The primary is frozen, and is replaced before it resumes.
     let old = pair.primary;
     pair.nodes[old].signal(Signal::SIGSTOP)?;
     pair.promote()?;
@@ -285,7 +285,7 @@ fn lose_the_primary(pair: &mut Pair, writer: &Writer) -> Result<()> {
     pair.network.heal_all();
     pair.follow(old)?;
     writer.go_on()?;
-    // It is killed, and another comes in its place.
+    // The primary is killed, and a new server starts on its host.
     let old = pair.primary;
     pair.nodes[old].signal(Signal::SIGKILL)?;
     pair.promote()?;
@@ -317,7 +317,7 @@ fn what_a_replica_has_acknowledged_outlives_links_and_hosts() -> Result<()> {
             pair.logs()
         );
     }
-    // What the other side of the partition has taken is gone, on both.
+    // Writes that the old primary accepted during the partition are gone from both servers.
     assert_eq!(client.command("EXISTS unheard:0 unheard:49")?, Reply::Integer(0));
     Ok(())
 }

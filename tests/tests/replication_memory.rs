@@ -1,6 +1,6 @@
-//! What a slow replica has yet to read does not count for `maxmemory`, as in 7.0.15: keys that are evicted for it would be
-//! written to the same log. What is kept for one that loads its snapshot for ever is bounded, and writers go on. And DEBUG
-//! REPLICATE.
+//! As in Redis 7.0.15, data that a slow replica has yet to read does not count toward `maxmemory`, because evictions
+//! would be written to the same log. The data kept for a replica that never finishes loading is bounded, and writes
+//! continue. Also tests DEBUG REPLICATE.
 
 use std::time::Duration;
 
@@ -44,7 +44,7 @@ fn a_slow_replica(role: Role) -> Result<()> {
             .is_error()
     );
     replica.signal(Signal::SIGSTOP)?;
-    // The sockets take some MB of it.
+    // Socket buffers absorb a few MB of these writes.
     write(&mut client, 5000)?;
     let not_counted = number(&mut client, "memory", "mem_not_counted_for_evict")?;
     let used = number(&mut client, "memory", "used_memory")?;
@@ -58,7 +58,7 @@ fn a_slow_replica(role: Role) -> Result<()> {
     assert!(buffers > not_counted && backlog < 2 * MB, "{buffers} {backlog}");
     assert_eq!(number(&mut client, "stats", "evicted_keys")?, 0);
     assert_eq!(client.command("DBSIZE")?, Reply::Integer(200));
-    // What counts is still looked at.
+    // The limit still applies to the memory that does count.
     for i in 0..3000 {
         client.call(&["SET", &format!("new{i}"), &value])?;
     }
@@ -91,7 +91,7 @@ fn writers_do_not_stand_still_for_a_replica_that_loads_for_ever() -> Result<()> 
     replica.send(&["PSYNC", "?", "-1"])?;
     let value = "v".repeat(50_000);
     wait_until("more is written than may be held for it", || {
-        // It takes what it is sent, and says that it loads.
+        // The fake replica reads all data and signals that it is still loading.
         let _dropped_already = replica.send_raw(b"\n");
         replica.drain(Duration::from_millis(1))?;
         assert_eq!(client.call(&["SET", "k", &value])?, Reply::ok());
@@ -121,7 +121,7 @@ fn debug_replicate_runs_on_replicas_alone() -> Result<()> {
             wait_for_sync(&primary, replica)?;
             let mut client = replica.connect()?;
             assert_eq!(client.command("GET there")?, Reply::Bulk(b"2".to_vec()));
-            // A replica's log is its primary's.
+            // A replica's log must stay identical to its primary's.
             let before = info(&mut client, "replication", "master_replid")?;
             assert_eq!(client.command("DEBUG REPLICATE SET nowhere 3")?, Reply::ok());
             assert_eq!(info(&mut client, "replication", "master_replid")?, before);

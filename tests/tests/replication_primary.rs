@@ -1,4 +1,4 @@
-//! Replicas of the server under test: `redis-server` 7.0 follows it in every way that it knows.
+//! Tests of Holdfast as a primary, with `redis-server` 7.0 replicating in every mode that it supports.
 
 use std::time::Duration;
 
@@ -39,7 +39,7 @@ fn follow(replica: &Server, primary: &Server) -> Result<Client> {
     Ok(client)
 }
 
-/// Waits until the replica has everything, and holds its data to the primary's.
+/// Waits until the replica has caught up, then compares its data with the primary's.
 fn same(primary: &mut Client, replica: &mut Client) -> Result<()> {
     wait_until("the replica has everything", || {
         let end = number(primary, "master_repl_offset")?;
@@ -61,7 +61,8 @@ fn fill(client: &mut Client) -> Result<()> {
     Ok(())
 }
 
-/// Changes of every kind that a log has: relative times, random choices, transactions, scripts, other databases, expiry.
+/// Makes every kind of logged change: relative times, random choices, transactions, scripts, other databases and
+/// expiry.
 fn change(client: &mut Client, round: usize) -> Result<()> {
     for line in [
         "INCR counter",
@@ -160,7 +161,7 @@ fn a_replica_goes_on_where_it_was() -> Result<()> {
     assert_eq!(ours.command("WAIT 1 20000")?, Reply::Integer(1));
     same(&mut ours, &mut theirs)?;
     assert_eq!(number(&mut ours, "sync_full")?, 1);
-    // What it has missed is not kept any more: it gets everything anew.
+    // The backlog no longer holds the missed writes, so the replica needs a full sync.
     ours.command("CONFIG SET repl-backlog-size 16384")?;
     let port = primary.address().port();
     theirs.command("REPLICAOF 127.0.0.1 1")?;
@@ -206,7 +207,7 @@ fn replicas_share_a_snapshot_and_have_replicas_of_their_own() -> Result<()> {
         info(&mut behind, "master_replid")?,
         info(&mut ours, "master_replid")?
     );
-    // The one in the middle becomes a primary; the one behind it follows it in our history, and goes back to us.
+    // Promote the middle replica. Its sub-replica continues from Holdfast's replication history.
     first.command("REPLICAOF NO ONE")?;
     first.command("SET promoted 1")?;
     wait_until("the one behind is told", || {
@@ -233,8 +234,8 @@ fn writes_wait_for_good_replicas() -> Result<()> {
     })
 }
 
-/// As with 7.0.15: who listens on a replica hears what is published on its primary, along a chain, too, and finds what was written
-/// before it.
+/// As in Redis 7.0.15, subscribers on replicas, including chained ones, receive messages published on the primary and
+/// see all earlier writes.
 #[test]
 fn messages_reach_those_who_listen_on_replicas() -> Result<()> {
     for role in [Role::Oracle, Role::Subject] {
@@ -279,7 +280,7 @@ fn messages_reach_those_who_listen_on_replicas() -> Result<()> {
     Ok(())
 }
 
-/// As with 7.0.15: who has read a value and then waits knows that replicas have it, whoever wrote it.
+/// As in Redis 7.0.15, WAIT after a read guarantees that replicas have the value, regardless of which client wrote it.
 #[test]
 fn wait_is_about_what_a_client_has_seen() -> Result<()> {
     for role in [Role::Oracle, Role::Subject] {
@@ -346,14 +347,14 @@ fn a_replica_that_stands_still_is_dropped_at_its_limit() -> Result<()> {
             ours.call(&["SET", &format!("big:{}", i % 10), &value])?,
             Reply::ok()
         );
-        // The other one is not to be slower than this connection: one limit holds for both.
+        // Keep the healthy replica from falling behind, because the same limit applies to both replicas.
         ours.command("WAIT 1 20000")?;
         most = most.max(number(&mut ours, "mem_clients_slaves")?);
     }
     wait_until("it is dropped", || {
         Ok(number(&mut ours, "replicas_dropped_lag")? == 1)
     })?;
-    // A tick passes between two looks, and a block is more than a write.
+    // Allow some slack, because the limit is checked once per tick and a block is larger than a write.
     assert!(most < 16 << 20, "{most} bytes were held for it");
     wait_until("nothing is held any more", || {
         Ok(number(&mut ours, "mem_clients_slaves")? < 1 << 20)
@@ -375,7 +376,7 @@ fn a_replica_that_stands_still_is_dropped_at_its_limit() -> Result<()> {
     Ok(())
 }
 
-/// Writes without end on a connection of its own, until told to stop.
+/// Writes continuously on a separate connection until the returned function is called.
 fn load(primary: &Server) -> Result<impl FnOnce() -> Result<u64>> {
     let mut client = primary.connect()?;
     let stop = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(false));
@@ -414,7 +415,7 @@ fn writers_are_slowed_for_a_full_synchronization_that_takes_long() -> Result<()>
     ours.command("DEBUG POPULATE 20000 other 2000")?;
     let replica = redis(Options::new())?;
     let mut theirs = replica.connect()?;
-    // Not compressible, so that no socket takes all of the snapshot.
+    // Disable compression, so that the snapshot does not fit in the socket buffers.
     ours.command("CONFIG SET rdbcompression no")?;
     ours.command("CONFIG SET rdb-key-save-delay 100")?;
     let port = primary.address().port();
@@ -435,7 +436,8 @@ fn writers_are_slowed_for_a_full_synchronization_that_takes_long() -> Result<()>
         Ok(None::<()>)
     })?;
     assert_eq!(number(&mut ours, "sync_full")?, 1);
-    // Between two looks at it, writers go on: a machine at work may be slow to look. Unslowed, it would be hundreds.
+    // Allow some slack, because writers continue between checks and a busy machine may check late. Without throttling,
+    // this would reach hundreds of MB.
     assert!(most < 2 * BUFFER, "{most} bytes were held");
     replica.signal(Signal::SIGCONT)?;
     wait_until("it is there", || {
@@ -461,7 +463,7 @@ fn writers_are_not_slowed_for_long_for_a_replica_that_is_gone() -> Result<()> {
     let mut ours = primary.connect()?;
     ours.command("DEBUG POPULATE 20000 other 2000")?;
     ours.command("CONFIG SET rdbcompression no")?;
-    // A replica that asks and takes nothing, though it says that it lives.
+    // Simulate a replica that requests a sync and sends keepalives, but never reads.
     let mut gone = primary.connect()?;
     gone.send(&["REPLCONF", "listening-port", "1", "capa", "eof", "capa", "psync2"])?;
     assert_eq!(gone.receive()?, Reply::ok());
@@ -482,7 +484,7 @@ fn writers_are_not_slowed_for_long_for_a_replica_that_is_gone() -> Result<()> {
             .log()
             .contains("Disconnecting timedout replica (full sync)")
     );
-    // The walk has ended with its last replica: others may walk.
+    // The snapshot scan ended when its last replica was dropped, so another can start.
     wait_until("a save can begin", || Ok(ours.command("SAVE")? == Reply::ok()))
 }
 

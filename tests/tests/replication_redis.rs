@@ -1,5 +1,5 @@
-//! A Redis replica behind Holdfast, and Holdfast behind Redis: under load of every type, with connections that break again
-//! and again, and the data are equal in the end without a second full synchronization.
+//! Redis replicates from Holdfast and vice versa, under writes of every type and with repeated disconnects. The data
+//! must end up equal without a second full sync.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -19,14 +19,14 @@ const DISCONNECTS: u64 = 12;
 
 fn start(role: Role, options: Options) -> Result<Server> {
     let options = options
-        // A build for tests lags behind what redis-server writes, by seconds: partial synchronizations need all of that.
+        // A test build lags redis-server by seconds, and partial resyncs need all of that in the backlog.
         .directive("repl-backlog-size", "1gb")
         .directive("repl-diskless-sync-delay", "0")
         .encodings_of_redis();
     Server::start(role, &options)
 }
 
-/// Until the replica has all that the primary has logged.
+/// Waits until the replica has caught up with the primary's log.
 fn catch_up(replica: &Server, primary: &Server) -> Result<()> {
     let (mut of, mut at) = (primary.connect()?, replica.connect()?);
     of.command("SET the-last-word 1")?;
@@ -60,7 +60,7 @@ fn send(primary: &Server) -> Result<()> {
     datasets::send_logged_otherwise(&mut client)
 }
 
-/// Writers on the primary, while `during` runs.
+/// Runs the writers against the primary while `during` runs.
 fn under_load(primary: &Server, writers: &[Writer], during: impl FnOnce() -> Result<()>) -> Result<()> {
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
@@ -83,7 +83,7 @@ fn replicate(of: Role, at: Role) -> Result<()> {
     send(&primary)?;
     let replica = start(at, Options::new().threads(3))?;
     let writers: Vec<Writer> = (0..WRITERS).map(|i| Writer::new(i, 0)).collect();
-    // The full synchronization happens while everything changes, and so does all the rest.
+    // The full sync and all later steps run under write load.
     under_load(&primary, &writers, || {
         follow(&replica, primary.address())?;
         wait_for_link(&replica)?;
@@ -112,7 +112,7 @@ fn replicate(of: Role, at: Role) -> Result<()> {
     ensure!(full == 1, "full: {full}");
     let partial = number(&mut client, "stats", "sync_partial_ok")?;
     ensure!(partial >= DISCONNECTS, "partial: {partial}");
-    // Each of them can go on alone, and with what it was told.
+    // After promotion, the replica keeps its data and works standalone.
     ensure!(!replica.connect()?.command("REPLICAOF NO ONE")?.is_error());
     equal(&primary, &replica)?;
     ensure!(!replica.connect()?.command("SET own 1")?.is_error());
@@ -134,7 +134,7 @@ fn holdfast_behind_holdfast() -> Result<()> {
     replicate(Role::Subject, Role::Subject)
 }
 
-/// Who listens on a replica hears what is published on its primary, and on the primary of that.
+/// Subscribers on a replica receive messages published anywhere up the replication chain.
 #[test]
 fn messages_reach_those_who_listen_on_replicas() -> Result<()> {
     for [first, second, third] in [

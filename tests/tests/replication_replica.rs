@@ -38,7 +38,8 @@ fn fill(server: &Server) -> Result<()> {
     Ok(())
 }
 
-/// What a primary's stream may hold: each kind of command, transactions, scripts, expiry, whole databases.
+/// Writes everything that a replication stream may contain: each kind of command, transactions, scripts, expiry and
+/// whole-database operations.
 fn write_a_bit_of_everything(client: &mut Client, round: usize) -> Result<()> {
     let lines = [
         "SELECT 0".to_owned(),
@@ -84,7 +85,7 @@ fn write_a_bit_of_everything(client: &mut Client, round: usize) -> Result<()> {
     ];
     for line in lines {
         let reply = client.command(&line)?;
-        // Another writer may have taken it away.
+        // Another writer may have removed the key.
         let gone = line.starts_with("RENAME") && reply.is_error();
         ensure!(!reply.is_error() || gone, "{line}: {reply:?}");
     }
@@ -142,7 +143,7 @@ fn links_that_are_cut_under_load_are_mended_with_what_is_missing() -> Result<()>
                     write_a_bit_of_everything(&mut client, round)?;
                     round += 3;
                     if round % 60 < 3 {
-                        // A build for tests is slower than redis-server: it must not fall behind by the whole backlog.
+                        // A test build is slower than redis-server, so keep it from falling out of the backlog.
                         client.command("WAIT 1 100")?;
                     }
                 }
@@ -184,14 +185,14 @@ fn the_primary_decides_what_expires() -> Result<()> {
     p.command("SET short v PX 5")?;
     p.command("SET long v EX 1000")?;
     wait_for_sync(&primary, &replica)?;
-    // It is over, but the primary has not said so: hidden, and still there.
+    // The key has expired, but the primary has not deleted it yet. The replica hides it but keeps it.
     wait_until("the time is over", || {
         Ok(r.command("GET short")? == Reply::NullBulk)
     })?;
     assert_eq!(r.command("EXISTS short")?, Reply::Integer(0));
     assert_eq!(r.command("DBSIZE")?, Reply::Integer(2));
     assert_eq!(info(&mut r, "stats", "expired_keys")?, "0");
-    // The primary notices, and its DEL arrives. For Redis a key lives through the millisecond in which it ends.
+    // The primary expires the key and sends DEL. In Redis, a key is still live during its expiry millisecond.
     wait_until("the time is over for the primary", || {
         Ok(p.command("GET short")? == Reply::NullBulk)
     })?;
@@ -201,7 +202,7 @@ fn the_primary_decides_what_expires() -> Result<()> {
     )?;
     p.command("DEBUG SET-ACTIVE-EXPIRE 1")?;
     assert_same(&primary, &replica)?;
-    // What is promoted expires by itself.
+    // A promoted replica expires keys on its own.
     p.command("DEBUG SET-ACTIVE-EXPIRE 0")?;
     p.command("SET short v PX 5")?;
     wait_for_sync(&primary, &replica)?;
@@ -273,7 +274,7 @@ fn clients_of_a_replica_read_and_do_not_write() -> Result<()> {
     ];
     assert_eq!(ours, [READONLY, ":1", ":0", ":0"]);
 
-    // A transaction that was begun before the change of the role.
+    // A transaction that started before the role change.
     let other = Server::subject()?;
     let mut o = other.connect()?;
     o.command("MULTI")?;
@@ -285,7 +286,7 @@ fn clients_of_a_replica_read_and_do_not_write() -> Result<()> {
         "{refused}"
     );
 
-    // The role, as tools ask for it.
+    // Check the commands that tools use to query the role.
     let role = r.command("ROLE")?.lines().join(" ");
     assert!(role.contains("slave") && role.contains("connected"), "{role}");
     assert!(r.command("HELLO")?.lines().join(" ").contains("replica"));
@@ -368,7 +369,7 @@ fn a_replica_without_link_may_be_told_to_be_silent() -> Result<()> {
     Ok(())
 }
 
-/// Those who have followed the same primary come to the new one, and go on from its backlog.
+/// The old primary's other replicas need the promoted server's backlog to resume.
 #[test]
 fn the_backlog_of_who_is_promoted_is_kept_for_its_time() -> Result<()> {
     for role in [Role::Subject, Role::Oracle] {
@@ -521,7 +522,7 @@ fn wait_counts_us_and_watchers_hear_of_new_data() -> Result<()> {
             Reply::Bulk(i.to_string().into_bytes())
         );
     }
-    // A reader that waits for a stream is served by what the primary sends.
+    // A client blocked on a stream is woken by a replicated write.
     let mut reader = replica.connect()?;
     reader.send(&["XREAD", "BLOCK", "0", "STREAMS", "x", "$"])?;
     let mut r = replica.connect()?;
@@ -560,7 +561,7 @@ fn chains_of_both_kinds_hold_the_same() -> Result<()> {
     for server in [&first, &second, &third] {
         assert_eq!(info(&mut server.connect()?, "replication", "master_replid")?, id);
     }
-    // The middle is promoted: those behind it go on, with the new id, without their data being sent again.
+    // Promote the middle server. Its replicas continue under the new replication ID without a full sync.
     first.connect()?.command("REPLICAOF NO ONE")?;
     let mut f = first.connect()?;
     (60..80).try_for_each(|round| write_a_bit_of_everything(&mut f, round))?;
@@ -568,7 +569,7 @@ fn chains_of_both_kinds_hold_the_same() -> Result<()> {
         assert_same(&first, server)?;
     }
     assert_eq!(info(&mut f, "stats", "sync_full")?, "1");
-    // The old top comes back with what nobody else has, and loses it.
+    // The old primary rejoins with a write that no other server has, and loses it.
     client.command("SET lost 1")?;
     follow(&top, first.address())?;
     wait_until("it takes everything anew", || {
@@ -588,7 +589,7 @@ fn an_old_primary_goes_on_behind_the_new_one() -> Result<()> {
     new.connect()?.command("REPLICAOF NO ONE")?;
     let mut n = new.connect()?;
     (0..20).try_for_each(|round| write_a_bit_of_everything(&mut n, round))?;
-    // Nothing was written to the old one since: it lacks but the rest.
+    // The old primary has had no writes since the promotion, so a partial resync is enough.
     follow(&old, new.address())?;
     assert_same(&new, &old)?;
     assert_eq!(info(&mut n, "stats", "sync_full")?, "0");
@@ -596,8 +597,8 @@ fn an_old_primary_goes_on_behind_the_new_one() -> Result<()> {
     Ok(())
 }
 
-/// Sentinel goes by it when it looks for somebody to promote: who follows another primary, which is not to be reached, has had
-/// no data since the first.
+/// Sentinel uses the link downtime to choose a replica to promote. After a switch to an unreachable primary, it must
+/// count from the loss of the previous link.
 #[test]
 fn another_primary_does_not_make_a_replica_fresh() -> Result<()> {
     for role in [Role::Oracle, Role::Subject] {
@@ -616,8 +617,8 @@ fn another_primary_does_not_make_a_replica_fresh() -> Result<()> {
     Ok(())
 }
 
-/// An operator who gives a wrong address takes the data from nobody but this server: those behind it stay until its history has
-/// changed.
+/// A wrong REPLICAOF address must affect only that server. Its replicas stay connected until its replication history
+/// changes.
 #[test]
 fn replicas_stay_with_a_server_that_follows_another() -> Result<()> {
     for role in [Role::Oracle, Role::Subject] {
@@ -658,7 +659,7 @@ fn replicas_stay_with_a_server_that_follows_another() -> Result<()> {
         }
         assert_eq!(info(&mut m, "stats", "sync_full")?, "1", "{role:?}");
 
-        // Another history takes them along.
+        // A change of history also resyncs the sub-replicas.
         follow(&middle, other.address())?;
         assert_same(&other, &middle)?;
         assert_same(&other, &leaf)?;
@@ -667,12 +668,12 @@ fn replicas_stay_with_a_server_that_follows_another() -> Result<()> {
     Ok(())
 }
 
-/// An address that nobody listens on.
+/// Returns an address with no listener.
 fn nobody() -> Result<std::net::SocketAddr> {
     Ok(std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?)
 }
 
-/// The place in a history may be its beginning.
+/// A partial resync can start at the very beginning of a history.
 #[test]
 fn a_primary_that_has_logged_nothing_goes_on_behind_its_replica() -> Result<()> {
     for role in [Role::Subject, Role::Oracle] {
@@ -744,7 +745,7 @@ fn a_replicas_append_only_file_has_what_the_primary_sent() -> Result<()> {
         (0..25).try_for_each(|round| write_a_bit_of_everything(&mut client, round))?;
         assert_same(&primary, &replica)?;
         if !primary.binary().is_redis() {
-            // The replica says how far its file is.
+            // The replica reports its AOF offset.
             let both = vec![Reply::Integer(0), Reply::Integer(1)];
             client.command("SET waited 1")?;
             assert_eq!(client.command("WAITAOF 0 1 30000")?, Reply::Array(both));
@@ -757,10 +758,10 @@ fn a_replicas_append_only_file_has_what_the_primary_sent() -> Result<()> {
                 && info(&mut r, "persistence", "aof_buffer_length")? == "0"
                 && info(&mut r, "persistence", "aof_pending_bio_fsync")? == "0")
         })?;
-        // The end that nobody has prepared.
+        // Simulate a crash.
         drop(replica);
         let again = Server::start(Role::Subject, &options())?;
-        // A primary that is slow to take away what has expired counts it still.
+        // The primary's digest includes expired keys until it has removed them.
         wait_until("the file holds what the primary does", || {
             Ok(digest(&mut again.connect()?)? == digest(&mut client)?)
         })
@@ -770,7 +771,7 @@ fn a_replicas_append_only_file_has_what_the_primary_sent() -> Result<()> {
     Ok(())
 }
 
-/// Behind an address that others see otherwise.
+/// Covers a replica whose external address differs from its local one.
 #[test]
 fn the_primary_knows_a_replica_by_the_address_that_it_announces() -> Result<()> {
     for role in [Role::Oracle, Role::Subject] {

@@ -1,5 +1,5 @@
-//! A primary that ends in order and starts again from its snapshot: its replicas go on where they were. After a crash, when
-//! they have more than the file, they do not.
+//! After a primary shuts down cleanly and restarts from its snapshot, its replicas resume with a partial resync. After
+//! a crash that leaves them ahead of the file, they need a full sync.
 
 use std::path::Path;
 use std::process::Command;
@@ -16,7 +16,7 @@ use holdfast_tests::wait::wait_until;
 fn options() -> Options {
     Options::new()
         .directive("repl-diskless-sync-delay", "0")
-        // Nothing that comes by itself may stand behind what is in the file.
+        // Ping often, to check that no automatic traffic is logged after the offset saved in the file.
         .directive("repl-ping-replica-period", "1")
 }
 
@@ -34,7 +34,7 @@ fn now_ms() -> u128 {
         .map_or(0, |time| time.as_millis())
 }
 
-/// Has everything of a primary saved and ends it.
+/// Shuts a primary down with SHUTDOWN SAVE.
 fn end(primary: Server) -> Result<()> {
     primary.connect()?.send(&["SHUTDOWN", "SAVE"])?;
     primary.wait_for_end()
@@ -48,7 +48,7 @@ fn a_restart(first: Role, second: Role, at: Role) -> Result<()> {
     fill(&mut client)?;
     follow(&replica, primary.address())?;
     wait_for_link(&replica)?;
-    // These are in the file when their time is over.
+    // These keys expire after they are saved and before they are loaded.
     for server in [&primary, &replica] {
         server.connect()?.command("DEBUG SET-ACTIVE-EXPIRE 0")?;
     }
@@ -84,7 +84,7 @@ fn a_restart(first: Role, second: Role, at: Role) -> Result<()> {
         replica.log()
     );
     assert_eq!(stat(&again, "sync_partial_ok")?, 1);
-    // What the file's reader left out is gone there, too.
+    // Keys skipped during loading are deleted on the replica too.
     assert_eq!(keys(&replica, 0)?, Some(before - 300), "{}", again.log());
     assert_eq!(
         (keys(&again, 0)?, keys(&replica, 3)?),
@@ -108,7 +108,8 @@ fn a_binary_is_changed_for_the_other_and_the_replicas_go_on() -> Result<()> {
     a_restart(Role::Oracle, Role::Subject, Role::Subject)
 }
 
-/// A replica's file says where in its primary's history it is: started as a primary, it is one whom the others can follow.
+/// A replica's file records its position in the primary's history. If it restarts as a primary, the other replicas can
+/// resume from it.
 #[test]
 fn a_replica_that_starts_as_a_primary_is_followed_by_the_others() -> Result<()> {
     for other in [Role::Subject, Role::Oracle] {
@@ -173,7 +174,7 @@ fn with_log(dir: &Path) -> Options {
         .directive("save", "")
 }
 
-/// The append-only file says at its end where it is; other programs pass that over.
+/// The end of the AOF records the replication position. Other programs skip that record.
 #[test]
 fn replicas_go_on_when_their_primary_starts_again_from_its_append_only_file() -> Result<()> {
     for at in [Role::Subject, Role::Oracle] {
@@ -181,7 +182,7 @@ fn replicas_go_on_when_their_primary_starts_again_from_its_append_only_file() ->
         let mut primary = Server::start(Role::Subject, &with_log(dir.path()))?;
         let replica = Server::start(at, &options())?;
         fill(&mut primary.connect()?)?;
-        // The second time nothing has been written in between.
+        // The second round restarts without any new writes.
         for round in 0..3 {
             follow(&replica, primary.address())?;
             wait_for_link(&replica)?;
@@ -202,7 +203,7 @@ fn replicas_go_on_when_their_primary_starts_again_from_its_append_only_file() ->
             primary.terminate()?;
             primary = Server::start(Role::Subject, &with_log(dir.path()))?;
         }
-        // What a crash leaves is another matter.
+        // After a crash, replicas cannot resume.
         follow(&replica, primary.address())?;
         wait_for_link(&replica)?;
         assert_eq!(stat(&primary, "sync_full")?, 0);
@@ -244,7 +245,7 @@ fn an_append_only_file_that_somebody_has_changed_is_not_gone_on_from() -> Result
         &options().files_of(dir.path()).directive("appendonly", "yes"),
     )?;
     assert_eq!(oracle.connect()?.command("EXISTS kept after")?, Reply::Integer(1));
-    // As operators do who want their data back.
+    // Remove FLUSHALL from the file, as an operator would to recover data.
     let changed = file.replace("*1\r\n$8\r\nFLUSHALL\r\n", "");
     assert_ne!(changed, file);
     std::fs::write(&path, changed)?;
@@ -258,7 +259,7 @@ fn an_append_only_file_that_somebody_has_changed_is_not_gone_on_from() -> Result
     assert_same(&primary, &replica)
 }
 
-/// A stream goes on in the database that it has selected long ago.
+/// A resumed replication stream stays in the database that it selected earlier.
 #[test]
 fn a_replica_that_starts_again_twice_knows_the_database_of_its_stream() -> Result<()> {
     for of in [Role::Oracle, Role::Subject] {
@@ -300,7 +301,7 @@ fn a_replica_that_starts_again_twice_knows_the_database_of_its_stream() -> Resul
     Ok(())
 }
 
-/// A server that nobody follows has no history to go on with, as 7.0.15: its offset begins at 0 again.
+/// As in Redis 7.0.15, a server without replicas has no history to resume, so its offset restarts at 0.
 #[test]
 fn a_server_without_replicas_starts_without_a_history() -> Result<()> {
     for role in [Role::Oracle, Role::Subject] {

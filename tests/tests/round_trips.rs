@@ -1,5 +1,5 @@
-//! Data of every type and encoding travel in files from one server to the other and back, and nothing is lost: values,
-//! encodings, expiries, access clocks, the groups of streams, libraries of functions.
+//! Round-trips data of every type and encoding between the two servers through files. Values, encodings, expiries,
+//! access clocks, consumer groups and function libraries must all survive.
 
 use std::path::Path;
 use std::process::Command;
@@ -12,7 +12,7 @@ use holdfast_tests::server::{Options, Role, Server, tool};
 
 const DATABASES: u32 = 16;
 
-/// Settings with which both servers name the same encodings.
+/// Returns settings under which both servers report the same encodings.
 fn options(clock: Clock, compressed: bool) -> Options {
     let policy = match clock {
         Clock::None | Clock::Replayed => "noeviction",
@@ -99,7 +99,7 @@ fn from_redis_to_holdfast_and_back() -> Result<()> {
     there_and_back(Role::Oracle, Role::Subject, Clock::Frequency, false)
 }
 
-/// The same commands make the same data on both, so that the tests above compare with what is right.
+/// Identical commands produce identical data on both servers, which validates the baseline of the tests above.
 #[test]
 fn both_make_the_same_of_the_same_commands() -> Result<()> {
     let subject = Server::start(Role::Subject, &options(Clock::None, true))?;
@@ -107,7 +107,7 @@ fn both_make_the_same_of_the_same_commands() -> Result<()> {
     let of = |server: &Server| -> Result<Facts> {
         let mut client = server.connect()?;
         for words in borders() {
-            // Groups note when they were read: that differs.
+            // Consumer groups record read times, which differ between the servers.
             if !words[0].starts_with(b"XREADGROUP")
                 && !words[0].starts_with(b"XCLAIM")
                 && words[1] != b"CREATECONSUMER"

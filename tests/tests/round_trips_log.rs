@@ -1,5 +1,5 @@
-//! The directory of the append-only file travels from one server to the other and back, and nothing is lost; files of
-//! before Redis 7, which were one file, are taken over.
+//! Round-trips the AOF directory between the two servers without data loss. Also tests upgrading from the single-file
+//! AOF used before Redis 7.
 
 use std::path::Path;
 use std::process::Command;
@@ -41,7 +41,7 @@ fn facts(server: &Server) -> Result<Facts> {
     facts::of(&mut server.connect()?, DATABASES, Clock::Replayed)
 }
 
-/// Asks Redis's own tool.
+/// Validates the files with `redis-check-aof`.
 fn check(dir: &Path) -> Result<()> {
     let checked = Command::new(tool("redis-check-aof", "apt-get install redis-tools")?)
         .arg(dir.join("appendonlydir/appendonly.aof.manifest"))
@@ -54,7 +54,7 @@ fn check(dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Ends a server as an operator does, so that all it was told is in its files.
+/// Shuts a server down as an operator would, so that all its writes are in its files.
 fn end(server: Server) -> Result<tempfile::TempDir> {
     let dir = tempfile::tempdir()?;
     let from = server.dir().to_path_buf();
@@ -83,7 +83,7 @@ fn there_and_back(first: Role, second: Role, options: &Options) -> Result<()> {
     let other = start(second, &options.clone().files_of(files.path()))?;
     let differ = facts::differences(&before, &facts(&other)?);
     ensure!(differ.is_empty(), "{first:?} to {second:?}:\n{differ}");
-    // It goes on where the first one stopped.
+    // The second server appends to the first server's log.
     other.connect()?.command("LPUSH further 1 2 3")?;
     let before = facts(&other)?;
     let files = end(other)?;
@@ -124,7 +124,7 @@ fn from_redis_to_holdfast_and_back() -> Result<()> {
         .try_for_each(|options| there_and_back(Role::Oracle, Role::Subject, options))
 }
 
-/// One file, as Redis 6 and older wrote it: commands, or a snapshot and commands behind it.
+/// Loads a single-file AOF from Redis 6 or older: either only commands, or a snapshot followed by commands.
 #[test]
 fn the_one_file_of_old_is_taken_over() -> Result<()> {
     let saver = Server::oracle()?;

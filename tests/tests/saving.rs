@@ -1,4 +1,4 @@
-//! Snapshot files: what one server saves, the other loads; what happens when a save fails; what a restart finds.
+//! Snapshot file tests: compatibility with Redis in both directions, failed saves and restarts.
 
 use std::path::Path;
 use std::process::Command;
@@ -84,7 +84,7 @@ fn a_background_save_is_of_one_moment() -> Result<()> {
     );
     assert_eq!(text(&mut client, "BGSAVE SCHEDULE x")?, "-ERR syntax error");
     assert_eq!(persistence(&mut client, "rdb_bgsave_in_progress")?, "1");
-    // Everything changes while it runs.
+    // Change all data while the save runs.
     for i in (0..3000).step_by(3) {
         client.command(&format!("SET key:{i} changed"))?;
         client.command(&format!("DEL key:{}", i + 1))?;
@@ -137,7 +137,7 @@ fn a_save_that_fails_stops_writes_until_one_succeeds() -> Result<()> {
     let server = Server::start(Role::Subject, &Options::new().directive("save", "3600 1"))?;
     let mut client = server.connect()?;
     assert_eq!(client.command("SET k v")?, Reply::ok());
-    // A directory in the place of the temporary file: no permission could stop root.
+    // Block the temporary file's path with a directory, because permissions would not stop root.
     let obstacle = server.dir().join(format!("temp-{}.rdb", server.pid()));
     std::fs::create_dir(&obstacle)?;
     assert_eq!(text(&mut client, "SAVE")?, "-ERR");
@@ -208,7 +208,7 @@ fn what_was_flushed_does_not_come_back_with_a_crash() -> Result<()> {
     Ok(())
 }
 
-/// They would replace each other's data, and nobody would know.
+/// Without the warning, the servers would silently overwrite each other's data.
 #[test]
 fn a_second_server_that_saves_in_the_same_folder_says_so() -> Result<()> {
     let dir = tempfile::tempdir()?;
@@ -226,7 +226,7 @@ fn a_second_server_that_saves_in_the_same_folder_says_so() -> Result<()> {
     Ok(())
 }
 
-/// Each error once: the log is on the same terminal.
+/// Each error must appear only once, because the log goes to the same terminal.
 #[test]
 fn what_keeps_a_server_from_starting_is_told_once() -> Result<()> {
     let dir = tempfile::tempdir()?;
@@ -360,7 +360,7 @@ fn a_dialect_is_written_where_fields_expire_and_both_are_read() -> Result<()> {
     client.command("HSET plain f v")?;
     assert_eq!(client.command("SAVE")?, Reply::ok());
     assert!(begins(b"REDIS0010")?);
-    // One that is written whole, and one that is written element by element.
+    // One hash is saved as a single blob, and the other element by element.
     client.command("HSET small f v g w")?;
     client.command("HPEXPIREAT small 9999999999999 FIELDS 1 f")?;
     let fields: Vec<String> = (0..4000).map(|i| format!("f{i} v")).collect();

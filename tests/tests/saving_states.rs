@@ -1,5 +1,5 @@
-//! SAVE, BGSAVE, BGREWRITEAOF and LASTSAVE in every state of the server: while a snapshot is written, while the append-only
-//! file is rewritten, and on a disk that fails. Both servers have to say the same.
+//! Tests of SAVE, BGSAVE, BGREWRITEAOF and LASTSAVE in every server state: during a save, during an AOF rewrite, and on
+//! a failing disk. Both servers must give the same replies.
 
 use std::path::Path;
 
@@ -10,7 +10,7 @@ use holdfast_tests::server::{Options, Role, Server};
 use holdfast_tests::wait::wait_until;
 
 const ROLES: [Role; 2] = [Role::Oracle, Role::Subject];
-/// Microseconds for each key: a save of [`KEYS`] takes longer than any test.
+/// The command that sets a per-key delay in microseconds, so that saving [`KEYS`] outlasts any test.
 const SLOW: &str = "CONFIG SET rdb-key-save-delay 100000";
 const FAST: &str = "CONFIG SET rdb-key-save-delay 0";
 const KEYS: &str = "DEBUG POPULATE 10000 key 10";
@@ -21,7 +21,7 @@ fn wait_for(client: &mut Client, field: &str, value: &str) -> Result<()> {
     })
 }
 
-/// Nothing is written any more, nor is to be.
+/// Waits until no save or rewrite is running or scheduled.
 fn quiet(client: &mut Client) -> Result<()> {
     for field in [
         "rdb_bgsave_in_progress",
@@ -33,7 +33,7 @@ fn quiet(client: &mut Client) -> Result<()> {
     Ok(())
 }
 
-/// The replies to some lines, each with its line.
+/// Runs command lines and returns each with its reply.
 fn replies(client: &mut Client, lines: &[&str]) -> Result<Vec<String>> {
     let one = |line: &&str| Ok(format!("{line} => {}", text(client, line)?));
     lines.iter().map(one).collect()
@@ -83,7 +83,7 @@ fn while_a_snapshot_is_written() -> Result<()> {
         ensure!(text(&mut client, "LASTSAVE")? == before, "nothing has been saved");
         client.command(FAST)?;
         if role == Role::Oracle {
-            // Its child has the delay of its beginning.
+            // Redis's child process keeps the delay that it started with.
             end_child(&server)?;
         }
         quiet(&mut client)?;
@@ -99,7 +99,7 @@ fn while_a_snapshot_is_written() -> Result<()> {
     })
 }
 
-/// Ends a child that saves, as Redis does by itself at SHUTDOWN.
+/// Terminates a saving child process, as Redis does on SHUTDOWN.
 fn end_child(server: &Server) -> Result<()> {
     let pid = server.pid();
     let children = std::fs::read_to_string(format!("/proc/{pid}/task/{pid}/children"))?;
@@ -138,7 +138,7 @@ fn while_the_append_only_file_is_rewritten() -> Result<()> {
             end_child(&server)?;
         }
         quiet(&mut client)?;
-        // The save that was put off comes by itself.
+        // The scheduled save starts automatically.
         wait_for(&mut client, "rdb_changes_since_last_save", "0")?;
         quiet(&mut client)?;
         told.push(persistence(&mut client, "rdb_last_bgsave_status")?);
@@ -147,7 +147,7 @@ fn while_the_append_only_file_is_rewritten() -> Result<()> {
     })
 }
 
-/// A directory stands where the file is to be.
+/// Blocks a file's path with a directory.
 fn block(dir: &Path, name: &str) -> Result<()> {
     std::fs::create_dir(dir.join(name))?;
     std::fs::write(dir.join(name).join("in-the-way"), "")?;
@@ -179,7 +179,8 @@ fn on_a_disk_that_fails() -> Result<()> {
     })
 }
 
-/// Where redis-server puts the next base, and where Holdfast writes it: Holdfast takes another name if a file has this one.
+/// The name of redis-server's next base file, and of Holdfast's temporary one. Holdfast would pick another name if only
+/// the first were taken.
 const BASES: [&str; 2] = ["appendonly.aof.2.base.rdb", "temp-rewriteaof-appendonly.aof.base"];
 
 #[test]

@@ -1,4 +1,5 @@
-//! No script ends the server, hangs it beyond the reach of SCRIPT KILL, or is ended from outside when it has written.
+//! A script cannot crash the server or hang it beyond the reach of SCRIPT KILL, and cannot be killed once it has
+//! written.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -8,9 +9,9 @@ use holdfast_tests::ask::{info, number};
 use holdfast_tests::client::Client;
 use holdfast_tests::reply::Reply;
 use holdfast_tests::server::{Options, Role, Server};
-use holdfast_tests::wait::{PATIENCE, wait_for, wait_until};
+use holdfast_tests::wait::{WAIT_TIMEOUT, wait_for, wait_until};
 
-/// These tests fill cores and memory.
+/// Serializes these tests, because they saturate CPU and memory.
 fn alone() -> MutexGuard<'static, ()> {
     static ALONE: Mutex<()> = Mutex::new(());
     ALONE.lock().unwrap_or_else(PoisonError::into_inner)
@@ -22,11 +23,11 @@ fn start(options: &Options) -> Result<Server> {
 
 fn connect(server: &Server) -> Result<Client> {
     let mut client = server.connect()?;
-    client.set_timeout(PATIENCE);
+    client.set_timeout(WAIT_TIMEOUT);
     Ok(client)
 }
 
-/// Every function that a script can reach, by its path.
+/// A script that lists the path of every function available to scripts.
 const FUNCTIONS: &str = "
     local found = {}
     for name, value in pairs(_G) do
@@ -94,7 +95,7 @@ fn no_function_ends_the_server_or_keeps_it() -> Result<()> {
             .call(&["EVAL", EXTREMES, "0", &name, "7"])
             .with_context(|| format!("{name}; the log ends with:\n{}", server.log()))?;
         let text = format!("{reply:?}");
-        // What a function leaves behind may use up the script's memory.
+        // A function's leftover allocations may exhaust the script's memory.
         ensure!(
             text.contains("survived") || text.contains("not enough memory"),
             "{name}: {text}"
@@ -104,11 +105,11 @@ fn no_function_ends_the_server_or_keeps_it() -> Result<()> {
     Ok(())
 }
 
-/// Runs a script that does not end by itself, and ends it from another connection.
+/// Runs a non-terminating script and kills it from another connection.
 fn is_ended(server: &Server, script: &str) -> Result<()> {
     let mut runner = connect(server)?;
     runner.send(&["EVAL", script, "0"])?;
-    // Others are told; a new connection is served by a thread that is free.
+    // Other clients get BUSY. A new connection is served by a free thread.
     let mut other = wait_for("others are answered BUSY", || {
         let mut other = connect(server)?;
         let reply = other.command("GET x")?;
@@ -163,7 +164,7 @@ fn scripts_that_stray_together_after_a_write_all_come_to_their_end() -> Result<(
         if is_function {
             clients[0].call(&["FUNCTION", "LOAD", "REPLACE", library])?;
         }
-        // Its first run keeps to its keys, so the next ones lock no others.
+        // The first run uses only declared keys, so later runs lock only their declared keys.
         clients[0].call(&[words[0], words[1], "1", "first", ""])?;
         for (i, client) in clients.iter_mut().enumerate() {
             client.send(&[
@@ -213,7 +214,7 @@ fn results_and_replies_are_bounded() -> Result<()> {
     ensure!(format!("{reply:?}").contains("not enough memory"), "{reply:?}");
     let drops = "local n = 0 for i = 1, 100 do n = n + #redis.call('getrange', 'k', i, -1) end return n > 0";
     assert_eq!(client.call(&["EVAL", drops, "0"])?.integer(), Some(1));
-    // One that has written comes to its end.
+    // A script that has written runs to completion.
     let writes = format!(
         "redis.call('incr', 'n') {}",
         keeps.replace("return", "redis.call('incr', 'n') return")
@@ -316,7 +317,7 @@ fn errors_of_the_sandbox_are_those_of_redis() -> Result<()> {
     Ok(())
 }
 
-/// A long call that is no script's keeps its thread, and the log says so.
+/// A slow non-script command occupies its thread, and the log reports it.
 #[test]
 fn the_watchdog_names_a_command_that_takes_long() -> Result<()> {
     let _alone = alone();

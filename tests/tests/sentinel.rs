@@ -1,4 +1,5 @@
-//! Debian's `redis-sentinel` looks after Holdfast. The long form: `cargo run -p holdfast-tests --bin sentinel`.
+//! Runs Holdfast under Debian's `redis-sentinel`. For the long version, run `cargo run -p holdfast-tests --bin
+//! sentinel`.
 
 use anyhow::Result;
 use holdfast_tests::sentinel::campaign;

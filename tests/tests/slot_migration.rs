@@ -1,5 +1,5 @@
-//! Slots migrate with their keys from one node to another, all at once and under load: `CLUSTER MIGRATESLOTS` and `CLUSTER
-//! MIGRATION`. Nothing is lost, doubled or seen in part, whatever breaks.
+//! Tests of atomic slot migration under load, with `CLUSTER MIGRATESLOTS` and `CLUSTER MIGRATION`. No failure may cause
+//! lost, duplicated or partially visible data.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +20,7 @@ fn set_rate(nodes: &Nodes, node: usize, rate: &str) -> Result<()> {
     Ok(())
 }
 
-/// So many keys of 1 kB.
+/// Writes the given number of 1 kB keys.
 fn fill(nodes: &Nodes, keys: usize) -> Result<()> {
     let mut client = nodes.client();
     let value = "v".repeat(1000);
@@ -43,7 +43,7 @@ fn wait_for_some(nodes: &Nodes, target: usize, least: i64) -> Result<()> {
     wait_until("some keys have come", || Ok(raw_size(&mut client)? >= least))
 }
 
-/// Keys that are there, whether they are shown or not.
+/// Returns the number of stored keys, including hidden ones.
 fn raw_size(client: &mut Client) -> Result<i64> {
     let info = client.text(&["INFO", "keyspace"])?;
     let keys = info
@@ -71,18 +71,18 @@ fn slots_travel_under_load_and_nobody_misses_a_write() -> Result<()> {
     assert_eq!(seen.asked, 0, "an atomic migration has no half way: {seen:?}");
     assert!(seen.moved > 0, "{seen:?}");
     nodes.wait_until_empty(0)?;
-    // What has come is at the target's replica, and in its log.
+    // The imported keys are in the target's log and on its replica.
     holdfast_tests::replication::wait_for_sync(nodes.nodes[1].server()?, nodes.nodes[replica].server()?)?;
     let mut client = nodes.nodes[replica].connect()?;
     assert_eq!(size(&mut client)?, 3000 + 3 * 60 * 2);
-    // The target tells of it as well.
+    // The target also reports the migration.
     let row = nodes.migration(1, &name)?.context("the target knows of it")?;
     assert_eq!(
         (row["operation"].as_str(), row["state"].as_str()),
         ("IMPORT", "success")
     );
     assert_eq!(row["slot_ranges"], "0-16383");
-    // The way back is as good.
+    // Migrating back works too.
     let name = nodes.migrate(1, 0, 100, 16000)?;
     assert_eq!(nodes.wait_for_end(1, &name)?, "success");
     Ok(())
@@ -110,7 +110,7 @@ fn every_type_arrives_as_it_was() -> Result<()> {
     client.command("SELECT 0")?;
     let function = "#!lua name=stays\nredis.register_function('stays', function() return 1 end)";
     client.call(&["FUNCTION", "LOAD", function])?;
-    // A stream comes in one command, which may be longer than what clients may send.
+    // A stream is sent as one command, which may exceed the size limit for clients.
     for _ in 0..3 {
         client.call(&["XADD", "long", "*", "field", &big[..1 << 19]])?;
     }
@@ -123,7 +123,7 @@ fn every_type_arrives_as_it_was() -> Result<()> {
     let name = nodes.migrate(0, 1, 0, 16383)?;
     assert_eq!(nodes.wait_for_end(0, &name)?, "success");
     let after = facts::of(&mut target, 16, facts::Clock::Replayed)?;
-    // Collections that have once been larger are as small as they are; what they hold is compared by digests.
+    // A collection that has shrunk is encoded for its current size. Contents are compared by digest.
     let strip = |facts: &facts::Facts| facts.clone();
     let differences = facts::differences(&strip(&before), &strip(&after));
     assert!(differences.is_empty(), "{differences}");
@@ -140,7 +140,7 @@ fn keys_whose_time_comes_on_the_way_go_once() -> Result<()> {
         client.one(&["SET", &format!("kept:{i}"), "v", "PX", "600"])?;
     }
     let name = nodes.migrate(0, 1, 0, 16383)?;
-    // Their times are over at both nodes' clocks for some of them already; what the source keeps, stays.
+    // Some of these keys have already expired by both nodes' clocks. Any key that the source keeps must survive.
     for i in 0..200 {
         client.one(&["PERSIST", &format!("kept:{i}")])?;
     }
@@ -167,7 +167,7 @@ fn keys_whose_time_comes_on_the_way_go_once() -> Result<()> {
     })
 }
 
-/// Every key that is there all the time, by CLUSTERSCAN.
+/// Runs a full CLUSTERSCAN, which must return every key that exists throughout the scan.
 fn walk(nodes: &Nodes) -> Result<BTreeSet<String>> {
     let mut client = nodes.client();
     let (mut cursor, mut keys) = ("0".to_owned(), BTreeSet::new());
@@ -198,7 +198,7 @@ fn a_walk_over_all_nodes_finds_every_key_while_slots_travel_and_a_node_is_replac
     fill(&nodes, 3000)?;
     let all: BTreeSet<String> = (0..3000).map(|i| format!("fill:{i}")).collect();
     let mut walks = 0;
-    // There with half of them, and back with a part of that.
+    // Migrate half of the slots, then migrate some of them back.
     for (from, to, last) in [(0, 1, 8191), (1, 0, 4000)] {
         let name = nodes.migrate(from, to, 0, last)?;
         while nodes.migration(from, &name)?.context("it is known")?["state"] != "success" {
@@ -211,7 +211,7 @@ fn a_walk_over_all_nodes_finds_every_key_while_slots_travel_and_a_node_is_replac
         Ok(nodes.nodes[1].connect()?.command("WAIT 1 1000")? == Reply::Integer(1))
     })?;
     nodes.nodes[1].kill();
-    // The first of them waits for who takes over.
+    // The first scan waits for the failover to complete.
     for _ in 0..2 {
         ensure!(walk(&nodes)? == all, "a walk missed a key after the failover");
     }
@@ -228,7 +228,7 @@ fn who_gives_a_migration_up_finds_nothing_of_it() -> Result<()> {
     for by in ["CLUSTER CANCELSLOTMIGRATIONS", "CLUSTER MIGRATION CANCEL ALL"] {
         let name = nodes.migrate(0, 1, 0, 16383)?;
         wait_for_some(&nodes, 1, 50)?;
-        // What comes is not seen.
+        // Keys that are being imported are hidden.
         assert_eq!(target.command("KEYS *")?, Reply::Array(Vec::new()));
         assert_eq!(target.command("RANDOMKEY")?, Reply::NullBulk);
         assert_eq!(
@@ -259,7 +259,7 @@ fn a_link_that_breaks_again_and_again_delays_a_migration() -> Result<()> {
         "cluster-announce-port".to_owned(),
         relay.address().port().to_string(),
     )];
-    // The relay leads to the node, which names the relay as its own address.
+    // The relay forwards to the node, which announces the relay's address as its own.
     let target = nodes.add_behind(&relay, &own)?;
     fill(&nodes, 3000)?;
     let seeds: Vec<_> = nodes.nodes.iter().map(|node| node.address).collect();
@@ -303,7 +303,7 @@ fn either_side_may_be_killed_at_any_moment() -> Result<()> {
 fn a_target_that_fails_over_gives_the_migration_up() -> Result<()> {
     let mut nodes = Nodes::start(3, &[SLOW])?;
     let replica = nodes.add(&[SLOW], &[])?;
-    // The target owns something, so that its death is one of a primary.
+    // Give the target some slots, so that killing it counts as a primary failure.
     let name = nodes.migrate(0, 1, 16000, 16383)?;
     assert_eq!(nodes.wait_for_end(0, &name)?, "success");
     nodes.replicate(replica, 1)?;
@@ -318,7 +318,7 @@ fn a_target_that_fails_over_gives_the_migration_up() -> Result<()> {
     wait_until("keys have come to the target's replica", || {
         Ok(raw_size(&mut client)? > before + 50)
     })?;
-    // In sync, or it would not be promoted.
+    // The replica must be in sync to be promoted.
     wait_until("the replica may be promoted", || {
         let reply = nodes.nodes[1].connect()?.command("WAIT 1 1000")?;
         Ok(reply == Reply::Integer(1))
@@ -326,7 +326,7 @@ fn a_target_that_fails_over_gives_the_migration_up() -> Result<()> {
     nodes.nodes[1].kill();
     let end = nodes.wait_for_end(0, &name)?;
     if end == "failed" {
-        // The new primary has none of what had come.
+        // The new primary keeps none of the partially imported keys.
         wait_until("nothing is left behind", || Ok(raw_size(&mut client)? <= before))
             .with_context(|| nodes.nodes[replica].server().map_or(String::new(), |s| s.log()))?;
         let name = nodes.migrate(0, replica, 0, 8000)?;
@@ -361,7 +361,7 @@ fn what_empties_the_data_begins_a_migration_anew() -> Result<()> {
     set_rate(&nodes, 0, "0")?;
     assert_eq!(nodes.wait_for_end(0, &name)?, "success");
     assert_eq!(size(&mut target)?, 2000);
-    // And at the source: what is gone is gone.
+    // Keys flushed on the source must not reappear either.
     set_rate(&nodes, 1, "300kb")?;
     let name = nodes.migrate(1, 0, 0, 16383)?;
     wait_for_some(&nodes, 0, 50)?;
@@ -441,7 +441,7 @@ fn what_makes_no_sense_is_refused() -> Result<()> {
             .trim_end(),
     );
     ensure!(reply?.is_error());
-    // Redis's way, asked of the target; then the name that it answered.
+    // Use Redis's syntax, which is sent to the target, then query the returned migration ID.
     let reply = far.command("CLUSTER MIGRATION IMPORT 9000 9001 9005 9005")?;
     let id = reply.text().context("the name of the migration")?.to_owned();
     assert_eq!(id.len(), 40, "{reply:?}");

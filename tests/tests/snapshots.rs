@@ -1,4 +1,5 @@
-//! A snapshot while clients write: what it takes of memory is bounded, and a disk that stands still holds nobody up for long.
+//! Tests of snapshots under write load. Their memory use is bounded, and a stalled disk does not block clients for
+//! long.
 
 use anyhow::{Result, ensure};
 use holdfast_tests::ask::{number, text};
@@ -11,7 +12,7 @@ fn field(client: &mut Client, name: &str) -> Result<u64> {
     number(client, "persistence", name)
 }
 
-/// Writes to `count` keys that were there before, in one batch, and takes the replies.
+/// Modifies `count` existing keys in one pipeline and reads the replies.
 fn overwrite(client: &mut Client, count: usize) -> Result<()> {
     for i in 0..count {
         client.send(&["APPEND", &format!("key:{i}"), "changed"])?;
@@ -62,14 +63,14 @@ fn a_snapshot_that_stands_still_is_given_up() -> Result<()> {
     let server = Server::start(Role::Subject, &options)?;
     let mut client = server.connect()?;
     client.command("DEBUG POPULATE 5000 key 200")?;
-    // As good as a disk that takes nothing more.
+    // Simulate a stalled disk.
     client.command("CONFIG SET rdb-key-save-delay 1000000000")?;
     client.command("BGSAVE")?;
     let mut reader = server.connect()?;
     for i in 0..5000 {
         client.send(&["APPEND", &format!("key:{i}"), "changed"])?;
     }
-    // While the writer is held, others are served.
+    // Other clients are served while the writer is throttled.
     wait_until("the snapshot is given up", || {
         ensure!(
             text(&mut reader, "GET key:4999")?.starts_with("\"value:4999"),
@@ -90,7 +91,7 @@ fn a_snapshot_that_stands_still_is_given_up() -> Result<()> {
     assert!(matches!(replies[0], Reply::Integer(_)));
     assert!(server.log().contains("The snapshot is given up"));
     assert_eq!(field(&mut client, "current_cow_size")?, 0);
-    // A save that failed is a save that failed, until the next one.
+    // An abandoned snapshot counts as a failed save until the next one succeeds.
     assert!(text(&mut client, "SET k v")?.starts_with("-MISCONF"));
     client.command("CONFIG SET rdb-key-save-delay 0")?;
     client.command("BGSAVE")?;

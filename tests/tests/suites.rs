@@ -1,5 +1,6 @@
-//! Programs of others in large numbers: redis-py's own test suite, a client in each of ten languages, cluster clients,
-//! frameworks. What they do stands in `tests/suites`; each runs in a network namespace of its own, with downloads under the target folder.
+//! Runs third-party software: redis-py's test suite, clients in ten languages, cluster clients and frameworks. The
+//! suites are defined in `tests/suites`. Each runs in its own network namespace and keeps downloads in the target
+//! directory.
 
 use std::path::Path;
 use std::process::Command;
@@ -8,7 +9,7 @@ use std::sync::{Mutex, PoisonError};
 use anyhow::Result;
 use holdfast_tests::server::{Binary, Role};
 
-/// One suite after the other: some of their tests have little patience with a busy machine.
+/// A lock that serializes the suites, because some of their tests time out on a busy machine.
 static TURN: Mutex<()> = Mutex::new(());
 
 /// Runs a suite against the server under test.

@@ -1,4 +1,4 @@
-//! TLS: real clients, certificates that are made here, wrong certificates, changes while the server runs.
+//! TLS tests with real clients, covering generated certificates, invalid certificates and changes at runtime.
 
 mod authority;
 
@@ -19,7 +19,7 @@ use holdfast_tests::wait::wait_until;
 
 const REMEDY: &str = "apt-get install redis-tools";
 
-/// A server with the certificate `server` of the authority.
+/// Returns options for a server that uses the authority's `server` certificate.
 fn with_tls(authority: &Authority, port: u16) -> Options {
     let path = |name: &str| authority.path(name).to_string_lossy().into_owned();
     Options::new()
@@ -29,7 +29,7 @@ fn with_tls(authority: &Authority, port: u16) -> Options {
         .directive("tls-ca-cert-file", &path("ca.crt"))
 }
 
-/// `redis-cli --tls`; with the certificate `client`, if one is given.
+/// Runs `redis-cli --tls`, with the client certificate if one is given.
 fn cli(ca: &Path, port: u16, client: Option<(&Path, &Path)>, words: &[&str]) -> Result<Output> {
     let mut command = Command::new(tool("redis-cli", REMEDY)?);
     command
@@ -63,7 +63,7 @@ fn real_clients_speak_tls() -> Result<()> {
     assert_eq!(says(&ask(&["SET", "k", "v"])?), "OK");
     // Plain connections see the same data.
     assert_eq!(server.connect()?.command("GET k")?.text(), Some("v"));
-    // More than a record, in both directions.
+    // Transfer more than one TLS record in each direction.
     let mut big = Command::new(tool("redis-cli", REMEDY)?)
         .args(["--tls", "--sni", "localhost", "--cacert"])
         .arg(&ca)
@@ -79,7 +79,7 @@ fn real_clients_speak_tls() -> Result<()> {
     big.stdin.take().context("piped")?.write_all(&value)?;
     assert_eq!(says(&big.wait_with_output()?), "OK");
     assert_eq!(ask(&["GET", "big"])?.stdout.strip_suffix(b"\n"), Some(&value[..]));
-    // Deep pipelines of many connections.
+    // Run deep pipelines on many connections.
     let run = Command::new(tool("redis-benchmark", REMEDY)?)
         .args(["--tls", "--cacert"])
         .arg(&ca)
@@ -148,7 +148,7 @@ fn what_is_not_tls_is_ended() -> Result<()> {
     plain.set_read_timeout(Some(Duration::from_secs(90)))?;
     plain.write_all(b"*1\r\n$4\r\nPING\r\n")?;
     let mut answer = Vec::new();
-    // An alert, then the end; a reset is an end as well.
+    // Expect a TLS alert followed by a close or a reset.
     let _end = plain.read_to_end(&mut answer);
     assert!(!answer.starts_with(b"+PONG"), "{answer:?}");
     assert_eq!(server.connect()?.command("PING")?.text(), Some("PONG"));
@@ -199,11 +199,11 @@ fn certificates_change_while_the_server_runs() -> Result<()> {
         Ok(says(&cli(&authority.path("ca.crt"), port, None, &["PING"])?) == "PONG")
     };
     assert!(pongs(&old)? && !pongs(&new)?);
-    // The key of another certificate: refused, and what was in use stays.
+    // A key from another certificate is rejected, and the current pair stays in use.
     let mixed = [("tls-key-file", path(&new, "server.key"))];
     assert!(set(&mut client, &mixed)?.is_error());
     assert!(pongs(&old)?);
-    // The same names, renewed files.
+    // Renew the files under the same paths.
     for name in ["server.crt", "server.key"] {
         fs::copy(new.path(name), old.path(name))?;
     }
@@ -265,7 +265,7 @@ fn a_replica_follows_over_tls() -> Result<()> {
         p.call(&["SET", "big", &"x".repeat(3 << 20)])?;
         let options = with_tls(&authority, free_port()?).directive("tls-replication", "yes");
         let replica = Server::start(at, &options)?;
-        // Without TLS there is no way in by this port, with it none by the other.
+        // The TLS port rejects plain connections, and the plain port rejects TLS.
         let mut r = replica.connect()?;
         r.command(&format!("REPLICAOF localhost {}", primary.address().port()))?;
         let refused = "Error condition on socket for SYNC";
@@ -298,7 +298,7 @@ fn keys_migrate_over_tls_between_servers_of_both_kinds() -> Result<()> {
         let options = with_tls(&authority, free_port()?).directive("tls-cluster", "yes");
         let source = Server::start(from, &options)?;
         let mut s = source.connect()?;
-        // More than a record.
+        // Use a value larger than one TLS record.
         let big = "x".repeat(3 << 20);
         s.call(&["SET", "big", &big])?;
         let refused = s.command(&format!(

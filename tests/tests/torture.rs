@@ -1,4 +1,4 @@
-//! A few rounds of the campaign of kills; `cargo run -p holdfast-tests --bin torture` is the long form.
+//! A few rounds of the crash test. For the long version, run `cargo run -p holdfast-tests --bin torture`.
 
 use std::time::Duration;
 
@@ -32,7 +32,7 @@ fn always_loses_nothing() -> Result<()> {
 #[test]
 fn everysec_loses_nothing_with_the_process() -> Result<()> {
     let mut config = Config::short(3, Policy::Everysec);
-    // There are syncs in some rounds, and none in others.
+    // With this duration, some rounds include an fsync and others do not.
     config.longest = Duration::from_secs(2);
     loses_nothing(&config)
 }

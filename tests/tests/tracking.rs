@@ -1,7 +1,7 @@
-//! A reader with a cache of its own, kept right by client tracking, beside writers on other threads: it must never
-//! serve a value that is older than one whose writer had its reply before the reader last heard from the server.
+//! Tests a client-side cache with tracking, while writers run on other threads. If a write was acknowledged before the
+//! reader's last message from the server, the cache must never serve an older value.
 //!
-//! And two publishers to one channel: all who listen see one order.
+//! Also checks that all subscribers see the messages of two publishers on one channel in the same order.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
@@ -13,17 +13,17 @@ use holdfast_tests::server::{Options, Role, Server};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
-/// All of their numbers begin with a 0, a 1 or a 2.
+/// Number of keys. Every two-digit key number starts with 0, 1 or 2, matching the BCAST prefixes.
 const KEYS: usize = 24;
 const WRITERS: usize = 3;
 const READERS: usize = 2;
-const LOOKS: usize = 1_500;
+const READS_PER_READER: usize = 1_500;
 
-/// What all threads share.
+/// State shared by all threads.
 struct Known {
-    /// The highest value of each key that some writer has been told.
+    /// The highest acknowledged value of each key.
     values: Vec<AtomicI64>,
-    /// Readers that are not done.
+    /// Number of readers still running.
     looking: AtomicUsize,
     /// A writer has failed.
     failed: AtomicBool,
@@ -42,14 +42,14 @@ fn key(index: usize) -> String {
     format!("key:{index:02}")
 }
 
-/// A connection in RESP3 and what it knows.
+/// A RESP3 connection and its cache.
 struct Reader {
     client: Client,
     cache: BTreeMap<String, i64>,
 }
 
 impl Reader {
-    /// The reply to one command; what the server pushes before it is taken notice of.
+    /// Runs one command and returns its reply, processing any pushes that arrive first.
     fn call(&mut self, line: &str) -> Result<Reply> {
         let words: Vec<&str> = line.split(' ').collect();
         self.client.send(&words)?;
@@ -87,7 +87,7 @@ fn read(server: &Server, known: &Known, how: &str, in_exec: bool, seed: u64) -> 
     reader.call("HELLO 3")?;
     reader.call(&format!("CLIENT TRACKING on{how}"))?;
     let mut hits = 0;
-    for look in 0..LOOKS {
+    for look in 0..READS_PER_READER {
         let index = rng.random_range(0..KEYS);
         let (key, at_least) = (key(index), known.values[index].load(Ordering::Acquire));
         reader.call("PING")?;

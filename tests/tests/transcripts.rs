@@ -21,7 +21,7 @@ fn transcripts_hold_for_holdfast() -> Result<()> {
     run_all(Role::Subject)
 }
 
-/// Those of `cluster/`: each begins with a node of a cluster that is alone and has no slots.
+/// Runs the transcripts in `cluster/`. Each starts with a single cluster node that has no slots.
 #[test]
 fn cluster_transcripts_hold_for_redis() -> Result<()> {
     run_cluster(Role::Oracle)
@@ -40,7 +40,7 @@ fn run_cluster(role: Role) -> Result<()> {
         vec![dir]
     };
     run_files(role, &files_in(dirs)?, || {
-        // The port and 10000 need not be a port.
+        // Set the bus port explicitly, because the client port plus 10000 may not be a valid port.
         let bus = free_cluster_ports()?.1.to_string();
         Ok(Options::new()
             .directive("cluster-enabled", "yes")
@@ -95,8 +95,8 @@ fn run_files(role: Role, files: &[PathBuf], options: impl Fn() -> Result<Options
     Ok(())
 }
 
-/// The transcripts for `role`. Those in `later/` are of commands that are still to come: the oracle has them already.
-/// Those in `newer/` are of commands that came after the oracle: written by hand, from the documentation.
+/// Returns the transcripts for `role`. `later/` covers commands that the oracle has but Holdfast does not have yet.
+/// `newer/` covers commands newer than the oracle and is written by hand from the documentation.
 fn files(role: Role) -> Result<Vec<PathBuf>> {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("transcripts");
     let (later, newer) = (dir.join("later"), dir.join("newer"));

@@ -1,6 +1,6 @@
-//! The commands as rules see them: a number, a name, categories, subcommands.
+//! The command catalog that ACL rules refer to: each command's id, name, categories and subcommands.
 //!
-//! The numbers are the places in the list that the catalog was made from; a bit of each selector stands for each.
+//! A command's id is its index in the list that the catalog was built from. Each selector has one bit per id.
 
 use std::collections::HashMap;
 
@@ -19,7 +19,7 @@ struct Known {
     subs: Vec<usize>,
 }
 
-/// What rules are read against.
+/// The context needed to parse ACL rules.
 #[derive(Clone, Copy, Debug)]
 pub struct Defaults<'a> {
     /// The commands.
@@ -28,11 +28,11 @@ pub struct Defaults<'a> {
     pub all_channels: bool,
 }
 
-/// Longer than any command's name with its subcommand.
-const LONGEST: usize = 64;
+/// Upper bound on the length of a command name including its subcommand, in bytes.
+const MAX_NAME_BYTES: usize = 64;
 
 impl Catalog {
-    /// The commands and subcommands (`container|sub`), each of which gets its place in the list as its number.
+    /// Builds the catalog from commands and subcommands (`container|sub`). The index in `specs` becomes the id.
     pub fn new(specs: impl IntoIterator<Item = &'static Spec>) -> Self {
         let mut commands: Vec<Known> = specs
             .into_iter()
@@ -56,14 +56,14 @@ impl Catalog {
         Self { commands, by_name }
     }
 
-    /// Number of commands and subcommands: the numbers are below it.
+    /// Returns the number of commands and subcommands. All ids are less than this number.
     pub fn count(&self) -> usize {
         self.commands.len()
     }
 
-    /// A command or, with a bar between, a subcommand; in any case.
+    /// Looks up a command or a `container|sub` subcommand by name, ignoring case.
     pub(crate) fn find(&self, name: &[u8]) -> Option<usize> {
-        let mut lower = [0u8; LONGEST];
+        let mut lower = [0u8; MAX_NAME_BYTES];
         let lower = lower.get_mut(..name.len())?;
         lower.copy_from_slice(name);
         lower.make_ascii_lowercase();
@@ -78,20 +78,20 @@ impl Catalog {
         &self.commands[id].subs
     }
 
-    /// The commands of a category. A container counts by its own categories.
+    /// Returns the ids of the commands in a category. A container command is matched on its own categories.
     pub fn members(&self, category: Acl) -> impl Iterator<Item = usize> {
         let of = move |known: &Known| known.spec.acl_categories().has(category);
         (0..self.commands.len()).filter(move |&id| of(&self.commands[id]))
     }
 
-    /// The names of the commands and subcommands of a category, sorted.
+    /// Returns the sorted names of the commands and subcommands in a category.
     pub fn names_of(&self, category: Acl) -> Vec<&'static str> {
         let mut names: Vec<_> = self.members(category).map(|id| self.name(id)).collect();
         names.sort_unstable();
         names
     }
 
-    /// A category by its name without the `@`, in any case.
+    /// Looks up a category by its name without the `@`, ignoring case.
     pub fn category(name: &[u8]) -> Option<Acl> {
         Acl::ALL
             .iter()

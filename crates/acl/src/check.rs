@@ -1,6 +1,6 @@
-//! May this command run? The commands, then the keys, then the channels that it names.
+//! Checks a user's permission to run a command: first the command, then its keys, then its channels.
 //!
-//! Several selectors are alternatives: one of them must allow all of it.
+//! Selectors are alternatives: a single selector must allow the command with all of its keys and channels.
 
 use holdfast_commands::flags;
 use holdfast_commands::key_positions::{Argv, KeyRef, KeyRefs, find_keys};
@@ -11,16 +11,16 @@ use holdfast_storage::glob;
 use crate::selector::{KeyPattern, Selector};
 use crate::user::User;
 
-/// What is not allowed; of several, the one to speak of.
+/// The reason for a denial. If there are several, the greatest is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Denied {
     /// The command itself.
     Command,
     /// This database.
     Database(u32),
-    /// The key at this place of the arguments.
+    /// The key at this argument index.
     Key(usize),
-    /// The channel at this place of the arguments.
+    /// The channel at this argument index.
     Channel(usize),
 }
 
@@ -34,10 +34,11 @@ pub enum SortOption {
 }
 
 impl User {
-    /// Checks a command with its number in the catalog and its arguments. `db` is the selected database.
+    /// Checks whether the user may run a command. `id` is its catalog id and `db` is the selected database.
     ///
     /// # Errors
-    /// What no selector allows: a channel before a key, a key before the command, and of several the last.
+    /// Returns an error if no selector allows the command. A denied channel takes precedence over a key, and a key over
+    /// the command. Among denials of the same kind, the last argument is reported.
     pub fn check<V: Argv + ?Sized>(&self, id: usize, spec: &Spec, argv: &V, db: u32) -> Result<(), Denied> {
         let mut keys = Keys::Unknown;
         let mut worst = Denied::Command;
@@ -50,8 +51,9 @@ impl User {
         Err(worst)
     }
 
-    /// The first option of SORT or SORT_RO that is not allowed: BY and GET look up keys whose names depend on the data, so
-    /// they take the right to read every key. None as soon as the arguments are wrong, which the command then says.
+    /// Returns the first SORT or SORT_RO option that the user may not use. BY and GET require read access to every key,
+    /// because the key names depend on the data. Returns `None` on reaching an invalid argument, which the command
+    /// itself reports.
     pub fn forbidden_sort_option<V: Argv + ?Sized>(
         &self,
         id: usize,
@@ -67,13 +69,13 @@ impl User {
         (!may).then_some(option)
     }
 
-    /// True if the user may listen to the channel.
+    /// Returns `true` if the user may subscribe to the channel.
     pub fn may_listen(&self, channel: &[u8], is_pattern: bool) -> bool {
         self.selectors().any(|s| s.allows_channel(channel, is_pattern))
     }
 }
 
-/// The keys of a command, found when first needed.
+/// The keys of a command, extracted on first use.
 enum Keys {
     Unknown,
     Found(KeyRefs),
@@ -83,7 +85,7 @@ impl Keys {
     fn get<V: Argv + ?Sized>(&mut self, spec: &Spec, argv: &V) -> &[KeyRef] {
         if matches!(self, Self::Unknown) {
             let mut found = KeyRefs::new();
-            // What does not fit is refused by the command itself; the keys that it touches before are found.
+            // The command itself rejects malformed arguments. Any keys it would touch before that are still extracted.
             let _misfit = find_keys(spec, argv, &mut found);
             *self = Self::Found(found);
         }
@@ -128,9 +130,9 @@ impl Selector {
         Ok(())
     }
 
-    /// The databases that a command names, and the selected one if it works on the data there.
+    /// Checks the databases that a command names, and also the selected database if the command accesses data in it.
     fn check_databases<V: Argv + ?Sized>(&self, spec: &Spec, argv: &V, db: u32) -> Result<(), Denied> {
-        // What is no number of a database is refused by the command itself.
+        // The command itself rejects an invalid database number.
         let number = |at: usize| {
             let word = (at < argv.argc()).then(|| argv.arg(at))?;
             u32::try_from(parse_i64(word)?).ok()
@@ -177,7 +179,8 @@ impl Selector {
         self.all_keys || self.keys.iter().any(reads_all)
     }
 
-    /// A pattern must be allowed as it stands, or it could be wider than what is allowed.
+    /// Returns `true` if the channel is allowed. A pattern must equal an allowed pattern, because it could otherwise
+    /// match more channels than are allowed.
     fn allows_channel(&self, channel: &[u8], is_pattern: bool) -> bool {
         let allows = |known: &[u8]| {
             if is_pattern {
@@ -190,7 +193,8 @@ impl Selector {
     }
 }
 
-/// The channels that a command listens or sends to, and whether they are patterns. Giving channels up is free.
+/// Returns the argument range of the channels that a command subscribes or publishes to, and whether they are patterns.
+/// Unsubscribing needs no permission.
 fn channels<V: Argv + ?Sized>(spec: &Spec, argv: &V) -> (std::ops::Range<usize>, bool) {
     match spec.name {
         "subscribe" | "ssubscribe" => (1..argv.argc(), false),
@@ -200,7 +204,7 @@ fn channels<V: Argv + ?Sized>(spec: &Spec, argv: &V) -> (std::ops::Range<usize>,
     }
 }
 
-/// Where COPY names the database of the new key: `COPY source destination [DB n] [REPLACE]`, the last one counts.
+/// Returns the index of `n` in `COPY source destination [DB n] [REPLACE]`. The last DB option wins.
 fn copy_target<V: Argv + ?Sized>(argv: &V) -> Option<usize> {
     let is_word = |at: usize, word: &str| argv.arg(at).eq_ignore_ascii_case(word.as_bytes());
     let (mut at, mut target) = (3, None);
@@ -214,7 +218,7 @@ fn copy_target<V: Argv + ?Sized>(argv: &V) -> Option<usize> {
     target
 }
 
-/// The first BY with a pattern or GET of `SORT key ...`, if everything before it is right.
+/// Returns the first GET, or BY with a pattern, in `SORT key ...`, provided that all earlier arguments are valid.
 fn first_reading_option<V: Argv + ?Sized>(argv: &V) -> Option<SortOption> {
     let is = |i: usize, word: &str| argv.arg(i).eq_ignore_ascii_case(word.as_bytes());
     let argc = argv.argc();

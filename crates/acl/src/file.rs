@@ -1,4 +1,4 @@
-//! Users as lines: `user <name> <rule> <rule> ...`. The whole file holds or nothing of it.
+//! The ACL file format, one user per line: `user <name> <rule> <rule> ...`. A file is accepted or rejected as a whole.
 
 use std::collections::BTreeSet;
 
@@ -7,10 +7,10 @@ use crate::rule::{RuleError, join_selectors};
 use crate::user::User;
 use crate::users::check_name;
 
-/// Faults that are told of at most; a file may have any number.
-const MOST_FAULTS: usize = 32;
+/// Maximum number of errors reported for one file.
+const MAX_REPORTED_ERRORS: usize = 32;
 
-/// A user of a file.
+/// A user declared in an ACL file.
 #[derive(Clone, Debug)]
 pub struct Declared {
     /// The name.
@@ -19,10 +19,10 @@ pub struct Declared {
     pub user: User,
 }
 
-/// Reads the users of a file; `path` is for errors.
+/// Parses an ACL file. `path` is used only in error messages.
 ///
 /// # Errors
-/// What is wrong, line by line, in the words of redis-server 7.0.15.
+/// Returns a message listing the invalid lines, worded as in redis-server 7.0.15.
 pub fn parse_file(path: &str, text: &[u8], defaults: &Defaults<'_>) -> Result<Vec<Declared>, String> {
     let mut users: Vec<Declared> = Vec::new();
     let mut names: BTreeSet<Box<[u8]>> = BTreeSet::new();
@@ -32,7 +32,7 @@ pub fn parse_file(path: &str, text: &[u8], defaults: &Defaults<'_>) -> Result<Ve
         if line.is_empty() {
             continue;
         }
-        if faults.len() >= MOST_FAULTS {
+        if faults.len() >= MAX_REPORTED_ERRORS {
             break;
         }
         let words: Vec<&[u8]> = line.split(|&b| b == b' ').collect();
@@ -79,7 +79,7 @@ pub fn parse_file(path: &str, text: &[u8], defaults: &Defaults<'_>) -> Result<Ve
     Err(faults.concat())
 }
 
-/// The text of a file with these users.
+/// Serializes the users as an ACL file.
 pub fn print_file<'a>(users: impl IntoIterator<Item = (&'a [u8], Vec<u8>)>) -> Vec<u8> {
     let line = |(name, rules): (&[u8], Vec<u8>)| [b"user ", name, b" ", &rules, b"\n"].concat();
     users.into_iter().flat_map(line).collect()

@@ -1,14 +1,14 @@
-//! Access control lists: who may run which command on which keys and channels.
+//! Access control lists: the commands, keys and channels that each user may use.
 //!
 //! ```text
-//! catalog.rs    the commands by name and category            rule.rs      what can be wrong with a rule
-//! selector.rs   one set of permissions: rules in, text out   check.rs     may this command run?
-//! user.rs       a user: passwords, switches, selectors       users.rs     the table of users, and who is logged in
-//! file.rs       users as lines of a file                     log.rs       what was denied
+//! catalog.rs    commands by name and category                rule.rs      rule errors
+//! selector.rs   one set of permissions: rules in, text out   check.rs     permission checks
+//! user.rs       a user: passwords, flags, selectors          users.rs     the user table and logins
+//! file.rs       the ACL file format                          log.rs       the log of denials
 //! ```
 //!
-//! Follows the pages "ACL" and ACL SETUSER of the Redis documentation and the answers of 7.0.15; rules are kept and shown
-//! as they were given, as 7.2 does. Must not know: sessions, sockets, files' places, which commands exist.
+//! Follows the "ACL" and ACL SETUSER pages of the Redis documentation and the replies of 7.0.15. As in 7.2, rules are
+//! stored and displayed as they were given. Must not know: sessions, sockets, file locations, which commands exist.
 
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,5 @@
-//! What was denied, newest first, in a bounded list: ACL LOG. The same again within a minute is counted, not listed.
+//! ACL LOG: a bounded list of denials, newest first. A denial repeated within a minute increments the count of the
+//! existing entry.
 
 use std::collections::VecDeque;
 
@@ -14,7 +15,7 @@ pub enum Context {
 }
 
 impl Context {
-    /// Redis's word.
+    /// Returns the name that Redis uses for this context.
     pub fn name(self) -> &'static str {
         match self {
             Self::Toplevel => "toplevel",
@@ -40,44 +41,44 @@ pub struct Incident {
 /// One line of the log.
 #[derive(Clone, Debug)]
 pub struct Entry {
-    /// What happened.
+    /// The denial.
     pub incident: Incident,
-    /// How often.
+    /// Number of occurrences.
     pub count: u64,
-    /// The client, as CLIENT LIST shows it, when it happened last.
+    /// The client of the latest occurrence, in CLIENT LIST format.
     pub client: String,
-    /// Number of this entry.
+    /// Entry id.
     pub id: u64,
-    /// Unix ms of the first time.
+    /// Time of the first occurrence, in Unix ms.
     pub created_ms: i64,
-    /// Unix ms of the last time.
+    /// Time of the latest occurrence, in Unix ms.
     pub updated_ms: i64,
 }
 
-/// See the module's documentation.
+/// A bounded list of ACL denials, newest first.
 #[derive(Debug, Default)]
 pub struct AclLog {
     entries: VecDeque<Entry>,
     next_id: u64,
 }
 
-/// The same within this time of the last is one entry.
-const SAME_MS: i64 = 60_000;
-/// Entries that are looked through for the same.
-const SEARCHED: usize = 10;
-/// Bytes of an object or a name that are kept.
-const KEPT: usize = 1024;
+/// Maximum gap between identical denials that are merged into one entry, in ms.
+const MERGE_WINDOW_MS: i64 = 60_000;
+/// Number of recent entries searched for an identical denial.
+const MAX_SEARCHED_ENTRIES: usize = 10;
+/// Maximum stored length of an object or user name, in bytes.
+const MAX_TEXT_BYTES: usize = 1024;
 
 impl AclLog {
-    /// Notes a denial; at most `max_len` entries are kept.
+    /// Records a denial, keeping at most `max_len` entries.
     pub fn add(&mut self, mut incident: Incident, client: String, now_ms: i64, max_len: usize) {
         for text in [&mut incident.object, &mut incident.username] {
-            if text.len() > KEPT {
-                *text = text[..KEPT].into();
+            if text.len() > MAX_TEXT_BYTES {
+                *text = text[..MAX_TEXT_BYTES].into();
             }
         }
-        let same = |known: &Entry| known.incident == incident && now_ms - known.updated_ms <= SAME_MS;
-        let at = self.entries.iter().take(SEARCHED).position(same);
+        let same = |known: &Entry| known.incident == incident && now_ms - known.updated_ms <= MERGE_WINDOW_MS;
+        let at = self.entries.iter().take(MAX_SEARCHED_ENTRIES).position(same);
         if let Some(mut known) = at.and_then(|at| self.entries.remove(at)) {
             known.count += 1;
             known.updated_ms = now_ms;
@@ -102,12 +103,12 @@ impl AclLog {
         self.entries.truncate(max_len);
     }
 
-    /// The newest entries first.
+    /// Returns the entries, newest first.
     pub fn entries(&self) -> impl ExactSizeIterator<Item = &Entry> {
         self.entries.iter()
     }
 
-    /// Forgets all entries.
+    /// Removes all entries.
     pub fn clear(&mut self) {
         self.entries.clear();
     }
@@ -164,7 +165,10 @@ mod tests {
         }
         assert_eq!(log.entries().len(), 3);
         log.add(incident(&"x".repeat(5000)), String::new(), 0, 3);
-        assert_eq!(log.entries().next().unwrap().incident.object.len(), KEPT);
+        assert_eq!(
+            log.entries().next().unwrap().incident.object.len(),
+            MAX_TEXT_BYTES
+        );
         log.add(incident("y"), String::new(), 0, 0);
         assert_eq!(log.entries().len(), 0);
     }

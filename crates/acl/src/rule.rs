@@ -1,4 +1,4 @@
-//! What can be wrong with a rule, and rules that stretch over several words.
+//! Rule errors, and joining of rules that span several arguments.
 
 use std::borrow::Cow;
 
@@ -8,7 +8,7 @@ pub enum RuleError {
     /// No such command, subcommand or category.
     #[error("Unknown command or category name in ACL")]
     UnknownCommand,
-    /// No rule at all.
+    /// The text is not a valid rule.
     #[error("Syntax error")]
     Syntax,
     /// A key pattern where all keys are allowed already.
@@ -21,13 +21,13 @@ pub enum RuleError {
         "Adding a pattern after the * pattern (or the 'allchannels' flag) is not valid and does not have any effect. Try 'resetchannels' to start with an empty list of channels"
     )]
     AllChannels,
-    /// A password to take away that is not there.
+    /// The password to remove does not exist.
     #[error("The password you are trying to remove from the user does not exist")]
     NoSuchPassword,
-    /// No list of databases.
+    /// The database list is malformed.
     #[error("The databases must be numbers, separated by commas")]
     Database,
-    /// No SHA-256 in lower-case hexadecimal digits.
+    /// The hash is not a SHA-256 digest in lowercase hex.
     #[error(
         "The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters"
     )]
@@ -41,16 +41,16 @@ pub enum RuleError {
 }
 
 impl RuleError {
-    /// True if the rule that it is about may be shown: it holds no password.
+    /// Returns `true` if the offending rule is safe to display because it contains no password.
     pub fn is_public(self) -> bool {
         self == Self::UnknownCommand
     }
 }
 
-/// Puts the words of a selector together, which stand between parentheses: `(+get`, `~a)` become one rule.
+/// Joins the arguments of each parenthesized selector: `(+get` and `~a)` become one rule.
 ///
 /// # Errors
-/// The word with the parenthesis that nothing closes.
+/// Returns the argument that contains the unmatched opening parenthesis.
 pub fn join_selectors<'a>(words: impl IntoIterator<Item = &'a [u8]>) -> Result<Vec<Cow<'a, [u8]>>, &'a [u8]> {
     let mut rules = Vec::new();
     let mut open: Option<(&[u8], Vec<u8>)> = None;
@@ -75,7 +75,7 @@ pub fn join_selectors<'a>(words: impl IntoIterator<Item = &'a [u8]>) -> Result<V
     }
 }
 
-/// True if the text holds what would end a word in a file.
+/// Returns `true` if the text contains a byte that would end a token in an ACL file.
 pub(crate) fn has_space(text: &[u8]) -> bool {
     text.iter()
         .any(|&b| b == 0 || b == 0x0b || b.is_ascii_whitespace())

@@ -1,16 +1,17 @@
-//! One set of permissions: commands, keys, channels. A user has one of its own and may have more, in parentheses.
+//! One set of permissions for commands, keys and channels. A user has a root selector and may have more, written in
+//! parentheses.
 //!
 //! ```text
-//! bits        one for each command: may it run
-//! first_args  commands that may run with these first arguments only, though their bit is off
-//! base, rules the text: +@all or -@all, then what was said since
+//! bits        one per command: set if the command is allowed
+//! first_args  commands whose bit is clear but which are allowed with these first arguments
+//! base, rules the text form: +@all or -@all, then the rules applied since
 //! keys        all, or patterns, each for reading, writing or both
 //! channels    all, or patterns
-//! databases   all, or numbers (a rule of Valkey 9.1)
+//! databases   all, or numbers (a Valkey 9.1 rule)
 //! ```
 //!
-//! The text keeps what was said, as Redis 7.2 does, instead of being guessed from the bits: `+@all -@dangerous` read by a
-//! later version takes that version's dangerous commands away.
+//! As in Redis 7.2, the text form keeps the original rules instead of being derived from the bits. A later version that
+//! reads `+@all -@dangerous` therefore denies the commands that are dangerous in that version.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,7 +31,7 @@ pub struct KeyPattern {
     pub write: bool,
 }
 
-/// See the module's documentation.
+/// One set of permissions for commands, keys, channels and databases.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Selector {
     bits: Box<[u64]>,
@@ -41,7 +42,7 @@ pub struct Selector {
     pub(crate) keys: Vec<KeyPattern>,
     pub(crate) all_channels: bool,
     pub(crate) channels: Vec<Box<[u8]>>,
-    /// None: every database.
+    /// The allowed databases, or `None` if all are allowed.
     databases: Option<BTreeSet<u32>>,
 }
 
@@ -53,7 +54,7 @@ struct CommandRule {
 }
 
 impl Selector {
-    /// No command, no key; channels as configured.
+    /// Creates a selector that allows no commands and no keys. Channel access follows the configured default.
     pub(crate) fn new(defaults: &Defaults<'_>) -> Self {
         Self {
             bits: vec![0; defaults.catalog.count().div_ceil(64)].into(),
@@ -68,7 +69,7 @@ impl Selector {
         }
     }
 
-    /// A selector from its text with the parentheses.
+    /// Parses a selector, including its parentheses.
     pub(crate) fn parse(text: &[u8], defaults: &Defaults<'_>) -> Result<Self, RuleError> {
         let inner = text
             .strip_prefix(b"(")
@@ -115,7 +116,7 @@ impl Selector {
         Ok(())
     }
 
-    /// True if nothing is beyond it.
+    /// Returns `true` if the selector allows everything.
     pub(crate) fn is_unrestricted(&self, catalog: &Catalog) -> bool {
         let all_but_commands = self.all_keys && self.all_channels && self.databases.is_none();
         all_but_commands && self.base_all && (0..catalog.count()).all(|id| self.has(id))
@@ -128,12 +129,12 @@ impl Selector {
             .is_some_and(|word| word & (1 << (id % 64)) != 0)
     }
 
-    /// The first arguments with which the command may run though its bit is off.
+    /// Returns the first arguments with which the command is allowed even though its bit is clear.
     pub(crate) fn first_args(&self, id: usize) -> &[Box<[u8]>] {
         self.first_args.get(&id).map_or(&[], Vec::as_slice)
     }
 
-    /// Patterns, first arguments and rules: what a limit is set to.
+    /// Returns the number of items (patterns, first arguments, rules, databases) that count toward the per-user limit.
     pub(crate) fn size(&self) -> usize {
         let first_args: usize = self.first_args.values().map(Vec::len).sum();
         let databases = self.databases.as_ref().map_or(0, BTreeSet::len);
@@ -283,7 +284,7 @@ impl Selector {
         }
     }
 
-    /// Appends to the text what was said, and drops what it overrules: the same name, and its subcommands.
+    /// Appends a rule to the text form and drops the rules it overrides: those for the same name or its subcommands.
     fn note(&mut self, name: &[u8], allow: bool) {
         self.rules.retain(|rule| {
             !rule
@@ -299,22 +300,22 @@ impl Selector {
 
     // ---- text ----
 
-    /// The rules about commands.
+    /// Returns the command rules as text.
     pub fn commands_text(&self) -> Vec<u8> {
         self.command_words().join(&b' ')
     }
 
-    /// The rules about keys; empty if there are none.
+    /// Returns the key rules as text, empty if there are none.
     pub fn keys_text(&self) -> Vec<u8> {
         self.key_words().join(&b' ')
     }
 
-    /// The rules about channels; empty if there are none.
+    /// Returns the channel rules as text, empty if there are none.
     pub fn channels_text(&self) -> Vec<u8> {
         self.channel_words().join(&b' ')
     }
 
-    /// The rule about databases; none if every one may be used.
+    /// Returns the database rule, or `None` if all databases are allowed.
     pub fn databases_text(&self) -> Option<String> {
         let numbers: Vec<String> = self.databases.as_ref()?.iter().map(u32::to_string).collect();
         Some(match numbers.as_slice() {
@@ -335,7 +336,7 @@ impl Selector {
     fn key_words(&self) -> Vec<Vec<u8>> {
         let all = self.all_keys.then(|| b"~*".to_vec());
         let sign = |known: &KeyPattern| match (known.read, known.write) {
-            // Read back, `~*` would be the switch for all keys, which lets no pattern follow.
+            // `~*` would be parsed back as `allkeys`, after which no further pattern is accepted.
             (true, true) if *known.pattern == *b"*" => &b"%RW~"[..],
             (true, false) => b"%R~",
             (false, true) => b"%W~",
@@ -358,7 +359,7 @@ impl Selector {
             .collect()
     }
 
-    /// All rules, in the order in which ACL LIST shows them.
+    /// Returns all rules in ACL LIST order.
     pub(crate) fn words(&self) -> Vec<Vec<u8>> {
         let mut words = self.key_words();
         if !self.all_channels {
@@ -370,15 +371,15 @@ impl Selector {
         words
     }
 
-    /// The whole selector in parentheses.
+    /// Returns the whole selector as text, in parentheses.
     pub(crate) fn text(&self) -> Vec<u8> {
         let words: Vec<_> = self.words().iter().map(|word| quote_if_needed(word)).collect();
         [b"(", words.join(&b' ').as_slice(), b")"].concat()
     }
 }
 
-/// Quotes have a meaning within parentheses. A word that ends with `)` needs them: without, it would end the selector when it is
-/// read back.
+/// Quotes a rule if it contains quotes, which are special inside parentheses, or if it ends with `)`, which would close
+/// the selector when parsed back.
 fn quote_if_needed(word: &[u8]) -> Vec<u8> {
     if !word.ends_with(b")") && !word.iter().any(|b| matches!(b, b'"' | b'\'')) {
         return word.to_vec();

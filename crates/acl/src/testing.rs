@@ -81,7 +81,7 @@ pub fn defaults() -> Defaults<'static> {
     }
 }
 
-/// A user of these rules, which are separated by spaces.
+/// Builds a user from space-separated rules.
 pub fn user(rules: &str) -> User {
     let mut user = User::new(&defaults());
     let words = rules.split(' ').map(str::as_bytes);
@@ -92,7 +92,7 @@ pub fn user(rules: &str) -> User {
     user
 }
 
-/// The user's text.
+/// Returns the user's rules as text.
 pub fn text(user: &User) -> String {
     String::from_utf8_lossy(&user.text()).into_owned()
 }

@@ -1,4 +1,4 @@
-//! A user: switches, passwords, selectors. A value that does not change: ACL SETUSER makes another one.
+//! A user: flags, passwords and selectors. Users are treated as immutable: ACL SETUSER creates a new value.
 
 use sha2::{Digest as _, Sha256};
 
@@ -10,19 +10,19 @@ use crate::selector::Selector;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Digest([u8; 32]);
 
-/// Passwords, patterns, first arguments, rules and selectors of a user together: more is refused.
-const MOST_ITEMS: usize = 10_000;
+/// Maximum total number of passwords, patterns, first arguments, rules and selectors per user.
+const MAX_ITEMS: usize = 10_000;
 
 impl Digest {
-    /// Of a password.
+    /// Hashes a password.
     pub fn of(password: &[u8]) -> Self {
         Self(Sha256::digest(password).into())
     }
 
-    /// From 64 lower-case hexadecimal digits.
+    /// Parses 64 lowercase hex digits.
     ///
     /// # Errors
-    /// [`RuleError::BadHash`].
+    /// Returns [`RuleError::BadHash`] for any other input.
     pub fn parse(digits: &[u8]) -> Result<Self, RuleError> {
         if digits.iter().any(u8::is_ascii_uppercase) {
             return Err(RuleError::BadHash);
@@ -32,32 +32,32 @@ impl Digest {
         Ok(Self(bytes))
     }
 
-    /// 64 hexadecimal digits.
+    /// Returns the digest as 64 hex digits.
     pub fn hex(&self) -> String {
         hex::encode(self.0)
     }
 }
 
 impl std::fmt::Debug for Digest {
-    /// Without the digest: logs are no place for it.
+    /// Omits the digest to keep it out of logs.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Digest")
     }
 }
 
-/// Whether payloads of RESTORE are checked in depth.
+/// Whether RESTORE payloads get deep validation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Sanitize {
-    /// Nothing has been said: they are.
+    /// Not specified, so payloads are validated.
     #[default]
     Unsaid,
-    /// They are.
+    /// Payloads are validated.
     Yes,
-    /// They are not.
+    /// Deep validation is skipped.
     Skip,
 }
 
-/// See the module's documentation.
+/// An ACL user: flags, passwords and selectors.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct User {
     enabled: bool,
@@ -69,7 +69,7 @@ pub struct User {
 }
 
 impl User {
-    /// A new user: off, without password, command and key.
+    /// Creates a disabled user with no passwords and no access to commands or keys.
     pub fn new(defaults: &Defaults<'_>) -> Self {
         Self {
             enabled: false,
@@ -81,7 +81,7 @@ impl User {
         }
     }
 
-    /// The user that clients are before they say who they are: everything allowed, no password.
+    /// Creates the initial user for unauthenticated clients: full access and no password.
     pub fn unlimited(defaults: &Defaults<'_>) -> Self {
         let mut user = Self::new(defaults);
         for rule in ["on", "nopass", "allkeys", "allchannels", "allcommands"] {
@@ -91,10 +91,10 @@ impl User {
         user
     }
 
-    /// Applies one rule; the words of a selector are one rule ([`crate::join_selectors`]).
+    /// Applies one rule. A whole selector counts as one rule ([`crate::join_selectors`]).
     ///
     /// # Errors
-    /// What is wrong with it. The user is as before then, but what was applied earlier stays.
+    /// Returns an error if the rule is invalid. That rule has no effect, but earlier rules stay applied.
     pub fn apply(&mut self, rule: &[u8], defaults: &Defaults<'_>) -> Result<(), RuleError> {
         let is = |word: &str| rule.eq_ignore_ascii_case(word.as_bytes());
         if rule.is_empty() {
@@ -129,7 +129,7 @@ impl User {
                 _ => self.root.apply(rule, defaults.catalog)?,
             }
         }
-        if self.size() > MOST_ITEMS {
+        if self.size() > MAX_ITEMS {
             return Err(RuleError::TooMany);
         }
         Ok(())
@@ -168,32 +168,33 @@ impl User {
         self.root.is_unrestricted(defaults.catalog)
     }
 
-    /// True if the user may log in with this password. Digests are compared, so the time tells nothing about the text.
+    /// Returns `true` if the user may log in with this password. Compares digests, so timing reveals nothing about the
+    /// password.
     pub fn accepts(&self, password: &[u8]) -> bool {
         self.enabled && (self.no_password || self.passwords.contains(&Digest::of(password)))
     }
 
-    /// The passwords.
+    /// Returns the password digests.
     pub fn passwords(&self) -> &[Digest] {
         &self.passwords
     }
 
-    /// The user's own permissions.
+    /// Returns the root selector.
     pub fn root(&self) -> &Selector {
         &self.root
     }
 
-    /// The permissions in parentheses.
+    /// Returns the additional, parenthesized selectors.
     pub fn more_selectors(&self) -> &[Selector] {
         &self.selectors
     }
 
-    /// Its own permissions, then those in parentheses.
+    /// Returns the root selector followed by the additional selectors.
     pub(crate) fn selectors(&self) -> impl Iterator<Item = &Selector> {
         std::iter::once(&self.root).chain(&self.selectors)
     }
 
-    /// The switches, as ACL GETUSER shows them.
+    /// Returns the flags as ACL GETUSER shows them.
     pub fn flags(&self) -> Vec<&'static str> {
         let mut flags = vec![if self.enabled { "on" } else { "off" }];
         if self.no_password {
@@ -207,7 +208,7 @@ impl User {
         flags
     }
 
-    /// The rules that make this user, as ACL LIST shows them and a file holds them.
+    /// Returns the rules that define this user, in the format of ACL LIST and the ACL file.
     pub fn text(&self) -> Vec<u8> {
         let mut words: Vec<Vec<u8>> = self.flags().into_iter().map(|flag| flag.into()).collect();
         words.extend(

@@ -1,11 +1,11 @@
-//! The table of users, and what a connection holds of the one it is logged in as.
+//! The user table, and each connection's handle to the user it is logged in as.
 //!
 //! ```text
 //! Users ── name ──> Account { user, version, unrestricted } <── Login { account, user as last seen } of a connection
 //! ```
 //!
-//! A change replaces the account's user and counts its version up; a connection sees that before its next command. While
-//! nothing is forbidden to the user, that look is one flag.
+//! A change replaces the account's user and increments its version. A connection notices this before its next command.
+//! For an unrestricted user, the check reads a single flag.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -19,39 +19,39 @@ use crate::file::Declared;
 use crate::rule::{RuleError, has_space, join_selectors};
 use crate::user::User;
 
-/// The user that connections are at first.
+/// Name of the user that new connections start as.
 const DEFAULT: &[u8] = b"default";
-/// Bytes of a name.
-const LONGEST_NAME: usize = 1024;
-/// More users are refused.
-const MOST_USERS: usize = 100_000;
+/// Maximum length of a user name, in bytes.
+const MAX_NAME_BYTES: usize = 1024;
+/// Maximum number of users.
+const MAX_USERS: usize = 100_000;
 
 /// Why ACL SETUSER changed nothing. The texts are those of redis-server 7.0.15.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SetError {
-    /// A name that no file could hold.
+    /// The name cannot be stored in an ACL file.
     #[error("Usernames can't contain spaces or null characters")]
     Name,
-    /// A longer name than [`LONGEST_NAME`].
-    #[error("Usernames can't be longer than {LONGEST_NAME} bytes")]
+    /// The name is longer than [`MAX_NAME_BYTES`].
+    #[error("Usernames can't be longer than {MAX_NAME_BYTES} bytes")]
     LongName,
-    /// As many users as there may be.
-    #[error("There can't be more than {MOST_USERS} users")]
+    /// The user limit has been reached.
+    #[error("There can't be more than {MAX_USERS} users")]
     TooManyUsers,
-    /// A selector that does not end.
+    /// A selector has no closing parenthesis.
     #[error("Unmatched parenthesis in acl selector starting at '{0}'.")]
     Open(String),
-    /// A wrong rule.
+    /// A rule is invalid.
     #[error("Error in ACL SETUSER modifier '{rule}': {error}")]
     Rule {
         /// The rule.
         rule: String,
-        /// What is wrong.
+        /// The reason it is invalid.
         error: RuleError,
     },
 }
 
-/// One user of the table.
+/// An entry in the user table.
 #[derive(Debug)]
 pub struct Account {
     name: Box<[u8]>,
@@ -77,18 +77,18 @@ impl Account {
         &self.name
     }
 
-    /// What the user may now.
+    /// Returns the user's current permissions.
     pub fn user(&self) -> Arc<User> {
         Arc::clone(&self.user.read())
     }
 
-    /// True if nothing is forbidden to the user now.
+    /// Returns `true` if the user currently has no restrictions.
     #[inline]
     pub fn is_unrestricted(&self) -> bool {
         self.unrestricted.load(Ordering::Acquire)
     }
 
-    /// True once the user has been removed: whoever is logged in must go.
+    /// Returns `true` once the user has been removed. Its clients must then be disconnected.
     pub fn is_gone(&self) -> bool {
         self.gone.load(Ordering::SeqCst)
     }
@@ -100,7 +100,7 @@ impl Account {
         self.unrestricted.store(unrestricted, Ordering::Release);
     }
 
-    /// Takes every right away and marks the account as removed.
+    /// Revokes all permissions and marks the account as removed.
     fn end(&self, defaults: &Defaults<'_>) {
         self.replace(
             User::new(&Defaults {
@@ -113,16 +113,16 @@ impl Account {
     }
 }
 
-/// What a new table has done to the users of the old one.
+/// The effect of replacing the user table on the existing accounts.
 #[derive(Debug)]
 pub struct Replaced {
-    /// Those that stayed, with other rights perhaps.
+    /// Accounts that remain, possibly with different permissions.
     pub kept: Vec<Arc<Account>>,
-    /// Those that are gone.
+    /// Accounts that were removed.
     pub gone: Vec<Arc<Account>>,
 }
 
-/// What a connection holds of its user.
+/// A connection's handle to its user.
 #[derive(Clone, Debug)]
 pub struct Login {
     account: Arc<Account>,
@@ -132,9 +132,9 @@ pub struct Login {
 }
 
 impl Login {
-    /// As this user.
+    /// Creates a login for the account.
     pub fn new(account: Arc<Account>) -> Self {
-        // The version first: if the user changes in between, the next look takes the new one.
+        // Read the version first: if the user changes in between, the next check picks up the change.
         let seen = account.version.load(Ordering::Acquire);
         let user = account.user();
         Self {
@@ -145,18 +145,18 @@ impl Login {
         }
     }
 
-    /// The user's place in the table.
+    /// Returns the user's entry in the table.
     pub fn account(&self) -> &Arc<Account> {
         &self.account
     }
 
-    /// Keeps what the user may as it is, so that a script is not refused a command in the middle; or no longer.
+    /// Freezes or unfreezes the permissions, so that an ACL change cannot deny a command in the middle of a script.
     pub fn pin(&mut self, on: bool) {
         self.user();
         self.is_pinned = on;
     }
 
-    /// What the user may now.
+    /// Returns the user's permissions, refreshed first unless they are pinned.
     pub fn user(&mut self) -> &User {
         if !self.is_pinned && self.account.version.load(Ordering::Acquire) != self.seen {
             *self = Self::new(Arc::clone(&self.account));
@@ -167,7 +167,7 @@ impl Login {
 
 type Table = BTreeMap<Box<[u8]>, Arc<Account>>;
 
-/// The users by their names; `default` is always among them.
+/// All users by name. Always includes `default`.
 #[derive(Debug)]
 pub struct Users {
     by_name: RwLock<Table>,
@@ -176,7 +176,7 @@ pub struct Users {
 }
 
 impl Users {
-    /// The user `default` alone, who needs no password and may do everything.
+    /// Creates a table containing only the `default` user, with full access and no password.
     pub fn new(defaults: &Defaults<'_>) -> Self {
         let default = Account::new(DEFAULT, User::unlimited(defaults), defaults);
         Self {
@@ -186,36 +186,36 @@ impl Users {
         }
     }
 
-    /// The user that connections are at first.
+    /// Returns the account that new connections start with.
     pub fn default_account(&self) -> &Arc<Account> {
         &self.default
     }
 
-    /// True if connections need not say who they are.
+    /// Returns `true` if connections do not need to authenticate.
     #[inline]
     pub fn default_is_open(&self) -> bool {
         self.default_is_open.load(Ordering::Acquire)
     }
 
-    /// A user.
+    /// Looks up a user by name.
     pub fn get(&self, name: &[u8]) -> Option<Arc<Account>> {
         self.by_name.read().get(name).cloned()
     }
 
-    /// All users in the order of their names.
+    /// Returns all users, sorted by name.
     pub fn all(&self) -> Vec<Arc<Account>> {
         self.by_name.read().values().cloned().collect()
     }
 
-    /// The user with this name and password, if there is one and it is enabled.
+    /// Returns the account if the user exists, is enabled and accepts the password.
     pub fn authenticate(&self, name: &[u8], password: &[u8]) -> Option<Arc<Account>> {
         self.get(name).filter(|account| account.user().accepts(password))
     }
 
-    /// Makes or changes a user, by all rules or not at all.
+    /// Creates or modifies a user, applying all rules atomically.
     ///
     /// # Errors
-    /// Nothing has changed then.
+    /// Returns an error if the name or a rule is invalid, or there are too many users. Nothing is changed in that case.
     pub fn set<'a>(
         &self,
         name: &[u8],
@@ -229,10 +229,10 @@ impl Users {
         self.insert(&mut by_name, name, user, defaults)
     }
 
-    /// What a user would be after these rules; nothing is changed.
+    /// Returns the user that would result from applying the rules, without changing anything.
     ///
     /// # Errors
-    /// As [`Users::set`].
+    /// Returns an error if the name or a rule is invalid, like [`Users::set`].
     pub fn after<'a>(
         &self,
         name: &[u8],
@@ -244,10 +244,10 @@ impl Users {
         changed(self.get(name).as_deref(), &rules, defaults)
     }
 
-    /// Makes a user, or replaces one.
+    /// Creates or replaces a user.
     ///
     /// # Errors
-    /// A wrong name, or too many users.
+    /// Returns an error if the name is invalid or there are too many users.
     pub fn put(&self, name: &[u8], user: User, defaults: &Defaults<'_>) -> Result<Arc<Account>, SetError> {
         check_name(name)?;
         self.insert(&mut self.by_name.write(), name, user, defaults)
@@ -264,7 +264,7 @@ impl Users {
             self.replace(account, user, defaults);
             return Ok(Arc::clone(account));
         }
-        if by_name.len() >= MOST_USERS {
+        if by_name.len() >= MAX_USERS {
             return Err(SetError::TooManyUsers);
         }
         let account = Account::new(name, user, defaults);
@@ -272,7 +272,7 @@ impl Users {
         Ok(account)
     }
 
-    /// Gives `default` this password; an empty one lets everybody in (`requirepass`).
+    /// Sets the password of `default` (`requirepass`). An empty password means that none is required.
     pub fn set_default_password(&self, password: &[u8], defaults: &Defaults<'_>) {
         let _writing = self.by_name.write();
         let mut user = User::clone(&self.default.user());
@@ -288,7 +288,7 @@ impl Users {
         self.replace(&self.default, user, defaults);
     }
 
-    /// Removes a user, `default` excepted. Its account is marked, so that whoever is logged in can be found.
+    /// Removes a user other than `default`. The account is marked as removed so that its clients can be found.
     pub fn remove(&self, name: &[u8], defaults: &Defaults<'_>) -> Option<Arc<Account>> {
         if name == DEFAULT {
             return None;
@@ -298,8 +298,8 @@ impl Users {
         Some(account)
     }
 
-    /// Puts these users in the place of all others. Those that stay keep their account; `default` becomes what it is at
-    /// first if it is not among them.
+    /// Replaces all users. Users that remain keep their account. If `default` is not in `users`, it is reset to its
+    /// initial state.
     pub fn replace_all(&self, users: Vec<Declared>, defaults: &Defaults<'_>) -> Replaced {
         let mut by_name = self.by_name.write();
         let mut old = std::mem::take(&mut *by_name);
@@ -353,21 +353,21 @@ fn changed(
     Ok(user)
 }
 
-/// Checks a user's name.
+/// Validates a user name.
 ///
 /// # Errors
-/// One that a file could not hold, or a very long one.
+/// Returns an error if the name is too long or cannot be stored in an ACL file.
 pub fn check_name(name: &[u8]) -> Result<(), SetError> {
     if has_space(name) {
         return Err(SetError::Name);
     }
-    if name.len() > LONGEST_NAME {
+    if name.len() > MAX_NAME_BYTES {
         return Err(SetError::LongName);
     }
     Ok(())
 }
 
-/// A rule within an error.
+/// Formats a rule for an error message.
 fn shown(rule: &[u8]) -> String {
     String::from_utf8_lossy(rule).into_owned()
 }

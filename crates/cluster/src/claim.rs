@@ -1,6 +1,6 @@
-//! Keys that were loaded at the start, and slots that are not this node's: a slot that nobody has becomes this node's; one
-//! that another has is marked as importing, so that the keys are neither served nor lost, and `redis-cli --cluster fix`
-//! finds them. As Redis 7.0 does. Must not know: files.
+//! Handles keys loaded at startup whose slots this node does not own, as Redis 7.0 does. The node claims unassigned
+//! slots. Slots owned by another node are marked as importing, so that the keys are neither served nor lost and
+//! `redis-cli --cluster fix` finds them. Must not know: files.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,10 +11,10 @@ use holdfast_consensus::{SLOTS, SlotSet};
 use super::{migration, react, slots};
 use crate::Cluster;
 
-/// A pause while nothing can be agreed on.
-const ASK_AGAIN: Duration = Duration::from_millis(500);
+/// Retry interval while no change can be committed.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Looks at what has been loaded. A replica is left alone: its primary tells it what to have.
+/// Claims slots for the keys just loaded. A replica claims none, because its primary determines its data.
 pub async fn loaded(cluster: &Arc<Cluster>) {
     let Some(counts) = count(cluster).await else {
         return;
@@ -31,8 +31,9 @@ pub async fn loaded(cluster: &Arc<Cluster>) {
     }
 }
 
-/// Whether several nodes wait for their slots: from an operator, from `cluster-initial-primaries`, or as they had them in a Redis
-/// Cluster. Who took some for its keys would have the others' go to nobody.
+/// Returns `true` if a multi-node cluster is still waiting for its slot assignment, whether from an operator,
+/// `cluster-initial-primaries` or a Redis Cluster conversion. If one node claimed slots for its keys now, the other
+/// nodes' slots would stay unassigned.
 fn is_undecided(cluster: &Cluster) -> bool {
     let state = &cluster.view().state;
     state.nodes.len() > 1 && state.assigned() == 0
@@ -42,20 +43,21 @@ async fn when_decided(cluster: &Arc<Cluster>) {
     while is_undecided(cluster) {
         tokio::select! {
             () = cluster.engine.shutdown.cancelled() => return,
-            () = tokio::time::sleep(ASK_AGAIN) => {}
+            () = tokio::time::sleep(RETRY_INTERVAL) => {}
         }
     }
     unclaimed(cluster).await;
 }
 
-/// Looks at what is there once this node is what it was in a Redis Cluster: slots may have been on their way.
+/// Claims slots for the existing keys once this node has regained its Redis Cluster role, because slots may have been
+/// mid-migration.
 pub async fn unclaimed(cluster: &Arc<Cluster>) {
     if let Some(counts) = count(cluster).await {
         claim(cluster, &counts).await;
     }
 }
 
-/// The number of keys in each slot.
+/// Returns the number of keys in each slot.
 async fn count(cluster: &Arc<Cluster>) -> Option<Box<[u64]>> {
     let cluster = Arc::clone(cluster);
     let counted = holdfast_threads::blocking(move || slots::count_all(&cluster.engine.keyspace));
@@ -74,7 +76,7 @@ async fn claim(cluster: &Arc<Cluster>, counts: &[u64]) {
     for slot in (0..SLOTS).filter(|slot| counts[usize::from(*slot)] > 0) {
         match view.route(slot) {
             Route::Mine { .. } | Route::Elsewhere { importing: true, .. } => {}
-            // They came half, or have gone: nobody misses them here.
+            // These keys were partly imported or have migrated away, so they are not needed here.
             Route::Elsewhere { importing: false, .. } if is_in_transit(&view, slot, &travelled) => {}
             Route::Unassigned { .. } => free.insert(slot),
             Route::Elsewhere { importing: false, .. } => {
@@ -108,8 +110,8 @@ async fn claim(cluster: &Arc<Cluster>, counts: &[u64]) {
     let _shown_by_cron_too = holdfast_threads::blocking(move || react::to_view(&following)).await;
 }
 
-/// Has keys removed that migrations have left behind. What this node knew when it ended may be older than its keys: so it is
-/// asked first what has been agreed on since.
+/// Schedules the removal of keys left over from migrations. First catches up with the committed state, because the
+/// state that this node had at shutdown may be older than its keys.
 async fn abandon_travelled(cluster: Arc<Cluster>) {
     loop {
         tokio::select! {
@@ -124,11 +126,11 @@ async fn abandon_travelled(cluster: Arc<Cluster>) {
                 }
             }
         }
-        tokio::time::sleep(ASK_AGAIN).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }
 
-/// Slots of migrations that are over and that this node's shard does not have: what it has of their keys was left behind.
+/// Returns the slots of finished migrations that this node group does not own. Any local keys in them are leftovers.
 fn travelled(view: &View) -> SlotSet {
     let mut slots = SlotSet::new();
     for migration in &view.state.finished_migrations {

@@ -1,6 +1,7 @@
-//! A cluster that forms itself (`cluster-initial-primaries`): as soon as enough nodes have found each other by
-//! `cluster-seeds`, whoever leads proposes who is a primary and who a replica. One entry does it, and only while no slot has
-//! an owner: a cluster is never formed twice. docs/adr/0022-forming.md has the reasons. Must not know: how nodes agree.
+//! Automatic cluster formation (`cluster-initial-primaries`). Once enough nodes have discovered each other through
+//! `cluster-seeds`, the leader proposes the primary and replica roles. The proposal is a single entry that applies only
+//! while no slot has an owner, so a cluster is never formed twice. See docs/adr/0022-forming.md for the rationale. Must
+//! not know: how nodes agree.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use holdfast_consensus::state::{ClusterState, Entry, Node};
 
 use crate::Cluster;
 
-/// Once a second: forms the cluster, if that is to be done, and this node leads.
+/// Forms the cluster if that is still needed and this node is the leader. Called once a second.
 pub fn form(cluster: &Arc<Cluster>) {
     let count = |param| usize::try_from(cluster.engine.config.int(param)).unwrap_or(0);
     let primaries = count(Param::ClusterInitialPrimaries);
@@ -49,8 +50,8 @@ fn is_there(cluster: &Cluster, node: NodeId) -> bool {
     peer.linked && !peer.failed
 }
 
-/// The primaries with their replicas, if there are enough nodes for all: the same for whoever looks. Nodes are taken in the
-/// order of their names and addresses; a replica goes to a primary on another host, if it can.
+/// Returns the primaries with their replicas, or `None` if there are too few nodes. Nodes are ordered by name and
+/// address, so every node computes the same plan. Where possible, a replica is assigned to a primary on another host.
 fn plan(
     state: &ClusterState,
     primaries: usize,
@@ -81,7 +82,7 @@ fn plan(
     if wanted == 0 || nodes.len() < wanted {
         return None;
     }
-    // Primaries on as many hosts as there are.
+    // Spread the primaries over as many hosts as possible.
     let mut rest: Vec<&Node> = nodes[..wanted].to_vec();
     let mut shards: Vec<Vec<&Node>> = Vec::new();
     for _ in 0..primaries {
@@ -101,7 +102,7 @@ fn plan(
     shards.into_iter().map(ids).collect()
 }
 
-/// The first node that is preferred, or else the first. There must be one.
+/// Removes and returns the first preferred node, or else the first node. `nodes` must not be empty.
 fn take<'n>(nodes: &mut Vec<&'n Node>, is_preferred: impl Fn(&Node) -> bool) -> &'n Node {
     let at = nodes.iter().position(|node| is_preferred(node)).unwrap_or(0);
     nodes.remove(at)
@@ -111,7 +112,7 @@ fn host(node: &Node) -> &str {
     &node.endpoint.ip
 }
 
-/// What an operator should know at the start.
+/// Logs a startup warning if cluster formation is misconfigured.
 pub fn warn(cluster: &Cluster) {
     let config = &cluster.engine.config;
     let seeds = !config.text(Param::ClusterSeeds).is_empty();

@@ -1,4 +1,5 @@
-//! The control plane of a node among others: the Raft group of `holdfast_consensus`. Must not know: clients, commands, data.
+//! The cluster control plane, implemented by the Raft group of `holdfast_consensus`. Must not know: clients, commands,
+//! data.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -21,12 +22,12 @@ use rand::Rng;
 use super::convert::Conversion;
 use crate::seeds::seeds;
 
-/// Voters of the group at most.
+/// Maximum number of voters in the Raft group.
 const MAX_VOTERS: usize = 5;
-/// Entries of the log after which it is compacted.
-const SNAPSHOT_EVERY: u64 = 10_000;
+/// Number of Raft log entries between compactions.
+const SNAPSHOT_INTERVAL_ENTRIES: u64 = 10_000;
 
-/// See the module's documentation.
+/// The Raft-based control plane.
 #[derive(Debug)]
 pub struct Group {
     handle: Arc<ClusterHandle>,
@@ -36,11 +37,11 @@ pub struct Group {
 }
 
 impl Group {
-    /// Starts the node's part of the group; `told` hears what happens to it, and must not block. `conversion`: what it was in a
-    /// Redis Cluster.
+    /// Starts this node's member of the Raft group. `told` receives its events and must not block. `conversion` is the
+    /// node's former Redis Cluster configuration, if any.
     ///
     /// # Errors
-    /// The text is for the operator.
+    /// Returns a message for the operator.
     pub fn start(
         engine: &Arc<Engine>,
         path: &Path,
@@ -65,7 +66,7 @@ impl Group {
                 max_voters: MAX_VOTERS,
                 seeds,
                 random: rng.random(),
-                snapshot_every: SNAPSHOT_EVERY,
+                snapshot_every: SNAPSHOT_INTERVAL_ENTRIES,
             },
             founding: Founding {
                 node: conversion.map_or_else(|| NodeId::from_bytes(rng.random()), Conversion::me),
@@ -93,9 +94,9 @@ impl Group {
     }
 }
 
-/// Tells those who listen here what was published on another node.
+/// Returns a callback that delivers messages published on other nodes to local subscribers.
 fn published(engine: &Arc<Engine>) -> Published {
-    // The server has the group.
+    // A weak reference, because the server owns the group.
     let engine = Arc::downgrade(engine);
     Arc::new(move |channel, message, sharded| {
         let Some(engine) = engine.upgrade() else { return };
@@ -128,7 +129,7 @@ fn start_error(error: &StartError, path: &Path) -> String {
     }
 }
 
-/// When the leader was in contact last, in unix ms; None: nobody leads.
+/// Returns the time of the last contact with the leader in Unix ms, or `None` if there is no leader.
 fn contact_ms(handle: &ClusterHandle) -> Option<i64> {
     let now = std::time::SystemTime::now()
         .duration_since(std::time::UNIX_EPOCH)
@@ -138,7 +139,7 @@ fn contact_ms(handle: &ClusterHandle) -> Option<i64> {
     handle.status().in_contact.then_some(now - silent)
 }
 
-/// Who may speak on the bus.
+/// Returns the authentication settings for the cluster bus.
 fn security(engine: &Engine) -> Result<Security, String> {
     let config = &engine.config;
     let secret = config.text(Param::ClusterBusSecret);
@@ -158,7 +159,7 @@ fn security(engine: &Engine) -> Result<Security, String> {
 }
 
 impl Group {
-    /// See [`PeerStatus::suspected`]. Without a leader all nodes speak with the voters.
+    /// Computes [`PeerStatus::suspected`]. While there is no leader, every node talks to the voters directly.
     fn suspects(&self, view: &View, node: NodeId, heard_ms: i64) -> bool {
         let is_voter = view.state.nodes.get(&node).is_some_and(|node| node.voter);
         if !is_voter || node == view.me || self.handle.status().in_contact {
@@ -231,7 +232,7 @@ impl ControlPlane for Group {
 
     fn peer(&self, node: NodeId) -> PeerStatus {
         let peer = self.handle.peer(node);
-        // A node that is not the leader hears of the others from it.
+        // Followers learn the status of other nodes from the leader.
         let told = || contact_ms(&self.handle).filter(|_| !peer.down).unwrap_or(0);
         let view = self.handle.view().get();
         let shard = view.state.shard_of(node).filter(|shard| shard.primary != node);
@@ -241,7 +242,7 @@ impl ControlPlane for Group {
             failed: peer.down,
             suspected: self.suspects(&view, node, peer.heard_ms as i64),
             lacks_data: shard.is_some_and(lacks_data),
-            // Nodes speak with the leader, which tells the others who is alive.
+            // Nodes talk to the leader, which tells them which other nodes are alive.
             linked: peer.outbound_ms.is_some()
                 || peer.inbound_ms.is_some()
                 || (!peer.down && self.handle.status().in_contact),

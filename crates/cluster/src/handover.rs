@@ -1,18 +1,18 @@
-//! CLUSTER FAILOVER without FORCE: a primary gives way to a replica that has everything, and nothing is lost. One that is
-//! about to end asks a replica to do the same.
+//! Manual failover (CLUSTER FAILOVER without FORCE): a fully caught-up replica replaces its primary with no data loss.
+//! A primary that is shutting down asks a replica to start one.
 //!
 //! ```text
-//! replica                                     primary
-//!                                             (ends: asks a replica in sync to ask)
-//! asks, with the offset of its log       ->   holds writes back, as CLIENT PAUSE WRITE does
-//! asks again, until it knows the outcome ->   the replica has all: sealed, so that nothing is written any more
-//!                                             has the failover agreed on
-//! is the primary                              is a replica; who was held back is sent to the new primary
+//! replica                                      primary
+//!                                              (at shutdown: asks an in-sync replica to start)
+//! sends a request with its log offset     ->   pauses writes, like CLIENT PAUSE WRITE
+//! repeats it until the outcome is known   ->   once the replica has caught up: seals itself against all writes
+//!                                              gets the failover committed
+//! becomes the primary                          becomes a replica; redirects paused clients to the new primary
 //! ```
 //!
-//! A replica that asks no more has given up, and the primary goes on. Whether an agreement that got no answer will come
-//! is not known: then the primary stays sealed until another one has an answer. Must not know: how nodes agree, how replicas
-//! are fed.
+//! If the requests stop, the replica has given up and the primary resumes writes. An unanswered proposal may still be
+//! committed, so in that case the primary stays sealed until a later proposal is answered. Must not know: how nodes
+//! agree, how replicas are fed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -30,38 +30,38 @@ use tokio::sync::Notify;
 use super::{in_sync, react};
 use crate::Cluster;
 
-/// How long a replica asks.
-const PATIENCE: Duration = Duration::from_secs(5);
-/// How often it asks.
-const EVERY: Duration = Duration::from_millis(10);
-/// A replica that has not asked for so long has given up.
-const GIVEN_UP: Duration = Duration::from_secs(1);
-/// How long a replica that was asked to take over may take to begin.
-const TO_BEGIN: Duration = Duration::from_millis(200);
-/// Between two tries to find out what became of an agreement.
-const AGAIN: Duration = Duration::from_millis(100);
+/// How long a replica keeps requesting a manual failover.
+const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(5);
+/// Interval between failover requests.
+const REQUEST_INTERVAL: Duration = Duration::from_millis(10);
+/// Time without a request after which the primary assumes that the replica has given up.
+const REQUEST_SILENCE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Time allowed for a replica to start the failover after being asked to take over.
+const TAKEOVER_START_TIMEOUT: Duration = Duration::from_millis(200);
+/// Interval between attempts to learn the outcome of a proposal.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What a replica asks for.
+/// A replica's request for a manual failover.
 #[derive(Clone, Copy, Debug)]
 pub struct Wish {
     /// The replica.
     pub to: NodeId,
-    /// Its shard's epoch.
+    /// The epoch of the replica's node group.
     pub epoch: u64,
-    /// The offset of the log that it has.
+    /// The replica's replication offset.
     pub offset: u64,
 }
 
-/// A primary's giving way. See the module's documentation.
+/// The state of a manual failover. See the module's documentation.
 #[derive(Debug, Default)]
 pub struct HandOver {
     came: Mutex<Option<Wish>>,
-    /// Told of a wish.
+    /// Notified when a failover request arrives.
     pub changed: Notify,
     running: Mutex<Option<Running>>,
-    /// The primary wants this node, a replica, to take over: its shard's epoch.
+    /// The node group's epoch, set when the primary has asked this replica to take over.
     offer: Mutex<Option<u64>>,
-    /// This node does what it was offered.
+    /// True while this node is acting on an offer to take over.
     accepts: AtomicBool,
 }
 
@@ -70,29 +70,29 @@ struct Running {
     to: NodeId,
     epoch: u64,
     heard: Instant,
-    /// It is being agreed on.
+    /// True while the failover is being committed.
     is_sealed: bool,
 }
 
 impl HandOver {
-    /// A replica asks. It does so again, so one that is overwritten is not lost.
+    /// Records a replica's failover request. Overwriting an earlier request is harmless, because replicas repeat them.
     pub fn asked(&self, wish: Wish) {
         *self.came.lock() = Some(wish);
         self.changed.notify_one();
     }
 
-    /// The primary of this node's shard is about to end.
+    /// Records that this node's primary is shutting down and wants this node to take over.
     pub fn offered(&self, epoch: u64) {
         *self.offer.lock() = Some(epoch);
         self.changed.notify_one();
     }
 }
 
-/// The replica's side: done when this node is the primary.
+/// Runs the replica's side of a manual failover. Completes when this node is the primary.
 pub fn take_over(cluster: &Arc<Cluster>, fence: Fence) -> Pending<()> {
     let cluster = Arc::clone(cluster);
     Box::pin(async move {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TAKEOVER_TIMEOUT;
         loop {
             let view = cluster.view();
             let shard = view.my_shard().filter(|shard| shard.id == fence.shard);
@@ -111,12 +111,13 @@ pub fn take_over(cluster: &Arc<Cluster>, fence: Fence) -> Pending<()> {
             cluster
                 .plane()
                 .hand_over(fence.epoch, cluster.engine.log.end_offset());
-            tokio::time::sleep(EVERY).await;
+            tokio::time::sleep(REQUEST_INTERVAL).await;
         }
     })
 }
 
-/// The primary is about to end: this node takes over, if it may be promoted at all and does not end itself.
+/// Takes over from a primary that is shutting down, if this node is eligible for promotion and is not also shutting
+/// down.
 fn accept(cluster: &Arc<Cluster>, view: &View, epoch: u64) {
     let shard = view
         .my_shard()
@@ -144,9 +145,9 @@ fn accept(cluster: &Arc<Cluster>, view: &View, epoch: u64) {
     });
 }
 
-/// This server is about to end: has a replica in sync take over its slots, and another node lead the group. Blocks this
-/// thread until that is so, but not beyond `until`; where nobody can, the cluster replaces this node once it is gone. Whether
-/// a replica has taken over: it has everything then.
+/// Prepares for shutdown by transferring the slots to an in-sync replica and the Raft leadership to another node.
+/// Blocks until that is done or `until` is reached. If no node can take over, the cluster replaces this node after it
+/// exits. Returns `true` if a replica took over, in which case it has all the data.
 pub fn before_end(cluster: &Arc<Cluster>, until: Instant) -> bool {
     let view = cluster.view();
     let shard = view.my_shard().filter(|shard| view.state.has_slots(shard.id));
@@ -157,31 +158,32 @@ pub fn before_end(cluster: &Arc<Cluster>, until: Instant) -> bool {
     let others = view.state.voters().any(|voter| voter.id != view.me);
     while others && cluster.plane().group().role == "leader" && Instant::now() < until {
         cluster.plane().resign();
-        std::thread::sleep(EVERY);
+        std::thread::sleep(REQUEST_INTERVAL);
     }
     is_replaced
 }
 
-/// Asks a replica to take over, and waits until it has. False: it does not, or there is no time left.
+/// Asks a replica to take over and waits for it. Returns `false` if it does not take over or the deadline passes.
 fn has_taken_over(cluster: &Cluster, replica: NodeId, epoch: u64, until: Instant) -> bool {
     let begin = Instant::now();
     while Instant::now() < until {
         if !is_its(&cluster.view(), epoch) {
             return true;
         }
-        // Who seals holds it until all shards are his, and a script may keep one for ever.
+        // The sealing thread holds this lock until it has locked all shards, and a script may hold a shard
+        // indefinitely.
         let Some(running) = cluster.hand_over.running.try_lock_until(until) else {
             return false;
         };
         let has_begun = running.is_some();
         drop(running);
-        if !has_begun && begin.elapsed() >= TO_BEGIN {
+        if !has_begun && begin.elapsed() >= TAKEOVER_START_TIMEOUT {
             return false;
         }
         if !has_begun {
             cluster.plane().offer(replica);
         }
-        std::thread::sleep(EVERY);
+        std::thread::sleep(REQUEST_INTERVAL);
     }
     false
 }
@@ -190,8 +192,8 @@ fn failed(why: &str) -> PlaneError {
     PlaneError::Failed(why.to_owned())
 }
 
-/// The primary's side: takes the next step, whenever a wish or a new view has come, and several times a second. Inside a
-/// runtime; no lock may be held.
+/// Advances the primary's side of a manual failover. Called on every request or new view, and several times a second.
+/// Must be called inside a runtime with no locks held.
 pub fn look(cluster: &Arc<Cluster>) {
     let hand_over = &cluster.hand_over;
     let view = cluster.view();
@@ -203,7 +205,7 @@ pub fn look(cluster: &Arc<Cluster>) {
     let mut running = hand_over.running.lock();
     if let Some(now) = &*running {
         let is_decided = !is_its(&view, now.epoch);
-        let has_given_up = !now.is_sealed && now.heard.elapsed() > GIVEN_UP;
+        let has_given_up = !now.is_sealed && now.heard.elapsed() > REQUEST_SILENCE_TIMEOUT;
         if is_decided || has_given_up {
             if has_given_up {
                 tracing::warn!("Manual failover: the replica asks no more, I stay the primary");
@@ -237,13 +239,13 @@ pub fn look(cluster: &Arc<Cluster>) {
     }
 }
 
-/// Whether this node is the primary of its shard in this epoch.
+/// Returns `true` if this node is the primary of its node group in this epoch.
 fn is_its(view: &View, epoch: u64) -> bool {
     view.is_primary() && view.my_shard().is_some_and(|shard| shard.epoch == epoch)
 }
 
-/// Has nothing written any more, if the log ends where that of the replica does. An offset says something only of a replica that
-/// follows this node: another one has other data there.
+/// Forbids further writes if the replica has reached the end of the log. The replica must be replicating from this
+/// node, because otherwise the same offset refers to different data.
 fn seal(cluster: &Cluster, wish: Wish) -> bool {
     let _all = cluster.engine.keyspace.lock(&ShardSet::All);
     // Functions are logged without shards being locked.
@@ -266,7 +268,7 @@ fn release(cluster: &Cluster) {
     cluster.engine.hold_writes(Hold::HandOver, false);
 }
 
-/// Has it agreed on. The view tells if it was; if not, this node goes on.
+/// Proposes the failover. Success shows up in the view; on failure this node resumes as primary.
 fn agree(cluster: &Arc<Cluster>, view: &View, wish: Wish) {
     let Some(shard) = view.my_shard() else {
         return;
@@ -279,7 +281,7 @@ fn agree(cluster: &Arc<Cluster>, view: &View, wish: Wish) {
         "Manual failover: replica {} has everything, it takes over",
         wish.to
     );
-    // It has shown that it has everything, whoever said before that it lags.
+    // The replica has proved that it is caught up, even if it was marked as lagging earlier.
     let in_sync = (!shard.in_sync.contains(&wish.to)).then(|| {
         let (add, remove) = (vec![wish.to], Vec::new());
         cluster.plane().propose(Entry::InSync { fence, add, remove })
@@ -311,14 +313,14 @@ fn agree(cluster: &Arc<Cluster>, view: &View, wish: Wish) {
                 if cluster.plane().propose(Entry::Barrier).await.is_ok() {
                     break;
                 }
-                tokio::time::sleep(AGAIN).await;
+                tokio::time::sleep(RETRY_INTERVAL).await;
             }
         }
         end(&cluster, wish.epoch);
     });
 }
 
-/// Nothing came of giving way in this epoch. One of a newer epoch, which has begun meanwhile, goes on.
+/// Ends the failed manual failover of this epoch. Does not affect a failover that has since started in a newer epoch.
 fn end(cluster: &Cluster, epoch: u64) {
     let mut running = cluster.hand_over.running.lock();
     if running.as_ref().is_some_and(|now| now.epoch == epoch) {
@@ -381,7 +383,7 @@ mod tests {
         let view = cluster.view();
         let epoch = view.my_shard().expect("a shard").epoch;
         let _sealing = cluster.hand_over.running.lock();
-        let until = Instant::now() + EVERY;
+        let until = Instant::now() + REQUEST_INTERVAL;
         assert!(!has_taken_over(cluster, view.me, epoch, until));
     }
 }

@@ -1,6 +1,6 @@
-//! Which replicas of this node have every write that clients were told of. The primary decides this ([`rule`]), all nodes agree on it,
-//! and only such a replica is promoted automatically. Replies wait for these replicas ([`watch`]).
-//! Must not know: how replicas are fed.
+//! The in-sync set: the replicas that have every write acknowledged to clients. The primary chooses the set ([`rule`])
+//! and the cluster commits it. Only its members are promoted automatically, and replies wait for them ([`watch`]). Must
+//! not know: how replicas are fed.
 
 pub mod rule;
 pub mod watch;
@@ -14,7 +14,7 @@ use holdfast_replication::primary::{Attached, Stage};
 
 use crate::Cluster;
 
-/// How many replicas in sync have not acknowledged everything before this offset of the log.
+/// Returns the number of in-sync replicas that have not acknowledged the log up to `offset`.
 pub fn lacking(cluster: &Cluster, view: &View, offset: u64) -> usize {
     let Some(shard) = view.my_shard() else {
         return 0;
@@ -27,7 +27,7 @@ pub fn lacking(cluster: &Cluster, view: &View, offset: u64) -> usize {
     shard.in_sync.len() - have
 }
 
-/// The replicas in sync that are connected, who has most first.
+/// Returns the connected in-sync replicas, most up to date first.
 pub fn nearest(cluster: &Cluster, view: &View) -> Vec<NodeId> {
     let Some(shard) = view.my_shard().filter(|_| view.is_primary()) else {
         return Vec::new();
@@ -37,11 +37,11 @@ pub fn nearest(cluster: &Cluster, view: &View) -> Vec<NodeId> {
     connected.into_iter().map(|(node, _)| node).collect()
 }
 
-/// The connections of those of these replicas that follow the log.
+/// Returns the connections of the given replicas that are currently streaming the log.
 fn connected(cluster: &Cluster, replicas: &BTreeSet<NodeId>) -> Vec<(NodeId, Arc<Attached>)> {
     let follows = |node: &NodeId| {
         let replica = cluster.replication.primary.replica(*node)?;
-        // Before it has its snapshot it has nothing, however little there is to have.
+        // A replica does not count until it has its snapshot, however small the dataset is.
         let has_data = replica.stage() == Stage::Online && replica.has_acked() && !replica.client.is_killed();
         has_data.then_some((*node, replica))
     };

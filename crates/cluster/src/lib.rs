@@ -1,16 +1,16 @@
-//! This server as a node of a cluster (`cluster-enabled yes`).
+//! Cluster mode (`cluster-enabled yes`).
 //!
 //! ```text
-//! plane      what is asked of the control plane           group    the one there is: a Raft group
-//! in_sync    which replicas have what clients were told
-//! route      may a command run here, by its slots         check    the same for a session, with the data at hand
-//! endpoint   which addresses clients are told             react    what follows from a new view
-//! handover   a primary gives way
-//! slots      the keys of a slot                           claim    slots of keys that were loaded
-//! form       a cluster that forms itself                   convert  a Redis Cluster becomes one of this kind
-//! wide       users, functions, settings of all nodes
-//! migration  slots travel with their keys                 strays   keys of slots that are not wanted
-//! trouble    why this node does not serve
+//! plane      the control plane interface                  group    its implementation: a Raft group
+//! in_sync    replicas that have all acknowledged writes
+//! route      routes a command by its slots                check    routing for a session, with access to the data
+//! endpoint   addresses advertised to clients              react    applies a new view
+//! handover   manual failover
+//! slots      the keys of a slot                           claim    claims slots for loaded keys
+//! form       automatic cluster formation                  convert  conversion from a Redis Cluster
+//! wide       cluster-wide users, functions, settings
+//! migration  moves slots with their keys                  strays   removes keys of lost slots
+//! trouble    why this node is not serving
 //! ```
 //!
 //! Must not know: how nodes agree.
@@ -52,7 +52,7 @@ use handover::HandOver;
 
 pub use start::{attach, start};
 
-/// The cluster as this node has it.
+/// This node's cluster state.
 #[derive(Debug)]
 pub struct Cluster {
     /// The data and the clients.
@@ -64,33 +64,33 @@ pub struct Cluster {
     /// The part of this state that commands are routed by.
     pub routing: Arc<SlotRouting>,
     settings: Weak<dyn ApplySetting>,
-    /// Since when owners of slots count as dead, by the steady clock in ms.
+    /// The time since which each failed slot owner has been considered dead, in monotonic ms.
     dead_owners: Mutex<BTreeMap<NodeId, i64>>,
-    /// What the log was told last: why this node does not serve, or that it does.
+    /// The last state logged: either the reason this node is not serving, or that it is serving.
     told: Mutex<Option<Option<String>>>,
-    /// The view that [`react`] has seen last; held while it reacts.
+    /// The last view processed by [`react`]. The lock is held during processing.
     seen: Mutex<Option<Arc<View>>>,
-    /// Keys of lost slots can be removed.
+    /// True if there may be keys of lost slots to remove.
     has_strays: AtomicBool,
-    /// Slots that this node has lost while they may have had keys.
+    /// Slots that this node has lost and that may still contain keys.
     lost: Mutex<SlotSet>,
-    /// How far the removal of their keys is.
+    /// Progress of removing the keys of lost slots.
     strays: Mutex<strays::Search>,
-    /// Slots that travel with their keys.
+    /// Atomic slot migrations.
     pub migrations: migration::Migrations,
-    /// Nodes that have left while this one looked, until when that is remembered, by the steady clock in ms.
+    /// Nodes that this node saw leave the cluster, each with the time its entry expires, in monotonic ms.
     departed: Mutex<BTreeMap<NodeId, i64>>,
     /// The replicas that replies wait for.
     pub in_sync: in_sync::watch::Watch,
-    /// This primary's giving way to a replica.
+    /// Manual failover state.
     pub hand_over: Arc<HandOver>,
-    /// The data are those of a cluster that this node, a replica there, has left: they are to go.
+    /// True if the data must be flushed because this node has left the cluster in which it was a replica.
     to_empty: AtomicBool,
-    /// The first layout, or what it is to be made of, is on its way.
+    /// True while a proposal for the initial layout, or a report that it is built from, is in flight.
     forming: AtomicBool,
-    /// What this node was in a Redis Cluster, until it is so again.
+    /// This node's former Redis Cluster configuration, kept until it has been restored.
     conversion: Mutex<Option<Arc<convert::Conversion>>>,
-    /// Users, functions and settings of all nodes.
+    /// Cluster-wide users, functions and settings.
     pub wide: wide::Wide,
 }
 
@@ -114,7 +114,7 @@ impl Cluster {
         self.routing.view()
     }
 
-    /// A node with this control plane.
+    /// Creates the cluster state with the given control plane.
     fn new(
         replication: &Arc<Replication>,
         settings: Weak<dyn ApplySetting>,
@@ -144,12 +144,12 @@ impl Cluster {
         }
     }
 
-    /// Whether data that are not this node's any more are about to go.
+    /// Returns `true` if data that this node no longer owns is about to be flushed.
     pub fn is_emptying(&self) -> bool {
         self.to_empty.load(Ordering::Acquire)
     }
 
-    /// Whether a node has left the cluster a short while ago.
+    /// Returns `true` if the node left the cluster recently.
     pub fn has_departed(&self, node: NodeId, now_ms: i64) -> bool {
         self.departed
             .lock()
@@ -157,8 +157,8 @@ impl Cluster {
             .is_some_and(|until| *until > now_ms)
     }
 
-    /// Looks which owners of slots are dead. Usually another node takes their place at once; where nobody does for
-    /// `cluster-node-timeout`, their slots are not covered.
+    /// Updates the set of dead slot owners. Usually another node takes over immediately. If none does within
+    /// `cluster-node-timeout`, the slots count as uncovered.
     fn note_owners(&self, config: &Config, now_ms: i64) {
         let view = self.view();
         let mut dead = self.dead_owners.lock();
@@ -177,8 +177,8 @@ impl Cluster {
         self.tell_state(config, &view);
     }
 
-    /// Tells the log whether this node serves, and why not, when that has changed. The state also changes with a lost majority, when
-    /// no view comes.
+    /// Logs a change of the cluster state, with the reason if this node is not serving. Losing the majority also
+    /// changes the state, without producing a new view.
     fn tell_state(&self, config: &Config, view: &View) {
         let trouble = self.trouble(config, view);
         let mut told = self.told.lock();

@@ -1,6 +1,6 @@
-//! What follows from a new view: this node's role, clients that wait for keys which are another node's now are sent there, subscribers of
-//! shards' channels likewise, counters of lost slots begin anew, and their keys are removed. Must not know: why the view
-//! is new.
+//! Applies a new cluster view: updates this node's role, redirects blocked clients and sharded Pub/Sub subscribers
+//! whose slots have moved, resets the statistics of lost slots and removes their keys. Must not know: why the view
+//! changed.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -24,10 +24,10 @@ use holdfast_storage::slot::key_slot;
 use super::{in_sync, migration, strays, wide};
 use crate::Cluster;
 
-/// How long a node that has left is remembered: redis-cli tells every node to forget it, one after the other.
-const REMEMBERED_MS: i64 = 60_000;
+/// How long a departed node is remembered, in ms. Needed because redis-cli sends CLUSTER FORGET to every node in turn.
+const DEPARTED_NODE_TTL_MS: i64 = 60_000;
 
-/// Takes note of the current view. Whoever changes the view calls this, and cron does, too; no lock may be held.
+/// Applies the current view. Called after every view change and by cron. The caller must hold no locks.
 pub fn to_view(cluster: &Arc<Cluster>) {
     let view = cluster.view();
     let mut seen = cluster.seen.lock();
@@ -56,7 +56,7 @@ pub fn to_view(cluster: &Arc<Cluster>) {
             cluster.to_empty.store(true, Ordering::Release);
         }
     }
-    // Whoever has looked at the old view before he got his locks has finished, or will look again.
+    // After this loop, any command routed with the old view has either finished or will be routed again.
     for shard in 0..cluster.engine.keyspace.shard_count() {
         drop(cluster.engine.keyspace.lock_one(shard as u16));
     }
@@ -80,7 +80,7 @@ pub fn to_view(cluster: &Arc<Cluster>) {
     migration::follow(cluster);
 }
 
-/// Follows the primary of this node's shard, or follows nobody any more.
+/// Starts replicating from the node group's primary, or stops replicating if this node is the primary.
 fn to_role(cluster: &Arc<Cluster>, before: Option<&View>, view: &View) {
     let Some(shard) = view.my_shard() else {
         return;
@@ -104,7 +104,7 @@ fn to_role(cluster: &Arc<Cluster>, before: Option<&View>, view: &View) {
     match wanted {
         Role::Primary => {
             if replica::unfollow(&cluster.replication, &mut all, &functions) {
-                // Before anything is answered: the other replicas in sync may lack what this node has.
+                // This must precede any reply, because the other in-sync replicas may lack data that this node has.
                 in_sync::watch::refresh(cluster);
                 tracing::info!("I'm the primary of my shard now");
             }
@@ -135,17 +135,17 @@ fn note_departed(cluster: &Cluster, before: &View, now: &View) {
         .nodes
         .keys()
         .filter(|id| !now.state.nodes.contains_key(id));
-    departed.extend(gone.map(|id| (*id, steady_ms + REMEMBERED_MS)));
+    departed.extend(gone.map(|id| (*id, steady_ms + DEPARTED_NODE_TTL_MS)));
 }
 
-/// Slots that this node's shard had, and has no more.
+/// Returns the slots that this node group no longer owns.
 fn lost(before: &View, now: &View) -> SlotSet {
     (0..SLOTS)
         .filter(|slot| has(before, *slot) && !has(now, *slot) && !is_importing(now, *slot))
         .collect()
 }
 
-/// Tells clients that wait for keys where these are now, or that nobody serves them.
+/// Unblocks clients whose keys have moved or are no longer served, with a redirect or an error.
 pub fn to_waiters(cluster: &Cluster) {
     let view = cluster.view();
     let rules = cluster.routing.rules(&cluster.engine.config, &view);
@@ -163,7 +163,7 @@ pub fn to_waiters(cluster: &Cluster) {
     }
 }
 
-/// Has the connections of those who listen to channels of other shards leave them.
+/// Unsubscribes clients from sharded channels that belong to other node groups.
 fn to_subscribers(cluster: &Cluster, view: &View) {
     let foreign: Vec<Box<[u8]>> = cluster
         .engine
@@ -177,13 +177,13 @@ fn to_subscribers(cluster: &Cluster, view: &View) {
     }
 }
 
-/// Has a connection leave those of its shards' channels that are another shard's now.
+/// Tells a connection to unsubscribe from the sharded channels that now belong to another node group.
 pub fn send_away(client: &Client) {
     client.set_flag(flag::LEAVES_SHARDS, true);
     client.waker.wake();
 }
 
-/// Once a tick of cron: follows the view and the configuration, and removes some keys of lost slots.
+/// Applies view and configuration changes and removes some keys of lost slots. Called on every cron tick.
 pub fn cron(cluster: &Arc<Cluster>, w: &mut Worker) {
     to_view(&cluster);
     cluster.note_owners(&cluster.engine.config, w.steady_ms);
@@ -203,26 +203,26 @@ pub fn cron(cluster: &Arc<Cluster>, w: &mut Worker) {
     }
 }
 
-/// Once a second: tells the control plane what the configuration says of this node's addresses.
+/// Reports this node's configured addresses to the control plane. Called once a second.
 pub fn announce(cluster: &Arc<Cluster>) {
     cluster
         .plane()
         .set_endpoint(endpoint::own(&cluster.engine.config));
 }
 
-/// Tells the control plane how the data stand.
+/// Reports the log offset, dataset completeness and replica priority to the control plane.
 pub fn report(cluster: &Cluster) {
     let follows = cluster.engine.role.is_replica();
     let whole = !cluster.engine.is_loading() && (!follows || cluster.replication.follower.is_whole());
     let offset = cluster.engine.log.end_offset();
     if whole && !follows {
-        // Before this node may get a lease.
+        // This must happen before the node can be granted a lease.
         in_sync::watch::refresh(cluster);
     }
     cluster.plane().report(offset, whole, priority(cluster));
 }
 
-/// How much this node is wanted as a primary in place of a dead one; 0: never.
+/// Returns this node's priority for replacing a failed primary. 0 means never.
 pub fn priority(cluster: &Cluster) -> u32 {
     match cluster.engine.config.flag(Param::ClusterReplicaNoFailover) {
         true => 0,
@@ -240,13 +240,13 @@ fn to_waiters_if_down(cluster: &Cluster) {
         to_waiters(cluster);
     }
     if view.is_primary() && !cluster.routing.is_up(&cluster.engine.config, &view) {
-        // Another node may be the primary now, so nobody knows whether the writes count that wait for replicas.
+        // Another node may be the primary now, so the outcome of writes that are waiting for replicas is unknown.
         cluster.engine.gate.end_waiting();
     }
 }
 
-/// Removes all data: those of a shard of another cluster, which this node was a replica of and has left. They are not this
-/// node's, and would keep it from joining one again.
+/// Flushes all data after this node has left a cluster in which it was a replica. The data belongs to its former node
+/// group and would prevent it from joining a cluster again.
 fn empty(cluster: &Arc<Cluster>, w: &mut Worker) {
     let Some(entry) = Registry::get().find(b"flushall") else {
         return;
@@ -257,7 +257,8 @@ fn empty(cluster: &Arc<Cluster>, w: &mut Worker) {
     };
     let mut all = cluster.engine.keyspace.lock(&ShardSet::All);
     if cluster.engine.role.is_replica() {
-        // It has joined again meanwhile: its primary's data are on their way, and are to stay when it is promoted.
+        // The node has rejoined in the meantime. It is receiving its new primary's data, which must survive a
+        // promotion.
         cluster.to_empty.store(false, Ordering::Release);
         return;
     }
@@ -276,7 +277,8 @@ fn empty(cluster: &Arc<Cluster>, w: &mut Worker) {
     tracing::info!("I have left my cluster, and with it its data");
 }
 
-/// Removes some keys of slots that this shard has lost: nobody reaches them, and they must not come back with the slot.
+/// Removes some keys of slots that this node group has lost. The keys are unreachable and must not reappear if the slot
+/// returns.
 fn remove_strays(cluster: &Arc<Cluster>, w: &mut Worker) {
     let view = cluster.view();
     let follows = view.my_shard().is_some() && !view.is_primary();
@@ -292,7 +294,7 @@ fn remove_strays(cluster: &Arc<Cluster>, w: &mut Worker) {
     if follows {
         return; // its primary does it; a replica that takes its place goes on
     }
-    // A slot may have come back, with keys that are wanted.
+    // The slot may have returned, in which case its keys must be kept.
     let wanted = |slot| !is_foreign(&cluster.view(), slot);
     let mut search = cluster.strays.lock();
     if let Some(done) = search.turn(&cluster.engine, w, &slots, wanted) {
@@ -301,8 +303,8 @@ fn remove_strays(cluster: &Arc<Cluster>, w: &mut Worker) {
     }
 }
 
-/// Lost slots that are another shard's now. Slots that have come back, or come, are lost no more; those that nobody has
-/// stay as they are until somebody gets them.
+/// Returns the lost slots that another node group now owns. Slots that have returned or are being imported no longer
+/// count as lost. Unassigned slots are left alone until they get an owner.
 fn strays(cluster: &Cluster, view: &View) -> SlotSet {
     let coming = cluster.routing.coming().unwrap_or_default();
     let comes = |slot| coming.contains(slot) || is_importing(view, slot);
@@ -317,15 +319,15 @@ fn strays(cluster: &Cluster, view: &View) -> SlotSet {
     lost.iter().filter(|slot| is_foreign(view, *slot)).collect()
 }
 
-/// Slots whose keys are nobody's: they are removed in the background.
+/// Schedules the orphaned keys of these slots for background removal.
 pub fn abandon(cluster: &Cluster, slots: &SlotSet) {
     cluster.lost.lock().extend_from(slots);
     cluster.strays.lock().restart();
     cluster.has_strays.store(true, Ordering::Release);
 }
 
-/// Removes what is left of a slot that this node has lost. It is about to come again, key by key: what was here before would be
-/// in their way, or come back with the slot.
+/// Removes the remaining keys of a lost slot before it is imported again key by key. Stale keys would conflict with the
+/// incoming ones or reappear with the slot.
 pub async fn clear_lost(cluster: &Arc<Cluster>, slot: u16) {
     if !cluster.lost.lock().contains(slot) {
         return;
@@ -340,7 +342,7 @@ pub async fn clear_lost(cluster: &Arc<Cluster>, slot: u16) {
     .await;
 }
 
-/// Whether keys of the slot come here one by one.
+/// Returns `true` if the slot is being imported key by key.
 fn is_importing(view: &View, slot: u16) -> bool {
     matches!(
         view.route(slot),
@@ -348,7 +350,7 @@ fn is_importing(view: &View, slot: u16) -> bool {
     )
 }
 
-/// Whether another shard serves the slot, and its keys are not on their way here.
+/// Returns `true` if another node group serves the slot and it is not migrating here.
 fn is_foreign(view: &View, slot: u16) -> bool {
     let comes = || {
         let mut running = view.state.migrations.values();

@@ -3,10 +3,10 @@
 use holdfast_config::{Config, Param};
 use holdfast_consensus::engine::Address;
 
-/// `cluster-seeds`
+/// Parses `cluster-seeds`.
 ///
 /// # Errors
-/// The text is for the operator.
+/// Returns a message for the operator.
 pub fn seeds(config: &Config) -> Result<Vec<Address>, String> {
     let text = String::from_utf8_lossy(&config.text(Param::ClusterSeeds)).into_owned();
     text.split([',', ' '])

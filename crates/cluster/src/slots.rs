@@ -1,10 +1,10 @@
-//! The keys of hash slots. A shard has the keys of a few slots, so they are found by walking through one shard.
-//! Must not know: who owns a slot.
+//! Counts and lists the keys of hash slots. Each shard holds a few slots, so finding a slot's keys takes a scan of one
+//! shard. Must not know: which node owns a slot.
 
 use holdfast_storage::keyspace::{Keyspace, Locked};
 use holdfast_storage::slot::key_slot;
 
-/// Number of keys of a slot in all databases. Its shard is locked.
+/// Returns the number of keys in a slot across all databases. The slot's shard must be locked.
 pub fn count(keyspace: &Keyspace, locked: &Locked<'_>, slot: u16) -> usize {
     let shard = locked.look(keyspace.shard_of(slot));
     shard
@@ -19,7 +19,7 @@ pub fn count(keyspace: &Keyspace, locked: &Locked<'_>, slot: u16) -> usize {
         .sum()
 }
 
-/// Up to `most` keys of a slot in a database. Its shard is locked.
+/// Returns up to `most` keys of a slot in one database. The slot's shard must be locked.
 pub fn keys(keyspace: &Keyspace, locked: &Locked<'_>, db: u32, slot: u16, most: usize) -> Vec<Box<[u8]>> {
     let shard = locked.look(keyspace.shard_of(slot));
     shard.dbs[db as usize]
@@ -32,7 +32,7 @@ pub fn keys(keyspace: &Keyspace, locked: &Locked<'_>, db: u32, slot: u16, most: 
         .collect()
 }
 
-/// Number of keys in all, one shard locked at a time.
+/// Returns the total number of keys, locking one shard at a time.
 pub fn total(keyspace: &Keyspace) -> u64 {
     let shard = |shard: u16| {
         let locked = keyspace.lock_one(shard);
@@ -42,7 +42,7 @@ pub fn total(keyspace: &Keyspace) -> u64 {
     (0..keyspace.shard_count() as u16).map(shard).sum()
 }
 
-/// Number of keys of every slot, one shard locked at a time.
+/// Returns the number of keys in each slot, locking one shard at a time.
 pub fn count_all(keyspace: &Keyspace) -> Box<[u64]> {
     let mut counts = vec![0u64; usize::from(holdfast_consensus::SLOTS)].into_boxed_slice();
     for shard in 0..keyspace.shard_count() {
@@ -56,7 +56,7 @@ pub fn count_all(keyspace: &Keyspace) -> Box<[u64]> {
     counts
 }
 
-/// The same where all shards are locked.
+/// Returns the number of keys in each slot. All shards must be locked.
 pub fn count_locked(keyspace: &Keyspace, locked: &Locked<'_>) -> Box<[u64]> {
     let mut counts = vec![0u64; usize::from(holdfast_consensus::SLOTS)].into_boxed_slice();
     for shard in 0..keyspace.shard_count() {
@@ -69,7 +69,7 @@ pub fn count_locked(keyspace: &Keyspace, locked: &Locked<'_>) -> Box<[u64]> {
     counts
 }
 
-/// Whether there is any key. One shard is locked at a time.
+/// Returns `true` if there are no keys. Locks one shard at a time.
 pub fn is_empty(keyspace: &Keyspace) -> bool {
     (0..keyspace.shard_count()).all(|shard| {
         let locked = keyspace.lock_one(shard as u16);

@@ -15,13 +15,13 @@ use tokio::sync::Notify;
 use super::handover::{self, HandOver, Wish};
 use super::{ApplySetting, Cluster, convert, form, group, in_sync, react};
 
-/// How often the control plane is told how the data stand, at most.
-const REPORT: Duration = Duration::from_millis(50);
+/// Maximum interval between data status reports to the control plane.
+const MAX_REPORT_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Makes the server a node of a cluster, if it is to be one. Its threads must not have begun yet.
+/// Starts cluster mode if it is enabled. Must be called before the server's threads start.
 ///
 /// # Errors
-/// The text is for the operator.
+/// Returns a message for the operator.
 pub fn start(
     replication: &Arc<Replication>,
     settings: Weak<dyn ApplySetting>,
@@ -35,7 +35,7 @@ pub fn start(
         ));
     }
     let name = String::from_utf8_lossy(&engine.config.text(Param::ClusterConfigFile)).into_owned();
-    // CONFIG SET dir must not move it: it is opened again after an error of the disk.
+    // Use an absolute path that CONFIG SET dir cannot affect, because the file is reopened after a disk error.
     let path = std::path::absolute(&name)
         .map_err(|error| format!("The cluster configuration file {name}: {error}"))?;
     let changed = Arc::new(Notify::new());
@@ -98,8 +98,8 @@ impl ClusterHooks for Cluster {
     }
 }
 
-/// A thread that reacts to new views at once, and tells the control plane several times in the length of a lease how the
-/// data stand.
+/// Spawns a thread that applies new views immediately and reports the data status to the control plane several times
+/// per lease period.
 fn follow(cluster: &Arc<Cluster>, changed: Arc<Notify>) -> Result<(), String> {
     let cluster = Arc::clone(cluster);
     let spawned = holdfast_threads::spawn("cluster-view", move || {
@@ -108,7 +108,8 @@ fn follow(cluster: &Arc<Cluster>, changed: Arc<Notify>) -> Result<(), String> {
         };
         runtime.block_on(async {
             let hand_over = &cluster.hand_over;
-            let mut reports = tokio::time::interval(REPORT.min(failover_time(&cluster.engine.config) / 20));
+            let mut reports =
+                tokio::time::interval(MAX_REPORT_INTERVAL.min(failover_time(&cluster.engine.config) / 20));
             reports.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
             loop {
                 tokio::select! {

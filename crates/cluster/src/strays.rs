@@ -1,7 +1,7 @@
-//! Keys of slots that this node does not serve and that must not stay: of slots that it has lost, and of slots that have
-//! come half. One shard is looked through at a time, and a few keys are removed under one lock.
+//! Removes stray keys: those in slots that this node has lost or only partly imported. Scans one shard at a time and
+//! removes a small batch per lock acquisition.
 //!
-//! Must not know: why the keys are not wanted.
+//! Must not know: why the keys are unwanted.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,10 +12,10 @@ use holdfast_engine::{Engine, execute};
 use holdfast_storage::keyspace::Keyspace;
 use holdfast_storage::slot::key_slot;
 
-/// Keys that are removed under one lock.
-const BATCH: usize = 64;
-/// One turn takes no longer than this, and a batch.
-const TURN: Duration = Duration::from_millis(5);
+/// Number of keys removed per lock acquisition.
+const BATCH_KEYS: usize = 64;
+/// Time budget for one turn, which may overrun by one batch.
+const TURN_TIME_BUDGET: Duration = Duration::from_millis(5);
 
 /// Keys that were found in one shard and are to be removed.
 #[derive(Debug, Default)]
@@ -24,7 +24,7 @@ pub struct Found {
     keys: Vec<(u32, Box<[u8]>)>,
 }
 
-/// The keys of these slots in one shard.
+/// Collects the keys of these slots in one shard.
 fn find(keyspace: &Keyspace, shard: u16, slots: &SlotSet) -> Found {
     let locked = keyspace.lock_one(shard);
     let mut keys = Vec::new();
@@ -38,11 +38,12 @@ fn find(keyspace: &Keyspace, shard: u16, slots: &SlotSet) -> Found {
     Found { shard, keys }
 }
 
-/// Removes some of what was found. `wanted` is asked for each key's slot with the shard locked: true, and the key stays.
+/// Removes one batch of the keys found. `wanted` is called with each key's slot while the shard is locked, and returns
+/// `true` to keep the key.
 fn remove(engine: &Engine, w: &mut Worker, found: &mut Found, wanted: impl Fn(u16) -> bool) {
     let Some((db, _)) = found.keys.last() else { return };
     let db = *db;
-    let first = found.keys.len().saturating_sub(BATCH);
+    let first = found.keys.len().saturating_sub(BATCH_KEYS);
     let mut batch = found.keys.split_off(first);
     let other = batch.iter().rposition(|(d, _)| *d != db).map_or(0, |at| at + 1);
     let mine = batch.split_off(other);
@@ -59,22 +60,23 @@ fn remove(engine: &Engine, w: &mut Worker, found: &mut Found, wanted: impl Fn(u1
     execute::react(w);
 }
 
-/// A search that is cut into turns: keys of slots that were lost.
+/// An incremental scan that removes the keys of lost slots in short turns.
 #[derive(Debug, Default)]
 pub struct Search {
     found: Found,
     next_shard: usize,
-    /// The slots that the round is about, and whether all their keys are gone when it ends.
+    /// The slots covered by the current pass over the shards.
     round: SlotSet,
 }
 
 impl Search {
-    /// Begins anew with the next turn: there are more slots, or the same once more.
+    /// Restarts the scan on the next turn, because more slots were lost or the same slots were lost again.
     pub fn restart(&mut self) {
         *self = Self::default();
     }
 
-    /// One turn. `slots`: those whose keys are to go; `wanted` as in [`remove`]. Returns the slots that have no keys any more.
+    /// Runs one turn of removing the keys in `slots`. `wanted` is passed to [`remove`]. At the end of a pass, returns
+    /// the slots that are now empty.
     pub fn turn(
         &mut self,
         engine: &Engine,
@@ -83,7 +85,7 @@ impl Search {
         wanted: impl Fn(u16) -> bool,
     ) -> Option<SlotSet> {
         let began = Instant::now();
-        while began.elapsed() < TURN {
+        while began.elapsed() < TURN_TIME_BUDGET {
             if !self.found.keys.is_empty() {
                 remove(engine, w, &mut self.found, &wanted);
                 continue;
@@ -103,8 +105,8 @@ impl Search {
     }
 }
 
-/// Removes all keys of these slots, until `is_over`, which is asked with their shard locked, too. The connections beside it
-/// have their turn.
+/// Removes all keys of these slots, stopping early if `is_over` returns `true`. `is_over` is also called with the shard
+/// locked. Yields to other connections between batches.
 pub async fn purge(engine: Arc<Engine>, slots: Arc<SlotSet>, is_over: impl Fn() -> bool) {
     for shard in 0..engine.keyspace.shard_count() as u16 {
         let mut found = find(&engine.keyspace, shard, &slots);

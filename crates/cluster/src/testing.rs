@@ -1,4 +1,4 @@
-//! A control plane for tests that need no group: whatever it is asked for is agreed on at once, in memory. Must not know:
+//! An in-memory control plane for tests that need no Raft group. It commits every proposal immediately. Must not know:
 //! clients, commands, replies.
 
 use std::net::IpAddr;
@@ -12,23 +12,23 @@ use holdfast_engine::routing::plane::{ControlPlane, GroupStatus, Link, PeerStatu
 use parking_lot::Mutex;
 use rand::Rng;
 
-/// A lease that does not end.
+/// A lease that never expires.
 pub const EVER: u64 = u64::MAX;
 
-/// See the module's documentation.
+/// A test control plane that commits every proposal immediately.
 #[derive(Debug)]
 pub struct Agreed {
     view: Arc<ViewCell>,
-    /// Held while a change is made, so that each is made of the one before.
+    /// Serializes changes so that each builds on the previous one.
     changing: Mutex<()>,
-    /// How often the node will find that it has a lease; [`EVER`]: always.
+    /// Number of lease checks that will still succeed, or [`EVER`] for no limit.
     lease: Arc<AtomicU64>,
-    /// How often the node will find that the others may have agreed on something that it does not know yet.
+    /// Number of remaining checks that will report this node as lagging the committed state.
     pub behind: Arc<AtomicU64>,
 }
 
 impl Agreed {
-    /// The node `me` of this cluster; it finds its lease so often in force as `lease` says.
+    /// Creates the control plane of node `me`. `lease` is the number of lease checks that will succeed.
     pub fn new(me: NodeId, state: ClusterState, lease: Arc<AtomicU64>) -> Self {
         Self {
             view: ViewCell::new(View::new(me, Arc::new(state), SlotSet::new())),
@@ -38,7 +38,7 @@ impl Agreed {
         }
     }
 
-    /// A node alone, with a lease.
+    /// Creates a single-node cluster with a valid lease.
     pub fn alone() -> Self {
         let (me, state) = found(None);
         Self::new(me, state, Arc::new(AtomicU64::new(EVER)))
@@ -56,7 +56,7 @@ impl Agreed {
     }
 }
 
-/// A cluster of one new node; with `id`, of a node that keeps its name.
+/// Creates the state of a single-node cluster, reusing `id` if given.
 fn found(id: Option<NodeId>) -> (NodeId, ClusterState) {
     let mut rng = rand::rng();
     let me = id.unwrap_or_else(|| NodeId::from_bytes(rng.random()));

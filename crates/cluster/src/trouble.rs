@@ -1,4 +1,4 @@
-//! Why this node does not serve, in words for an operator: for the log and for CLUSTER INFO. Must not know: who asks.
+//! Explains to operators why this node is not serving, for the log and CLUSTER INFO. Must not know: the caller.
 
 use std::fmt::Write;
 
@@ -9,11 +9,11 @@ use holdfast_engine::routing::endpoint;
 
 use super::Cluster;
 
-/// Nodes that a text names at most.
-const NAMED: usize = 10;
+/// Maximum number of nodes listed in one message.
+const MAX_LISTED_NODES: usize = 10;
 
 impl Cluster {
-    /// Why `cluster_state` is `fail`, as far as this node can tell. None: it is `ok`.
+    /// Returns the reason `cluster_state` is `fail` as far as this node can tell, or `None` if it is `ok`.
     pub fn trouble(&self, config: &Config, view: &View) -> Option<String> {
         if self.routing.is_ok(config, view) {
             return None;
@@ -38,7 +38,7 @@ impl Cluster {
         ))
     }
 
-    /// Why no leader lets this node serve.
+    /// Explains why no leader is allowing this node to serve.
     fn missing_majority(&self, view: &View) -> String {
         let voters: Vec<&Node> = view.state.voters().collect();
         let silent: Vec<&Node> = voters
@@ -60,13 +60,13 @@ impl Cluster {
 
 fn names(nodes: &[&Node]) -> String {
     let mut text = String::new();
-    for node in nodes.iter().take(NAMED) {
+    for node in nodes.iter().take(MAX_LISTED_NODES) {
         let comma = if text.is_empty() { "" } else { ", " };
         let at = &node.endpoint;
         let _always = write!(text, "{comma}{}:{}", at.ip, endpoint::port(at, false));
     }
-    if nodes.len() > NAMED {
-        let _always = write!(text, " and {} more", nodes.len() - NAMED);
+    if nodes.len() > MAX_LISTED_NODES {
+        let _always = write!(text, " and {} more", nodes.len() - MAX_LISTED_NODES);
     }
     text
 }

@@ -1,6 +1,6 @@
 //! The arguments of one command and a cursor over them.
 //!
-//! Must not know: what the words mean.
+//! Must not know: what the arguments mean.
 
 use bytes::Bytes;
 use holdfast_resp::Frame;
@@ -8,68 +8,68 @@ use holdfast_storage::numeric;
 
 use crate::error::CmdError;
 
-/// Arguments of one command; number 0 is its name.
+/// The arguments of one command. Argument 0 is the command name.
 #[derive(Clone, Copy, Debug)]
 pub struct Args<'a>(Frame<'a>);
 
 impl<'a> Args<'a> {
-    /// Arguments of a decoded command.
+    /// Wraps a decoded command.
     pub fn new(frame: Frame<'a>) -> Self {
         Self(frame)
     }
 
-    /// The command as it was decoded.
+    /// Returns the decoded command.
     pub fn frame(&self) -> Frame<'a> {
         self.0
     }
 
-    /// Number of arguments, the name included.
+    /// Returns the number of arguments, including the command name.
     #[expect(clippy::len_without_is_empty, reason = "the name is always there")]
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Argument `i`.
+    /// Returns argument `i`.
     ///
     /// # Panics
-    /// If there is none: the declared arity must make sure of it.
+    /// Panics if the argument is missing. The declared arity must guarantee that it exists.
     #[inline]
     pub fn get(&self, i: usize) -> &'a [u8] {
         self.0.arg(i)
     }
 
-    /// Argument `i`, if it is there.
+    /// Returns argument `i`, if present.
     pub fn opt(&self, i: usize) -> Option<&'a [u8]> {
         self.0.get(i)
     }
 
-    /// Argument `i` as shared bytes: big ones are not copied.
+    /// Returns argument `i` as shared bytes. Large arguments are not copied.
     pub fn bytes(&self, i: usize) -> Bytes {
         self.0.to_bytes(i)
     }
 
-    /// True if argument `i` has memory of its own that can be kept by reference.
+    /// Returns `true` if argument `i` has its own allocation, which can be kept by reference.
     pub fn is_shared(&self, i: usize) -> bool {
         self.0.shared(i).is_some()
     }
 
-    /// Argument `i` as an integer, with Redis's strictness.
+    /// Parses argument `i` as an integer, as strictly as Redis does.
     pub fn int(&self, i: usize) -> Result<i64, CmdError> {
         int(self.get(i))
     }
 
-    /// Argument `i` as a number.
+    /// Parses argument `i` as a float.
     pub fn float(&self, i: usize) -> Result<f64, CmdError> {
         float(self.get(i))
     }
 
-    /// True if argument `i` is this word (upper case), in any case.
+    /// Returns `true` if argument `i` equals the upper-case `word`, ignoring case.
     pub fn is(&self, i: usize, word: &str) -> bool {
         self.opt(i)
             .is_some_and(|a| a.eq_ignore_ascii_case(word.as_bytes()))
     }
 
-    /// All arguments from `i` on.
+    /// Iterates over the arguments, starting at `i`.
     pub fn from(
         &self,
         i: usize,
@@ -77,13 +77,13 @@ impl<'a> Args<'a> {
         self.0.iter().skip(i)
     }
 
-    /// Pairs of arguments from `i` on; a last single one is left out.
+    /// Iterates over pairs of arguments, starting at `i`. An unpaired last argument is skipped.
     pub fn pairs(&self, i: usize) -> impl ExactSizeIterator<Item = (&'a [u8], &'a [u8])> + Clone + use<'a> {
         let frame = self.0;
         (0..frame.len().saturating_sub(i) / 2).map(move |n| (frame.arg(i + 2 * n), frame.arg(i + 2 * n + 1)))
     }
 
-    /// A cursor at argument `i`.
+    /// Returns a cursor at argument `i`.
     pub fn cursor(&self, i: usize) -> Cursor<'a> {
         Cursor { frame: self.0, at: i }
     }
@@ -97,22 +97,22 @@ pub struct Cursor<'a> {
 }
 
 impl<'a> Cursor<'a> {
-    /// Index of the next argument.
+    /// Returns the index of the next argument.
     pub fn at(&self) -> usize {
         self.at
     }
 
-    /// How many arguments are left.
+    /// Returns the number of remaining arguments.
     pub fn left(&self) -> usize {
         self.frame.len().saturating_sub(self.at)
     }
 
-    /// The next argument without taking it.
+    /// Returns the next argument without consuming it.
     pub fn peek(&self) -> Option<&'a [u8]> {
         self.frame.get(self.at)
     }
 
-    /// Takes the next argument if it is this word (upper case), in any case.
+    /// Consumes the next argument if it equals the upper-case `word`, ignoring case.
     pub fn accept(&mut self, word: &str) -> bool {
         let hit = self
             .peek()
@@ -121,22 +121,22 @@ impl<'a> Cursor<'a> {
         hit
     }
 
-    /// Takes the next argument; a syntax error if there is none.
+    /// Consumes the next argument. Returns a syntax error if none is left.
     pub fn word(&mut self) -> Result<&'a [u8], CmdError> {
         self.next().ok_or(CmdError::Syntax)
     }
 
-    /// Takes an integer; a syntax error if there is no argument.
+    /// Consumes an integer. Returns a syntax error if no argument is left.
     pub fn int(&mut self) -> Result<i64, CmdError> {
         int(self.word()?)
     }
 
-    /// Takes a number; a syntax error if there is no argument.
+    /// Consumes a float. Returns a syntax error if no argument is left.
     pub fn float(&mut self) -> Result<f64, CmdError> {
         float(self.word()?)
     }
 
-    /// A syntax error unless everything has been taken.
+    /// Returns a syntax error if any arguments remain.
     pub fn end(&self) -> Result<(), CmdError> {
         if self.left() == 0 {
             Ok(())
@@ -155,12 +155,13 @@ impl<'a> Iterator for Cursor<'a> {
     }
 }
 
-/// Text as an integer.
+/// Parses an integer.
 pub fn int(text: &[u8]) -> Result<i64, CmdError> {
     numeric::parse_i64(text).ok_or(CmdError::NotInteger)
 }
 
-/// Text as an integer that has an opposite. `obeys`: the command comes from a log, whose writer took the one that has none.
+/// Parses an integer that can be negated, which excludes `i64::MIN`. If the command comes from a log (`obeys`),
+/// `i64::MIN` is allowed, because the server that wrote the log accepted it.
 pub fn int_with_opposite(text: &[u8], obeys: bool) -> Result<i64, CmdError> {
     match int(text)? {
         i64::MIN if !obeys => Err(CmdError::msg(
@@ -170,7 +171,7 @@ pub fn int_with_opposite(text: &[u8], obeys: bool) -> Result<i64, CmdError> {
     }
 }
 
-/// Text as a number.
+/// Parses a float.
 pub fn float(text: &[u8]) -> Result<f64, CmdError> {
     numeric::parse_f64(text).ok_or(CmdError::NotFloat)
 }

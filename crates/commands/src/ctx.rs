@@ -1,4 +1,4 @@
-//! What a handler sees, and what it gives back.
+//! The context and result types of command handlers.
 //!
 //! Must not know: sessions, sockets, the process.
 
@@ -13,52 +13,53 @@ use crate::spec::Spec;
 /// One data command: its declaration and its handler.
 #[derive(Debug)]
 pub struct Command {
-    /// What it declares.
+    /// The command's declaration.
     pub spec: &'static Spec,
-    /// What it does. Synchronous and deterministic; writes exactly one reply, returns an error, or blocks.
+    /// The handler, which is synchronous and deterministic. It writes exactly one reply, returns an error, or blocks.
     pub run: Handler,
 }
 
-/// A handler. On `Err` nothing that it wrote to the reply is kept.
+/// A command handler. If it returns `Err`, any partial reply is discarded.
 pub type Handler = fn(&mut Ctx<'_, '_>, Args<'_>) -> CmdResult;
 
 /// Result of a handler.
 pub type CmdResult = Result<Outcome, CmdError>;
 
-/// What a handler that did not fail has done.
+/// The outcome of a successful handler.
 #[derive(Debug, PartialEq)]
 pub enum Outcome {
-    /// Written its reply.
+    /// The handler wrote its reply.
     Done,
-    /// Written nothing: the client waits. The command runs again when one of the keys has come into being.
+    /// The handler wrote nothing and the client blocks. The command runs again when one of the keys is created.
     Block(Wait),
 }
 
-/// What a blocked client waits for.
+/// The condition that a blocked client waits for.
 #[derive(Debug, PartialEq)]
 pub struct Wait {
-    /// Indices of the arguments that are the awaited keys.
+    /// Argument indices of the keys to block on.
     pub keys: std::ops::Range<usize>,
-    /// Milliseconds until the client gets `on_timeout`; None: for ever.
+    /// Time until the client receives `on_timeout`, in ms. `None` waits forever.
     pub timeout_ms: Option<u64>,
-    /// What the client is told then.
+    /// The reply sent on timeout.
     pub on_timeout: TimeoutReply,
-    /// Arguments, in the order of their indices, that stood for something which was found out now (`$`): what the command
-    /// runs with when it runs again.
+    /// Resolved values of placeholder arguments such as `$`, ordered by argument index. They replace the placeholders
+    /// when the command runs again.
     pub resolved: Vec<(usize, Box<[u8]>)>,
-    /// What the command needs to find at a key, as a number. Commands that wait for the same type with the same number
-    /// are served by the same states of a key: when one of them finds nothing there, the others are not run.
+    /// A number that identifies what the command needs from a key. Commands that wait for the same type with the same
+    /// number are satisfied by the same key states. So if one of them finds nothing, the others are not run.
     pub needs: u64,
-    /// Milliseconds after which the command may succeed although no key has changed: it is tried again then. None: never.
+    /// Delay in ms after which the command is retried, because it may then succeed even if no key has changed. `None`
+    /// means no timed retry.
     pub retry_ms: Option<u64>,
 }
 
 impl Wait {
-    /// [`Wait::needs`] of a command that any value of its type serves.
+    /// The [`Wait::needs`] of a command that is satisfied by any value of the right type.
     pub const ANY_VALUE: u64 = 0;
 }
 
-/// Reply to a client that has waited in vain.
+/// The reply to a blocked client that times out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TimeoutReply {
     /// `$-1`, or `_`.
@@ -70,52 +71,53 @@ pub enum TimeoutReply {
 /// Everything that a handler may use.
 #[derive(Debug)]
 pub struct Ctx<'a, 'k> {
-    /// The data, through doors that record effects; clock and randomness are there too.
+    /// The data, whose mutating methods record effects. Also provides the clock and randomness.
     pub data: Data<'a, 'k>,
     /// The reply of this command.
     pub reply: &'a mut Reply,
-    /// What is written to the replication log if the data changed: this command as it is, unless told otherwise here.
+    /// Controls what is written to the replication log if the data changed. By default the command is logged verbatim.
     pub log: &'a mut Propagation,
-    /// Configured sizes.
+    /// Configured size limits.
     pub limits: &'a Limits,
-    /// False inside MULTI and scripts: a command that would block answers at once.
+    /// False inside MULTI and scripts, where a blocking command replies immediately.
     pub may_block: bool,
-    /// A script runs the command: a result without an order of its own is sorted, so that the script does the same each time.
+    /// True if a script is running the command. Unordered results are then sorted to keep the script deterministic.
     pub in_script: bool,
 }
 
 impl Ctx<'_, '_> {
-    /// Version of the protocol that the client speaks.
+    /// Returns `true` if the client uses RESP3.
     pub fn resp3(&self) -> bool {
         self.reply.proto() == Proto::Resp3
     }
 
-    /// True if the command comes from a log. Its writer has decided already, perhaps another server with other limits: what
-    /// would be refused from a client is applied as closely as possible.
+    /// Returns `true` if the command comes from a log. The server that wrote the log has already accepted it, possibly
+    /// under different limits. It is therefore applied as closely as possible, even if a client would get an error.
     pub fn obeys(&self) -> bool {
         self.data.on_expired == OnExpired::Ignore
     }
 
-    /// The end of a handler that writes an integer.
+    /// Replies with an integer and finishes the command.
     pub fn done_int(&mut self, n: i64) -> CmdResult {
         self.reply.int(n);
         Ok(Outcome::Done)
     }
 
-    /// The end of a handler that answers OK.
+    /// Replies OK and finishes the command.
     pub fn done_ok(&mut self) -> CmdResult {
         self.reply.ok();
         Ok(Outcome::Done)
     }
 
-    /// The end of a handler that answers with the null bulk.
+    /// Replies with a null bulk string and finishes the command.
     pub fn done_null(&mut self) -> CmdResult {
         self.reply.null();
         Ok(Outcome::Done)
     }
 }
 
-/// What a command becomes in the replication log: effects, not requests (random or relative commands are rewritten).
+/// The form that a command takes in the replication log. The log holds effects rather than requests, so random or
+/// relative commands are rewritten.
 #[derive(Debug, Default)]
 pub struct Propagation {
     rewritten: Vec<u8>,
@@ -124,30 +126,30 @@ pub struct Propagation {
 }
 
 impl Propagation {
-    /// Replaces the command by this one; called again, by several.
+    /// Logs `argv` instead of the original command. Each further call appends another command.
     pub fn rewrite(&mut self, argv: &[&[u8]]) {
         encode_command(&mut self.rewritten, argv);
         self.count += 1;
     }
 
-    /// Nothing is written although the data changed.
+    /// Suppresses logging even though the data changed.
     pub fn nothing(&mut self) {
         self.silent = true;
     }
 
-    /// The commands that replace it, encoded, and their number; None: as it is.
+    /// Returns the encoded replacement commands and their count, or `None` if the command is logged verbatim.
     pub fn rewritten(&self) -> Option<(&[u8], usize)> {
         (self.silent || self.count > 0).then_some((&self.rewritten[..], self.count))
     }
 
-    /// Gives the buffer back if it holds more than `bytes`; for the next command.
+    /// Frees the buffer if its capacity exceeds `bytes`. Call this between commands.
     pub fn shrink(&mut self, bytes: usize) {
         if self.rewritten.capacity() > bytes {
             *self = Self::default();
         }
     }
 
-    /// For the next command.
+    /// Resets the state for the next command.
     pub fn clear(&mut self) {
         self.rewritten.clear();
         self.count = 0;

@@ -1,14 +1,15 @@
-//! The page docs/commands.md, written from declarations.
+//! Generates docs/commands.md from the command declarations.
 //!
-//! Must not know: which commands exist (the caller passes them), where the page is kept. The test that compares the
-//! checked-in page with this one stands where the list of all commands does.
+//! Must not know: which commands exist (the caller passes them), where the page is stored. The test that compares the
+//! checked-in page with the generated one is next to the list of all commands.
 
 use std::fmt::Write as _;
 
 use crate::introspect::Listed;
 use crate::spec::{Group, Spec};
 
-/// All of docs/commands.md for `commands`: one table per group, commands by name, subcommands under their container.
+/// Renders docs/commands.md for `commands`, with one table per group. Commands are sorted by name, and subcommands
+/// appear under their container.
 pub fn commands_page(commands: &[Listed<'_>]) -> String {
     let mut groups: Vec<Group> = commands.iter().map(|listed| listed.spec.group).collect();
     groups.sort();

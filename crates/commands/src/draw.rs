@@ -1,6 +1,6 @@
-//! What SRANDMEMBER and HRANDFIELD share: the count, and how much a reply of repeated draws may take.
+//! Code shared by SRANDMEMBER and HRANDFIELD: count parsing, and the size limit for replies with repeated elements.
 //!
-//! Must not know: what is drawn.
+//! Must not know: what is sampled.
 
 use holdfast_resp::Reply;
 use rand::SeedableRng;
@@ -10,20 +10,20 @@ use crate::args;
 use crate::ctx::Ctx;
 use crate::error::CmdError;
 
-/// The shortest string of a reply in bytes: `$0`, two line ends.
-const SHORTEST: usize = 6;
+/// Size of the shortest bulk string in bytes: `$0` plus two CRLFs.
+const MIN_BULK_REPLY_BYTES: usize = 6;
 
-/// How many to draw.
+/// The number of elements to sample.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Draw {
-    /// That many different ones, or all if there are fewer.
+    /// This many distinct elements, or all of them if there are fewer.
     Distinct(usize),
-    /// Exactly so many, each one anew.
+    /// Exactly this many elements, sampled with replacement.
     Repeated(usize),
 }
 
 impl Draw {
-    /// Reads a count; a negative one allows repetition.
+    /// Parses a count. A negative count allows repetition.
     pub(crate) fn parse(text: &[u8]) -> Result<Self, CmdError> {
         let count = args::int(text)?;
         let magnitude = usize::try_from(count.unsigned_abs()).map_err(|_| CmdError::OutOfRange)?;
@@ -39,7 +39,7 @@ impl Draw {
         })
     }
 
-    /// The number as it was given, without its sign.
+    /// Returns the absolute value of the requested count.
     pub(crate) fn count(self) -> usize {
         match self {
             Self::Distinct(count) | Self::Repeated(count) => count,
@@ -47,22 +47,22 @@ impl Draw {
     }
 }
 
-/// A generator of one's own, so that the data can be borrowed while it draws.
+/// Returns a separate random generator, which can be used while the data is borrowed.
 pub(crate) fn fork(ctx: &mut Ctx<'_, '_>) -> SmallRng {
     SmallRng::from_rng(ctx.data.rng)
 }
 
-/// Calls `draw` for each of `count` elements of `strings` strings each. Nothing that exists bounds their number, so the
-/// size of the reply does: it may take `max` bytes (`proto-max-bulk-len`), as one string may.
+/// Calls `draw` once for each of `count` elements, each made of `strings` strings. The stored data does not bound the
+/// count, so the reply is limited to `max` bytes (`proto-max-bulk-len`), like a single string.
 ///
 /// # Errors
-/// The reply would be longer.
+/// Returns an error if the reply would exceed `max` bytes.
 pub(crate) fn repeat(
     reply: &mut Reply,
     (count, strings, max): (usize, usize, usize),
     mut draw: impl FnMut(&mut Reply),
 ) -> Result<(), CmdError> {
-    if count > max / (SHORTEST * strings) {
+    if count > max / (MIN_BULK_REPLY_BYTES * strings) {
         return Err(CmdError::OutOfRange);
     }
     let start = reply.len();

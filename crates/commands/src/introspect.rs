@@ -1,6 +1,7 @@
-//! Replies of COMMAND INFO, COMMAND DOCS and COMMAND GETKEYS, written from declarations.
+//! Builds the replies of COMMAND INFO, COMMAND DOCS and COMMAND GETKEYS from the command declarations.
 //!
-//! The shapes are those of redis-server 7.0.15 (the pages of COMMAND, COMMAND DOCS and COMMAND GETKEYSANDFLAGS).
+//! The formats match redis-server 7.0.15 (see the pages for COMMAND, COMMAND DOCS and COMMAND GETKEYSANDFLAGS).
+//!
 //! Must not know: which commands exist (the caller passes them), handlers, sessions, data.
 
 pub mod command;
@@ -13,14 +14,14 @@ use crate::spec::{Arg, ArgKind, Begin, Find, Flags, KeyFlags, KeySpec, Spec};
 /// A command with its subcommands.
 #[derive(Debug, Clone)]
 pub struct Listed<'a> {
-    /// The command; of a container, its own declaration.
+    /// The declaration of the command or container.
     pub spec: &'a Spec,
     /// Subcommands, ordered by name. Empty for all but containers.
     pub subcommands: Vec<&'a Spec>,
 }
 
-/// The commands among `specs` ordered by name, each with those of `specs` that are its subcommands
-/// (`container|subcommand`). A subcommand whose container is missing is left out.
+/// Returns the commands in `specs` sorted by name, each with its subcommands (`container|subcommand`). A subcommand
+/// whose container is missing is omitted.
 pub fn tree<'a>(specs: impl IntoIterator<Item = &'a Spec>) -> Vec<Listed<'a>> {
     let mut specs: Vec<&Spec> = specs.into_iter().collect();
     specs.sort_by_key(|spec| spec.name);
@@ -43,8 +44,8 @@ pub fn tree<'a>(specs: impl IntoIterator<Item = &'a Spec>) -> Vec<Listed<'a>> {
         .collect()
 }
 
-/// First key, last key and step, as COMMAND INFO shows them for clients that know no key specs: the specs that are
-/// ranges at fixed places, joined where they are neighbours. All 0 if there are none.
+/// Returns the first key, last key and step that COMMAND INFO reports for clients without key spec support. Only ranges
+/// at fixed positions count, and adjacent ranges are merged. Returns all zeros if there are none.
 pub fn legacy_range(keys: &[KeySpec]) -> (i64, i64, i64) {
     let mut joined: Option<(i64, i64, i64)> = None;
     for key in keys {
@@ -71,8 +72,8 @@ pub fn legacy_range(keys: &[KeySpec]) -> (i64, i64, i64) {
     joined.unwrap_or_default()
 }
 
-/// One entry of COMMAND INFO: an array of name, arity, flags, first key, last key, step, ACL categories, tips, key
-/// specs and subcommands (each such an array again).
+/// Writes one COMMAND INFO entry: an array of name, arity, flags, first key, last key, step, ACL categories, tips, key
+/// specs and subcommands (each in the same format).
 pub fn write_info(reply: &mut Reply, spec: &Spec, subcommands: &[&Spec]) {
     let (first, last, step) = legacy_range(spec.keys);
     reply.array(10);
@@ -101,7 +102,7 @@ pub fn write_info(reply: &mut Reply, spec: &Spec, subcommands: &[&Spec]) {
     }
 }
 
-/// A set of status replies.
+/// Writes a set of status replies.
 fn write_names<'n>(reply: &mut Reply, names: impl Iterator<Item = &'n str> + Clone) {
     reply.set(names.clone().count());
     for name in names {
@@ -172,8 +173,8 @@ fn int(reply: &mut Reply, name: &str, value: i64) {
     reply.int(value);
 }
 
-/// One entry of COMMAND DOCS: the name, then the map that describes it. The caller has written the header of the
-/// outer map.
+/// Writes one COMMAND DOCS entry: the name, then the map that describes the command. The caller writes the header of
+/// the outer map.
 pub fn write_docs(reply: &mut Reply, spec: &Spec, subcommands: &[&Spec]) {
     reply.bulk(spec.name.as_bytes());
     let map = reply.defer();
@@ -258,8 +259,8 @@ fn write_args(reply: &mut Reply, args: &[Arg]) {
     }
 }
 
-/// The reply of COMMAND GETKEYS, or with `with_flags` of COMMAND GETKEYSANDFLAGS, for `argv`, whose command the
-/// caller has looked up (`Invalid command specified` if there is none).
+/// Writes the COMMAND GETKEYS reply for `argv`, or the COMMAND GETKEYSANDFLAGS reply if `with_flags` is set. The caller
+/// looks up the command and replies `Invalid command specified` if it is unknown.
 pub fn write_keys<V: Argv + ?Sized>(reply: &mut Reply, spec: &Spec, argv: &V, with_flags: bool) {
     if spec.keys.iter().all(|key| key.flags.has(KeyFlags::NOT_KEY)) {
         return reply.error("ERR The command has no key arguments");

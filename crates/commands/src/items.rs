@@ -1,11 +1,11 @@
-//! Members, fields and values as the types of storage hand them out, written to a reply.
+//! Writes members, fields and values from the storage types to a reply.
 //!
 //! Must not know: keys, arguments.
 
 use holdfast_resp::Reply;
 use holdfast_storage::encoding::listpack::Item;
 
-/// Writes one as a string.
+/// Writes an item as a bulk string.
 #[inline]
 pub(crate) fn bulk(reply: &mut Reply, item: Item<'_>) {
     match item {

@@ -1,8 +1,9 @@
-//! Which arguments of a command are keys: used for locking, for access control, for the slot owner and for COMMAND
-//! GETKEYS.
+//! Finds the key arguments of a command, for locking, access control, slot routing and COMMAND GETKEYS.
 //!
-//! Follows the key specs of Redis 7 (the pages "Command key specifications" and COMMAND GETKEYSANDFLAGS), and the
-//! commands' own grammar where the specs cannot tell. Must not know: data, sessions, what a command does.
+//! Uses the key specs of Redis 7 (see the pages "Command key specifications" and COMMAND GETKEYSANDFLAGS), and the
+//! command's grammar where the specs are insufficient.
+//!
+//! Must not know: data, sessions, what a command does.
 
 use holdfast_resp::{Frame, parse_i64};
 use smallvec::SmallVec;
@@ -10,11 +11,11 @@ use smallvec::SmallVec;
 use crate::flags;
 use crate::spec::{Begin, Find, Flags, KeyFlags, KeySpec, Spec};
 
-/// The arguments of a command with its name (both words of a subcommand), however they lie in memory.
+/// A command's arguments, including the command and subcommand names, independent of their memory layout.
 pub trait Argv {
-    /// Number of arguments, with the name.
+    /// Returns the number of arguments, including the command name.
     fn argc(&self) -> usize;
-    /// Argument `index` below [`argc`](Self::argc).
+    /// Returns the argument at `index`, which must be less than [`argc`](Self::argc).
     fn arg(&self, index: usize) -> &[u8];
 }
 
@@ -45,40 +46,40 @@ impl<A: AsRef<[u8]>> Argv for [A] {
 pub struct KeyRef {
     /// Index in the arguments.
     pub index: u32,
-    /// What the command does with it.
+    /// How the command accesses the key.
     pub flags: KeyFlags,
 }
 
 /// Keys of a command in the order of its key specs; an argument may occur twice if two specs name it.
 pub type KeyRefs = SmallVec<[KeyRef; 8]>;
 
-/// The arguments do not fit the command's grammar, so that keys may be missing from what was found.
+/// The arguments do not match the command's grammar, so the list of keys may be incomplete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("Invalid arguments specified for command")]
 pub struct KeysError;
 
-/// The keys among `argv`, see [`find_keys`].
+/// Returns the keys in `argv`. See [`find_keys`].
 ///
 /// # Errors
-/// As [`find_keys`].
+/// Returns an error if a key spec does not match the arguments.
 pub fn key_positions<V: Argv + ?Sized>(spec: &Spec, argv: &V) -> Result<KeyRefs, KeysError> {
     let mut keys = KeyRefs::new();
     find_keys(spec, argv, &mut keys).map(|()| keys)
 }
 
-/// Replaces `keys` by the keys among `argv`, which has a number of arguments that the command's arity allows.
-/// Channels of sharded publish/subscribe are found too, flagged [`KeyFlags::NOT_KEY`].
+/// Replaces the contents of `keys` with the keys in `argv`, which must satisfy the command's arity. Sharded pub/sub
+/// channels are included and flagged [`KeyFlags::NOT_KEY`].
 ///
 /// # Errors
-/// Some spec does not fit the arguments. `keys` holds what the others found: every key that the handler touches
-/// before it refuses such arguments. So dispatch takes the keys and leaves the error to the handler, which words it
-/// better; COMMAND GETKEYS reports it.
+/// Returns an error if a key spec does not match the arguments. `keys` still holds the keys from the other specs, which
+/// cover every key that the handler touches before it rejects the arguments. Dispatch therefore uses these keys and
+/// lets the handler report a better error. COMMAND GETKEYS reports this error.
 #[inline]
 pub fn find_keys<V: Argv + ?Sized>(spec: &Spec, argv: &V, keys: &mut KeyRefs) -> Result<(), KeysError> {
     keys.clear();
     match spec.keys {
         [] => Ok(()),
-        // Nearly every command: one key, always at the same place.
+        // Nearly every command has one key at a fixed position.
         [
             KeySpec {
                 flags,
@@ -93,7 +94,8 @@ pub fn find_keys<V: Argv + ?Sized>(spec: &Spec, argv: &V, keys: &mut KeyRefs) ->
     }
 }
 
-/// True if the command wants more keys than [`find_keys`] finds, known only while it runs: all shards are locked.
+/// Returns `true` if all shards must be locked, because the command accesses keys that [`find_keys`] cannot determine
+/// in advance.
 pub fn needs_all_shards<V: Argv + ?Sized>(spec: &Spec, argv: &V) -> bool {
     spec.flags.has(Flags::ALL_SHARDS) || (is_sort(spec) && sort_reads_other_keys(argv))
 }
@@ -148,7 +150,7 @@ fn find_by_spec<V: Argv + ?Sized>(
                 usize::from(step),
             ) {
                 Some((first, last)) => push_range(argv, first, last, usize::from(step), flags, keys),
-                // EVAL without keys, and with a number that EVAL itself will refuse.
+                // EVAL with no keys, or with a key count that its handler will reject.
                 None if spec.flags.has(Flags::NO_MANDATORY_KEYS) => Ok(()),
                 None => Err(KeysError),
             }
@@ -170,7 +172,7 @@ fn begin_of<V: Argv + ?Sized>(begin: Begin, argv: &V) -> Option<usize> {
                     .rev()
                     .find(is_word)
             };
-            // A keyword at the end has nothing behind it.
+            // No key can follow a keyword that is the last argument.
             found.map(|i| i + 1).filter(|&i| i < argc)
         }
         Begin::Unknown => None,
@@ -189,7 +191,8 @@ fn last_of_range(argc: usize, begin: usize, last: i16, limit: u8) -> Option<usiz
     behind_end.checked_sub(usize::from(last.unsigned_abs()))
 }
 
-/// First and last key of a counted group, or none if the count is no positive number or exceeds the arguments.
+/// Returns the first and last key index of a counted group, or `None` if the count is not a positive number or exceeds
+/// the arguments.
 fn counted<V: Argv + ?Sized>(
     argv: &V,
     begin: usize,
@@ -230,7 +233,7 @@ fn push_range<V: Argv + ?Sized>(
     Ok(())
 }
 
-/// What SET and BITFIELD do with their key depends on their options.
+/// Resolves the key flags of SET and BITFIELD, which depend on their options.
 fn variable_flags<V: Argv + ?Sized>(spec: &Spec, flags: KeyFlags, argv: &V) -> KeyFlags {
     if !flags.has(KeyFlags::VARIABLE_FLAGS) {
         return flags;
@@ -272,7 +275,7 @@ fn bitfield_only_reads<V: Argv + ?Sized>(argv: &V) -> bool {
     true
 }
 
-/// Arguments that an option takes; options not in the list take none.
+/// Returns the number of arguments that `option` takes, or 0 if it is not listed.
 fn skip(option: &[u8], options: &[(&str, usize)]) -> usize {
     options
         .iter()
@@ -282,7 +285,7 @@ fn skip(option: &[u8], options: &[(&str, usize)]) -> usize {
 
 const SORT_OPTIONS: &[(&str, usize)] = &[("limit", 2), ("get", 1), ("by", 1)];
 
-/// SORT key options...: the last STORE wins.
+/// Finds the keys of `SORT key options...`. The last STORE wins.
 fn sort_keys<V: Argv + ?Sized>(specs: &[KeySpec], argv: &V, keys: &mut KeyRefs) -> Result<(), KeysError> {
     let source = specs.first().map_or(KeyFlags::NONE, |s| s.flags);
     let target = specs.last().map_or(KeyFlags::NONE, |s| s.flags);
@@ -304,7 +307,7 @@ fn sort_keys<V: Argv + ?Sized>(specs: &[KeySpec], argv: &V, keys: &mut KeyRefs) 
     }
 }
 
-/// BY with a pattern that has a `*`, or GET of anything but the element itself.
+/// Returns `true` if a BY pattern contains `*` or a GET pattern is anything other than `#`.
 fn sort_reads_other_keys<V: Argv + ?Sized>(argv: &V) -> bool {
     let mut i = 2;
     while i + 1 < argv.argc() {
@@ -339,7 +342,8 @@ fn migrate_keys<V: Argv + ?Sized>(specs: &[KeySpec], argv: &V, keys: &mut KeyRef
     push_range(argv, 3, 3, 1, flags, keys)
 }
 
-/// XREAD and XREADGROUP: behind STREAMS, the first half are keys, the second half ids.
+/// Finds the keys of XREAD and XREADGROUP. The first half of the arguments after STREAMS are keys, and the second half
+/// are IDs.
 fn stream_keys<V: Argv + ?Sized>(specs: &[KeySpec], argv: &V, keys: &mut KeyRefs) -> Result<(), KeysError> {
     let flags = specs.first().map_or(KeyFlags::NONE, |s| s.flags);
     let mut i = 1;
@@ -347,7 +351,7 @@ fn stream_keys<V: Argv + ?Sized>(specs: &[KeySpec], argv: &V, keys: &mut KeyRefs
         let option = argv.arg(i);
         if option.eq_ignore_ascii_case(b"streams") {
             let count = (argv.argc() - i - 1) / 2;
-            // No key at all is an error: `i` is before the first key.
+            // Fails if there are no keys, because the range then ends at `i`, before the first key.
             return push_range(argv, i + 1, i + count, 1, flags, keys);
         }
         i += 1 + skip(option, &[("block", 1), ("count", 1), ("group", 2)]);
@@ -355,8 +359,8 @@ fn stream_keys<V: Argv + ?Sized>(specs: &[KeySpec], argv: &V, keys: &mut KeyRefs
     Err(KeysError)
 }
 
-/// GEORADIUS and GEORADIUSBYMEMBER: the key, then those behind STORE, then those behind STOREDIST. The command
-/// stores to the last one only; the others are found because Redis finds them.
+/// Finds the keys of GEORADIUS and GEORADIUSBYMEMBER: the source, then the STORE keys, then the STOREDIST keys. The
+/// command writes only to the last destination. The others are included to match Redis.
 fn georadius_keys<V: Argv + ?Sized>(
     specs: &[KeySpec],
     argv: &V,

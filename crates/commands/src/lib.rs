@@ -1,8 +1,9 @@
 //! Command declarations, the argument cursor and the handlers of the data commands.
 //!
-//! A handler is synchronous and deterministic: it sees data, clock, randomness, a reply and its effects, never a
-//! socket, a session or the process. One file for each command or close group: declaration, handler, tests; its name in
-//! the family's list. A command that is in no list is dead code, and the build fails.
+//! A handler is synchronous and deterministic. It can access data, the clock, randomness, its reply and its effects,
+//! but never a socket, a session or the process. Each command or group of related commands has one file with its
+//! declaration, handler and tests. A command must also appear in its family's list. Otherwise it is dead code and the
+//! build fails.
 
 #![forbid(unsafe_code)]
 
@@ -33,7 +34,7 @@ mod timeout;
 use ctx::Command;
 pub use generic::scan::ScanOptions;
 
-/// Every data command, by family.
+/// Iterates over all data commands, grouped by family.
 pub fn all() -> impl Iterator<Item = &'static Command> {
     [
         bitmap::COMMANDS,

@@ -1,4 +1,4 @@
-//! Configured sizes that handlers need, copied out of the configuration so that this crate need not know it.
+//! The configured limits that handlers need. They are copied so that this crate does not depend on the configuration.
 
 use holdfast_rdb::Dialect;
 use holdfast_storage::types::hash::HashLimits;
@@ -7,7 +7,7 @@ use holdfast_storage::types::set::SetLimits;
 use holdfast_storage::types::stream::StreamLimits;
 use holdfast_storage::types::zset::ZsetLimits;
 
-/// See the directives of the same names.
+/// Settings copied from the configuration directives named on each field.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     /// `list-max-listpack-size`.
@@ -24,7 +24,7 @@ pub struct Limits {
     pub hll_sparse_max_bytes: usize,
     /// `proto-max-bulk-len` in bytes: no string grows beyond it.
     pub max_string: usize,
-    /// `maxmemory-policy` counts frequencies: decides what OBJECT FREQ and IDLETIME answer.
+    /// True if `maxmemory-policy` is an LFU policy. Affects OBJECT FREQ and OBJECT IDLETIME.
     pub lfu: bool,
     /// `lfu-decay-time` in minutes.
     pub lfu_decay_minutes: u32,
@@ -34,12 +34,12 @@ pub struct Limits {
     pub rdb_dialect: Dialect,
     /// DEBUG SET-SKIP-CHECKSUM-VALIDATION, for RESTORE.
     pub skip_checksum: bool,
-    /// `cluster-enabled`: what would need keys of other slots or databases is refused.
+    /// `cluster-enabled`: rejects operations that would need keys in other slots or databases.
     pub cluster: bool,
 }
 
 impl Limits {
-    /// Those that decide how a value that was read is kept.
+    /// Returns the limits that determine the encoding of a value decoded from RDB.
     pub fn rdb(&self) -> holdfast_rdb::Limits {
         holdfast_rdb::Limits {
             list: self.list,

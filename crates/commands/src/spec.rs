@@ -1,5 +1,5 @@
-//! What a command declares about itself. Everything that describes commands (COMMAND, COMMAND DOCS, arity checks,
-//! key extraction, ACL categories, docs/commands.md) is derived from these values and never written a second time.
+//! Command declarations. They are the single source for everything that describes commands: COMMAND, COMMAND DOCS,
+//! arity checks, key extraction, ACL categories and docs/commands.md.
 //!
 //! Must not know: handlers, sessions, data.
 
@@ -8,38 +8,38 @@ use std::fmt;
 /// One command or subcommand. Subcommands are named `container|sub`, as Redis names them.
 #[derive(Debug)]
 pub struct Spec {
-    /// Lower case; `client|list` for a subcommand.
+    /// The lower-case name, such as `client|list` for a subcommand.
     pub name: &'static str,
-    /// Number of arguments with the name; negative: at least so many. A subcommand counts both words.
+    /// Number of arguments, including the command and subcommand names. A negative value -N means at least N.
     pub arity: i16,
     /// Command flags, as COMMAND INFO shows them.
     pub flags: Flags,
-    /// ACL categories beside those which the flags imply, see `acl_categories`.
+    /// ACL categories in addition to those implied by the flags. See `acl_categories`.
     pub acl: Acl,
-    /// Where the keys stand in the arguments.
+    /// Positions of the keys in the arguments.
     pub keys: &'static [KeySpec],
-    /// Group of COMMAND DOCS.
+    /// The group shown by COMMAND DOCS.
     pub group: Group,
     /// First Redis version with this command.
     pub since: &'static str,
-    /// One sentence.
+    /// A one-sentence description.
     pub summary: &'static str,
     /// Time complexity.
     pub complexity: &'static str,
     /// Command tips (`nondeterministic_output`, `request_policy:all_shards`, ...).
     pub tips: &'static [&'static str],
-    /// Arguments of COMMAND DOCS.
+    /// The arguments shown by COMMAND DOCS.
     pub args: &'static [Arg],
     /// Set for deprecated commands.
     pub deprecated: Option<Deprecated>,
 }
 
-/// Since when a command is deprecated and what to use in its place.
+/// The version that deprecated a command, and its replacement.
 #[derive(Debug)]
 pub struct Deprecated {
-    /// Version.
+    /// The version that deprecated the command.
     pub since: &'static str,
-    /// Replacement, in words.
+    /// A description of the replacement.
     pub replaced_by: &'static str,
 }
 
@@ -49,20 +49,20 @@ macro_rules! bit_set {
         #[derive(Clone, Copy, PartialEq, Eq, Hash, Default)]
         pub struct $name($repr);
         impl $name {
-            /// None of them.
+            /// The empty set.
             pub const NONE: Self = Self(0);
             $($(#[$m])* pub const $flag: Self = Self(1 << $bit);)*
-            /// Both sets together; usable in constants.
+            /// Returns the union of both sets. Usable in constants.
             pub const fn or(self, other: Self) -> Self { Self(self.0 | other.0) }
-            /// True if every member of `other` is in `self`.
+            /// Returns `true` if every member of `other` is in `self`.
             pub const fn has(self, other: Self) -> bool { self.0 & other.0 == other.0 }
-            /// True if some member of `other` is in `self`.
+            /// Returns `true` if any member of `other` is in `self`.
             pub const fn any(self, other: Self) -> bool { self.0 & other.0 != 0 }
-            /// True if nothing is set.
+            /// Returns `true` if no flag is set.
             pub const fn is_empty(self) -> bool { self.0 == 0 }
             /// Every member with Redis's name for it, in Redis's order.
             pub const ALL: &'static [(Self, &'static str)] = &[$((Self::$flag, $text)),*];
-            /// Redis's names of the members, without those that Redis does not know.
+            /// Returns the Redis names of the members, skipping members that have none.
             pub fn names(self) -> impl Iterator<Item = &'static str> + Clone {
                 Self::ALL.iter().filter(move |(f, n)| self.has(*f) && !n.is_empty()).map(|(_, n)| *n)
             }
@@ -89,7 +89,7 @@ bit_set! {
         ADMIN = 4, "admin";
         /// Publish/subscribe.
         PUBSUB = 5, "pubsub";
-        /// Not from scripts.
+        /// Not allowed in scripts.
         NOSCRIPT = 6, "noscript";
         /// May block the client.
         BLOCKING = 7, "blocking";
@@ -107,8 +107,8 @@ bit_set! {
         FAST = 13, "fast";
         /// Needs no authentication.
         NO_AUTH = 14, "no_auth";
-        /// May replicate although it is no write command: CLIENT PAUSE WRITE holds it. Redis has the flag, and COMMAND
-        /// INFO of 7.0.15 does not show it.
+        /// May replicate although it is not a write command, so CLIENT PAUSE WRITE pauses it. Redis has this flag, but
+        /// COMMAND INFO in 7.0.15 does not show it.
         MAY_REPLICATE = 15, "";
         /// Only for sentinels.
         SENTINEL = 16, "sentinel";
@@ -116,22 +116,23 @@ bit_set! {
         ONLY_SENTINEL = 17, "only_sentinel";
         /// May be called without the keys that its specs describe (EVAL with no key).
         NO_MANDATORY_KEYS = 18, "no_mandatory_keys";
-        /// Refused while a replica loads a new data set beside the one it serves.
+        /// Rejected while a replica loads a new data set and still serves the old one.
         NO_ASYNC_LOADING = 19, "no_async_loading";
-        /// Not inside MULTI.
+        /// Not allowed inside MULTI.
         NO_MULTI = 20, "no_multi";
-        /// First key, last key and step do not find all keys: the key specs or the command's own logic do.
+        /// First key, last key and step do not describe all keys. Finding them needs the key specs or command-specific
+        /// logic.
         MOVABLEKEYS = 21, "movablekeys";
         /// Allowed while a script runs longer than its time limit.
         ALLOW_BUSY = 22, "allow_busy";
-        /// Wants every shard locked: its keys are unknown beforehand. Ours alone, so it has no name.
+        /// Locks every shard, because the keys are not known in advance. Specific to Holdfast, so it has no Redis name.
         ALL_SHARDS = 23, "";
-        /// Wants the shards one after another, one lock at a time (SCAN). Ours alone, so it has no name.
+        /// Locks the shards one at a time (SCAN). Specific to Holdfast, so it has no Redis name.
         ROAM = 25, "";
-        /// Meant for servers among themselves or for tests; shown by COMMAND DOCS, not by COMMAND INFO.
+        /// Intended for use between servers or in tests. Shown by COMMAND DOCS, but not by COMMAND INFO.
         SYSCMD = 24, "";
-        /// A command of the server (no data command) that a log may contain: the append-only file, the stream of a primary, the
-        /// commands of a slot migration. Ours alone, so it has no name.
+        /// A server command (not a data command) that may appear in a log: the append-only file, a primary's stream or
+        /// a slot migration stream. Specific to Holdfast, so it has no Redis name.
         LOGGED = 26, "";
     }
 }
@@ -185,7 +186,7 @@ bit_set! {
 }
 
 bit_set! {
-    /// What a command does with a key.
+    /// Flags that describe how a command accesses a key.
     KeyFlags: u16 {
         /// Reads and writes.
         RW = 0, "RW";
@@ -203,7 +204,7 @@ bit_set! {
         INSERT = 6, "insert";
         /// Data is deleted.
         DELETE = 7, "delete";
-        /// No key, but placed like one (channels of shard pub/sub).
+        /// Not a key, but routed like one (sharded pub/sub channels).
         NOT_KEY = 8, "not_key";
         /// This spec may not find all keys.
         INCOMPLETE = 9, "incomplete";
@@ -212,7 +213,7 @@ bit_set! {
     }
 }
 
-/// Joins constants of one of the sets: `flags!(Flags: WRITE, FAST)`.
+/// Combines flags of one type: `flags!(Flags: WRITE, FAST)`.
 #[macro_export]
 macro_rules! flags {
     ($t:ident: $($f:ident),* $(,)?) => { $crate::spec::$t::NONE$(.or($crate::spec::$t::$f))* };
@@ -242,7 +243,7 @@ pub enum Group {
 }
 
 impl Group {
-    /// The name that COMMAND DOCS uses.
+    /// Returns the name that COMMAND DOCS uses.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Bitmap => "bitmap",
@@ -271,7 +272,7 @@ impl Group {
 pub struct KeySpec {
     /// Note shown in COMMAND INFO; empty for none.
     pub notes: &'static str,
-    /// What happens to these keys.
+    /// How the command accesses these keys.
     pub flags: KeyFlags,
     /// Where the search begins.
     pub begin: Begin,
@@ -279,40 +280,42 @@ pub struct KeySpec {
     pub find: Find,
 }
 
-/// Begin of the search for keys.
+/// The starting point of the search for keys.
 #[derive(Debug, Clone, Copy)]
 pub enum Begin {
     /// At this argument (the command's name is 0).
     Index(u8),
-    /// After the argument that equals this word; the search for it starts at this index (negative: from the end, backward).
+    /// After the given keyword, which is searched for from the given index. A negative index searches backward from the
+    /// end.
     Keyword(&'static str, i8),
-    /// Only the command's own logic knows.
+    /// Determined by command-specific logic.
     Unknown,
 }
 
-/// How the keys are found from the begin.
+/// The method for finding keys from the starting point.
 #[derive(Debug, Clone, Copy)]
 pub enum Find {
-    /// `last` relative to the begin (negative: from the end of argv, -1 is the last argument), every `step`-th argument;
-    /// `limit`: if last is -1, only the first 1/limit of the remaining arguments (0 and 1: all).
+    /// Every `step`-th argument up to `last`, which is relative to the starting point. A negative `last` counts from
+    /// the end of argv (-1 is the last argument). If `last` is -1, only the first 1/`limit` of the remaining arguments
+    /// are used (all of them if `limit` is 0 or 1).
     Range {
         /// Index of the last key.
         last: i16,
         /// Distance between keys.
         step: u8,
-        /// Divisor.
+        /// Divisor applied to the number of remaining arguments.
         limit: u8,
     },
-    /// The number of keys stands at begin + `num`; the first key at begin + `first`.
+    /// The key count is at offset `num` from the starting point, and the first key is at offset `first`.
     KeyNum {
-        /// Offset of the number.
+        /// Offset of the key count.
         num: u8,
         /// Offset of the first key.
         first: u8,
         /// Distance between keys.
         step: u8,
     },
-    /// Only the command's own logic knows.
+    /// Determined by command-specific logic.
     Unknown,
 }
 
@@ -325,7 +328,7 @@ pub struct Arg {
     pub kind: ArgKind,
     /// Literal word before (or, for pure tokens, instead of) the value.
     pub token: Option<&'static str>,
-    /// Index of the key spec for keys.
+    /// Index of the key spec, if the argument is a key.
     pub key_spec: Option<u8>,
     /// May be left out.
     pub optional: bool,
@@ -333,7 +336,7 @@ pub struct Arg {
     pub multiple: bool,
     /// Repeated together with its token.
     pub multiple_token: bool,
-    /// Version that added it; empty: the command's own.
+    /// The version that added the argument. Empty if the command always had it.
     pub since: &'static str,
     /// Members of one-of and block arguments.
     pub args: &'static [Arg],
@@ -355,7 +358,7 @@ pub enum ArgKind {
 }
 
 impl ArgKind {
-    /// The name that COMMAND DOCS uses.
+    /// Returns the name that COMMAND DOCS uses.
     pub const fn name(self) -> &'static str {
         match self {
             Self::String => "string",
@@ -385,75 +388,75 @@ impl Arg {
             args: &[],
         }
     }
-    /// A string.
+    /// Creates a string argument.
     pub const fn string(name: &'static str) -> Self {
         Self::new(name, ArgKind::String)
     }
-    /// An integer.
+    /// Creates an integer argument.
     pub const fn integer(name: &'static str) -> Self {
         Self::new(name, ArgKind::Integer)
     }
-    /// A double.
+    /// Creates a double argument.
     pub const fn double(name: &'static str) -> Self {
         Self::new(name, ArgKind::Double)
     }
-    /// A glob pattern.
+    /// Creates a glob pattern argument.
     pub const fn pattern(name: &'static str) -> Self {
         Self::new(name, ArgKind::Pattern)
     }
-    /// A point in time.
+    /// Creates a Unix time argument.
     pub const fn unix_time(name: &'static str) -> Self {
         Self::new(name, ArgKind::UnixTime)
     }
-    /// A key found by key spec number `spec`.
+    /// Creates a key argument that belongs to key spec number `spec`.
     pub const fn key(name: &'static str, spec: u8) -> Self {
         let mut a = Self::new(name, ArgKind::Key);
         a.key_spec = Some(spec);
         a
     }
-    /// A literal word.
+    /// Creates a literal keyword argument.
     pub const fn word(name: &'static str, token: &'static str) -> Self {
         Self::new(name, ArgKind::PureToken).token(token)
     }
-    /// One of several.
+    /// Creates a choice between several arguments.
     pub const fn one_of(name: &'static str, args: &'static [Arg]) -> Self {
         let mut a = Self::new(name, ArgKind::OneOf);
         a.args = args;
         a
     }
-    /// Several that belong together.
+    /// Creates a group of arguments that belong together.
     pub const fn block(name: &'static str, args: &'static [Arg]) -> Self {
         let mut a = Self::new(name, ArgKind::Block);
         a.args = args;
         a
     }
-    /// Preceded by a literal word.
+    /// Sets the keyword that precedes the argument.
     pub const fn token(mut self, token: &'static str) -> Self {
         self.token = Some(token);
         self
     }
-    /// May be left out.
+    /// Makes the argument optional.
     pub const fn opt(mut self) -> Self {
         self.optional = true;
         self
     }
-    /// May be repeated.
+    /// Makes the argument repeatable.
     pub const fn multi(mut self) -> Self {
         self.multiple = true;
         self
     }
-    /// May be repeated, each time with its token.
+    /// Makes the argument repeatable, each time with its token.
     pub const fn multi_token(mut self) -> Self {
         self.multiple = true;
         self.multiple_token = true;
         self
     }
-    /// Belongs to key spec number `spec` without being a key itself (the patterns of SORT).
+    /// Links a non-key argument, such as a SORT pattern, to key spec number `spec`.
     pub const fn in_key_spec(mut self, spec: u8) -> Self {
         self.key_spec = Some(spec);
         self
     }
-    /// Added by this version.
+    /// Sets the version that added the argument.
     pub const fn since(mut self, version: &'static str) -> Self {
         self.since = version;
         self
@@ -461,11 +464,11 @@ impl Arg {
 }
 
 impl KeySpec {
-    /// Key at one index.
+    /// Creates a spec for a single key at `index`.
     pub const fn one(index: u8, flags: KeyFlags) -> Self {
         Self::range(index, 0, 1, flags)
     }
-    /// Keys from `first` on, see [`Find::Range`].
+    /// Creates a spec for keys starting at `first`. See [`Find::Range`].
     pub const fn range(first: u8, last: i16, step: u8, flags: KeyFlags) -> Self {
         Self {
             notes: "",
@@ -474,7 +477,7 @@ impl KeySpec {
             find: Find::Range { last, step, limit: 0 },
         }
     }
-    /// Number of keys at `num`, the keys right after it.
+    /// Creates a spec for a key count at index `num`, directly followed by the keys.
     pub const fn counted(num: u8, flags: KeyFlags) -> Self {
         Self {
             notes: "",
@@ -506,10 +509,10 @@ impl Spec {
         deprecated: None,
     };
 
-    /// All ACL categories: the declared ones and those that the flags imply.
+    /// Returns all ACL categories, both declared and implied by the flags.
     ///
-    /// Writing, administrative (also dangerous), pub/sub, blocking and fast commands belong to the category of that
-    /// name; what is not fast is slow; what only reads is in `read` unless it runs scripts.
+    /// The write, admin, pub/sub, blocking and fast flags imply the category of the same name. Admin also implies
+    /// `dangerous`. A command that is not fast is `slow`. A read-only command is in `read` unless it runs scripts.
     pub const fn acl_categories(&self) -> Acl {
         let implied = [
             (Flags::WRITE, Acl::WRITE),
@@ -535,7 +538,7 @@ impl Spec {
         all
     }
 
-    /// True if `argc` arguments (with the name) are allowed.
+    /// Returns `true` if the arity allows `argc` arguments, including the command name.
     pub const fn arity_ok(&self, argc: usize) -> bool {
         if self.arity >= 0 {
             argc == self.arity as usize

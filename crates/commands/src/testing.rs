@@ -1,7 +1,9 @@
-//! Commands run in process, for the tests of this crate: a fresh keyspace, a clock moved by hand, a seeded generator.
+//! Runs commands in process for this crate's tests, with a fresh keyspace, a manual clock and a seeded generator.
 //!
-//! Only the shards of a command's declared keys are locked, as the server does it, so a handler that touches a key
-//! which its declaration does not name fails here too. Must not know: any command in particular.
+//! As in the server, only the shards of a command's declared keys are locked. A handler that touches an undeclared key
+//! therefore fails here too.
+//!
+//! Must not know: any command in particular.
 
 #![allow(dead_code, reason = "a tool box: not every tool is in use at every time")]
 
@@ -19,10 +21,10 @@ use crate::key_positions::{KeyRefs, find_keys, needs_all_shards};
 use crate::limits::Limits;
 use crate::spec::{Flags, Spec};
 
-/// A server without sockets, and one client of it.
+/// A server without sockets, with a single client.
 pub(crate) struct Fixture {
     pub(crate) keyspace: Keyspace,
-    /// What the commands have done since [`Fixture::log`] and [`Fixture::events`] were asked.
+    /// Effects accumulated since the last calls to [`Fixture::log`] and [`Fixture::events`].
     pub(crate) effects: Effects,
     pub(crate) rng: SmallRng,
     pub(crate) limits: Limits,
@@ -30,20 +32,20 @@ pub(crate) struct Fixture {
     pub(crate) now_ms: i64,
     /// Selected database.
     pub(crate) db: u32,
-    /// HELLO 2 or 3.
+    /// The protocol version: RESP2 or RESP3.
     pub(crate) proto: Proto,
-    /// False: as inside MULTI.
+    /// Set to `false` to simulate running inside MULTI.
     pub(crate) may_block: bool,
-    /// True: as if the commands came from a log.
+    /// Set to `true` to simulate commands from a log.
     pub(crate) obeys: bool,
-    /// True: as if a script ran the commands.
+    /// Set to `true` to simulate commands from a script.
     pub(crate) in_script: bool,
-    /// `dirty` of the last command.
+    /// Number of changes made by the last command.
     pub(crate) dirty: u64,
     log: Vec<u8>,
 }
 
-/// What a command did with the client.
+/// The outcome of a command, as seen by the client.
 #[derive(Debug)]
 pub(crate) enum Ran {
     /// The bytes of its reply.
@@ -53,10 +55,10 @@ pub(crate) enum Ran {
 }
 
 impl Fixture {
-    /// Four databases, 16 shards, the time 1000000 ms, all events recorded.
+    /// Creates a fixture with four databases, 16 shards and the clock at 1000000 ms. All events are recorded.
     pub(crate) fn new() -> Self {
         let effects = Effects {
-            // All but those that are told beside another event of the same change.
+            // Exclude the classes that only accompany another event for the same change.
             event_mask: !(Class::Overwritten as u16 | Class::TypeChanged as u16),
             ..Effects::default()
         };
@@ -76,7 +78,7 @@ impl Fixture {
         }
     }
 
-    /// The same, for a client that said HELLO 3.
+    /// Creates a default fixture whose client uses RESP3.
     pub(crate) fn resp3() -> Self {
         Self {
             proto: Proto::Resp3,
@@ -84,16 +86,16 @@ impl Fixture {
         }
     }
 
-    /// Runs a line (words as redis-cli takes them, quotes included) and gives the reply's bytes as text, in one line:
-    /// a space for each CRLF but the last, other bytes escaped. `SMEMBERS s` may give `*2 $1 a $1 b`. Of a command
-    /// that blocks, `(waits for KEY .. until TIME)`.
+    /// Runs a command line (redis-cli syntax, including quotes) and returns the raw reply as one line of text. Each
+    /// CRLF but the last becomes a space, and other bytes are escaped. For example, `SMEMBERS s` may return `*2 $1 a $1
+    /// b`. A command that blocks returns `(waits for KEYS, TIME, TIMEOUT_REPLY)`.
     pub(crate) fn run(&mut self, line: &str) -> String {
         let argv = split_args(line.as_bytes()).expect("balanced quotes");
         let argv: Vec<&[u8]> = argv.iter().map(Vec::as_slice).collect();
         self.run_argv(&argv)
     }
 
-    /// As [`Fixture::run`], with any bytes as arguments.
+    /// Runs a command with binary arguments and formats the reply like [`Fixture::run`].
     pub(crate) fn run_argv(&mut self, argv: &[&[u8]]) -> String {
         match self.execute(argv) {
             Ran::Replied(bytes) => one_line(&bytes),
@@ -118,7 +120,7 @@ impl Fixture {
         }
     }
 
-    /// The texts of an array or set of strings, sorted.
+    /// Runs a line that replies with an array or set, and returns the strings sorted.
     pub(crate) fn sorted(&mut self, line: &str) -> Vec<String> {
         let (Value::Array(elements) | Value::Set(elements)) = self.value(line) else {
             panic!("{line:?} answers no array");
@@ -134,7 +136,7 @@ impl Fixture {
         texts
     }
 
-    /// A table of lines and the replies that they get, one after the other.
+    /// Runs each line in order and asserts its reply.
     #[track_caller]
     pub(crate) fn check(&mut self, table: &[(&str, &str)]) {
         for (line, expected) in table {
@@ -143,8 +145,8 @@ impl Fixture {
         }
     }
 
-    /// A table of lines: what is propagated for each (`=`: the line itself), the events, and by how much
-    /// `rdb_changes_since_last_save` grows.
+    /// Runs each line and asserts the propagated commands (`=` means the line itself), the events, and the increase in
+    /// `rdb_changes_since_last_save`.
     #[track_caller]
     pub(crate) fn check_effects(&mut self, table: &[(&str, &str, &str, u64)]) {
         for (line, log, events, dirty) in table {
@@ -156,7 +158,7 @@ impl Fixture {
         }
     }
 
-    /// What was propagated since the last call: words apart by a space, commands by `; `.
+    /// Returns the commands propagated since the last call. Arguments are separated by a space, and commands by `; `.
     pub(crate) fn log(&mut self) -> String {
         let bytes = std::mem::take(&mut self.log);
         let (mut rest, mut lines) = (&bytes[..], Vec::new());
@@ -177,7 +179,7 @@ impl Fixture {
         lines.join("; ")
     }
 
-    /// The events since the last call, e.g. `sadd s; del s`. Classes KEYMISS and NEW are left out.
+    /// Returns the events since the last call, e.g. `sadd s; del s`. The KEYMISS and NEW classes are omitted.
     pub(crate) fn events(&mut self) -> String {
         use holdfast_storage::effects::Class;
         let events = std::mem::take(&mut self.effects.events);
@@ -189,12 +191,12 @@ impl Fixture {
         texts.join("; ")
     }
 
-    /// What OBJECT ENCODING answers, `none` without a key.
+    /// Returns the key's OBJECT ENCODING, or `none` if the key is missing.
     pub(crate) fn encoding(&mut self, key: &str) -> &'static str {
         self.with_data(|data| data.peek(key.as_bytes()).map_or("none", |value| value.encoding()))
     }
 
-    /// Works on the data with every shard locked; effects are kept.
+    /// Calls `work` with every shard locked, and keeps its effects.
     pub(crate) fn with_data<R>(&mut self, work: impl FnOnce(&mut Data<'_, '_>) -> R) -> R {
         let mut locked = self.keyspace.lock(&ShardSet::All);
         let mut data = Data::new(
@@ -280,7 +282,7 @@ impl Fixture {
     }
 }
 
-/// The command of this name; of a container, the subcommand that the next word names.
+/// Finds the command or subcommand that `argv` names.
 fn find(argv: &[&[u8]]) -> &'static Command {
     let named = |name: &[u8]| crate::all().find(|c| c.spec.name.as_bytes().eq_ignore_ascii_case(name));
     argv.get(1)

@@ -1,17 +1,17 @@
-//! The timeout of blocking commands: seconds, with fractions.
+//! Parses the timeout of blocking commands, given in fractional seconds.
 //!
-//! Must not know: what is waited for.
+//! Must not know: what the command waits for.
 
 use holdfast_storage::longdouble::LongDouble;
 use holdfast_storage::numeric;
 
 use crate::error::CmdError;
 
-/// A timeout in seconds as milliseconds, rounded up; None: for ever. `now_ms` is a Unix time: the end must be
-/// representable as one.
+/// Parses a timeout in seconds and returns it in ms, rounded up. `None` means wait forever. The deadline, counted from
+/// `now_ms`, must be representable as a Unix time.
 pub(crate) fn parse(text: &[u8], now_ms: i64) -> Result<Option<u64>, CmdError> {
     let ms = (seconds(text).ok_or(CmdError::TimeoutNotFloat)? * 1000.0).ceil();
-    // What does not fit in 64 bits is negative for Redis 7.0.
+    // Redis 7.0 treats a value that overflows 64 bits as negative.
     if ms < 0.0 || ms >= i64::MAX as f64 {
         return Err(CmdError::TimeoutNegative);
     }
@@ -22,7 +22,8 @@ pub(crate) fn parse(text: &[u8], now_ms: i64) -> Result<Option<u64>, CmdError> {
     Ok((ms > 0).then_some(ms as u64))
 }
 
-/// A number that C's `strtold` can read. One that a double cannot hold becomes infinite, or the least there is.
+/// Parses any number that C's `strtold` accepts. A value outside the range of a double becomes infinity or the smallest
+/// normal magnitude.
 fn seconds(text: &[u8]) -> Option<f64> {
     if let Some(seconds) = numeric::parse_f64(text) {
         return Some(seconds);

@@ -1,4 +1,4 @@
-//! Values by name and type: what the rest of the server calls.
+//! Typed accessors through which the rest of the server reads the configuration.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -68,12 +68,13 @@ paths! {
 }
 
 impl Config {
-    /// The working directory, absolute. The server enters it at start and when CONFIG SET changes it.
+    /// Returns the absolute working directory. The server changes to it at startup and whenever CONFIG SET modifies it.
     pub fn dir(&self) -> PathBuf {
         self.path(Param::Dir).unwrap_or_default()
     }
 
-    /// The port of the cluster bus: `cluster-port`, or the client port and 10000; `None` where that is no port.
+    /// Returns the cluster bus port: `cluster-port`, or else the client port plus 10000. Returns `None` if that is out
+    /// of range.
     pub fn cluster_bus_port(&self) -> Option<u16> {
         match self.int(Param::ClusterPort) {
             0 => self.port().checked_add(10_000),
@@ -81,7 +82,7 @@ impl Config {
         }
     }
 
-    /// Addresses to listen on, each with whether it may be missing on this machine.
+    /// Returns the addresses to listen on, each with a flag that is true if it may be missing on this machine.
     pub fn bind(&self) -> Vec<(String, bool)> {
         composite::bind_addresses(&self.text(Param::Bind))
     }
@@ -91,7 +92,7 @@ impl Config {
         composite::replicaof(&self.text(Param::Replicaof))
     }
 
-    /// When snapshots are written.
+    /// Returns the configured save points.
     pub fn save_points(&self) -> Vec<SavePoint> {
         composite::save_points(&self.text(Param::Save))
     }
@@ -101,7 +102,7 @@ impl Config {
         composite::percentiles(&self.text(Param::LatencyTrackingInfoPercentiles))
     }
 
-    /// When a client of this class that does not read is disconnected. Read without a lock.
+    /// Returns the output buffer limits for a client class, without taking a lock.
     pub fn client_output_limit(&self, class: ClientClass) -> OutputLimit {
         let cells = &self.limits[class as usize];
         OutputLimit {

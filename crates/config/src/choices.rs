@@ -1,6 +1,6 @@
-//! Directives whose value is one word of a list, as Rust enums.
+//! Rust enums for directives whose value is one of a list of keywords.
 //!
-//! The stored number is the position in the list. Nothing here knows which row uses which list.
+//! The stored number is the index in the list. This module does not know which directive uses which list.
 
 use super::row::Choice;
 
@@ -14,16 +14,16 @@ macro_rules! choices {
         impl $name {
             /// Every value, in the order in which errors list them.
             pub const ALL: &'static [$name] = &[$($name::$variant),+];
-            /// The words and their codes.
+            /// The keywords and their codes.
             pub const CHOICES: &'static [Choice] =
                 &[$(Choice { name: $word, code: $name::$variant as i64 }),+];
 
-            /// The value that `code` stores; an unknown code gives the first.
+            /// Returns the variant for `code`, or the first variant if the code is unknown.
             pub fn from_code(code: i64) -> Self {
                 usize::try_from(code).ok().and_then(|i| Self::ALL.get(i)).copied().unwrap_or(Self::ALL[0])
             }
 
-            /// The word in the file.
+            /// Returns the keyword used in the configuration file.
             pub fn word(self) -> &'static str {
                 match self { $($name::$variant => $word),+ }
             }
@@ -36,13 +36,13 @@ choices! {
     AclPubsubDefault { AllChannels = "allchannels", ResetChannels = "resetchannels" }
     /// When the append-only file is flushed to the disk.
     Appendfsync { EverySecond = "everysec", Always = "always", No = "no" }
-    /// What CLUSTER SLOTS gives clients as an endpoint.
+    /// The kind of endpoint that CLUSTER SLOTS advertises.
     EndpointType { Ip = "ip", Hostname = "hostname", Unknown = "unknown-endpoint" }
-    /// Who may use a guarded command.
+    /// Which clients may use a protected command.
     Guard { No = "no", Yes = "yes", Local = "local" }
-    /// Least important message that is logged.
+    /// The minimum severity that is logged.
     LogLevel { Debug = "debug", Verbose = "verbose", Notice = "notice", Warning = "warning" }
-    /// What is evicted when `maxmemory` is reached.
+    /// The eviction policy used when `maxmemory` is reached.
     MaxmemoryPolicy {
         VolatileLru = "volatile-lru", VolatileLfu = "volatile-lfu", VolatileRandom = "volatile-random",
         VolatileTtl = "volatile-ttl", AllkeysLru = "allkeys-lru", AllkeysLfu = "allkeys-lfu",
@@ -50,22 +50,22 @@ choices! {
     }
     /// What to do when a replica or the AOF applies a command that fails.
     PropagationErrors { Ignore = "ignore", Panic = "panic", PanicOnReplicas = "panic-on-replicas" }
-    /// Which replicas must have what a primary in a cluster tells its clients.
+    /// Which replicas must acknowledge a write before a cluster primary replies.
     ReplicationAcks { InSync = "in-sync", None = "none" }
-    /// Whose newer form of RDB is written where an older one will not do.
+    /// Whether to write Redis's or Valkey's newer RDB format when an older format cannot represent the data.
     RdbDialect { Redis = "redis", Valkey = "valkey" }
     /// How a replica loads a full synchronization.
     DisklessLoad { Disabled = "disabled", OnEmptyDb = "on-empty-db", Swapdb = "swapdb" }
-    /// Whether payloads of RESTORE and RDB files are checked in depth.
+    /// Whether RESTORE payloads and RDB files get deep validation.
     Sanitize { No = "no", Yes = "yes", Clients = "clients" }
     /// Which service manager is told about the state of the process.
     Supervised { Upstart = "upstart", Systemd = "systemd", Auto = "auto", No = "no" }
-    /// Facility of the system log.
+    /// The syslog facility.
     SyslogFacility {
         User = "user", Local0 = "local0", Local1 = "local1", Local2 = "local2", Local3 = "local3",
         Local4 = "local4", Local5 = "local5", Local6 = "local6", Local7 = "local7",
     }
-    /// Whether TLS clients must show a certificate.
+    /// Whether TLS clients must present a certificate.
     TlsAuthClients { No = "no", Yes = "yes", Optional = "optional" }
 }
 
@@ -82,7 +82,7 @@ const fn choice(name: &'static str, code: i64) -> Choice {
     Choice { name, code }
 }
 
-/// `oom-score-adj`: `relative` is what `yes` means.
+/// Values of `oom-score-adj`. `yes` is an alias for `relative`.
 pub const OOM_SCORE_ADJ: &[Choice] = &[
     choice("no", 0),
     choice("yes", 1),
@@ -104,5 +104,5 @@ pub const SHUTDOWN_SAVE: i64 = 1;
 pub const SHUTDOWN_NOSAVE: i64 = 2;
 /// Do not wait for lagging replicas.
 pub const SHUTDOWN_NOW: i64 = 4;
-/// End even where saving failed.
+/// Shut down even if saving fails.
 pub const SHUTDOWN_FORCE: i64 = 8;

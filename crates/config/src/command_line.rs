@@ -1,6 +1,7 @@
-//! The command line, as redis-server understands it: `[FILE] [--directive value ...] [-]`.
+//! Parses the command line like redis-server: `[FILE] [--directive value ...] [-]`.
 //!
-//! The file comes first, then standard input (`-`, first or last), then the options, each over the one before.
+//! The file is read first, then standard input (`-` as the first or last argument), then the options. Later sources
+//! override earlier ones.
 
 use std::ffi::OsString;
 use std::io::Read;
@@ -10,12 +11,12 @@ use std::path::Path;
 use super::file::{LoadError, Settings, UserCheck};
 use super::{Config, words};
 
-/// What the command line asks for.
+/// The action requested on the command line.
 #[derive(Debug)]
 pub enum Invocation {
     /// Run the server.
     Run {
-        /// With this configuration.
+        /// The configuration to run with.
         config: Box<Config>,
     },
     /// Print [`version_line`].
@@ -26,11 +27,11 @@ pub enum Invocation {
     SampleConfig,
 }
 
-/// Reads the arguments (without the program's name), and the files that they name.
+/// Parses the arguments (without the program name) and reads the files that they name.
 ///
 /// # Errors
-/// Where a file cannot be read or a directive is wrong. The caller prints the error to standard error and exits
-/// with 1.
+/// Returns an error if a file cannot be read or a directive is invalid. The caller prints it to standard error and
+/// exits with status 1.
 pub fn parse_command_line(
     args: &[OsString],
     stdin: &mut dyn Read,
@@ -65,10 +66,10 @@ pub fn parse_command_line(
     })
 }
 
-/// The options as lines of a configuration file.
+/// Converts the options to configuration file lines.
 ///
-/// `--name` opens a line. If it is one word, the next argument is its value whatever it looks like; `--save` alone
-/// means no save points. Values are quoted, so that each stays one word.
+/// `--name` starts a line. If it is a single word, the next argument is always taken as its value, except that a bare
+/// `--save` means no save points. Values are quoted so that each stays one argument.
 fn option_lines(args: &[&[u8]]) -> Vec<u8> {
     let mut text: Vec<u8> = Vec::new();
     let mut value_due = false;
@@ -98,7 +99,7 @@ fn option_lines(args: &[&[u8]]) -> Vec<u8> {
     text
 }
 
-/// The line of `--version`, in the form that tools parse.
+/// Returns the `--version` line, in the format that tools parse.
 pub fn version_line() -> String {
     format!(
         "Holdfast server v={} sha={}:0 malloc=jemalloc bits={} build={}",

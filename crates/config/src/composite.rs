@@ -1,12 +1,12 @@
-//! Values made of several parts: save points, output limits, event classes, scores, percentiles, a primary's address.
+//! Multi-part values: save points, output limits, event classes, OOM scores, percentiles and the primary's address.
 //!
-//! Each is kept as its canonical text (as CONFIG GET prints it); the parsers here read both that text and the words
-//! of a file.
+//! Each is stored as its canonical text (as CONFIG GET prints it). The parsers accept both that text and arguments from
+//! a configuration file.
 
 use super::value::{Value, ValueError, memory, print_memory, strict_integer};
 use super::words;
 
-/// Write a snapshot when `changes` keys changed and `seconds` passed since the last one.
+/// A rule to save a snapshot once `changes` keys have changed and `seconds` have passed since the last one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SavePoint {
     /// Seconds since the last snapshot.
@@ -15,21 +15,21 @@ pub struct SavePoint {
     pub changes: u64,
 }
 
-/// When a client that does not read its replies is disconnected.
+/// Output buffer limits at which a client that does not read its replies is disconnected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct OutputLimit {
-    /// Bytes at which it is disconnected at once; 0 is no limit.
+    /// Buffer size in bytes at which the client is disconnected immediately. 0 means no limit.
     pub hard_bytes: u64,
-    /// Bytes that it may hold for `soft_seconds` only; 0 is no limit.
+    /// Buffer size in bytes that may be exceeded for at most `soft_seconds`. 0 means no limit.
     pub soft_bytes: u64,
-    /// Seconds above `soft_bytes`.
+    /// How long the buffer may stay above `soft_bytes`, in seconds.
     pub soft_seconds: u64,
 }
 
-/// Classes of clients that have an output limit each.
+/// The client classes, each with its own output limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClientClass {
-    /// Everybody else.
+    /// Clients that are neither replicas nor subscribers.
     Normal,
     /// Replicas of this server.
     Replica,
@@ -51,7 +51,7 @@ impl ClientClass {
     }
 }
 
-/// The words of a canonical text.
+/// Splits canonical text at spaces.
 fn canonical_words(text: &[u8]) -> Vec<&[u8]> {
     text.split(|&byte| byte == b' ')
         .filter(|word| !word.is_empty())
@@ -62,7 +62,7 @@ fn number(word: &[u8]) -> Option<u64> {
     std::str::from_utf8(word).ok()?.parse().ok()
 }
 
-/// Save points from pairs of words; no words, or one empty word, are none.
+/// Parses save points from pairs of arguments. No arguments, or one empty argument, means no save points.
 pub fn parse_save(args: &[&[u8]]) -> Result<Vec<SavePoint>, ValueError> {
     if matches!(args, [] | [b""]) {
         return Ok(Vec::new());
@@ -80,12 +80,12 @@ pub fn parse_save(args: &[&[u8]]) -> Result<Vec<SavePoint>, ValueError> {
         .collect()
 }
 
-/// Save points of a canonical text.
+/// Parses save points from canonical text.
 pub fn save_points(text: &[u8]) -> Vec<SavePoint> {
     parse_save(&canonical_words(text)).unwrap_or_default()
 }
 
-/// The canonical text of save points.
+/// Formats save points as canonical text.
 pub fn save_text(points: &[SavePoint]) -> String {
     let pairs: Vec<_> = points
         .iter()
@@ -94,7 +94,7 @@ pub fn save_text(points: &[SavePoint]) -> String {
     pairs.join(" ")
 }
 
-/// One line of a file for each save point; none at all are written as an empty value.
+/// Returns one configuration line per save point, or a single empty value if there are none.
 pub fn save_lines(text: &[u8]) -> Vec<Vec<u8>> {
     let points = save_points(text);
     if points.is_empty() {
@@ -106,15 +106,15 @@ pub fn save_lines(text: &[u8]) -> Vec<Vec<u8>> {
         .collect()
 }
 
-/// Output limits of a canonical text, in the order of [`ClientClass::ALL`].
+/// Parses output limits from canonical text, in the order of [`ClientClass::ALL`].
 pub fn output_limits(text: &[u8]) -> [OutputLimit; 3] {
     let mut limits = [OutputLimit::default(); 3];
-    // A canonical text always parses; were it not so, there would be no limits.
+    // Canonical text always parses. If it did not, the result would be no limits.
     let _ = apply_limits(&mut limits, &canonical_words(text));
     limits
 }
 
-/// The canonical text of `current` changed by the quadruples in `args`.
+/// Applies the four-argument groups in `args` to `current` and returns the canonical text.
 pub fn merge_limits(current: &Value, args: &[&[u8]]) -> Result<Vec<u8>, ValueError> {
     let mut limits = match current {
         Value::Text(text) => output_limits(text),
@@ -154,7 +154,7 @@ fn apply_limits(limits: &mut [OutputLimit; 3], args: &[&[u8]]) -> Result<(), Val
     Ok(())
 }
 
-/// One line of a file for each class.
+/// Returns one configuration line per client class.
 pub fn limit_lines(text: &[u8]) -> Vec<Vec<u8>> {
     let line = |(class, limit): (&str, OutputLimit)| {
         let bytes = |n: u64| print_memory(i64::try_from(n).unwrap_or(i64::MAX));
@@ -179,7 +179,7 @@ pub mod events {
     pub const KEYSPACE: i64 = 1 << 0;
     /// Publish on `__keyevent@db__:event` (E).
     pub const KEYEVENT: i64 = 1 << 1;
-    /// Commands of no type (g).
+    /// Generic commands that are not specific to a type (g).
     pub const GENERIC: i64 = 1 << 2;
     /// Strings ($).
     pub const STRING: i64 = 1 << 3;
@@ -197,17 +197,17 @@ pub mod events {
     pub const EVICTED: i64 = 1 << 9;
     /// Streams (t).
     pub const STREAM: i64 = 1 << 10;
-    /// Missed keys (m); not among "all".
+    /// Key misses (m). Not included in `A`.
     pub const KEY_MISS: i64 = 1 << 11;
     /// Module types (d).
     pub const MODULE: i64 = 1 << 13;
-    /// New keys (n); not among "all".
+    /// New keys (n). Not included in `A`.
     pub const NEW: i64 = 1 << 14;
-    /// Keys that are given another value as a whole (o); not among "all".
+    /// Overwritten keys (o). Not included in `A`.
     pub const OVERWRITTEN: i64 = 1 << 15;
-    /// Keys whose value is replaced by one of another type (c); not among "all".
+    /// Keys overwritten with a value of another type (c). Not included in `A`.
     pub const TYPE_CHANGED: i64 = 1 << 16;
-    /// What A stands for.
+    /// The classes included in `A`.
     pub const ALL: i64 = GENERIC | STRING | LIST | SET | HASH | ZSET | EXPIRED | EVICTED | STREAM | MODULE;
 }
 
@@ -226,7 +226,7 @@ const CLASSES: [(u8, i64); 10] = [
 ];
 const CHANNELS: [(u8, i64); 2] = [(b'K', events::KEYSPACE), (b'E', events::KEYEVENT)];
 
-/// Bits of the letters in `word`.
+/// Parses event class letters into bits.
 pub fn parse_events(word: &[u8]) -> Result<i64, ValueError> {
     let bit = |letter: &u8| match letter {
         b'A' => Ok(events::ALL),
@@ -242,8 +242,8 @@ pub fn parse_events(word: &[u8]) -> Result<i64, ValueError> {
     word.iter().try_fold(0, |bits, letter| Ok(bits | bit(letter)?))
 }
 
-/// Letters of `bits`, shortened to A where every class is set. 7.0.15 forgets `n` beside A, and a rewritten file
-/// would lose it; we print it.
+/// Formats `bits` as letters, using `A` if every class is set. Unlike 7.0.15, this prints `n` alongside `A`, because a
+/// rewritten file would otherwise lose it.
 pub fn print_events(bits: i64) -> String {
     let mut text = String::new();
     let all = bits & events::ALL == events::ALL;
@@ -280,7 +280,7 @@ pub fn print_events(bits: i64) -> String {
     text
 }
 
-/// The canonical text of three scores between -2000 and 2000.
+/// Validates three scores between -2000 and 2000 and returns their canonical text.
 pub fn oom_text(args: &[&[u8]]) -> Result<Vec<u8>, ValueError> {
     if args.len() != 3 {
         return Err(ValueError::WordCount);
@@ -292,7 +292,7 @@ pub fn oom_text(args: &[&[u8]]) -> Result<Vec<u8>, ValueError> {
     Ok(args.join(&b' '))
 }
 
-/// The canonical text of percentiles between 0 and 100; an empty word is none.
+/// Validates percentiles between 0 and 100 and returns their canonical text. An empty argument means none.
 pub fn percentiles_text(args: &[&[u8]]) -> Result<Vec<u8>, ValueError> {
     if matches!(args, [b""]) {
         return Ok(Vec::new());
@@ -319,22 +319,23 @@ pub fn percentiles_text(args: &[&[u8]]) -> Result<Vec<u8>, ValueError> {
     }
 }
 
-/// At most six decimals, no trailing zeros.
+/// Formats a percentile with at most six decimals and no trailing zeros.
 fn print_percentile(percentile: f64) -> String {
     let text = format!("{percentile:.6}");
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
-/// Percentiles of a canonical text.
+/// Parses percentiles from canonical text.
 pub fn percentiles(text: &[u8]) -> Vec<f64> {
     let parse = |word: &[u8]| std::str::from_utf8(word).ok()?.parse().ok();
     canonical_words(text).into_iter().filter_map(parse).collect()
 }
 
-/// `host port`, or nothing for `no one`.
+/// Returns `host port`, or empty text for `no one`.
 pub fn replicaof_text(args: &[&[u8]]) -> Result<Vec<u8>, ValueError> {
     match args {
-        // What CONFIG GET prints for none; only our own rewrite and defaults say it.
+        // CONFIG GET prints an empty value if there is no primary. As input, it comes only from our own rewrite and
+        // defaults.
         [b""] => Ok(Vec::new()),
         [host, port] if host.eq_ignore_ascii_case(b"no") && port.eq_ignore_ascii_case(b"one") => {
             Ok(Vec::new())
@@ -351,14 +352,14 @@ pub fn replicaof_text(args: &[&[u8]]) -> Result<Vec<u8>, ValueError> {
     }
 }
 
-/// Host and port of a canonical text.
+/// Parses the host and port from canonical text.
 pub fn replicaof(text: &[u8]) -> Option<(String, u16)> {
     let space = text.iter().rposition(|&byte| byte == b' ')?;
     let port = number(&text[space + 1..]).and_then(|port| u16::try_from(port).ok())?;
     Some((String::from_utf8_lossy(&text[..space]).into_owned(), port))
 }
 
-/// The words of a line of a file; the host may be any text, even one with spaces.
+/// Formats the arguments of a `replicaof` line. The host may be any text, even with spaces.
 pub fn replicaof_line(text: &[u8]) -> Vec<u8> {
     match text.iter().rposition(|&byte| byte == b' ') {
         Some(space) => [&words::quote_if_needed(&text[..space]), &text[space..]].concat(),
@@ -366,7 +367,7 @@ pub fn replicaof_line(text: &[u8]) -> Vec<u8> {
     }
 }
 
-/// Addresses of a canonical `bind` text. The mark `-` says that the address may be missing on this machine.
+/// Parses addresses from canonical `bind` text. A `-` prefix means that the address may be missing on this machine.
 pub fn bind_addresses(text: &[u8]) -> Vec<(String, bool)> {
     let address = |word: &[u8]| match word {
         [b'-', rest @ ..] => (String::from_utf8_lossy(rest).into_owned(), true),

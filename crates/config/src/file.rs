@@ -1,6 +1,7 @@
-//! Reading `redis.conf`: lines to words, words to settings, files within files.
+//! Reads `redis.conf`: splits lines into arguments, turns them into settings and follows includes.
 //!
-//! Reading knows the table and the file system. It changes nothing in the process: `dir` is remembered, not entered.
+//! Reading uses the directive table and the file system but does not affect the process: `dir` is recorded without
+//! changing the working directory.
 
 use std::ffi::OsStr;
 use std::io::Read;
@@ -18,14 +19,14 @@ use super::value::{self, Value};
 /// Checks the words of a `user` directive. The caller supplies it, because the rules name commands.
 pub type UserCheck = fn(&[Vec<u8>]) -> Result<(), String>;
 
-/// Files within files, at most.
+/// Maximum nesting depth of includes.
 const MAX_DEPTH: usize = 16;
-/// A larger file is no configuration.
+/// Maximum size of a configuration file, in bytes.
 pub(super) const MAX_FILE_BYTES: u64 = 16 << 20;
 
 const BAD_DIRECTIVE: &str = "Bad directive or wrong number of arguments";
 
-/// Why the configuration could not be read. Displays as the lines for standard error.
+/// The reason the configuration could not be read. Its display text is meant for standard error.
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
     /// A file could not be read.
@@ -33,10 +34,10 @@ pub enum LoadError {
     Unreadable {
         /// The file.
         path: PathBuf,
-        /// What the system says.
+        /// The operating system's error message.
         reason: String,
     },
-    /// A line is wrong.
+    /// A line is invalid.
     #[error(
         "\n*** FATAL CONFIG FILE ERROR (Holdfast {}) ***\nReading the {source_name}, at line {line}\n>>> '{}'\n{reason}",
         env!("CARGO_PKG_VERSION"),
@@ -45,22 +46,22 @@ pub enum LoadError {
     Line {
         /// `configuration file /etc/redis.conf`, `standard input`, `command line`.
         source_name: String,
-        /// Counted from 1; of the command line, the number of the option.
+        /// The 1-based line number, or the option number for the command line.
         line: usize,
-        /// The line, without space around it.
+        /// The line, with surrounding whitespace trimmed.
         text: Vec<u8>,
-        /// What is wrong.
+        /// The reason the line is invalid.
         reason: String,
     },
     /// The settings contradict each other.
     #[error("\n*** FATAL CONFIG FILE ERROR (Holdfast {}) ***\n{reason}", env!("CARGO_PKG_VERSION"))]
     Contradiction {
-        /// Which.
+        /// A description of the conflict.
         reason: &'static str,
     },
 }
 
-/// What files and the command line said, one over the other; the raw form of a `Config`.
+/// The merged settings from files and the command line, from which a `Config` is built.
 pub struct Settings {
     pub(super) user_check: Option<UserCheck>,
     pub(super) values: Vec<Value>,
@@ -68,14 +69,14 @@ pub struct Settings {
     pub(super) lines: Vec<(Param, Vec<Vec<u8>>)>,
     pub(super) included: Vec<Param>,
     pub(super) file: Option<PathBuf>,
-    /// A first `save` replaces the default save points; later ones add to it.
+    /// True once a `save` line has been read. The first replaces the default save points, and later ones add to it.
     save_seen: bool,
     /// Files that are being read, outermost first.
     open: Vec<PathBuf>,
 }
 
 impl std::fmt::Debug for Settings {
-    /// Without the values: among them are passwords.
+    /// Omits the values, because they include passwords.
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         out.debug_struct("Settings")
             .field("file", &self.file)
@@ -90,7 +91,7 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// Settings before anything was read, with the defaults of an earlier start.
+    /// Creates initial settings from previously computed defaults.
     pub(super) fn starting_with(defaults: Vec<Value>) -> Self {
         Settings {
             user_check: None,
@@ -105,7 +106,7 @@ impl Settings {
     }
 }
 
-/// The parsed default of a row.
+/// Returns the parsed default of a directive.
 fn default_value(param: Param) -> Value {
     let row = param.row();
     let empty = if row.kind.is_number() {
@@ -115,15 +116,16 @@ fn default_value(param: Param) -> Value {
     };
     let text = row.default_text();
     let args = split_argument(row.kind.takes_words(), text.as_bytes());
-    // Every default parses (a test sees to it), but the directory we start in may be gone: then it stays as written.
+    // A test ensures that every default parses, but the startup directory may no longer exist. In that case, keep the
+    // default as written.
     value::parse(row, &args, &empty).unwrap_or_else(|_| Value::text(text.as_bytes()))
 }
 
 impl Settings {
-    /// Reads `text` as if it stood in the file at `path`.
+    /// Reads `text` as if it were the contents of the file at `path`.
     ///
     /// # Errors
-    /// As [`Settings::read_file`].
+    /// Returns the same errors as [`Settings::read_file`].
     pub(super) fn read_text_of(&mut self, path: &Path, text: &[u8]) -> Result<(), LoadError> {
         self.open
             .push(std::fs::canonicalize(path).unwrap_or_else(|_| path.to_path_buf()));
@@ -132,10 +134,10 @@ impl Settings {
         read
     }
 
-    /// Reads the main file. Its name is kept for CONFIG REWRITE.
+    /// Reads the main configuration file and remembers its path for CONFIG REWRITE.
     ///
     /// # Errors
-    /// Where it or a file that it includes cannot be read, or holds a wrong line.
+    /// Returns an error if the file or an included file cannot be read or has an invalid line.
     pub fn read_file(&mut self, path: &Path) -> Result<(), LoadError> {
         let path = std::path::absolute(path).unwrap_or_else(|_| path.to_path_buf());
         self.file = Some(path.clone());
@@ -145,16 +147,16 @@ impl Settings {
     /// Reads a configuration from a stream.
     ///
     /// # Errors
-    /// Where it cannot be read or holds a wrong line.
+    /// Returns an error if the stream cannot be read or has an invalid line.
     pub fn read_stream(&mut self, stream: &mut dyn Read) -> Result<(), LoadError> {
         let text = read_all(stream, Path::new("-"))?;
         self.read_text("standard input", &text)
     }
 
-    /// Reads the lines of `text`; `source_name` is for errors.
+    /// Reads the lines of `text`. `source_name` is used in error messages.
     ///
     /// # Errors
-    /// Where a line is wrong.
+    /// Returns an error if a line is invalid.
     pub fn read_text(&mut self, source_name: &str, text: &[u8]) -> Result<(), LoadError> {
         for (index, line) in text.split(|&byte| byte == b'\n').enumerate() {
             let line = line.trim_ascii();
@@ -174,10 +176,10 @@ impl Settings {
         Ok(())
     }
 
-    /// Looks for settings that contradict each other, once everything is read.
+    /// Checks for conflicting settings after all sources have been read.
     ///
     /// # Errors
-    /// Where they do.
+    /// Returns an error if settings conflict.
     pub fn check(&self) -> Result<(), LoadError> {
         let cluster = self.values[Param::ClusterEnabled as usize] == Value::Int(1);
         let replica = self.values[Param::Replicaof as usize] != Value::text(Vec::new());
@@ -234,7 +236,7 @@ impl Settings {
         self.assign(param, args)
     }
 
-    /// A user's rules are checked at once, so that the error names the line.
+    /// Validates a user's rules immediately, so that the error can name the line.
     fn check_user(&self, words: &[Vec<u8>]) -> Result<(), Fault> {
         let is_known = |(param, known): &(Param, Vec<Vec<u8>>)| *param == Param::User && known[0] == words[0];
         if self.lines.iter().any(is_known) {
@@ -267,7 +269,7 @@ impl Settings {
         Ok(())
     }
 
-    /// Joins save points to those of earlier lines; an empty value starts anew.
+    /// Appends save points to those from earlier lines. An empty value clears them.
     fn add_save_points(&mut self, new: Value, bare: bool) -> Result<Value, Fault> {
         if bare {
             return Err(Fault::line("wrong number of arguments"));
@@ -304,7 +306,7 @@ impl Settings {
     }
 }
 
-/// What is wrong with a line: the line itself, or a line of a file that it includes.
+/// An error in a line, or in a file that the line includes.
 enum Fault {
     Line(String),
     Inner(Box<LoadError>),
@@ -345,7 +347,7 @@ fn read_all(stream: &mut dyn Read, path: &Path) -> Result<Vec<u8>, LoadError> {
     Ok(text)
 }
 
-/// The text of an error as the C library words it.
+/// Returns the C library's message for an error.
 pub(super) fn error_text(error: &std::io::Error) -> String {
     match error.raw_os_error() {
         Some(code) => nix::errno::Errno::from_raw(code).desc().to_owned(),
@@ -353,7 +355,8 @@ pub(super) fn error_text(error: &std::io::Error) -> String {
     }
 }
 
-/// The files that an include names, sorted; a name without wildcards is itself, whether it exists or not.
+/// Expands an include pattern to a sorted list of files. A name without wildcards is returned even if the file does not
+/// exist.
 fn expand(base: &Path, pattern: &[u8]) -> Vec<PathBuf> {
     let is_wild = |part: &[u8]| part.iter().any(|byte| matches!(byte, b'*' | b'?' | b'['));
     if !is_wild(pattern) {
@@ -383,7 +386,7 @@ fn expand(base: &Path, pattern: &[u8]) -> Vec<PathBuf> {
     paths
 }
 
-/// The entries of a directory that match; hidden ones only where the pattern starts with a dot.
+/// Returns the matching directory entries. Hidden entries match only if the pattern starts with a dot.
 fn matching(dir: &Path, part: &[u8]) -> Vec<PathBuf> {
     let Ok(entries) = std::fs::read_dir(dir) else {
         return Vec::new();

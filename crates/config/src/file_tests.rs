@@ -1,4 +1,4 @@
-//! Tests of reading files and the command line: what is accepted, what is refused and with which words.
+//! Tests for parsing files and the command line: valid input, invalid input and error messages.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
@@ -27,7 +27,7 @@ fn print(config: &Config, name: &str) -> String {
     String::from_utf8_lossy(&config.print(Param::find(name.as_bytes()).unwrap())).into_owned()
 }
 
-/// Line, its text as an error shows it, and the reason; read off redis-server 7.0.15.
+/// Extracts the line number, line text and reason from an error. Expected values come from redis-server 7.0.15.
 fn fault(result: Result<Config, LoadError>) -> (usize, String, String) {
     match result.unwrap_err() {
         LoadError::Line {
@@ -390,7 +390,7 @@ fn hostile_files() {
     assert!(directory.to_string().ends_with("Is a directory"), "{directory}");
 }
 
-/// Rows whose value any short text of these letters may be, and some that refuse most.
+/// Generates a random directive and a short value. Some directives accept any such value, and others reject most.
 fn any_pair() -> impl Strategy<Value = (Param, Vec<u8>)> {
     let param = (0..Param::ALL.len()).prop_map(|index| Param::ALL[index]);
     let value = prop_oneof![
@@ -419,7 +419,7 @@ proptest! {
         let change = |pairs: &[(Param, Vec<u8>)]| for (param, value) in pairs {
             if !param.row().kind.is_file_only() && *param != Param::Dir {
                 let words = set::split_argument(param.row().kind.takes_words(), value);
-                // What is refused changes nothing.
+                // A rejected value changes nothing.
                 let _ = config.store(*param, &words);
             }
         };
@@ -428,7 +428,7 @@ proptest! {
             change(&pairs);
             text = config.rewritten(&text, None).unwrap();
             let again = read(&text).unwrap_or_else(|error| match error {
-                // Both settings may be random here; a server never has them both.
+                // Random input can enable both conflicting settings, which a real server never does.
                 LoadError::Contradiction { .. } => {
                     let mut settings = Settings::default();
                     settings.read_text("test", &text).unwrap();

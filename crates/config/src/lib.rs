@@ -1,14 +1,15 @@
-//! The configuration: one table of directives, and the values now in effect.
+//! The configuration: a table with one row per directive, and the current values.
 //!
 //! ```text
-//! params.rs   the rows                     value.rs, composite.rs, rules.rs   words <-> values
+//! params.rs   the rows                     value.rs, composite.rs, rules.rs   arguments <-> values
 //! file.rs     redis.conf -> Settings       command_line.rs                    arguments -> Invocation
 //! mod.rs      Settings -> Config           rewrite.rs, sample.rs              values -> text
 //! ```
 //!
-//! `Config` is shared by every thread. Numbers, booleans and choices are atomics, so that a command reads its limits
-//! without a lock; texts are behind a lock held for the time of a reference count. What a change means (listening on
-//! another port, closing clients) is not known here: CONFIG SET returns the rows that changed, and the server acts.
+//! All threads share `Config`. Numbers, booleans and choices are atomics, so commands read their limits without
+//! locking. Text values use a lock that is held only long enough to clone an `Arc`. This module does not apply the
+//! effects of a change (listening on another port, closing clients): CONFIG SET returns the changed directives, and the
+//! server acts on them.
 
 #![forbid(unsafe_code)]
 
@@ -56,30 +57,30 @@ pub use sample::sample_conf;
 pub use set::SetError;
 pub use value::{Value, ValueError, memory as parse_memory};
 
-/// The values now in effect; shared by every thread behind an `Arc`.
+/// The current configuration values, shared by all threads through an `Arc`.
 ///
 /// ```text
-/// ints  [AtomicI64; rows]          numbers, booleans, choices, flags; 0 where the row is a text
-/// texts [RwLock<Arc<[u8]>>; rows]  texts; empty where the row is a number
-/// limits                           client-output-buffer-limit once more, as numbers
+/// ints  [AtomicI64; rows]          numbers, booleans, choices, flags; 0 for text directives
+/// texts [RwLock<Arc<[u8]>>; rows]  text values; empty for numeric directives
+/// limits                           a numeric copy of client-output-buffer-limit
 /// ```
 pub struct Config {
     ints: Box<[AtomicI64]>,
     texts: Box<[RwLock<Arc<[u8]>>]>,
     limits: [[AtomicU64; 3]; 3],
-    /// Directives that only the file knows: `rename-command`, `user`, ...; fixed at start.
+    /// File-only directives such as `rename-command` and `user`. Fixed at startup.
     lines: Vec<(Param, Vec<Vec<u8>>)>,
     /// The values before any file was read; `dir` is where the process started.
     defaults: Vec<Value>,
     /// Absolute path of the file the server was started with.
     file: Option<PathBuf>,
     version: AtomicU64,
-    /// Held by whoever changes values, so that a change of several rows is one.
+    /// Held while changing values, so that a change to several directives is atomic.
     writer: Mutex<()>,
 }
 
 impl std::fmt::Debug for Config {
-    /// Without the values: among them are passwords.
+    /// Omits the values, because they include passwords.
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         out.debug_struct("Config")
             .field("file", &self.file)
@@ -95,7 +96,7 @@ impl Default for Config {
 }
 
 impl Config {
-    /// The configuration that a file and a command line resolved to.
+    /// Builds the configuration from the merged file and command line settings.
     pub fn from_settings(settings: Settings) -> Self {
         let config = Config {
             ints: Param::ALL.iter().map(|_| AtomicI64::new(0)).collect(),
@@ -116,31 +117,32 @@ impl Config {
         config
     }
 
-    /// The number of a row that is a number, boolean (0 or 1), choice (its code) or set of flags; 0 for a text.
+    /// Returns the value of a directive that is a number, a boolean (0 or 1), a choice (its code) or a set of flags.
+    /// Returns 0 for a text directive.
     ///
-    /// Memory is in bytes; `maxmemory-clients` in percent is negative.
+    /// Memory sizes are in bytes. A `maxmemory-clients` percentage is negative.
     #[inline]
     pub fn int(&self, param: Param) -> i64 {
         self.ints[param as usize].load(Ordering::Relaxed)
     }
 
-    /// Whether a `yes`/`no` row is `yes`.
+    /// Returns `true` if a boolean directive is `yes`.
     #[inline]
     pub fn flag(&self, param: Param) -> bool {
         self.int(param) != 0
     }
 
-    /// The text of a row that is a text; empty for a number.
+    /// Returns the value of a text directive, or empty text for a numeric one.
     pub fn text(&self, param: Param) -> Arc<[u8]> {
         self.texts[param as usize].read().clone()
     }
 
-    /// The value of a row as CONFIG GET prints it.
+    /// Returns a directive's value as CONFIG GET prints it.
     pub fn print(&self, param: Param) -> Vec<u8> {
         value::print(param.row(), &self.value(param))
     }
 
-    /// How many times values changed since the start. A worker that keeps derived data compares it now and then.
+    /// Returns the number of configuration changes since startup. Workers poll it to know when to refresh derived data.
     #[inline]
     pub fn version(&self) -> u64 {
         self.version.load(Ordering::Acquire)
@@ -151,7 +153,7 @@ impl Config {
         self.file.as_deref()
     }
 
-    /// The words after the name of each line of a file-only directive (`rename-command`, `user`), in their order.
+    /// Returns the arguments of each occurrence of a file-only directive (`rename-command`, `user`), in order.
     pub fn lines(&self, param: Param) -> impl Iterator<Item = &[Vec<u8>]> {
         self.lines
             .iter()
@@ -159,7 +161,8 @@ impl Config {
             .map(|(_, words)| words.as_slice())
     }
 
-    /// Directives that differ from their default and mean nothing here, with the reason: the one warning at start.
+    /// Returns the directives that have a non-default value but no effect in Holdfast, each with the reason. Used for a
+    /// single startup warning.
     pub fn ignored(&self) -> Vec<(&'static str, &'static str)> {
         let reason = |param: Param| match param.row().status {
             Status::Used => None,
@@ -168,15 +171,15 @@ impl Config {
         Param::ALL.iter().filter_map(|&param| reason(param)).collect()
     }
 
-    /// Whether a row has its default value.
+    /// Returns `true` if a directive has its default value.
     pub fn is_default(&self, param: Param) -> bool {
         self.value(param) == self.defaults[param as usize]
     }
 
-    /// Pairs of name and value for CONFIG GET, as 7.0.15 answers.
+    /// Returns the name-value pairs for CONFIG GET, matching 7.0.15.
     ///
-    /// A pattern without `*`, `?` or `[` is a name: it finds hidden rows too, and is answered as it was written. A
-    /// row and its alias are two answers; each name is given once, whatever its case.
+    /// A pattern without `*`, `?` or `[` is an exact name: it also finds hidden directives and is echoed as the client
+    /// spelled it. A directive and its alias are separate results. Each name appears once, ignoring case.
     pub fn get(&self, patterns: &[&[u8]]) -> Vec<(Vec<u8>, Vec<u8>)> {
         let mut found: Vec<(Vec<u8>, Vec<u8>)> = Vec::new();
         let mut push = |name: &[u8], param: Param| {
@@ -206,10 +209,10 @@ impl Config {
         found
     }
 
-    /// Changes a row from within the server (REPLICAOF, the cluster), whoever may change it.
+    /// Changes a directive from within the server (REPLICAOF, the cluster), regardless of its mutability.
     ///
     /// # Errors
-    /// Where the words are no value of the row.
+    /// Returns an error if the arguments are not a valid value for the directive.
     pub fn store(&self, param: Param, args: &[&[u8]]) -> Result<(), ValueError> {
         let _writing = self.writer.lock();
         let value = value::parse(param.row(), args, &self.value(param))?;
@@ -227,12 +230,12 @@ impl Config {
         }
     }
 
-    /// Makes the workers read their settings again, for what is no directive.
+    /// Makes the workers reload their settings after a change to something other than a directive.
     pub fn renew(&self) {
         self.version.fetch_add(1, Ordering::Release);
     }
 
-    /// Stores a value without counting a version.
+    /// Stores a value without incrementing the version.
     fn put(&self, param: Param, value: &Value) {
         match value {
             Value::Int(int) => self.ints[param as usize].store(*int, Ordering::Relaxed),

@@ -1,4 +1,4 @@
-//! The table compared with a running redis-server 7.0.15: names, defaults, and answers to CONFIG SET.
+//! Compares the directive table with a running redis-server 7.0.15: names, defaults and CONFIG SET replies.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -63,7 +63,7 @@ struct Oracle {
 
 impl Drop for Oracle {
     fn drop(&mut self) {
-        // It may be gone already.
+        // The process may have exited already.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
@@ -80,7 +80,7 @@ impl Oracle {
             .stdout(Stdio::piped())
             .spawn()
             .expect("this test needs the real redis-server 7.0.15: apt-get install redis-server");
-        // The log says when the socket is there.
+        // Wait for the log to report that the socket is ready.
         let mut log = BufReader::new(process.stdout.take().unwrap());
         let mut line = String::new();
         while !line.contains("ready to accept connections at")
@@ -93,7 +93,7 @@ impl Oracle {
                 "redis-server ended while starting"
             );
         }
-        // Read to the end, so that the server never waits for room in the pipe.
+        // Drain the log so that the server never blocks on a full pipe.
         std::thread::spawn(move || std::io::copy(&mut log, &mut std::io::sink()));
         let stream = BufReader::new(UnixStream::connect(&socket).unwrap());
         Oracle { process, stream, dir }
@@ -133,7 +133,7 @@ impl Oracle {
             .collect()
     }
 
-    /// The error of CONFIG SET, or `OK`.
+    /// Runs CONFIG SET and returns its error message, or `OK`.
     fn set(&mut self, name: &str, value: &str) -> String {
         self.send(&["CONFIG", "SET", name, value]);
         self.line()[1..].to_owned()
@@ -171,7 +171,7 @@ fn names_and_defaults_are_those_of_redis() {
     }
 }
 
-/// What is tried on every row; chosen to show kind and range.
+/// Values tried on every directive, chosen to reveal its type and range.
 const PROBES: &[&str] = &[
     "zzz",
     "",
@@ -186,10 +186,10 @@ const PROBES: &[&str] = &[
     BEYOND_I64,
 ];
 
-/// Larger than what we store: such an amount of memory is stored as the largest number that we can.
+/// A number too large for `i64`. We clamp such memory sizes to the largest value that we can store.
 const BEYOND_I64: &str = "9223372036854775808";
 
-/// Rows on which no value is tried, or not those: the oracle would end, or act on the machine.
+/// Directives that are not probed with these values, because the oracle would exit or affect the machine.
 const UNTRIED: &[&str] = &[
     "bind",
     "port",
@@ -200,7 +200,7 @@ const UNTRIED: &[&str] = &[
     "hz",
 ];
 
-/// Where our answer differs from the oracle's, and why.
+/// Directives for which our reply differs from the oracle's, with the reason.
 const ANSWERS_DIFFER: &[(&str, &str)] = &[
     ("activedefrag", "our text names no modified allocator"),
     (

@@ -1,9 +1,9 @@
-//! Every directive, one row each, sorted by name: the only place where a directive is declared.
+//! The directive table, with one row per directive, sorted by name. Directives are declared only here.
 //!
 //! CONFIG GET, SET and REWRITE, the file parser and the sample file are derived from this table. Names, ranges and
-//! defaults were read off a running redis-server 7.0.15 (CONFIG GET *, and its answers to wrong values); rows that
-//! 7.2 and Valkey added follow their documentation. To add a directive: add a row here, run the tests, and
-//! regenerate `holdfast.conf` as the failing test says.
+//! defaults come from a running redis-server 7.0.15 (CONFIG GET * and its replies to invalid values). Directives added
+//! by 7.2 and Valkey follow their documentation. To add a directive, add a row, run the tests, and regenerate
+//! `holdfast.conf` as the failing test instructs.
 
 use holdfast_storage::encoding::entry::KEY_MAX;
 
@@ -33,12 +33,13 @@ const fn lines(min_words: usize, max_words: usize) -> Kind {
 /// `0..=i32::MAX`, the commonest range.
 const NATURAL: Kind = int(0, INT_MAX);
 const PORT: Kind = int(0, 65535);
-/// Any string may become a key, and no longer one is read from a snapshot.
+/// The range for string length limits, capped at the maximum key size. Any string may become a key, and longer strings
+/// cannot be loaded from a snapshot.
 const STRING_LEN: Kind = Kind::Memory {
     min: 1 << 20,
     max: KEY_MAX as u64,
 };
-/// Memory whose bound is that of an unsigned 64-bit number.
+/// A memory size of up to `u64::MAX` bytes.
 const MEMORY_U64: Kind = Kind::Memory {
     min: 0,
     max: u64::MAX,
@@ -56,13 +57,13 @@ const BY_RUSTLS: &str = "the TLS library chooses";
 
 macro_rules! table {
     ($($id:ident => $row:expr;)+) => {
-        /// Names a row of the table; `as usize` is its index.
+        /// Identifies a directive. `as usize` gives its index in the table.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[repr(u16)]
         #[allow(missing_docs)] // each variant is the row of the same name
         pub enum Param { $($id),+ }
 
-        /// Every directive, in the order of `Param` and of the names.
+        /// All directives, in `Param` order, which is alphabetical.
         pub static PARAMS: &[Row] = &[$($row),+];
 
         impl Param {
@@ -547,7 +548,7 @@ table! {
         "Bytes of a member up to which a sorted set is packed.").alias("zset-max-ziplist-value");
 }
 
-/// Directives that Redis dropped but still reads from a file, with one word each; they do nothing.
+/// Obsolete single-argument directives that Redis still accepts in a file. They have no effect.
 pub const DROPPED: &[&str] = &[
     "list-max-ziplist-entries",
     "list-max-ziplist-value",

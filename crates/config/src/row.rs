@@ -1,8 +1,9 @@
-//! The shape of one configuration directive: its name, what values it takes, who may change it, what it means.
+//! The definition of one configuration directive: its name, value type, mutability and description.
 //!
-//! A row is a constant; it holds no value. Parsing and printing live in `value.rs`, the rows in `params.rs`.
+//! A row is a constant and holds no value. Parsing and printing are in `value.rs`, and the rows are in `params.rs`.
 
-/// An extra rule of a row: sees the value as stored (a number in decimal), and says what is wrong with it.
+/// An additional validator for a directive. It receives the stored value (numbers in decimal) and returns a message if
+/// it is invalid.
 pub type Rule = fn(&[u8]) -> Result<(), &'static str>;
 
 /// One directive of the configuration.
@@ -10,31 +11,33 @@ pub type Rule = fn(&[u8]) -> Result<(), &'static str>;
 pub struct Row {
     /// Name as CONFIG GET prints it, lower case.
     pub name: &'static str,
-    /// An older name that means the same row (`slave-priority`, `hash-max-ziplist-entries`).
+    /// An older name for the directive (`slave-priority`, `hash-max-ziplist-entries`).
     pub alias: Option<&'static str>,
-    /// What values it takes.
+    /// The value type.
     pub kind: Kind,
-    /// The default, written as in a configuration file: words separated by one space.
+    /// The default in configuration file syntax, with arguments separated by single spaces.
     pub default: &'static str,
     /// A default that depends on the machine; `default` then only documents it.
     pub computed: Option<fn() -> String>,
-    /// Who may change it while the server runs.
+    /// Whether the directive can be changed at runtime.
     pub mutability: Mutability,
-    /// Answered only when asked for by its full name, never by a pattern, as Redis does with test-only rows.
+    /// True if CONFIG GET returns the directive only for its exact name, never for a pattern, like Redis's test-only
+    /// directives.
     pub hidden: bool,
     /// Whether the value does anything.
     pub status: Status,
-    /// It names a file that is read anew whenever it is set, even to what it was (as Redis does with certificates).
+    /// True if the value names a file that is reloaded on every set, even if the value is unchanged (as Redis does for
+    /// certificates).
     pub reread: bool,
-    /// An extra rule, checked after the kind accepted the value.
+    /// An additional validator, run after the value has been parsed.
     pub check: Option<Rule>,
-    /// An extra rule for CONFIG SET only: the file may say it, a client may not.
+    /// An additional validator for CONFIG SET only, to reject values that only the file may set.
     pub check_set: Option<Rule>,
-    /// What it does, in our own words, for the sample file.
+    /// Our own description of the directive, for the sample file.
     pub doc: &'static str,
 }
 
-/// Who may change a row while the server runs.
+/// Whether a directive can be changed at runtime.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mutability {
     /// CONFIG SET may change it.
@@ -45,63 +48,63 @@ pub enum Mutability {
     Protected,
 }
 
-/// Whether a row does anything in Holdfast.
+/// Whether a directive has any effect in Holdfast.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Status {
     /// The server acts on it.
     Used,
-    /// Known to Redis and accepted, with the reason why it means nothing here.
+    /// Accepted for Redis compatibility but ignored, for the given reason.
     Ignored(&'static str),
 }
 
-/// One named value of an enumerated row; `code` is what is stored.
+/// One keyword of an enumerated directive, with its stored code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Choice {
-    /// The word in the file; matched without regard to case.
+    /// The keyword, matched case-insensitively.
     pub name: &'static str,
     /// The stored number. Two names with one code are synonyms; the first is printed.
     pub code: i64,
 }
 
-/// What values a row takes.
+/// The value type of a directive.
 #[derive(Debug, Clone, Copy)]
 pub enum Kind {
     /// `yes` or `no`; stored as 1 or 0.
     Bool,
     /// A decimal integer in `min..=max`, written strictly (no sign `+`, no leading zero).
     Int {
-        /// Least value.
+        /// Minimum value.
         min: i64,
-        /// Greatest value.
+        /// Maximum value.
         max: i64,
     },
     /// Bytes with an optional unit `b k kb m mb g gb` (decimal without the b, binary with it).
     Memory {
-        /// Least number of bytes.
+        /// Minimum size in bytes.
         min: u64,
-        /// Greatest number of bytes; what exceeds `i64::MAX` is stored as `i64::MAX`.
+        /// Maximum size in bytes. Values above `i64::MAX` are stored as `i64::MAX`.
         max: u64,
     },
-    /// Bytes as above, or `n%` of `maxmemory`, which is stored as `-n`.
+    /// A memory size with an optional unit, or `n%` of `maxmemory`, which is stored as `-n`.
     MemoryOrPercent,
     /// An octal number in `0..=max`.
     Octal {
-        /// Greatest value.
+        /// Maximum value.
         max: i64,
     },
-    /// One word of a list.
+    /// One keyword from a list.
     Choice(&'static [Choice]),
-    /// Several words of a list, their codes or-ed.
+    /// Several keywords from a list, stored as the bitwise OR of their codes.
     Flags(&'static [Choice]),
-    /// Any bytes, one word.
+    /// One argument of arbitrary bytes.
     Text,
-    /// Any bytes, one word, never to be logged.
+    /// One argument of arbitrary bytes that must never be logged.
     Secret,
     /// A directory that exists; kept as an absolute path.
     Directory,
-    /// Up to `max` words.
+    /// Up to `max` arguments.
     Words {
-        /// Greatest number of words.
+        /// Maximum number of arguments.
         max: usize,
     },
     /// `host port`, or `no one`.
@@ -116,17 +119,17 @@ pub enum Kind {
     OomScores,
     /// Percentiles between 0 and 100.
     Percentiles,
-    /// A directive of the file only, which may be repeated, with at least `min_words` words after its name.
+    /// A repeatable, file-only directive with at least `min_words` arguments.
     Lines {
-        /// Least number of words after the name.
+        /// Minimum number of arguments.
         min_words: usize,
-        /// Greatest number of words after the name.
+        /// Maximum number of arguments.
         max_words: usize,
     },
 }
 
 impl Kind {
-    /// True where CONFIG SET splits its one argument at spaces and the file takes several words.
+    /// Returns `true` if the directive takes several arguments in a file, so CONFIG SET splits its value at spaces.
     pub const fn takes_words(&self) -> bool {
         match self {
             Kind::Flags(_)
@@ -150,7 +153,7 @@ impl Kind {
         }
     }
 
-    /// True where the value is stored as a number.
+    /// Returns `true` if the value is stored as a number.
     pub const fn is_number(&self) -> bool {
         match self {
             Kind::Bool
@@ -174,14 +177,14 @@ impl Kind {
         }
     }
 
-    /// True where the value lives in the file only and CONFIG GET and SET do not know it.
+    /// Returns `true` if the directive is valid only in a file and is unknown to CONFIG GET and SET.
     pub const fn is_file_only(&self) -> bool {
         matches!(self, Kind::Lines { .. })
     }
 }
 
 impl Row {
-    /// A mutable, visible, used row without alias.
+    /// Creates a row that is mutable, visible, not ignored and has no alias.
     pub const fn new(name: &'static str, kind: Kind, default: &'static str, doc: &'static str) -> Self {
         Row {
             name,
@@ -199,55 +202,55 @@ impl Row {
         }
     }
 
-    /// With an older name.
+    /// Adds an older name as an alias.
     pub const fn alias(mut self, alias: &'static str) -> Self {
         self.alias = Some(alias);
         self
     }
 
-    /// Fixed at start.
+    /// Makes the directive immutable after startup.
     pub const fn fixed(mut self) -> Self {
         self.mutability = Mutability::Immutable;
         self
     }
 
-    /// Changed only where `enable-protected-configs` allows.
+    /// Allows changes only if `enable-protected-configs` permits them.
     pub const fn protected(mut self) -> Self {
         self.mutability = Mutability::Protected;
         self
     }
 
-    /// Not answered to patterns.
+    /// Hides the directive from CONFIG GET patterns.
     pub const fn hidden(mut self) -> Self {
         self.hidden = true;
         self
     }
 
-    /// Accepted, without meaning here.
+    /// Marks the directive as accepted but ignored.
     pub const fn ignored(mut self, reason: &'static str) -> Self {
         self.status = Status::Ignored(reason);
         self
     }
 
-    /// Acted on whenever it is set: the file that it names may have changed.
+    /// Reapplies the directive on every set, because the file that it names may have changed.
     pub const fn reread(mut self) -> Self {
         self.reread = true;
         self
     }
 
-    /// With a default that depends on the machine.
+    /// Sets a machine-dependent default.
     pub const fn computed(mut self, default: fn() -> String) -> Self {
         self.computed = Some(default);
         self
     }
 
-    /// With an extra rule.
+    /// Adds a validator.
     pub const fn check(mut self, rule: Rule) -> Self {
         self.check = Some(rule);
         self
     }
 
-    /// With an extra rule for CONFIG SET.
+    /// Adds a validator that applies only to CONFIG SET.
     pub const fn check_set(mut self, rule: Rule) -> Self {
         self.check_set = Some(rule);
         self

@@ -1,8 +1,8 @@
-//! Rules of single rows beyond what their kind says, and defaults that depend on the machine.
+//! Additional validators for individual directives, and machine-dependent defaults.
 //!
-//! The texts are those of redis-server 7.0.15, which operators and tests look for.
+//! The error messages match redis-server 7.0.15, because operators and tests look for them.
 
-/// Number of cores this process may use, as `io-threads` writes it.
+/// Returns the number of cores available to this process, as an `io-threads` value.
 pub fn cores() -> String {
     std::thread::available_parallelism()
         .map_or(1, usize::from)
@@ -10,7 +10,8 @@ pub fn cores() -> String {
         .to_string()
 }
 
-/// `activedefrag`: refused as in a Redis whose allocator cannot do it, so that scripts which probe for it move on.
+/// Rejects `activedefrag yes`, like a Redis whose allocator lacks support, so that scripts that probe for the feature
+/// skip it.
 pub fn no_defrag(value: &[u8]) -> Result<(), &'static str> {
     match value {
         b"1" => Err("Active defragmentation cannot be enabled: the allocator offers none"),
@@ -22,7 +23,7 @@ fn is_path(value: &[u8]) -> bool {
     value.contains(&b'/')
 }
 
-/// `dbfilename`
+/// Validates `dbfilename`.
 pub fn db_file_name(value: &[u8]) -> Result<(), &'static str> {
     if is_path(value) {
         Err("dbfilename can't be a path, just a filename")
@@ -31,7 +32,7 @@ pub fn db_file_name(value: &[u8]) -> Result<(), &'static str> {
     }
 }
 
-/// `appendfilename`
+/// Validates `appendfilename`.
 pub fn append_file_name(value: &[u8]) -> Result<(), &'static str> {
     match value {
         [] => Err("appendfilename can't be empty"),
@@ -40,7 +41,7 @@ pub fn append_file_name(value: &[u8]) -> Result<(), &'static str> {
     }
 }
 
-/// `appenddirname`
+/// Validates `appenddirname`.
 pub fn append_dir_name(value: &[u8]) -> Result<(), &'static str> {
     match value {
         [] => Err("appenddirname can't be empty"),
@@ -49,7 +50,7 @@ pub fn append_dir_name(value: &[u8]) -> Result<(), &'static str> {
     }
 }
 
-/// `cluster-announce-hostname`
+/// Validates `cluster-announce-hostname`.
 pub fn hostname(value: &[u8]) -> Result<(), &'static str> {
     if value.len() >= 256 {
         return Err("Hostnames must be less than 256 characters");
@@ -62,7 +63,7 @@ pub fn hostname(value: &[u8]) -> Result<(), &'static str> {
     }
 }
 
-/// `cluster-announce-human-nodename`
+/// Validates `cluster-announce-human-nodename`.
 pub fn node_name(value: &[u8]) -> Result<(), &'static str> {
     if value.len() >= 256 {
         return Err("Human nodenames must be less than 256 characters");
@@ -75,7 +76,7 @@ pub fn node_name(value: &[u8]) -> Result<(), &'static str> {
     }
 }
 
-/// The names that `proc-title-template` may hold between braces.
+/// The variable names allowed between braces in `proc-title-template`.
 pub const TITLE_VARIABLES: &[&str] = &[
     "title",
     "listen-addr",
@@ -86,7 +87,7 @@ pub const TITLE_VARIABLES: &[&str] = &[
     "config-file",
 ];
 
-/// `proc-title-template`: known variables only, and not empty.
+/// Validates `proc-title-template`: it must be non-empty and use only known variables.
 pub fn title_template(value: &[u8]) -> Result<(), &'static str> {
     const WRONG: &str = "template format is invalid or contains unknown variables";
     let mut rest = std::str::from_utf8(value).map_err(|_| WRONG)?;

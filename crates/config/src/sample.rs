@@ -70,7 +70,7 @@ fn add_row(text: &mut String, param: Param, defaults: &Config) {
     }
 }
 
-/// The default as it stands in a file; `dir` as it is written, not where this process runs.
+/// Returns the default in file syntax. For `dir` this is the literal default, not this process's directory.
 fn default_lines(row: &Row, value: &Value) -> Vec<String> {
     if matches!(row.kind, Kind::Directory) {
         return vec![row.default.to_owned()];
@@ -136,7 +136,7 @@ fn names(choices: &[Choice]) -> String {
         .join(", ")
 }
 
-/// Lines of at most `width` columns, broken at spaces.
+/// Wraps text at spaces into lines of at most `width` columns.
 fn wrap(text: &str, width: usize) -> Vec<String> {
     let mut lines = vec![String::new()];
     for word in text.split(' ') {
@@ -187,7 +187,7 @@ mod tests {
     #[test]
     fn lines_behind_a_hash_are_good_once_the_hash_is_gone() {
         let text = sample_conf();
-        // Prose has a space behind the hash.
+        // Prose comments have a space after the `#`.
         let commented = text.lines().filter_map(|line| line.strip_prefix('#'));
         let mut count = 0;
         for line in

@@ -1,4 +1,4 @@
-//! CONFIG SET: several rows at once, all or none.
+//! CONFIG SET: changes several directives atomically.
 
 use std::sync::atomic::Ordering;
 
@@ -7,27 +7,27 @@ use super::row::Mutability;
 use super::value::{self, Value};
 use super::{Config, Guard};
 
-/// Why CONFIG SET changed nothing; the text is the whole error reply, as of 7.0.15.
+/// The reason CONFIG SET failed. The text is the complete error reply, matching 7.0.15.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SetError {
     /// No directive has this name.
     #[error("ERR Unknown option or number of arguments for CONFIG SET - '{0}'")]
     Unknown(String),
-    /// This argument, named as the client named it, is why.
+    /// The named directive could not be set.
     #[error("ERR CONFIG SET failed (possibly related to argument '{name}') - {reason}")]
     Failed {
         /// The directive as the client wrote it.
         name: String,
-        /// What is wrong.
+        /// The reason for the failure.
         reason: String,
     },
 }
 
-/// Rows with values.
+/// A list of directives and their values.
 type Values = Vec<(Param, Value)>;
 
 impl SetError {
-    /// A directive could not be set, for a reason.
+    /// Creates the error for a directive that could not be set.
     pub fn failed(name: &[u8], reason: impl ToString) -> Self {
         SetError::Failed {
             name: printable(name),
@@ -36,32 +36,31 @@ impl SetError {
     }
 }
 
-/// A name for an error reply, which is one line.
+/// Makes a name safe for a single-line error reply.
 fn printable(name: &[u8]) -> String {
     String::from_utf8_lossy(name).replace(['\r', '\n'], " ")
 }
 
 impl Config {
-    /// Sets every pair or none, and returns the rows whose value changed, in the order of the pairs.
+    /// Sets all pairs atomically and returns the directives whose value changed, in the order given.
     ///
-    /// `local_client` says that the client sits on this machine, for `enable-protected-configs local`.
+    /// `local_client` is true if the client is on this machine, for `enable-protected-configs local`.
     ///
     /// # Errors
-    /// The reply for the client, as of 7.0.15: an unknown name first, then rows that may not be changed and repeated
-    /// names, then wrong values.
+    /// Returns the error reply, with the precedence of 7.0.15: unknown names, then unchangeable or repeated directives,
+    /// then invalid values.
     pub fn set(&self, pairs: &[(&[u8], &[u8])], local_client: bool) -> Result<Vec<Param>, SetError> {
         self.set_and_apply(pairs, local_client, |_| Ok(()))
     }
 
-    /// Like [`Config::set`], and lets the server act on the change: `apply` sees the new values and the rows that
-    /// changed. A row that names a file to be
-    /// read anew counts as changed. Where it fails, every old value is back, `apply` is called once more with what it knew, and the
-    /// row that it names is in the error.
+    /// Sets the pairs like [`Config::set`], then calls `apply` with the changed directives so that the server can act
+    /// on the new values. A directive that names a file to reload always counts as changed. If `apply` fails, all old
+    /// values are restored and `apply` is called again with the same list. The error names the directive that failed.
     ///
-    /// `apply` must not change the configuration: the writers' lock is held.
+    /// `apply` must not change the configuration, because the writer lock is held.
     ///
     /// # Errors
-    /// As [`Config::set`], and what `apply` says.
+    /// Returns the errors of [`Config::set`], or the error from `apply`.
     pub fn set_and_apply<F>(
         &self,
         pairs: &[(&[u8], &[u8])],
@@ -84,7 +83,7 @@ impl Config {
         }
         if let Err((culprit, reason)) = apply(&changed) {
             self.put_all(&before);
-            // What could be applied before can be applied again; a second failure has nobody to be told.
+            // The old values applied successfully before. There is no way to report a second failure.
             let _ = apply(&changed);
             let asked = params.iter().position(|&param| param == culprit);
             let name = asked.map_or(culprit.name().as_bytes(), |index| pairs[index].0);
@@ -93,21 +92,21 @@ impl Config {
         Ok(changed)
     }
 
-    /// Whether [`Config::set`] would take these pairs.
+    /// Checks whether [`Config::set`] would accept these pairs.
     ///
     /// # Errors
-    /// As [`Config::set`].
+    /// Returns the same errors as [`Config::set`].
     pub fn check(&self, pairs: &[(&[u8], &[u8])], local_client: bool) -> Result<(), SetError> {
         let params = self.check_names(pairs, local_client)?;
         self.parsed(&params, pairs).map(drop)
     }
 
-    /// The rows' values as they are, and as they are to be.
+    /// Returns the current and the new values of the directives.
     fn parsed(&self, params: &[Param], pairs: &[(&[u8], &[u8])]) -> Result<(Values, Values), SetError> {
         let mut before: Values = Vec::with_capacity(pairs.len());
         let mut after: Values = Vec::with_capacity(pairs.len());
         for (&param, (name, text)) in params.iter().zip(pairs) {
-            // A row and its alias may both be given; the later one sees, and wins over, the earlier.
+            // A directive and its alias may both be given. The later one is applied on top of the earlier one.
             let earlier = after.iter().rev().find(|(known, _)| *known == param);
             let current = earlier.map_or_else(|| self.value(param), |(_, value)| value.clone());
             let row = param.row();
@@ -128,7 +127,7 @@ impl Config {
         self.version.fetch_add(1, Ordering::Release);
     }
 
-    /// The rows that the names mean, if all may be set.
+    /// Resolves the names to directives and checks that all of them may be set.
     fn check_names(&self, pairs: &[(&[u8], &[u8])], local_client: bool) -> Result<Vec<Param>, SetError> {
         let mut params = Vec::with_capacity(pairs.len());
         for (index, (name, _)) in pairs.iter().enumerate() {
@@ -161,7 +160,7 @@ impl Config {
     }
 }
 
-/// The words of one argument: a row that takes several words has them separated by exactly one space.
+/// Splits a CONFIG SET value at every space if the directive takes several arguments.
 pub fn split_argument(takes_words: bool, text: &[u8]) -> Vec<&[u8]> {
     if takes_words {
         text.split(|&byte| byte == b' ').collect()

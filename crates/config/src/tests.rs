@@ -1,4 +1,4 @@
-//! Tests of the table and of CONFIG GET and SET. Those of files and rewriting stand beside them.
+//! Tests for the directive table and CONFIG GET and SET. File and rewrite tests are in sibling modules.
 
 use super::*;
 
@@ -174,7 +174,7 @@ fn protected_rows_follow_the_guard() {
     assert_eq!(config.path(Param::Dbfilename), Some("x.rdb".into()));
 }
 
-/// Name, value, and what CONFIG GET then says or why it is refused; read off redis-server 7.0.15.
+/// Test cases from redis-server 7.0.15: name, value, and the resulting CONFIG GET output or error.
 const VALUES: &[(&str, &str, Result<&str, &str>)] = &[
     ("appendonly", "YES", Ok("yes")),
     ("appendonly", "yes ", Err("argument must be 'yes' or 'no'")),

@@ -1,7 +1,7 @@
-//! From the words of a directive to its stored value, and back to text.
+//! Parses a directive's arguments into its stored value, and formats the value as text.
 //!
-//! A value is stored as one integer or as canonical text, so that the server reads the hot ones without a lock.
-//! Composite values (save points, output limits, ...) are kept as their canonical text and parsed by `composite.rs`.
+//! A value is stored as one integer or as canonical text, so that the server can read the hot ones without a lock.
+//! Composite values (save points, output limits, ...) are stored as canonical text and parsed by `composite.rs`.
 
 use std::borrow::Cow;
 use std::path::Path;
@@ -26,7 +26,7 @@ impl Value {
     }
 }
 
-/// Why words are no value of a directive. The texts are those of redis-server 7.0.15.
+/// The reason a directive's arguments are invalid. The messages match redis-server 7.0.15.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs)] // the text says it
 pub enum ValueError {
@@ -86,10 +86,10 @@ fn list(choices: &[Choice]) -> String {
         .join(", ")
 }
 
-/// Parses the words after a directive's name.
+/// Parses a directive's arguments.
 ///
-/// `current` is the value now in effect, which `client-output-buffer-limit` changes in part and to which a relative
-/// `dir` is relative.
+/// The `current` value is needed because `client-output-buffer-limit` updates only part of it, and a relative `dir` is
+/// resolved against it.
 pub fn parse(row: &Row, args: &[&[u8]], current: &Value) -> Result<Value, ValueError> {
     let value = parse_kind(&row.kind, args, current)?;
     if let Some(rule) = row.check {
@@ -98,7 +98,7 @@ pub fn parse(row: &Row, args: &[&[u8]], current: &Value) -> Result<Value, ValueE
     Ok(value)
 }
 
-/// Applies the extra rule that a row has for CONFIG SET.
+/// Runs the directive's CONFIG SET validator, if it has one.
 pub fn check_set(row: &Row, value: &Value) -> Result<(), ValueError> {
     row.check_set.map_or(Ok(()), |rule| run_rule(rule, value))
 }
@@ -179,8 +179,8 @@ fn print_int(kind: &Kind, int: i64) -> String {
     }
 }
 
-/// The words of the value as they stand in a file, quoted where a reader of the file needs it; for the composite
-/// rows that take several lines, one element for each line.
+/// Formats a value as configuration file arguments, quoted where needed. Returns one element per line, because some
+/// composite directives take several lines.
 pub fn file_lines(row: &Row, value: &Value) -> Vec<Vec<u8>> {
     match (&row.kind, value) {
         (Kind::Memory { .. } | Kind::MemoryOrPercent, Value::Int(bytes)) if *bytes > 0 => {
@@ -212,7 +212,7 @@ fn yes_no(word: &[u8]) -> Result<bool, ValueError> {
     }
 }
 
-/// A decimal integer that prints as it was written: no plus, no leading zero, no space.
+/// Parses a canonical decimal integer: no plus sign, leading zeros or spaces.
 pub fn strict_integer(word: &[u8]) -> Option<i64> {
     let text = std::str::from_utf8(word).ok()?;
     let value: i64 = text.parse().ok()?;
@@ -235,7 +235,7 @@ fn out_of_range(min: impl ToString, max: impl ToString) -> ValueError {
     }
 }
 
-/// Bytes with an optional unit. No digits at all are 0, as in Redis.
+/// Parses a byte count with an optional unit. As in Redis, a value without digits is 0.
 pub fn memory(word: &[u8]) -> Option<u64> {
     let digits = word.iter().take_while(|byte| byte.is_ascii_digit()).count();
     let (number, unit) = word.split_at(digits);
@@ -271,7 +271,7 @@ fn memory_or_percent(word: &[u8]) -> Result<i64, ValueError> {
     Ok(i64::try_from(bytes).unwrap_or(i64::MAX))
 }
 
-/// The shortest writing with a binary unit: `100mb`, `1500000000`.
+/// Formats a size with the largest binary unit that divides it exactly: `100mb`, `1500000000`.
 pub fn print_memory(bytes: i64) -> String {
     for (unit, shift) in [("gb", 30), ("mb", 20), ("kb", 10)] {
         if bytes != 0 && bytes % (1 << shift) == 0 {
@@ -347,7 +347,7 @@ fn words_of(args: &[&[u8]], max: usize) -> Result<Vec<u8>, ValueError> {
     }
 }
 
-/// A text that goes to the operating system cannot hold a NUL.
+/// Rejects NUL bytes, which cannot be passed to the operating system.
 fn no_nul(word: &[u8]) -> Result<(), ValueError> {
     if word.contains(&0) {
         Err(ValueError::Nul)
@@ -356,7 +356,7 @@ fn no_nul(word: &[u8]) -> Result<(), ValueError> {
     }
 }
 
-/// The absolute path of an existing directory; a relative one starts at the directory now in effect.
+/// Returns the absolute path of an existing directory. A relative path is resolved against the current `dir`.
 fn directory(word: &[u8], current: &Value) -> Result<Vec<u8>, ValueError> {
     use std::os::unix::ffi::{OsStrExt, OsStringExt};
     no_nul(word)?;

@@ -1,6 +1,6 @@
-//! Quoting words of a configuration line, so that `holdfast_resp::split_args` reads them back.
+//! Quotes configuration arguments so that `holdfast_resp::split_args` parses them back unchanged.
 
-/// Writes `word` so that it reads back, always within double quotes.
+/// Escapes `word` and wraps it in double quotes.
 pub fn quote(word: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(word.len() + 2);
     out.push(b'"');
@@ -20,7 +20,7 @@ pub fn quote(word: &[u8]) -> Vec<u8> {
     out
 }
 
-/// Writes `word` bare where that reads back as the same word, quoted otherwise.
+/// Quotes `word` only if it would not otherwise parse back unchanged.
 pub fn quote_if_needed(word: &[u8]) -> Vec<u8> {
     let bare = !word.is_empty()
         && word

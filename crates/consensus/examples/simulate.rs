@@ -1,9 +1,9 @@
-//! The simulation of whole clusters.
+//! Runs the cluster simulation.
 //!
 //! ```text
-//! simulate --seeds 10000 [--from 1]   many stories; the first that fails is told, with its seed
-//! simulate --seed 7                   one story; SIMULATION_TRACE=1 tells what happens
-//! simulate --nodes 1000               failover times and traffic of a big cluster
+//! simulate --seeds 10000 [--from 1]   many scenarios; reports the first failure and its seed
+//! simulate --seed 7                   one scenario; SIMULATION_TRACE=1 prints a trace
+//! simulate --nodes 1000               failover times and traffic of a large cluster
 //! ```
 
 #[path = "../simulation/mod.rs"]

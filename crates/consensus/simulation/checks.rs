@@ -1,4 +1,4 @@
-//! What must hold after every step, on every node, whatever happened.
+//! Invariants that are checked on every node after every simulation step.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,14 +8,14 @@ use holdfast_consensus::state::ClusterState;
 
 use super::world::World;
 
-/// Slots that stand for all: the ends of the ranges that stories use.
+/// Representative slots to check: the boundaries of the ranges that the scenarios use.
 pub const PROBES: [u16; 8] = [0, 1, 5460, 5461, 8000, 10922, 10923, 16383];
 
 #[derive(Default)]
 pub struct Checks {
-    /// The state after each index of each cluster's log, as the first node had it.
+    /// The state at each log index of each cluster, recorded from the first node to reach that index.
     seen: BTreeMap<(ClusterId, u64), Arc<ClusterState>>,
-    /// What was last looked at on each node.
+    /// The cluster and log index last checked on each node.
     last: BTreeMap<usize, (ClusterId, u64)>,
     pub steps: u64,
     pub violation: Option<String>,
@@ -32,8 +32,8 @@ impl Checks {
         self.one_server(world);
     }
 
-    /// Every node's state is that of a prefix of one log: the same index gives the same state everywhere, also after
-    /// crashes, so nothing that was committed is lost. And its own invariants hold.
+    /// Checks that all nodes apply a prefix of the same log. A given index must yield the same state on every node,
+    /// even after crashes, so no committed entry is lost. Also checks the state's own invariants.
     fn one_log(&mut self, world: &World, node: usize) {
         let Some(engine) = world.engine(node) else { return };
         let state = engine.state();
@@ -62,7 +62,7 @@ impl Checks {
         }
     }
 
-    /// No two nodes serve a slot at one time.
+    /// Checks that no two nodes serve the same slot at the same time.
     fn one_server(&mut self, world: &World) {
         for slot in PROBES {
             let mut serving = (0..world.machines.len()).filter(|node| world.serves(*node, slot));

@@ -1,6 +1,6 @@
-//! Single links break, one way or both, while all nodes live and every other link works. Nobody may notice: the primaries stay, every
-//! slot is served at every moment, no node is taken for dead, and both ends take part in what is agreed on. A primary that hears
-//! nobody is replaced, though all others hear it.
+//! Breaks one link at a time, in one or both directions, while all nodes and all other links stay up. This must have no
+//! visible effect: primaries do not change, every slot is always served, no node is marked down, and both ends still
+//! take part in consensus. A primary that can send but cannot receive from any node must be replaced.
 
 use std::collections::BTreeMap;
 
@@ -14,18 +14,18 @@ use super::story::all_served;
 use super::world::World;
 
 const SECOND: u64 = 1_000_000;
-/// Links that break in one run, one after the other.
-const FAULTS: usize = 8;
+/// Number of consecutive link failures in one run.
+const FAULTS_PER_RUN: usize = 8;
 
 /// Runs one seed.
 ///
 /// # Errors
-/// What did not hold.
+/// Returns a description of the check that failed.
 pub fn run(seed: u64) -> Result<(), String> {
     let mut world = two_shards(seed)?;
-    // It takes a while until all have heard of the last changes.
+    // Let the latest changes reach all nodes.
     world.run(SECOND);
-    for fault in 0..FAULTS {
+    for fault in 0..FAULTS_PER_RUN {
         let (one, other) = pair(&mut world)?;
         let ways = [
             &[(one, other)][..],
@@ -46,7 +46,7 @@ pub fn run(seed: u64) -> Result<(), String> {
     world.checks.violation.clone().map_or(Ok(()), Err)
 }
 
-/// Two nodes: mostly the leader and another one.
+/// Picks two nodes, one of which is usually the leader.
 fn pair(world: &mut World) -> Result<(usize, usize), String> {
     let count = world.machines.len();
     let one = match world.random.random_bool(0.8) {
@@ -57,7 +57,7 @@ fn pair(world: &mut World) -> Result<(usize, usize), String> {
     Ok((one, other))
 }
 
-/// The primary of each shard, with its epoch.
+/// Returns the primary and epoch of each node group.
 fn primaries(world: &World, node: usize) -> BTreeMap<ShardId, (NodeId, u64)> {
     let shards = world.engine(node).map(|engine| &engine.state().shards);
     let shards = shards.into_iter().flatten();
@@ -73,7 +73,7 @@ fn nobody_notices(world: &mut World, lasts: u64, ends: &[usize]) -> Result<(), S
         value: Some(Bytes::from_static(b"1")),
     };
     while world.now < end {
-        // What either end wants agreed on is agreed on, and it learns that.
+        // Proposals from either end must be committed, and the proposer must learn the result.
         let proposals: Vec<_> = ends
             .iter()
             .map(|node| world.propose(*node, entry(*node)))
@@ -106,7 +106,8 @@ fn nobody_notices(world: &mut World, lasts: u64, ends: &[usize]) -> Result<(), S
     Ok(())
 }
 
-/// A primary hears nothing, but all others hear it. It cannot renew its lease by any way, so a replica takes over.
+/// Cuts all inbound links of a primary while its outbound links keep working. It has no route to renew its lease, so a
+/// replica must take over.
 fn silence_around_a_primary(world: &mut World) -> Result<(), String> {
     let count = world.machines.len();
     let leader = world.leader();
@@ -121,7 +122,7 @@ fn silence_around_a_primary(world: &mut World) -> Result<(), String> {
         let shard = world.engine(deaf).and_then(|engine| engine.state().owner(slot));
         shard.is_some_and(|shard| !shard.in_sync.is_empty())
     })?;
-    // Its replicas still get its data, so that it has no reason to take them out of the in-sync set.
+    // Its replicas still receive its data, so it has no reason to remove them from the in-sync set.
     world.machines[deaf].asked_in_sync = u64::MAX / 2;
     let others = (0..count).filter(|node| *node != deaf);
     world.network.cut = others.map(|node| (node, deaf)).collect();

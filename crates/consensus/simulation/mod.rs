@@ -1,10 +1,11 @@
-//! Whole clusters in one thread: engines, disks that lose what was not synced, clocks that drift and jump, and a network
-//! that loses, delays, doubles and cuts. Everything comes from one seed, so what failed once fails again.
+//! Simulates whole clusters in one thread: engines, disks that lose unsynced writes, clocks that drift and jump, and a
+//! network that partitions and drops, delays or duplicates messages. All randomness comes from one seed, so failures
+//! are reproducible.
 //!
 //! ```text
-//! world.rs    nodes, clocks, disks, the network, time      checks.rs   what must hold after every step
-//! story.rs    what happens to a cluster in one run         scale.rs    many nodes: times and messages of a failover
-//! scenes.rs   one certain thing happens                 links.rs    single links break
+//! world.rs    nodes, clocks, disks, network, time     checks.rs   invariants checked after every step
+//! story.rs    randomized scenario for one run         scale.rs    large clusters: failover time, traffic
+//! scenes.rs   scripted scenarios                      links.rs    single-link failures
 //! ```
 
 pub mod checks;

@@ -1,4 +1,4 @@
-//! Many nodes: how long a failover takes, and what goes over the network.
+//! Measures failover time and network traffic in large clusters.
 
 use holdfast_consensus::SlotSet;
 use holdfast_consensus::state::Entry;
@@ -7,23 +7,23 @@ use super::world::World;
 
 const SECOND: u64 = 1_000_000;
 
-/// The figures of a run.
+/// Measurements from one run.
 #[derive(Clone, Copy, Debug)]
 pub struct Figures {
     pub nodes: usize,
-    /// From the death of a primary until its slots are served again, in milliseconds.
+    /// Time from the death of a primary until its slots are served again, in milliseconds.
     pub failover_ms: u64,
-    /// The same when the leader and a primary die at once.
+    /// Failover time when the leader and a primary die simultaneously, in milliseconds.
     pub both_ms: u64,
-    /// In a second without faults, all nodes together.
+    /// Messages per second across all nodes, with no faults.
     pub messages_per_second: u64,
     pub bytes_per_second: u64,
 }
 
-/// A cluster of so many nodes, half of them replicas.
+/// Simulates a cluster of `nodes` nodes, half of them replicas.
 ///
 /// # Errors
-/// It did not form, or did not recover.
+/// Returns an error if the cluster fails to form or to recover.
 pub fn run(nodes: usize, seed: u64) -> Result<Figures, String> {
     let mut world = World::new(seed);
     world.checks.off = true;
@@ -90,7 +90,8 @@ pub fn run(nodes: usize, seed: u64) -> Result<Figures, String> {
     )?;
     world.run(2 * SECOND);
     let leader = world.leader().ok_or("somebody leads")?;
-    // Not one whose replica leads: nobody would be left. Nor one that votes: with the first victim it would be three of five.
+    // Skip a primary whose replica is the leader, because no node would be left to take over. Also skip voters:
+    // counting the first victim, three of five would be dead.
     let votes = |world: &World, node: usize| {
         let engine = world.engine(node);
         engine.is_some_and(|engine| engine.state().voters().any(|voter| voter.id == engine.node_id()))

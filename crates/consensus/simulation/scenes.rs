@@ -1,4 +1,4 @@
-//! Clusters to which one certain thing happens.
+//! Scripted scenarios, each of which exercises one specific event.
 
 use bytes::Bytes;
 use holdfast_consensus::SlotSet;
@@ -12,10 +12,11 @@ use super::world::World;
 
 const SECOND: u64 = 1_000_000;
 
-/// Two of three voters are lost with their disks; an operator makes the third one the truth, and the cluster goes on.
+/// Destroys two of three voters along with their disks. An operator makes the third voter's log authoritative, and the
+/// cluster must resume.
 ///
 /// # Errors
-/// What did not hold.
+/// Returns a description of the check that failed.
 pub fn lose_the_majority(seed: u64) -> Result<(), String> {
     let mut world = World::new(seed);
     (0..3).for_each(|_| {
@@ -49,7 +50,7 @@ pub fn lose_the_majority(seed: u64) -> Result<(), String> {
     world.recover(2);
     world.start(2);
     world.until(10 * SECOND, "the slots served again", |world| world.serves(2, 7))?;
-    // One of the lost comes back after all, and follows.
+    // One of the lost voters returns after all and follows the new leader.
     world.start(1);
     world.until(10 * SECOND, "the one that came back follows", |world| {
         world.engine(1).is_some_and(|engine| engine.leader() == Some(id))
@@ -57,7 +58,7 @@ pub fn lose_the_majority(seed: u64) -> Result<(), String> {
     world.checks.violation.clone().map_or(Ok(()), Err)
 }
 
-/// A cluster of five in which two nodes have a shard each, the others being replicas of theirs; everything well.
+/// Builds a healthy five-node cluster with two primaries and three replicas.
 pub(super) fn two_shards(seed: u64) -> Result<World, String> {
     let mut world = World::new(seed);
     (0..5).for_each(|_| {
@@ -97,11 +98,12 @@ pub(super) fn two_shards(seed: u64) -> Result<World, String> {
     Ok(world)
 }
 
-/// The node that leads and serves a shard is killed, and comes back with nothing before another leads: a replica that has
-/// everything takes over, and nobody serves an empty data set. Where nobody has kept anything, the shard begins anew.
+/// Kills a node that is both the leader and a primary, and restarts it without data before another leader is elected. A
+/// replica with all the data must take over, and no node may serve an empty data set. Only if no node has kept any data
+/// does the node group restart empty.
 ///
 /// # Errors
-/// What did not hold.
+/// Returns a description of the check that failed.
 pub fn lose_the_data_of_the_leader(seed: u64) -> Result<(), String> {
     let mut world = two_shards(seed)?;
     for machine in &mut world.machines {
@@ -143,7 +145,7 @@ pub fn lose_the_data_of_the_leader(seed: u64) -> Result<(), String> {
     world.checks.violation.clone().map_or(Ok(()), Err)
 }
 
-/// Whether every replica is in sync.
+/// Returns `true` if every replica is in sync.
 fn is_whole(world: &World) -> bool {
     let whole = |engine: &holdfast_consensus::engine::Engine| {
         let mut shards = engine.state().shards.values();
@@ -152,16 +154,16 @@ fn is_whole(world: &World) -> bool {
     (0..5).all(|n| world.engine(n).is_some_and(whole))
 }
 
-/// The disk under the leader's log is full: another one leads, primaries are replaced as ever, and a primary with such a disk
-/// gives its slots to a replica. When there is room again, all have one log.
+/// Fills the disk that holds the leader's log. Another node must become leader, failover must keep working, and a
+/// primary with a full disk must fail over to a replica. Once space is freed, all logs must converge.
 ///
 /// # Errors
-/// What did not hold.
+/// Returns a description of the check that failed.
 pub fn fill_the_leaders_disk(seed: u64) -> Result<(), String> {
     let mut world = two_shards(seed)?;
     let leader = world.leader().ok_or("somebody leads")?;
     world.fill_disk(leader);
-    // Something to write, without which nobody would notice.
+    // Force a write, or the full disk would go unnoticed.
     let entry = Entry::Setting {
         name: "a".into(),
         value: Some(Bytes::from_static(b"1")),
@@ -188,7 +190,7 @@ pub fn fill_the_leaders_disk(seed: u64) -> Result<(), String> {
     world.checks.violation.clone().map_or(Ok(()), Err)
 }
 
-/// Three primaries with a replica each, everything well. No node knows its own address.
+/// Builds a healthy cluster of three primaries with one replica each. No node knows its own address.
 fn three_shards(seed: u64) -> Result<World, String> {
     let mut world = World::new(seed);
     world.hides_addresses = true;
@@ -220,7 +222,7 @@ fn three_shards(seed: u64) -> Result<World, String> {
     Ok(world)
 }
 
-/// Whether all six nodes know of three replicas in sync.
+/// Returns `true` if all six nodes see three in-sync replicas.
 fn has_three_replicas(world: &World) -> bool {
     (0..6).all(|node| {
         world.engine(node).is_some_and(|engine| {
@@ -230,11 +232,11 @@ fn has_three_replicas(world: &World) -> bool {
     })
 }
 
-/// All nodes restart several times with each other's addresses, in any order, some of them late, and some at addresses that no
-/// node had before. They find each other without seeds as long as one node is at a known address.
+/// Restarts all nodes several times, in random order and with their addresses shuffled. Some start late, and some get
+/// previously unused addresses. They must find each other without seeds as long as one node is at a known address.
 ///
 /// # Errors
-/// What did not hold.
+/// Returns a description of the check that failed.
 pub fn swap_addresses(seed: u64) -> Result<(), String> {
     let mut world = three_shards(seed)?;
     for round in 0..3 {
@@ -247,7 +249,8 @@ pub fn swap_addresses(seed: u64) -> Result<(), String> {
         for (node, place) in places.into_iter().enumerate() {
             world.machines[node].place = place;
         }
-        // The first ones have known addresses: the last ones need not find each other without them.
+        // The first nodes to start get known addresses, because the others are not expected to find each other without
+        // them.
         for node in order.iter().rev().take(strangers) {
             world.machines[*node].place = 10 + world.machines.iter().map(|m| m.place).max().unwrap_or(0);
         }
@@ -266,7 +269,7 @@ pub fn swap_addresses(seed: u64) -> Result<(), String> {
         world.until(15 * SECOND, "all addresses are known", |world| {
             (0..6).all(|node| world.knows_addresses(node))
         })?;
-        // A node writes down a little later what is agreed on.
+        // Nodes persist the commit index after a short delay.
         world.run(2 * SECOND);
     }
     world.checks.violation.clone().map_or(Ok(()), Err)

@@ -1,5 +1,5 @@
-//! What happens to a cluster in one run: it forms, then faults of every kind come and go while its members and slots
-//! change, then all heals and it must serve again.
+//! A randomized scenario ("story"). The cluster forms, then suffers all kinds of temporary faults while its members and
+//! slots change. Finally all faults are cleared, and it must serve again.
 
 use std::collections::BTreeMap;
 
@@ -13,23 +13,23 @@ use super::checks::PROBES;
 use super::world::World;
 
 const SECOND: u64 = 1_000_000;
-/// Nodes of one story.
+/// Maximum number of nodes in a scenario.
 const MAX_MACHINES: usize = 10;
 
-/// The figures of a run.
+/// Statistics from one run.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Told {
     pub steps: u64,
     pub faults: u64,
-    /// From the end of all faults until every slot was served.
+    /// Time from clearing all faults until every slot was served, in microseconds.
     pub healed_us: u64,
     pub acknowledged: usize,
 }
 
-/// Runs the story of one seed.
+/// Runs the scenario for one seed.
 ///
 /// # Errors
-/// What did not hold.
+/// Returns a description of the check that failed.
 pub fn run(seed: u64) -> Result<Told, String> {
     let mut story = Story {
         world: World::new(seed),
@@ -51,9 +51,9 @@ pub fn run(seed: u64) -> Result<Told, String> {
 
 struct Story {
     world: World,
-    /// Nodes have other settings after a restart.
+    /// True if nodes may restart with different settings.
     is_mixed: bool,
-    /// Settings that were proposed, by their answers' tokens: what was acknowledged must be there in the end.
+    /// Names of the proposed settings, by proposal token. Every acknowledged setting must exist at the end.
     settings: BTreeMap<Token, String>,
     faults: u64,
 }
@@ -63,7 +63,7 @@ impl Story {
         self.world.checks.violation.clone().map_or(Ok(()), Err)
     }
 
-    /// Three primaries with a third of the slots each, and replicas, meeting each other without faults.
+    /// Forms a cluster without faults: three primaries with a third of the slots each, plus replicas.
     fn form(&mut self) -> Result<(), String> {
         let nodes = self.world.random.random_range(3..=8);
         if self.world.random.random_bool(0.4) {
@@ -74,7 +74,7 @@ impl Story {
         }
         self.world.run(SECOND);
         let ranges = [(0, 5460), (5461, 10922), (10923, 16383)];
-        // As redis-cli does: slots first, on nodes that are still alone.
+        // Like redis-cli, assign slots before the nodes meet.
         for (node, range) in ranges.into_iter().enumerate() {
             let slots = SlotSet::from_ranges([range]).expect("a range");
             let id = self.world.id(node);
@@ -105,7 +105,7 @@ impl Story {
         self.world.random.random_range(0..self.world.machines.len())
     }
 
-    /// Proposes a setting that no other does, somewhere.
+    /// Proposes a uniquely named setting on a random node.
     fn write(&mut self) {
         let node = self.any();
         let member = self
@@ -145,7 +145,7 @@ impl Story {
                     .collect();
                 for node in dead {
                     if self.world.random.random_bool(0.7) {
-                        // Without seeds, those who have all moved could not find each other.
+                        // Without seeds, nodes could not find each other once all their addresses had changed.
                         let moves = self.world.seeds > 0 && self.world.random.random_bool(0.3);
                         self.world.machines[node].moves += u8::from(moves);
                         if self.is_mixed {
@@ -162,7 +162,7 @@ impl Story {
             }
             64..70 => {
                 let node = self.any();
-                // A monotonic clock goes ahead (a machine that slept), never back.
+                // A monotonic clock can jump forward (after a machine sleeps), but never backward.
                 let jump = self.world.random.random_range(0..20_000);
                 self.world.machines[node].jumped += jump;
                 self.world.say(|| format!("n{node}'s clock jumps by {jump} ms"));
@@ -185,21 +185,21 @@ impl Story {
         let count = self.world.machines.len();
         let mut cut = std::mem::take(&mut self.world.network.cut);
         match self.world.random.random_range(0..5) {
-            // Two sides.
+            // Split the cluster in two.
             0 => {
                 let side: Vec<bool> = (0..count).map(|_| self.world.random.random_bool(0.5)).collect();
                 for a in 0..count {
                     cut.extend((0..count).filter(|b| side[a] != side[*b]).map(|b| (a, b)));
                 }
             }
-            // One alone: the leader, or any.
+            // Isolate one node: the leader, if there is one.
             1 => {
                 let lonely = self.world.leader().unwrap_or(0);
                 for other in (0..count).filter(|n| *n != lonely) {
                     cut.extend([(lonely, other), (other, lonely)]);
                 }
             }
-            // A ring: each sees its neighbours.
+            // Form a ring in which each node reaches only its neighbours.
             2 => {
                 for a in 0..count {
                     for b in 0..count {
@@ -210,7 +210,7 @@ impl Story {
                     }
                 }
             }
-            // One way: heard, but deaf; or the reverse.
+            // One node can send but not receive, or the reverse.
             3 => {
                 let node = self.any();
                 let deaf = self.world.random.random_bool(0.5);
@@ -218,7 +218,7 @@ impl Story {
                     cut.insert(if deaf { (other, node) } else { (node, other) });
                 }
             }
-            // Single directions.
+            // Cut random links in one direction.
             _ => {
                 for _ in 0..count {
                     let pair = (self.any(), self.any());
@@ -240,7 +240,7 @@ impl Story {
         self.world.disk_us = [(100, 3_000), (1_000, 80_000)][random.random_range(0..2)];
     }
 
-    /// A new node comes, and somebody has it meet another.
+    /// Adds a node and makes it meet an existing one.
     fn grow(&mut self) {
         if self.world.machines.len() < MAX_MACHINES {
             let other = self.any();
@@ -249,7 +249,7 @@ impl Story {
         }
     }
 
-    /// An operator changes something.
+    /// Makes a random administrative change.
     fn change(&mut self) {
         let node = self.any();
         let Some(engine) = self.world.engine(node) else {
@@ -329,7 +329,7 @@ impl Story {
         self.world.propose(node, entry);
     }
 
-    /// How all nodes stand, for a failure's report.
+    /// Describes the state of all nodes, for a failure report.
     fn describe(&self) -> String {
         let mut text = String::new();
         for slot in PROBES
@@ -356,8 +356,8 @@ impl Story {
         text
     }
 
-    /// All faults end. The cluster must serve every slot again, every node must have the same log, and what was
-    /// acknowledged must be in it.
+    /// Clears all faults. The cluster must then serve every slot, and all nodes must have the same log, including every
+    /// acknowledged entry.
     fn heal(mut self) -> Result<Told, String> {
         let healed_weather = super::world::Network::default();
         self.world.network = healed_weather;
@@ -373,7 +373,7 @@ impl Story {
             .world
             .until(15 * SECOND, "all slots served after healing", all_served)
             .map_err(|what| format!("{what}\n{}", self.describe()))?;
-        // Who was made to leave is alone in another cluster.
+        // A removed node is now in a single-node cluster of its own.
         let cluster = self
             .world
             .server_of(0)
@@ -397,12 +397,13 @@ impl Story {
                 (0..world.machines.len()).all(|n| !world.engine(n).is_some_and(|engine| engine.is_joining()))
             })
             .map_err(|what| format!("{what}\n{}", self.describe()))?;
-        // A primary that could not write for long may just have been replaced.
+        // A primary whose disk was unwritable for a long time may just have been replaced.
         self.world
             .until(5 * SECOND, "all slots still served", all_served)
             .map_err(|what| format!("{what}\n{}", self.describe()))?;
         self.fine()?;
-        // Proposals that have waited may come into the log even now: who has applied most knows of all that were answered.
+        // Queued proposals may still be entering the log. The node with the highest applied index has all the answered
+        // ones.
         let engines = (0..self.world.machines.len()).filter_map(|n| self.world.engine(n));
         let state = engines
             .filter(|engine| Some(engine.cluster_id()) == cluster)
@@ -412,7 +413,7 @@ impl Story {
         let mut acknowledged = 0;
         for (token, name) in &self.settings {
             match self.world.answers.get(token) {
-                // A node that stood still while it was made to leave takes what was held for it in a cluster of its own.
+                // A node that was removed while paused commits its buffered proposals in its own new cluster.
                 Some(Ok(_)) if self.world.agreed_in.get(token).copied() != cluster => {}
                 Some(Ok(_)) => {
                     acknowledged += 1;

@@ -18,15 +18,15 @@ use super::checks::Checks;
 
 /// The network between all nodes.
 pub struct Network {
-    /// Messages lost, in a thousand.
+    /// Messages dropped, per thousand.
     pub loss: u32,
-    /// Messages that come twice, in a thousand.
+    /// Messages duplicated, per thousand.
     pub double: u32,
-    /// Delay in microseconds, from and to.
+    /// Minimum and maximum delay, in microseconds.
     pub delay: (u64, u64),
-    /// Messages that come very late (up to this, in microseconds), in a thousand.
+    /// Messages delivered very late, per thousand, and their maximum delay in microseconds.
     pub late: (u32, u64),
-    /// Cut directions.
+    /// Broken one-way links, as (sender, receiver) pairs.
     pub cut: BTreeSet<(usize, usize)>,
 }
 
@@ -46,40 +46,40 @@ impl Default for Network {
 pub struct Machine {
     pub engine: Option<Engine>,
     pub store: MemoryStore,
-    /// Counts the engine's lives: what was meant for an earlier one is dropped.
+    /// The engine's incarnation number. Events for an earlier incarnation are dropped.
     pub life: u64,
     /// The clock's rate in millionths.
     rate: u64,
-    /// The clock's jumps, in milliseconds.
+    /// Sum of all clock jumps, in milliseconds.
     pub jumped: i64,
     pub paused_until: u64,
-    /// Its disk is full: writes wait until it is not.
+    /// True if the disk is full. Writes wait until space is freed.
     pub full: bool,
-    /// When the disk is done with all that it was given: it works in order.
+    /// Time at which the disk finishes all submitted writes. It processes them in order.
     busy_until: u64,
-    /// Those that wait: their numbers, and whether they are to be synced.
+    /// Writes waiting for disk space: the sequence number of each, and whether it needs a sync.
     unwritten: Vec<(u64, bool)>,
-    /// Inputs that came while it was paused.
+    /// Inputs that arrived while the node was paused.
     held: Vec<Input>,
     pub offset: u64,
-    /// The shard whose data it has.
+    /// The node group whose data this node holds.
     pub data: Option<ShardId>,
-    /// Its files keep the data when it dies.
+    /// True if the node's data survives a crash.
     pub persists: bool,
-    /// It has got its data from a primary in this life.
+    /// True if the node has synchronized with a primary since it last started.
     whole: bool,
-    /// Its lease, by its clock.
+    /// Expiry time of the node's lease, on its own clock.
     lease_until: u64,
-    /// When it last looked who of its replicas is in sync.
+    /// Time at which the node last checked which of its replicas are in sync.
     pub asked_in_sync: u64,
     pub down: BTreeSet<NodeId>,
-    /// How often its address has changed to one that no other node had.
+    /// Number of times the machine has moved to a previously unused address.
     pub moves: u8,
-    /// The rest of its address. Machines may take each other's while they are down.
+    /// The host part of the address. Machines may swap these while they are down.
     pub place: usize,
-    /// Nodes with an odd number see it at another address than the others.
+    /// True if odd-numbered nodes see this machine at a different address than the other nodes do.
     pub has_two_addresses: bool,
-    /// Its setting, from its next start on.
+    /// The failover time setting, in milliseconds. Takes effect at the next start.
     pub failover_ms: u64,
     tick_us: u64,
 }
@@ -115,7 +115,7 @@ impl Ord for Queued {
     }
 }
 
-/// Counts of what went over the network.
+/// Network traffic counters.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Traffic {
     pub messages: u64,
@@ -125,30 +125,31 @@ pub struct Traffic {
 pub struct World {
     pub random: SmallRng,
     pub seed: u64,
-    /// Microseconds since the begin.
+    /// Simulated time, in microseconds.
     pub now: u64,
     pub machines: Vec<Machine>,
-    /// The machines of the nodes, which keep their names here.
+    /// Machine index by node ID. Node IDs never change in the simulation.
     ids: BTreeMap<NodeId, usize>,
     pub network: Network,
     queue: BinaryHeap<Reverse<Queued>>,
     order: u64,
     pub checks: Checks,
     pub answers: BTreeMap<Token, Result<Applied, ProposeError>>,
-    /// The clusters in which those were answered that were agreed on.
+    /// The cluster in which each committed proposal was answered.
     pub agreed_in: BTreeMap<Token, ClusterId>,
     next_token: Token,
     pub traffic: Traffic,
     pub count_bytes: bool,
-    /// The setting of machines that are added.
+    /// The failover time setting for newly added machines, in milliseconds.
     pub failover_ms: u64,
     pub disk_us: (u64, u64),
     pub refusals: Vec<String>,
-    /// Nodes that were asked by a replica to give way.
+    /// Nodes that have received a manual failover request from a replica.
     pub asked_to_give_way: BTreeSet<usize>,
-    /// Nodes know the names of the first ones (`cluster-seeds`), and not their own addresses, which may change.
+    /// Number of seed nodes (`cluster-seeds`). With seeds, nodes know the host names of the first machines but not
+    /// their own addresses, which may change.
     pub seeds: usize,
-    /// Nodes do not know their own addresses, as without `cluster-announce-ip`.
+    /// True if nodes do not know their own addresses, as when `cluster-announce-ip` is unset.
     pub hides_addresses: bool,
     pub trace: bool,
 }
@@ -221,13 +222,13 @@ impl World {
         node
     }
 
-    /// The address of a machine: `10.moves.x.y`.
+    /// Returns a machine's address: `10.moves.x.y`.
     fn ip(&self, node: usize) -> String {
         let Machine { moves, place, .. } = self.machines[node];
         format!("10.{moves}.{}.{}", place / 250, place % 250)
     }
 
-    /// The machine that is reached there now, if any: by its name or its address.
+    /// Returns the machine currently reachable at a host name or IP address, if any.
     fn machine_at(&self, host: &str) -> Option<usize> {
         if let Some(name) = host.strip_prefix('n') {
             return name.parse().ok().filter(|node| *node < self.machines.len());
@@ -238,7 +239,7 @@ impl World {
             let machine = self.machines.get(*node);
             machine.is_some_and(|machine| machine.place == place && machine.moves as usize == parts[1])
         };
-        // Most machines are where they began.
+        // Most machines still have their original address.
         let first = Some(place).filter(is_there);
         if first.is_some_and(|node| self.alive(node)) {
             return first;
@@ -247,7 +248,7 @@ impl World {
         others.find(|node| self.alive(*node)).or(first)
     }
 
-    /// Whether a node knows where all members of its cluster are.
+    /// Returns `true` if the node knows the current address of every member of its cluster.
     pub fn knows_addresses(&self, node: usize) -> bool {
         self.engine(node).is_some_and(|engine| {
             let mut nodes = engine.state().nodes.values();
@@ -278,12 +279,12 @@ impl World {
         }
     }
 
-    /// What the bus writes into a message of a node that does not know its own address.
+    /// Fills in the sender's address if the sender does not know it, as the real bus does.
     fn fill_address(&self, from: usize, to: &str, envelope: &mut Envelope) {
         let receiver = self.machine_at(to);
         let mut ip = self.ip(from);
         if self.machines[from].has_two_addresses && receiver.is_some_and(|to| to % 2 == 1) {
-            // `machine_at` does not look at the first number.
+            // `machine_at` ignores the first octet.
             ip = ip.replacen("10.", "11.", 1);
         }
         let fill = |endpoint: &mut Option<holdfast_consensus::proto::Endpoint>| {
@@ -345,7 +346,7 @@ impl World {
         self.later(delay, node, Happening::Tick(life));
     }
 
-    /// The node's process ends; what was not synced is lost but for a part.
+    /// Kills the node's process. Only a random portion of its unsynced writes survives.
     pub fn kill(&mut self, node: usize) {
         let unsynced = self.machines[node].store.unsynced();
         let kept = self.random.random_range(0..=unsynced);
@@ -361,7 +362,7 @@ impl World {
         }
     }
 
-    /// An operator makes a dead node the only voter of its cluster.
+    /// Makes a stopped node the only voter of its cluster, as an operator would.
     pub fn recover(&mut self, node: usize) {
         let store = &mut self.machines[node].store;
         let restored = store.load().expect("a disk in memory");
@@ -375,13 +376,13 @@ impl World {
         self.later(micros, node, Happening::Resume);
     }
 
-    /// The node's disk takes nothing more.
+    /// Makes the node's disk stop accepting writes.
     pub fn fill_disk(&mut self, node: usize) {
         self.machines[node].full = true;
         self.say(|| format!("n{node}'s disk is full"));
     }
 
-    /// It does again, and what waited is written.
+    /// Frees space on the node's disk and completes the pending writes.
     pub fn free_disk(&mut self, node: usize) {
         self.machines[node].full = false;
         let life = self.machines[node].life;
@@ -391,7 +392,7 @@ impl World {
         self.say(|| format!("n{node}'s disk has room"));
     }
 
-    /// The monotonic clock of a machine, in milliseconds.
+    /// Returns the time on a machine's monotonic clock, in milliseconds.
     pub fn clock(&self, node: usize) -> u64 {
         let machine = &self.machines[node];
         let ran = (self.now as u128 * u128::from(machine.rate) / 1_000_000_000) as i64;
@@ -414,7 +415,7 @@ impl World {
         self.ids.get(&id).copied().filter(|node| self.alive(*node))
     }
 
-    /// The node that leads, by the highest term.
+    /// Returns the leader with the highest term.
     pub fn leader(&self) -> Option<usize> {
         (0..self.machines.len())
             .filter(|n| {
@@ -472,7 +473,7 @@ impl World {
         }));
     }
 
-    /// What the disk tells once it is done, after whatever it was given before.
+    /// Schedules a write completion event, ordered after all earlier writes to the same disk.
     fn written_after(&mut self, delay: u64, node: usize, what: Happening) {
         let at = (self.now + delay).max(self.machines[node].busy_until);
         self.machines[node].busy_until = at;
@@ -576,18 +577,18 @@ impl World {
         self.input(node, Input::Report(report));
     }
 
-    /// Whether the node has a lease as the primary of its shard.
+    /// Returns `true` if the node holds a lease as the primary of its node group.
     pub fn has_lease(&self, node: usize) -> bool {
         self.alive(node) && self.machines[node].lease_until > self.clock(node)
     }
 
-    /// Whether both nodes hear each other.
+    /// Returns `true` if the link between two nodes works in both directions.
     fn linked(&self, a: usize, b: usize) -> bool {
         !self.network.cut.contains(&(a, b)) && !self.network.cut.contains(&(b, a))
     }
 
-    /// A primary with a lease serves what it has, and that is the shard's data from then on. No replica that is in sync, by
-    /// what has been agreed on so far, may have any.
+    /// Makes the data of a primary that holds a lease the node group's data from now on. Checks that no replica in the
+    /// latest committed in-sync set still holds the group's data.
     fn begin_to_serve(&mut self, node: usize, shard: &Shard) {
         let has = |id: &NodeId| {
             let other = self.ids.get(id).copied()?;
@@ -614,7 +615,8 @@ impl World {
         self.say(|| format!("n{node} begins shard {:?} anew", shard.id));
     }
 
-    /// What a server would do with its engine: follow the primary, report the offset, and keep the in-sync set.
+    /// Simulates the server around the engine: replicates from the primary, reports the offset, and maintains the
+    /// in-sync set.
     fn serve(&mut self, node: usize) {
         let now = self.now;
         let Some(engine) = self.machines[node].engine.as_ref() else {
@@ -629,7 +631,7 @@ impl World {
                 && self.machines[primary].data == Some(shard.id)
             {
                 let has = self.machines[node].data == Some(shard.id) && self.machines[node].whole;
-                // A full synchronization takes a while; what was there before is thrown away at its end.
+                // A full synchronization takes a while. The old data is discarded when it completes.
                 if has || self.random.random_range(0..4) == 0 {
                     let offset = self.machines[primary].offset;
                     let machine = &mut self.machines[node];
@@ -677,7 +679,7 @@ impl World {
         self.report(node);
     }
 
-    /// Does the next thing.
+    /// Processes the next event.
     pub fn step(&mut self) {
         let Some(Reverse(next)) = self.queue.pop() else {
             return;
@@ -715,7 +717,7 @@ impl World {
         self.checks = checks;
     }
 
-    /// Lets time pass.
+    /// Runs the simulation for `micros` microseconds.
     pub fn run(&mut self, micros: u64) {
         let end = self.now + micros;
         while self.queue.peek().is_some_and(|Reverse(next)| next.at <= end) {
@@ -724,10 +726,10 @@ impl World {
         self.now = self.now.max(end);
     }
 
-    /// Runs until something holds; how long that took, in microseconds.
+    /// Runs until `holds` returns `true`, and returns the elapsed time in microseconds.
     ///
     /// # Errors
-    /// It did not within the time.
+    /// Returns an error on timeout.
     pub fn until(&mut self, micros: u64, what: &str, holds: impl Fn(&World) -> bool) -> Result<u64, String> {
         let begin = self.now;
         while !holds(self) {

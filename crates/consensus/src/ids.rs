@@ -1,9 +1,9 @@
-//! The names of nodes, shards, migrations and clusters: 40 lower-case hex digits each, as Redis Cluster has them.
-//! Must not know: what they name.
+//! IDs of nodes, node groups, migrations and clusters. Each is 40 lower-case hex digits, as in Redis Cluster. Must not
+//! know: what they identify.
 
 use std::fmt;
 
-/// Digits of an identifier (CLUSTER MYID, CLUSTER MYSHARDID).
+/// Length of an identifier, in hex digits (CLUSTER MYID, CLUSTER MYSHARDID).
 pub const ID_LEN: usize = 40;
 
 macro_rules! hex_id {
@@ -13,20 +13,20 @@ macro_rules! hex_id {
         pub struct $name([u8; ID_LEN]);
 
         impl $name {
-            /// The identifier that this text is, if it is one: 40 lower-case hex digits.
+            /// Parses an identifier. Returns `None` unless the text is 40 lower-case hex digits.
             pub fn parse(text: &str) -> Option<Self> {
                 let digits: [u8; ID_LEN] = text.as_bytes().try_into().ok()?;
                 digits.iter().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f')).then_some(Self(digits))
             }
 
-            /// The identifier of 20 bytes (random ones, for a new one).
+            /// Creates an identifier from 20 bytes. Pass random bytes to generate a new one.
             pub fn from_bytes(bytes: [u8; ID_LEN / 2]) -> Self {
                 let mut digits = [0; ID_LEN];
                 hex::encode_to_slice(bytes, &mut digits).expect("each byte has two digits");
                 Self(digits)
             }
 
-            /// The 40 digits.
+            /// Returns the 40 hex digits.
             pub fn as_str(&self) -> &str {
                 std::str::from_utf8(&self.0).expect("hex digits are ASCII")
             }
@@ -47,24 +47,24 @@ macro_rules! hex_id {
 }
 
 hex_id! {
-    /// A node's name (CLUSTER MYID). It survives restarts and changed addresses.
+    /// A node's ID (CLUSTER MYID). It survives restarts and address changes.
     NodeId
 }
 hex_id! {
-    /// A shard's name (CLUSTER MYSHARDID): one primary and its replicas.
+    /// The ID of a node group, which is one primary and its replicas (CLUSTER MYSHARDID).
     ShardId
 }
 hex_id! {
-    /// The name of an atomic migration of slots (CLUSTER GETSLOTMIGRATIONS).
+    /// The ID of an atomic slot migration (CLUSTER GETSLOTMIGRATIONS).
     MigrationId
 }
 hex_id! {
-    /// The name of a cluster. A node belongs to one; it is never shown to clients.
+    /// A cluster's ID, which is never shown to clients. Each node belongs to one cluster.
     ClusterId
 }
 
-/// A member of the Raft group. Drawn anew whenever a node starts an empty log, so that a node which lost its log
-/// is never taken for the voter that it was. Never 0.
+/// A Raft member ID. Never 0. It is regenerated whenever a node starts an empty log, so a node that lost its log is
+/// never mistaken for the voter it used to be.
 pub type RaftId = u64;
 
 #[cfg(test)]

@@ -1,15 +1,15 @@
-//! The cluster's control plane: one replicated state, who leads it, who serves which slot, and how nodes find each other
-//! (design D8, D9).
+//! The cluster's control plane: replicated state, leader election, slot ownership and node discovery (design D8, D9).
 //!
 //! ```text
-//! ids, slots   names and sets of slots
-//! engine       decides: Raft, leases, failover, joining; pure
-//! runtime      performs it: threads, gRPC, clocks; the handle that the server holds
-//! storage      the log on disk, and one in memory that loses what was not synced
-//! state        what all nodes agree on: entries, their validation, and the view for the data path
+//! ids, slots   identifiers and slot sets
+//! engine       pure decision logic: Raft, leases, failover, joining
+//! runtime      runs the engine: threads, gRPC, clocks, and the server's handle
+//! storage      the on-disk log, and an in-memory one that loses unsynced writes
+//! state        the replicated state: entries, their validation, and the view for the data path
 //! ```
 //!
-//! Must not know: keys, values, commands, RESP, replication streams. It depends on no crate of ours.
+//! Must not know: keys, values, commands, RESP, replication streams. Of our crates, it depends only on
+//! `holdfast-threads`.
 
 #![forbid(unsafe_code)]
 

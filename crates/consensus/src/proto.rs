@@ -1,4 +1,4 @@
-//! The messages that are made from proto/cluster.proto. Must not know: what they mean.
+//! Message types generated from proto/cluster.proto. Must not know: what they mean.
 
 #![allow(missing_docs, clippy::all)]
 

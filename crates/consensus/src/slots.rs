@@ -1,4 +1,4 @@
-//! Sets of hash slots. Must not know: who owns them.
+//! Sets of hash slots. Must not know: their owners.
 
 use std::fmt;
 
@@ -14,21 +14,21 @@ pub struct SlotSet {
 }
 
 impl SlotSet {
-    /// The empty set.
+    /// Creates an empty set.
     pub fn new() -> Self {
         Self {
             words: Box::new([0; WORDS]),
         }
     }
 
-    /// All slots.
+    /// Creates a set of all slots.
     pub fn all() -> Self {
         Self {
             words: Box::new([u64::MAX; WORDS]),
         }
     }
 
-    /// The set of these ranges, both ends included; `None` if one is reversed or beyond [`SLOTS`].
+    /// Creates a set from inclusive ranges. Returns `None` if a range is reversed or does not stay below [`SLOTS`].
     pub fn from_ranges(ranges: impl IntoIterator<Item = (u16, u16)>) -> Option<Self> {
         let mut set = Self::new();
         for (first, last) in ranges {
@@ -45,29 +45,29 @@ impl SlotSet {
         self.words[usize::from(slot) / 64] |= 1 << (slot % 64);
     }
 
-    /// Takes a slot out.
+    /// Removes a slot.
     pub fn remove(&mut self, slot: u16) {
         self.words[usize::from(slot) / 64] &= !(1 << (slot % 64));
     }
 
-    /// Whether the slot is in the set. Slots beyond [`SLOTS`] are in none.
+    /// Returns `true` if the slot is in the set. Always returns `false` for [`SLOTS`] and above.
     pub fn contains(&self, slot: u16) -> bool {
         self.words
             .get(usize::from(slot) / 64)
             .is_some_and(|word| word >> (slot % 64) & 1 == 1)
     }
 
-    /// Number of slots in the set.
+    /// Returns the number of slots in the set.
     pub fn len(&self) -> usize {
         self.words.iter().map(|word| word.count_ones() as usize).sum()
     }
 
-    /// Whether no slot is in the set.
+    /// Returns `true` if the set is empty.
     pub fn is_empty(&self) -> bool {
         self.words.iter().all(|word| *word == 0)
     }
 
-    /// The lowest slot that both sets have.
+    /// Returns the lowest slot that is in both sets.
     pub fn common(&self, other: &Self) -> Option<u16> {
         self.iter().find(|slot| other.contains(*slot))
     }
@@ -79,7 +79,7 @@ impl SlotSet {
         }
     }
 
-    /// The slots, ascending.
+    /// Iterates over the slots in ascending order.
     pub fn iter(&self) -> impl Iterator<Item = u16> + '_ {
         self.words.iter().zip(0u16..).flat_map(|(word, at)| {
             let mut rest = *word;
@@ -93,7 +93,8 @@ impl SlotSet {
         })
     }
 
-    /// The maximal ranges of neighbouring slots, ascending, both ends included: what CLUSTER SLOTS and NODES show.
+    /// Returns the maximal inclusive ranges of consecutive slots in ascending order, as shown by CLUSTER SLOTS and
+    /// CLUSTER NODES.
     pub fn ranges(&self) -> Vec<(u16, u16)> {
         let mut ranges: Vec<(u16, u16)> = Vec::new();
         for slot in self.iter() {

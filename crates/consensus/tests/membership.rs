@@ -1,4 +1,4 @@
-//! Nodes that come and go at awkward moments, in the simulation. What happened here once does not happen again.
+//! Simulated regression tests for nodes that join and leave at awkward moments.
 
 #[path = "../simulation/mod.rs"]
 #[allow(dead_code)]
@@ -10,14 +10,14 @@ use holdfast_consensus::state::Entry;
 use holdfast_consensus::storage::MemoryStore;
 use simulation::world::World;
 
-/// Microseconds.
+/// One second, in microseconds.
 const SECOND: u64 = 1_000_000;
 
 fn known(world: &World, node: usize) -> usize {
     world.engine(node).map_or(0, |engine| engine.state().nodes.len())
 }
 
-/// A cluster of so many nodes without slots.
+/// Forms a cluster of `count` nodes without slots.
 fn formed(seed: u64, count: usize) -> World {
     formed_in(World::new(seed), count)
 }
@@ -99,7 +99,7 @@ fn what_a_deposed_leader_did_not_get_agreed_is_not_proposed_when_it_leads_again(
     );
     world.network.cut.clear();
     world.run(10 * SECOND);
-    // The others stand still in turn until it leads again.
+    // Pause each new leader in turn until the original one is re-elected.
     for _ in 0..60 {
         let now = world.leader().unwrap_or(asks);
         if now == leader {
@@ -176,13 +176,14 @@ fn who_is_being_joined_joins_nobody() {
     }
 }
 
-/// Whether a node that wants to join has been answered, so that it may be taken in.
+/// Returns `true` if a joining node has received its challenge and so can be admitted.
 fn has_answer(world: &World, node: usize) -> bool {
     let engine = world.engine(node).expect("it runs");
     engine.is_joining() && !engine.explain(0).contains("challenge: 0,")
 }
 
-/// Has a fourth node ask node 0 of a cluster of three; when it has been answered, so that it may be taken in, node 0 dies.
+/// Has a fourth node join a three-node cluster through node 0, and kills node 0 as soon as the new node has received
+/// its challenge.
 fn asked_who_died(seed: u64) -> World {
     let mut world = formed(seed, 3);
     let new = world.add();
@@ -233,7 +234,7 @@ fn who_asked_a_node_that_has_joined_another_cluster_follows_it() {
             (false, false) => {}
         }
     };
-    // It is heard no more, and so not taken in.
+    // Drop the joining node's messages so that it is not admitted.
     world.network.cut.insert((asks, asked));
     world.meet(asked, 0);
     world
@@ -249,7 +250,7 @@ fn who_asked_a_node_that_has_joined_another_cluster_follows_it() {
         .unwrap();
 }
 
-/// A cluster of three in which node 0 has all slots and node 1 is its replica in sync.
+/// Builds a three-node cluster in which node 0 owns all slots and node 1 is its in-sync replica.
 fn with_a_replica(seed: u64) -> World {
     replicated(formed(seed, 3))
 }
@@ -287,7 +288,7 @@ fn last_index(world: &World, node: usize) -> u64 {
 #[test]
 fn a_primary_is_replaced_also_if_too_many_proposals_wait_at_that_moment() {
     let mut world = with_a_replica(3);
-    // Whoever leads does not die here.
+    // Make sure that the node to be killed is not the leader.
     while world.leader() == Some(0) {
         world.pause(0, SECOND);
         world.run(3 * SECOND);
@@ -332,7 +333,7 @@ fn a_replica_that_has_started_again_reaches_a_primary_that_did_not_know_its_own_
         world.seeds = 3;
         let mut world = replicated(formed_in(world, 3));
         world.kill(1);
-        // Two are left, who take turns.
+        // Leadership alternates between the two remaining nodes.
         for _ in 0..10 {
             if let Some(leader) = world.leader().filter(|leader| *leader != 2) {
                 world.input(leader, Input::Resign);
@@ -350,8 +351,8 @@ fn a_replica_that_has_started_again_reaches_a_primary_that_did_not_know_its_own_
     }
 }
 
-/// A leader and primary with long leases is cut off; the others have shorter ones since their last start, whether that was
-/// long ago or just now.
+/// Isolates a node that is both leader and primary and uses long leases. The other nodes have restarted with shorter
+/// leases, either long before or just now.
 #[test]
 fn whoever_has_another_failover_time_waits_for_the_leases_of_the_leader_before() {
     for seed in 1..=4 {
@@ -423,7 +424,7 @@ fn nodes_that_have_lost_their_files_leave_each_other_for_the_cluster_with_the_sl
             })
             .unwrap();
         (2..5).for_each(|node| world.start(node));
-        // The cluster has not forgotten whom they were before.
+        // The cluster still lists their previous identities.
         world
             .until(20 * SECOND, "one cluster", |world| {
                 (0..5).all(|node| known(world, node) == 7)
@@ -442,7 +443,7 @@ fn a_primary_that_only_a_leader_before_took_for_dead_stays() {
             world.run(SECOND);
         }
         let leader = world.leader().unwrap();
-        // Nobody hears the primary; then nobody hears the leader, so that what it decides stays with it.
+        // Drop the primary's outbound messages, then the leader's, so that the leader's decision is never replicated.
         world.network.cut.extend((1..5).map(|other| (0, other)));
         world.run(430_000);
         world.network.cut.extend((0..5).map(|other| (leader, other)));

@@ -14,8 +14,8 @@ use holdfast_consensus::runtime::{ClusterHandle, MeetError, Options, Published, 
 use holdfast_consensus::state::{Endpoint, Entry, Fence, Rejected};
 use holdfast_consensus::{NodeId, ShardId, SlotSet};
 
-/// The longest that anything may take; how long it does take is not tested.
-const LONG: Duration = Duration::from_secs(60);
+/// Generous timeout for every wait. These tests do not check timing.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Nodes {
     folder: tempfile::TempDir,
@@ -33,7 +33,7 @@ impl Nodes {
         Self::told(count, security, Arc::new(|_, _, _| {}))
     }
 
-    /// Nodes that give what is published on others to this.
+    /// Creates nodes that pass pub/sub messages from other nodes to `published`.
     fn told(count: usize, security: Security, published: Published) -> Self {
         let (happens, happened) = channel();
         let listeners: Vec<_> = (0..count)
@@ -65,7 +65,7 @@ impl Nodes {
         self.start_as(node, self.ports[node], seeds);
     }
 
-    /// Starts a node that tells others to reach it at a port.
+    /// Starts a node that advertises `announced` as its bus port.
     fn start_as(&mut self, node: usize, announced: u16, seeds: Vec<Address>) {
         let port = self.ports[node];
         let happens = self.happens.clone();
@@ -132,12 +132,12 @@ impl Nodes {
         self.runtime.block_on(self.node(node).meet(self.address(other)))
     }
 
-    /// Waits for an event after which this holds.
+    /// Waits until `holds` returns `true`, rechecking after each event.
     fn until(&self, what: &str, holds: impl Fn(&Self) -> bool) {
-        let end = Instant::now() + LONG;
+        let end = Instant::now() + TIMEOUT;
         while !holds(self) {
             assert!(Instant::now() < end, "{what}");
-            // A lease is no event: look again soon.
+            // Lease changes produce no event, so poll as well.
             let _ = self.happened.recv_timeout(Duration::from_millis(50));
         }
     }
@@ -182,7 +182,7 @@ fn nodes_meet_fail_over_and_come_back() {
         epoch: shard.epoch,
     };
     nodes.until("the primary serves", |nodes| nodes.serves(0, 5));
-    // The leader ignores what the primary says of its replicas until it has seen the primary's lease in a status.
+    // The leader ignores a primary's in-sync updates until a status shows that the primary holds a lease.
     nodes.until("the replica is in sync", |nodes| {
         let add = vec![nodes.id(3)];
         let proposed = nodes.propose(
@@ -258,7 +258,7 @@ fn who_is_not_reached_at_the_announced_port_does_not_join() {
     };
     nodes.propose(0, served).unwrap();
     nodes.handles[1].take().unwrap().stop();
-    // Whoever listens there is none of us.
+    // The announced port belongs to an unrelated listener.
     let stranger = TcpListener::bind("127.0.0.1:0").unwrap();
     let announced = stranger.local_addr().unwrap().port();
     nodes.start_as(1, announced, Vec::new());
@@ -269,13 +269,13 @@ fn who_is_not_reached_at_the_announced_port_does_not_join() {
     for node in [0, 1] {
         assert_eq!(nodes.node(node).view().get().state.nodes.len(), 1);
     }
-    // Nobody at all.
+    // Nothing is listening at all.
     nodes.handles[1].take().unwrap().stop();
     let Err(MeetError::Refused(why)) = nodes.meet(0, 1) else {
         panic!("they met")
     };
     assert!(why.contains("Connection refused"), "{why}");
-    // As it should be.
+    // With the correct port, the meet succeeds.
     nodes.start(1, Vec::new());
     nodes.meet(0, 1).unwrap();
     nodes.until("they are two", |nodes| {
@@ -298,7 +298,7 @@ fn who_is_met_by_another_address_than_its_own_answers_all_the_same() {
             host: host.into(),
             port: nodes.ports[0],
         };
-        let met = async { tokio::time::timeout(LONG, nodes.node(1).meet(address)).await };
+        let met = async { tokio::time::timeout(TIMEOUT, nodes.node(1).meet(address)).await };
         let met = nodes.runtime.block_on(met).expect("it ends");
         assert!(
             matches!(&met, Err(MeetError::Refused(why)) if why.contains("Slot 0")),
@@ -350,7 +350,7 @@ fn a_message_that_many_listen_to_keeps_its_node_from_nothing() {
     });
     let decided = nodes
         .runtime
-        .block_on(async { tokio::time::timeout(LONG, nodes.node(1).propose(Entry::Barrier)).await });
+        .block_on(async { tokio::time::timeout(TIMEOUT, nodes.node(1).propose(Entry::Barrier)).await });
     drop(takes_long);
     assert!(matches!(decided, Ok(Ok(_))), "{decided:?}");
 }
@@ -372,6 +372,6 @@ fn a_message_too_long_for_the_bus_costs_those_after_it_nothing() {
     });
     nodes.node(0).publish(b"channel", &vec![0; 256 << 20], false);
     nodes.node(0).publish(b"channel", b"the next", false);
-    let next = std::iter::from_fn(|| heard.recv_timeout(LONG).ok()).find(|len| *len != b"ready".len());
+    let next = std::iter::from_fn(|| heard.recv_timeout(TIMEOUT).ok()).find(|len| *len != b"ready".len());
     assert_eq!(next, Some(b"the next".len()));
 }

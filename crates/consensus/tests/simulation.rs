@@ -1,5 +1,5 @@
-//! The short form of the simulation; the long one: `cargo run --release -p holdfast-consensus --example
-//! simulate -- --seeds 10000`.
+//! A short run of the simulation. For the long one, use `cargo run --release -p holdfast-consensus --example simulate
+//! -- --seeds 10000`.
 
 #[path = "../simulation/mod.rs"]
 #[allow(dead_code)]
@@ -14,11 +14,11 @@ fn clusters_survive_what_happens_to_them() {
     }
 }
 
-/// Seeds that found mistakes which were mended since. Whoever changes the stories gives other ones to these numbers.
+/// Replays seeds that exposed bugs, since fixed. Changing the scenario generator changes what these seeds test.
 #[test]
 fn what_once_failed_fails_no_more() {
-    // Requests to join go round between nodes that know each other's former addresses.
-    // A node starts twice while its disk takes nothing: both lives had one number, and one took the other's answers.
+    // The bugs: join requests looped between nodes that knew only each other's former addresses. Also, a node that
+    // started twice with an unwritable disk reused its incarnation number and accepted the earlier run's answers.
     for seed in [114, 7302, 8419] {
         if let Err(what) = simulation::story::run(seed) {
             panic!("seed {seed}: {what}");

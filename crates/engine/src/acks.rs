@@ -1,7 +1,7 @@
-//! How far others have followed the replication log, and the clients that wait for it (WAIT, WAITAOF).
+//! Tracks acknowledged replication log offsets and the clients waiting for them (WAIT, WAITAOF).
 //!
-//! Replication notes what each replica acknowledges, the append-only file what it has synced; while there is neither, a
-//! wait ends with its time. Must not know: replies' forms beyond numbers, sockets.
+//! Replication reports each replica's acknowledged offset, and the append-only file reports its synced offset. With
+//! neither, a wait simply times out. Must not know: reply formats beyond numbers, sockets.
 
 mod serve;
 
@@ -14,68 +14,71 @@ use parking_lot::Mutex;
 
 use crate::blocking::Waiter;
 
-/// The reply to who waits for an append-only file that there is not.
+/// Error reply for a client that waits for the local append-only file while it is disabled.
 pub const NO_AOF: &str = "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.";
 
-/// What one replica has acknowledged, as offsets of the log.
+/// The log offsets that one replica has acknowledged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Acked {
-    /// It has received everything before this.
+    /// Offset up to which the replica has received the log.
     pub received: u64,
-    /// It has synced everything before this to its append-only file.
+    /// Offset up to which the replica has synced its append-only file.
     pub synced: u64,
 }
 
-/// What the in-sync replicas of a primary in a cluster have, as offsets of the log.
+/// The log offsets reached by the in-sync replicas of a cluster primary.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct InSync {
-    /// Number of these replicas.
+    /// Number of in-sync replicas.
     pub replicas: usize,
-    /// All of them have received everything before this.
+    /// Offset up to which all in-sync replicas have received the log.
     pub received: u64,
-    /// All of them have synced everything before this to their append-only files.
+    /// Offset up to which all in-sync replicas have synced their append-only files.
     pub synced: u64,
 }
 
-/// What a client waits for.
+/// The condition that a WAIT or WAITAOF client waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Need {
-    /// The end of what it has written.
+    /// Log offset at the end of the client's last write.
     pub offset: u64,
-    /// So many replicas.
+    /// Number of replicas required.
     pub replicas: i64,
-    /// WAITAOF: synced to append-only files, and so many of this server's (0 or 1). None: received by replicas.
+    /// For WAITAOF, the number of local append-only files required (0 or 1); replicas must have synced the offset.
+    /// `None` for WAIT, where replicas only need to have received it.
     pub local: Option<i64>,
 }
 
-/// Those who have what is needed.
+/// Number of local append-only files and of replicas that have reached an offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Count {
     local: i64,
     replicas: i64,
 }
 
-/// See the module's documentation.
+/// The acknowledged offsets and the clients waiting for them.
 #[derive(Debug, Default)]
 pub struct Acks {
     replicas: Mutex<BTreeMap<u64, Acked>>,
-    /// In a cluster, in place of `replicas`. Any of the in-sync replicas may be promoted, so a write survives a failover only once
-    /// all of them have it.
+    /// Used instead of `replicas` in cluster mode. Any in-sync replica may be promoted, so a write survives a failover
+    /// only once all of them have it.
     in_sync: Mutex<Option<InSync>>,
-    /// This server's append-only file has everything before this offset; 0: there is none.
+    /// Offset up to which the local append-only file is synced, or 0 if there is no such file.
     local: AtomicU64,
     waiters: Mutex<Waiters>,
 }
 
-/// What clients wait for, but for the offset: replicas, and append-only files of this server.
+/// A wait condition without its offset: the required numbers of replicas and local append-only files.
 type Kind = (i64, Option<i64>);
 
+/// Waiting clients, grouped by kind of condition.
+///
 /// ```text
-/// kind of need -> offset, id of the client -> waiter
+/// kind of condition -> offset, client id -> waiter
 /// ```
 ///
-/// If the need with the lowest offset of its kind is not met, no other need of its kind is met. So the number of waiters
-/// that an acknowledgement looks at is the number that it answers, plus one for each kind.
+/// Within a kind, if the lowest offset has not been reached, no other has. So an acknowledgement checks only the
+/// waiters it answers, plus one per kind.
 type Waiters = BTreeMap<Kind, BTreeMap<(u64, u64), Arc<Waiter>>>;
 
 impl Need {
@@ -83,12 +86,12 @@ impl Need {
         (self.replicas, self.local)
     }
 
-    /// True if it is there.
+    /// Returns `true` if `count` satisfies the condition.
     pub fn is_met(&self, count: Count) -> bool {
         count.replicas >= self.replicas && self.local.is_none_or(|local| count.local >= local)
     }
 
-    /// The reply to the client, whether it is met or not.
+    /// Writes the client's reply, whether or not the condition is met.
     pub fn reply(&self, reply: &mut Reply, count: Count) {
         if self.local.is_some() {
             reply.array(2);
@@ -99,7 +102,7 @@ impl Need {
 }
 
 impl Acks {
-    /// Who has what is needed.
+    /// Counts the replicas and local append-only files that have reached the required offset.
     pub fn count(&self, need: &Need) -> Count {
         let has = |received: u64, synced: u64| match need.local {
             None => received >= need.offset,
@@ -120,7 +123,7 @@ impl Acks {
         }
     }
 
-    /// Forgets a waiter whose wait ends.
+    /// Removes a waiter whose wait is ending.
     pub fn leave(&self, need: &Need, client: u64) {
         let mut waiters = self.waiters.lock();
         if let Some(same_kind) = waiters.get_mut(&need.kind()) {
@@ -131,18 +134,18 @@ impl Acks {
         }
     }
 
-    /// A replica is gone.
+    /// Removes a disconnected replica.
     pub fn forget(&self, id: u64) {
         self.replicas.lock().remove(&id);
     }
 
-    /// Up to which offset this server's append-only file is synced; 0: there is none.
+    /// Returns the offset up to which the local append-only file is synced, or 0 if there is no such file.
     pub fn local_synced(&self) -> u64 {
         self.local.load(Ordering::Acquire)
     }
 }
 
-/// The reply to a client whose time is over: what there is.
+/// Builds the reply for a client that timed out, using the current counts.
 pub fn reply_now(acks: &Acks, need: &Need, proto: Proto) -> Vec<u8> {
     let mut reply = Reply::new(Vec::new(), proto);
     need.reply(&mut reply, acks.count(need));

@@ -1,6 +1,6 @@
-//! Access control in the running server: may this connection run this command, who must go when users change, the log.
+//! Access control in the running server: permission checks, disconnecting clients when users change, and the ACL log.
 //!
-//! What a user may do is [`holdfast_acl`]'s; here it meets sessions, the registry and files.
+//! [`holdfast_acl`] decides what a user may do. This module connects it to sessions, the registry and files.
 
 mod disconnect;
 mod file;
@@ -18,7 +18,7 @@ pub use disconnect::{end_connections_of, end_listeners_of};
 pub use file::{load, load_at_start, read_users, save};
 pub use permit::{Origin, allows, note_wrong_password, permit, permit_waiter};
 
-/// The users and what they were denied.
+/// The users and the log of denied requests.
 #[derive(Debug)]
 pub struct Acl {
     /// The users.
@@ -29,7 +29,7 @@ pub struct Acl {
     file: Mutex<()>,
 }
 
-/// The commands, as rules name them. The numbers are those of the registry.
+/// Returns the catalog of commands that ACL rules can name. Command ids match the registry's.
 pub fn catalog() -> &'static Catalog {
     static CATALOG: OnceLock<Catalog> = OnceLock::new();
     CATALOG.get_or_init(|| {
@@ -38,7 +38,7 @@ pub fn catalog() -> &'static Catalog {
     })
 }
 
-/// What rules are read against, as configured now.
+/// Returns the defaults for parsing rules under the current configuration.
 pub fn defaults(config: &Config) -> Defaults<'static> {
     Defaults {
         catalog: catalog(),
@@ -47,7 +47,7 @@ pub fn defaults(config: &Config) -> Defaults<'static> {
 }
 
 impl Acl {
-    /// The default user alone, with the configured password.
+    /// Creates an ACL containing only the default user, with the configured password.
     pub fn new(config: &Config) -> Self {
         let acl = Self {
             users: Users::new(&defaults(config)),
@@ -58,12 +58,12 @@ impl Acl {
         acl
     }
 
-    /// An account of the server itself, which may do everything whatever users there are.
+    /// Returns an internal account with all permissions, independent of the configured users.
     pub fn own_account(config: &Config) -> Arc<Account> {
         Arc::clone(Users::new(&defaults(config)).default_account())
     }
 
-    /// Gives the default user the password that `requirepass` says.
+    /// Sets the default user's password from `requirepass`.
     pub fn apply_requirepass(&self, config: &Config) {
         let password = config.text(Param::Requirepass);
         if !password.is_empty() || !self.users.default_is_open() {
@@ -72,10 +72,10 @@ impl Acl {
     }
 }
 
-/// What is wrong with a `user` line of the configuration file, the first word of which is the name.
+/// Validates a `user` line of the configuration file. The first argument is the user name.
 ///
 /// # Errors
-/// The reason, in Redis's words.
+/// Returns Redis's error message if the line is invalid.
 pub fn check_declaration(words: &[Vec<u8>]) -> Result<(), String> {
     let defaults = Defaults {
         catalog: catalog(),
@@ -84,17 +84,17 @@ pub fn check_declaration(words: &[Vec<u8>]) -> Result<(), String> {
     declared(words, &defaults).map(drop)
 }
 
-/// The user of this name with rules in the text of ACL SAVE.
+/// Builds a user from a name and rules in ACL SAVE format.
 ///
 /// # Errors
-/// The reason, in Redis's words.
+/// Returns Redis's error message if the name or a rule is invalid.
 pub fn user_of_rules(name: &[u8], rules: &[u8], defaults: &Defaults<'_>) -> Result<User, String> {
     let rules = rules.split(|byte| *byte == b' ').map(<[u8]>::to_vec);
     let words: Vec<Vec<u8>> = std::iter::once(name.to_vec()).chain(rules).collect();
     declared(&words, defaults)
 }
 
-/// A user that may do nothing, and whom nobody can be.
+/// Returns a user that has no permissions and cannot log in.
 pub fn nobody(config: &Config) -> User {
     User::new(&Defaults {
         all_channels: false,

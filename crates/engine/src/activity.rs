@@ -8,35 +8,35 @@ use holdfast_resp::Frame;
 use crate::client::Clients;
 use crate::registry::{Entry, Registry};
 
-/// Bytes of a key that are shown.
+/// Maximum number of key bytes shown in a report.
 const KEY_BYTES: usize = 64;
 
-/// What one thread is doing. Only that thread stores.
+/// One thread's current activity. Only that thread writes to it.
 #[repr(align(128))]
 #[derive(Debug, Default)]
 struct Row {
-    /// Number of the batch that runs; 0: none does.
+    /// Number of the running batch, or 0 if idle.
     batch: AtomicU64,
-    /// Id of the client that sent it.
+    /// Id of the client that sent the batch.
     client: AtomicU64,
-    /// Number of the command that the key belongs to, plus 1; 0: none.
+    /// Id of the command that `key` belongs to, plus 1. 0 means none.
     command: AtomicUsize,
     /// Length of the key in bytes.
     len: AtomicUsize,
-    /// The begin of the key.
+    /// The first bytes of the key.
     key: [AtomicU64; KEY_BYTES / 8],
 }
 
-/// What all threads are doing.
+/// The current activity of all threads.
 #[derive(Debug)]
 pub struct Activity {
     rows: Box<[Row]>,
-    /// Batches that took longer than [`LONG_BATCH`].
+    /// Number of batches that took longer than [`LONG_BATCH`].
     stalls: AtomicU64,
 }
 
 impl Activity {
-    /// For so many threads.
+    /// Creates the state for `rows` threads.
     pub fn new(rows: usize) -> Self {
         Self {
             rows: (0..rows).map(|_| Row::default()).collect(),
@@ -44,19 +44,19 @@ impl Activity {
         }
     }
 
-    /// A thread begins its batch with this number, or has ended one (0).
+    /// Records the number of the batch that a thread is starting, or 0 when the batch ends.
     #[inline]
     pub fn note_batch(&self, row: usize, batch: u64) {
         self.rows[row].batch.store(batch, Relaxed);
     }
 
-    /// The commands that follow are this client's.
+    /// Records the client whose commands a thread is about to run.
     #[inline]
     pub fn note_client(&self, row: usize, client: u64) {
         self.rows[row].client.store(client, Relaxed);
     }
 
-    /// A command begins that may take long.
+    /// Records the start of a potentially slow command.
     pub fn note_command(&self, row: usize, entry: &Entry, frame: &Frame<'_>) {
         let row = &self.rows[row];
         row.command.store(0, Relaxed);
@@ -72,7 +72,7 @@ impl Activity {
         row.command.store(entry.id + 1, Relaxed);
     }
 
-    /// How many batches took longer than a second.
+    /// Returns the number of batches that took longer than a second.
     pub fn stalls(&self) -> u64 {
         self.stalls.load(Relaxed)
     }
@@ -92,7 +92,7 @@ impl Activity {
         self.rows[row].client.load(Relaxed)
     }
 
-    /// Which command a thread runs, for whom.
+    /// Describes the command that a thread is running, and its client.
     pub fn describe(&self, clients: &Clients, row: usize) -> String {
         let progress = &self.rows[row];
         let Some(client) = clients.get(progress.client.load(Relaxed)) else {

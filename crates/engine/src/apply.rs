@@ -1,10 +1,10 @@
-//! Commands of a log, applied to the data: the append-only file at the start, a primary's stream on its replica.
+//! Applies logged commands to the data: the append-only file at startup, or the primary's stream on a replica.
 //!
-//! What the log says has happened already, here or elsewhere. So nobody is asked for permission, nothing is refused for
-//! want of memory, nothing waits, and no key goes away because its time is over: the log says DEL where it did.
+//! These commands have already run, here or on another server. So there are no permission checks, no out-of-memory
+//! rejections and no blocking. Keys do not expire either, because the log contains a DEL for each expiry.
 //!
-//! A log contains data commands and those that are declared as `LOGGED`. Other commands are skipped, because they change no data:
-//! SAVE would wait for shards that this thread holds, SHUTDOWN would end the server.
+//! A log contains data commands and commands declared as `LOGGED`. Others are skipped, because they change no data:
+//! SAVE would wait for shards that this thread holds, and SHUTDOWN would stop the server.
 //!
 //! Must not know: files, sockets, where the commands come from.
 
@@ -29,33 +29,34 @@ use crate::{Engine, blocking};
 
 pub use crate::worker::Source;
 
-/// Why a command of a log was not applied as it was meant.
+/// Why a logged command could not be applied.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ApplyError {
     /// This server does not have the command.
     #[error("Unknown command '{0}'")]
     Unknown(String),
-    /// The command failed. Where the log came into being it did not, or it changed nothing there either.
+    /// The command failed. On the server that wrote the log, it either succeeded or also changed nothing.
     #[error("the command '{command}' failed: {text}")]
     Failed {
-        /// Its name.
+        /// The command name.
         command: String,
         /// The error reply.
         text: String,
     },
-    /// A transaction that is larger than any that this server would hold.
-    #[error("a transaction of more than {MOST_QUEUED} bytes")]
+    /// A transaction exceeds the size limit.
+    #[error("a transaction of more than {MAX_QUEUED_BYTES} bytes")]
     TooLong,
-    /// The log is not followed any more: nothing of the command was done, and nothing will be.
+    /// Replication from this log has stopped. Neither this command nor any later one is applied.
     #[error("the log is not followed any more")]
     Stopped,
 }
 
-/// Most memory of one transaction's commands, in bytes: a log that never says EXEC is none.
-const MOST_QUEUED: usize = 8 << 30;
-/// Commands after which the clock is read again, the counters are published and readers of the log are woken.
-const BATCH: usize = 256;
-/// Least time between two lines about skipped commands.
+/// Maximum memory for one transaction's commands, in bytes. Guards against a corrupt log that never sends EXEC.
+const MAX_QUEUED_BYTES: usize = 8 << 30;
+/// Number of commands per batch. After each batch, the clock is reread, counters are published and log readers are
+/// woken.
+const BATCH_COMMANDS: usize = 256;
+/// Minimum interval between log messages about skipped commands.
 const SKIPPED_LOG_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A transaction that is being received.
@@ -63,9 +64,9 @@ const SKIPPED_LOG_INTERVAL: Duration = Duration::from_secs(1);
 struct Queue {
     commands: Vec<(&'static Entry, OwnedFrame)>,
     memory: usize,
-    /// What could not be queued.
+    /// The error for the first command that could not be queued.
     failed: Option<ApplyError>,
-    /// The same bytes as they came, for the mirror.
+    /// The transaction's bytes as received, for mirroring to this server's log.
     raw: Vec<u8>,
 }
 
@@ -76,16 +77,17 @@ pub struct Applier {
     session: Session,
     queue: Option<Queue>,
     in_batch: usize,
-    /// Set, while every shard is locked, when the log is not followed any more.
+    /// Set, with all shards locked, when replication from this log stops.
     stop: Option<Arc<AtomicBool>>,
-    /// Commands that were skipped, and when the last line about them was written.
+    /// Number of skipped commands. `skipped_logged_at` is when they were last reported.
     skipped: u64,
     skipped_logged_at: Option<Instant>,
 }
 
 impl Applier {
-    /// `row`: the thread's row of counters. [`Source::Replay`]: nothing is logged and nobody is told. [`Source::Mirror`]:
-    /// the bytes of each command are appended to this server's log when it has been applied.
+    /// Creates an applier. `row` is the thread's row of counters. With [`Source::Replay`], nothing is logged and no
+    /// notifications are sent. With [`Source::Mirror`], each command's bytes are appended to this server's log after it
+    /// is applied.
     pub fn new(
         engine: &Arc<Engine>,
         commands: &Weak<dyn ServerCommands>,
@@ -99,8 +101,8 @@ impl Applier {
         Self::of(engine, commands, w, Arc::new(client))
     }
 
-    /// The same for the stream of a primary, whose connection is `client`. Whoever sets `stop` holds every shard, and can be
-    /// sure that nothing of the stream is applied afterwards.
+    /// Creates an applier for a primary's stream, whose connection is `client`. `stop` must be set with all shards
+    /// locked, which guarantees that nothing more is applied.
     pub fn mirror(
         engine: &Arc<Engine>,
         commands: &Weak<dyn ServerCommands>,
@@ -132,20 +134,20 @@ impl Applier {
         }
     }
 
-    /// On whose behalf the commands run. It is in no list of clients, unless the caller puts it there.
+    /// Returns the client that the commands run as. It is not in the client list unless the caller adds it.
     pub fn client(&self) -> &Arc<Client> {
         &self.session.client
     }
 
-    /// The database that the log has selected.
+    /// Returns the database that the log has selected.
     pub fn db(&self) -> u32 {
         self.session.db
     }
 
-    /// Goes on in a database, as the log's writer has said elsewhere.
+    /// Selects a database that the log's writer specified out of band.
     ///
     /// # Errors
-    /// There is no such database.
+    /// Returns an error if the database does not exist.
     pub fn select(&mut self, db: u32) -> Result<(), ApplyError> {
         if db >= self.w.engine.keyspace.databases() {
             return Err(failed("select", "ERR DB index is out of range"));
@@ -154,21 +156,21 @@ impl Applier {
         Ok(())
     }
 
-    /// Whether a transaction has begun and not ended.
+    /// Returns `true` if a transaction is open.
     pub fn in_transaction(&self) -> bool {
         self.queue.is_some()
     }
 
-    /// Forgets a transaction that has not ended: its end will not come.
+    /// Discards an open transaction whose EXEC will never arrive.
     pub fn forget_transaction(&mut self) {
         self.queue = None;
     }
 
-    /// Applies one command, or keeps it for the end of its transaction. `raw`: its bytes as they came, which a mirror
-    /// appends to the log; a replay needs none. They are appended whatever comes of the command, as offsets count them.
+    /// Applies one command, or queues it if a transaction is open. `raw` is the command as received; a replay does not
+    /// need it. A mirror appends it to the log even if the command fails, because replication offsets include it.
     ///
     /// # Errors
-    /// See [`ApplyError`]; the next command can be applied all the same.
+    /// See [`ApplyError`]. The caller can still continue with the next command.
     pub fn command(&mut self, frame: Frame<'_>, raw: &[u8]) -> Result<(), ApplyError> {
         if self.in_batch == 0 {
             self.w.begin_batch();
@@ -179,20 +181,21 @@ impl Applier {
             Ok(entry) => self.dispatch(entry, frame, raw),
             Err(error) => self.leave_out(error, raw),
         };
-        if self.in_batch >= BATCH {
+        if self.in_batch >= BATCH_COMMANDS {
             self.flush();
         }
         result
     }
 
-    /// The end of what has come in one piece: counters are published, and readers of the log woken.
+    /// Ends the current batch: publishes counters and wakes log readers.
     pub fn flush(&mut self) {
         if mem::take(&mut self.in_batch) > 0 {
             self.w.end_batch();
         }
     }
 
-    /// Bytes of the stream that change nothing, PING and REPLCONF say: a mirror keeps them, in their place.
+    /// Handles stream bytes that change no data, such as PING and REPLCONF. A mirror logs them at their original
+    /// position.
     pub fn aside(&mut self, raw: &[u8]) {
         if let Some(queue) = &mut self.queue {
             queue.raw.extend_from_slice(raw);
@@ -208,14 +211,14 @@ impl Applier {
         }
     }
 
-    /// Whether the log is followed no more. Certain while a shard is locked.
+    /// Returns `true` if replication from this log has stopped. The result is stable while a shard is locked.
     fn is_stopped(&self) -> bool {
         self.stop
             .as_ref()
             .is_some_and(|stop| stop.load(Ordering::Acquire))
     }
 
-    /// Puts the data of a twin in the place of the server's, which are all locked, and tells those who want to know.
+    /// Replaces the server's data with that of `twin` and notifies affected clients. All shards must be locked.
     pub fn exchange(&mut self, mut locked: Locked<'_>, twin: Keyspace) {
         self.w.begin_batch();
         locked.exchange(twin, &mut self.w.effects);
@@ -230,7 +233,7 @@ impl Applier {
             "multi" => self.multi(raw),
             "exec" => self.exec(raw),
             "discard" => {
-                // Nothing of it was applied, and nothing of it is of use to others.
+                // None of the transaction was applied, so log it as bytes that change no data.
                 let mut all = self.queue.take().unwrap_or_default().raw;
                 all.extend_from_slice(raw);
                 self.aside(&all);
@@ -261,8 +264,8 @@ impl Applier {
         }
     }
 
-    /// Passes over a command that no log contains. If it is a write command, the data may differ from those of the log's writer,
-    /// which is an error.
+    /// Skips a command that does not belong in a log. Skipping a write command is an error, because the data may now
+    /// differ from the log writer's.
     fn skip(&mut self, entry: &Entry, raw: &[u8]) -> Result<(), ApplyError> {
         match entry.run {
             Run::Container => return self.leave_out(wrong_arity(entry), raw),
@@ -292,7 +295,7 @@ impl Applier {
         Ok(())
     }
 
-    /// What cannot be applied is not applied by who reads this server's file either.
+    /// Skips a command that cannot be applied, and keeps it out of this server's append-only file too.
     fn leave_out(&mut self, error: ApplyError, raw: &[u8]) -> Result<(), ApplyError> {
         match &mut self.queue {
             Some(queue) => {
@@ -324,7 +327,7 @@ impl Applier {
         };
         let owned = frame.to_owned();
         queue.memory += owned.memory() + raw.len();
-        if queue.memory > MOST_QUEUED {
+        if queue.memory > MAX_QUEUED_BYTES {
             return Err(ApplyError::TooLong);
         }
         queue.commands.push((entry, owned));
@@ -340,7 +343,7 @@ impl Applier {
         };
         queue.raw.extend_from_slice(raw);
         if let Some(error) = queue.failed.take() {
-            // As a transaction of a client: what cannot be queued keeps the rest from running.
+            // As in a client's transaction, a queuing error aborts the whole transaction.
             return self.leave_out(error, &queue.raw);
         }
         let engine = Arc::clone(&self.w.engine);
@@ -355,7 +358,7 @@ impl Applier {
         result
     }
 
-    /// Runs a transaction's commands. Of several errors the first is told.
+    /// Runs a transaction's commands. Returns the first error, if any.
     fn run_queue(&mut self, queue: &Queue, locked: &mut Locked<'_>) -> Result<(), ApplyError> {
         let mut result = Ok(());
         for (entry, owned) in &queue.commands {
@@ -375,7 +378,8 @@ impl Applier {
         self.at_least_one(set)
     }
 
-    /// Whoever makes a cut holds all shards: a mirror that holds one appends before the cut or behind it.
+    /// Ensures that a mirror locks at least one shard. A snapshot point locks all shards, so the append then falls
+    /// strictly before or after it.
     fn at_least_one(&self, mut set: ShardSet) -> ShardSet {
         if let ShardSet::Some(shards) = &set
             && shards.is_empty()
@@ -463,7 +467,7 @@ impl Applier {
         self.judge(entry)
     }
 
-    /// Whether the reply is an error.
+    /// Consumes the reply and returns an error if it is an error reply.
     fn judge(&mut self, entry: &Entry) -> Result<(), ApplyError> {
         let reply = self.w.reply.as_bytes();
         let result = match reply.first() {
@@ -477,7 +481,7 @@ impl Applier {
         result
     }
 
-    /// A mirror's command that changed what is no shard's.
+    /// Mirrors a command that changed state outside the shards.
     fn log_alone(&mut self, raw: &[u8]) {
         if self.w.source == Source::Mirror {
             let engine = Arc::clone(&self.w.engine);
@@ -499,7 +503,7 @@ impl Applier {
     fn react(&mut self) {
         execute::after_unlock(&mut self.w);
         if !self.w.effects.ready.is_empty() {
-            // Those who wait are clients, and so is what they see.
+            // Blocked clients are regular clients, so their commands run with client semantics.
             let source = mem::take(&mut self.w.source);
             blocking::serve_ready(&mut self.w);
             self.w.source = source;
@@ -525,11 +529,11 @@ fn find(frame: &Frame<'_>) -> Result<&'static Entry, ApplyError> {
     Ok(entry)
 }
 
-/// The name, with that of the subcommand perhaps, not beyond reason.
+/// Returns the command name, truncated for use in messages.
 fn shown(frame: &Frame<'_>) -> Vec<u8> {
-    const MOST: usize = 128;
+    const MAX_NAME_BYTES: usize = 128;
     let name = frame.name();
-    name[..name.len().min(MOST)].to_vec()
+    name[..name.len().min(MAX_NAME_BYTES)].to_vec()
 }
 
 fn wrong_arity(entry: &Entry) -> ApplyError {

@@ -1,10 +1,10 @@
-//! Clients that wait in BLPOP and similar commands: how a wait begins and ends.
+//! Blocking and unblocking of clients in BLPOP and similar commands.
 //!
-//! A waiter stands in the queue of each of its keys. The key's shard holds the queue, so the shard's lock protects it, and
-//! clients that wait for different keys do not meet. The module `serve` answers waiters when their keys have changed.
+//! A waiter is queued on each of its keys. The queue lives in the key's shard and is protected by the shard's lock, so
+//! clients blocked on different keys are independent. The `serve` module answers waiters when their keys change.
 //!
-//! Order of locks: shards, then a waiter's fate, then the tables of acknowledgements and alarms. The thread that holds a waiter's
-//! fate alone may run its command or answer it.
+//! Lock order: shards, then a waiter's `fate`, then the acknowledgement and alarm tables. Only the thread that holds a
+//! waiter's `fate` lock may run its command or answer it.
 
 mod alarms;
 mod serve;
@@ -33,33 +33,33 @@ pub use wake::{cancel, unblock};
 
 type Key = (u32, Box<[u8]>);
 
-/// One client that waits.
+/// A blocked client.
 #[derive(Debug)]
 pub struct Waiter {
-    /// Who.
+    /// The client that is blocked.
     pub client: Arc<Client>,
-    /// With which command.
+    /// The blocking command.
     pub entry: &'static Entry,
-    /// With which arguments.
+    /// The command's arguments.
     pub frame: OwnedFrame,
-    /// On which database.
+    /// The selected database.
     pub db: u32,
-    /// In which protocol it wants the answer.
+    /// The protocol for the reply.
     pub proto: Proto,
-    /// What it gets when nothing comes.
+    /// The reply to send on timeout.
     pub on_timeout: TimeoutReply,
-    /// It wants no reply (CLIENT REPLY).
+    /// True if replies are turned off (CLIENT REPLY).
     pub muted: bool,
-    /// For which acknowledgements, where it waits for no keys.
+    /// The required acknowledgements, if the client waits for those instead of keys.
     pub need: Option<Need>,
     acks: Option<Arc<Acks>>,
-    /// Indices of the arguments that are the awaited keys.
+    /// Argument indices of the awaited keys.
     key_arguments: Range<usize>,
-    /// Its place in the queues of these keys.
+    /// The waiter's position in the queues of its keys.
     place: Place,
     /// Shards of all keys of the command.
     shards: ShardSet,
-    /// When its command is to run again although no key has changed, by the steady clock in ms; 0: never.
+    /// Steady clock time at which to retry the command even if no key changes, in ms. 0 means never.
     alarm_ms: AtomicI64,
     /// Locked while the command runs for the waiter, and by the thread that ends the wait.
     fate: Mutex<Fate>,
@@ -74,7 +74,7 @@ enum Fate {
 }
 
 impl Waiter {
-    /// A client that waits for nothing yet.
+    /// Creates a waiter with no keys or condition yet.
     fn new(
         client: &Arc<Client>,
         entry: &'static Entry,
@@ -101,24 +101,24 @@ impl Waiter {
         }
     }
 
-    /// The awaited keys with their database, as [`Self::keys`].
+    /// Returns owned copies of [`Self::keys`], each paired with the database.
     fn own_keys(&self) -> impl Iterator<Item = Key> {
         self.keys().map(|key| (self.db, key.into()))
     }
 
-    /// The awaited keys. A key that the command names twice occurs twice.
+    /// Returns the awaited keys, including duplicates.
     fn keys(&self) -> impl Iterator<Item = &[u8]> {
         let frame = self.frame.frame();
         let indices = self.key_arguments.clone();
         indices.filter_map(move |index| frame?.get(index))
     }
 
-    /// The first of the keys that it waits for.
+    /// Returns the first awaited key.
     pub fn first_key(&self) -> Option<&[u8]> {
         self.keys().next()
     }
 
-    /// True once it has been served or cancelled.
+    /// Returns `true` once the waiter has been served or cancelled.
     pub fn is_done(&self) -> bool {
         self.done.load(Ordering::Acquire)
     }
@@ -135,9 +135,9 @@ pub struct Blocked<'a> {
     pub db: u32,
     /// The protocol of its reply.
     pub proto: Proto,
-    /// It wants no reply (CLIENT REPLY).
+    /// True if replies are turned off (CLIENT REPLY).
     pub muted: bool,
-    /// What it waits for.
+    /// The condition to wait for.
     pub wait: &'a Wait,
     /// Steady clock in ms.
     pub steady_ms: i64,
@@ -150,15 +150,15 @@ pub struct ForAcks<'a> {
     pub entry: &'static Entry,
     /// Its arguments.
     pub args: Args<'a>,
-    /// What it waits for.
+    /// The required acknowledgements.
     pub need: Need,
     /// The protocol of its reply.
     pub proto: Proto,
-    /// It wants no reply (CLIENT REPLY).
+    /// True if replies are turned off (CLIENT REPLY).
     pub muted: bool,
 }
 
-/// Counts blocked clients, numbers their waits, and knows which have to be tried again.
+/// Server-wide blocking state: the count of blocked clients, the ticket counter and scheduled retries.
 #[derive(Debug, Default)]
 pub struct Blocking {
     clients: AtomicUsize,
@@ -167,13 +167,12 @@ pub struct Blocking {
 }
 
 impl Blocking {
-    /// Number of blocked clients.
+    /// Returns the number of blocked clients.
     pub fn clients(&self) -> usize {
         self.clients.load(Ordering::Relaxed)
     }
 
-    /// Puts a client into the queues of its keys. The keys' shards are locked by the caller, which has just found
-    /// nothing there.
+    /// Queues a client on its keys. The caller holds the keys' shards and has just found no data for the command.
     pub fn enter(&self, locked: &mut Locked<'_>, client: &Arc<Client>, blocked: &Blocked<'_>) -> Arc<Waiter> {
         let keyspace = locked.keyspace();
         let Blocked {
@@ -187,7 +186,7 @@ impl Blocking {
         } = *blocked;
         let place = Place {
             class: class(entry, wait.needs),
-            // The keys are locked: clients that wait for one key get their tickets in the order in which they came.
+            // The keys are locked, so clients blocked on the same key get their tickets in arrival order.
             ticket: self.tickets.fetch_add(1, Ordering::Relaxed),
         };
         let waiter = Arc::new(Waiter {
@@ -213,7 +212,7 @@ impl Blocking {
         waiter
     }
 
-    /// A client waits for a job that is done elsewhere, which ends the wait with [`unblock`]; CLIENT UNBLOCK does not.
+    /// Blocks a client on a background job, which ends the wait with [`unblock`]. CLIENT UNBLOCK has no effect on it.
     pub fn enter_job(
         &self,
         client: &Arc<Client>,
@@ -231,8 +230,8 @@ impl Blocking {
         })
     }
 
-    /// Ends a wait with a reply, which may be empty. `fate`: the waiter's, locked by the caller. `locked`: shards of its keys,
-    /// if the caller holds them; none may be locked otherwise.
+    /// Ends a wait with a possibly empty reply. `fate` is the caller's lock on the waiter. `locked` holds the shards of
+    /// the waiter's keys; if it is `None`, the caller must hold no shards.
     fn finish(
         &self,
         waiter: &Waiter,
@@ -248,7 +247,7 @@ impl Blocking {
             acks.leave(need, waiter.client.id);
         }
         *fate = Fate::Sealed;
-        // From now on no thread serves the waiter, though it stands in the queues for a moment.
+        // From now on no thread serves the waiter, although it briefly remains in the queues.
         drop(fate);
         self.alarms.clear(waiter);
         for key in waiter.keys() {
@@ -263,13 +262,14 @@ impl Blocking {
         }
         self.clients.fetch_sub(1, Ordering::Relaxed);
         waiter.client.set_flag(flag::BLOCKED, false);
-        // The last step: from now on its client goes on, with the reply in its mailbox before that to its next command.
+        // Do this last, because the client resumes here. The reply is already in its mailbox, so it precedes the reply
+        // to the next command.
         waiter.done.store(true, Ordering::Release);
         waiter.client.waker.wake();
     }
 }
 
-/// The reply to a client that has waited in vain; empty if it wants none.
+/// Returns the reply for a client that timed out. It is empty if replies are turned off.
 pub fn timeout_reply(waiter: &Waiter) -> Vec<u8> {
     if waiter.muted {
         return Vec::new();
@@ -285,13 +285,13 @@ pub fn timeout_reply(waiter: &Waiter) -> Vec<u8> {
     reply.into_inner()
 }
 
-/// The clients that wait for keys, in any order.
+/// Returns the clients blocked on keys, in no particular order.
 pub fn waiting_for_keys(clients: &Clients) -> impl Iterator<Item = Arc<Waiter>> {
     let waiters = clients.all().into_iter().filter_map(|client| client.waiter());
     waiters.filter(|waiter| !waiter.key_arguments.is_empty())
 }
 
-/// The keys that clients wait for. No lock may be held.
+/// Returns the keys that clients are blocked on. No lock may be held.
 pub fn awaited(keyspace: &Keyspace) -> Vec<Key> {
     let mut keys = Vec::new();
     for shard in 0..keyspace.shard_count() as u16 {
@@ -301,7 +301,7 @@ pub fn awaited(keyspace: &Keyspace) -> Vec<Key> {
     keys
 }
 
-/// The arguments, with those in their places that have been found out. `resolved` is in the order of the arguments.
+/// Returns the arguments with the `resolved` values substituted. `resolved` is sorted by argument index.
 fn resolved(args: Args<'_>, resolved: &[(usize, Box<[u8]>)]) -> OwnedFrame {
     if resolved.is_empty() {
         return args.frame().to_owned();
@@ -314,7 +314,7 @@ fn resolved(args: Args<'_>, resolved: &[(usize, Box<[u8]>)]) -> OwnedFrame {
     OwnedFrame::from_args(words)
 }
 
-/// Class of a command in the queues of its keys. `needs`: see [`holdfast_commands::ctx::Wait::needs`].
+/// Returns a command's class in the queues of its keys. For `needs`, see [`holdfast_commands::ctx::Wait::needs`].
 fn class(entry: &Entry, needs: u64) -> u64 {
     let kind = match awaited_kind(entry) {
         Some(Kind::List) => 0,
@@ -325,12 +325,12 @@ fn class(entry: &Entry, needs: u64) -> u64 {
     needs << 2 | kind
 }
 
-/// A command that fails once its key is gone, and does not wait for another one.
+/// Returns `true` if the command fails when its key is deleted, instead of continuing to wait.
 fn needs_key(entry: &Entry) -> bool {
     entry.spec.name == "xreadgroup"
 }
 
-/// The type that a blocking command waits for.
+/// Returns the type that a blocking command waits for.
 fn awaited_kind(entry: &Entry) -> Option<Kind> {
     match entry.spec.group {
         Group::List => Some(Kind::List),

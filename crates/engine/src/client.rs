@@ -1,6 +1,6 @@
-//! What other threads may know and do about a connection: its row in CLIENT LIST, its mailbox, its end.
+//! The part of a connection that other threads can access: its CLIENT LIST row, its mailbox and its kill flag.
 //!
-//! The connection's own state is in [`crate::session`] and is touched by its worker alone.
+//! The connection's private state is in [`crate::session`], which only its worker touches.
 
 mod describe;
 
@@ -44,39 +44,39 @@ pub mod flag {
     pub const CLOSE_AFTER_REPLY: u32 = 1 << 4;
     /// `U`: connected over a unix socket.
     pub const UNIX: u32 = 1 << 5;
-    /// `e`: not evicted.
+    /// `e`: exempt from client eviction.
     pub const NO_EVICT: u32 = 1 << 6;
     /// `T`: does not touch access times.
     pub const NO_TOUCH: u32 = 1 << 7;
-    /// `I`: writes what comes from another server, and sees keys whose time is over.
+    /// `I`: imports data from another server and can see expired keys.
     pub const IMPORT_SOURCE: u32 = 1 << 15;
     /// `t`: tracks keys for client-side caching.
     pub const TRACKING: u32 = 1 << 8;
-    /// `R`: the client that its invalidations were to go to is gone.
+    /// `R`: the redirect target for its invalidations has disconnected.
     pub const TRACKING_BROKEN: u32 = 1 << 9;
     /// `B`: tracks by prefix.
     pub const TRACKING_BCAST: u32 = 1 << 10;
-    /// Tracks what follows CLIENT CACHING yes only.
+    /// Tracks only the command after CLIENT CACHING yes.
     pub const TRACKING_OPTIN: u32 = 1 << 11;
-    /// Does not track what follows CLIENT CACHING no.
+    /// Does not track the command after CLIENT CACHING no.
     pub const TRACKING_OPTOUT: u32 = 1 << 12;
-    /// Is not told of its own changes.
+    /// Receives no invalidations for its own changes.
     pub const TRACKING_NOLOOP: u32 = 1 << 13;
     /// CLIENT CACHING has just been called.
     pub const TRACKING_CACHING: u32 = 1 << 14;
-    /// How keys are tracked.
+    /// Mask of the tracking mode flags.
     pub const TRACKING_MODES: u32 = TRACKING_BCAST | TRACKING_OPTIN | TRACKING_OPTOUT | TRACKING_NOLOOP;
-    /// Speaks TLS.
+    /// Connected over TLS.
     pub const TLS: u32 = 1 << 16;
-    /// Listens to channels of shards that have gone to another node.
+    /// Subscribed to shard channels whose slots have moved to another node.
     pub const LEAVES_SHARDS: u32 = 1 << 17;
     /// `a`: its replies do not wait for replicas.
     pub const NO_REPLICATION_ACKS: u32 = 1 << 19;
-    /// Its mail tells of writes that may be lost: it is not delivered.
+    /// The mailbox must not be delivered, because it reflects writes that may be lost.
     pub const MAIL_IS_VOID: u32 = 1 << 23;
     /// `r`: READONLY in a cluster.
     pub const READONLY: u32 = 1 << 18;
-    /// `O`: watches all commands.
+    /// `O`: in MONITOR mode.
     pub const MONITOR: u32 = 1 << 20;
     /// `S`: a replica of this server.
     pub const REPLICA: u32 = 1 << 21;
@@ -104,7 +104,7 @@ pub mod flag {
     ];
 }
 
-/// What a client says that it can do (CLIENT CAPA), with the letters of CLIENT LIST.
+/// Capabilities that a client declares with CLIENT CAPA, with their CLIENT LIST letters.
 pub mod capability {
     /// `r`: follows redirections.
     pub const REDIRECT: u32 = 1 << 0;
@@ -112,7 +112,7 @@ pub mod capability {
     pub const LETTERS: &[(u32, char)] = &[(REDIRECT, 'r')];
 }
 
-/// Texts about a client that change seldom.
+/// A client's rarely changing strings.
 #[derive(Clone, Debug, Default)]
 #[allow(missing_docs)]
 pub struct Names {
@@ -123,7 +123,7 @@ pub struct Names {
 }
 
 impl Names {
-    /// Bytes of the texts.
+    /// Returns the total length of the strings, in bytes.
     pub fn memory(&self) -> usize {
         self.name.len() + self.user.len() + self.lib_name.len() + self.lib_ver.len()
     }
@@ -132,19 +132,19 @@ impl Names {
 /// The shared part of a connection.
 #[derive(Debug)]
 pub struct Client {
-    /// Never reused.
+    /// Client id, never reused.
     pub id: u64,
     /// Peer `ip:port`, or `path:0` for a unix socket.
     pub addr: String,
-    /// Own `ip:port`.
+    /// Local `ip:port`.
     pub laddr: String,
     /// File descriptor.
     pub fd: i32,
-    /// Steady clock at the connection's begin, in ms.
+    /// Steady clock time when the connection was created, in ms.
     pub created_ms: i64,
-    /// Round of the [gate](crate::gate) in which it was let go, until it asks again; 0: none.
+    /// The [reply gate](crate::gate) round that last released this client, or 0. Cleared when the client waits again.
     pub let_go_in: AtomicU32,
-    /// Texts.
+    /// Client name, user name and library information.
     pub names: Mutex<Names>,
     account: Mutex<Option<Arc<Account>>>,
     /// Bits of [`flag`].
@@ -155,35 +155,35 @@ pub struct Client {
     pub db: AtomicU32,
     /// Protocol version, 2 or 3.
     pub resp: AtomicU32,
-    /// Subscribed channels.
+    /// Number of subscribed channels.
     pub channels: AtomicUsize,
-    /// Subscribed patterns.
+    /// Number of subscribed patterns.
     pub patterns: AtomicUsize,
-    /// Subscribed channels of shards.
+    /// Number of subscribed shard channels.
     pub shard_channels: AtomicUsize,
-    /// Bytes of the names that it is subscribed to, and of the prefixes that it tracks.
+    /// Memory used by subscription names and tracked prefixes, in bytes.
     pub interest_mem: AtomicUsize,
-    /// Its memory as [`crate::client_memory`] has counted it last.
+    /// Memory use as last counted by [`crate::client_memory`], in bytes.
     pub counted_memory: AtomicUsize,
-    /// Id of the client that gets its invalidations, 0: itself.
+    /// Id of the client that receives this client's invalidations, or 0 if they are not redirected.
     pub redirect: AtomicU64,
-    /// Queued commands, or -1 outside MULTI.
+    /// Number of queued commands, or -1 outside MULTI.
     pub multi: AtomicI64,
     /// Memory of the queued commands in bytes.
     pub multi_mem: AtomicUsize,
-    /// Watched keys.
+    /// Number of watched keys.
     pub watched: AtomicUsize,
     /// Set when a watched key changes; none while nothing is watched.
     pub watch_flag: Mutex<Option<WatchFlag>>,
-    /// The wait that the client is in.
+    /// The client's waiter while it is blocked.
     pub waits: Mutex<Weak<Waiter>>,
-    /// Bytes of a half received command.
+    /// Size of a partially received command, in bytes.
     pub query_buffer: AtomicUsize,
-    /// Bytes of replies that the socket has not taken.
+    /// Reply bytes not yet written to the socket.
     pub output: AtomicUsize,
-    /// Steady clock since when the output is over its soft limit, in ms; 0 if it is not.
+    /// Steady clock time when the output exceeded its soft limit, in ms, or 0 if it is within the limit.
     pub over_soft_since_ms: AtomicI64,
-    /// Id in the registry of the last command, or `usize::MAX`.
+    /// Registry id of the last command, or `usize::MAX`.
     pub last_command: AtomicUsize,
     /// Steady clock at the last command, in ms.
     pub last_active_ms: AtomicI64,
@@ -198,7 +198,7 @@ pub struct Client {
     mail: Mutex<Vec<u8>>,
     has_mail: AtomicBool,
     mail_limit: AtomicUsize,
-    /// Something in the mailbox may tell of a write.
+    /// True if a message in the mailbox may reflect a write.
     mail_tells_of_writes: AtomicBool,
     end: AtomicU32,
 }
@@ -207,7 +207,7 @@ const END_KILL: u32 = 1;
 const END_OVERFLOW: u32 = 2;
 
 impl Client {
-    /// A new connection's shared part. `steady_ms`: steady clock.
+    /// Creates the shared part of a new connection. `steady_ms` is the current steady clock time.
     pub fn new(id: u64, addr: String, laddr: String, fd: i32, steady_ms: i64, unix: bool) -> Self {
         Self {
             id,
@@ -253,12 +253,12 @@ impl Client {
         }
     }
 
-    /// The user that it is logged in as; none before its session begins.
+    /// Returns the account that the client is logged in as, or `None` before its session starts.
     pub fn account(&self) -> Option<Arc<Account>> {
         self.account.lock().clone()
     }
 
-    /// Notes the user.
+    /// Sets the account that the client is logged in as.
     pub fn set_account(&self, account: Arc<Account>) {
         self.names.lock().user = String::from_utf8_lossy(account.name()).into_owned();
         *self.account.lock() = Some(account);
@@ -278,14 +278,15 @@ impl Client {
         self.flags.load(Ordering::Relaxed) & bits == bits
     }
 
-    /// The letters of its capabilities.
+    /// Returns the client's capabilities as letters.
     pub fn capabilities_text(&self) -> String {
         let bits = self.capabilities.load(Ordering::Relaxed);
         let had = capability::LETTERS.iter().filter(|(bit, _)| bits & bit != 0);
         had.map(|(_, letter)| letter).collect()
     }
 
-    /// As CLIENT LIST and CLIENT GETREDIR show it: -1 while nothing is tracked, 0 for the client itself.
+    /// Returns the redirect id as CLIENT LIST and CLIENT GETREDIR show it: -1 if tracking is off, 0 if there is no
+    /// redirect.
     pub fn redirect_shown(&self) -> i64 {
         if self.has_flag(flag::TRACKING) {
             self.redirect.load(Ordering::Relaxed) as i64
@@ -294,12 +295,12 @@ impl Client {
         }
     }
 
-    /// Itself, if keys that it reads may have to be remembered.
+    /// Returns this client if the keys it reads may need to be tracked.
     pub fn tracker(self: &Arc<Self>) -> Option<Arc<Self>> {
         (self.has_flag(flag::TRACKING) && !self.has_flag(flag::TRACKING_BCAST)).then(|| Arc::clone(self))
     }
 
-    /// True if what it reads now is to be remembered for it.
+    /// Returns `true` if the keys read by the current command must be tracked.
     pub fn remembers(&self) -> bool {
         let flags = self.flags.load(Ordering::Relaxed);
         let on = |bit: u32| flags & bit != 0;
@@ -324,7 +325,7 @@ impl Client {
                 })
     }
 
-    /// Class for output limits.
+    /// Returns the client's class for output limits.
     pub fn class(&self) -> ClientClass {
         if self.has_flag(flag::REPLICA) {
             ClientClass::Replica
@@ -337,8 +338,8 @@ impl Client {
         }
     }
 
-    /// Bytes that the connection takes: what it has sent in part, what waits to be sent to it, what is queued, the names
-    /// that it knows, and itself. The buffers of its thread are not its own.
+    /// Returns the connection's memory use in bytes: partial input, pending output, queued commands, names, and the
+    /// structs themselves. The worker's shared buffers are not included.
     pub fn memory(&self) -> usize {
         let load = |bytes: &AtomicUsize| bytes.load(Ordering::Relaxed);
         size_of::<Self>()
@@ -351,10 +352,10 @@ impl Client {
             + self.names.lock().memory()
     }
 
-    /// Counts the memory of a name that the client wants to hear of, here and in the server's tables.
+    /// Accounts for the memory that a subscription name or tracked prefix uses, both here and in the server's tables.
     pub fn note_interest(&self, name: &[u8], more: bool) {
-        const ENTRY: usize = 64;
-        let bytes = 2 * name.len() + ENTRY;
+        const ENTRY_OVERHEAD_BYTES: usize = 64;
+        let bytes = 2 * name.len() + ENTRY_OVERHEAD_BYTES;
         if more {
             self.interest_mem.fetch_add(bytes, Ordering::Relaxed);
         } else {
@@ -362,7 +363,7 @@ impl Client {
         }
     }
 
-    /// True if a watched key has changed, so that EXEC will refuse.
+    /// Returns `true` if a watched key has changed, so EXEC will abort.
     pub fn is_dirty(&self) -> bool {
         self.watch_flag
             .lock()
@@ -370,19 +371,19 @@ impl Client {
             .is_some_and(|f| f.load(Ordering::Relaxed))
     }
 
-    /// The wait in a blocking command that the client is in.
+    /// Returns the client's waiter if it is blocked.
     pub fn waiter(&self) -> Option<Arc<Waiter>> {
         self.waits.lock().upgrade().filter(|w| !w.is_done())
     }
 
-    /// Puts bytes (a published message) into the mailbox and wakes the connection.
-    /// A mailbox over its limit ends the connection: a slow reader must not cost memory without end.
+    /// Appends bytes (a published message) to the mailbox and wakes the connection. Closes the connection if the
+    /// mailbox exceeds its limit, so that a slow reader cannot use unbounded memory.
     pub fn send(&self, bytes: &[u8]) {
         self.send_reply(bytes, true);
     }
 
-    /// As [`Client::send`], for the reply to a command that has waited. `tells_of_writes`: the reply may tell of a write, and leaves
-    /// only when that is safe, also if the disk fails.
+    /// Sends the reply to a blocked command, like [`Client::send`]. If `tells_of_writes` is set, the reply may reflect
+    /// a write and is held until that write is safe, even during a disk failure.
     pub fn send_reply(&self, bytes: &[u8], tells_of_writes: bool) {
         let mut mail = self.mail.lock();
         if mail.len() + bytes.len() + self.output.load(Ordering::Relaxed)
@@ -400,7 +401,7 @@ impl Client {
         self.waker.wake();
     }
 
-    /// Hard limit of mailbox and output together, in bytes; 0: none.
+    /// Sets the hard limit for mailbox and output combined, in bytes. 0 means no limit.
     pub fn set_mail_limit(&self, bytes: usize) {
         self.mail_limit
             .store(if bytes == 0 { usize::MAX } else { bytes }, Ordering::Relaxed);
@@ -412,7 +413,7 @@ impl Client {
         self.has_mail.load(Ordering::Acquire)
     }
 
-    /// Moves the mailbox's bytes to the end of `out`. Returns `true` if they may tell of a write.
+    /// Moves the mailbox's bytes to the end of `out`. Returns `true` if they may reflect a write.
     pub fn take_mail(&self, out: &mut Vec<u8>) -> bool {
         let mut mail = self.mail.lock();
         self.has_mail.store(false, Ordering::Release);
@@ -427,7 +428,7 @@ impl Client {
         self.mail_tells_of_writes.swap(false, Ordering::Relaxed)
     }
 
-    /// Bytes in the mailbox.
+    /// Returns the number of bytes in the mailbox.
     pub fn mail_len(&self) -> usize {
         if self.has_mail() {
             self.mail.lock().len()
@@ -436,7 +437,7 @@ impl Client {
         }
     }
 
-    /// Asks the connection to end.
+    /// Asks the connection to close.
     pub fn kill(&self) {
         self.end(END_KILL);
     }
@@ -446,13 +447,13 @@ impl Client {
         self.waker.wake();
     }
 
-    /// True if the connection has been asked to end.
+    /// Returns `true` if the connection has been asked to close.
     #[inline]
     pub fn is_killed(&self) -> bool {
         self.end.load(Ordering::Acquire) != 0
     }
 
-    /// True if it ends because its output passed a limit.
+    /// Returns `true` if the connection is closing because its output exceeded a limit.
     pub fn overflowed(&self) -> bool {
         self.end.load(Ordering::Acquire) & END_OVERFLOW != 0
     }
@@ -463,11 +464,11 @@ impl Client {
 pub struct Clients {
     next_id: AtomicU64,
     by_id: RwLock<BTreeMap<u64, Arc<Client>>>,
-    /// Connections, and those that are still about to begin (TLS).
+    /// Number of connections, including those still in the TLS handshake.
     count: AtomicUsize,
 }
 
-/// A connection that is about to begin counts until this is dropped.
+/// A guard that keeps a handshaking connection counted until it is dropped.
 #[derive(Debug)]
 pub struct Handshake<'a>(&'a AtomicUsize);
 
@@ -478,13 +479,13 @@ impl Drop for Handshake<'_> {
 }
 
 impl Clients {
-    /// Counts a connection that is about to begin.
+    /// Counts a connection during its handshake.
     pub fn handshake(&self) -> Handshake<'_> {
         self.count.fetch_add(1, Ordering::Relaxed);
         Handshake(&self.count)
     }
 
-    /// A number for a new connection.
+    /// Allocates an id for a new connection.
     pub fn next_id(&self) -> u64 {
         self.next_id.fetch_add(1, Ordering::Relaxed) + 1
     }
@@ -502,22 +503,22 @@ impl Clients {
         }
     }
 
-    /// Number of connections.
+    /// Returns the number of connections.
     pub fn count(&self) -> usize {
         self.count.load(Ordering::Relaxed)
     }
 
-    /// One connection.
+    /// Returns the connection with this id.
     pub fn get(&self, id: u64) -> Option<Arc<Client>> {
         self.by_id.read().get(&id).cloned()
     }
 
-    /// Connections that nobody has asked to end, in the order of their ids.
+    /// Returns the connections that have not been asked to close, ordered by id.
     pub fn open(&self) -> impl Iterator<Item = Arc<Client>> {
         self.all().into_iter().filter(|c| !c.is_killed())
     }
 
-    /// All connections in the order of their ids.
+    /// Returns all connections, ordered by id.
     pub fn all(&self) -> Vec<Arc<Client>> {
         self.by_id.read().values().cloned().collect()
     }

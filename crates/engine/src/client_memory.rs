@@ -1,7 +1,7 @@
-//! What connections take together, and `maxmemory-clients`: over it the largest are ended until it is kept.
+//! Tracks total client memory and enforces `maxmemory-clients` by evicting the largest clients until the total fits.
 //!
-//! While there is no limit nothing is summed up here; with one, a connection tells its memory when it has read, executed
-//! or sent. Must not know: commands, sockets.
+//! Nothing is counted if there is no limit. Otherwise a connection reports its memory after each read, execution or
+//! send. Must not know: commands, sockets.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -10,10 +10,10 @@ use parking_lot::Mutex;
 
 use crate::client::{Client, ClientClass, Clients, flag};
 
-/// See the module's documentation.
+/// The total memory of all clients, and its limit.
 #[derive(Debug, Default)]
 pub struct ClientMemory {
-    /// Bytes, 0 for none.
+    /// The limit in bytes, or 0 for no limit.
     limit: AtomicUsize,
     total: AtomicUsize,
     evicting: Mutex<()>,
@@ -21,7 +21,8 @@ pub struct ClientMemory {
 }
 
 impl ClientMemory {
-    /// Sets the limit: bytes, or as a negative number percent of `maxmemory`; 0: none.
+    /// Sets the limit. A positive value is in bytes, a negative one is a percentage of `maxmemory`, and 0 means no
+    /// limit.
     pub fn set_limit(&self, setting: i64, maxmemory: u64) {
         let bytes = match u64::try_from(setting) {
             Ok(bytes) => bytes,
@@ -36,17 +37,17 @@ impl ClientMemory {
         self.limit.load(Ordering::Relaxed) > 0
     }
 
-    /// Clients that were ended for their memory.
+    /// Returns the number of clients evicted for their memory use.
     pub fn evicted(&self) -> u64 {
         self.evicted.load(Ordering::Relaxed)
     }
 
-    /// CONFIG RESETSTAT.
+    /// Resets the eviction count (CONFIG RESETSTAT).
     pub fn reset_stats(&self) {
         self.evicted.store(0, Ordering::Relaxed);
     }
 
-    /// A client's memory may have changed.
+    /// Recounts one client's memory and enforces the limit.
     #[inline]
     pub fn note(&self, clients: &Clients, client: &Client) {
         if self.is_limited() {
@@ -55,7 +56,7 @@ impl ClientMemory {
         }
     }
 
-    /// All clients' memory may have changed, or the limit.
+    /// Recounts the memory of all clients and enforces the limit.
     pub fn note_all(&self, clients: &Clients) {
         if self.is_limited() {
             clients.open().for_each(|client| self.count(&client));
@@ -63,7 +64,7 @@ impl ClientMemory {
         }
     }
 
-    /// A client has ended.
+    /// Subtracts a closed client's memory from the total.
     pub fn forget(&self, client: &Client) {
         let before = client.counted_memory.swap(0, Ordering::Relaxed);
         self.total.fetch_sub(before, Ordering::Relaxed);
@@ -75,7 +76,7 @@ impl ClientMemory {
         }
         let now = client.memory();
         let before = client.counted_memory.swap(now, Ordering::Relaxed);
-        // Wraps around where it shrinks.
+        // If the memory shrank, the wrapping addition subtracts.
         self.total.fetch_add(now.wrapping_sub(before), Ordering::Relaxed);
     }
 
@@ -107,7 +108,7 @@ impl ClientMemory {
                 bytes,
                 "ending a client: all together are over maxmemory-clients"
             );
-            // Counted first: who sees that it is gone finds it counted.
+            // Count first, so that the statistic is up to date by the time the disconnect is visible.
             self.evicted.fetch_add(1, Ordering::Relaxed);
             client.kill();
             self.forget(&client);
@@ -115,7 +116,7 @@ impl ClientMemory {
     }
 }
 
-/// Replicas and the primary have limits of their own.
+/// Returns `true` if the limit applies to this client. Replicas and the primary have their own limits.
 fn matters(client: &Client) -> bool {
     match client.class() {
         ClientClass::Normal | ClientClass::Pubsub => true,
@@ -153,7 +154,7 @@ mod tests {
         memory.note_all(&clients);
         assert!(large.is_killed() && !middle.is_killed() && !protected.is_killed());
         assert_eq!(memory.evicted(), 1);
-        // What has been ended counts no more, though its thread still works on it.
+        // An evicted client no longer counts, even if its thread is still processing it.
         memory.note(&clients, &large);
         memory.forget(&large);
         assert!(!middle.is_killed());

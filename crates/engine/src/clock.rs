@@ -1,27 +1,26 @@
-//! The two clocks of the server.
+//! The server's two clocks.
 //!
-//! The time of day can be set, also backwards. It is right for times that users see or give, such as a key's expiry. Durations
-//! are measured with the steady clock, which only counts on. Both count milliseconds since 1970 and agree when the server
-//! starts.
+//! The wall clock can be adjusted, even backwards. It is used for times that users see or supply, such as a key's
+//! expiry. Durations use the steady clock, which is monotonic. Both count milliseconds since 1970 and agree at startup.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-/// See the module's documentation.
+/// The wall clock and the steady (monotonic) clock.
 #[derive(Debug)]
 pub struct Clock {
     started: Instant,
     started_ms: i64,
-    /// What a test has done to the clocks.
+    /// Clock offsets applied by a test.
     pub turned: Turned,
 }
 
 /// Milliseconds by which a test has turned the clocks forward.
 #[derive(Debug, Default)]
 pub struct Turned {
-    /// Both.
+    /// Offset of both clocks, in ms.
     pub both_ms: AtomicI64,
-    /// The time of day alone.
+    /// Offset of the wall clock only, in ms.
     pub day_ms: AtomicI64,
 }
 
@@ -36,13 +35,13 @@ impl Default for Clock {
 }
 
 impl Clock {
-    /// Time of day as Unix time in ms.
+    /// Returns the wall clock as Unix time in ms.
     pub fn unix_ms(&self) -> i64 {
         let now_ms = unix_ms();
         now_ms + self.turned.both_ms.load(Ordering::Relaxed) + self.turned.day_ms.load(Ordering::Relaxed)
     }
 
-    /// Steady clock in ms, for durations.
+    /// Returns the steady clock in ms, for measuring durations.
     pub fn steady_ms(&self) -> i64 {
         let now_ms = self.started_ms + self.started.elapsed().as_millis() as i64;
         now_ms + self.turned.both_ms.load(Ordering::Relaxed)
@@ -54,23 +53,23 @@ fn unix_ms() -> i64 {
     since_1970.map_or(0, |time| time.as_millis() as i64)
 }
 
-/// A thread's steady clock. It is computed from the time of day, which the thread reads anyway, and compared with the real
-/// steady clock once a second and whenever the time of day jumps.
+/// A per-thread steady clock derived from the wall clock, which the thread reads anyway. It resynchronizes with the
+/// real steady clock once a second and whenever the wall clock jumps.
 #[derive(Debug, Default)]
 pub struct Follower {
     unix_ms: i64,
     steady_ms: i64,
 }
 
-/// Time after which a [`Follower`] is compared with the real clock, in ms. A shorter jump of the time of day is an error of the
+/// Interval at which a [`Follower`] resynchronizes with the real clock, in ms. A smaller wall clock jump skews the
 /// follower until then.
-const COMPARE_MS: i64 = 1000;
+const RESYNC_INTERVAL_MS: i64 = 1000;
 
 impl Follower {
-    /// The steady clock in ms when the time of day is `unix_ms`.
+    /// Returns the steady clock time in ms that corresponds to the wall clock time `unix_ms`.
     #[inline]
     pub fn at(&mut self, unix_ms: i64, clock: &Clock) -> i64 {
-        if !(0..COMPARE_MS).contains(&(unix_ms - self.unix_ms)) {
+        if !(0..RESYNC_INTERVAL_MS).contains(&(unix_ms - self.unix_ms)) {
             (self.unix_ms, self.steady_ms) = (unix_ms, clock.steady_ms());
         }
         self.steady_ms + (unix_ms - self.unix_ms)

@@ -1,49 +1,50 @@
-//! What a panic leaves behind: a report in the log and, if the data and the log may differ, no server.
+//! Panic handling. Every panic is reported in the server log. The server aborts if the data and the replication log may
+//! have diverged.
 //!
-//! | where it happens | what ends |
+//! | where the panic happens | what is terminated |
 //! |---|---|
 //! | a command that has changed nothing, a connection's input or output | the connection |
 //! | a command that has changed data and has not logged the change | the server |
-//! | a save, a rewrite of the append-only file, a synchronization, a migration ([`contain`]) | that job, with an error |
-//! | any other thread | the server: nothing does its work any more |
+//! | a save, an AOF rewrite, a synchronization, a migration ([`contain`]) | that job, with an error |
+//! | any other thread | the server, because that thread's work would stop |
 //!
-//! Shards are unlocked while the panic unwinds. The append-only file is written to its end before the server ends, and a
-//! restart loads it.
+//! Shards are unlocked while the panic unwinds. The append-only file is flushed before the server aborts, and a restart
+//! loads it.
 
 use std::cell::Cell;
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicU8, Ordering};
 
 thread_local! {
-    /// This thread has changed data and has not logged it.
+    /// True while this thread has changed data but not yet logged the change.
     static IS_UNLOGGED: Cell<bool> = const { Cell::new(false) };
-    /// A panic of this thread is caught by [`contain`].
+    /// True while a panic on this thread would be caught by [`contain`].
     static IS_CONTAINED: Cell<bool> = const { Cell::new(false) };
-    /// The row of this thread's worker.
+    /// The counter row of this thread's worker.
     static ROW: Cell<Option<usize>> = const { Cell::new(None) };
 }
 
-/// Names the row of this thread's worker.
+/// Records the counter row of this thread's worker.
 pub fn note_row(row: usize) {
     ROW.set(Some(row));
 }
 
-/// A command begins that changes data: they differ from the log until [`end_change`].
+/// Marks the start of a write command. The data may differ from the log until [`end_change`].
 #[inline]
 pub fn begin_change() {
     IS_UNLOGGED.set(true);
 }
 
-/// What this thread has changed is in the log.
+/// Marks this thread's changes as logged.
 #[inline]
 pub fn end_change() {
     IS_UNLOGGED.set(false);
 }
 
-/// Runs a job that can fail without harm to the server.
+/// Runs a job that can fail without harming the server.
 ///
 /// # Errors
-/// It has panicked, which the log tells.
+/// Returns an error if the job panicked. The report is in the server log.
 pub fn contain<R>(job: impl FnOnce() -> R) -> Result<R, String> {
     let outer = IS_CONTAINED.replace(true);
     let result = std::panic::catch_unwind(AssertUnwindSafe(job));
@@ -55,13 +56,13 @@ pub fn contain<R>(job: impl FnOnce() -> R) -> Result<R, String> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Phase {
-    /// Nowhere.
+    /// No panic is armed.
     None,
-    /// The next write: the data are changed, and the log has nothing of it.
+    /// In the next write, after the data has changed but before it is logged.
     Changed,
-    /// The next write: the log has been appended to, and the shards are still locked.
+    /// In the next write, after logging but with the shards still locked.
     Logged,
-    /// The next command on data, behind its locks.
+    /// In the next data command, after its locks are released.
     Unlocked,
     /// The periodic jobs.
     Cron,
@@ -71,12 +72,12 @@ pub enum Phase {
 
 static ARMED: AtomicU8 = AtomicU8::new(Phase::None as u8);
 
-/// Makes the first thread that comes to a phase panic.
+/// Makes the first thread that reaches `phase` panic.
 pub fn arm(phase: Phase) {
     ARMED.store(phase as u8, Ordering::Relaxed);
 }
 
-/// A place where [`arm`] can make a thread panic. Costs nothing in release builds.
+/// Marks a point where [`arm`] can make a thread panic. Costs nothing in release builds.
 #[inline]
 pub fn point(phase: Phase) {
     if cfg!(debug_assertions)

@@ -1,10 +1,10 @@
-//! What all threads of a server share.
+//! State shared by all threads of a server.
 //!
 //! ```text
-//! server.rs        what is shared, and how it begins     settings.rs   what the configuration means to threads
-//! refusals.rs      why commands are refused              notify.rs     keyspace events
-//! pause.rs         who has to wait at the door           output.rs     how much output a client may have
-//! eviction.rs      room under maxmemory
+//! server.rs        shared state and its construction    settings.rs   settings derived from the configuration
+//! refusals.rs      why commands are refused             notify.rs     keyspace events
+//! pause.rs         pausing and throttling commands      output.rs     client output limits
+//! eviction.rs      enforcing maxmemory
 //! ```
 //!
 //! Must not know: sockets; the bytes of a command.
@@ -16,7 +16,7 @@ mod pause;
 mod refusals;
 mod settings;
 
-pub use output::CROWDED;
+pub use output::TOTAL_OUTPUT_HIGH_BYTES;
 pub use pause::{Hold, PauseMode};
 pub use refusals::{READONLY, STALE};
 
@@ -53,19 +53,19 @@ use crate::stats::{Counters, Stats};
 use crate::throttle::Throttle;
 use crate::tracking::Tracking;
 
-/// The version that clients are told: the Redis whose commands and formats are here.
+/// The Redis version reported to clients. This server implements its commands and formats.
 pub const REDIS_VERSION: &str = "7.2.4";
 /// Our own version.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// Bytes of the replication log that are kept while it has no reader: small enough to stay in the processor's cache.
-/// With the first reader it grows to `repl-backlog-size`, as Redis makes its backlog for the first replica.
-pub const UNREAD_LOG: usize = 64 << 10;
+/// Size of the replication log while it has no reader, in bytes. It is small enough to stay in the CPU cache. The log
+/// grows to `repl-backlog-size` with the first reader, just as Redis creates its backlog for the first replica.
+pub const UNREAD_LOG_BYTES: usize = 64 << 10;
 
-/// Rows of counters beside the workers'. The first one counts what happens when connections end; rows 1 and 2 belong to the
-/// threads `cron` and `reclaim`.
+/// Number of counter rows in addition to the workers'. Row 0 holds the counts from closing connections. Rows 1 and 2
+/// belong to the `cron` and `reclaim` threads.
 pub const EXTRA_ROWS: usize = 6;
-/// Row of the thread that loads, counted from the number of workers.
+/// Counter row of the loader thread, relative to the end of the worker rows.
 pub const LOADER_ROW: usize = 3;
 /// Row of the spare worker.
 pub const SPARE_ROW: usize = 4;
@@ -83,7 +83,7 @@ pub struct Engine {
     pub log: Arc<ReplicationLog>,
     /// The connections.
     pub clients: Clients,
-    /// What the connections take.
+    /// Memory used by the connections.
     pub client_memory: ClientMemory,
     /// The channels.
     pub pubsub: PubSub,
@@ -93,15 +93,15 @@ pub struct Engine {
     pub tracking: Arc<Tracking>,
     /// The clients that wait for keys.
     pub blocking: Blocking,
-    /// How far others have followed the log.
+    /// Log offsets acknowledged by replicas and the append-only file.
     pub acks: Arc<Acks>,
     /// The users.
     pub acl: Acl,
     /// The counters.
     pub stats: Stats,
-    /// Logs and watchers of commands.
+    /// Command logs and monitors.
     pub observe: Observe,
-    /// What the threads are doing.
+    /// The current activity of each thread.
     pub activity: Activity,
     /// The replication role.
     pub role: Role,
@@ -115,24 +115,24 @@ pub struct Engine {
     aof_error: Mutex<Option<String>>,
     /// Freeing in the background.
     pub reclaim: Reclaim,
-    /// Whether writers wait.
+    /// The write throttle.
     pub throttle: Arc<Throttle>,
-    /// Whether replies wait.
+    /// The reply gate.
     pub gate: Gate,
     refusals: AtomicU8,
     /// 40 hex digits, new at every start.
     pub run_id: String,
-    /// The time.
+    /// The wall clock and the steady clock.
     pub clock: Clock,
-    /// When it started.
+    /// When the server started.
     pub started: Instant,
-    /// Unix ms of the start.
+    /// Startup time, as Unix time in ms.
     pub started_ms: i64,
-    /// Bytes in use when it had just been made.
+    /// Memory in use right after the server was created, in bytes.
     pub startup_memory: u64,
     /// Number of workers.
     pub threads: usize,
-    /// Ends everything when cancelled.
+    /// A token whose cancellation shuts the server down.
     pub shutdown: CancellationToken,
     /// DEBUG SET-ACTIVE-EXPIRE.
     pub active_expire: AtomicBool,
@@ -140,13 +140,13 @@ pub struct Engine {
     pub cron_paused: AtomicBool,
     /// DEBUG SET-SKIP-CHECKSUM-VALIDATION.
     pub skip_checksum: AtomicBool,
-    /// Ports that the server really listens on (a configured 0 means none).
+    /// The port that the server actually listens on (a configured 0 means none).
     pub tcp_port: AtomicU64,
-    /// What TLS connections are made with.
+    /// The TLS configuration.
     pub tls: Tls,
     pause_until_ms: AtomicI64,
     pause_all: AtomicBool,
-    /// Why writes are held back: bits of [`Hold`].
+    /// The reasons why writes are paused, as bits of [`Hold`].
     holds: AtomicU8,
     attack_logged_ms: AtomicI64,
     evicting: AtomicBool,
@@ -155,7 +155,7 @@ pub struct Engine {
 }
 
 impl Engine {
-    /// A server with this configuration, and what its reclaiming thread must be given.
+    /// Creates a server. Also returns the garbage receiver for the reclaim thread.
     pub fn new(config: Config, threads: usize) -> (Arc<Self>, Receiver<Vec<Garbage>>) {
         let (reclaim, garbage) = Reclaim::new();
         let databases = config.int(if config.flag(Param::ClusterEnabled) {
@@ -163,7 +163,7 @@ impl Engine {
         } else {
             Param::Databases
         }) as u32;
-        let log = Arc::new(ReplicationLog::new(UNREAD_LOG));
+        let log = Arc::new(ReplicationLog::new(UNREAD_LOG_BYTES));
         let clock = Clock::default();
         let listeners = Listeners::default();
         let tracking = Arc::new(Tracking::new(listeners.key_interest()));
@@ -211,28 +211,28 @@ impl Engine {
             output_crowded: AtomicBool::new(false),
             config,
         };
-        // What this thread has made so far is in use as long as the server is.
+        // This thread's allocations so far live as long as the server.
         memory::publish();
         engine.startup_memory = memory::used();
 
         (Arc::new(engine), garbage)
     }
 
-    /// Unix time in milliseconds. Durations are measured with [`Self::steady_ms`].
+    /// Returns the Unix time in ms. Use [`Self::steady_ms`] for durations.
     pub fn now_ms(&self) -> i64 {
         self.clock.unix_ms()
     }
 
-    /// Milliseconds of a clock that only counts on, see [`crate::clock`].
+    /// Returns the monotonic clock in ms. See [`crate::clock`].
     pub fn steady_ms(&self) -> i64 {
         self.clock.steady_ms()
     }
 
-    /// Tells the operator, once a minute at most, that a client speaks HTTP.
+    /// Warns that a client is sending HTTP, at most once a minute.
     pub fn warn_of_attack(&self, client: &Client) {
-        const EVERY_MS: i64 = 60_000;
+        const WARNING_INTERVAL_MS: i64 = 60_000;
         let (now, last) = (self.steady_ms(), &self.attack_logged_ms);
-        if now - last.load(Ordering::Relaxed) > EVERY_MS {
+        if now - last.load(Ordering::Relaxed) > WARNING_INTERVAL_MS {
             last.store(now, Ordering::Relaxed);
             tracing::warn!(
                 addr = client.addr,
@@ -241,7 +241,7 @@ impl Engine {
         }
     }
 
-    /// The counters of all threads.
+    /// Returns the counters summed over all threads.
     pub fn totals(&self) -> Counters {
         self.stats.total()
     }

@@ -1,7 +1,7 @@
-//! From a command on locked data to its effects: run, propagate, react.
+//! Runs a command on locked data, propagates its changes and handles its effects.
 //!
-//! One way for all origins: a client's command, each command of EXEC, and a blocked client's command that is served
-//! by another thread.
+//! All commands take this path: a client's command, each command in EXEC, and a blocked client's command that another
+//! thread serves.
 
 use std::sync::atomic::Ordering;
 
@@ -26,20 +26,21 @@ use crate::observe::{self, Ended};
 use crate::registry::{Entry, KeyPlan, wants_all};
 use crate::worker::{Source, Transaction, Worker};
 
-/// On whose behalf a data command runs.
+/// The caller's context for a data command.
 #[derive(Clone, Copy, Debug)]
 pub struct Caller {
     /// Selected database.
     pub db: u32,
-    /// The command may wait for keys.
+    /// Whether the command may block on keys.
     pub may_block: bool,
-    /// Accesses are not noted.
+    /// Whether to leave access times unchanged.
     pub no_touch: bool,
-    /// An argument that is a key, and its hash, if it has been computed already.
+    /// Index and hash of a key argument, if the hash has already been computed.
     pub known: Option<(u8, KeyHash)>,
 }
 
-/// The shards that a command needs. A frame whose keys cannot be told gets none: its handler answers with the error.
+/// Returns the shards that a command needs. If its keys cannot be determined, the set is empty and the handler reports
+/// the error.
 pub fn shards_of(keyspace: &Keyspace, entry: &Entry, frame: &Frame<'_>) -> ShardSet {
     let mut set = ShardSet::none();
     match entry.keys {
@@ -56,7 +57,7 @@ pub fn shards_of(keyspace: &Keyspace, entry: &Entry, frame: &Frame<'_>) -> Shard
                 return ShardSet::All;
             }
             let mut keys = KeyRefs::new();
-            // Arguments that do not fit are answered by the handler; the keys that it touches before are found.
+            // The handler reports malformed arguments. Any keys it touches before that point are still found.
             let _misfit = find_keys(entry.spec, frame, &mut keys);
             for key in keys {
                 set.add(keyspace.shard_of(keyspace.hash(frame.arg(key.index as usize)).slot));
@@ -66,8 +67,8 @@ pub fn shards_of(keyspace: &Keyspace, entry: &Entry, frame: &Frame<'_>) -> Shard
     set
 }
 
-/// Runs a data command on its locked shards, writes its reply and propagates its effects. Some: it must wait, and
-/// nothing has been written.
+/// Runs a data command on its locked shards, writes its reply and propagates its effects. Returns `Some` if the command
+/// must block; nothing has been written in that case.
 pub fn run_locked(
     w: &mut Worker,
     caller: &Caller,
@@ -139,7 +140,7 @@ pub fn run_locked(
         locked.note_logged(w.written_to);
     }
     match entry.keys {
-        // Only the last of the shards that it has visited is still locked.
+        // Only the last shard that the command visited is still locked.
         KeyPlan::Roam => w.saw(w.engine.log.changed_to()),
         KeyPlan::None | KeyPlan::One(_) | KeyPlan::Specs | KeyPlan::All => w.saw(locked.logged_to()),
     }
@@ -165,10 +166,11 @@ pub fn run_locked(
 
 #[cold]
 fn remember_read(w: &mut Worker, entry: &Entry, frame: &Frame<'_>, locked: &Locked<'_>) {
-    // What has changed before, in the same transaction or because its time was over, is not what has been read now.
+    // Send invalidations for earlier changes (in the same transaction, or by expiry) first, because they do not apply
+    // to this read.
     notify_listeners(w, locked, w.client_id);
     let mut keys = KeyRefs::new();
-    // Arguments that do not fit were answered with an error; what was found before is remembered, as in Redis.
+    // Malformed arguments have already produced an error. Keys found before them are still tracked, as in Redis.
     let _misfit = find_keys(entry.spec, frame, &mut keys);
     let keys = keys
         .iter()
@@ -177,8 +179,7 @@ fn remember_read(w: &mut Worker, entry: &Entry, frame: &Frame<'_>, locked: &Lock
     remember_keys(w, keys);
 }
 
-/// Remembers for the client whose command runs, if it tracks what it reads, that it has been told these keys' values.
-/// They are still locked.
+/// Records that the current client has read these keys, if it uses tracking. The keys must still be locked.
 pub fn remember_keys<'k>(w: &Worker, keys: impl Iterator<Item = &'k [u8]>) {
     if let Some(client) = w.tracker.as_deref().filter(|c| c.remembers()) {
         let engine = &w.engine;
@@ -188,8 +189,8 @@ pub fn remember_keys<'k>(w: &Worker, keys: impl Iterator<Item = &'k [u8]>) {
     }
 }
 
-/// Writes what the command did to the replication log, while its shards are still locked, so that the log's order
-/// agrees with every key's order.
+/// Writes the command's changes to the replication log. The shards are still locked, so the log order matches the order
+/// of changes to each key.
 fn propagate(w: &mut Worker, db: u32, args: Args<'_>, is_write: bool) {
     if w.source != Source::Clients {
         w.counters.dirty += std::mem::take(&mut w.effects.dirty);
@@ -223,7 +224,7 @@ fn propagate(w: &mut Worker, db: u32, args: Args<'_>, is_write: bool) {
     }
 }
 
-/// Logs a command of the server that has changed something beside the data, as it is.
+/// Logs, verbatim, a server command that changed state outside the keyspace.
 pub fn log_call(w: &mut Worker, db: u32, args: Args<'_>) {
     let argv: SmallVec<[&[u8]; 8]> = args.frame().iter().collect();
     w.counters.dirty += 1;
@@ -232,7 +233,7 @@ pub fn log_call(w: &mut Worker, db: u32, args: Args<'_>) {
     append(w, db, 1);
 }
 
-/// Logs the fields and the keys that went away by themselves.
+/// Logs the fields and keys that were removed by expiry or eviction.
 pub fn log_removals(w: &mut Worker) {
     w.counters.expired_fields += std::mem::take(&mut w.effects.expired_fields);
     for i in 0..w.effects.field_removals.len() {
@@ -258,7 +259,7 @@ pub fn log_removals(w: &mut Worker) {
     w.effects.removals.clear();
 }
 
-/// Deletes keys of a database on behalf of a server's command, and propagates that as one DEL. Their shards are locked.
+/// Deletes keys on behalf of a server command and propagates a single DEL. Their shards must be locked.
 pub fn delete_keys(w: &mut Worker, db: u32, keys: &[&[u8]], locked: &mut Locked<'_>) {
     let mut data = Data::new(locked, db, w.now_ms, &mut w.effects, &mut w.rng);
     let gone = keys.iter().copied().filter(|key| data.delete(key));
@@ -274,9 +275,9 @@ pub fn delete_keys(w: &mut Worker, db: u32, keys: &[&[u8]], locked: &mut Locked<
     report_changes(w, locked);
 }
 
-/// Logs what is in `log_buf`: `count` commands of one database.
+/// Logs the contents of `log_buf`: `count` commands for one database.
 fn append(w: &mut Worker, db: u32, count: usize) {
-    // A replica's log is its primary's: what clients change here, if they may, stays here.
+    // A replica's log mirrors its primary's, so client writes on a writable replica stay local.
     if w.source != Source::Clients || w.engine.role.is_replica() {
         return;
     }
@@ -297,9 +298,10 @@ fn append(w: &mut Worker, db: u32, count: usize) {
     }
 }
 
-/// Has those who listen on replicas get a message, too: its command is in the log behind what the running transaction changes.
+/// Propagates a published message to subscribers on replicas. In a transaction, it is logged after the transaction's
+/// changes.
 pub fn log_message(w: &mut Worker, args: Args<'_>) {
-    // Where nobody has followed this server there is nobody to be told.
+    // Skip this if the server has had no replicas.
     if w.source != Source::Clients || !w.engine.role.has_backlog() {
         return;
     }
@@ -317,7 +319,7 @@ fn append_messages(w: &mut Worker, commands: &[u8]) {
     w.logged |= owner.is_some_and(|owner| owner.append_message(commands).is_some());
 }
 
-/// Writes a finished transaction to the log as one MULTI block. `locked`: its shards.
+/// Writes a finished transaction to the log as one MULTI block. `locked` holds its shards.
 pub fn end_transaction(w: &mut Worker, locked: &mut Locked<'_>) {
     let Some(transaction) = w.transaction.take().filter(|transaction| !transaction.is_void) else {
         return report_changes(w, locked);
@@ -334,7 +336,7 @@ pub fn end_transaction(w: &mut Worker, locked: &mut Locked<'_>) {
     report_changes(w, locked);
 }
 
-/// Logs what a transaction changes, and gives back its messages.
+/// Logs a transaction's changes and returns its published messages.
 fn append_transaction(w: &mut Worker, transaction: Transaction) -> Vec<u8> {
     let Transaction {
         commands,
@@ -369,7 +371,7 @@ fn append_transaction(w: &mut Worker, transaction: Transaction) -> Vec<u8> {
     messages
 }
 
-/// Does what is left when the locks are released: statistics, events, garbage, and clients that wait for keys.
+/// Does the work that follows unlocking: statistics, events, garbage, and serving blocked clients.
 pub fn react(w: &mut Worker) {
     after_unlock(w);
     if !w.effects.ready.is_empty() {
@@ -377,7 +379,7 @@ pub fn react(w: &mut Worker) {
     }
 }
 
-/// As [`react`], for a caller that has locked shards: clients that wait for keys are served later.
+/// Handles effects like [`react`], but leaves blocked clients for later, so the caller may hold shards.
 pub fn after_unlock(w: &mut Worker) {
     crash::point(Phase::Unlocked);
     if w.logged && !w.in_batch() {
@@ -391,7 +393,7 @@ pub fn after_unlock(w: &mut Worker) {
     );
     if !w.effects.events.is_empty() {
         let events = std::mem::take(&mut w.effects.events);
-        // Who hears of an event finds it counted.
+        // Publish statistics first, so that they are up to date when a subscriber receives the event.
         w.engine.stats.add(w.id, &mut w.counters);
         w.engine.publish_events(&events);
     }
@@ -401,27 +403,30 @@ pub fn after_unlock(w: &mut Worker) {
     }
 }
 
-/// Evicts one key. False: it was gone, or the policy lets it stay, or the primary decides. No lock may be held.
+/// Evicts one key. Returns `false` if the key is gone, the policy exempts it, or eviction is left to the primary. No
+/// lock may be held.
 pub fn evict(w: &mut Worker, db: u32, key: &[u8]) -> bool {
     if w.engine.keyspace.hidden.has(key) {
         return false;
     }
     let volatile_only = w.policy.volatile_only();
-    // What goes to the reclaiming thread is still in use when the next key is chosen, and too many would be evicted.
+    // Memory handed to the reclaim thread still counts as used when the next key is chosen, so too many keys would be
+    // evicted.
     let free_now = !w.engine.config.flag(Param::LazyfreeLazyEviction);
     let engine = std::sync::Arc::clone(&w.engine);
     remove_one(w, db, key, free_now, |data, key| {
-        // The role stays as it is while the key's shard is locked: on a replica the removal would not be logged.
+        // Check the role under the shard lock, where it cannot change. A replica would not log the removal.
         !engine.leaves_eviction() && data.evict(key, volatile_only)
     })
 }
 
-/// Returns `false` while expired keys and fields stay: on a replica, in import mode, while clients are paused.
+/// Returns `false` while expired keys and fields must be kept: on a replica, in import mode, or while clients are
+/// paused.
 pub fn may_expire(w: &Worker) -> bool {
     !w.import_mode && !w.engine.role.is_replica() && !w.engine.stands_still_at(w.steady_ms)
 }
 
-/// Removes one key if its time is over, unless clients are paused. No lock may be held.
+/// Removes a key if it has expired, unless clients are paused. No lock may be held.
 pub fn expire(w: &mut Worker, db: u32, key: &[u8]) {
     if !may_expire(w) || w.engine.keyspace.hidden.has(key) {
         return;
@@ -434,11 +439,11 @@ pub fn expire(w: &mut Worker, db: u32, key: &[u8]) {
     w.engine.observe.end_event(Event::ExpireDel, began, w.now_ms);
 }
 
-/// Removes expired keys of one table chunk, [`EXPIRE_BATCH`] at most. No lock may be held.
+/// Removes up to [`EXPIRE_BATCH`] expired keys from one table chunk. No lock may be held.
 pub fn expire_chunk(w: &mut Worker, db: u32, shard: u16, chunk: usize) -> ChunkState {
     let engine = std::sync::Arc::clone(&w.engine);
     let mut locked = engine.keyspace.lock_one(shard);
-    // The role changes while every shard is locked.
+    // Check under the lock, because a role change requires all shards.
     if !may_expire(w) {
         return ChunkState::Missing;
     }
@@ -459,7 +464,7 @@ pub fn expire_chunk(w: &mut Worker, db: u32, shard: u16, chunk: usize) -> ChunkS
         report_changes(w, &locked);
         drop(locked);
         after_unlock(w);
-        // A member of a group that waits for a stream is told that the stream has gone.
+        // Notify group consumers that are blocked on a removed stream.
         if !w.effects.ready.is_empty() {
             blocking::serve_ready(w);
         }
@@ -472,15 +477,15 @@ pub fn expire_chunk(w: &mut Worker, db: u32, shard: u16, chunk: usize) -> ChunkS
     }
 }
 
-/// Keys that [`expire_chunk`] removes at most while it holds the shard's lock.
+/// Maximum number of keys that [`expire_chunk`] removes while holding the shard's lock.
 const EXPIRE_BATCH: usize = 64;
 
-/// What [`expire_chunk`] has found.
+/// The result of [`expire_chunk`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChunkState {
     /// The table has no such chunk, or nothing may expire now.
     Missing,
-    /// No expired key is left that may be removed.
+    /// No removable expired keys remain.
     Clean,
     /// There are more expired keys.
     HasMore,
@@ -501,11 +506,11 @@ fn expire_beside(w: &mut Worker, db: u32, hash: KeyHash, locked: &mut Locked<'_>
     }
     Data::new(locked, db, w.now_ms, &mut w.effects, &mut w.rng).expire_beside(hash);
     log_removals(w);
-    // A client that is not told of its own changes (NOLOOP) is told of these.
+    // A NOLOOP client must still get invalidations for these keys.
     notify_listeners(w, locked, 0);
 }
 
-/// Removes some of a hash's fields whose time is over, unless clients are paused. True: there are more. No lock may be
+/// Removes some expired fields of a hash, unless clients are paused. Returns `true` if more remain. No lock may be
 /// held.
 pub fn expire_fields(w: &mut Worker, db: u32, key: &[u8]) -> bool {
     may_expire(w)
@@ -540,7 +545,7 @@ fn remove_one(
         w.effects.garbage.clear();
     }
     after_unlock(w);
-    // A member of a group that waits for a stream is told that the stream has gone.
+    // Notify group consumers that are blocked on a removed stream.
     if !w.effects.ready.is_empty() {
         blocking::serve_ready(w);
     }

@@ -1,15 +1,17 @@
-//! When replies may leave. A reply depends on a place in the replication log, the end of what its client has written or
-//! may have seen; it leaves when every source that counts has the log up to there: the append-only file under `appendfsync
-//! always`, and in a cluster the replicas that are in sync.
+//! The reply gate, which decides when replies may be sent. A reply depends on a replication log offset: the end of the
+//! data that its client wrote or may have seen. It is sent once every enabled source has reached that offset. The
+//! sources are the append-only file (synced under `appendfsync always`, otherwise written) and, in a cluster, the
+//! in-sync replicas.
 //!
-//! A primary that another node replaces has replies that wait for its replicas. They must never leave: the writes that they
-//! confirm may be lost. So each change of the role ends an *era*, and what waits in an older era is dropped with its connection.
+//! A demoted primary may still have replies waiting for its replicas. These must never be sent, because the writes they
+//! confirm may be lost. So each role change ends an *era*, and replies still waiting from an older era are dropped
+//! along with their connections.
 //!
-//! While no source counts this costs one look at a flag for each batch of commands. A client that waits does not block a thread: its
-//! connection is woken when the gate has opened for it, together with all that wait for the same offset. Each thread has a
-//! lane of its own, where its connections wait.
+//! With no source enabled, the gate costs one flag check per batch of commands. A waiting client does not block a
+//! thread. Its connection is woken when the gate reaches its offset, together with all others waiting for that offset.
+//! Each thread has its own lane of waiting connections.
 //!
-//! Must not know: sockets, files, who the replicas are.
+//! Must not know: sockets, files, the identity of the replicas.
 
 mod round;
 
@@ -26,7 +28,7 @@ use parking_lot::Mutex;
 use crate::client::{Client, flag};
 use round::Round;
 
-/// Who has to have the log before a reply leaves.
+/// A consumer of the log that must catch up before a reply is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Source {
     /// This server's append-only file: synced with `appendfsync always`, written with the other policies.
@@ -36,8 +38,8 @@ pub enum Source {
 }
 
 const SOURCES: usize = 2;
-/// Position of the era in [`Gate::state`], in bits.
-const ERA: u32 = 8;
+/// Bit position of the era number in [`Gate::state`].
+const ERA_SHIFT: u32 = 8;
 
 const fn bit(source: Source) -> u64 {
     1 << source as u8
@@ -46,62 +48,63 @@ const fn bit(source: Source) -> u64 {
 /// How far the gate is open for one client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Open {
-    /// The offset up to which replies leave that tell of writes.
+    /// Offset up to which write replies may be sent.
     pub wrote: u64,
-    /// The offset up to which replies leave that only read. It is higher where a source is stuck.
+    /// Offset up to which read-only replies may be sent. It exceeds `wrote` when a source is stuck.
     pub read: u64,
-    /// The era of these replies is over: what is not open now stays closed.
+    /// True if the replies' era has ended, so these offsets will never advance.
     pub is_over: bool,
 }
 
 impl Open {
-    /// Everything leaves.
+    /// A fully open gate that lets every reply through.
     pub const WIDE: Self = Self {
         wrote: u64::MAX,
         read: u64::MAX,
         is_over: false,
     };
 
-    /// Whether a reply leaves that depends on this offset. `wrote`: it tells of a write.
+    /// Returns `true` if a reply that depends on `offset` may be sent. `wrote` is set if the reply reflects a write.
     pub fn lets_through(self, offset: u64, wrote: bool) -> bool {
         offset <= if wrote { self.wrote } else { self.read }
     }
 }
 
-/// See the module's documentation.
+/// The reply gate: holds each reply until all enabled sources have reached its log offset.
 #[derive(Debug)]
 pub struct Gate {
-    /// The lowest bits: the sources that count. From bit [`ERA`] on: the number of the era.
+    /// The enabled sources in the low bits, and the era number from bit [`ERA_SHIFT`] up.
     state: AtomicU64,
     has: [AtomicU64; SOURCES],
-    /// The offset that the replicas in sync had when the last era ended.
+    /// The offset that the in-sync replicas had reached when the previous era ended.
     settled: AtomicU64,
-    /// See [`Gate::set_floor`].
+    /// Minimum offset that any data reply depends on. See [`Gate::set_floor`].
     floor: AtomicU64,
-    /// Bits of the sources of which nobody knows when they will have more: the disk fails, or there are too few replicas.
+    /// Bit mask of the sources that are stalled indefinitely, because the disk is failing or there are too few
+    /// replicas.
     stuck: AtomicU8,
-    /// One for each thread that serves connections: to open the gate costs one wake for each of them, whatever the number
-    /// of clients that wait. The thread wakes its own clients, for which it need not call the system.
+    /// One lane per worker thread. Opening the gate costs one wakeup per thread, however many clients are waiting. Each
+    /// thread then wakes its own clients, which needs no system call.
     lanes: Vec<Lane>,
 }
 
 #[derive(Debug, Default)]
 struct Lane {
-    /// Who waits, and for which offset.
+    /// The waiting clients and their offsets.
     waiting: Mutex<Vec<(u64, Arc<Client>)>>,
-    /// Those who were let go last.
+    /// The most recently released group of clients.
     round: Mutex<Round>,
-    /// The thread looks at its sockets once more instead of going to sleep.
+    /// True if the thread should poll its sockets again instead of sleeping.
     lingers: AtomicBool,
-    /// The highest offset that was asked for since [`Gate::take_asked`], and how often; 0: none.
+    /// Highest offset requested since [`Gate::take_asked`], or 0 if none. `times` counts the requests.
     asked: AtomicU64,
     times: AtomicU32,
-    /// Wakes the thread's task that lets clients go.
+    /// Waker of the thread's task that releases clients.
     waker: AtomicWaker,
 }
 
 impl Gate {
-    /// A gate that nobody counts for. `lanes`: number of threads that may serve connections.
+    /// Creates a gate with no sources enabled. `lanes` is the number of threads that may serve connections.
     pub fn new(lanes: usize) -> Self {
         Self {
             state: AtomicU64::new(0),
@@ -113,21 +116,22 @@ impl Gate {
         }
     }
 
-    /// Whether replies wait for this source.
+    /// Returns `true` if replies wait for this source.
     pub fn counts(&self, source: Source) -> bool {
         self.state.load(Ordering::Acquire) & bit(source) != 0
     }
 
-    /// The number of the current era. It changes while every shard is locked.
+    /// Returns the current era number. It changes only while all shards are locked.
     #[inline]
     pub fn era(&self) -> u64 {
-        self.state.load(Ordering::Acquire) >> ERA
+        self.state.load(Ordering::Acquire) >> ERA_SHIFT
     }
 
-    /// Whether a reply of a batch of commands leaves at once: no source counts, and the era in which the batch began goes on.
+    /// Returns `true` if a batch's replies can be sent immediately: no source is enabled, and the era in which the
+    /// batch started is still current.
     #[inline]
     pub fn is_wide_open(&self, era: u64) -> bool {
-        self.state.load(Ordering::Acquire) == era << ERA
+        self.state.load(Ordering::Acquire) == era << ERA_SHIFT
     }
 
     /// Returns `true` if replies wait for `source`.
@@ -135,12 +139,12 @@ impl Gate {
         self.state.load(Ordering::Acquire) & bit(source) != 0
     }
 
-    /// What depends on no more than this offset may leave.
+    /// Returns the offset up to which replies may be sent.
     pub fn open_to(&self) -> u64 {
         self.least(self.state.load(Ordering::Acquire))
     }
 
-    /// The lowest offset that these sources have.
+    /// Returns the lowest offset among these sources.
     fn least(&self, sources: u64) -> u64 {
         let counting = self
             .has
@@ -151,13 +155,13 @@ impl Gate {
         least.unwrap_or(u64::MAX)
     }
 
-    /// How far the gate is open for a client's replies of an era.
+    /// Returns how far the gate is open for a client's replies from `era`.
     pub fn open_for(&self, client: &Client, era: u64) -> Open {
         let state = self.state.load(Ordering::Acquire);
         let waits = !client.has_flag(flag::NO_REPLICATION_ACKS);
-        if waits && state >> ERA != era {
-            // Only the end of the last era is known.
-            let is_last = state >> ERA == era + 1;
+        if waits && state >> ERA_SHIFT != era {
+            // The final offset is known only for the previous era.
+            let is_last = state >> ERA_SHIFT == era + 1;
             let settled = if is_last {
                 self.settled.load(Ordering::Acquire)
             } else {
@@ -172,7 +176,8 @@ impl Gate {
         self.open_now(state, waits)
     }
 
-    /// How far the gate is open for replies of the current era. `waits`: they wait for replicas, too.
+    /// Returns how far the gate is open for replies from the current era. `waits` is set if they also wait for
+    /// replicas.
     fn open_now(&self, state: u64, waits: bool) -> Open {
         let sources = if waits {
             state
@@ -192,31 +197,31 @@ impl Gate {
         }
     }
 
-    /// The offset that a reply depends on which tells of data that were logged up to `logged_to`.
+    /// Returns the offset that a reply must wait for if its data was logged up to `logged_to`.
     pub fn depends_on(&self, logged_to: u64) -> u64 {
         logged_to.max(self.floor.load(Ordering::Acquire))
     }
 
-    /// Has every reply that tells of data depend on this offset at least. The log before it may come from another primary, or
-    /// from a file, so no shard knows where its last write is.
+    /// Sets the minimum offset that any data reply depends on. The log before it may come from another primary or a
+    /// file, so the shards do not know the offsets of their last writes.
     pub fn set_floor(&self, offset: u64) {
         self.floor.store(offset, Ordering::Release);
     }
 
-    /// From now on a source counts; it has the log up to `offset`.
+    /// Enables a source that has the log up to `offset`.
     pub fn turn_on(&self, source: Source, offset: u64) {
         self.has[source as usize].store(offset, Ordering::Release);
         self.state.fetch_or(bit(source), Ordering::AcqRel);
     }
 
-    /// A source does not count any more.
+    /// Disables a source.
     pub fn turn_off(&self, source: Source) {
         self.state.fetch_and(!bit(source), Ordering::AcqRel);
         self.stuck.fetch_and(!(bit(source) as u8), Ordering::AcqRel);
         self.wake();
     }
 
-    /// A source has the log up to `offset`.
+    /// Records that a source has the log up to `offset`.
     pub fn advance(&self, source: Source, offset: u64) {
         if self.counts(source) {
             self.has[source as usize].fetch_max(offset, Ordering::AcqRel);
@@ -224,20 +229,21 @@ impl Gate {
         }
     }
 
-    /// The role of this server changes: replies that still wait for replicas never leave, and their connections end. Every
-    /// shard is locked.
+    /// Ends the era on a role change. Replies still waiting for replicas are never sent, and their connections are
+    /// closed. All shards must be locked.
     pub fn end_era(&self) {
         let state = self.state.load(Ordering::Acquire);
         let settled = self.least(state & bit(Source::InSyncReplicas));
         self.settled.store(settled, Ordering::Release);
-        // In one step: what waits must not find the source off in its own era.
-        let next = |state: u64| Some((state & !bit(Source::InSyncReplicas)) + (1 << ERA));
+        // Update both atomically, so that a waiting reply never sees the source disabled within its own era.
+        let next = |state: u64| Some((state & !bit(Source::InSyncReplicas)) + (1 << ERA_SHIFT));
         let _always = self.state.fetch_update(Ordering::AcqRel, Ordering::Acquire, next);
         self.set_stuck_source(Source::InSyncReplicas, false);
         self.wake_all();
     }
 
-    /// Ends the connections whose replies wait for replicas, as these may never have what the replies depend on.
+    /// Closes the connections whose replies are waiting for replicas, because the replicas may never reach those
+    /// offsets.
     pub fn end_waiting(&self) {
         if self.counts(Source::InSyncReplicas) {
             let has = self.has[Source::InSyncReplicas as usize].load(Ordering::Acquire);
@@ -246,7 +252,7 @@ impl Gate {
         }
     }
 
-    /// Has every client that waits look at the gate again, and ask again if it still has to wait.
+    /// Wakes all waiting clients. Each rechecks the gate and registers again if it still has to wait.
     fn wake_all(&self) {
         for client in self.take(|_, _| true) {
             client.let_go_in.store(u32::MAX, Ordering::Relaxed);
@@ -254,7 +260,7 @@ impl Gate {
         }
     }
 
-    /// Takes clients from the lists by the offsets that they wait for.
+    /// Removes and returns the waiting clients that match `which`.
     fn take(&self, which: impl Fn(u64, &Client) -> bool) -> Vec<Arc<Client>> {
         let mut taken = Vec::new();
         for lane in &self.lanes {
@@ -265,13 +271,13 @@ impl Gate {
         taken
     }
 
-    /// The append-only file cannot be written for now. What was written waits; what only reads does not, and who waits
-    /// with such a reply already is woken to see it.
+    /// Sets whether the append-only file is currently unwritable. While it is, write replies wait but read-only replies
+    /// do not. Clients already waiting with read-only replies are woken.
     pub fn set_stuck(&self, stuck: bool) {
         self.set_stuck_source(Source::AppendOnlyFile, stuck);
     }
 
-    /// The same for any source.
+    /// Sets whether a source is stuck. Read-only replies do not wait for a stuck source.
     pub fn set_stuck_source(&self, source: Source, stuck: bool) {
         let bit = bit(source) as u8;
         let before = match stuck {
@@ -279,20 +285,20 @@ impl Gate {
             false => self.stuck.fetch_and(!bit, Ordering::AcqRel),
         };
         match (before & bit != 0, stuck) {
-            // Replies that only read leave now. Those that stay in the lists tell of writes: see `end_waiting`.
+            // Read-only replies are sent now, so only write replies stay in the lists. See `end_waiting`.
             (false, true) if source == Source::InSyncReplicas => self.wake_all(),
             (false, true) | (true, false) => self.wake(),
             (false, false) | (true, true) => {}
         }
     }
 
-    /// See [`Self::set_stuck`].
+    /// Returns `true` if any source is stuck. See [`Self::set_stuck`].
     pub fn is_stuck(&self) -> bool {
         self.stuck.load(Ordering::Acquire) != 0
     }
 
-    /// Has a client of a thread woken when the gate is open for `offset`, or is stuck; it asks once. False: so it is
-    /// already.
+    /// Registers a client to be woken when the gate reaches `offset` or becomes stuck. Call it once per wait. Returns
+    /// `false` if either has already happened.
     pub fn wait(&self, lane: usize, offset: u64, client: &Arc<Client>) -> bool {
         let lane = &self.lanes[lane];
         lane.waiting.lock().push((offset, Arc::clone(client)));
@@ -302,18 +308,19 @@ impl Gate {
         }
         lane.asked.fetch_max(offset, Ordering::Relaxed);
         lane.times.fetch_add(1, Ordering::Relaxed);
-        // What came in between is not told again: whoever opens looks at the list afterwards.
+        // Recheck after registering. A thread that opens the gate checks the list afterwards, so only an earlier
+        // opening could be missed.
         let waits = !client.has_flag(flag::NO_REPLICATION_ACKS);
         let open = self.open_now(self.state.load(Ordering::Acquire), waits);
         open.wrote < offset && !self.is_stuck()
     }
 
-    /// How often a thread's clients have asked since [`Self::take_asked`].
+    /// Returns the number of waits that a thread's clients have registered since [`Self::take_asked`].
     pub fn times_asked(&self, lane: usize) -> u32 {
         self.lanes[lane].times.load(Ordering::Relaxed)
     }
 
-    /// The highest offset that a thread's clients have asked for since this was called last.
+    /// Returns the highest offset that a thread's clients have requested since the last call.
     pub fn take_asked(&self, lane: usize) -> Option<u64> {
         let lane = &self.lanes[lane];
         lane.times.store(0, Ordering::Relaxed);
@@ -323,8 +330,9 @@ impl Gate {
         }
     }
 
-    /// Called when a thread is about to sleep: whether what its clients ask for can wait until more of them ask, `longest`
-    /// after some were let go. The thread looks for them and comes again, soon.
+    /// Returns `true` if a thread that is about to sleep should delay its commit so that more clients can join. The
+    /// delay ends at most `longest` after the last release. The thread then polls its sockets and soon calls this
+    /// again.
     pub fn lingers(&self, lane: usize, longest: Duration) -> bool {
         let lane = &self.lanes[lane];
         if lane.times.load(Ordering::Relaxed) == 0 {
@@ -338,18 +346,18 @@ impl Gate {
         lingers
     }
 
-    /// Number of replies that wait, one for each connection or a few more.
+    /// Returns the number of waiting entries: one per waiting connection, sometimes a few more.
     pub fn waiting(&self) -> usize {
         self.lanes.iter().map(|lane| lane.waiting.lock().len()).sum()
     }
 
-    /// Lets a thread's clients go, for as long as the thread lives. It is the thread's own task.
+    /// Releases a thread's clients as the gate opens. Runs as a task on that thread for its whole lifetime.
     pub async fn serve(&self, lane: usize) {
         std::future::poll_fn(|cx| {
             self.lanes[lane].waker.register(cx.waker());
             self.let_go(lane);
             if self.lanes[lane].lingers.swap(false, Ordering::Relaxed) {
-                // The runtime looks for events before it runs this task again, and does not wait for any.
+                // Yielding makes the runtime poll for events, without blocking, before it runs this task again.
                 let _pending = pin!(tokio::task::yield_now()).poll(cx);
             }
             Poll::Pending
@@ -386,7 +394,7 @@ impl Gate {
                 }
             }
             if self.is_stuck() {
-                // They stay in the list: what they have written waits on.
+                // These clients stay in the list, because their write replies must keep waiting.
                 free.extend(waiting.iter().map(|(_, client)| Arc::clone(client)));
             }
             free
@@ -480,7 +488,7 @@ mod tests {
         assert!(!open.lets_through(6, false));
         assert!(!gate.is_wide_open(0) && gate.is_wide_open(1));
         assert_eq!(gate.open_for(&waits, 1), Open::WIDE);
-        // Of an era before that nothing is known.
+        // Nothing is known about older eras.
         gate.end_era();
         assert!(!gate.open_for(&waits, 0).lets_through(1, true));
     }

@@ -1,4 +1,4 @@
-//! Log lines in the form that scripts around Redis read: `PID:M date level message`, with the fields of tracing behind.
+//! Log lines in the format that Redis tooling parses: `PID:M date level message`, followed by the `tracing` fields.
 
 use std::fmt::Write as _;
 use std::io;
@@ -14,18 +14,19 @@ use tracing_subscriber::Layer;
 use tracing_subscriber::layer::{Context, SubscriberExt};
 use tracing_subscriber::util::SubscriberInitExt;
 
-/// The level now in force; CONFIG SET loglevel changes it while the server runs.
+/// The current log level. CONFIG SET loglevel changes it at runtime.
 static LEVEL: AtomicU8 = AtomicU8::new(2);
 
-/// Lines carry `S` in place of `M` while the server is a replica.
+/// True while the server is a replica. Log lines then show `S` instead of `M`.
 static REPLICA: AtomicBool = AtomicBool::new(false);
 
-/// The role that lines show.
+/// Sets the role shown in log lines.
 pub fn show_role(is_replica: bool) {
     REPLICA.store(is_replica, Ordering::Relaxed);
 }
 
-/// Sets the level: `debug` shows all, `verbose` and `notice` hide details, `warning` only what an operator must see.
+/// Sets the log level. `debug` shows everything, `verbose` and `notice` hide details, and `warning` shows only messages
+/// that an operator must see.
 pub fn set_level(level: LogLevel) {
     let n = match level {
         LogLevel::Debug => 4,
@@ -61,7 +62,7 @@ pub fn start(logfile: &str, level: LogLevel) -> io::Result<()> {
     let layer = Lines {
         sink: Mutex::new(sink),
     };
-    // A second server in one process (tests) goes on with the first one's log.
+    // A second server in the same process (in tests) keeps using the first one's logger.
     let _first = tracing_subscriber::registry().with(layer).try_init();
     Ok(())
 }
@@ -69,7 +70,7 @@ pub fn start(logfile: &str, level: LogLevel) -> io::Result<()> {
 #[derive(Debug)]
 enum Sink {
     Stdout,
-    /// Opened for each line, so that a rotated log is followed as Redis follows it.
+    /// A file that is reopened for each line, so that log rotation works as in Redis.
     File(PathBuf),
 }
 
@@ -93,7 +94,8 @@ struct Lines {
 
 impl<S: Subscriber> Layer<S> for Lines {
     fn enabled(&self, metadata: &Metadata<'_>, _: Context<'_, S>) -> bool {
-        // What libraries say below a warning (frames of the cluster's bus) is for their authors.
+        // Hide messages from dependencies below warning level, such as cluster bus frames. They only help those
+        // libraries' authors.
         let ours = metadata.target().starts_with("holdfast") || number(metadata.level()) == 1;
         ours && number(metadata.level()) <= LEVEL.load(Ordering::Relaxed)
     }
@@ -115,7 +117,7 @@ impl<S: Subscriber> Layer<S> for Lines {
             text.message,
             text.fields
         );
-        // Nothing can be told if the log itself fails.
+        // There is nowhere to report a failure of the log itself.
         let _lost = self.sink.lock().write(&line);
     }
 }
@@ -136,7 +138,7 @@ impl Visit for Text {
     }
 }
 
-/// `21 Nov 2026 12:00:00.123`, UTC.
+/// Formats the current UTC time like `21 Nov 2026 12:00:00.123`.
 fn timestamp() -> String {
     const MONTHS: [&str; 12] = [
         "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
@@ -149,8 +151,8 @@ fn timestamp() -> String {
     format!("{day:02} {month} {year} {h:02}:{m:02}:{s:02}.{ms:03}")
 }
 
-/// Year, month and day of a number of days since 1970-01-01 (the proleptic Gregorian calendar, counted in eras of 400
-/// years that begin on 1 March, so that leap days come last).
+/// Converts days since 1970-01-01 to year, month and day in the proleptic Gregorian calendar. Counts in 400-year eras
+/// that start on 1 March, so that leap days come last.
 fn civil(days: i64) -> (i64, u32, u32) {
     let z = days + 719_468;
     let era = z.div_euclid(146_097);

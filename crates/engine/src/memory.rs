@@ -1,15 +1,15 @@
-//! What the allocator and the system say about memory; how much is in use, for `maxmemory`.
+//! Memory statistics from the allocator and the system, including the usage checked against `maxmemory`.
 
 pub use holdfast_threads::memory::{note_unsent, publish, unsent, used};
 use parking_lot::Mutex;
 use tikv_jemalloc_ctl::{Access, AsName, arenas, epoch, stats, stats_print};
 
-/// The allocator's own figures.
+/// Allocator statistics.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Figures {
-    /// Bytes in allocations of the program.
+    /// Bytes allocated by the program.
     pub allocated: u64,
-    /// Bytes in pages with such allocations.
+    /// Bytes in pages that contain allocations.
     pub active: u64,
     /// Bytes in physical pages.
     pub resident: u64,
@@ -21,7 +21,7 @@ pub struct Figures {
     pub metadata: u64,
 }
 
-/// Asks the allocator; costs some microseconds.
+/// Reads the allocator statistics. Takes a few microseconds.
 pub fn figures() -> Figures {
     let _advanced = epoch::advance();
     Figures {
@@ -34,14 +34,14 @@ pub fn figures() -> Figures {
     }
 }
 
-/// Gives unused pages back to the system at once, all of them.
+/// Immediately releases all unused pages to the system. Returns `false` if the allocator refuses.
 ///
-/// The allocator gives them back by itself when they have not been needed for `dirty_decay_ms`; setting that time to 0
-/// makes it do so now, by a call that is safe. False: it refused.
+/// The allocator normally releases pages that have been unused for `dirty_decay_ms`. Setting that to 0 forces the
+/// release without an unsafe call.
 pub fn purge() -> bool {
-    /// Two at once would take each other's 0 for the time to go back to.
-    static ONE: Mutex<()> = Mutex::new(());
-    let _one = ONE.lock();
+    /// Serializes purges. Otherwise one purge could read another's temporary 0 as the value to restore.
+    static PURGE_LOCK: Mutex<()> = Mutex::new(());
+    let _one = PURGE_LOCK.lock();
     let Ok(arenas) = arenas::narenas::read() else {
         return false;
     };
@@ -55,7 +55,7 @@ pub fn purge() -> bool {
         };
         for arena in 0..arenas as usize {
             mib[1] = arena;
-            // An arena that nobody has used yet is refused: it has nothing to give.
+            // This fails for an arena that was never used, which has nothing to release anyway.
             if let Ok(before) = Access::<isize>::update(&mib, 0) {
                 done |= mib.write(before).is_ok();
             }
@@ -64,7 +64,7 @@ pub fn purge() -> bool {
     done
 }
 
-/// The allocator's own report.
+/// Returns the allocator's statistics report.
 pub fn report() -> String {
     let mut text = Vec::new();
     let options = stats_print::Options::default();
@@ -74,7 +74,7 @@ pub fn report() -> String {
     }
 }
 
-/// Resident set of the process in bytes, from the kernel.
+/// Returns the resident set size reported by the kernel, in bytes.
 pub fn rss() -> u64 {
     let statm = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
     let pages: u64 = statm
@@ -88,7 +88,7 @@ pub fn rss() -> u64 {
 /// The allocator and its version.
 pub const ALLOCATOR: &str = "jemalloc-5.3.0";
 
-/// Memory of the machine in bytes.
+/// Returns the machine's total memory, in bytes.
 pub fn of_machine() -> u64 {
     let info = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let kilobytes: u64 = info
@@ -100,7 +100,7 @@ pub fn of_machine() -> u64 {
     kilobytes * 1024
 }
 
-/// Bytes that the process may use: the memory of the machine, or the limit of its control group if that is lower.
+/// Returns the memory that the process may use, in bytes: the machine's memory or the cgroup limit, whichever is lower.
 pub fn available_at_most() -> u64 {
     let limits = [
         "/sys/fs/cgroup/memory.max",

@@ -1,6 +1,6 @@
-//! Channels and patterns, and who listens.
+//! Pub/sub channels, patterns and their subscribers.
 //!
-//! Must not know: keys, commands. Messages go into mailboxes; a slow reader is ended by its output limit.
+//! Must not know: keys, commands. Messages go into mailboxes; a slow reader is disconnected by its output limit.
 
 use std::collections::HashMap;
 use std::hash::BuildHasher;
@@ -16,11 +16,11 @@ use crate::client::Client;
 type Listeners = HashMap<u64, Arc<Client>>;
 type ByName = HashMap<Box<[u8]>, Listeners>;
 
-/// Parts into which channels are divided, so that publishers to different channels seldom meet.
+/// Number of partitions of the channel table, so that publishers to different channels rarely contend.
 const PARTS: usize = 64;
 
-/// Channels of one kind. Each part's lock is held while a message is given to all who listen: two publishers to one
-/// channel reach all of its listeners in the same order.
+/// The channels of one kind. A partition stays locked while a message is delivered, so all subscribers of a channel see
+/// its messages in the same order.
 #[derive(Debug)]
 struct Channels {
     parts: Box<[Mutex<ByName>]>,
@@ -94,64 +94,63 @@ fn remove(map: &mut ByName, name: &[u8], client: u64) -> bool {
     there
 }
 
-/// See the module's documentation.
+/// All channel and pattern subscriptions.
 #[derive(Debug, Default)]
 pub struct PubSub {
     channels: Channels,
-    /// Channels of sharded publish/subscribe: names of their own.
+    /// Shard channels, which have their own namespace.
     sharded: Channels,
-    /// Locked after a part of the channels.
+    /// Pattern subscriptions. In the lock order, this comes after a channel partition.
     patterns: RwLock<ByName>,
     pattern_subscriptions: AtomicUsize,
 }
 
 impl PubSub {
-    /// Adds a listener to a channel.
+    /// Subscribes a client to a channel.
     pub fn subscribe(&self, channel: &[u8], client: &Arc<Client>) {
         self.channels.add(channel, client);
     }
 
-    /// Adds a listener to a shard's channel.
+    /// Subscribes a client to a shard channel.
     pub fn ssubscribe(&self, channel: &[u8], client: &Arc<Client>) {
         self.sharded.add(channel, client);
     }
 
-    /// Adds a listener to a pattern.
+    /// Subscribes a client to a pattern.
     pub fn psubscribe(&self, pattern: &[u8], client: &Arc<Client>) {
         if add(&mut self.patterns.write(), pattern, client) {
             self.pattern_subscriptions.fetch_add(1, Ordering::Relaxed);
         }
     }
 
-    /// Removes a listener from a channel.
+    /// Unsubscribes a client from a channel.
     pub fn unsubscribe(&self, channel: &[u8], client: u64) {
         self.channels.remove(channel, client);
     }
 
-    /// Removes a listener from a shard's channel.
+    /// Unsubscribes a client from a shard channel.
     pub fn sunsubscribe(&self, channel: &[u8], client: u64) {
         self.sharded.remove(channel, client);
     }
 
-    /// Removes a listener from a pattern.
+    /// Unsubscribes a client from a pattern.
     pub fn punsubscribe(&self, pattern: &[u8], client: u64) {
         if remove(&mut self.patterns.write(), pattern, client) {
             self.pattern_subscriptions.fetch_sub(1, Ordering::Relaxed);
         }
     }
 
-    /// True if somebody listens to a channel or a pattern.
+    /// Returns `true` if any channel or pattern has a subscriber.
     pub fn is_used(&self) -> bool {
         self.channels.is_used() || self.pattern_subscriptions.load(Ordering::Relaxed) > 0
     }
 
-    /// Sends a message to all who listen to the channel or to a pattern that matches it; returns how many messages
-    /// were sent.
+    /// Sends a message to the subscribers of the channel and of matching patterns. Returns the number of messages sent.
     pub fn publish(&self, channel: &[u8], message: &[u8]) -> usize {
         if !self.is_used() {
             return 0;
         }
-        // Held to the end, for the listeners of patterns as well: see `Channels`.
+        // Hold this lock while delivering to pattern subscribers too. See `Channels`.
         let part = self.channels.part(channel);
         let mut sent = part
             .get(channel)
@@ -167,7 +166,7 @@ impl PubSub {
         sent
     }
 
-    /// Sends a message to all who listen to a shard's channel; returns how many they are.
+    /// Sends a message to the subscribers of a shard channel and returns their number.
     pub fn spublish(&self, channel: &[u8], message: &[u8]) -> usize {
         if !self.sharded.is_used() {
             return 0;
@@ -177,17 +176,17 @@ impl PubSub {
             .map_or(0, |all| tell(all, &[b"smessage", channel, message]))
     }
 
-    /// Channels with listeners that match a pattern (all if None).
+    /// Returns the active channels that match `pattern`, or all of them if it is `None`.
     pub fn channels(&self, pattern: Option<&[u8]>) -> Vec<Box<[u8]>> {
         self.channels.names(pattern)
     }
 
-    /// The same of shards' channels.
+    /// Returns the active shard channels that match `pattern`, or all of them if it is `None`.
     pub fn shard_channels(&self, pattern: Option<&[u8]>) -> Vec<Box<[u8]>> {
         self.sharded.names(pattern)
     }
 
-    /// True if a client listens to a channel or (the second argument) pattern that `may_listen` refuses.
+    /// Returns `true` if the client has a subscription that `may_listen(name, is_pattern)` rejects.
     pub fn listens_beyond(&self, client: u64, may_listen: impl Fn(&[u8], bool) -> bool) -> bool {
         let beyond = |names: &ByName, is_pattern| {
             names
@@ -198,17 +197,17 @@ impl PubSub {
         parts.into_iter().any(|part| beyond(&part.lock(), false)) || beyond(&self.patterns.read(), true)
     }
 
-    /// Number of listeners of a channel.
+    /// Returns the number of subscribers of a channel.
     pub fn listeners(&self, channel: &[u8]) -> usize {
         self.channels.listeners(channel)
     }
 
-    /// Number of listeners of a shard's channel.
+    /// Returns the number of subscribers of a shard channel.
     pub fn shard_listeners(&self, channel: &[u8]) -> usize {
         self.sharded.listeners(channel)
     }
 
-    /// Who listens to any of these channels of shards.
+    /// Returns the clients subscribed to any of these shard channels.
     pub fn shard_subscribers(&self, channels: &[Box<[u8]>]) -> Vec<Arc<Client>> {
         let mut clients: Listeners = HashMap::new();
         for channel in channels {
@@ -219,23 +218,23 @@ impl PubSub {
         clients.into_values().collect()
     }
 
-    /// Number of channels with listeners.
+    /// Returns the number of channels with subscribers.
     pub fn channel_count(&self) -> usize {
         self.channels.count()
     }
 
-    /// Number of shards' channels with listeners.
+    /// Returns the number of shard channels with subscribers.
     pub fn shard_channel_count(&self) -> usize {
         self.sharded.count()
     }
 
-    /// Number of patterns.
+    /// Returns the number of subscribed patterns.
     pub fn pattern_count(&self) -> usize {
         self.patterns.read().len()
     }
 }
 
-/// Puts a message into the mailboxes of all listeners; returns how many they are.
+/// Puts a message in each subscriber's mailbox and returns the number of subscribers.
 fn tell(listeners: &Listeners, words: &[&[u8]]) -> usize {
     let mut texts = Texts::default();
     for client in listeners.values() {
@@ -247,12 +246,12 @@ fn tell(listeners: &Listeners, words: &[&[u8]]) -> usize {
     listeners.len()
 }
 
-/// The text of one message in both protocols, made when first needed.
+/// A message's RESP2 and RESP3 encodings, each built on first use.
 #[derive(Default)]
 pub struct Texts([Option<Vec<u8>>; 2]);
 
 impl Texts {
-    /// The text in the protocol of this client.
+    /// Returns the message encoded in this client's protocol.
     pub fn get(&mut self, client: &Client, write: impl FnOnce(&mut Reply)) -> &[u8] {
         let resp3 = client.resp.load(Ordering::Relaxed) == 3;
         self.0[usize::from(resp3)].get_or_insert_with(|| {

@@ -1,4 +1,4 @@
-//! Freeing of big values and tables away from the workers: UNLINK, FLUSHALL ASYNC, values that are replaced.
+//! Frees large values and tables off the worker threads: UNLINK, FLUSHALL ASYNC, and overwritten values.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -7,8 +7,8 @@ use holdfast_storage::effects::Garbage;
 
 use crate::memory;
 
-/// The way to the thread that frees. When its queue is full the thrower frees by itself: memory that waits to be freed
-/// is bounded.
+/// The queue to the reclaim thread. If it is full, the sender frees the garbage itself, which bounds the memory waiting
+/// to be freed.
 #[derive(Debug)]
 pub struct Reclaim {
     queue: SyncSender<Vec<Garbage>>,
@@ -16,12 +16,12 @@ pub struct Reclaim {
     pending_bytes: AtomicU64,
 }
 
-const QUEUE: usize = 1024;
+const MAX_QUEUED_BATCHES: usize = 1024;
 
 impl Reclaim {
-    /// A queue, and the end that [`run`] empties.
+    /// Creates the queue and the receiver that [`run`] drains.
     pub fn new() -> (Self, Receiver<Vec<Garbage>>) {
-        let (queue, rest) = sync_channel(QUEUE);
+        let (queue, rest) = sync_channel(MAX_QUEUED_BATCHES);
         (
             Self {
                 queue,
@@ -32,7 +32,7 @@ impl Reclaim {
         )
     }
 
-    /// Hands garbage over.
+    /// Hands garbage to the reclaim thread.
     pub fn throw(&self, garbage: Vec<Garbage>) {
         let (n, bytes) = (garbage.len() as u64, bytes_of(&garbage));
         self.pending.fetch_add(n, Ordering::Relaxed);
@@ -43,17 +43,18 @@ impl Reclaim {
         }
     }
 
-    /// `lazyfree_pending_objects`.
+    /// Returns the value of `lazyfree_pending_objects`.
     pub fn pending(&self) -> u64 {
         self.pending.load(Ordering::Relaxed)
     }
 
-    /// Estimated bytes that wait to be freed. They do not count for `maxmemory`.
+    /// Returns the estimated bytes waiting to be freed. They do not count toward `maxmemory`.
     pub fn pending_bytes(&self) -> u64 {
         self.pending_bytes.load(Ordering::Relaxed)
     }
 
-    /// Notes that objects have been freed, after the thread has published its memory: bytes must not count again meanwhile.
+    /// Records that objects have been freed. Publishes the thread's memory use first, so that the bytes do not briefly
+    /// count as used again.
     fn freed(&self, n: u64, bytes: u64) {
         memory::publish();
         self.pending.fetch_sub(n, Ordering::Relaxed);
@@ -61,7 +62,7 @@ impl Reclaim {
     }
 }
 
-/// Frees until the server is gone. `after` is called after each batch with the number of freed objects.
+/// Frees garbage until the server is dropped. Calls `after` with the number of freed objects after each batch.
 pub fn run(reclaim: &Reclaim, rest: &Receiver<Vec<Garbage>>, after: impl Fn(u64)) {
     while let Ok(batch) = rest.recv() {
         let (n, bytes) = (batch.len() as u64, bytes_of(&batch));

@@ -1,5 +1,5 @@
-//! All commands by name: the data commands of the commands crate and the server's own. Built once from the
-//! declarations; everything that lists commands goes through here. Clients know them by the names that `rename-command` gives.
+//! The command table: data commands from the commands crate, plus the server's own. It is built once from the
+//! declarations, and all code that lists commands uses it. Clients see the names assigned by `rename-command`.
 
 use std::collections::HashMap;
 use std::sync::OnceLock;
@@ -13,7 +13,7 @@ use holdfast_resp::Frame;
 pub enum Run {
     /// On locked data.
     Data(Handler),
-    /// By the server, with the session at hand.
+    /// By the server, with access to the session.
     Server(u16),
     /// Only through its subcommands.
     Container,
@@ -30,7 +30,7 @@ pub enum KeyPlan {
     Specs,
     /// All shards.
     All,
-    /// One shard after the other.
+    /// One shard at a time.
     Roam,
 }
 
@@ -43,13 +43,13 @@ pub struct Entry {
     pub run: Run,
     /// How its shards are found.
     pub keys: KeyPlan,
-    /// Index of the argument that is the element which the command looks up in its one key's collection.
+    /// For a single-key command, the argument index of the element that it looks up in the collection.
     pub element: Option<u8>,
-    /// Its time grows with the data.
+    /// True if the execution time grows with the size of the data.
     pub may_take_long: bool,
-    /// Number for statistics: 0.. without gaps.
+    /// Dense id for statistics, starting at 0.
     pub id: usize,
-    /// Subcommands, in order of their names.
+    /// Subcommands, sorted by name.
     pub subs: Vec<&'static Entry>,
 }
 
@@ -60,7 +60,7 @@ impl Entry {
         self.spec.flags.has(flag)
     }
 
-    /// Index of the first key, if every call has it at the same place.
+    /// Returns the index of the first key if that index is fixed.
     pub fn first_key(&self) -> Option<usize> {
         let spec = self.spec.keys.first()?;
         match (spec.begin, spec.find) {
@@ -70,8 +70,9 @@ impl Entry {
         }
     }
 
-    /// Returns `false` if no log contains the command: it changes no data, or its changes are logged as other commands. Such
-    /// a command may wait, end the process, or lock shards that the thread which applies the log holds.
+    /// Returns `false` if the command never appears in a log, because it changes no data or is logged as other
+    /// commands. Such a command might block, exit the process, or lock shards that the thread applying the log already
+    /// holds.
     pub fn may_be_logged(&self) -> bool {
         match self.run {
             Run::Data(_) => true,
@@ -80,7 +81,7 @@ impl Entry {
         }
     }
 
-    /// The name without its container.
+    /// Returns the name without its container prefix.
     pub fn short_name(&self) -> &'static str {
         self.spec.name.rsplit('|').next().unwrap_or(self.spec.name)
     }
@@ -97,43 +98,43 @@ pub enum LookupError {
 
 type Names = HashMap<&'static [u8], &'static Entry, foldhash::fast::FixedState>;
 
-/// What is wrong with a `rename-command`.
+/// Why a `rename-command` directive is invalid.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RenameError {
-    /// Nothing is called so.
+    /// No command has the old name.
     #[error("No such command in rename-command: '{0}'")]
     Unknown(String),
-    /// Another command is called so.
+    /// Another command already has the new name.
     #[error("Target command name already exists: '{0}'")]
     Taken(String),
-    /// It is longer than any name is.
-    #[error("The new name in rename-command is longer than {LONGEST} bytes: '{0}'")]
+    /// The new name is too long.
+    #[error("The new name in rename-command is longer than {MAX_NAME_BYTES} bytes: '{0}'")]
     Long(String),
     /// Commands have been renamed before.
     #[error("commands can be renamed only once")]
     Late,
 }
 
-/// The table.
+/// The command table.
 #[derive(Debug)]
 pub struct Registry {
-    /// As declared.
+    /// Commands by declared name.
     by_name: Names,
-    /// As clients call them, if that differs.
+    /// Commands by client-visible name, if any have been renamed.
     renamed: OnceLock<Names>,
-    /// Commands without subcommands, in order of their names.
+    /// Top-level commands, sorted by name.
     top: Vec<&'static Entry>,
-    /// In order of their ids.
+    /// Commands and subcommands, indexed by id.
     by_id: Vec<&'static Entry>,
 }
 
-/// Bytes of a name, also of one that `rename-command` gives.
-const LONGEST: usize = 64;
+/// Maximum length of a command name in bytes, including names from `rename-command`.
+const MAX_NAME_BYTES: usize = 64;
 
 static REGISTRY: OnceLock<Registry> = OnceLock::new();
 
 impl Registry {
-    /// The one registry of the process.
+    /// Returns the process-wide registry.
     pub fn get() -> &'static Self {
         REGISTRY.get().expect("the commands are installed at startup")
     }
@@ -143,8 +144,9 @@ impl Registry {
         REGISTRY.get_or_init(|| Self::build(server_commands))
     }
 
-    /// Gives commands other names for clients, or none (an empty one). Comes once, before there are clients. ACL rules use the declared
-    /// names, so they may be read before. What is logged may have either name ([`Registry::resolve_logged`]).
+    /// Renames commands for clients; an empty name disables a command. Called once, before any client connects. ACL
+    /// rules use the declared names, so they may be loaded earlier. Logged commands may use either name
+    /// ([`Registry::resolve_logged`]).
     ///
     /// # Errors
     /// See [`RenameError`].
@@ -208,29 +210,29 @@ impl Registry {
         }
     }
 
-    /// Commands, subcommands left out.
+    /// Returns the top-level commands.
     pub fn top(&self) -> &[&'static Entry] {
         &self.top
     }
 
-    /// Commands and subcommands.
+    /// Returns all commands and subcommands.
     pub fn all(&self) -> impl Iterator<Item = &'static Entry> {
         self.top
             .iter()
             .flat_map(|e| std::iter::once(*e).chain(e.subs.iter().copied()))
     }
 
-    /// Number of commands and subcommands: the ids are below it.
+    /// Returns the number of commands and subcommands. All ids are less than this.
     pub fn count(&self) -> usize {
         self.by_id.len()
     }
 
-    /// The command or subcommand with this id.
+    /// Returns the command or subcommand with this id.
     pub fn by_id(&self, id: usize) -> Option<&'static Entry> {
         self.by_id.get(id).copied()
     }
 
-    /// Commands and subcommands that clients may call.
+    /// Returns the commands and subcommands that clients may call.
     pub fn offered(&self) -> impl Iterator<Item = &'static Entry> {
         let is_called = |e: &&&'static Entry| self.called().values().any(|called| called.id == e.id);
         self.top
@@ -239,12 +241,12 @@ impl Registry {
             .flat_map(|e| std::iter::once(*e).chain(e.subs.iter().copied()))
     }
 
-    /// A top-level command by its declared name in any case.
+    /// Finds a top-level command by its declared name, ignoring case.
     pub fn find(&self, name: &[u8]) -> Option<&'static Entry> {
         look(&self.by_name, name)
     }
 
-    /// A command by `name` or `container|sub`.
+    /// Finds a command by `name` or `container|sub`.
     pub fn find_full(&self, name: &[u8]) -> Option<&'static Entry> {
         match name.iter().position(|&b| b == b'|') {
             None => self.find(name),
@@ -252,13 +254,14 @@ impl Registry {
         }
     }
 
-    /// The command that a client's frame calls; for a container, its subcommand.
+    /// Returns the command or subcommand that a client's frame calls.
     #[inline]
     pub fn resolve(&self, frame: &Frame<'_>) -> Result<&'static Entry, LookupError> {
         resolve_in(self.called(), frame)
     }
 
-    /// The same for what comes from a file or a primary: clients' commands are there as they were called, others as declared.
+    /// Resolves a frame from a file or a primary. Accepts both names, because client commands are logged as they were
+    /// called and others under their declared name.
     #[inline]
     pub fn resolve_logged(&self, frame: &Frame<'_>) -> Result<&'static Entry, LookupError> {
         resolve_in(self.called(), frame).or_else(|_| resolve_in(&self.by_name, frame))
@@ -273,7 +276,7 @@ fn rename_one(called: &mut Names, old: &[u8], new: &[u8]) -> Result<(), RenameEr
         return Ok(());
     }
     let name: &'static [u8] = Vec::leak(new.to_ascii_lowercase());
-    if name.len() > LONGEST {
+    if name.len() > MAX_NAME_BYTES {
         return Err(RenameError::Long(shown(new)));
     }
     if called.insert(name, entry).is_some() {
@@ -284,7 +287,7 @@ fn rename_one(called: &mut Names, old: &[u8], new: &[u8]) -> Result<(), RenameEr
 
 #[inline]
 fn look(names: &Names, name: &[u8]) -> Option<&'static Entry> {
-    let mut lower = [0u8; LONGEST];
+    let mut lower = [0u8; MAX_NAME_BYTES];
     let lower = lower.get_mut(..name.len())?;
     lower.copy_from_slice(name);
     lower.make_ascii_lowercase();
@@ -314,7 +317,7 @@ fn find_sub(container: &'static Entry, name: &[u8]) -> Option<&'static Entry> {
         .find(|e| e.short_name().as_bytes().eq_ignore_ascii_case(name))
 }
 
-/// The first element of the commands that look one up, by what the declaration calls it.
+/// Returns the argument index of the first element that a command looks up, based on the declared argument names.
 fn element(spec: &Spec) -> Option<u8> {
     let collection = matches!(spec.group, Group::Hash | Group::Set | Group::SortedSet);
     let at = |args: &[Arg], names: &[&str]| match args {
@@ -332,7 +335,7 @@ fn element(spec: &Spec) -> Option<u8> {
     };
     let found = at(spec.args, &["field", "member"]);
     match spec.name {
-        // Without options the score stands in between.
+        // Without options, the score comes between the key and the member.
         "zadd" => Some(3),
         _ => found.filter(|_| collection && key_plan(spec) == KeyPlan::One(1)),
     }
@@ -355,7 +358,8 @@ fn key_plan(spec: &Spec) -> KeyPlan {
     }
 }
 
-/// The server's own commands may look at any data (INFO, DEBUG, MEMORY), except for those that surely do not.
+/// Returns `true` if the command needs all shards. Server commands may access any data (INFO, DEBUG, MEMORY), except
+/// for a few that are known not to.
 pub fn wants_all(entry: &Entry) -> bool {
     match (entry.run, entry.keys) {
         (Run::Server(_), _) => !matches!(
@@ -400,7 +404,7 @@ mod tests {
         assert_eq!(rename_one(&mut names, b"get", b"x"), Err(unknown));
         let taken = RenameError::Taken("SET".to_owned());
         assert_eq!(rename_one(&mut names, b"del", b"SET"), Err(taken));
-        let long = rename_one(&mut names, b"incr", &[b'x'; LONGEST + 1]);
+        let long = rename_one(&mut names, b"incr", &[b'x'; MAX_NAME_BYTES + 1]);
         assert!(matches!(long, Err(RenameError::Long(_))));
     }
 }

@@ -73,7 +73,7 @@ impl Role {
     }
 }
 
-/// A random id.
+/// Returns a random replication id.
 pub fn new_id() -> ReplId {
     ReplId::new(rand::rng().random())
 }

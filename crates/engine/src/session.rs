@@ -1,6 +1,6 @@
-//! One connection's state and the way of its commands: checks, MULTI's queue, execution.
+//! A connection's state and command processing: admission checks, the MULTI queue, execution.
 //!
-//! Synchronous: bytes in, reply bytes out. Sockets and waiting are [`crate::net::connection`]'s.
+//! This code is synchronous: bytes in, reply bytes out. [`crate::net::connection`] handles sockets and waiting.
 
 mod batch;
 mod channels;
@@ -31,93 +31,93 @@ use crate::registry::{Entry, LookupError};
 use crate::routing::import::Importing;
 use crate::worker::Worker;
 
-/// What the connection does next.
+/// The connection's next step.
 #[derive(Debug)]
 pub enum Flow {
-    /// The next command.
+    /// Continue with the next command.
     Continue,
-    /// It sends what is there and closes.
+    /// Send pending output and close.
     Close,
-    /// It waits for keys.
+    /// Block on keys.
     Blocked(Wait),
-    /// It waits until clients may go on, then runs this command.
+    /// Wait until the pause ends, then run this command.
     Paused(OwnedFrame),
-    /// It is a replica's from now on.
+    /// Become a replica connection.
     Replica(Box<dyn std::any::Any + Send>),
 }
 
 /// A client's wait in a blocking command.
 #[derive(Debug)]
 pub struct Wait {
-    /// Its place in the queues.
+    /// The client's entry in the wait queues.
     pub waiter: Arc<Waiter>,
-    /// For how long.
+    /// The timeout in ms, if any.
     pub timeout_ms: Option<u64>,
 }
 
 /// Whether replies are sent: CLIENT REPLY.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Replies {
-    /// To every command.
+    /// Reply to every command.
     #[default]
     On,
-    /// To none.
+    /// Send no replies.
     Off,
-    /// Not to this command, and not to the one after it.
+    /// Skip the replies to this command and the next.
     SkipNext,
-    /// Not to this command.
+    /// Skip the reply to this command.
     Skip,
 }
 
-/// Whatever the log has by then: see [`Session::seen_to`].
+/// A placeholder offset meaning the end of the log at the time of use. See [`Session::seen_to`].
 const WHOLE_LOG: u64 = u64::MAX;
 
 /// Watched keys.
 #[derive(Debug, Default)]
 pub struct Watching {
-    /// Keys by database, and when each was watched first (Unix ms).
+    /// The Unix time in ms at which each (database, key) was first watched.
     pub keys: BTreeMap<(u32, Box<[u8]>), i64>,
-    /// Set when one of them changes.
+    /// Set when a watched key changes.
     pub dirty: Option<WatchFlag>,
 }
 
-/// How a client stands to slots that may be about to come to this node, since it has last sent something.
+/// Whether a client has waited for an incoming slot since it last sent data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Arrival {
-    /// None of its commands has waited.
+    /// No command has waited.
     NotAwaited,
-    /// One waits, or did, since this time of the steady clock in ms.
+    /// A command started waiting at this steady clock time, in ms.
     AwaitedSince(i64),
-    /// One has waited for as long as any may.
+    /// A command's wait has timed out.
     InVain,
 }
 
-/// What is known of a command before it runs.
+/// Lookup results computed before a command runs.
 #[derive(Debug)]
 struct Plan {
     found: Result<&'static Entry, LookupError>,
-    /// Hash of its only key.
+    /// The key's hash, for a single-key command.
     hash: Option<KeyHash>,
 }
 
-/// See the module's documentation.
+/// The private state of one connection.
 #[derive(Debug)]
 pub struct Session {
     /// The server.
     pub engine: Arc<Engine>,
-    /// What others see of it.
+    /// The part of the connection that other threads can see.
     pub client: Arc<Client>,
-    /// Half received commands.
+    /// The decoder, which holds partially received commands.
     pub decoder: CommandDecoder,
     /// Selected database.
     pub db: u32,
     /// Protocol version.
     pub proto: Proto,
-    /// The password has been given, or none was asked for.
+    /// True if the client has authenticated or no password was required.
     pub authenticated: bool,
     /// The user.
     pub login: Login,
-    /// Inside MULTI.
+    /// The command queue while inside MULTI.
     pub multi: Option<Multi>,
     /// WATCH.
     pub watching: Watching,
@@ -125,38 +125,39 @@ pub struct Session {
     pub replies: Replies,
     /// CLIENT TRACKING.
     pub tracks: bool,
-    /// What its next WAIT is about: the offset of the log behind its last command, if that was a write; [`WHOLE_LOG`] if it was
-    /// another, which may have seen whatever others have logged; 0 before the first.
+    /// The log offset that the next WAIT refers to. After a write, this is the end of that write. After any other
+    /// command it is [`WHOLE_LOG`], because the command may have seen other clients' writes. It is 0 before the first
+    /// command.
     pub seen_to: u64,
     /// Subscribed channels.
     pub channels: BTreeSet<Box<[u8]>>,
     /// Subscribed patterns.
     pub patterns: BTreeSet<Box<[u8]>>,
-    /// Subscribed channels of shards.
+    /// Subscribed shard channels.
     pub shard_channels: BTreeSet<Box<[u8]>>,
     /// MONITOR.
     pub is_monitor: bool,
-    /// When it was held back last and let go, by the steady clock in ms.
+    /// Steady clock time when the client was last released from a pause or throttle, in ms.
     pub let_go_ms: i64,
-    /// The command that was parked last is held back by a pause or a throttle; others look again soon.
+    /// True if the parked command is waiting for a pause or the throttle. Other parked commands retry shortly.
     pub is_held: bool,
-    /// Whether its commands have waited for a slot that travels to this node; begins anew with each reading.
+    /// Whether commands have waited for a slot that is migrating to this node. Reset on each socket read.
     pub arrival: Arrival,
-    /// What a replica has said of itself before it asks for data.
+    /// Details that a replica announced before requesting a sync.
     pub introduction: Option<Box<Introduction>>,
-    /// ASKING stands before the next command.
+    /// True if ASKING precedes the next command.
     pub asking: bool,
     /// `true` once the client has become a replica with PSYNC or SYNC.
     pub is_replica: bool,
     commands: Weak<dyn ServerCommands>,
-    /// READONLY: a replica in a cluster serves its reads.
+    /// True after READONLY, which lets a cluster replica serve this client's reads.
     pub readonly: bool,
-    /// What it brings, if it is the source of a migration of slots.
+    /// The import state, if this client is the source of a slot migration.
     pub importing: Option<Box<Importing>>,
 }
 
 impl Session {
-    /// A new connection's state.
+    /// Creates the state for a new connection.
     pub fn new(engine: Arc<Engine>, commands: Weak<dyn ServerCommands>, client: Arc<Client>) -> Self {
         let default = Arc::clone(engine.acl.users.default_account());
         client.set_account(Arc::clone(&default));
@@ -189,7 +190,7 @@ impl Session {
         }
     }
 
-    /// Begins or ends to watch all commands.
+    /// Turns MONITOR mode on or off.
     pub fn monitor(&mut self, on: bool) {
         if std::mem::replace(&mut self.is_monitor, on) == on {
             return;
@@ -205,7 +206,7 @@ impl Session {
         observe.changed();
     }
 
-    /// Tells the worker for whom it remembers what is read.
+    /// Sets the client for which the worker tracks reads.
     #[inline]
     pub fn note_tracker(&self, w: &mut Worker) {
         w.tracker = if self.tracks { self.client.tracker() } else { None };
@@ -217,7 +218,7 @@ impl Session {
         self.tracks = false;
     }
 
-    /// Chooses a database that exists.
+    /// Selects a database, which must exist.
     pub fn select(&mut self, db: u32) {
         if self.db != db {
             self.db = db;
@@ -229,7 +230,7 @@ impl Session {
         self.client.last_command.store(id, Ordering::Relaxed);
     }
 
-    /// The connection ends: nothing of it may stay behind.
+    /// Releases all server state associated with a closing connection.
     pub fn close(&mut self) {
         self.discard();
         self.unsubscribe_all();

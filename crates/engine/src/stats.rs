@@ -1,4 +1,4 @@
-//! Counters. Each thread adds to a row of its own, so counting never makes threads meet; INFO sums the rows.
+//! Counters. Each thread has its own row, so counting causes no contention. INFO sums the rows.
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
@@ -11,7 +11,7 @@ use crate::registry::Registry;
 
 macro_rules! counters {
     ($($(#[$m:meta])* $name:ident),* $(,)?) => {
-        /// What a thread has counted since it last added it to its row.
+        /// Counts that a thread has not yet added to its row.
         #[derive(Debug, Default, Clone, PartialEq, Eq)]
         pub struct Counters { $($(#[$m])* pub $name: u64),* }
 
@@ -42,29 +42,29 @@ counters! {
     net_in,
     /// Bytes written to sockets.
     net_out,
-    /// Look-ups that found a key.
+    /// Lookups that found a key.
     hits,
-    /// Look-ups that did not.
+    /// Lookups that found no key.
     misses,
     /// Keys that expired.
     expired,
-    /// Fields of hashes that expired.
+    /// Hash fields that expired.
     expired_fields,
     /// Keys evicted.
     evicted,
     /// Error replies.
     errors,
-    /// Clients disconnected for their output.
+    /// Clients disconnected for exceeding an output limit.
     output_limit_disconnections,
-    /// Clients disconnected for their query buffer.
+    /// Clients disconnected for exceeding the query buffer limit.
     query_limit_disconnections,
     /// Reads from sockets.
     reads,
     /// Writes to sockets.
     writes,
-    /// Changes of data.
+    /// Changes to the data.
     dirty,
-    /// Wrong names and passwords.
+    /// Failed authentication attempts.
     auth_failures,
     /// Commands that the user may not run.
     acl_denied_commands,
@@ -78,27 +78,27 @@ counters! {
     lazyfreed,
     /// Batches of commands executed.
     cycles,
-    /// Time of those, sending included, in ns.
+    /// Time spent on command batches, including sending, in ns.
     cycle_nanos,
 }
 
-/// What one thread has counted for one command. Nobody else adds to it, so plain loads and stores do.
+/// One thread's counters for one command. No other thread adds to them, so plain loads and stores are enough.
 #[derive(Debug, Default)]
 pub struct CommandRow {
     calls: AtomicU64,
     rejected: AtomicU64,
     failed: AtomicU64,
     nanos: AtomicU64,
-    /// Made with the first time that is taken.
+    /// The latency histogram, allocated on the first sample.
     times: OnceLock<Box<Histogram>>,
 }
 
-/// A command's counters of all threads.
+/// A command's counters summed over all threads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CommandTotal {
     /// Executions.
     pub calls: u64,
-    /// Refusals before it was executed.
+    /// Calls rejected before execution.
     pub rejected: u64,
     /// Executions that answered with an error.
     pub failed: u64,
@@ -107,7 +107,7 @@ pub struct CommandTotal {
 }
 
 impl CommandRow {
-    /// One execution, and its time in ns. `tracked`: the time is counted in the histogram, too.
+    /// Records one execution and its duration in ns. If `tracked` is set, also updates the histogram.
     #[inline]
     pub fn call(&self, failed: bool, nanos: u64, tracked: bool) {
         bump(&self.calls, 1);
@@ -120,7 +120,7 @@ impl CommandRow {
         }
     }
 
-    /// One refusal.
+    /// Records a rejected call.
     pub fn reject(&self) {
         bump(&self.rejected, 1);
     }
@@ -135,37 +135,37 @@ fn bump(cell: &AtomicU64, by: u64) {
     cell.store(cell.load(Ordering::Relaxed).wrapping_add(by), Ordering::Relaxed);
 }
 
-/// Error replies of one thread by code word.
+/// One thread's error reply counts, by error code.
 type Errors = Mutex<BTreeMap<Box<str>, u64>>;
 
-/// Code words that are told apart at most: clients of DEBUG ERROR and scripts can make up any number. With more, none is
-/// counted, as in Redis 7.2.
-const MOST_ERROR_CODES: usize = 128;
+/// Maximum number of distinct error codes, because DEBUG ERROR and scripts can invent any number. Beyond it, error
+/// statistics are disabled, as in Redis 7.2.
+const MAX_ERROR_CODES: usize = 128;
 
-/// All rows.
+/// The statistics of all threads.
 #[derive(Debug)]
 pub struct Stats {
     rows: Box<[Row]>,
     commands: Box<[Box<[CommandRow]>]>,
     errors: Box<[Errors]>,
-    /// There were too many kinds of errors: none is counted any more, until the statistics are set back.
+    /// True if there were too many error codes. Error statistics then stay off until they are reset.
     errors_off: AtomicBool,
     /// Time spent on removing expired keys in the background, in us.
     pub expire_us: AtomicU64,
-    /// How often that was ended because it took too long.
+    /// Number of active expiry cycles that hit their time limit.
     pub expire_caps: AtomicU64,
-    /// Time over `maxmemory` that has ended, in ms.
+    /// Total duration of past periods over `maxmemory`, in ms.
     exceeded_ms: AtomicU64,
-    /// Steady clock since when memory is over `maxmemory`, in ms; 0 if it is not.
+    /// Steady clock time when memory use exceeded `maxmemory`, in ms, or 0 if it is within the limit.
     exceeded_since_ms: AtomicI64,
     /// Highest `used_memory` seen.
     pub peak_memory: AtomicU64,
-    /// Changes since the last save.
+    /// The baseline subtracted from `dirty` to get the number of changes since the last save.
     pub dirty_base: AtomicI64,
 }
 
 impl Stats {
-    /// Counters of `rows` threads.
+    /// Creates counters for `rows` threads.
     pub fn new(rows: usize) -> Self {
         Self {
             rows: (0..rows).map(|_| Row::default()).collect(),
@@ -192,13 +192,13 @@ impl Stats {
         self.rows[row].add(counters);
     }
 
-    /// The counters of a command in a thread's row; only that thread may add.
+    /// Returns a command's counters in a thread's row. Only that thread may add to them.
     #[inline]
     pub fn command(&self, row: usize, id: usize) -> &CommandRow {
         &self.commands[row][id]
     }
 
-    /// A command's counters of all threads.
+    /// Returns a command's counters summed over all threads.
     pub fn command_total(&self, id: usize) -> CommandTotal {
         let mut sums = [0; 4];
         for row in &self.commands {
@@ -215,7 +215,7 @@ impl Stats {
         }
     }
 
-    /// How the times of a command are distributed, over all threads.
+    /// Returns a command's latency distribution over all threads.
     pub fn times(&self, id: usize) -> Distribution {
         let mut sum = Distribution::default();
         let rows = self.commands.iter().filter_map(|row| row[id].times.get());
@@ -223,7 +223,7 @@ impl Stats {
         sum
     }
 
-    /// Counts an error reply by its code word.
+    /// Counts an error reply by its error code.
     pub fn note_error(&self, row: usize, text: &[u8]) {
         if self.errors_off.load(Ordering::Relaxed) {
             return;
@@ -233,7 +233,7 @@ impl Stats {
         let mut errors = self.errors[row].lock();
         if let Some(count) = errors.get_mut(&*code) {
             *count += 1;
-        } else if errors.len() < MOST_ERROR_CODES {
+        } else if errors.len() < MAX_ERROR_CODES {
             errors.insert(code.into(), 1);
         } else {
             drop(errors);
@@ -244,13 +244,13 @@ impl Stats {
     fn stop_errors(&self) {
         if !self.errors_off.swap(true, Ordering::Relaxed) {
             tracing::warn!(
-                "Errorstats stopped adding new errors because the number of errors reached the limit ({MOST_ERROR_CODES}). CONFIG RESETSTAT begins anew."
+                "Errorstats stopped adding new errors because the number of errors reached the limit ({MAX_ERROR_CODES}). CONFIG RESETSTAT begins anew."
             );
         }
         self.errors.iter().for_each(|errors| errors.lock().clear());
     }
 
-    /// Error replies of all threads by code word.
+    /// Returns the error counts of all threads, by error code.
     pub fn error_totals(&self) -> BTreeMap<Box<str>, u64> {
         let mut totals = BTreeMap::new();
         for row in &self.errors {
@@ -258,7 +258,7 @@ impl Stats {
                 *totals.entry(code.clone()).or_default() += count;
             }
         }
-        if totals.len() > MOST_ERROR_CODES {
+        if totals.len() > MAX_ERROR_CODES {
             self.stop_errors();
         }
         if self.errors_off.load(Ordering::Relaxed) {
@@ -267,7 +267,7 @@ impl Stats {
         totals
     }
 
-    /// Notes whether memory is over `maxmemory` now.
+    /// Records whether memory use currently exceeds `maxmemory`.
     pub fn note_exceeded(&self, over: bool, steady_ms: i64) {
         let since = self.exceeded_since_ms.load(Ordering::Relaxed);
         if over && since == 0 {
@@ -279,7 +279,7 @@ impl Stats {
         }
     }
 
-    /// Time over `maxmemory` in ms: in all, and since it began if it still is.
+    /// Returns the time spent over `maxmemory` in ms, both in total and in the current period.
     pub fn exceeded_ms(&self, steady_ms: i64) -> (u64, u64) {
         let current = match self.exceeded_since_ms.load(Ordering::Relaxed) {
             0 => 0,
@@ -288,14 +288,14 @@ impl Stats {
         (self.exceeded_ms.load(Ordering::Relaxed) + current, current)
     }
 
-    /// The sums.
+    /// Returns the counters summed over all threads.
     pub fn total(&self) -> Counters {
         let mut total = Counters::default();
         self.rows.iter().for_each(|r| r.sum_into(&mut total));
         total
     }
 
-    /// CONFIG RESETSTAT.
+    /// Resets the statistics (CONFIG RESETSTAT).
     pub fn reset(&self) {
         self.rows.iter().for_each(Row::reset);
         let cells = self.commands.iter().flatten().flat_map(CommandRow::cells);

@@ -1,7 +1,7 @@
-//! Holding writers back: who falls behind (the disk, a snapshot, a replica) says so, and commands that may write wait at
-//! the session's door, before they lock anything, until it has caught up. Reads go on.
+//! Write throttling. When the disk, a snapshot or a replica reports that it is lagging, commands that may write wait
+//! until it catches up. They wait in the admission checks, before taking any lock. Reads continue.
 //!
-//! Must not know: why somebody is behind, or when that is too far.
+//! Must not know: why a component is lagging, or how much lag is too much.
 
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
@@ -9,25 +9,26 @@ use holdfast_storage::snapshot::Pressure;
 
 use crate::client::Clients;
 
-/// Who is behind.
+/// The reason for throttling.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
     /// The append-only file: the disk is slower than the writers.
     AppendOnlyFile,
-    /// A snapshot: its images fill half of their share of memory. Who has waited for a moment may go on.
+    /// A snapshot's pre-images have reached half of their memory limit. Writers continue after a brief delay.
     Snapshot,
-    /// A replica in a full synchronization: the log is kept for it.
+    /// The log is being retained for a replica in a full sync.
     FullSync,
-    /// A snapshot: its images fill their share of memory.
+    /// A snapshot's pre-images have reached their memory limit.
     SnapshotFull,
 }
 
 const CAUSES: usize = 4;
-/// How long who is held back waits until he looks by himself, in ms: a snapshot catches up at once, others wake him.
-const TICK_MS: u64 = 1;
-const SELDOM_MS: u64 = 50;
+/// Polling interval of a connection throttled by a snapshot, in ms. It is short because a snapshot catches up quickly.
+/// Other causes wake the connection explicitly.
+const FAST_POLL_INTERVAL_MS: u64 = 1;
+const SLOW_POLL_INTERVAL_MS: u64 = 50;
 
-/// See the module's documentation.
+/// The active causes of write throttling, and how often each has occurred.
 #[derive(Debug, Default)]
 pub struct Throttle {
     on: AtomicU8,
@@ -39,29 +40,29 @@ const fn bit(cause: Cause) -> u8 {
 }
 
 impl Throttle {
-    /// Whether writers wait.
+    /// Returns `true` if writers are throttled.
     #[inline]
     pub fn is_on(&self) -> bool {
         self.on.load(Ordering::Relaxed) != 0
     }
 
-    /// Whether writers wait even if they have done so just now.
+    /// Returns `true` if writers must wait even if they have just been delayed.
     #[inline]
     pub fn stops(&self) -> bool {
         self.on.load(Ordering::Relaxed) & !bit(Cause::Snapshot) != 0
     }
 
-    /// Milliseconds after which who is held back looks by himself.
+    /// Returns the polling interval of a throttled connection, in ms.
     pub fn tick_ms(&self) -> u64 {
         let snapshot = bit(Cause::Snapshot) | bit(Cause::SnapshotFull);
         if self.on.load(Ordering::Relaxed) & !snapshot == 0 {
-            TICK_MS
+            FAST_POLL_INTERVAL_MS
         } else {
-            SELDOM_MS
+            SLOW_POLL_INTERVAL_MS
         }
     }
 
-    /// Holds writers back as the images of a snapshot demand. Nobody is woken: who waits looks often enough.
+    /// Throttles writers according to a snapshot's pre-image memory. Wakes no clients, because they poll often enough.
     pub fn set_snapshot(&self, pressure: Pressure) {
         for (cause, on) in [
             (Cause::Snapshot, pressure >= Pressure::Some),
@@ -75,12 +76,12 @@ impl Throttle {
         }
     }
 
-    /// How often writers had to wait for this cause.
+    /// Returns the number of times this cause has triggered throttling.
     pub fn times(&self, cause: Cause) -> u64 {
         self.times[cause as usize].load(Ordering::Relaxed)
     }
 
-    /// Begins to hold writers back, or ends it; both may be said again.
+    /// Turns throttling on or off for a cause. Idempotent.
     pub fn set(&self, clients: &Clients, cause: Cause, on: bool) {
         let bit = bit(cause);
         if on {

@@ -1,5 +1,5 @@
-//! What one thread needs to execute commands: buffers that all its connections share, and cached settings. Nothing
-//! here is kept across an await.
+//! Per-thread state for executing commands: cached settings, and buffers shared by all the thread's connections.
+//! Nothing here is held across an await.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -20,81 +20,81 @@ use crate::routing::router::Router;
 use crate::stats::Counters;
 use crate::{Engine, crash, memory};
 
-/// Bytes that one read takes at most, and so the most input that is executed before a write.
+/// Maximum size of one socket read, in bytes. This also bounds the input executed before replies are written.
 pub const READ_BUFFER: usize = 64 << 10;
 
 /// Where the commands of a thread come from.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Source {
-    /// Clients: what their commands do is logged, and what is over is removed.
+    /// Clients. Changes are logged and expired keys are removed.
     #[default]
     Clients,
-    /// The append-only file at the start: nobody is told, nothing is logged.
+    /// The append-only file at startup. Nothing is logged and no notifications are sent.
     Replay,
-    /// The primary's stream, of which this server's log is a copy: nothing is logged from effects.
+    /// The primary's stream. It is copied to this server's log, so effects are not logged.
     Mirror,
 }
 
-/// See the module's documentation.
+/// A thread's buffers and cached settings for executing commands.
 #[derive(Debug)]
 pub struct Worker {
     /// The server.
     pub engine: Arc<Engine>,
-    /// Number of this thread's row of counters.
+    /// Index of this thread's row of counters.
     pub id: usize,
     /// Where the commands come from.
     pub source: Source,
-    /// Where replies are built.
+    /// The reply buffer.
     pub reply: Reply,
     /// Effects of the running command.
     pub effects: Effects,
-    /// What the running command becomes in the log.
+    /// The form in which the running command is logged.
     pub propagation: Propagation,
-    /// The running transaction on its way to the log.
+    /// The running transaction's pending log entries.
     pub transaction: Option<Transaction>,
-    /// Offset of the log behind what the running command wrote; 0: nothing.
+    /// Log offset at the end of the running command's writes, or 0 if it wrote nothing.
     pub written_to: u64,
-    /// Behind the offset up to which the log had the data that the replies of this batch tell of: see [`Worker::saw`]. 0: they tell
-    /// of none.
+    /// The log offset that this batch's replies depend on, plus 1. 0 means that they reflect no data. See
+    /// [`Worker::saw`].
     seen: u64,
     /// The era of the [gate](crate::gate) in which the batch began.
     pub era: u64,
-    /// Something has been appended to the log, and its readers have not been told.
+    /// True if data has been appended to the log and its readers have not been notified.
     pub logged: bool,
-    /// A script has asked that its writes be kept out of the log.
+    /// True if a script has asked for its writes not to be logged.
     pub unlogged: bool,
-    /// Encoded commands on their way to the log.
+    /// Buffer for encoding commands before they are logged.
     pub log_buf: Vec<u8>,
-    /// Id of the client whose command runs, 0: none.
+    /// Id of the client whose command is running, or 0 for none.
     pub client_id: u64,
-    /// The same client, if it tracks what it reads.
+    /// The current client, if its reads are tracked.
     pub tracker: Option<Arc<Client>>,
-    /// Randomness.
+    /// The random number generator.
     pub rng: SmallRng,
-    /// Decoder's scratch.
+    /// Scratch space for the decoder.
     pub scratch: DecodeScratch,
-    /// Unix ms. Read for each batch of commands, and again after a command that took long.
+    /// Cached Unix time in ms. Refreshed for each batch and after a slow command.
     pub now_ms: i64,
-    /// The same moment by the steady clock, for durations: see [`crate::clock`].
+    /// The steady clock time corresponding to `now_ms`, for durations. See [`crate::clock`].
     pub steady_ms: i64,
     steady: Follower,
-    /// Sizes for handlers, as configured.
+    /// Configured size limits for handlers.
     pub limits: Limits,
-    /// Limits of the protocol, as configured.
+    /// Configured protocol limits.
     pub decode_limits: DecodeLimits,
-    /// How accesses are noted, as configured.
+    /// Configured policy for recording key accesses.
     pub access: AccessPolicy,
     /// `maxmemory`, 0 for none.
     pub maxmemory: u64,
-    /// `tracking-table-max-keys`, 0 for any number.
+    /// `tracking-table-max-keys`, 0 for no limit.
     pub tracking_max_keys: usize,
     /// `import-mode`.
     pub import_mode: bool,
-    /// The client whose command runs has called CLIENT IMPORT-SOURCE, and it counts.
+    /// True if import mode is on and the current client has called CLIENT IMPORT-SOURCE.
     pub import_source: bool,
-    /// The command that runs comes from a migration of slots: the source decides what expires.
+    /// True if the running command comes from a slot migration, where the source decides on expiry.
     pub imports_slots: bool,
-    /// Errors that were answered since the thread began.
+    /// Number of error replies since the thread started.
     pub errors: u64,
     /// `maxmemory-policy`.
     pub policy: Policy,
@@ -102,34 +102,34 @@ pub struct Worker {
     pub pool: Pool,
     /// Counters not yet added to the server's.
     pub counters: Counters,
-    /// Times commands.
+    /// The command timer.
     pub meter: Meter,
-    /// Whose commands run.
+    /// The client whose commands are running.
     pub client: Option<Arc<Client>>,
-    /// Cluster mode: who serves which slot.
+    /// The mapping from slots to nodes, in cluster mode.
     pub router: Option<Router>,
     settings_version: Option<u64>,
-    /// Between the begin and the end of a batch.
+    /// True while a batch is running.
     in_batch: bool,
     /// Number of the last batch.
     batches: u64,
 }
 
-/// What EXEC's commands become in the log.
+/// The log entries produced by the commands of an EXEC.
 #[derive(Debug, Default)]
 pub struct Transaction {
-    /// Database and bytes, in order.
+    /// Pairs of database and encoded commands, in order.
     pub commands: Vec<(u32, Vec<u8>)>,
-    /// Number of commands in all: a command may become several.
+    /// Total number of commands to log. One executed command may produce several.
     pub count: usize,
-    /// Encoded commands that send messages: they change nothing, and follow the others.
+    /// Encoded publish commands. They change no data and are logged after the others.
     pub messages: Vec<u8>,
-    /// The server ends in the middle of it: it is not logged, so that a restart finds all of it or nothing.
+    /// True if shutdown interrupted the transaction. It is then not logged, so a restart never sees part of it.
     pub is_void: bool,
 }
 
-/// Buffers that a huge command made larger than this are given back.
-const KEEP_BUFFER: usize = 256 << 10;
+/// Size above which a buffer is freed after a batch, in bytes.
+const MAX_KEPT_BUFFER_BYTES: usize = 256 << 10;
 
 thread_local! {
     static WORKER: RefCell<Option<Worker>> = const { RefCell::new(None) };
@@ -137,7 +137,7 @@ thread_local! {
 }
 
 impl Worker {
-    /// A worker; `id` is the row of its counters.
+    /// Creates a worker. `id` is its row of counters.
     pub fn new(engine: Arc<Engine>, id: usize) -> Self {
         let router = Router::of(&engine);
         let mut w = Self {
@@ -186,16 +186,16 @@ impl Worker {
         w
     }
 
-    /// Makes `worker` this thread's.
+    /// Installs `worker` as this thread's worker.
     pub fn install(worker: Self) {
         crash::note_row(worker.id);
         WORKER.with_borrow_mut(|w| *w = Some(worker));
     }
 
-    /// Lends this thread's worker and read buffer. Not to be nested.
+    /// Calls `f` with this thread's worker and read buffer. Calls must not be nested.
     ///
     /// # Panics
-    /// If none was installed.
+    /// Panics if no worker is installed.
     pub fn with<R>(f: impl FnOnce(&mut Self, &mut [u8]) -> R) -> R {
         WORKER.with_borrow_mut(|w| {
             READ.with_borrow_mut(|r| f(w.as_mut().expect("connections run on threads with a worker"), r))
@@ -231,21 +231,21 @@ impl Worker {
         }
     }
 
-    /// Takes commands from elsewhere from now on.
+    /// Changes the source of this worker's commands.
     pub fn set_source(&mut self, source: Source) {
         self.source = source;
         self.settings_version = None;
         self.refresh();
     }
 
-    /// Notes that the reply tells of data, all of which the log had when it ended at `logged_to`. The reply waits until the
-    /// [gate](crate::gate) is open for that. The data are still locked.
+    /// Records that the reply reflects data logged up to `logged_to`. The reply waits until the [reply
+    /// gate](crate::gate) reaches that offset. The data must still be locked.
     #[inline]
     pub fn saw(&mut self, logged_to: u64) {
         self.seen = self.seen.max(logged_to + 1);
     }
 
-    /// What was [noted](Self::saw) since the last call.
+    /// Returns the highest offset [recorded](Self::saw) since the last call.
     #[inline]
     pub fn take_saw(&mut self) -> Option<u64> {
         std::mem::take(&mut self.seen).checked_sub(1)
@@ -258,7 +258,7 @@ impl Worker {
         self.engine.stats.note_error(self.id, text);
     }
 
-    /// The last batch has not come to its end: a command panicked, and what it left behind is nobody's.
+    /// Discards the state left by a batch that a panic interrupted.
     fn forget(&mut self) {
         self.reply.clear();
         self.effects.clear();
@@ -270,25 +270,25 @@ impl Worker {
         self.meter.resumed = false;
     }
 
-    /// Asks whether somebody wants to know of changes, while the shards that will change are locked.
+    /// Checks whether changed keys must be recorded for tracking clients. The shards about to change must be locked.
     #[inline]
     pub fn note_trackers(&mut self) {
         self.effects.want_touched = self.source != Source::Replay && self.engine.listeners.want_keys();
     }
 
-    /// True between the begin and the end of a batch.
+    /// Returns `true` while a batch is running.
     pub fn in_batch(&self) -> bool {
         self.in_batch
     }
 
-    /// Wakes those who read the log, if there is something new in it.
+    /// Wakes the log's readers if anything has been appended.
     pub fn notify_log(&mut self) {
         if std::mem::take(&mut self.logged) {
             self.engine.log.notify();
         }
     }
 
-    /// Adds the counters to the server's, and gives back what only a huge command needs.
+    /// Publishes the counters and frees oversized buffers.
     pub fn end_batch(&mut self) {
         if std::mem::replace(&mut self.in_batch, false)
             && let Some(nanos) = self.meter.end_batch()
@@ -297,11 +297,11 @@ impl Worker {
             self.counters.cycle_nanos += nanos;
         }
         self.notify_log();
-        if self.log_buf.capacity() > KEEP_BUFFER {
+        if self.log_buf.capacity() > MAX_KEPT_BUFFER_BYTES {
             self.log_buf = Vec::new();
         }
-        self.propagation.shrink(KEEP_BUFFER);
-        self.effects.shrink(KEEP_BUFFER);
+        self.propagation.shrink(MAX_KEPT_BUFFER_BYTES);
+        self.effects.shrink(MAX_KEPT_BUFFER_BYTES);
         self.engine.stats.add(self.id, &mut self.counters);
         self.engine.activity.note_batch(self.id, 0);
         memory::publish();
@@ -309,7 +309,7 @@ impl Worker {
 }
 
 impl Worker {
-    /// From now on commands are this client's.
+    /// Attributes subsequent commands to this client.
     #[inline]
     pub fn serve(&mut self, client: &Arc<Client>) {
         if self.client.as_ref().is_none_or(|c| !Arc::ptr_eq(c, client)) {

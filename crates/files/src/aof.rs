@@ -1,5 +1,5 @@
-//! The append-only file: a manifest that names a base and increments, and the commands in them. The layout is Redis 7's:
-//! <https://redis.io/docs/latest/operate/oss_and_stack/management/persistence/>.
+//! The append-only file: a manifest listing a base file and incremental files, and the commands in those files. It uses
+//! the Redis 7 layout: <https://redis.io/docs/latest/operate/oss_and_stack/management/persistence/>.
 //!
 //! Must not know: the data, how commands are run.
 

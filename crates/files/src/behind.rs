@@ -1,5 +1,5 @@
-//! A long file on its way to the disk: what is written goes there while there is more to come. Else it piles up in memory, and
-//! the sync at the end keeps a core in the kernel for so long that clients notice.
+//! Syncs a large file incrementally while it is being written. Otherwise the data piles up in memory, and the final
+//! sync keeps a core busy in the kernel long enough for clients to notice.
 //!
 //! Must not know: what is in the file.
 
@@ -8,15 +8,16 @@ use std::time::{Duration, Instant};
 
 use crate::fs::WriteFile;
 
-/// After so many bytes the file is synced. The longest answer to a client while 100 MB are saved, on two cores under full load:
-/// 6 ms with pieces of 512 KiB, 8 to 10 ms with 1 MiB, 30 ms with one sync at the end.
-const PIECE: usize = 512 << 10;
-/// Of the time no more than one part in so many goes into syncing: where that takes long, pieces are larger,
-const PART: u32 = 3;
-/// but never larger than this: each would take longer than the one before, and what changes meanwhile is kept in memory.
-const LARGEST: usize = 4 << 20;
+/// Bytes written between syncs. Worst client latency while saving 100 MB on two fully loaded cores: 6 ms with 512 KiB,
+/// 8 to 10 ms with 1 MiB, and 30 ms with a single sync at the end.
+const SYNC_INTERVAL_BYTES: usize = 512 << 10;
+/// Divisor that limits syncing to a fraction of the elapsed time. If syncs are slow, more data is written between them.
+const SYNC_TIME_DIVISOR: u32 = 3;
+/// Maximum bytes written between syncs. Without a cap, each sync would take longer than the last, while data changed in
+/// the meantime accumulates in memory.
+const MAX_UNSYNCED_BYTES: usize = 4 << 20;
 
-/// See the module's documentation.
+/// A writer that syncs its file incrementally.
 pub struct Behind<'a> {
     out: &'a mut dyn WriteFile,
     in_pieces: bool,
@@ -27,7 +28,7 @@ pub struct Behind<'a> {
 }
 
 impl<'a> Behind<'a> {
-    /// Nothing has been written yet. Not `in_pieces`: all is left to the sync at the end.
+    /// Wraps an empty file. If `in_pieces` is false, nothing is synced until the final sync.
     pub fn new(out: &'a mut dyn WriteFile, in_pieces: bool) -> Self {
         Self {
             out,
@@ -39,29 +40,31 @@ impl<'a> Behind<'a> {
         }
     }
 
-    /// Number of bytes written.
+    /// Returns the number of bytes written.
     pub fn written(&self) -> u64 {
         self.written
     }
 
-    /// Writes all of it.
+    /// Writes all of `bytes`.
     ///
     /// # Errors
-    /// The disk failed, perhaps with what was written earlier: the file is of no use.
+    /// Returns an error if the disk failed on this or an earlier write. The file is then unusable.
     pub fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
-        bytes.chunks(PIECE).try_for_each(|part| self.write_part(part))
+        bytes
+            .chunks(SYNC_INTERVAL_BYTES)
+            .try_for_each(|part| self.write_part(part))
     }
 
     fn write_part(&mut self, bytes: &[u8]) -> io::Result<()> {
         Write::write_all(self.out, bytes)?;
         self.written += bytes.len() as u64;
         self.unsynced += bytes.len();
-        if !self.in_pieces || self.unsynced < PIECE {
+        if !self.in_pieces || self.unsynced < SYNC_INTERVAL_BYTES {
             return Ok(());
         }
         let began = Instant::now();
-        let is_due = began - self.synced_at >= self.sync_took * (PART - 1);
-        if is_due || self.unsynced >= LARGEST {
+        let is_due = began - self.synced_at >= self.sync_took * (SYNC_TIME_DIVISOR - 1);
+        if is_due || self.unsynced >= MAX_UNSYNCED_BYTES {
             self.out.write_behind()?;
             self.unsynced = 0;
             self.synced_at = Instant::now();
@@ -76,7 +79,7 @@ mod tests {
     use super::*;
     use crate::fs::SyncFile;
 
-    /// Counts syncs, of which each takes a while; the third fails.
+    /// A file that counts its syncs. Each sync is slow, and the third fails.
     #[derive(Debug, Default)]
     struct SlowFile {
         syncs: usize,
@@ -115,7 +118,7 @@ mod tests {
     fn it_syncs_however_long_that_takes_and_tells_what_fails() {
         let mut file = SlowFile::default();
         let mut behind = Behind::new(&mut file, true);
-        let part = vec![0; PIECE / 2];
+        let part = vec![0; SYNC_INTERVAL_BYTES / 2];
         let mut written = 0;
         let failed = loop {
             match behind.write(&part) {
@@ -124,7 +127,10 @@ mod tests {
             }
         };
         assert_eq!(failed.to_string(), "the disk is gone");
-        assert!(written <= PIECE + 2 * LARGEST, "{written}");
+        assert!(
+            written <= SYNC_INTERVAL_BYTES + 2 * MAX_UNSYNCED_BYTES,
+            "{written}"
+        );
         assert_eq!(behind.written(), (written + part.len()) as u64);
     }
 
@@ -132,7 +138,7 @@ mod tests {
     fn it_leaves_all_to_the_end_if_told_so() {
         let mut file = SlowFile::default();
         let mut behind = Behind::new(&mut file, false);
-        behind.write(&vec![0; 2 * LARGEST]).unwrap();
+        behind.write(&vec![0; 2 * MAX_UNSYNCED_BYTES]).unwrap();
         assert_eq!(file.syncs, 0);
     }
 }

@@ -1,4 +1,4 @@
-//! Encryption at rest: a file becomes a stream of authenticated blocks.
+//! Encryption at rest: a file is stored as a stream of authenticated blocks.
 //!
 //! ```text
 //!  0      8        9          10         11      11+n    43+n
@@ -10,13 +10,12 @@
 //!  block:  u32, little endian: bytes that follow, the top bit says "last" | ciphertext | tag, 16 bytes
 //! ```
 //!
-//! The blocks of a file come in segments of 2^24. Each segment has a key of its own: HKDF-SHA256 of the master key, the
-//! file's salt and the segment's number. The blocks are AES-256-GCM in the STREAM construction (Hoang, Reyhanitabar,
-//! Rogaway, Vizár, 2015): a block's nonce is its number and whether it is the last, so that blocks can be neither changed,
-//! left out, repeated nor put into another order, and an end that is cut off is seen. The header is authenticated with each
-//! block.
+//! Blocks are grouped into segments of 2^24. Each segment has its own key, derived with HKDF-SHA256 from the master
+//! key, the file's salt and the segment number. Blocks use AES-256-GCM in the STREAM construction (Hoang, Reyhanitabar,
+//! Rogaway, Vizár, 2015). The nonce consists of the block number and a last-block flag, so modified, missing, repeated
+//! or reordered blocks are detected, as is truncation. The header is authenticated with every block.
 //!
-//! [`EncryptedFs`] puts this under everything that writes and reads files, so that nobody else has to know of it.
+//! [`EncryptedFs`] applies this transparently to all file reads and writes.
 //!
 //! Must not know: what is in the file.
 
@@ -42,52 +41,52 @@ const VERSION: u8 = 1;
 const AES_256_GCM_STREAM: u8 = 1;
 const SALT: usize = 32;
 const TAG: usize = 16;
-/// Plain bytes of a full block.
+/// Plaintext size of a full block, in bytes.
 const BLOCK: usize = 64 << 10;
-/// The top bit of a block's length.
-const LAST: u32 = 1 << 31;
-/// Blocks that are encrypted with one key: far from where a nonce would come twice, or AES-GCM would see too much data.
-const SEGMENT: u32 = 1 << 24;
-/// STREAM takes 5 of a nonce's 12 bytes. The rest may be constant: no key is used for two files.
+/// The last-block flag: the top bit of a block's length field.
+const LAST_BLOCK_FLAG: u32 = 1 << 31;
+/// Number of blocks encrypted with one key. This is far below both the point of nonce reuse and the AES-GCM data limit.
+const BLOCKS_PER_SEGMENT: u32 = 1 << 24;
+/// The nonce prefix. STREAM uses 5 of the nonce's 12 bytes. The rest can be constant because no two files share a key.
 const NONCE_PREFIX: [u8; 7] = [0; 7];
 
 /// Why an encrypted file cannot be read. The file is never changed.
 #[derive(Debug, thiserror::Error)]
 pub enum DecryptError {
-    /// It does not begin like an encrypted file.
+    /// The file does not start with the encryption header.
     #[error("the file is not encrypted by this server")]
     NotEncrypted,
-    /// It is, but by a newer one.
+    /// The file was encrypted by a newer server version.
     #[error("the file's encryption has format version {0}, this server knows version {VERSION}")]
     Version(u8),
-    /// The key that it names is not in the key file.
+    /// The key named in the header is not in the key file.
     #[error("the file is encrypted with key \"{0}\", which is not in the encryption-key-file")]
     UnknownKey(String),
-    /// There are no keys.
+    /// No keys are configured.
     #[error("the file is encrypted with key \"{0}\", and there is no encryption-key-file")]
     NoKeys(String),
-    /// A block is not what was written: a changed byte, or another key under the same id.
+    /// A block failed authentication. It was modified, or the key ID now refers to a different key.
     #[error(
         "block {block} at byte {at} of the encrypted file is damaged, or the key named \"{key}\" is not the one that it was written with"
     )]
     Damaged {
         /// Number of the block.
         block: u32,
-        /// Where it begins in the file.
+        /// File offset of the block.
         at: u64,
         /// Id of the key.
         key: String,
     },
-    /// The file ends before its end.
+    /// The file is truncated.
     #[error("the encrypted file is cut off at byte {at}")]
     Truncated {
-        /// Where the last whole block ends.
+        /// End offset of the last complete block.
         at: u64,
     },
-    /// There is something behind the last block.
+    /// The file has data after its final block.
     #[error("the encrypted file goes on behind its end at byte {at}")]
     Trailing {
-        /// Where the last block ends.
+        /// End offset of the final block.
         at: u64,
     },
     /// The file could not be read.
@@ -105,12 +104,12 @@ impl From<DecryptError> for std::io::Error {
     }
 }
 
-/// True if a file that begins with these bytes (8 are enough) is encrypted.
+/// Returns `true` if a file that starts with these bytes is encrypted. Eight bytes are enough.
 pub fn is_encrypted(beginning: &[u8]) -> bool {
     beginning.starts_with(MAGIC)
 }
 
-/// Where the keys of a file's segments come from.
+/// Key derivation state for a file's segments.
 struct Segments {
     master: zeroize::Zeroizing<[u8; 32]>,
     salt: [u8; SALT],

@@ -1,5 +1,5 @@
-//! The file system, as far as persistence needs it: one trait with a real, an in-memory and a failing implementation, so that a
-//! test can stop a save at each of its operations and look at what a restart finds.
+//! The file system interface for persistence. The trait has real, in-memory and fault-injecting implementations, so a
+//! test can interrupt a save at any operation and check the state after a restart.
 //!
 //! Must not know: formats, the data.
 
@@ -17,85 +17,85 @@ pub use failing::{FailingFs, Fault};
 pub use memory::{MemoryFs, Survives};
 pub use real::RealFs;
 
-/// A file that is being written. `flush` hands over what was written: after it another process sees it, and it outlives
-/// this one.
+/// A file open for writing. `flush` passes the data to the OS, after which it is visible to other processes and
+/// survives the death of this one.
 pub trait WriteFile: Write + Send + Debug {
-    /// Returns once what was written, and the file's length, would survive a loss of power.
+    /// Makes the written data and the file's length durable against power loss.
     fn sync(&mut self) -> io::Result<()>;
-    /// A further handle of the same file, to sync it on another thread while this one goes on writing.
+    /// Returns a second handle to the file, so that another thread can sync it while this one keeps writing.
     fn handle(&self) -> io::Result<Box<dyn SyncFile>>;
-    /// Puts what was handed over up to now on the disk, as there is more to come. It may do nothing: [`Self::sync`] comes at the
-    /// end.
+    /// Writes the data flushed so far to disk while more is still to come. This may be a no-op, because [`Self::sync`]
+    /// is called at the end.
     fn write_behind(&mut self) -> io::Result<()> {
         Ok(())
     }
-    /// Writes at a place, over what is there and behind it. Where [`Write`] goes on stays as it was.
+    /// Writes at an offset, overwriting or extending the file. Does not move the [`Write`] position.
     ///
     /// # Errors
-    /// Of kind `Unsupported`: this file can only be written in order.
+    /// Returns `Unsupported` if the file can only be written sequentially.
     fn write_at(&mut self, _at: u64, _bytes: &[u8]) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
-    /// The file ends behind so many bytes, and [`Write`] goes on there; for files that have been written by [`Self::write_at`].
+    /// Truncates the file to the given length and moves the [`Write`] position there. Intended for files written with
+    /// [`Self::write_at`].
     fn cut(&mut self, _len: u64) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
-    /// Nothing will be written any more: a file that is encrypted marks its end, so that it is seen if one is cut off.
-    /// Comes before the last sync; a log that goes on until the machine stops has none.
+    /// Finishes writing. An encrypted file writes an end marker so that truncation can be detected. Call this before
+    /// the final sync. A log interrupted by a crash has no end marker.
     fn finish(&mut self) -> io::Result<()> {
         self.flush()
     }
 }
 
-/// A handle that can do no more than sync.
+/// A file handle that can only sync.
 pub trait SyncFile: Send + Debug {
-    /// As [`WriteFile::sync`].
+    /// Makes the file durable, like [`WriteFile::sync`].
     fn sync(&mut self) -> io::Result<()>;
 }
 
 /// Operations on files and directories. Paths are used as they are given.
 pub trait Fs: Send + Sync + Debug {
-    /// Makes a new, empty file, in the place of one that is there.
+    /// Creates an empty file, replacing any existing one.
     fn create(&self, path: &Path) -> io::Result<Box<dyn WriteFile>>;
-    /// The same for a file that never holds data (a manifest): it is not encrypted.
+    /// Creates an unencrypted file, for content without user data, such as a manifest.
     fn create_plain(&self, path: &Path) -> io::Result<Box<dyn WriteFile>> {
         self.create(path)
     }
-    /// Opens a file to write behind its end, makes it if it is not there.
+    /// Opens a file for appending, creating it if it does not exist.
     fn append(&self, path: &Path) -> io::Result<Box<dyn WriteFile>>;
     /// Opens a file to be read from its beginning.
     fn open(&self, path: &Path) -> io::Result<Box<dyn Read + Send>>;
-    /// The same for a file that was finished: it is an error if its end has been cut off, where that can be seen. The
-    /// error of a reader is of kind `UnexpectedEof` then.
+    /// Opens a finished file for reading. If truncation can be detected, the reader reports it as `UnexpectedEof`.
     fn open_whole(&self, path: &Path) -> io::Result<Box<dyn Read + Send>> {
         self.open(path)
     }
-    /// So many bytes of a file from a place on, or fewer if it ends before; as they are on the disk, not decrypted.
+    /// Reads `len` raw bytes at offset `from` without decrypting them. Returns fewer if the file ends first.
     fn read_at(&self, path: &Path, from: u64, len: usize) -> io::Result<Vec<u8>>;
-    /// Length of a file in bytes, as it is on the disk. The error is of kind `NotFound` if it is not there.
+    /// Returns a file's on-disk length in bytes, or a `NotFound` error if it does not exist.
     fn len(&self, path: &Path) -> io::Result<u64>;
-    /// True if a file holds nothing that could be read.
+    /// Returns `true` if the file has no readable content.
     fn is_blank(&self, path: &Path) -> io::Result<bool> {
         Ok(self.len(path)? == 0)
     }
-    /// Cuts a file's end off, durably: `len` bytes are left of what [`Fs::open`] reads. Nobody may be writing it.
+    /// Durably truncates a file so that [`Fs::open`] reads `len` bytes. The file must have no active writer.
     fn truncate(&self, path: &Path, len: u64) -> io::Result<()>;
-    /// Returns once what a file holds would survive a loss of power, whoever wrote it.
+    /// Makes a file's contents durable against power loss, regardless of which process wrote them.
     fn sync(&self, path: &Path) -> io::Result<()>;
-    /// Gives a file another name, in the place of one that has it; in one step for whoever looks.
+    /// Atomically renames a file, replacing any existing file at `to`.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     /// Removes a file.
     fn remove(&self, path: &Path) -> io::Result<()>;
-    /// Makes a directory; it may be there already. Its parent must be.
+    /// Creates a directory unless it already exists. Its parent must exist.
     fn create_dir(&self, path: &Path) -> io::Result<()>;
-    /// Names of the files in a directory, in order.
+    /// Returns the sorted names of the files in a directory.
     fn list(&self, path: &Path) -> io::Result<Vec<PathBuf>>;
-    /// Returns once the names in a directory (made, changed, removed) would survive a loss of power.
+    /// Makes file creations, renames and removals in a directory durable against power loss.
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
-    /// Where relative paths begin now. The process may go elsewhere: who uses a path for longer begins it with this.
+    /// Returns the current working directory. It can change, so callers should resolve long-lived paths against it.
     fn working_dir(&self) -> io::Result<PathBuf>;
 
-    /// True if there is a file.
+    /// Returns `true` if the file exists.
     fn exists(&self, path: &Path) -> io::Result<bool> {
         match self.len(path) {
             Ok(_) => Ok(true),
@@ -105,7 +105,7 @@ pub trait Fs: Send + Sync + Debug {
     }
 }
 
-/// Directory of a file, to be synced after its name changed.
+/// Returns a file's parent directory, which must be synced after a rename.
 pub fn directory_of(path: &Path) -> &Path {
     match path.parent() {
         Some(parent) if !parent.as_os_str().is_empty() => parent,
@@ -113,8 +113,9 @@ pub fn directory_of(path: &Path) -> &Path {
     }
 }
 
-/// Writes a file so that after a crash there is the old one or the new one, whole: under another name first, synced,
-/// renamed, and the directory synced. `write` gets the new file. On an error the temporary file is removed.
+/// Atomically replaces a file, so that a crash leaves either the old or the complete new version. `write` fills a
+/// temporary file, which is synced and renamed, and then the directory is synced. On error, the temporary file is
+/// removed.
 pub fn replace(
     fs: &dyn Fs,
     path: &Path,
@@ -124,7 +125,7 @@ pub fn replace(
     replace_by(fs, path, temporary, fs.create(temporary), write)
 }
 
-/// The same for a file that never holds data: it is not encrypted.
+/// Atomically replaces a file without encrypting it, for content without user data.
 pub fn replace_plain(
     fs: &dyn Fs,
     path: &Path,
@@ -150,7 +151,7 @@ fn replace_by(
         fs.rename(temporary, path)
     })();
     if let Err(error) = written {
-        // The first error is the one that helps; a temporary file that stays is removed by the next attempt.
+        // Report the original error. The next attempt removes any leftover temporary file.
         let _ = fs.remove(temporary);
         return Err(error);
     }

@@ -1,4 +1,4 @@
-//! What is kept in files: RDB, the append-only file, encryption at rest, the file system underneath.
+//! Persistence: RDB files, the append-only file, encryption at rest and the underlying file system.
 
 #![forbid(unsafe_code)]
 
@@ -8,16 +8,16 @@ pub mod encryption;
 pub mod fs;
 pub mod rdb;
 
-/// What `appendfsync` may say: when the append-only file is forced to disk.
+/// The `appendfsync` policy: when the append-only file is synced to disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fsync {
-    /// Before any reply to a write leaves.
+    /// Before replying to any write.
     Always,
     /// Once a second.
     EverySecond,
-    /// When the system likes.
+    /// Whenever the OS chooses.
     No,
 }
 
-/// Oldest and newest RDB versions of the Redis family that are meant to be read.
+/// The range of Redis RDB versions supported for reading.
 pub const RDB_VERSIONS: std::ops::RangeInclusive<u32> = 1..=12;

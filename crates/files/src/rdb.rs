@@ -1,6 +1,6 @@
-//! RDB files: written from a snapshot's walk, opened to be loaded.
+//! Saves snapshots as RDB files and opens RDB files for loading.
 //!
-//! Must not know: what is done with what was read, when saves happen.
+//! Must not know: how loaded data is used, when saves happen.
 
 use std::io::{self, Read};
 use std::path::Path;
@@ -13,19 +13,19 @@ use holdfast_storage::snapshot::{Progress, SnapshotError, Walker};
 use crate::behind::Behind;
 use crate::fs::{Fs, replace};
 
-/// Bytes that are gathered before they are written.
-const GATHERED: usize = 256 << 10;
+/// Number of bytes buffered before each write.
+const WRITE_BUFFER_BYTES: usize = 256 << 10;
 
 /// Why a file could not be saved.
 #[derive(Debug, thiserror::Error)]
 pub enum SaveError {
-    /// The disk failed; the old file is as it was.
+    /// A disk error. The old file is unchanged.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// See there.
+    /// The snapshot failed.
     #[error(transparent)]
     Snapshot(#[from] SnapshotError),
-    /// It was told to stop.
+    /// The save was cancelled.
     #[error("the save was cancelled")]
     Cancelled,
 }
@@ -36,7 +36,7 @@ pub enum OpenError {
     /// The disk failed.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// It is no RDB file, or of an unknown version.
+    /// The file is not an RDB file or has an unknown version.
     #[error(transparent)]
     File(#[from] FileError),
 }
@@ -44,23 +44,23 @@ pub enum OpenError {
 /// An open file.
 pub type Reader = FileReader<Box<dyn Read + Send>>;
 
-/// How a save goes on: told after each slice.
+/// An observer that controls a running save. It is called after each step.
 pub trait Watcher {
-    /// So many keys are done. False: the save is to stop.
+    /// Reports that `done` keys have been saved. Returns `false` to cancel the save.
     fn keys(&self, done: u64) -> bool;
-    /// How long to wait after each key (tests).
+    /// Returns the delay after each key, for tests.
     fn delay(&self) -> Duration;
-    /// Whether the file goes to the disk while it is written, and not all at its end.
+    /// Returns `true` to sync the file incrementally rather than only at the end.
     fn in_pieces(&self) -> bool {
         true
     }
 }
 
-/// Writes the rest of a snapshot into a new file at `path`: under the name `temporary` first, then renamed, so that there
-/// is always a whole file. `file` has what stands before the keys. Returns the number of bytes.
+/// Writes the rest of a snapshot to `temporary` and renames it to `path`, so that `path` always holds a complete file.
+/// `file` must already contain everything that precedes the keys. Returns the number of bytes written.
 ///
 /// # Errors
-/// See [`SaveError`]; the old file is as it was, unless only its directory could not be synced.
+/// See [`SaveError`]. The old file is unchanged, unless only the final directory sync failed.
 pub fn save(
     fs: &dyn Fs,
     path: &Path,
@@ -81,7 +81,7 @@ pub fn save(
             };
             let new = file.keys() - before;
             before = file.keys();
-            // A large value takes many slices.
+            // Check for cancellation on every step, because a large value takes many steps.
             if !watcher.keys(before) {
                 return Err(fail(&mut failed, SaveError::Cancelled));
             }
@@ -97,7 +97,7 @@ pub fn save(
             if progress == Progress::Done {
                 break;
             }
-            if file.pending() >= GATHERED {
+            if file.pending() >= WRITE_BUFFER_BYTES {
                 file.drain(|bytes| out.write(bytes))?;
             }
         }
@@ -113,10 +113,11 @@ pub fn save(
     }
 }
 
-/// Writes what `fill` puts into `file`, piece by piece, as [`save`] does. `fill` answers whether there is more.
+/// Saves a file like [`save`], but calls `fill` repeatedly to add the contents to `file`. `fill` returns `true` while
+/// there is more.
 ///
 /// # Errors
-/// The disk failed; the old file is as it was.
+/// Returns an error if the disk fails. The old file is unchanged.
 pub fn save_all(
     fs: &dyn Fs,
     path: &Path,
@@ -127,7 +128,7 @@ pub fn save_all(
     replace(fs, path, temporary, |out| {
         let mut out = Behind::new(out, true);
         while fill(&mut file) {
-            if file.pending() >= GATHERED {
+            if file.pending() >= WRITE_BUFFER_BYTES {
                 file.drain(|bytes| out.write(bytes))?;
             }
         }
@@ -136,10 +137,10 @@ pub fn save_all(
     })
 }
 
-/// Opens a file; None if there is none.
+/// Opens an RDB file. Returns `None` if it does not exist.
 ///
 /// # Errors
-/// It cannot be read, or is no RDB file of a known version.
+/// Returns an error if the file is unreadable or is not an RDB file of a known version.
 pub fn open(fs: &dyn Fs, path: &Path, limits: &Limits, check: bool) -> Result<Option<Reader>, OpenError> {
     let file = match fs.open_whole(path) {
         Ok(file) => file,
@@ -149,12 +150,12 @@ pub fn open(fs: &dyn Fs, path: &Path, limits: &Limits, check: bool) -> Result<Op
     Ok(Some(FileReader::new(file, limits, check)?))
 }
 
-/// Waits as long as it is asked to, or until that is not wanted any more.
+/// Sleeps for `time`, or until `wanted` returns `false`.
 fn wait(time: Duration, wanted: impl Fn() -> bool) {
-    const LOOK: Duration = Duration::from_millis(10);
+    const POLL_INTERVAL: Duration = Duration::from_millis(10);
     let mut left = time;
     while !left.is_zero() && wanted() {
-        let some = left.min(LOOK);
+        let some = left.min(POLL_INTERVAL);
         std::thread::sleep(some);
         left -= some;
     }

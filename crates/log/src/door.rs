@@ -1,58 +1,59 @@
-//! How fast writers may go on while replicas are given a snapshot: what such a replica has yet to be sent is kept, and that
-//! is not to become more than a bound.
+//! Throttles writers during a full synchronization, to bound the data retained for replicas that have not received it
+//! yet.
 //!
 //! ```text
 //!   held   0 ............ half ........................ bound ............... twice the bound
-//!   rate   as they like    |  (bound - held) / 5 s, per second   |  256 KB/s   |  0
+//!   rate   unlimited       |  (bound - held) / 5 s, per second   |  256 KB/s   |  0
 //! ```
 //!
-//! So writers are slowed the more, the less room is left, and a full synchronization comes to its end with the log that it
-//! needs, however slow the replica is: it does not end in the next one. A replica that loads its snapshot takes nothing of the
-//! log for as long as that lasts, and writers do not stand still meanwhile: the rate is never less than 256 KB/s. Who needs so
-//! long that even this fills the bound a second time is dropped ([`Look::is_full`]).
+//! Writers slow down as the remaining space shrinks. Even a slow replica therefore finishes with the log that it needs,
+//! instead of starting another full synchronization. A replica reads no log while it loads its snapshot, so a minimum
+//! rate of 256 KB/s keeps writers from stalling. A replica is dropped if the retained data still reaches twice the
+//! bound ([`Look::is_full`]).
 //!
-//! Must not know: clocks, what is written, whose writes they are.
+//! Must not know: clocks, what is written, or by which client.
 
-/// Time in which what is left would be used up, if the rate stayed.
+/// Time it would take to fill the remaining space at the permitted rate, in milliseconds.
 const TIME_LEFT_MS: u64 = 5_000;
-/// What the writers have not used of their rate is theirs for this time.
-const SAVED_MS: u64 = 20;
-/// Writers may always write so much in a second. With a bound of 5 % of the data, only a replica that takes and loads them slower
-/// than 5 MB/s is not there when this has filled the bound once more.
-const LEAST: u64 = 256 << 10;
+/// Maximum unused write allowance that can accumulate, in milliseconds at the permitted rate.
+const MAX_BURST_MS: u64 = 20;
+/// Minimum write rate, in bytes per second. With a bound of 5% of the data set, this rate fills the bound a second time
+/// only if the replica receives and loads at under 5 MB/s.
+const MIN_BYTES_PER_SEC: u64 = 256 << 10;
 
-/// See the module's documentation.
+/// The write rate limiter for full synchronizations.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Door {
     looked_ms: u64,
     end: u64,
-    /// Bytes that may be written; below 0: what was written in excess of the rate.
+    /// Remaining write allowance, in bytes. Negative if writers have exceeded the rate.
     room: i64,
     slow: bool,
 }
 
-/// What is looked at, every few ms.
+/// Input to the rate limiter, sampled every few milliseconds.
 #[derive(Clone, Copy, Debug)]
 pub struct Look {
-    /// A clock that does not go back, in ms.
+    /// Monotonic time, in milliseconds.
     pub now_ms: u64,
-    /// Bytes that are held because of replicas on their way.
+    /// Bytes retained for synchronizing replicas.
     pub held: u64,
-    /// Bytes that may be held.
+    /// Limit on retained bytes.
     pub bound: u64,
     /// Offset of the log's end.
     pub end: u64,
 }
 
 impl Look {
-    /// So much is held that writers stand still until it is less: who needs it longest is to be dropped.
+    /// Returns `true` if retained data has reached twice the bound. Writers are then blocked, and the replica that is
+    /// furthest behind should be dropped.
     pub fn is_full(&self) -> bool {
         self.held >= self.bound.saturating_mul(2)
     }
 }
 
 impl Door {
-    /// Whether writers may go on until the next look.
+    /// Returns `true` if writers may proceed until the next sample.
     pub fn is_open(&mut self, look: Look) -> bool {
         let passed_ms = look.now_ms.saturating_sub(self.looked_ms);
         let grown = i64::try_from(look.end.saturating_sub(self.end)).unwrap_or(i64::MAX);
@@ -62,18 +63,19 @@ impl Door {
             return true;
         }
         if !std::mem::replace(&mut self.slow, true) {
-            // What was written before was nobody's excess.
+            // Writes made before throttling began do not count against the allowance.
             self.room = 0;
             return false;
         }
         let left = look.bound.saturating_sub(look.held);
         let rate = |ms: u64| {
-            let bytes = (left.saturating_mul(ms) / TIME_LEFT_MS).max(LEAST.saturating_mul(ms) / 1000);
+            let bytes =
+                (left.saturating_mul(ms) / TIME_LEFT_MS).max(MIN_BYTES_PER_SEC.saturating_mul(ms) / 1000);
             i64::try_from(bytes).unwrap_or(i64::MAX)
         };
         let room = self.room.saturating_sub(grown).saturating_add(rate(passed_ms));
-        // However much one command has written, nobody waits for it longer than this.
-        self.room = room.clamp(-rate(TIME_LEFT_MS), rate(SAVED_MS));
+        // Cap the debt, so that even a huge command blocks writers for a limited time.
+        self.room = room.clamp(-rate(TIME_LEFT_MS), rate(MAX_BURST_MS));
         self.room > 0 && !look.is_full()
     }
 }
@@ -83,23 +85,23 @@ mod tests {
     use super::*;
 
     const BOUND: u64 = 64 << 20;
-    const LOOK_EVERY_MS: u64 = 2;
+    const SAMPLE_INTERVAL_MS: u64 = 2;
 
-    /// Writers that would write `rate` bytes in a ms, a replica that takes `drain` in a ms. What was held at most, and what
-    /// was written.
+    /// Simulates writers that attempt `rate` bytes per ms and a replica that reads `drain` bytes per ms. Returns the
+    /// peak bytes retained and the total written.
     fn run(ms: u64, rate: u64, drain: u64) -> (u64, u64) {
         let (most, written, _) = run_and_wait(ms, rate, drain);
         (most, written)
     }
 
-    /// The same, and for how many ms writers stood still at most.
+    /// Runs the simulation and returns the peak bytes retained, the total written, and the longest writer stall in ms.
     fn run_and_wait(ms: u64, rate: u64, drain: u64) -> (u64, u64, u64) {
         let mut door = Door::default();
         let (mut end, mut place, mut most, mut open) = (0, 0, 0, true);
         let (mut waited, mut longest) = (0, 0);
         for now_ms in 0..ms {
             place = (place + drain).min(end);
-            if now_ms.is_multiple_of(LOOK_EVERY_MS) {
+            if now_ms.is_multiple_of(SAMPLE_INTERVAL_MS) {
                 let held = end - place;
                 let bound = BOUND;
                 open = door.is_open(Look {
@@ -127,7 +129,7 @@ mod tests {
     #[test]
     fn a_replica_that_takes_nothing_does_not_fill_the_memory() {
         let (most, written) = run(60_000, 100_000, 0);
-        assert!(most <= BOUND + 60 * LEAST, "{most}");
+        assert!(most <= BOUND + 60 * MIN_BYTES_PER_SEC, "{most}");
         assert!(written > BOUND / 10 * 9, "writers go on, slower: {written}");
         let (most, _) = run(600_000, 100_000, 0);
         assert!(most <= 2 * BOUND + 200_000, "{most}");
@@ -139,12 +141,12 @@ mod tests {
             let (_, before, _) = run_and_wait(120_000, rate, 0);
             let (_, written, longest) = run_and_wait(180_000, rate, 0);
             assert!(longest < 1_000, "{longest} ms at {rate}");
-            let least = 60 * LEAST.min(rate * 1000) / 10 * 9;
+            let least = 60 * MIN_BYTES_PER_SEC.min(rate * 1000) / 10 * 9;
             assert!(written - before > least, "{} at {rate}", written - before);
         }
-        // Whatever is written at once.
+        // Stalls are bounded regardless of burst size.
         let (_, _, longest) = run_and_wait(20_000, 10_000_000, 0);
-        assert!(longest < TIME_LEFT_MS + SAVED_MS, "{longest} ms");
+        assert!(longest < TIME_LEFT_MS + MAX_BURST_MS, "{longest} ms");
     }
 
     #[test]
@@ -156,7 +158,7 @@ mod tests {
         assert!((taken..most).contains(&written), "{written} of {taken}");
     }
 
-    /// Whatever the rates are, no more is written beyond the bound than between two looks, and what writers may always write.
+    /// At any rates, the bound is exceeded by at most one sampling interval of writes plus the guaranteed minimum rate.
     #[test]
     fn many_seeds_stay_below_the_bound() {
         for seed in 0..200u64 {
@@ -169,7 +171,7 @@ mod tests {
             let rate = 100 + mix(7);
             let (most, _) = run(3_000, rate, mix(23));
             assert!(
-                most <= BOUND + 3 * LEAST + rate * LOOK_EVERY_MS,
+                most <= BOUND + 3 * MIN_BYTES_PER_SEC + rate * SAMPLE_INTERVAL_MS,
                 "seed {seed}: {most}"
             );
         }

@@ -1,7 +1,8 @@
-//! Replication ids and offsets: whose bytes the log holds, and what a replica that comes back may be given.
+//! Replication IDs and offsets. They identify the stream in the log and decide whether a reconnecting replica can
+//! resume.
 //!
-//! A history is a stream of bytes with a name, the id. A server that is promoted goes on with a new id, as others may go
-//! on with the old; it remembers the old one as valid up to the place of the promotion:
+//! A history is a byte stream identified by a replication ID. A promoted server switches to a new ID, because other
+//! servers may continue the old history. The old ID stays valid up to the offset of the promotion:
 //!
 //! ```text
 //!   offsets    0 ................. second offset ............ end
@@ -9,33 +10,33 @@
 //!   id         <----------------- valid -------------------->
 //! ```
 //!
-//! Offsets of the log count the bytes before a place. Redis's protocol counts from 1 and names the first byte that is
-//! wanted; this file alone translates. Facts: <https://redis.io/docs/latest/operate/oss_and_stack/management/replication/>
-//! and what 7.0.15 answers.
+//! A log offset is the number of bytes before a position. The Redis protocol instead gives the 1-based number of the
+//! first byte requested. Only this file converts between the two. Sources:
+//! <https://redis.io/docs/latest/operate/oss_and_stack/management/replication/> and the replies of Redis 7.0.15.
 //!
 //! Must not know: sockets, replies, what the bytes mean.
 
 use std::fmt;
 
-/// Name of a history: 40 hex digits.
+/// A replication ID: 40 hex digits.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct ReplId([u8; 40]);
 
 impl ReplId {
-    /// Of random bytes.
+    /// Creates an ID from random bytes.
     pub fn new(random: [u8; 20]) -> Self {
         let mut id = [0; 40];
         hex::encode_to_slice(random, &mut id).expect("each byte has two digits");
         Self(id)
     }
 
-    /// Reads an id; None if it is not 40 hex digits.
+    /// Parses an ID. Returns `None` unless the text is 40 hex digits.
     pub fn parse(text: &[u8]) -> Option<Self> {
         let id: [u8; 40] = text.to_ascii_lowercase().try_into().ok()?;
         id.iter().all(u8::is_ascii_hexdigit).then_some(Self(id))
     }
 
-    /// The digits.
+    /// Returns the hex digits.
     pub fn as_str(&self) -> &str {
         std::str::from_utf8(&self.0).expect("hex digits are text")
     }
@@ -53,37 +54,37 @@ impl fmt::Debug for ReplId {
     }
 }
 
-/// An older history that ours goes on from.
+/// The previous history, from which the current one branched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Second {
-    /// Its id.
+    /// The previous replication ID.
     pub id: ReplId,
-    /// Offset of the log up to which it is ours.
+    /// Log offset up to which both histories are identical.
     pub end: u64,
 }
 
-/// See the module's documentation.
+/// A server's current and previous replication IDs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct History {
     id: ReplId,
     second: Option<Second>,
 }
 
-/// What a replica asks for: `PSYNC <id> <offset>`.
+/// A replica's request: `PSYNC <id> <offset>`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ask {
-    /// Everything: `PSYNC ? -1`, or SYNC.
+    /// A full synchronization: `PSYNC ? -1`, or SYNC.
     Everything,
-    /// To go on.
+    /// A partial resynchronization.
     Rest {
-        /// The history that it has; None: it is no id that anybody can have.
+        /// The replica's replication ID, or `None` if it is malformed.
         id: Option<ReplId>,
-        /// The first byte that it wants, counted from 1.
+        /// The first byte requested, counted from 1.
         offset: i64,
     },
 }
 
-/// What it gets.
+/// The primary's response to a PSYNC request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Answer {
     /// The log from this offset on.
@@ -92,77 +93,78 @@ pub enum Answer {
     Full(Why),
 }
 
-/// Why a replica cannot go on where it was. The offsets are the protocol's, counted from 1.
+/// The reason a replica needs a full synchronization. Offsets are 1-based, as in the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Why {
-    /// It asked for it.
+    /// The replica requested one.
     Asked,
-    /// It follows another history.
+    /// The replica has an unknown replication ID.
     OtherHistory,
-    /// It has followed our older history further than we have.
+    /// The replica is further along the previous history than this server ever was.
     PastSecond {
-        /// The first byte that it wants.
+        /// The first byte requested.
         wanted: i64,
-        /// The last that it could have.
+        /// The highest offset that the replica could have requested.
         end: u64,
     },
-    /// The bytes that it wants are not kept any more.
+    /// The requested bytes are no longer in the backlog.
     NotKept {
-        /// The first byte that it wants.
+        /// The first byte requested.
         wanted: i64,
     },
-    /// It wants bytes that do not exist yet.
+    /// The requested bytes do not exist yet.
     NotYet {
-        /// The first byte that it wants.
+        /// The first byte requested.
         wanted: i64,
     },
 }
 
 impl History {
-    /// A new history.
+    /// Starts a new history.
     pub fn new(id: ReplId) -> Self {
         Self { id, second: None }
     }
 
-    /// A history that was read from a file.
+    /// Restores a history read from a file.
     pub fn restored(id: ReplId, second: Option<Second>) -> Self {
         Self { id, second }
     }
 
-    /// Its id.
+    /// Returns the current replication ID.
     pub fn id(&self) -> ReplId {
         self.id
     }
 
-    /// The older history.
+    /// Returns the previous history, if any.
     pub fn second(&self) -> Option<Second> {
         self.second
     }
 
-    /// A replica becomes a primary at the log's `end`: from here on the history is its own, `id`.
+    /// Switches to the new `id` when this replica is promoted at log offset `end`.
     pub fn promoted(&mut self, id: ReplId, end: u64) {
         self.second = Some(Second { id: self.id, end });
         self.id = id;
     }
 
-    /// The primary that is followed has been promoted, and calls its history `id` from our log's `end` on.
+    /// Adopts the new `id` of a newly promoted primary, starting at local log offset `end`.
     pub fn renamed(&mut self, id: ReplId, end: u64) {
         if id != self.id {
             self.promoted(id, end);
         }
     }
 
-    /// All data were replaced by those of another history, or nothing that was sent before is to count.
+    /// Resets the history to `id`. Used when the data set is replaced by another history's, or to invalidate everything
+    /// sent so far.
     pub fn replaced(&mut self, id: ReplId) {
         *self = Self::new(id);
     }
 
-    /// What a replica gets that asks so, from a log that keeps the bytes from `first` up to `end`.
+    /// Chooses between partial and full resynchronization, given that the log holds the bytes from `first` to `end`.
     pub fn answer(&self, ask: Ask, first: u64, end: u64) -> Answer {
         let Ask::Rest { id, offset: wanted } = ask else {
             return Answer::Full(Why::Asked);
         };
-        // Offset of the log: the bytes before the wanted one.
+        // Convert to a log offset: the number of bytes before the requested one.
         let place = wanted.checked_sub(1).and_then(|at| u64::try_from(at).ok());
         if id != Some(self.id) {
             match self.second {
@@ -183,7 +185,7 @@ impl History {
     }
 }
 
-/// How an offset of the log is written in `PSYNC`: as the first byte behind it, counted from 1.
+/// Converts a log offset to a `PSYNC` offset: the 1-based number of the next byte.
 pub fn first_wanted(offset: u64) -> u64 {
     offset + 1
 }

@@ -1,6 +1,7 @@
-//! The replication log: every change of the process as bytes, in one order; and the rules by which others follow it.
+//! The replication log, a single ordered byte stream of all changes in the process, and the rules for replicating from
+//! it.
 //!
-//! Moves bytes and offsets, never a value: this crate knows no type, no command, no key and no socket.
+//! This crate handles only bytes and offsets. It knows nothing about values, types, commands, keys or sockets.
 
 #![forbid(unsafe_code)]
 
@@ -15,4 +16,4 @@ pub use door::{Door, Look};
 pub use history::{Answer, Ask, History, ReplId, Second, Why, first_wanted};
 pub use log::{Chunk, Extent, Gone, LogReader, Record, ReplicationLog};
 pub use peer::{Content, Introduction, Misfit, Said};
-pub use position::{LogPlace, MOST_OFFSET};
+pub use position::{LogPlace, MAX_OFFSET};

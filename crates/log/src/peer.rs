@@ -1,56 +1,57 @@
-//! What a replica says of itself before it asks for data (REPLCONF), as its primary hears it.
+//! The primary's handling of the REPLCONF options that a replica sends before requesting data.
 //!
-//! Facts: <https://redis.io/docs/latest/operate/oss_and_stack/management/replication/> and what 7.0.15 answers.
+//! Sources: <https://redis.io/docs/latest/operate/oss_and_stack/management/replication/> and the replies of Redis
+//! 7.0.15.
 //!
-//! Must not know: sockets, replies' forms, what the bytes of the stream mean.
+//! Must not know: sockets, reply formats, what the bytes of the stream mean.
 
-/// What belongs into the snapshot that it gets.
+/// The contents of the snapshot sent to a replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Content {
     /// All data.
     #[default]
     All,
-    /// Libraries of functions alone.
+    /// Function libraries only.
     Functions,
     /// Nothing: neither keys nor functions.
     Nothing,
 }
 
-/// See the module's documentation.
+/// The options that a replica has announced with REPLCONF.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Introduction {
-    /// The port that it listens on; 0: it has not said.
+    /// The replica's listening port, or 0 if not announced.
     pub port: i64,
-    /// The address that it wants to be known by, if not the connection's.
+    /// The replica's announced address, which overrides the connection's address.
     pub ip: Option<String>,
-    /// It can take a snapshot whose length is not known (`capa eof`).
+    /// True if the replica accepts a snapshot of unknown length (`capa eof`).
     pub eof: bool,
-    /// It understands a new id in `+CONTINUE` (`capa psync2`).
+    /// True if the replica accepts a new replication ID in `+CONTINUE` (`capa psync2`).
     pub psync2: bool,
-    /// It wants a snapshot, and nothing after it (`rdb-only 1`).
+    /// True if the replica wants only a snapshot, without the stream (`rdb-only 1`).
     pub rdb_only: bool,
-    /// What the snapshot is to hold (`rdb-filter-only`).
+    /// The requested snapshot contents (`rdb-filter-only`).
     pub content: Content,
-    /// Its node id, if it is a node of a cluster (`set-cluster-node-id`, as in Valkey 9).
+    /// The replica's node ID, in cluster mode (`set-cluster-node-id`, as in Valkey 9).
     pub node: Option<String>,
-    /// The id of the node that it wants to follow (`cluster-primary-id`).
+    /// ID of the node that the replica intends to replicate from (`cluster-primary-id`).
     pub primary: Option<String>,
 }
 
-/// One pair of words of REPLCONF.
+/// The result of handling one REPLCONF option and its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Said {
-    /// Noted.
+    /// The option was recorded.
     Noted,
-    /// `ack`: it has everything before this offset of the log.
+    /// `ack`: the replica has received the log up to this offset.
     Received(u64),
-    /// `fack`: it has synced everything before this offset to its append-only file.
+    /// `fack`: the replica has synced the log up to this offset to its append-only file.
     Synced(u64),
-    /// `getack`: it is asked of a replica.
+    /// `getack`: a request for a replica to send an acknowledgement.
     AckWanted,
 }
 
-/// Why REPLCONF is answered with an error; the texts are 7.0.15's.
+/// A REPLCONF error. The messages match Redis 7.0.15.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs)]
 pub enum Misfit {
@@ -68,22 +69,22 @@ pub enum Misfit {
     Unknown(String),
 }
 
-/// Bytes of the longest address that is taken.
-const LONGEST_ADDRESS: usize = 1024;
-/// Hex digits of a node id.
-const NODE_ID: usize = 40;
+/// Maximum length of an announced address, in bytes.
+const MAX_ADDRESS_BYTES: usize = 1024;
+/// Length of a node ID, in hex digits.
+const NODE_ID_LEN: usize = 40;
 
 fn node_id(text: &[u8]) -> Result<String, Misfit> {
-    let is_id = text.len() == NODE_ID && text.iter().all(u8::is_ascii_hexdigit);
+    let is_id = text.len() == NODE_ID_LEN && text.iter().all(u8::is_ascii_hexdigit);
     let id = std::str::from_utf8(text).ok().filter(|_| is_id);
     id.map(str::to_owned).ok_or(Misfit::NotNodeId)
 }
 
 impl Introduction {
-    /// Takes one pair of words. `number` reads an integer as the server does.
+    /// Handles one option and its value. `number` is the server's integer parser.
     ///
     /// # Errors
-    /// See [`Misfit`]; nothing is noted then.
+    /// See [`Misfit`]. Nothing is recorded on error.
     pub fn hear(
         &mut self,
         option: &[u8],
@@ -93,14 +94,14 @@ impl Introduction {
         let offset = |text: &[u8]| number(text).map(|offset| u64::try_from(offset).unwrap_or(0));
         match option.to_ascii_lowercase().as_slice() {
             b"listening-port" => self.port = number(value).ok_or(Misfit::NotInteger)?,
-            b"ip-address" if value.len() > LONGEST_ADDRESS => return Err(Misfit::LongAddress(value.len())),
+            b"ip-address" if value.len() > MAX_ADDRESS_BYTES => return Err(Misfit::LongAddress(value.len())),
             b"ip-address" => {
                 let ip = String::from_utf8_lossy(value).into_owned();
                 self.ip = Some(ip).filter(|ip| !ip.is_empty());
             }
             b"capa" if value.eq_ignore_ascii_case(b"eof") => self.eof = true,
             b"capa" if value.eq_ignore_ascii_case(b"psync2") => self.psync2 = true,
-            // Others may come with later versions; a primary that does not know them is asked for nothing by them.
+            // Later versions may add capabilities, which a primary can safely ignore.
             b"capa" | b"version" => {}
             b"rdb-only" => {
                 self.rdb_only = match number(value) {

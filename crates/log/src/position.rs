@@ -2,16 +2,16 @@
 
 use crate::ReplId;
 
-/// Offsets that a file says must be below this, or those of the protocol could not be counted on.
-pub const MOST_OFFSET: u64 = u64::MAX / 4;
+/// Upper bound for offsets read from a file, so that protocol offsets can keep growing without overflow.
+pub const MAX_OFFSET: u64 = u64::MAX / 4;
 
-/// A place in a history, which some data are at.
+/// The position of a dataset in a replication history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogPlace {
-    /// Whose bytes are before it.
+    /// The replication id of the log up to this position.
     pub id: ReplId,
     /// Offset of the log.
     pub offset: u64,
-    /// The database that a replica's stream has selected there.
+    /// The database selected in the replication stream at this position.
     pub db: u32,
 }

@@ -1,10 +1,10 @@
-//! Servers that write, follow each other, lose their links, are promoted, demoted and started again, at random and from a
-//! seed: whoever is at the same place of the same history has the same bytes behind it, always.
+//! A seeded random simulation in which servers write, replicate, lose their links, change roles and restart. Servers
+//! with the same replication ID and offset must always have applied the same bytes.
 //!
-//! The machines are the real ones: the log, ids and offsets, and the replica's handshake. The data are a sum over all bytes
-//! that were ever applied, so that one wrong byte can never be made good.
+//! It uses the real log, ID and offset logic, and replica handshake. Each data set is modelled as a hash of all bytes
+//! ever applied, so a single wrong byte causes a permanent mismatch.
 //!
-//! The long form: `SIMULATION_STEPS=100000000 cargo test --release -p holdfast-log --test simulation`.
+//! For a long run: `SIMULATION_STEPS=100000000 cargo test --release -p holdfast-log --test simulation`.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use holdfast_log::{Answer, Ask, History, LogReader, Record, ReplId, ReplicationL
 
 const NODES: usize = 5;
 
-/// A small generator of chance: the same seed, the same run.
+/// A small, deterministic random number generator.
 struct Chance(u64);
 
 impl Chance {
@@ -37,7 +37,7 @@ impl Chance {
     }
 }
 
-/// The data: what all bytes so far amount to.
+/// A data set, modelled as a hash of all bytes applied so far.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Data(u64);
 
@@ -54,7 +54,7 @@ impl Data {
 /// A replica's link.
 enum Link {
     Down,
-    /// The data of the primary are on their way, for so many steps more; the log behind them is held.
+    /// A snapshot transfer with `left` steps remaining. The log after the snapshot is pinned.
     Transfer {
         id: ReplId,
         offset: u64,
@@ -75,11 +75,11 @@ struct Node {
     history: History,
     data: Data,
     role: Role,
-    /// The file: what a restart finds.
+    /// The saved state that a restart loads.
     saved: (History, u64, Data),
 }
 
-/// Everything, and what has been true of each place of each history.
+/// All servers, plus the data observed at each replication ID and offset.
 struct World {
     nodes: Vec<Node>,
     chance: Chance,
@@ -124,7 +124,7 @@ impl World {
         }
     }
 
-    /// Whoever is at this place of this history has these data.
+    /// Checks that the server has the same data as any other seen at its replication ID and offset.
     fn check(&mut self, n: usize) {
         let node = &self.nodes[n];
         let (place, data) = ((node.history.id(), node.log.end_offset()), node.data);
@@ -157,7 +157,7 @@ impl World {
         let len = self.chance.below(200) + usize::from(self.chance.below(300) == 0) * 40_000;
         let bytes: Vec<u8> = (0..len).map(|_| self.chance.next() as u8).collect();
         let node = &mut self.nodes[n];
-        // A reader holds what is written, however short the backlog is.
+        // A reader pins the written bytes, however small the backlog is.
         let reader = node.log.reader(node.log.end_offset()).expect("the end is there");
         let db = u32::from(len.is_multiple_of(7));
         node.log.append(Record { db, commands: &bytes });
@@ -187,8 +187,8 @@ impl World {
         node.saved = (node.history, node.log.end_offset(), node.data);
     }
 
-    /// A server starts with what its file says. A primary's history is a new one from there on: it may have sent what it has not
-    /// saved.
+    /// Restarts a server from its saved state. A primary takes a new replication ID, because it may have sent data that
+    /// it had not saved.
     fn restart(&mut self, n: usize) {
         let id = self.chance.id();
         let node = &mut self.nodes[n];
@@ -210,7 +210,7 @@ impl World {
         }
         self.counts.restarts += 1;
         self.drop_replicas(n);
-        // A primary's file from before says whose replica it was; as a primary it is nobody's.
+        // Save again, because a primary's old file may still describe it as a replica.
         self.save(n);
     }
 
@@ -221,7 +221,7 @@ impl World {
         }
     }
 
-    /// The connections of its replicas end.
+    /// Disconnects the server's replicas.
     fn drop_replicas(&mut self, n: usize) {
         for node in &mut self.nodes {
             if let Role::Replica { of, link } = &mut node.role
@@ -232,7 +232,7 @@ impl World {
         }
     }
 
-    /// One step of a replica.
+    /// Advances a replica by one step.
     fn follow(&mut self, n: usize) {
         let Role::Replica { of, link } = &mut self.nodes[n].role else {
             return;
@@ -291,7 +291,7 @@ impl World {
         }
     }
 
-    /// The handshake, line by line and cut at random.
+    /// Runs the handshake, splitting the replies at random points.
     fn connect(&mut self, n: usize, of: usize) -> Link {
         let node = &self.nodes[n];
         let (id, end) = (node.history.id(), node.log.end_offset());
@@ -366,7 +366,7 @@ impl World {
         }
     }
 
-    /// The primary's side: its answer, and what it reads for the replica.
+    /// Handles PSYNC on the primary. Returns the reply and the log reader for the replica.
     fn psync(&self, of: usize, wanted: Wanted) -> (Vec<u8>, Option<LogReader>) {
         let primary = &self.nodes[of];
         if let Role::Replica { link, .. } = &primary.role
@@ -399,11 +399,11 @@ impl World {
         }
     }
 
-    /// Nothing fails any more: all follow the first primary, and have the same in the end.
+    /// Stops injecting faults and has all servers replicate from the first one. They must end up with the same data.
     fn come_to_rest(&mut self) {
         for n in 1..NODES {
             let was_primary = matches!(self.nodes[n].role, Role::Primary);
-            // A chain: each follows the one before.
+            // Form a chain in which each server replicates from the previous one.
             if was_primary || !matches!(&self.nodes[n].role, Role::Replica { of, .. } if *of == n - 1) {
                 self.nodes[n].role = Role::Replica {
                     of: n - 1,
@@ -461,7 +461,7 @@ fn no_two_servers_at_one_place_of_a_history_ever_differ() {
         sum.compared += c.compared;
     }
     println!("{sum:?}");
-    // A simulation in which something never happens proves nothing of it.
+    // Check that every kind of event actually occurred, or it was not tested.
     for count in [
         sum.full,
         sum.partial,

@@ -1,6 +1,6 @@
-//! Encryption at rest, as the configuration wants it: which keys the files are written and read with.
+//! Configures encryption at rest: selects the keys used to write and read files.
 //!
-//! Must not know: how files are encrypted ([`holdfast_files::encryption`]), which files there are.
+//! Must not know: how files are encrypted ([`holdfast_files::encryption`]), which files exist.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -9,11 +9,11 @@ use holdfast_files::encryption::{KeyFileError, KeyRing};
 
 use crate::Persistence;
 
-/// Reads the `encryption-key-file`, at the start and whenever the directive is set: what is written from now on is
-/// encrypted with its first key, or with none if there is no file.
+/// Reads `encryption-key-file`, at startup and whenever the directive is set. From then on, files are encrypted with
+/// its first key, or not encrypted if no key file is configured.
 ///
 /// # Errors
-/// It is no key file, or it gives a known id another key. The keys are those from before.
+/// Returns an error if the file is invalid or assigns a different key to a known id. The previous keys stay in effect.
 pub fn read_keys(persistence: &Persistence) -> Result<(), KeyFileError> {
     let encryption = &persistence.saving.encryption;
     let old = encryption.keys();
@@ -54,7 +54,7 @@ pub fn read_keys(persistence: &Persistence) -> Result<(), KeyFileError> {
 }
 
 fn warn_of_permissions(path: &Path) {
-    // It has just been read; if it is gone by now, there is nothing to be said about it.
+    // The file was just read. If it has since disappeared, there is nothing to warn about.
     if let Ok(meta) = std::fs::metadata(path)
         && meta.permissions().mode() & 0o077 != 0
     {

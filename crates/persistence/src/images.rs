@@ -1,10 +1,11 @@
-//! What the images of a snapshot may take of memory, and what happens when writers leave more of them than the walk takes.
+//! Limits the memory used by a snapshot's pre-images (old values kept for the snapshot). Writers are throttled when
+//! they create pre-images faster than the scan consumes them.
 //!
 //! ```text
-//!   up to half of the limit   nothing
-//!   up to the limit           a batch that writes waits for a tick of the timer, once: the walk gets the processor
-//!   from the limit on         writers wait until there is room
-//!   for longer than `snapshot-hold-timeout`   the snapshot is given up: writers go on, and it has failed
+//!   up to half of the limit   no throttling
+//!   up to the limit           each write batch waits for one timer tick, giving the scan CPU time
+//!   at the limit              writers wait until there is space
+//!   for longer than `snapshot-hold-timeout`   the snapshot fails and writers resume
 //! ```
 //!
 //! Must not know: sessions; what the snapshot is for.
@@ -22,11 +23,12 @@ use parking_lot::Mutex;
 use crate::Persistence;
 use crate::snapshots::Purpose;
 
-/// Without `snapshot-buffer-limit`: so many bytes, and such a part of the memory in use at the cut.
-const FIXED: u64 = 40 << 20;
-const PART: u64 = 25;
+/// Fixed part of the default `snapshot-buffer-limit`, in bytes. The memory in use at the snapshot point, divided by
+/// `USED_MEMORY_DIVISOR`, is added to it.
+const DEFAULT_BASE_BYTES: u64 = 40 << 20;
+const USED_MEMORY_DIVISOR: u64 = 25;
 
-/// See the module's documentation.
+/// Pre-image memory accounting for the running snapshot.
 #[derive(Debug, Default)]
 pub struct Images {
     current: Mutex<Option<Arc<Cut>>>,
@@ -34,7 +36,7 @@ pub struct Images {
     given_up: AtomicU64,
 }
 
-/// Holds writers back for a cut.
+/// Throttles writers on behalf of a snapshot.
 #[derive(Debug)]
 struct Brake {
     throttle: Arc<Throttle>,
@@ -49,7 +51,7 @@ impl PressureWatcher for Brake {
 }
 
 impl Images {
-    /// From now on `cut` is watched.
+    /// Starts monitoring the pre-images of `cut`.
     pub fn begin(&self, persistence: &Persistence, cut: &Arc<Cut>) {
         let brake = Brake {
             throttle: Arc::clone(&persistence.engine.throttle),
@@ -59,13 +61,13 @@ impl Images {
         *self.current.lock() = Some(Arc::clone(cut));
     }
 
-    /// The walk is over. Returns the most bytes that its images took.
+    /// Stops monitoring when the scan ends. Returns the peak pre-image memory in bytes.
     pub fn end(&self) -> u64 {
         let cut = self.current.lock().take();
         cut.map_or(0, |cut| cut.peak_bytes() as u64)
     }
 
-    /// Bytes that images take now, and the most that they took since the cut.
+    /// Returns the current pre-image memory and its peak since the snapshot point, in bytes.
     pub fn bytes(&self) -> (u64, u64) {
         let current = self.current.lock();
         current.as_ref().map_or((0, 0), |cut| {
@@ -73,21 +75,21 @@ impl Images {
         })
     }
 
-    /// How many snapshots were given up.
+    /// Returns the number of abandoned snapshots.
     pub fn given_up(&self) -> u64 {
         self.given_up.load(Ordering::Relaxed)
     }
 }
 
-/// Bytes that images may take.
+/// Returns the memory limit for pre-images, in bytes.
 pub fn limit(persistence: &Persistence) -> u64 {
     match persistence.engine.config.int(Param::SnapshotBufferLimit) as u64 {
-        0 => FIXED + memory::used() / PART,
+        0 => DEFAULT_BASE_BYTES + memory::used() / USED_MEMORY_DIVISOR,
         bytes => bytes,
     }
 }
 
-/// With every tick: a snapshot that has held writers back for too long is given up.
+/// Abandons a snapshot that has blocked writers for too long. Runs on every tick.
 pub fn cron(persistence: &Persistence) {
     let images = &persistence.snapshots.images;
     let timeout_ms = persistence.engine.config.int(Param::SnapshotHoldTimeout) as u64;
@@ -97,7 +99,8 @@ pub fn cron(persistence: &Persistence) {
     };
     let paced = [Purpose::FullSync, Purpose::SlotMigration];
     if persistence.snapshots.running_for(&paced).is_some() {
-        // Replicas, or the target, set its pace; one that stands still is dropped instead, and would only ask again.
+        // The replicas or the migration target set the pace. Abandoning the snapshot would only make them ask again, so
+        // a stalled receiver is dropped instead.
         return;
     }
     if since.elapsed() < Duration::from_millis(timeout_ms) {

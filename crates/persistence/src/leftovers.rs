@@ -1,6 +1,7 @@
-//! Snapshots that were being written when their process was killed: each start removes them, as they would fill the disk.
+//! Removes temporary snapshots left by killed processes. Runs at every startup, because these files would otherwise
+//! fill the disk.
 //!
-//! Must not know: what is in them.
+//! Must not know: the files' contents.
 
 use nix::errno::Errno;
 use nix::sys::signal::kill;
@@ -8,13 +9,13 @@ use nix::unistd::Pid;
 
 use crate::Persistence;
 
-/// The process that has written a temporary snapshot of this name, here or in Redis.
+/// Returns the pid in the name of a temporary snapshot written by Holdfast or Redis.
 fn writer_of(name: &str) -> Option<i32> {
     let number = name.strip_prefix("temp-")?.strip_suffix(".rdb")?;
     number.strip_prefix("repl-").unwrap_or(number).parse().ok()
 }
 
-/// Removes temporary snapshots from the working directory. Does nothing if another server may work there.
+/// Removes temporary snapshots from the working directory. Does nothing if another server may be using it.
 pub fn remove(persistence: &Persistence) {
     if !persistence.saving.neighbours.is_alone() {
         return;
@@ -32,7 +33,7 @@ pub fn remove(persistence: &Persistence) {
         let Some(process) = writer_of(&name.to_string_lossy()) else {
             continue;
         };
-        // In containers, each server may have the same number.
+        // In containers, every server may have the same pid.
         let is_own = process == std::process::id() as i32;
         let is_gone = process > 0 && kill(Pid::from_raw(process), None) == Err(Errno::ESRCH);
         if !is_own && !is_gone {

@@ -106,7 +106,7 @@ impl Persistence {
         persistence
     }
 
-    /// True while new data are loaded beside those that serve.
+    /// Returns `true` while new data is loading and the old data is still being served.
     pub fn is_async_loading(&self) -> bool {
         !self.engine.is_loading() && self.loading.current().is_some()
     }

@@ -1,5 +1,4 @@
-//! Loading an RDB: the server's file at the start and for DEBUG RELOAD, and any stream into any keyspace
-//! ([`load_stream`]).
+//! RDB loading: the server's file at startup and for DEBUG RELOAD, or any stream into any keyspace ([`load_stream`]).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -22,25 +21,25 @@ pub use progress::LoadProgress;
 pub(crate) use progress::{Brake, Teller};
 pub use stream::{LoadOptions, Loaded, load_locked, load_stream};
 
-/// Why an RDB was not loaded. What had been read before is in the keyspace.
+/// Why an RDB could not be loaded. Keys read before the error stay in the keyspace.
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
-    /// See there.
+    /// The file could not be opened or read.
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// See there.
+    /// The file is corrupt or unsupported.
     #[error(transparent)]
     File(#[from] FileError),
-    /// A key of a database that this server does not have.
+    /// A key belongs to a database that this server does not have.
     #[error("the file has a database {0}, and `databases` is {1}")]
     Database(u32, u32),
-    /// A key that is there twice, and where.
+    /// A duplicate key, with its byte offset.
     #[error("the file has the key '{0}' twice, at byte {1}")]
     Twice(String, u64),
-    /// A library of functions that cannot be loaded, or is there already.
+    /// A function library cannot be loaded or already exists.
     #[error("a library of functions: {0}")]
     Library(String),
-    /// It was told to stop.
+    /// The load was cancelled.
     #[error("the load was cancelled")]
     Cancelled,
 }
@@ -57,33 +56,33 @@ impl From<insert::Failure> for LoadError {
     }
 }
 
-/// What is done with keys that are there already.
+/// How to handle keys that already exist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Existing {
-    /// There can be none: a file that has a key twice is refused.
+    /// No key may already exist, so a file with a duplicate key is rejected.
     Refuse,
-    /// They are replaced.
+    /// Existing keys are replaced.
     Replace,
 }
 
-/// The load that is going on, and what the last one took.
+/// The current load, and statistics of the last one.
 #[derive(Debug, Default)]
 pub struct Loading {
     current: Mutex<Option<Arc<LoadProgress>>>,
-    /// Keys taken by the last load.
+    /// Number of keys inserted by the last load.
     pub keys: AtomicU64,
-    /// Keys that it left out because their time was over.
+    /// Number of expired keys skipped by the last load.
     pub expired: AtomicU64,
     key_delay: Arc<AtomicI64>,
 }
 
 impl Loading {
-    /// The load that is going on.
+    /// Returns the progress of the current load, if any.
     pub fn current(&self) -> Option<Arc<LoadProgress>> {
         self.current.lock().clone()
     }
 
-    /// A load begins: INFO shows it until what is returned is dropped.
+    /// Registers a load. INFO shows it until the returned guard is dropped.
     pub fn show(&self, mut progress: LoadProgress) -> Shown<'_> {
         progress.key_delay = Arc::clone(&self.key_delay);
         let progress = Arc::new(progress);
@@ -94,31 +93,31 @@ impl Loading {
         }
     }
 
-    /// `key-load-delay`: slows the load that is going on down, and those to come. Microseconds for each key; negative: one for
-    /// so many keys.
+    /// Sets `key-load-delay` for the current and future loads. A positive value is microseconds per key; `-n` is one
+    /// microsecond per `n` keys.
     pub fn set_key_delay(&self, delay: i64) {
         self.key_delay.store(delay, Ordering::Relaxed);
     }
 
-    /// Has the load that is going on stop.
+    /// Cancels the current load.
     pub fn cancel(&self) {
         if let Some(progress) = self.current() {
             progress.cancel();
         }
     }
 
-    /// A load is through.
+    /// Records the statistics of a finished load.
     pub fn note(&self, loaded: &Loaded) {
         self.keys.store(loaded.keys, Ordering::Relaxed);
         self.expired.store(loaded.expired, Ordering::Relaxed);
     }
 }
 
-/// A load that INFO shows.
+/// A guard that keeps a load visible in INFO.
 #[derive(Debug)]
 pub struct Shown<'l> {
     loading: &'l Loading,
-    /// How far it is.
+    /// The load's progress.
     pub progress: Arc<LoadProgress>,
 }
 
@@ -134,11 +133,11 @@ impl Drop for Shown<'_> {
     }
 }
 
-/// Loads the server's file. `locked`: all shards, if the caller holds them, and its worker; else several threads work. None:
-/// there is no file.
+/// Loads the server's RDB file. If the caller holds all shards, it passes them and its worker in `locked`; otherwise
+/// several threads share the work. Returns `None` if the file does not exist.
 ///
 /// # Errors
-/// It is no whole RDB file, or has something that this server cannot hold.
+/// Returns an error if the file is not a complete RDB or contains unsupported data.
 pub fn load(
     persistence: &Persistence,
     locked: Option<(&mut Locked<'_>, &mut Worker)>,
@@ -156,7 +155,7 @@ pub fn load(
         .show(LoadProgress::new(persistence.engine.now_ms(), fs.len(&path)?));
     let progress = &*shown.progress;
     tracing::info!(file = %path.display(), "Loading DB in memory");
-    // A cluster's node does not know at the start whether it still is a primary: until it does, nothing may go from its data.
+    // At startup, a cluster node does not know whether it is still a primary. It must not drop any keys until it knows.
     let may_follow = persistence.engine.role.is_replica()
         || (locked.is_none() && persistence.engine.routing.get().is_some());
     let options = LoadOptions {
@@ -169,7 +168,7 @@ pub fn load(
         None => load_stream(&mut file, &persistence.engine.keyspace, &options, progress)?,
         Some((locked, w)) => load_locked(&mut file, locked, &mut w.effects, &options, progress)?,
     };
-    // What is behind the end of the data is nobody's; but an encrypted file is genuine to its last byte, or refused.
+    // Trailing bytes are ignored, but they must be read so that an encrypted file is authenticated to its last byte.
     std::io::copy(&mut file, &mut std::io::sink())?;
     install_libraries(persistence, &loaded.functions, existing)?;
     persistence.loading.note(&loaded);
@@ -183,10 +182,10 @@ pub fn load(
     Ok(Some(loaded))
 }
 
-/// Adds the libraries of functions of an RDB to the server's.
+/// Installs the function libraries from an RDB.
 ///
 /// # Errors
-/// One of them cannot be loaded, or is there already; those before it are there.
+/// Returns an error if a library cannot be loaded or already exists. Earlier libraries stay installed.
 pub fn install_libraries(
     persistence: &Persistence,
     libraries: &[Vec<u8>],

@@ -1,8 +1,9 @@
-//! Whether another server works in the same directory. Two that save under one name replace each other's data, in Redis without
-//! a word; here the one that comes second says so.
+//! Detects another server in the same working directory. Two servers that save under the same name overwrite each
+//! other's data. Redis does so silently; here the second server logs a warning.
 //!
-//! The lock is the kernel's, on the directory itself: no file is made, and it ends with the process. The append-only file has a
-//! lock of its own, which keeps a second server from starting ([`crate::aof::lock`]).
+//! Detection uses a kernel lock on the directory itself, so no file is created and the lock is released when the
+//! process exits. The append-only file has its own lock, which prevents a second server from starting
+//! ([`crate::aof::lock`]).
 
 use std::fs::File;
 
@@ -11,17 +12,17 @@ use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
 use parking_lot::Mutex;
 
-/// The directory that this server has entered first.
+/// The lock on the working directory, held if this server was the first to use it.
 #[derive(Debug, Default)]
 pub struct Neighbours(Mutex<Option<Flock<File>>>);
 
 impl Neighbours {
-    /// The server works in another directory from now on: warns if one that works there may save under the same name.
+    /// Locks the new working directory. Warns if another server there may save under the same name.
     pub fn enter(&self, config: &Config) {
         let mut own = self.0.lock();
         *own = None;
         let dir = config.dir();
-        // A directory that cannot be opened, or a file system without locks, tells nothing.
+        // Detection is impossible if the directory cannot be opened or the file system has no locks.
         let Ok(opened) = File::open(&dir) else { return };
         match Flock::lock(opened, FlockArg::LockExclusiveNonblock) {
             Ok(lock) => *own = Some(lock),
@@ -35,7 +36,7 @@ impl Neighbours {
         }
     }
 
-    /// Returns `true` if no other server of this kind works in the directory.
+    /// Returns `true` if no other Holdfast server uses the directory.
     pub fn is_alone(&self) -> bool {
         self.0.lock().is_some()
     }

@@ -1,7 +1,7 @@
-//! RDB files of this server: when they are written, and what is known of the last ones.
+//! RDB saves: scheduling, and the status of recent saves.
 //!
-//! A save is a cut, a walk and a file ([`crate::snapshots`], [`holdfast_files::rdb`]); it runs on a thread of its own
-//! while everybody works on.
+//! A save takes a snapshot point, scans the data and writes a file ([`crate::snapshots`], [`holdfast_files::rdb`]). It
+//! runs on its own thread while the server keeps serving.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -19,42 +19,42 @@ use crate::Persistence;
 use crate::neighbours::Neighbours;
 use crate::snapshots::{self, Claim, Notes, Progress, Purpose};
 
-/// After a save that failed, the next one by a save point comes no sooner.
+/// Minimum delay before a save point retries after a failed save, in seconds.
 const RETRY_S: i64 = 5;
 
-/// Why BGSAVE cannot begin at once.
-pub const ANOTHER: &str = "Another child process is active (AOF?): can't BGSAVE right now. Use BGSAVE SCHEDULE in order \
+/// Error message for a BGSAVE that cannot start immediately.
+pub const SNAPSHOT_BUSY_ERROR: &str = "Another child process is active (AOF?): can't BGSAVE right now. Use BGSAVE SCHEDULE in order \
                            to schedule a BGSAVE whenever possible.";
 
-/// What is known of saves.
+/// Save status and statistics.
 #[derive(Debug)]
 pub struct Saving {
-    /// Where files are: [`Saving::encryption`].
+    /// The file system to use, backed by [`Saving::encryption`].
     pub fs: Arc<dyn Fs>,
-    /// What encrypts them, if there are keys.
+    /// The layer that encrypts files if keys are configured.
     pub encryption: Arc<EncryptedFs>,
-    /// Who else may write there.
+    /// Detection of other servers in the same directory.
     pub neighbours: Neighbours,
-    /// BGSAVE SCHEDULE waits for its turn.
+    /// True if a BGSAVE SCHEDULE is pending.
     pub scheduled: AtomicBool,
-    /// Unix seconds of the last good save, or of the start.
+    /// Unix time of the last successful save or of startup, in seconds.
     last_save_s: AtomicI64,
-    /// Steady clock at the last good save, or at the start, in ms.
+    /// Steady clock time of the last successful save or of startup, in ms.
     saved_at_ms: AtomicI64,
-    /// Steady clock at the last attempt, in ms; 0: there was none.
+    /// Steady clock time of the last attempt in ms, or 0 if there was none.
     tried_at_ms: AtomicI64,
-    /// The last background save failed.
+    /// True if the last background save failed.
     last_failed: AtomicBool,
-    /// How long the last background save took, in seconds; -1: there was none.
+    /// Duration of the last background save in seconds, or -1 if there was none.
     last_took_s: AtomicI64,
-    /// Number of good saves.
+    /// Number of successful saves.
     saves: AtomicU64,
-    /// The server ends, and what is not saved yet is to be saved when everybody has stopped.
+    /// Set at shutdown if remaining changes must be saved once all workers have stopped.
     save_at_end: AtomicBool,
 }
 
 impl Saving {
-    /// Nothing has been saved yet; the start counts as a save, as in Redis.
+    /// Creates the initial state. Startup counts as a save, as in Redis.
     pub fn new(files: Arc<dyn Fs>, now_ms: i64) -> Self {
         let encryption = Arc::new(EncryptedFs::new(files, None));
         Self {
@@ -72,22 +72,22 @@ impl Saving {
         }
     }
 
-    /// Unix time of the last good save in seconds.
+    /// Returns the Unix time of the last successful save, in seconds.
     pub fn last_save_s(&self) -> i64 {
         self.last_save_s.load(Ordering::Relaxed)
     }
 
-    /// Whether the last background save failed.
+    /// Returns `true` if the last background save failed.
     pub fn last_failed(&self) -> bool {
         self.last_failed.load(Ordering::Relaxed)
     }
 
-    /// Seconds that the last background save took, -1 if there was none.
+    /// Returns the duration of the last background save in seconds, or -1 if there was none.
     pub fn last_took_s(&self) -> i64 {
         self.last_took_s.load(Ordering::Relaxed)
     }
 
-    /// Number of good saves.
+    /// Returns the number of successful saves.
     pub fn saves(&self) -> u64 {
         self.saves.load(Ordering::Relaxed)
     }
@@ -98,40 +98,40 @@ impl Saving {
     }
 }
 
-/// Why there is no new file.
+/// Why a save did not produce a file.
 #[derive(Debug, thiserror::Error)]
 pub enum NotSaved {
     /// The disk failed, or the snapshot was lost: the text is for the log.
     #[error("{0}")]
     Failed(String),
-    /// It was told to stop, as the server ends.
+    /// The save was cancelled for shutdown.
     #[error("the save was cancelled")]
     Stopped,
 }
 
-/// Number of changes since the last save.
+/// Returns the number of changes since the last save.
 pub fn changes(persistence: &Persistence) -> u64 {
     let base = persistence.engine.stats.dirty_base.load(Ordering::Relaxed);
     u64::try_from(persistence.engine.totals().dirty as i64 - base).unwrap_or(0)
 }
 
-/// The file's path. It begins with the working directory of now: a save ends where it began, also if CONFIG SET dir names
-/// another place meanwhile.
+/// Returns the RDB file's path, including the current working directory. A save therefore finishes in the directory
+/// where it started, even after CONFIG SET dir.
 pub fn path(persistence: &Persistence) -> PathBuf {
     let name = String::from_utf8_lossy(&persistence.engine.config.text(Param::Dbfilename)).into_owned();
-    // If the directory is gone, whoever uses the path finds that out.
+    // If the directory is gone, the error surfaces when the path is used.
     persistence.saving.fs.working_dir().unwrap_or_default().join(name)
 }
 
-/// What becomes the file at `path` when it is whole.
+/// Returns the temporary file that is renamed to `path` when complete.
 fn temporary(path: &Path) -> PathBuf {
     path.with_file_name(format!("temp-{}.rdb", std::process::id()))
 }
 
-/// Begins a background save on a thread of its own and waits for its cut. No lock may be held.
+/// Starts a background save on its own thread and waits for its snapshot point. No lock may be held.
 ///
 /// # Errors
-/// No thread can be started, or another snapshot is under way.
+/// Returns an error if the thread cannot be started or another snapshot is in progress.
 pub fn begin_in_background(persistence: &Arc<Persistence>, claim: Claim) -> Result<(), String> {
     let (cut, made) = std::sync::mpsc::sync_channel(1);
     let thread = {
@@ -157,7 +157,7 @@ pub fn begin_in_background(persistence: &Arc<Persistence>, claim: Claim) -> Resu
             match saved {
                 Ok(()) => saving.last_failed.store(false, Ordering::Relaxed),
                 Err(NotSaved::Failed(_)) => saving.last_failed.store(true, Ordering::Relaxed),
-                // Nothing is wrong with the disk: writes are not refused for it.
+                // A cancelled save is not a disk failure, so it must not cause writes to be refused.
                 Err(NotSaved::Stopped) => {}
             }
             persistence.engine.set_save_failed(saving.last_failed());
@@ -168,23 +168,24 @@ pub fn begin_in_background(persistence: &Arc<Persistence>, claim: Claim) -> Resu
         tracing::warn!(%error, "Can't save in background");
         return Err("Can't start a thread for the save".into());
     }
-    // It ends without a word if the cut was not to be had: another walk is under way.
-    made.recv().map_err(|_| ANOTHER)?;
+    // The thread exits without sending if another scan prevented the snapshot.
+    made.recv().map_err(|_| SNAPSHOT_BUSY_ERROR)?;
     tracing::info!("Background saving started");
     Ok(())
 }
 
-/// Saves the data as they are now; `cut_made` is called when later changes do not count any more. No lock may be held.
+/// Saves the current data. Calls `cut_made` at the snapshot point, after which changes are no longer included. No lock
+/// may be held.
 ///
 /// # Errors
-/// See [`NotSaved`]. The old file is as it was.
+/// See [`NotSaved`]. The old file is unchanged.
 pub fn save(persistence: &Persistence, claim: &Claim, cut_made: impl FnOnce()) -> Result<(), NotSaved> {
     let saving = &persistence.saving;
     let began = Instant::now();
     saving
         .tried_at_ms
         .store(persistence.engine.steady_ms(), Ordering::Relaxed);
-    // Who is told that it has begun may change the directory at once.
+    // Resolve the path first, because a client may change the directory as soon as it learns that the save has started.
     let path = path(persistence);
     let cut =
         snapshots::cut(persistence, claim, Notes::default()).map_err(|e| NotSaved::Failed(e.to_string()))?;
@@ -207,10 +208,10 @@ pub fn save(persistence: &Persistence, claim: &Claim, cut_made: impl FnOnce()) -
     }
 }
 
-/// The same while all shards are locked by the caller.
+/// Saves the current data while the caller holds all shards.
 ///
 /// # Errors
-/// As [`save`].
+/// Fails for the same reasons as [`save`].
 pub fn save_locked(persistence: &Persistence, locked: &mut Locked<'_>) -> Result<(), String> {
     let libraries = persistence.engine.scripts.libraries.get();
     let file = snapshots::begin_file(persistence, locked, &libraries, Notes::default());
@@ -236,7 +237,7 @@ pub fn save_locked(persistence: &Persistence, locked: &mut Locked<'_>) -> Result
     }
 }
 
-/// Shards and databases, the databases one after the other.
+/// Returns all (shard, database) pairs, ordered by database.
 fn locked_places(locked: &mut Locked<'_>) -> Vec<(u16, u32)> {
     let shards: Vec<u16> = locked.each().map(|(number, _)| number).collect();
     let databases = locked.keyspace().databases();
@@ -263,7 +264,7 @@ fn note_saved(persistence: &Persistence, dirty: u64) {
     persistence.engine.set_save_failed(saving.last_failed());
 }
 
-/// Once a second: saves that are due.
+/// Starts a save if one is due. Runs once a second.
 pub fn cron(persistence: &Arc<Persistence>) {
     let saving = &persistence.saving;
     if persistence.engine.is_loading() || persistence.snapshots.running().is_some() {
@@ -285,7 +286,7 @@ pub fn cron(persistence: &Arc<Persistence>) {
     if due.is_none() && !scheduled {
         return;
     }
-    // Another walk may have begun: then both stay due.
+    // If another scan has started, both the scheduled save and the save point stay due.
     let Some(claim) = persistence.snapshots.claim(Purpose::BackgroundSave) else {
         return;
     };
@@ -296,15 +297,16 @@ pub fn cron(persistence: &Arc<Persistence>) {
             point.seconds
         );
     }
-    // Before the cut: who asks from now on asks for a later one.
+    // Clear the flag before the snapshot point, so that a later request schedules another save.
     let scheduled = saving.scheduled.swap(false, Ordering::Relaxed);
     if begin_in_background(persistence, claim).is_err() && scheduled {
         saving.scheduled.store(true, Ordering::Relaxed);
     }
 }
 
-/// At the very end, when nobody works any more: what was acknowledged between the cut of the last save and the pause
-/// is saved as well. A save that was told to stop may still wait for the disk: what it has written goes, as nobody would use it.
+/// Saves writes acknowledged between the last save's snapshot point and the pause. Runs at the end of shutdown, after
+/// all work has stopped. Also removes the useless temporary file of a cancelled save that may still be waiting for the
+/// disk.
 pub fn save_the_rest(persistence: &Persistence) {
     if persistence.saving.save_at_end.load(Ordering::Relaxed)
         && changes(persistence) > 0
@@ -348,7 +350,7 @@ mod tests {
         );
     }
 
-    /// Its name has the process's number: no later save would replace it.
+    /// The temporary file's name contains the pid, so no later save would replace it.
     #[test]
     fn what_an_unfinished_save_has_written_goes_at_the_end() {
         let disk = MemoryFs::new();

@@ -1,7 +1,8 @@
-//! Who walks the data: one walk at a time, whatever it is for, and the cut with which each begins.
+//! Coordinates snapshots. Only one scan runs at a time, whatever its purpose, and each starts at a snapshot point (a
+//! "cut").
 //!
-//! A cut holds every shard for a moment: what is in the data then, the place in the log, and the functions belong together.
-//! So a file that holds the data, followed by the log from that place on, is everything.
+//! Taking a snapshot point briefly locks all shards, so the data, the log offset and the functions are consistent. The
+//! snapshot file plus the log from that offset is therefore the complete state.
 //!
 //! Must not know: where the bytes go.
 
@@ -22,13 +23,13 @@ use parking_lot::{Condvar, Mutex};
 use crate::Persistence;
 use crate::images::Images;
 
-/// The log is told of a walk's progress so often.
-const TELL_EVERY: Duration = Duration::from_secs(1);
+/// Interval between progress lines in the log.
+const PROGRESS_LOG_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What a walk is for.
+/// The purpose of a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
-    /// SAVE, or the end of the server: somebody waits for it.
+    /// SAVE or shutdown, where the caller waits for completion.
     Save,
     /// BGSAVE, or a save point.
     BackgroundSave,
@@ -40,7 +41,7 @@ pub enum Purpose {
     SlotMigration,
 }
 
-/// The one walk that there may be.
+/// State of the running snapshot. There is at most one.
 #[derive(Debug, Default)]
 pub struct Snapshots {
     running: Mutex<Option<(Purpose, Instant)>>,
@@ -49,15 +50,15 @@ pub struct Snapshots {
     keys_total: AtomicU64,
     cancelled: AtomicBool,
     told: Mutex<Option<Instant>>,
-    /// What writers leave for the walk.
+    /// The pre-images that writers keep for the scan.
     pub images: Images,
-    /// The most that the images of the last save took, in bytes, ...
+    /// Peak pre-image memory of the last save, in bytes.
     pub last_save_images: AtomicU64,
-    /// ... and those of the last rewrite.
+    /// Peak pre-image memory of the last rewrite, in bytes.
     pub last_rewrite_images: AtomicU64,
 }
 
-/// The right to walk, given back when dropped.
+/// The exclusive right to take a snapshot, released on drop.
 #[derive(Debug)]
 pub struct Claim(Arc<Snapshots>);
 
@@ -81,7 +82,7 @@ impl Drop for Claim {
 }
 
 impl Snapshots {
-    /// The right to walk; None while somebody else does.
+    /// Claims the right to take a snapshot. Returns `None` if one is already running.
     pub fn claim(self: &Arc<Self>, purpose: Purpose) -> Option<Claim> {
         let mut running = self.running.lock();
         if running.is_some() {
@@ -90,7 +91,8 @@ impl Snapshots {
         Some(self.begin(&mut running, purpose))
     }
 
-    /// The same, as soon as the running walk is over; blocks this thread. `ask_to_stop`: it is told to stop.
+    /// Blocks until the running snapshot ends, then claims the right to take one. If `ask_to_stop` is set, cancels the
+    /// running snapshot.
     pub fn claim_in_turn(self: &Arc<Self>, purpose: Purpose, ask_to_stop: bool) -> Claim {
         let mut running = self.running.lock();
         while running.is_some() {
@@ -102,14 +104,15 @@ impl Snapshots {
         self.begin(&mut running, purpose)
     }
 
-    /// The same, where the running walk is told to stop unless `is_void`: what the claim is for is not wanted any more. None then.
+    /// Cancels the running snapshot, waits for it, and claims the right to take one. Returns `None` instead once
+    /// `is_void` reports that the claim is no longer needed.
     pub fn claim_unless(self: &Arc<Self>, purpose: Purpose, is_void: impl Fn() -> bool) -> Option<Claim> {
         let mut running = self.running.lock();
         while running.is_some() && !is_void() {
             self.cancel();
             self.over.wait(&mut running);
         }
-        // Whoever runs now may be the one for whom it is void.
+        // A void claim must leave the running snapshot alone, because that may be the one that superseded it.
         (!is_void()).then(|| self.begin(&mut running, purpose))
     }
 
@@ -122,19 +125,19 @@ impl Snapshots {
         Claim(Arc::clone(self))
     }
 
-    /// What the running walk is for, and since when it runs.
+    /// Returns the purpose and elapsed time of the running snapshot.
     pub fn running(&self) -> Option<(Purpose, Duration)> {
         let running = *self.running.lock();
         running.map(|(purpose, since)| (purpose, since.elapsed()))
     }
 
-    /// How long a walk for one of these purposes has been running.
+    /// Returns the elapsed time of the running snapshot if it has one of these purposes.
     pub fn running_for(&self, purposes: &[Purpose]) -> Option<Duration> {
         let (purpose, time) = self.running()?;
         purposes.contains(&purpose).then_some(time)
     }
 
-    /// Keys of the running walk: done and in all; zeros if none runs.
+    /// Returns the processed and total key counts of the running snapshot, or zeros if none is running.
     pub fn keys(&self) -> (u64, u64) {
         if self.running.lock().is_none() {
             return (0, 0);
@@ -145,10 +148,10 @@ impl Snapshots {
         )
     }
 
-    /// Tells the log once a second how far the walk is.
+    /// Logs the snapshot's progress once a second.
     fn tell(&self, done: u64) {
         let mut told = self.told.lock();
-        if told.is_some_and(|told| told.elapsed() >= TELL_EVERY) {
+        if told.is_some_and(|told| told.elapsed() >= PROGRESS_LOG_INTERVAL) {
             *told = Some(Instant::now());
             let total = self.keys_total.load(Ordering::Relaxed);
             let percent = 100.0 * done as f64 / total.max(done).max(1) as f64;
@@ -156,69 +159,70 @@ impl Snapshots {
         }
     }
 
-    /// Whether the running walk is told to stop.
+    /// Returns `true` if the running snapshot has been cancelled.
     pub fn is_cancelled(&self) -> bool {
         self.cancelled.load(Ordering::Relaxed)
     }
 
-    /// Tells the running walk to stop, if it makes the base of the append-only file.
+    /// Cancels the running snapshot if it is an AOF rewrite.
     pub fn cancel_rewrite(&self) {
         if matches!(*self.running.lock(), Some((Purpose::Rewrite, _))) {
             self.cancel();
         }
     }
 
-    /// Tells the running walk to stop; it does so at its next slice.
+    /// Cancels the running snapshot. The scan stops at its next slice.
     pub fn cancel(&self) {
         self.cancelled.store(true, Ordering::Relaxed);
     }
 }
 
-/// Another walk holds the images of this moment.
+/// The error when another snapshot is still using the pre-images.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("another snapshot is under way")]
 pub struct UnderWay;
 
-/// The beginning of a walk.
+/// A snapshot point, from which a scan starts.
 #[derive(Debug)]
 pub struct Cut<'k> {
-    /// Walks the data as they are at the cut.
+    /// The iterator over the data as of the snapshot point.
     pub walker: Walker<'k>,
-    /// A file with everything that stands before the keys.
+    /// A file that already contains everything preceding the keys.
     pub file: FileWriter,
-    /// Place in the log: what lies before it is in the data.
+    /// Log offset of the snapshot point. The data includes all earlier changes.
     pub offset: u64,
-    /// The database that must be selected before the log is read on from there, unless the log says so itself.
+    /// The database to select before reading the log from `offset`, unless the log selects one itself.
     pub selected: Option<u32>,
     /// The code of the functions.
     pub libraries: Vec<Vec<u8>>,
-    /// Number of changes up to here, as [`crate::stats::Counters::dirty`] counts them.
+    /// Number of changes up to the snapshot point, as counted by [`crate::stats::Counters::dirty`].
     pub dirty: u64,
 }
 
-/// What is said about a file in its first lines, beside what every file says.
+/// Header information for a snapshot file, beyond the standard fields.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Notes {
-    /// It is the base of an append-only file.
+    /// True if the file is an AOF base.
     pub aof_base: bool,
-    /// What it is to hold. Whoever wants less than all does not walk.
+    /// The content to include. Keys are scanned only if everything is requested.
     pub content: Content,
-    /// Offset of the log, and the database that is selected there.
+    /// The log offset, and the database selected at that offset.
     pub place: Option<(u64, u32)>,
 }
 
-/// Makes a cut. No lock may be held.
+/// Takes a snapshot point. No lock may be held.
 ///
 /// # Errors
-/// See [`UnderWay`]: the images of an earlier walk are still wanted.
+/// Returns [`UnderWay`] if an earlier snapshot still needs its pre-images.
 pub fn cut<'k>(persistence: &'k Persistence, claim: &Claim, notes: Notes) -> Result<Cut<'k>, UnderWay> {
     cut_then(persistence, claim, notes, |_, _| {})
 }
 
-/// The same; `at_cut` is told the place in the log, and what must be selected there, while nothing can be appended.
+/// Takes a snapshot point and calls `at_cut` with its log offset and selected database, while no changes can be
+/// appended.
 ///
 /// # Errors
-/// As [`cut`]; then `at_cut` is not called.
+/// Fails like [`cut`], without calling `at_cut`.
 pub fn cut_then<'k>(
     persistence: &'k Persistence,
     _claim: &Claim,
@@ -229,7 +233,7 @@ pub fn cut_then<'k>(
     let walker = Walker::begin(&mut locked).ok_or(UnderWay)?;
     persistence.snapshots.images.begin(persistence, walker.cut());
     let dirty = persistence.engine.totals().dirty;
-    // Functions are logged without shards being locked: they stand still as well.
+    // Lock the libraries too, because function changes are logged without locking shards.
     let libraries = persistence.engine.scripts.libraries.change();
     let (offset, selected) = persistence.engine.log.cut();
     let notes = Notes {
@@ -248,7 +252,7 @@ pub fn cut_then<'k>(
     })
 }
 
-/// What stands before the keys, while all shards are locked.
+/// Writes everything that precedes the keys in a snapshot file. All shards must be locked.
 pub fn begin_file(
     persistence: &Persistence,
     locked: &mut Locked<'_>,
@@ -280,7 +284,7 @@ pub fn begin_file(
         (persistence.engine.now_ms() / 1000).to_string().as_bytes(),
     );
     file.aux("used-mem", memory::used().to_string().as_bytes());
-    // As 7.0.15: a server that has never had a replica has no history that anybody could go on with.
+    // As in Redis 7.0.15, a server that has never had a replica has no replication history to resume from.
     let role = &persistence.engine.role;
     let is_known = role.is_replica() || role.has_backlog();
     if let Some((offset, db)) = notes.place.filter(|_| is_known)
@@ -318,7 +322,7 @@ pub fn begin_file(
     file
 }
 
-/// Follows a walk for INFO, and stops it when it is told to.
+/// Reports a scan's progress for INFO, and stops the scan when it is cancelled.
 #[derive(Debug)]
 pub struct Progress<'a>(pub &'a Persistence);
 
@@ -330,7 +334,7 @@ impl Watcher for Progress<'_> {
         !snapshots.cancelled.load(Ordering::Relaxed)
     }
 
-    /// `rdb-key-save-delay`; spread over many keys if it is negative.
+    /// Returns the delay per key from `rdb-key-save-delay`. A value of `-n` means one microsecond per `n` keys.
     fn delay(&self) -> Duration {
         match self.0.engine.config.int(Param::RdbKeySaveDelay) {
             us @ 0.. => Duration::from_micros(us as u64),
@@ -338,7 +342,7 @@ impl Watcher for Progress<'_> {
         }
     }
 
-    /// `aof-rewrite-incremental-fsync`, `rdb-save-incremental-fsync`
+    /// Returns `aof-rewrite-incremental-fsync` for a rewrite, and `rdb-save-incremental-fsync` otherwise.
     fn in_pieces(&self) -> bool {
         let rewrites = self.0.snapshots.running_for(&[Purpose::Rewrite]).is_some();
         self.0.engine.config.flag(match rewrites {

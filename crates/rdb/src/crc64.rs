@@ -1,29 +1,29 @@
-//! The checksum of RDB: CRC-64 with the polynomial of Jones, reflected, begun with 0.
+//! The RDB checksum: CRC-64 with the Jones polynomial, reflected, initial value 0.
 
 use crc::{CRC_64_REDIS, Crc, Digest, Table};
 
 static TABLE: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
 
-/// The checksum of these bytes.
+/// Returns the checksum of `bytes`.
 pub fn checksum(bytes: &[u8]) -> u64 {
     TABLE.checksum(bytes)
 }
 
-/// A checksum of bytes that come one after another.
+/// An incrementally computed checksum.
 pub struct Crc64(Digest<'static, u64, Table<16>>);
 
 impl Crc64 {
-    /// Of no bytes.
+    /// Creates a checksum over empty input.
     pub fn new() -> Self {
         Self(TABLE.digest())
     }
 
-    /// With these bytes behind those before.
+    /// Adds `bytes` to the checksum.
     pub fn update(&mut self, bytes: &[u8]) {
         self.0.update(bytes);
     }
 
-    /// The checksum so far.
+    /// Returns the checksum of the bytes added so far.
     pub fn get(&self) -> u64 {
         self.0.clone().finalize()
     }

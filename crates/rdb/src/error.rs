@@ -1,35 +1,35 @@
-//! Why bytes are not what they should be.
+//! Errors from decoding RDB data.
 
 use holdfast_storage::encoding::intset::IntsetError;
 use holdfast_storage::encoding::listpack::ListpackError;
 use holdfast_storage::types::stream::Damaged;
 use holdfast_storage::types::zset::ZsetError;
 
-/// Why something could not be read.
+/// An RDB decoding error.
 #[derive(Debug, thiserror::Error)]
 pub enum RdbError {
-    /// The input ends in the middle of something.
+    /// The input ends unexpectedly.
     #[error("unexpected end of the data")]
     Truncated,
-    /// The medium failed.
+    /// An I/O error.
     #[error("{0}")]
     Io(#[from] std::io::Error),
-    /// A byte that begins no length, or a special encoding where only a length may stand.
+    /// An invalid length prefix, or a special encoding where only a length is allowed.
     #[error("invalid length encoding")]
     Length,
-    /// A special string encoding that does not exist.
+    /// An unknown special string encoding.
     #[error("unknown string encoding {0}")]
     StringEncoding(u8),
-    /// A compressed string that does not unfold to the announced length.
+    /// A compressed string that does not decompress to its declared length.
     #[error("invalid LZF compressed string")]
     Lzf,
-    /// Text in the place of a score that is no number, or NaN.
+    /// A score that cannot be parsed as a number, or is NaN.
     #[error("invalid score")]
     Score,
-    /// A type byte that is not known.
+    /// An unknown type byte.
     #[error("unknown object type {0}")]
     Type(u8),
-    /// A value of a module.
+    /// A module value.
     #[error("data of the module type '{0}', and there are no modules")]
     Module(String),
     /// A collection without elements, which no key can hold. Redis skips such keys when it loads a file.
@@ -38,13 +38,13 @@ pub enum RdbError {
     /// A member or field that occurs twice.
     #[error("duplicate elements")]
     Duplicate,
-    /// A part of a list that is neither packed nor plain.
+    /// A list node that is neither packed nor plain.
     #[error("unknown list node container {0}")]
     Container(u64),
     /// A hash whose last field has no value.
     #[error("a field without a value")]
     OddPairs,
-    /// A time at which no field can expire.
+    /// An invalid expiry time for a hash field.
     #[error("invalid expiry of a field")]
     FieldExpiry,
     /// A damaged listpack.
@@ -62,10 +62,10 @@ pub enum RdbError {
     /// A damaged stream.
     #[error("{0}")]
     Stream(#[from] Damaged),
-    /// Pending entries of a stream without an owner, or an owner's that are not pending.
+    /// A pending stream entry has no consumer, or a consumer owns an entry that is not pending.
     #[error("pending entries do not match their consumers")]
     Pending,
-    /// Something larger than we hold.
+    /// A value that exceeds the size limit.
     #[error("a value of more than {0} bytes")]
     TooLarge(usize),
 }

@@ -1,13 +1,13 @@
-//! A whole RDB: what stands around the values in files and in full synchronisation.
+//! The RDB container format: the framing around values in files and in full synchronization.
 //!
 //! ```text
 //!   "REDIS" + 4 digits, or "VALKEY" + 3      version
-//!   0xFA name value                          a note about the file
-//!   0xF5 code                                a library of functions
-//!   0xFE db                                  database of what follows
-//!   0xFB keys expiring                       how many follow
+//!   0xFA name value                          auxiliary field
+//!   0xF5 code                                function library
+//!   0xFE db                                  database of the following keys
+//!   0xFB keys expiring                       number of keys that follow
 //!   [0xFC ms | 0xFD s] [0xF8 idle] [0xF9 freq] type key value
-//!   0xFF + checksum of all before, 8 bytes   since version 5; 0 means that none was computed
+//!   0xFF + file checksum, 8 bytes            since version 5; 0 means that none was computed
 //! ```
 
 mod raw;
@@ -24,10 +24,10 @@ pub use write::{Clocks, FileWriter};
 mod op {
     /// Valkey: slots that were being imported.
     pub const SLOT_IMPORT: u8 = 0xF3;
-    /// Slot, keys, expiring keys: a hint.
+    /// A size hint: slot number, key count and expiring key count.
     pub const SLOT_INFO: u8 = 0xF4;
     pub const FUNCTION: u8 = 0xF5;
-    /// Functions of release candidates of 7.0.
+    /// Functions in the format of the Redis 7.0 release candidates.
     pub const FUNCTION_EARLY: u8 = 0xF6;
     pub const MODULE_AUX: u8 = 0xF7;
     pub const IDLE: u8 = 0xF8;

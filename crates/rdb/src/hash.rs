@@ -1,11 +1,11 @@
-//! Hashes. One whose fields expire is written in the form of Valkey 9 or, by default, of Redis 7.4:
+//! Hashes. A hash with expiring fields is written in the Valkey 9 format or, by default, the Redis 7.4 format:
 //!
 //! ```text
 //!   earliest time (8 bytes) | count | then each: time, field, value        time: 0 never, else 1 + time - earliest
 //! ```
 //!
-//! Release candidates of 7.4 lack the earliest time and write times as they are; Valkey puts 8 bytes with the time or
-//! -1 behind each value; a listpack holds field, value and time (or 0) in turn.
+//! The 7.4 release candidates omit the earliest time and write absolute times. Valkey follows each value with 8 bytes
+//! holding the time or -1. A listpack holds triples of field, value and time (or 0).
 
 use std::io::{self, Write};
 
@@ -21,7 +21,7 @@ use crate::write::Writer;
 use crate::ziplist::Ziplist;
 use crate::zipmap::Zipmap;
 
-/// The time of a field that does not expire, for Valkey.
+/// Valkey's expiry time for a field that does not expire.
 pub(crate) const NEVER: i64 = -1;
 
 pub(crate) fn write<W: Write>(w: &mut Writer<W>, hash: &Hash, dialect: Dialect) -> io::Result<()> {
@@ -41,7 +41,8 @@ pub(crate) fn write<W: Write>(w: &mut Writer<W>, hash: &Hash, dialect: Dialect) 
     })
 }
 
-/// Fields whose time is over are written, too: who reads them knows the time better.
+/// Writes a hash with expiring fields. Expired fields are included, because the loader is better placed to know the
+/// current time.
 fn write_timed<W: Write>(w: &mut Writer<W>, hash: &Hash, earliest: i64) -> io::Result<()> {
     w.millis(earliest)?;
     w.len(hash.iter_all().count() as u64)?;
@@ -124,7 +125,7 @@ pub(crate) fn read(input: &mut impl Input, ty: Type, limits: &HashLimits) -> Res
     }
 }
 
-/// Reads fields one by one: `one` reads a field and its value and tells when it expires.
+/// Reads fields one by one. `one` reads a field and its value and returns the expiry time.
 fn read_fields<I: Input>(
     input: &mut I,
     limits: &HashLimits,

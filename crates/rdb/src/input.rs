@@ -1,25 +1,26 @@
-//! Where bytes come from: memory, or a stream that nobody trusts to be as long as it says.
+//! Byte sources: memory, or a stream whose declared lengths are not trusted.
 
 use std::io::{self, Read};
 
 use crate::crc64::Crc64;
 use crate::error::RdbError;
 
-/// Bytes of a stream that are asked for at once: a length that lies costs no more memory than this beyond what came.
-const STEP: usize = 64 << 10;
+/// Bytes requested from a stream per read. A bogus length allocates at most this much beyond the bytes actually
+/// received.
+const READ_CHUNK_BYTES: usize = 64 << 10;
 
 /// A source of bytes.
 pub trait Input {
     /// Fills `buf`.
     ///
     /// # Errors
-    /// The input ends before, or the medium fails.
+    /// Returns an error if the input ends early or the read fails.
     fn fill(&mut self, buf: &mut [u8]) -> Result<(), RdbError>;
 
-    /// Appends `len` bytes to `out`, which grows no faster than bytes come.
+    /// Appends `len` bytes to `out`, which grows only as bytes arrive.
     ///
     /// # Errors
-    /// As [`Input::fill`].
+    /// Returns an error if the input ends early or the read fails.
     fn append(&mut self, len: u64, out: &mut Vec<u8>) -> Result<(), RdbError>;
 }
 
@@ -40,26 +41,26 @@ impl Input for &[u8] {
     }
 }
 
-/// A stream of bytes with a buffer, a count and a checksum of what was taken from it.
+/// A buffered stream that counts and checksums the bytes consumed.
 pub struct StreamInput<R> {
     stream: R,
     buffer: Box<[u8]>,
-    /// What is in the buffer and not taken: from..to.
+    /// The unconsumed part of the buffer is `from..to`.
     from: usize,
     to: usize,
-    /// Where in the buffer the checksum has come to.
+    /// Buffer offset up to which the checksum has been computed.
     summed: usize,
-    /// Bytes that were in the buffer before what is in it now.
+    /// Stream offset of the start of the buffer.
     before: u64,
     crc: Option<Crc64>,
 }
 
 impl<R: Read> StreamInput<R> {
-    /// Reads `stream`, with a checksum if `checked`.
+    /// Wraps `stream`. Computes a checksum if `checked` is set.
     pub fn new(stream: R, checked: bool) -> Self {
         Self {
             stream,
-            buffer: vec![0; STEP].into(),
+            buffer: vec![0; READ_CHUNK_BYTES].into(),
             from: 0,
             to: 0,
             summed: 0,
@@ -68,12 +69,12 @@ impl<R: Read> StreamInput<R> {
         }
     }
 
-    /// Number of bytes taken so far.
+    /// Returns the number of bytes consumed so far.
     pub fn offset(&self) -> u64 {
         self.before + self.from as u64
     }
 
-    /// Checksum of the bytes taken so far; None if it is not computed.
+    /// Returns the checksum of the bytes consumed so far, or `None` if checksumming is off.
     pub fn checksum(&mut self) -> Option<u64> {
         self.sum_up();
         self.crc.as_ref().map(Crc64::get)
@@ -86,7 +87,7 @@ impl<R: Read> StreamInput<R> {
         self.summed = self.from;
     }
 
-    /// Some of the next bytes, `most` at most; none at the end of the stream.
+    /// Consumes and returns up to `most` bytes. Returns an empty slice at the end of the stream.
     fn some(&mut self, most: usize) -> Result<&[u8], RdbError> {
         if self.from == self.to {
             self.sum_up();
@@ -105,15 +106,15 @@ impl<R: Read> StreamInput<R> {
         Ok(&self.buffer[taken])
     }
 
-    /// What is in the buffer and was not taken, and the stream behind it.
+    /// Returns the unconsumed buffered bytes and the underlying stream.
     pub fn into_rest(self) -> (Vec<u8>, R) {
         (self.buffer[self.from..self.to].to_vec(), self.stream)
     }
 
-    /// True if nothing follows.
+    /// Returns `true` if no bytes remain.
     ///
     /// # Errors
-    /// The medium fails.
+    /// Returns an error if the read fails.
     pub fn is_at_end(&mut self) -> Result<bool, RdbError> {
         let empty = self.some(1)?.is_empty();
         if !empty {
@@ -148,7 +149,7 @@ impl<R: Read> Input for StreamInput<R> {
 
     fn append(&mut self, len: u64, out: &mut Vec<u8>) -> Result<(), RdbError> {
         let mut left = len;
-        out.reserve(left.min(STEP as u64) as usize);
+        out.reserve(left.min(READ_CHUNK_BYTES as u64) as usize);
         while left > 0 {
             let some = self.some(usize::try_from(left).unwrap_or(usize::MAX))?;
             if some.is_empty() {
@@ -166,7 +167,7 @@ mod tests {
     use super::*;
     use crate::crc64::checksum;
 
-    /// Gives one byte at a time.
+    /// A reader that returns one byte at a time.
     struct Drops<'a>(&'a [u8]);
 
     impl Read for Drops<'_> {
@@ -215,7 +216,7 @@ mod tests {
             stream.append(u64::MAX, &mut out),
             Err(RdbError::Truncated)
         ));
-        assert!(out.capacity() <= STEP);
+        assert!(out.capacity() <= READ_CHUNK_BYTES);
         let mut slice = &b"abc"[..];
         assert!(matches!(slice.append(4, &mut out), Err(RdbError::Truncated)));
         assert!(matches!(slice.fill(&mut [0; 4]), Err(RdbError::Truncated)));

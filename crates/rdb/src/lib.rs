@@ -1,14 +1,13 @@
-//! The RDB format: values become bytes and bytes become values, as `DUMP` payloads, files and full synchronisation
-//! carry them.
+//! The RDB format: encodes and decodes values for `DUMP` payloads, files and full synchronization.
 //!
-//! Pure: no files, no clock, no sockets. Bytes of any origin may be given to the reading half: every structure is
-//! checked, nothing is allocated that the input does not justify, and nothing panics. Sources of the facts: the public
-//! descriptions of the format (rdb.fnordig.de, the wikis of redis-rdb-tools and redis-replicator), and what
-//! redis-server 7.0.15 writes and accepts.
+//! Pure: no files, no clock, no sockets. The decoder is safe on untrusted input: it validates every structure,
+//! allocates only as much as the input justifies, and never panics. Sources: the public descriptions of the format
+//! (rdb.fnordig.de, the wikis of redis-rdb-tools and redis-replicator), and the data that redis-server 7.0.15 writes
+//! and accepts.
 
 #![forbid(unsafe_code)]
 
-// The bytes below the objects.
+// Low-level encoding.
 pub mod crc64;
 mod error;
 pub mod input;

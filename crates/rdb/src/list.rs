@@ -83,7 +83,7 @@ fn of_nodes<I: Input>(
     Ok(List::from_nodes(nodes, limits))
 }
 
-/// None: a node without elements, which Redis skips.
+/// Reads a ziplist node. Returns `None` for an empty node, which Redis skips.
 fn ziplist_node(input: &mut impl Input) -> Result<Option<Node>, RdbError> {
     let bytes = read::string(input)?;
     match pack(Ziplist::new(&bytes)?) {
@@ -100,7 +100,7 @@ fn node(input: &mut impl Input) -> Result<Option<Node>, RdbError> {
             if !element.is_empty() {
                 return Ok(Some(Node::plain(element)));
             }
-            // Redis reads no plain node without bytes, so that none may be written again.
+            // Redis rejects empty plain nodes, so convert this one to avoid writing it back out.
             let mut pack = Listpack::new();
             pack.push_back(&element);
             Ok(Some(Node::packed(pack)))

@@ -6,28 +6,28 @@
 //!   111ooooo llllllll oooooooo           copy of l+9 (9..=264) bytes
 //! ```
 
-/// Longest literal run.
+/// Maximum length of a literal run, in bytes.
 const MAX_LITERAL: usize = 32;
-/// Longest copy.
+/// Maximum length of a back-reference, in bytes.
 const MAX_COPY: usize = 264;
-/// Farthest copy.
+/// Maximum distance of a back-reference, in bytes.
 const MAX_OFFSET: usize = 8192;
-/// The search takes one more byte a step for each 2^7 bytes in which nothing has repeated.
+/// The search step grows by one byte for every 2^7 bytes without a match.
 const STEP_SHIFT: u32 = 7;
-/// Entries of the table of places: strings in RDB are mostly short, so it is small enough to clear quickly.
+/// Log2 of the position table's size. RDB strings are mostly short, so the table is kept small enough to clear quickly.
 const HASH_BITS: u32 = 13;
 
-/// The most bytes that `len` compressed bytes can unfold to: three bytes give 264.
+/// Returns the maximum decompressed size of `len` compressed bytes. Three bytes can expand to 264.
 pub(crate) fn unfolds_to_at_most(len: u64) -> u64 {
     len.saturating_mul(MAX_COPY as u64 / 3)
 }
 
-/// Table of places, to be used for many strings.
+/// The compressor's position table, reused across strings.
 #[derive(Clone)]
 pub(crate) struct Compressor {
-    /// Where three bytes with this hash stood last, plus one and plus `base`.
+    /// For each hash of three bytes, their most recent position plus 1 plus `base`.
     places: Vec<u32>,
-    /// Places of former strings are below it.
+    /// Positions below this value belong to earlier strings.
     base: u32,
 }
 
@@ -39,7 +39,8 @@ impl Compressor {
         }
     }
 
-    /// Appends the compressed form of `input` to `out`, if that takes at most `budget` bytes. If not, `out` is as before.
+    /// Appends the compressed form of `input` to `out` if it fits in `budget` bytes. Otherwise returns `false` and
+    /// leaves `out` unchanged.
     pub(crate) fn compress(&mut self, input: &[u8], budget: usize, out: &mut Vec<u8>) -> bool {
         let start = out.len();
         let Some(room) = u32::try_from(input.len()).ok().filter(|len| *len <= u32::MAX / 2) else {
@@ -61,9 +62,9 @@ impl Compressor {
                 .then(|| at - (seen - base - 1) as usize)
                 .filter(|back| (1..=MAX_OFFSET).contains(back));
             let Some(back) = back.filter(|back| input[at - back..at - back + 3] == input[at..at + 3]) else {
-                // The longer nothing repeats, the larger the steps.
+                // The step grows with the distance since the last match.
                 at += 1 + ((at - literal) >> STEP_SHIFT);
-                // What does not compress well is given up soon enough.
+                // Give up early on input that compresses poorly.
                 if out.len() - start + (at - literal) > budget {
                     break;
                 }
@@ -93,7 +94,7 @@ fn hash(three: &[u8]) -> usize {
     (word.wrapping_mul(0x9E37_79B1) >> (32 - HASH_BITS)) as usize
 }
 
-/// Number of bytes at the beginning of two slices of one length that are equal.
+/// Returns the length of the common prefix of two equally long slices.
 fn common_len(a: &[u8], b: &[u8]) -> usize {
     let words = a.chunks_exact(8).zip(b.chunks_exact(8));
     for (i, (a, b)) in words.enumerate() {
@@ -126,8 +127,8 @@ fn put_copy(out: &mut Vec<u8>, offset: usize, len: usize) {
     out.push(offset as u8);
 }
 
-/// Unfolds `input` to exactly `len` bytes, which the caller has compared with [`unfolds_to_at_most`]. None: it is no LZF
-/// or unfolds to another length.
+/// Decompresses `input` to exactly `len` bytes. The caller must have checked `len` against [`unfolds_to_at_most`].
+/// Returns `None` if the input is not valid LZF or decompresses to a different length.
 pub(crate) fn decompress(input: &[u8], len: usize) -> Option<Vec<u8>> {
     let mut out = Vec::with_capacity(len);
     let mut rest = input;
@@ -158,7 +159,7 @@ pub(crate) fn decompress(input: &[u8], len: usize) -> Option<Vec<u8>> {
         if back >= copy {
             out.extend_from_within(from..from + copy);
         } else {
-            // It repeats what it is about to write.
+            // The source of the copy overlaps its destination.
             for k in from..from + copy {
                 out.push(out[k]);
             }

@@ -1,4 +1,4 @@
-//! The payload of DUMP: a type byte and a value, or the libraries of FUNCTION DUMP, behind them the version of RDB and a
+//! The DUMP payload: a type byte and a value (or the libraries, for FUNCTION DUMP), followed by the RDB version and a
 //! checksum.
 //!
 //! ```text
@@ -15,26 +15,26 @@ use crate::types::{Dialect, Type};
 use crate::value::{Limits, read_value, type_of, version_of, write_value};
 use crate::write::Writer;
 
-/// Bytes behind the body.
-const FOOTER: usize = 10;
-/// Versions of Redis that are understood; 0 is accepted because Redis does so.
+/// Size of the footer (version and checksum) in bytes.
+const FOOTER_BYTES: usize = 10;
+/// Supported Redis RDB versions. Version 0 is accepted because Redis accepts it.
 pub const REDIS_VERSIONS: std::ops::RangeInclusive<u16> = 0..=12;
-/// The version of Valkey that is understood.
+/// The supported Valkey RDB version.
 pub const VALKEY_VERSION: u16 = 80;
 
-/// Why a payload is not a value.
+/// An error from decoding a payload.
 #[derive(Debug, thiserror::Error)]
 pub enum PayloadError {
-    /// Too short, of a version that is not known, or damaged.
+    /// The payload is too short, has an unknown version, or fails the checksum.
     #[error("DUMP payload version or checksum are wrong")]
     Footer,
-    /// What is inside is wrong.
+    /// The payload's body is invalid.
     #[error("Bad data format")]
     Value(#[from] RdbError),
 }
 
-/// The payload of a value; long strings in it are compressed if `compress`. Its version is the lowest that the value
-/// allows, of the family that `dialect` names.
+/// Returns the DUMP payload of a value, compressing long strings if `compress` is set. Uses the lowest RDB version of
+/// `dialect` that can represent the value.
 pub fn dump(value: ValueRef<'_>, compress: bool, dialect: Dialect) -> Vec<u8> {
     let mut w = Writer::new(Vec::new(), compress);
     w.byte(type_of(value, dialect).code())
@@ -45,19 +45,22 @@ pub fn dump(value: ValueRef<'_>, compress: bool, dialect: Dialect) -> Vec<u8> {
     payload
 }
 
-/// Puts version and checksum behind a body.
+/// Appends the version and checksum to a body.
 pub fn seal(body: &mut Vec<u8>, version: u16) {
     body.extend_from_slice(&version.to_le_bytes());
     body.extend_from_slice(&checksum(body).to_le_bytes());
 }
 
-/// The body of a payload and its version. With `skip_checksum` (DEBUG SET-SKIP-CHECKSUM-VALIDATION) only the version is
-/// looked at.
+/// Validates the footer and returns the payload's body and version. With `skip_checksum` (DEBUG
+/// SET-SKIP-CHECKSUM-VALIDATION), only the version is checked.
 ///
 /// # Errors
-/// It is too short, of a version that is not known, or damaged.
+/// Returns an error if the payload is too short, has an unknown version, or fails the checksum.
 pub fn open(payload: &[u8], skip_checksum: bool) -> Result<(&[u8], u16), PayloadError> {
-    let footer = payload.len().checked_sub(FOOTER).ok_or(PayloadError::Footer)?;
+    let footer = payload
+        .len()
+        .checked_sub(FOOTER_BYTES)
+        .ok_or(PayloadError::Footer)?;
     let (body, footer) = payload.split_at(footer);
     let version = u16::from_le_bytes([footer[0], footer[1]]);
     if !REDIS_VERSIONS.contains(&version) && version != VALKEY_VERSION {
@@ -69,10 +72,10 @@ pub fn open(payload: &[u8], skip_checksum: bool) -> Result<(&[u8], u16), Payload
     Ok((body, version))
 }
 
-/// The value of a payload. Bytes behind the value are ignored, as Redis ignores them.
+/// Decodes the value in a payload. Bytes after the value are ignored, as in Redis.
 ///
 /// # Errors
-/// The footer is wrong, or what it covers.
+/// Returns an error if the footer or the body is invalid.
 pub fn restore(payload: &[u8], skip_checksum: bool, limits: &Limits) -> Result<Value, PayloadError> {
     let (mut body, version) = open(payload, skip_checksum)?;
     let code = crate::read::byte(&mut body)?;

@@ -1,11 +1,11 @@
-//! Reading what objects are made of: lengths, strings, numbers.
+//! Reads RDB primitives: lengths, strings and numbers.
 //!
 //! ```text
-//!   00llllll                           length of 6 bits
-//!   01llllll llllllll                  length of 14 bits
+//!   00llllll                           6-bit length
+//!   01llllll llllllll                  14-bit length
 //!   10000000 + 4 bytes, 10000001 + 8   length, big-endian
-//!   11000000 + 1, 11000001 + 2, 11000010 + 4   integer in the place of a string, little-endian
-//!   11000011 + two lengths + bytes     string compressed with LZF: its length, and that of the text
+//!   11000000 + 1, 11000001 + 2, 11000010 + 4   integer-encoded string, little-endian
+//!   11000011 + two lengths + bytes     LZF string: compressed length, then uncompressed length
 //! ```
 
 use holdfast_storage::encoding::entry::{INLINE_MAX, KEY_MAX};
@@ -16,10 +16,10 @@ use crate::error::RdbError;
 use crate::input::Input;
 use crate::lzf;
 
-/// The longest string that is read: any may be a key.
+/// Maximum string length in bytes. Equal to the key size limit, because any string may be a key.
 pub const MAX_STRING: u64 = KEY_MAX as u64;
 
-/// A length, or the number of a special encoding in its place.
+/// A length, or the code of a special encoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Length {
     Plain(u64),
@@ -59,17 +59,18 @@ pub fn len(input: &mut impl Input) -> Result<u64, RdbError> {
     }
 }
 
-/// Reads the time in milliseconds of an expiry: 8 bytes, little-endian.
+/// Reads an expiry time in milliseconds: 8 bytes, little-endian.
 pub fn millis(input: &mut impl Input) -> Result<i64, RdbError> {
     Ok(i64::from_le_bytes(bytes(input)?))
 }
 
-/// Reads a score of the newer kind: a double in 8 bytes, little-endian.
+/// Reads a score in the newer format: an 8-byte little-endian double.
 pub fn binary_double(input: &mut impl Input) -> Result<f64, RdbError> {
     Ok(f64::from_le_bytes(bytes(input)?))
 }
 
-/// Reads a score of the older kind: text behind one byte of length; three lengths stand for NaN and the infinities.
+/// Reads a score in the older format: a length byte followed by text. Three reserved lengths encode NaN and the
+/// infinities.
 pub fn text_double(input: &mut impl Input) -> Result<f64, RdbError> {
     let mut text = [0; 252];
     Ok(match byte(input)? {
@@ -91,7 +92,7 @@ pub fn string(input: &mut impl Input) -> Result<Vec<u8>, RdbError> {
     Ok(out)
 }
 
-/// A string as it stands in the bytes.
+/// A string as stored in the RDB: an integer or raw bytes.
 #[derive(Debug)]
 pub(crate) enum Text {
     Int(i64),
@@ -107,8 +108,8 @@ pub(crate) fn text(input: &mut impl Input) -> Result<Text, RdbError> {
     })
 }
 
-/// Takes a string that stands as it is, is short enough to stand inside an entry, and is no integer. None: it is another one,
-/// and nothing was taken.
+/// Consumes a string if it is stored verbatim, fits inline in an entry, and is not an integer. Otherwise returns `None`
+/// and consumes nothing.
 pub(crate) fn short_text<'b>(input: &mut &'b [u8]) -> Option<&'b [u8]> {
     let mut rest = *input;
     let Ok(Length::Plain(len)) = length(&mut rest) else {
@@ -122,7 +123,7 @@ pub(crate) fn short_text<'b>(input: &mut &'b [u8]) -> Option<&'b [u8]> {
     Some(text)
 }
 
-/// Reads a string into `out`, whose old contents are lost.
+/// Reads a string into `out`, replacing its contents.
 pub fn string_into(input: &mut impl Input, out: &mut Vec<u8>) -> Result<(), RdbError> {
     if let Some(int) = text_into(input, out)? {
         out.extend_from_slice(itoa::Buffer::new().format(int).as_bytes());
@@ -130,7 +131,7 @@ pub fn string_into(input: &mut impl Input, out: &mut Vec<u8>) -> Result<(), RdbE
     Ok(())
 }
 
-/// Reads a string: an integer is returned, and `out` is empty; else `out` holds the bytes.
+/// Reads a string into `out`. If it is integer-encoded, returns the integer instead and leaves `out` empty.
 fn text_into(input: &mut impl Input, out: &mut Vec<u8>) -> Result<Option<i64>, RdbError> {
     out.clear();
     let encoding = match length(input)? {
@@ -161,7 +162,7 @@ fn text_into(input: &mut impl Input, out: &mut Vec<u8>) -> Result<Option<i64>, R
     })
 }
 
-/// Reads what stands before a string's bytes and tells how many bytes follow.
+/// Reads a string's header and returns the number of bytes that follow.
 pub(crate) fn string_size(input: &mut impl Input) -> Result<u64, RdbError> {
     match length(input)? {
         Length::Plain(len) => {

@@ -1,7 +1,7 @@
-//! Finding the end of a value without building it. Its bytes are copied as they stand, so that somebody else can decode
-//! them while the reader goes on.
+//! Finds the end of a value without decoding it. The bytes are copied verbatim, so that another thread can decode them
+//! while the reader continues.
 //!
-//! Must not know: what the bytes mean. What is wrong inside of them is found when they are decoded.
+//! Must not know: what the bytes mean. Corruption inside them is detected during decoding.
 
 use crate::error::RdbError;
 use crate::input::Input;
@@ -9,7 +9,7 @@ use crate::read;
 use crate::types::Type;
 use crate::value::module_name;
 
-/// An input whose bytes are copied as they are taken, up to a limit.
+/// An input that copies bytes as they are consumed, up to a limit.
 pub(crate) struct Tee<'a, I> {
     input: &'a mut I,
     out: &'a mut Vec<u8>,
@@ -28,7 +28,8 @@ impl<'a, I: Input> Tee<'a, I> {
         }
     }
 
-    /// True if it failed because there was no room. What was taken from the input is in `out`, to the last byte.
+    /// Returns `true` if a read failed because the limit was reached. `out` still holds every byte consumed from the
+    /// input.
     pub(crate) fn is_full(&self) -> bool {
         self.full
     }
@@ -69,7 +70,7 @@ impl<I: Input> Input for Tee<'_, I> {
     }
 }
 
-/// Bytes that were taken already, and the input that goes on behind them.
+/// An input that replays already consumed bytes, then continues with the original input.
 pub(crate) struct Chain<'a, I> {
     pub(crate) first: &'a [u8],
     pub(crate) then: &'a mut I,
@@ -94,16 +95,17 @@ impl<I: Input> Input for Chain<'_, I> {
 enum Part {
     Text,
     Number,
-    /// So many bytes.
+    /// A fixed number of bytes.
     Bytes(u64),
     /// A score as text.
     TextScore,
 }
 
-/// Copies a value of a type.
+/// Copies a value of type `ty`.
 ///
 /// # Errors
-/// The input ends before the value does, a length is none, or there is no room; a module's value.
+/// Returns an error if the input is truncated, a length is invalid, the copy limit is reached, or the value belongs to
+/// a module.
 pub(crate) fn skim<I: Input>(from: &mut Tee<'_, I>, ty: Type) -> Result<(), RdbError> {
     use Part::{Bytes, Number, Text, TextScore};
     let (before, element): (u64, &[Part]) = match ty {
@@ -136,7 +138,7 @@ pub(crate) fn skim<I: Input>(from: &mut Tee<'_, I>, ty: Type) -> Result<(), RdbE
     each(from, element)
 }
 
-/// Copies a number and as many elements.
+/// Copies a count followed by that many elements.
 fn each<I: Input>(from: &mut Tee<'_, I>, element: &[Part]) -> Result<(), RdbError> {
     for _ in 0..read::len(from)? {
         parts(from, element)?;
@@ -163,7 +165,8 @@ fn stream<I: Input>(from: &mut Tee<'_, I>, ty: Type) -> Result<(), RdbError> {
     use Part::{Bytes, Number, Text};
     let counters = ty != Type::StreamListpacks;
     each(from, &[Text, Text])?;
-    // Entries and the last id; the first id, the greatest deleted id, and how many were added.
+    // Entry count and last id; with counters, also the first id, the greatest deleted id and the number of entries
+    // added.
     let numbers = if counters { 8 } else { 3 };
     for _ in 0..numbers {
         read::len(from)?;

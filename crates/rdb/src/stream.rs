@@ -19,21 +19,23 @@ use crate::types::Type;
 use crate::value::packed_bytes;
 use crate::write::Writer;
 
-/// Entries read that cannot be told, and the time of what never was.
+/// Sentinels for an unknown entries-read counter and for the time of an event that never happened.
 const UNKNOWN: u64 = u64::MAX;
 const NEVER: i64 = -1;
 
-/// Pending entries that were given back to the group belong to nobody, for which the format has no place. They are
-/// written as those of a consumer without a name that was never seen, from whom any reader can claim them. Redis notes
-/// a time for each of its consumers, so this one is known again.
+/// Name and seen time of the placeholder consumer for unowned pending entries. Entries released back to the group have
+/// no owner, which RDB cannot represent. They are written under an unnamed consumer with seen time 0, from which any
+/// reader can claim them. Redis records a seen time for every real consumer, so the placeholder is recognizable on
+/// load.
 ///
-/// If a consumer has that name, they stand behind its own entries, as Redis refuses two of one name. There they are known
-/// by the time of their delivery: an entry that this consumer has claimed with the time 0 comes back as nobody's, too.
-const NOBODY: (&[u8], i64) = (b"", 0);
-/// The time of delivery of an entry that was given back.
-const GIVEN_BACK: i64 = 0;
+/// If a real consumer has the empty name, the unowned entries are appended to its own, because Redis rejects duplicate
+/// consumer names. They are then recognized by their delivery time. As a result, an entry that this consumer claimed
+/// with time 0 is also loaded as unowned.
+const PLACEHOLDER_CONSUMER: (&[u8], i64) = (b"", 0);
+/// Delivery time of an entry that was released back to the group.
+const RELEASED_DELIVERY_MS: i64 = 0;
 
-/// Writes the type of Redis 7.0, which lacks the times at which consumers were active.
+/// Writes a stream in the Redis 7.0 format, which omits the consumers' active times.
 pub(crate) fn write<W: Write>(w: &mut Writer<W>, stream: &Stream) -> io::Result<()> {
     w.len(stream.node_count() as u64)?;
     for (first, pack) in stream.nodes() {
@@ -62,10 +64,14 @@ fn write_group<W: Write>(w: &mut Writer<W>, group: &Group) -> io::Result<()> {
         w.len(pending.deliveries)?;
     }
     let unowned = group.unowned_len();
-    let nobody = unowned > 0 && group.find_consumer(NOBODY.0).is_none();
+    let nobody = unowned > 0 && group.find_consumer(PLACEHOLDER_CONSUMER.0).is_none();
     w.len(group.consumers().len() as u64 + u64::from(nobody))?;
     for (_, consumer) in group.consumers() {
-        let more = if consumer.name() == NOBODY.0 { unowned } else { 0 };
+        let more = if consumer.name() == PLACEHOLDER_CONSUMER.0 {
+            unowned
+        } else {
+            0
+        };
         w.string(consumer.name())?;
         w.millis(consumer.seen_ms)?;
         w.len((consumer.pending().len() + more) as u64)?;
@@ -77,8 +83,8 @@ fn write_group<W: Write>(w: &mut Writer<W>, group: &Group) -> io::Result<()> {
         }
     }
     if nobody {
-        w.string(NOBODY.0)?;
-        w.millis(NOBODY.1)?;
+        w.string(PLACEHOLDER_CONSUMER.0)?;
+        w.millis(PLACEHOLDER_CONSUMER.1)?;
         w.len(unowned as u64)?;
         write_unowned(w, group)?;
     }
@@ -141,7 +147,7 @@ fn read_group(input: &mut impl Input, group: &mut Group, times: bool) -> Result<
     for _ in 0..read::len(input)? {
         let (name, seen_ms) = (read::string(input)?, read::millis(input)?);
         let active_ms = if times { read::millis(input)? } else { seen_ms };
-        if (&name[..], seen_ms) == NOBODY {
+        if (&name[..], seen_ms) == PLACEHOLDER_CONSUMER {
             nobodys = read::len(input)?;
             for _ in 0..nobodys {
                 let _id: [u8; 16] = read::bytes(input)?; // has no owner already
@@ -152,8 +158,8 @@ fn read_group(input: &mut impl Input, group: &mut Group, times: bool) -> Result<
         group.consumer_mut(consumer).active_ms = Some(active_ms).filter(|&ms| ms != NEVER);
         for _ in 0..read::len(input)? {
             let id = StreamId::from_bytes(read::bytes(input)?);
-            let given_back = |p: &Pending| p.owner.is_none() && p.delivered_ms == GIVEN_BACK;
-            if name == NOBODY.0 && group.pending(id).is_some_and(given_back) {
+            let given_back = |p: &Pending| p.owner.is_none() && p.delivered_ms == RELEASED_DELIVERY_MS;
+            if name == PLACEHOLDER_CONSUMER.0 && group.pending(id).is_some_and(given_back) {
                 nobodys += 1;
             } else if !group.restore_owner(id, consumer) {
                 return Err(RdbError::Pending);
@@ -258,7 +264,7 @@ mod tests {
             bytes
         };
         check(&stream, 2);
-        // Redis refuses two consumers of one name: beside a real one without a name there is no other.
+        // Redis rejects duplicate consumer names, so no placeholder is written if a real consumer has the empty name.
         let group = stream.group_mut(b"group").unwrap();
         let nameless = group.create_consumer(b"", 300).unwrap();
         group.assign(StreamId::new(5, 10), nameless, 1003, 1);
@@ -310,7 +316,7 @@ mod tests {
         let consumer = group.consumer(group.find_consumer(b"c").unwrap());
         assert_eq!((stream.entries_added(), group.entries_read), (9, Some(3)));
         assert_eq!((consumer.seen_ms, consumer.active_ms), (5, None));
-        // Without an owner, and with one that the group does not know.
+        // A pending entry without an owner, then an owned entry that the group does not know.
         let lost = [&node[..], &ids(&[1, 1, 0]), &[1, 1, b'g', 1, 0], &pending, &[0]].concat();
         assert_eq!(
             restored(&lost, Type::StreamListpacks).err(),

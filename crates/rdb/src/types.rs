@@ -4,15 +4,15 @@ use crate::error::RdbError;
 
 macro_rules! types {
     ($($(#[$doc:meta])* $name:ident = $code:literal,)*) => {
-        /// What a value's bytes are. The numbers are those of the format; [`Type::HashValkey`] shares its number with
-        /// [`Type::HashMetadataEarly`], and the version of the file tells them apart.
+        /// The RDB type of a value, numbered as in the format. [`Type::HashValkey`] shares its number with
+        /// [`Type::HashMetadataEarly`]; the file version tells them apart.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Type {
             $($(#[$doc])* $name,)*
         }
 
         impl Type {
-            /// The byte.
+            /// Returns the type byte.
             pub const fn code(self) -> u8 {
                 match self {
                     $(Self::$name => $code,)*
@@ -43,7 +43,7 @@ types! {
     Hash = 4,
     /// A sorted set: strings and scores of 8 bytes.
     Zset2 = 5,
-    /// A module's value, of the time before values could be skipped.
+    /// A module value in the old format, which cannot be skipped.
     Module = 6,
     /// A module's value.
     Module2 = 7,
@@ -57,7 +57,7 @@ types! {
     ZsetZiplist = 12,
     /// A hash in a ziplist.
     HashZiplist = 13,
-    /// A list in many ziplists.
+    /// A list stored as multiple ziplists.
     ListQuicklist = 14,
     /// A stream.
     StreamListpacks = 15,
@@ -65,27 +65,27 @@ types! {
     HashListpack = 16,
     /// A sorted set in a listpack.
     ZsetListpack = 17,
-    /// A list in many listpacks, or large elements.
+    /// A list whose nodes are listpacks or single large elements.
     ListQuicklist2 = 18,
     /// A stream with the counters of Redis 7.0.
     StreamListpacks2 = 19,
     /// A set in a listpack.
     SetListpack = 20,
-    /// A stream with the consumers' times of Redis 7.2.
+    /// A stream with the consumer active times added in Redis 7.2.
     StreamListpacks3 = 21,
-    /// A hash whose fields may expire, in the form of release candidates of Redis 7.4.
+    /// A hash whose fields may expire (Redis 7.4 release candidates).
     HashMetadataEarly = 22,
-    /// The same in a listpack.
+    /// A listpack hash whose fields may expire (Redis 7.4 release candidates).
     HashListpackExEarly = 23,
     /// A hash whose fields may expire (Redis 7.4).
     HashMetadata = 24,
-    /// The same in a listpack.
+    /// A listpack hash whose fields may expire (Redis 7.4).
     HashListpackEx = 25,
     /// A hash whose fields may expire (Valkey 9).
     HashValkey = 22,
 }
 
-/// Whose form is written where the oldest one will not do: hashes whose fields expire.
+/// The format used for hashes with expiring fields, which the baseline RDB version cannot represent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Dialect {
     /// Redis 7.4, version 12.
@@ -96,7 +96,7 @@ pub enum Dialect {
 }
 
 impl Dialect {
-    /// The version that a reader must know to read a hash whose fields expire.
+    /// Returns the RDB version required to read a hash with expiring fields.
     pub const fn timed_version(self) -> u16 {
         match self {
             Self::Redis => 12,
@@ -104,7 +104,7 @@ impl Dialect {
         }
     }
 
-    /// The type that such a hash is written as.
+    /// Returns the RDB type for a hash with expiring fields.
     pub const fn timed_hash(self) -> Type {
         match self {
             Self::Redis => Type::HashMetadata,
@@ -113,14 +113,14 @@ impl Dialect {
     }
 }
 
-/// RDB versions from this on are Valkey's.
+/// The lowest RDB version that belongs to Valkey.
 pub(crate) const FIRST_VALKEY_VERSION: u16 = 80;
 
 impl Type {
-    /// The type with this number in data of this version.
+    /// Returns the type that `code` denotes in the given RDB version.
     ///
     /// # Errors
-    /// There is none.
+    /// Returns an error if the code is unknown.
     pub fn new(code: u8, version: u16) -> Result<Self, RdbError> {
         match Self::of_code(code) {
             Some(Self::HashMetadataEarly) if version >= FIRST_VALKEY_VERSION => Ok(Self::HashValkey),

@@ -1,4 +1,4 @@
-//! Values as a whole: which type they are written as, and who reads and writes it.
+//! Chooses the RDB type of a value and dispatches to that type's reader or writer.
 
 use std::io::{self, Write};
 
@@ -19,7 +19,7 @@ use crate::types::{Dialect, Type};
 use crate::write::Writer;
 use crate::{hash, list, set, stream, zset};
 
-/// Configured sizes, which decide the encodings of what is read.
+/// Configured size limits that determine the encodings of loaded values.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Limits {
     /// `list-max-listpack-size`.
@@ -32,7 +32,7 @@ pub struct Limits {
     pub zset: ZsetLimits,
 }
 
-/// The type that a value is written as: the one that Redis 7.0 reads, wherever there is one.
+/// Returns the RDB type to write a value as. Prefers a type that Redis 7.0 can read.
 pub fn type_of(value: ValueRef<'_>, dialect: Dialect) -> Type {
     match value {
         ValueRef::Int(_) | ValueRef::Str { .. } | ValueRef::Heap(_) => Type::String,
@@ -48,7 +48,7 @@ pub fn type_of(value: ValueRef<'_>, dialect: Dialect) -> Type {
     }
 }
 
-/// The version of RDB that a reader must know to read a value as it is written.
+/// Returns the RDB version required to read the written value.
 pub fn version_of(value: ValueRef<'_>, dialect: Dialect) -> u16 {
     match value {
         ValueRef::Hash(hash) if hash.expiring_len() > 0 => dialect.timed_version(),
@@ -63,10 +63,10 @@ pub fn version_of(value: ValueRef<'_>, dialect: Dialect) -> u16 {
     }
 }
 
-/// Writes a value, without the type byte: the bytes of [`type_of`].
+/// Writes a value in the format chosen by [`type_of`], without the type byte.
 ///
 /// # Errors
-/// Those of the medium.
+/// Returns any I/O error from the writer.
 pub fn write_value<W: Write>(w: &mut Writer<W>, value: ValueRef<'_>, dialect: Dialect) -> io::Result<()> {
     match value {
         ValueRef::Int(int) => w.int(int),
@@ -80,10 +80,10 @@ pub fn write_value<W: Write>(w: &mut Writer<W>, value: ValueRef<'_>, dialect: Di
     }
 }
 
-/// Reads a value of a type. A collection in it has at least one element, but for a stream.
+/// Reads a value of type `ty`. A returned collection is never empty, unless it is a stream.
 ///
 /// # Errors
-/// The bytes are not such a value; what is wrong with them, or [`RdbError::Empty`].
+/// Returns an error if the bytes are not a valid value of this type, or [`RdbError::Empty`] for an empty collection.
 pub fn read_value(input: &mut impl Input, ty: Type, limits: &Limits) -> Result<Value, RdbError> {
     match ty {
         Type::String => read_string(input),
@@ -122,7 +122,7 @@ fn read_string(input: &mut impl Input) -> Result<Value, RdbError> {
     })
 }
 
-/// The name in a module type's number: nine letters of six bits each, above ten bits of a version.
+/// Decodes the name from a module type id: nine 6-bit characters above a 10-bit version.
 pub(crate) fn module_name(id: u64) -> String {
     const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     (0..9)
@@ -130,7 +130,7 @@ pub(crate) fn module_name(id: u64) -> String {
         .collect()
 }
 
-/// The bytes of what may be a listpack: no more than one may have.
+/// Reads the bytes of an unvalidated listpack, enforcing the maximum listpack size.
 pub(crate) fn packed_bytes(input: &mut impl Input) -> Result<Vec<u8>, RdbError> {
     let bytes = read::string(input)?;
     if bytes.len() > listpack::MAX_BYTES {
@@ -139,7 +139,7 @@ pub(crate) fn packed_bytes(input: &mut impl Input) -> Result<Vec<u8>, RdbError> 
     Ok(bytes)
 }
 
-/// A listpack that came as a string. One without entries is [`RdbError::Empty`].
+/// Reads a listpack stored as a string. Returns [`RdbError::Empty`] if it has no entries.
 pub(crate) fn read_listpack(input: &mut impl Input) -> Result<Listpack, RdbError> {
     let pack = Listpack::from_bytes(&packed_bytes(input)?)?;
     if pack.is_empty() {
@@ -148,7 +148,7 @@ pub(crate) fn read_listpack(input: &mut impl Input) -> Result<Listpack, RdbError
     Ok(pack)
 }
 
-/// A listpack of elements that came in another form.
+/// Builds a listpack from elements that were stored in another encoding.
 pub(crate) fn pack<'a>(items: impl Iterator<Item = Item<'a>>) -> Result<Listpack, RdbError> {
     let mut pack = Listpack::new();
     for item in items {
@@ -166,7 +166,7 @@ pub(crate) fn pack<'a>(items: impl Iterator<Item = Item<'a>>) -> Result<Listpack
     Ok(pack)
 }
 
-/// The number of elements in front of a collection.
+/// Reads the element count that precedes a collection.
 pub(crate) fn count(input: &mut impl Input) -> Result<u64, RdbError> {
     match read::len(input)? {
         0 => Err(RdbError::Empty),

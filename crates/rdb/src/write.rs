@@ -1,4 +1,4 @@
-//! Writing what objects are made of: lengths, strings, numbers. The bytes are described in [`crate::read`].
+//! Writes RDB primitives: lengths, strings and numbers. The encoding is described in [`crate::read`].
 
 use std::io::{self, Write};
 
@@ -7,14 +7,14 @@ use holdfast_storage::encoding::listpack::Item;
 
 use crate::lzf::Compressor;
 
-/// Longer strings may be compressed: shorter ones would not gain.
-const COMPRESS_FROM: usize = 20;
-/// What compression must save at least.
-const COMPRESS_GAIN: usize = 4;
-/// Longest text of an integer that has an encoding of its own.
+/// Length in bytes above which strings may be compressed. Shorter strings would not benefit.
+const COMPRESS_THRESHOLD_BYTES: usize = 20;
+/// Minimum number of bytes that compression must save.
+const MIN_SAVED_BYTES: usize = 4;
+/// Maximum length in bytes of a string that can be integer-encoded.
 const MAX_INT_TEXT: usize = 11;
 
-/// Writes to `W`, compressing strings if told to. Nothing is written behind an error.
+/// A writer of RDB primitives that optionally compresses strings. Nothing is written after an error.
 pub struct Writer<W> {
     out: W,
     compress: Option<Compressor>,
@@ -22,7 +22,7 @@ pub struct Writer<W> {
 }
 
 impl<W: Write> Writer<W> {
-    /// A writer; `compress` as `rdbcompression` says.
+    /// Creates a writer. `compress` is the `rdbcompression` setting.
     pub fn new(out: W, compress: bool) -> Self {
         Self {
             out,
@@ -31,25 +31,25 @@ impl<W: Write> Writer<W> {
         }
     }
 
-    /// What is written to.
+    /// Returns a reference to the underlying writer.
     pub fn get_ref(&self) -> &W {
         &self.out
     }
 
-    /// What is written to.
+    /// Returns a mutable reference to the underlying writer.
     pub fn get_mut(&mut self) -> &mut W {
         &mut self.out
     }
 
-    /// What was written to.
+    /// Returns the underlying writer.
     pub fn into_inner(self) -> W {
         self.out
     }
 
-    /// Writes bytes as they are.
+    /// Writes bytes verbatim.
     ///
     /// # Errors
-    /// Those of the medium; the same holds for all that follow.
+    /// Returns any I/O error from the underlying writer, as do the other write methods.
     pub fn raw(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.out.write_all(bytes)
     }
@@ -109,11 +109,11 @@ impl<W: Write> Writer<W> {
         {
             return self.int(int);
         }
-        if text.len() > COMPRESS_FROM
+        if text.len() > COMPRESS_THRESHOLD_BYTES
             && let Some(compressor) = &mut self.compress
         {
             self.scratch.clear();
-            let budget = text.len() - COMPRESS_GAIN;
+            let budget = text.len() - MIN_SAVED_BYTES;
             if compressor.compress(text, budget, &mut self.scratch) {
                 let packed = std::mem::take(&mut self.scratch);
                 self.byte(0xC3)?;

@@ -1,4 +1,4 @@
-//! The ziplist, in which Redis before 7.0 kept small lists, hashes and sorted sets. Only read.
+//! Decoder for the ziplist, which Redis used for small lists, hashes and sorted sets before 7.0.
 //!
 //! ```text
 //!   +-------------+-----------------+-----------+---------+-----+------+
@@ -17,7 +17,7 @@ use crate::error::RdbError;
 const HEADER: usize = 10;
 const END: u8 = 0xFF;
 
-/// The entries of a ziplist that has been checked as a whole.
+/// An iterator over the entries of a fully validated ziplist.
 #[derive(Clone, Debug)]
 pub(crate) struct Ziplist<'a> {
     bytes: &'a [u8],
@@ -72,7 +72,7 @@ impl<'a> Iterator for Ziplist<'a> {
     }
 }
 
-/// The length of the entry before, and where the head is.
+/// Returns the length of the previous entry and the offset of this entry's header.
 fn previous_len(bytes: &[u8], at: usize) -> Option<(usize, usize)> {
     match *bytes.get(at)? {
         0xFE => {
@@ -87,7 +87,7 @@ fn previous_len(bytes: &[u8], at: usize) -> Option<(usize, usize)> {
     }
 }
 
-/// The element whose head is at `at`, and where it ends.
+/// Returns the element whose header is at `at`, and its end offset.
 fn entry(bytes: &[u8], at: usize) -> Option<(Item<'_>, usize)> {
     let first = *bytes.get(at)?;
     let string = |head: usize, len: usize| {
@@ -131,7 +131,7 @@ pub(crate) mod tests {
 
     use super::*;
 
-    /// Writes one as Redis before 7.0 did.
+    /// Encodes a ziplist as Redis did before 7.0.
     pub(crate) fn ziplist(elements: &[&[u8]]) -> Vec<u8> {
         let mut bytes = vec![0; HEADER];
         let (mut last, mut before) = (HEADER, 0);

@@ -1,4 +1,4 @@
-//! The zipmap, in which Redis before 2.6 kept small hashes. Only read.
+//! Decoder for the zipmap, which Redis used for small hashes before 2.6.
 //!
 //! ```text
 //!   +-----------+--------------------------------------------------------------+-----+------+
@@ -12,7 +12,7 @@ use crate::error::RdbError;
 const BIG: u8 = 254;
 const END: u8 = 0xFF;
 
-/// The fields and values of a zipmap that has been checked as a whole.
+/// An iterator over the fields and values of a fully validated zipmap.
 #[derive(Clone, Debug)]
 pub(crate) struct Zipmap<'a> {
     bytes: &'a [u8],
@@ -53,7 +53,7 @@ impl<'a> Iterator for Zipmap<'a> {
     }
 }
 
-/// The pair at `at` and where it ends.
+/// Returns the field and value at `at`, and their end offset.
 fn pair(bytes: &[u8], at: usize) -> Option<(&[u8], &[u8], usize)> {
     let (len, at) = length(bytes, at)?;
     let field = bytes.get(at..at.checked_add(len)?)?;
@@ -63,7 +63,7 @@ fn pair(bytes: &[u8], at: usize) -> Option<(&[u8], &[u8], usize)> {
     Some((field, value, at + 1 + len + unused))
 }
 
-/// A length and where it ends.
+/// Returns the length encoded at `at` and the offset after it.
 fn length(bytes: &[u8], at: usize) -> Option<(usize, usize)> {
     match *bytes.get(at)? {
         BIG => {

@@ -12,7 +12,8 @@ use crate::value::{count, pack, read_listpack};
 use crate::write::Writer;
 use crate::ziplist::Ziplist;
 
-/// The highest score first, as Redis does it: its readers then insert at the head of their skip list each time.
+/// Writes a sorted set with the highest score first, as Redis does, so that a loading Redis always inserts at the head
+/// of its skip list.
 pub(crate) fn write<W: Write>(w: &mut Writer<W>, zset: &Zset) -> io::Result<()> {
     if let Some(pack) = zset.as_listpack() {
         return w.string(pack.as_bytes());
@@ -41,7 +42,8 @@ pub(crate) fn read(input: &mut impl Input, ty: Type, limits: &ZsetLimits) -> Res
                 error: None,
             };
             let zset = if count <= limits.max_listpack_entries as u64 {
-                // The encoding is known only when all have come, and a detour over a listpack would lose the sign of -0.
+                // The encoding is known only after all members are read, and converting via a listpack would lose the
+                // sign of -0.
                 let mut some = Vec::new();
                 for member in members.by_ref() {
                     some.push(member); // not collected: the number that is announced may lie
@@ -64,10 +66,10 @@ pub(crate) fn read(input: &mut impl Input, ty: Type, limits: &ZsetLimits) -> Res
     }
 }
 
-/// Members with their scores, until all have come or an error.
+/// An iterator that reads members and scores. Stops at the first error.
 struct Members<'a, I> {
     input: &'a mut I,
-    /// Scores are text.
+    /// True if scores are stored as text.
     text: bool,
     left: u64,
     error: Option<RdbError>,
@@ -102,7 +104,8 @@ impl<I: Input> Iterator for Members<'_, I> {
         }
     }
 
-    /// What is announced, so that a large set is built as one from the start; nothing is allocated by it.
+    /// Returns the declared count, so that a large set uses the large encoding from the start. The count is not used to
+    /// allocate.
     fn size_hint(&self) -> (usize, Option<usize>) {
         (usize::try_from(self.left).unwrap_or(usize::MAX), None)
     }

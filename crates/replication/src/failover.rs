@@ -1,15 +1,15 @@
-//! FAILOVER, as the primary that gives way sees it: <https://redis.io/commands/failover>.
+//! The old primary's side of FAILOVER: <https://redis.io/commands/failover>.
 //!
 //! ```text
-//!   writes held back -> the target acknowledges all -> role given up -> PSYNC ... FAILOVER -> the target's answer
-//!   waiting-for-sync                                   failover-in-progress
+//!   pause writes -> target acknowledges everything -> step down -> PSYNC ... FAILOVER -> target's reply
+//!   waiting-for-sync                                  failover-in-progress
 //! ```
 //!
-//! The log's last bytes are a question to the replicas: who has acknowledged what stands before it has everything. The
-//! question itself is on its way when the old primary closes that connection, and the target takes it before it takes over,
-//! so that both logs end at the same place and the new primary's goes on from there. A writer that was let in before the
-//! pause may come in between; then it is asked again. The role changes while every shard is
-//! locked, so nothing is written that the target does not have.
+//! The log ends with a GETACK, so a replica that has acknowledged everything before it is fully caught up. The GETACK
+//! is in flight when the old primary closes the connection, and the target consumes it before taking over. Both logs
+//! therefore end at the same offset, and the new primary continues from there. If a writer admitted before the pause
+//! appends to the log, another GETACK is sent. The role changes with every shard locked, so the target cannot miss a
+//! write.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
@@ -24,14 +24,14 @@ use super::primary::{Attached, GETACK, Stage};
 use super::replica;
 use crate::Replication;
 
-/// How far a failover is.
+/// The stage of a failover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
-    /// There is none.
+    /// No failover is in progress.
     None,
-    /// Writes are held back until a replica has everything.
+    /// Writes are paused until a replica has caught up.
     WaitingForSync,
-    /// The role is given up, and the replica is to take it.
+    /// This server has stepped down and is waiting for the replica to take over.
     InProgress,
 }
 
@@ -42,43 +42,43 @@ const STATES: [(State, &str); 3] = [
 ];
 
 impl State {
-    /// As INFO writes it.
+    /// Returns the name shown in INFO.
     pub fn name(self) -> &'static str {
         STATES[self as usize].1
     }
 }
 
-/// What FAILOVER asks for.
+/// The options of a FAILOVER command.
 #[derive(Clone, Debug, Default)]
 pub struct Wish {
-    /// The replica that is to take over; None: the first that has everything.
+    /// The replica to promote, or `None` for the first one that catches up.
     pub target: Option<(String, u16)>,
-    /// It is to do so when the time is over even if it has not.
+    /// True to promote the target after the timeout even if it has not caught up.
     pub force: bool,
-    /// How long it is waited for.
+    /// How long to wait for the target to catch up.
     pub timeout: Option<Duration>,
 }
 
-/// See the module's documentation.
+/// The state of FAILOVER on the old primary.
 #[derive(Debug, Default)]
 pub struct Failover {
     state: AtomicU8,
-    /// Number of the attempt that runs; a thread of an earlier one has nothing to say any more.
+    /// The current attempt number. Threads from earlier attempts must no longer act.
     attempt: Mutex<u64>,
-    /// How often the target has been asked to take over.
+    /// Number of times the target has been asked to take over.
     times_asked: AtomicU64,
-    /// The log is to end where it does, as a node of the cluster gives way.
+    /// True while the log is frozen for a manual cluster failover.
     holds_log: AtomicBool,
 }
 
-/// What `PSYNC ... FAILOVER` is answered by who is a primary.
+/// The error that a primary returns for `PSYNC ... FAILOVER`.
 pub const NOT_TO_A_PRIMARY: &str = "PSYNC FAILOVER can't be sent to a master.";
 
-/// How often it is looked whether the target has everything.
-const LOOK: Duration = Duration::from_millis(1);
+/// Interval between checks of whether the target has caught up.
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 impl Failover {
-    /// How far it is.
+    /// Returns the current stage of the failover.
     pub fn state(&self) -> State {
         STATES[usize::from(self.state.load(Ordering::Acquire)) % STATES.len()].0
     }
@@ -87,7 +87,7 @@ impl Failover {
         self.state.store(state as u8, Ordering::Release);
     }
 
-    /// Whether PSYNC is to ask the other server to take over.
+    /// Returns `true` if PSYNC should ask the other server to take over, and counts the request.
     pub fn note_asked(&self) -> bool {
         let asks = self.state() == State::InProgress;
         if asks {
@@ -96,26 +96,26 @@ impl Failover {
         asks
     }
 
-    /// Has the log end where it does, for a failover that the cluster decides.
+    /// Freezes or unfreezes the log for a cluster failover.
     pub fn hold_log(&self, on: bool) {
         self.holds_log.store(on, Ordering::Release);
     }
 
-    /// True while the log is to end where it does since the cluster decides about a failover.
+    /// Returns `true` while the log is frozen for a cluster failover.
     pub fn holds_log(&self) -> bool {
         self.holds_log.load(Ordering::Acquire)
     }
 
-    /// True while the log is to end where it does.
+    /// Returns `true` while a FAILOVER is running, during which the log should not grow.
     pub fn is_running(&self) -> bool {
         self.state() != State::None
     }
 }
 
-/// Begins a failover. No lock may be held.
+/// Starts a failover. The caller must hold no locks.
 ///
 /// # Errors
-/// The reply, as of 7.0.15.
+/// Returns the error reply, matching 7.0.15.
 pub fn begin(replication: &Arc<Replication>, wish: Wish) -> Result<(), &'static str> {
     let failover = &replication.failover;
     let mut attempt = failover.attempt.lock();
@@ -164,10 +164,10 @@ pub fn begin(replication: &Arc<Replication>, wish: Wish) -> Result<(), &'static 
     Ok(())
 }
 
-/// FAILOVER ABORT. No lock may be held.
+/// Handles FAILOVER ABORT. The caller must hold no locks.
 ///
 /// # Errors
-/// The reply, as of 7.0.15.
+/// Returns the 7.0.15 error reply if no failover is in progress.
 pub fn abort(replication: &Arc<Replication>) -> Result<(), &'static str> {
     if !replication.failover.is_running() {
         return Err("ERR No failover in progress.");
@@ -176,14 +176,14 @@ pub fn abort(replication: &Arc<Replication>) -> Result<(), &'static str> {
     Ok(())
 }
 
-/// The target's answer to `PSYNC ... FAILOVER`, or why it refuses. No lock may be held.
+/// Handles the target's acceptance or rejection of `PSYNC ... FAILOVER`. The caller must hold no locks.
 pub fn answered(replication: &Arc<Replication>, answer: Result<(), &str>) {
     let failover = &replication.failover;
     if failover.state() != State::InProgress {
         return;
     }
     if let Err(refusal) = answer {
-        // Asked a second time, as the first answer was lost, it is no replica any more: then it has taken over.
+        // If the first reply was lost and a retry finds that the target is no longer a replica, it has taken over.
         let has_taken_over =
             failover.times_asked.load(Ordering::Relaxed) > 1 && refusal.contains(NOT_TO_A_PRIMARY);
         if !has_taken_over {
@@ -198,7 +198,7 @@ pub fn answered(replication: &Arc<Replication>, answer: Result<(), &str>) {
     tracing::info!("Failover completed: the target is the primary now.");
 }
 
-/// Ends a failover that is not to go on: this server is a primary, and takes writes.
+/// Aborts a failover, leaving this server a primary that accepts writes.
 fn end(replication: &Arc<Replication>, why: &str) {
     let failover = &replication.failover;
     let mut attempt = failover.attempt.lock();
@@ -221,10 +221,11 @@ fn is_wanted(replica: &Attached, wish: &Wish) -> bool {
     }
 }
 
-/// Waits until a replica has everything, and gives way to it.
+/// Waits until a replica has caught up, then fails over to it.
 fn wait_for_target(replication: &Arc<Replication>, wish: &Wish, number: u64) {
     let failover = &replication.failover;
-    // REPLICAOF looks for a failover while it holds every shard: one that has seen none is over behind this line.
+    // REPLICAOF checks for a failover while holding every shard. Taking one lock waits for any REPLICAOF that missed
+    // this failover to finish.
     drop(replication.engine.keyspace.lock_one(0));
     let deadline = wish.timeout.map(|timeout| Instant::now() + timeout);
     let mut asked = Asked { begin: 0, end: 0 };
@@ -259,11 +260,11 @@ fn wait_for_target(replication: &Arc<Replication>, wish: &Wish, number: u64) {
             }
             return;
         }
-        std::thread::sleep(LOOK);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
-/// A question to the replicas: offsets of the log before and behind it.
+/// The start and end offsets of a GETACK in the log.
 struct Asked {
     begin: u64,
     end: u64,
@@ -278,7 +279,8 @@ fn ask(replication: &Replication) -> Option<Asked> {
     })
 }
 
-/// Becomes the target's replica. `end`: where the log must end for that. False: something was written meanwhile.
+/// Makes this server a replica of the target. `end` is the offset at which the log must end. Returns `false` if more
+/// was written in the meantime.
 fn give_way(
     replication: &Arc<Replication>,
     number: u64,
@@ -300,7 +302,7 @@ fn give_way(
     }
     failover.set(State::InProgress);
     replica::follow(replication, &mut all, &functions, host.to_owned(), port, None);
-    // Behind what it was sent its connection ends: it takes over then at the latest.
+    // Close the target's connection. It takes over, at the latest, once it has read everything sent.
     for replica in replication.primary.replicas() {
         if replica.is_at(host, port) {
             replica.client.kill();

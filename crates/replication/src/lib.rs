@@ -1,8 +1,8 @@
-//! Replication: whether this server is a primary or a replica, whose history its log holds, and the changes of both.
+//! Replication state: this server's role, the replication history of its log, and changes to both.
 //!
-//! The rules are [`holdfast_log`]'s; the primary's side is in [`primary`]. A change of the role is made by whoever
-//! drives it (REPLICAOF, FAILOVER, PSYNC ... FAILOVER); what belongs to it (the backlog, the replicas that must ask anew)
-//! is done here.
+//! The rules are in [`holdfast_log`], and the primary's side is in [`primary`]. Commands drive role changes (REPLICAOF,
+//! FAILOVER, PSYNC ... FAILOVER). This module handles the consequences, such as updating the backlog and making
+//! replicas reconnect.
 
 #![forbid(unsafe_code)]
 
@@ -25,23 +25,23 @@ use parking_lot::Mutex;
 use failover::Failover;
 use primary::Primary;
 
-/// What this server is.
+/// This server's replication role.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// It takes writes.
+    /// Accepts writes.
     Primary,
-    /// It follows another server.
+    /// Replicates from another server.
     Replica {
-        /// Name or address, as given.
+        /// The primary's host name or address, as given.
         host: String,
-        /// Its port.
+        /// The primary's port.
         port: u16,
-        /// Its node id in a cluster: no other node may take its place at this address.
+        /// The primary's node id in cluster mode. Any other node at this address is rejected.
         node: Option<NodeId>,
     },
 }
 
-/// See the module's documentation.
+/// This server's replication state: role, history, and the primary and replica sides.
 #[derive(Debug)]
 pub struct Replication {
     /// The data and the clients.
@@ -53,9 +53,9 @@ pub struct Replication {
     state: Mutex<State>,
     /// Our replicas.
     pub primary: Primary,
-    /// What there is of the replica's side.
+    /// The replica-side state.
     pub follower: replica::Follower,
-    /// FAILOVER.
+    /// The state of FAILOVER.
     pub failover: Failover,
 }
 
@@ -63,15 +63,16 @@ pub struct Replication {
 struct State {
     role: Role,
     history: History,
-    /// Nothing is appended aside: the log is to end where a file says that it does.
+    /// True if non-write commands may no longer be appended, because the log must end at the offset recorded in a file.
     at_end: bool,
-    /// Where this server's files said that the data are, if it has begun a history of its own since and nobody has been told of
-    /// that. It counts as long as nothing was logged.
+    /// The position loaded from this server's files, if it has since started a new history that no replica knows about.
+    /// Valid only until something is logged.
     taken_up: Option<LogPlace>,
 }
 
 impl State {
-    /// The place of the data in the history that others know, if all that this server has added to it is a name.
+    /// Returns the dataset's position in the history that other servers know, if this server has only changed the
+    /// replication id since.
     fn known_place(&self, end: u64) -> Option<LogPlace> {
         self.taken_up.filter(|place| place.offset == end)
     }
@@ -114,15 +115,15 @@ impl Replication {
         self.hooks.get()?.upgrade()
     }
 
-    /// What this server is.
+    /// Returns this server's role.
     pub fn role(&self) -> Role {
         self.state.lock().role.clone()
     }
 
-    /// What a replica that asks so gets: a reader of the log, or the reason why it needs a snapshot.
+    /// Returns a log reader for a replica's partial resync request.
     ///
     /// # Errors
-    /// See [`Why`].
+    /// Returns the reason ([`Why`]) that a full sync is needed instead.
     pub fn answer(&self, log: &Arc<ReplicationLog>, ask: Ask) -> Result<LogReader, Why> {
         let mut state = self.state.lock();
         let extent = log.extent();
@@ -137,8 +138,8 @@ impl Replication {
         }
     }
 
-    /// Appends commands that change nothing to the log, unless the log is a copy of another server's, or is to end where it
-    /// does as a replica takes over. The offset of their end.
+    /// Appends commands that change no data to the log and returns their end offset. Returns `None` if the log mirrors
+    /// another server's log or is frozen for a failover.
     pub fn append_aside(&self, commands: &[u8]) -> Option<u64> {
         if self.failover.is_running() {
             return None;
@@ -146,26 +147,27 @@ impl Replication {
         self.append_message(commands)
     }
 
-    /// From now on nothing is appended aside any more, as the server ends and the place in its last file is to be the log's
-    /// end; or it goes on.
+    /// Stops or resumes appending non-write commands. Used at shutdown, so that the offset in the final file is the end
+    /// of the log.
     pub fn set_at_end(&self, on: bool) {
         self.state.lock().at_end = on;
     }
 
-    /// Whose history the log holds.
+    /// Returns the log's replication history.
     pub fn history(&self) -> History {
         self.state.lock().history
     }
 
-    /// Replicas are about to be told our own id: from now on that counts, and not the one that the files have.
+    /// Records that replicas are about to receive our own replication id, which now supersedes the one loaded from the
+    /// files.
     pub fn note_told(&self) {
         self.state.lock().taken_up = None;
     }
 
-    /// From now on this server follows another one. Its log stays: if the other's history is ours, the two may go on from
-    /// there. So they do if this server has started as a primary, as it did not know better, and has written nothing since: it
-    /// is where its files were. So do its own replicas, which stay: they come anew when the history changes, not when an address
-    /// is wrong. `all`: every shard.
+    /// Makes this server a replica. The log is kept, so a partial resync is possible if the new primary shares our
+    /// history. This also holds if the server started as a primary before learning its role and has written nothing
+    /// since, because it is still at the position in its files. Its own replicas stay connected: they reconnect when
+    /// the history changes, not because of a wrong address. `all` must hold every shard.
     pub fn become_replica(&self, all: &Locked<'_>, host: String, port: u16, node: Option<NodeId>) {
         assert!(all.holds_all(), "a role changes while nobody writes");
         let known = {
@@ -182,14 +184,15 @@ impl Replication {
         }
         self.engine.note_role(true);
         if self.engine.role.has_backlog() {
-            // Others have followed this server, and may have its history: its log's end says something even if it is 0.
+            // Former replicas may share this server's history, so the log's end offset is meaningful even if it is 0.
             self.follower.has_synced.store(true, Ordering::Relaxed);
         }
         self.primary.keep_backlog(self);
     }
 
-    /// From now on this server is a primary, with a history of its own that goes on from the one it has followed. Nothing
-    /// of the old primary may be applied any more when this is called. False: it was one already. `all`: every shard.
+    /// Makes this server a primary, with a new history that continues the one it was replicating. The old primary's
+    /// stream must already be stopped, and `all` must hold every shard. Returns `false` if the server was already a
+    /// primary.
     pub fn become_primary(&self, all: &Locked<'_>) -> bool {
         assert!(all.holds_all(), "a role changes while nobody writes");
         {
@@ -197,23 +200,24 @@ impl Replication {
             if state.role == Role::Primary {
                 return false;
             }
-            // Whoever has followed the same primary as this server comes soon.
+            // The old primary's other replicas will connect soon.
             self.primary.note_alone(self);
             let end = self.engine.log.select_again();
             state.history.promoted(new_id(), end);
             state.role = Role::Primary;
             self.engine.role.set_replica(false);
-            // They are told the new id when they come back, and go on from where they are. Nothing is appended before: it would
-            // be of the old history to them.
+            // Replicas learn the new id when they reconnect, and resume from their offset. Disconnect them before
+            // anything is appended, because they would attribute it to the old history.
             self.disconnect_replicas();
         }
         self.engine.note_role(false);
-        // Nobody follows this server yet: `min-replicas-to-write` holds from the first write on.
+        // There are no replicas yet, and `min-replicas-to-write` must apply from the first write.
         self.primary.refresh_good(self);
         true
     }
 
-    /// The data have been replaced by the primary's, and its log goes on at `offset`. Called while nobody can write.
+    /// Records that a full sync has replaced the data and that the log continues at `offset`. Must be called while
+    /// writes are impossible.
     pub fn full_sync_done(&self, id: ReplId, offset: u64) {
         {
             let mut state = self.state.lock();
@@ -225,7 +229,7 @@ impl Replication {
         self.disconnect_replicas();
     }
 
-    /// The primary goes on from where our log ends, and may have a new id.
+    /// Records a successful partial resync, adopting the primary's replication id if it has changed.
     pub fn partial_sync_done(&self, id: Option<ReplId>) {
         {
             let mut state = self.state.lock();
@@ -236,14 +240,15 @@ impl Replication {
                 Some(_) | None => return,
             }
         }
-        // They must know the new id, or they could not go on when they come back later.
+        // Our replicas must learn the new id, or they could not partially resync later.
         self.disconnect_replicas();
     }
 
-    /// Takes up the history that a file says it ends with. A replica goes on with it, if its primary has what follows. A
-    /// primary begins a new one, as others may have gone on with the old, and remembers that as its second: replicas that
-    /// have no more than is in the file go on from there, as with 7.0.15. False: the file says nothing of a history. `all`: every
-    /// shard, as the role must stay.
+    /// Restores the replication history recorded in a loaded file. A replica continues that history if its primary has
+    /// the rest. A primary starts a new one, because other servers may have extended the old one. As in 7.0.15, it
+    /// keeps the old id as its secondary id, so replicas that are not ahead of the file can partially resync.
+    ///
+    /// Returns `false` if the file records no history. `all` must hold every shard so that the role cannot change.
     pub fn restore(&self, all: &Locked<'_>, loaded: &Loaded) -> bool {
         assert!(all.holds_all(), "a cluster may change the role at any time");
         let Some((id, offset)) = loaded.place() else {
@@ -262,7 +267,7 @@ impl Replication {
         true
     }
 
-    /// The same for data that are loaded, with the log at its place.
+    /// Resumes the history at `place`. The data must be loaded and the log already positioned.
     fn go_on(&self, place: LogPlace) {
         let LogPlace { id, offset, db } = place;
         if self.engine.role.is_replica() {
@@ -278,7 +283,8 @@ impl Replication {
                 state.taken_up = Some(place);
             }
             if self.engine.log.end_offset() == offset {
-                // Files that begin here must say so: another server's stream may go on from here.
+                // Files that start here must record the selected database, because another server's stream may continue
+                // from this offset.
                 self.engine.log.mirrors_from_here(db);
             }
             self.primary.note_alone(self);
@@ -290,20 +296,20 @@ impl Replication {
         }
     }
 
-    /// The primary's stream goes on in this database, without saying so.
+    /// Sets the database in which the primary's stream continues without an explicit SELECT.
     pub fn select_in_stream(&self, db: u32) {
         self.follower.set_stream_db(db);
         self.engine.log.mirrors_from_here(db);
     }
 
-    /// Gives the data a history of its own: nobody can go on from what was before (DEBUG CHANGE-REPL-ID).
+    /// Starts a new history, preventing partial resyncs from the old one (DEBUG CHANGE-REPL-ID).
     pub fn change_id(&self) {
         let mut state = self.state.lock();
         state.history.replaced(new_id());
         state.taken_up = None;
     }
 
-    /// Ends the connections of all replicas: they come back and ask anew.
+    /// Disconnects all replicas, which then reconnect and request a new sync.
     pub fn disconnect_replicas(&self) {
         for client in self.engine.clients.all() {
             if client.class() == holdfast_engine::client::ClientClass::Replica {
@@ -314,20 +320,23 @@ impl Replication {
 }
 
 impl RoleOwner for Replication {
-    /// A replica's link to its primary is up. While it is not, it has nothing to give to replicas of its own.
+    /// Returns `true` if this replica's link to its primary is up. While it is down, the replica cannot serve its own
+    /// replicas.
     fn is_link_up(&self) -> bool {
         self.follower.is_up()
     }
 
-    /// The same, also while FAILOVER is on its way: for its own questions, and for messages of clients who were let in before. It
-    /// sees that the log has grown, and asks again.
+    /// Appends commands that change no data to the log, even during FAILOVER. Used for the failover's own GETACKs and
+    /// for messages from clients admitted before it began. The failover notices that the log has grown and sends
+    /// another GETACK.
     fn append_message(&self, commands: &[u8]) -> Option<u64> {
         let state = self.state.lock();
         let may_grow = state.role == Role::Primary && !state.at_end && !self.failover.holds_log();
         may_grow.then(|| self.engine.log.append_aside(commands))
     }
 
-    /// The id by which others know the data up to the log's `end`: what a file says of its place. The caller holds all shards.
+    /// Returns the replication id under which other servers know the data up to `end`, for recording in a file. The
+    /// caller must hold all shards.
     fn id_at(&self, end: u64) -> ReplId {
         let state = self.state.lock();
         state
@@ -356,7 +365,8 @@ impl HistoryKeeper for Replication {
         }
     }
 
-    /// The append-only file's last line says where in a history its data are: as [`Self::restore`]. Nothing may have been logged.
+    /// Restores the history from the position in the AOF's last line, like [`Self::restore`]. Must be called before
+    /// anything is logged.
     fn restore_place(&self, all: &Locked<'_>, place: LogPlace) {
         assert!(all.holds_all(), "a cluster may change the role at any time");
         self.engine.log.start_at(place.offset);
@@ -366,7 +376,8 @@ impl HistoryKeeper for Replication {
         self.go_on(place);
     }
 
-    /// Where the log ends, for whom the data go on from there; None: nobody has ever followed. The caller holds all shards.
+    /// Returns the log's end position, from which replication can resume, or `None` if replication has never been used.
+    /// The caller must hold all shards.
     fn place(&self, all: &Locked<'_>) -> Option<LogPlace> {
         assert!(all.holds_all(), "the place is of data that stand still");
         if !self.engine.role.is_replica() && !self.engine.role.has_backlog() {

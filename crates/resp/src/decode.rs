@@ -1,9 +1,9 @@
-//! Commands out of a stream of bytes: the decoder that each connection owns.
+//! The per-connection decoder that turns a byte stream into commands.
 //!
-//! The usual case, a whole multibulk command inside the read buffer, is decoded here without copying and
-//! without allocating: its arguments are ranges of that buffer. Everything else (a command cut by the end of a
-//! read, inline commands, errors) goes through the resumable machine in [`partial`], byte for byte with the
-//! same outcome. Nothing here knows about sockets or about what the commands mean.
+//! The common case is a complete multibulk command in the read buffer. It is decoded without copying or allocating, and
+//! its arguments are ranges of that buffer. Commands split across reads, inline commands and errors go through the
+//! resumable state machine in [`partial`], which gives identical results. This module knows nothing about sockets or
+//! what commands mean.
 
 mod error;
 mod frame;
@@ -18,23 +18,23 @@ pub use frame::{Frame, OwnedFrame};
 pub use inline::split_args;
 use partial::{Partial, Progress};
 
-/// Bounds on what a client may send, in bytes. They may change between two calls, as `CONFIG SET` and `AUTH` do.
+/// Limits on client input, in bytes. They may change between calls, for example after `CONFIG SET` or `AUTH`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DecodeLimits {
-    /// The longest argument: `proto-max-bulk-len`. A primary's stream is not bound by it: pass `usize::MAX`.
+    /// Maximum argument length: `proto-max-bulk-len`. Pass `usize::MAX` for a primary's stream, which is exempt.
     pub max_bulk_len: usize,
-    /// The longest inline command, and the longest `*` or `$` line (64 KiB in Redis). Redis looks at it only while
-    /// the line's end is missing, so that a longer line passes if it comes in one read; here the cut never matters.
+    /// Maximum length of an inline command or a `*` or `$` line (64 KiB in Redis). Redis checks only unterminated
+    /// lines, so it accepts a longer line that arrives in one read. Here, read boundaries never matter.
     pub max_inline_len: usize,
-    /// The longest multibulk command as sent, headers included: `client-query-buffer-limit`. Checked against the
-    /// announced lengths, so a command that cannot pass is refused before its bytes are received.
+    /// Maximum wire size of a multibulk command, including headers: `client-query-buffer-limit`. It is checked against
+    /// the declared lengths, so an oversized command is rejected before its bytes arrive.
     pub max_query_buffer: usize,
-    /// Before AUTH a command may have 10 arguments of 16 KiB at most.
+    /// True once the client is authenticated. Until then, a command is limited to 10 arguments of 16 KiB each.
     pub authenticated: bool,
 }
 
 impl Default for DecodeLimits {
-    /// The defaults of `redis.conf`, for a connection that needs no password.
+    /// Returns the `redis.conf` defaults, for a connection that needs no password.
     fn default() -> Self {
         Self {
             max_bulk_len: 512 << 20,
@@ -45,11 +45,11 @@ impl Default for DecodeLimits {
     }
 }
 
-/// The most arguments that a client may send before it has authenticated.
+/// Maximum number of arguments before authentication.
 const UNAUTHENTICATED_ARGS: usize = 10;
-/// The longest argument that a client may send before it has authenticated.
+/// Maximum argument length before authentication, in bytes.
 const UNAUTHENTICATED_BULK_LEN: usize = 16 << 10;
-/// The most arguments of a command, as in Redis: a count must fit in a C `int`.
+/// Maximum number of arguments in a command. As in Redis, the count must fit in a C `int`.
 const MAX_ARGS: usize = i32::MAX as usize;
 
 impl DecodeLimits {
@@ -77,7 +77,7 @@ pub struct DecodeScratch {
     slots: Vec<Slot>,
     /// Commands of a batch.
     batch: Vec<Whole>,
-    /// The state of the last command that had to be assembled, kept for the next one.
+    /// State from the last reassembled command, kept for reuse.
     spare: Option<Box<Partial>>,
 }
 
@@ -89,10 +89,10 @@ struct Whole {
 }
 
 impl DecodeScratch {
-    /// Command `i` of the batch that [`CommandDecoder::batch`] found in `input`, and the offset of its end.
+    /// Returns command `i` of the batch that [`CommandDecoder::batch`] found in `input`, and its end offset.
     ///
     /// # Panics
-    /// If there is no such command.
+    /// Panics if there is no such command.
     #[inline]
     pub fn frame<'f>(&'f self, input: &'f [u8], i: usize) -> (Frame<'f>, usize) {
         let Whole { end, slots_end } = self.batch[i];
@@ -106,19 +106,20 @@ impl DecodeScratch {
         )
     }
 
-    /// An empty scratch; it grows to what the commands need and gives back what a huge one took.
+    /// Creates an empty scratch space. It grows as needed and shrinks again after a huge command.
     pub fn new() -> Self {
         Self::default()
     }
 }
 
-/// Where a socket reads the missing bytes of a big argument: a `BufMut` that takes no more than those.
+/// A `BufMut` for reading the rest of a big argument directly from the socket. It accepts no more than the missing
+/// bytes.
 pub type BigRead<'a> = bytes::buf::Limit<&'a mut Vec<u8>>;
 
-/// Slots that a scratch keeps for the next command.
+/// Number of argument slots that the scratch space retains between commands.
 const KEPT_SLOTS: usize = 16 << 10;
 
-/// The decoder of one connection: a pointer wide while no command is half received.
+/// A connection's command decoder. It takes only a pointer's worth of memory unless a command is partly received.
 ///
 /// ```
 /// use holdfast_resp::{CommandDecoder, DecodeLimits, DecodeScratch};
@@ -135,26 +136,25 @@ const KEPT_SLOTS: usize = 16 << 10;
 /// ```
 #[derive(Debug, Default)]
 pub struct CommandDecoder {
-    /// The command that is being assembled, or was handed out by the call before.
+    /// The command being reassembled, or the one returned by the previous call.
     partial: Option<Box<Partial>>,
 }
 
 impl CommandDecoder {
-    /// A decoder at the start of a stream.
+    /// Creates a decoder for a new stream.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Takes the next whole command from the front of `input` and advances `input` past it.
+    /// Decodes the next complete command and advances `input` past it.
     ///
-    /// `None`: `input` is used up. What was left of it, the beginning of a command, is kept in the decoder, so
-    /// the caller may reuse its read buffer at once. Commands without arguments (`*0`, an empty line) are
-    /// skipped, as in Redis. Total work is linear in the bytes received, however they are cut into reads, and
-    /// so is memory.
+    /// Returns `None` when `input` is exhausted. The decoder buffers any incomplete command, so the caller can reuse
+    /// its read buffer immediately. Empty commands (`*0` or an empty line) are skipped, as in Redis. Time and memory
+    /// are linear in the bytes received, however they are split into reads.
     ///
     /// # Errors
-    /// The stream cannot be understood any further: answer with [`ProtocolError::write_reply`] and close. The
-    /// decoder and `input` are of no use afterwards.
+    /// Returns an error on a protocol violation. Reply with [`ProtocolError::write_reply`] and close the connection.
+    /// The decoder and `input` are unusable afterwards.
     pub fn next<'f, 'i: 'f>(
         &'f mut self,
         input: &mut &'i [u8],
@@ -191,9 +191,9 @@ impl CommandDecoder {
         Ok(self.partial.as_deref().map(Partial::frame))
     }
 
-    /// Finds the commands that lie whole and plain at the front of `input`, at most `max`, without consuming them:
-    /// [`DecodeScratch::frame`] gives them, and the caller advances its input past what it executes. So the keys of many
-    /// commands are known before the first of them runs. 0: use [`next`](Self::next).
+    /// Finds up to `max` complete, well-formed multibulk commands at the start of `input`, without consuming them. This
+    /// makes all their keys known before the first one runs. The caller gets them from [`DecodeScratch::frame`] and
+    /// advances its input past those it executes. Returns the count; if it is 0, use [`next`](Self::next).
     pub fn batch(
         &mut self,
         input: &[u8],
@@ -224,15 +224,16 @@ impl CommandDecoder {
         scratch.batch.len()
     }
 
-    /// The place into which the socket should read, while a big argument is half received: reading there spares
-    /// a copy of its bytes. Call [`next`](Self::next) afterwards, with an empty input too.
+    /// Returns a buffer for reading the rest of a big argument directly from the socket, which avoids a copy. Call
+    /// [`next`](Self::next) afterwards, even with empty input.
     ///
-    /// `None` when no big argument is pending, or so little is missing that the shared read buffer serves better.
+    /// Returns `None` if no big argument is pending, or if the remainder is small enough that the shared read buffer is
+    /// better.
     pub fn big_buf(&mut self) -> Option<BigRead<'_>> {
         self.partial.as_mut().and_then(|partial| partial.big_buf())
     }
 
-    /// Bytes of an unfinished command that are held here: `qbuf` of CLIENT LIST.
+    /// Returns the number of bytes buffered for an incomplete command (`qbuf` in CLIENT LIST).
     pub fn buffered(&self) -> usize {
         self.partial.as_ref().map_or(0, |partial| partial.buffered())
     }
@@ -265,8 +266,8 @@ impl CommandDecoder {
     }
 }
 
-/// Decodes a multibulk command that lies wholly in `input`, whose first byte is `*`, and returns its length.
-/// `None` for whatever is not plain: cut off, empty, beyond a limit, malformed. The slots are then meaningless.
+/// Decodes a complete multibulk command from `input`, which must start with `*`, and returns its length. Returns `None`
+/// if the command is incomplete, empty, over a limit or malformed. The slots are then meaningless.
 #[inline]
 fn take_whole(input: &[u8], slots: &mut Vec<Slot>, limits: &DecodeLimits) -> Option<usize> {
     let window = &input[..input.len().min(limits.max_query_buffer).min(Slot::MAX_OFFSET)];
@@ -289,8 +290,9 @@ fn take_whole(input: &[u8], slots: &mut Vec<Slot>, limits: &DecodeLimits) -> Opt
     Some(at)
 }
 
-/// The canonical decimal number at `at`, ended by `\r` and one more byte (which Redis does not look at either),
-/// and the offset behind it. At most 10 digits, so that sums with it cannot overflow.
+/// Parses the canonical decimal number at `at` and returns it with the offset after its terminator. The terminator is
+/// `\r` plus one byte, which Redis does not check either. Accepts at most 10 digits, so later additions cannot
+/// overflow.
 #[inline(always)]
 fn take_length(window: &[u8], at: usize) -> Option<(usize, usize)> {
     match window.get(at..)? {

@@ -1,7 +1,7 @@
-//! Replies, as RESP2 or RESP3 bytes.
+//! Encodes replies as RESP2 or RESP3.
 //!
-//! A handler describes its reply in RESP3's terms; for a RESP2 client each type falls back as Redis lets it.
-//! Nothing here knows who the client is or when the bytes leave.
+//! A handler describes its reply in RESP3 types. For RESP2 clients, each type is downgraded as in Redis. This module
+//! knows nothing about the client or when the bytes are sent.
 
 #[cfg(test)]
 mod tests;
@@ -11,25 +11,25 @@ use crate::number::format_double;
 /// The version of the protocol that a client speaks, chosen with HELLO.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Proto {
-    /// What every client speaks at first.
+    /// The initial protocol of every connection.
     #[default]
     Resp2,
-    /// With maps, sets, doubles, booleans, pushes.
+    /// The newer protocol, which adds maps, sets, doubles, booleans and pushes.
     Resp3,
 }
 
-/// A place in a reply, to which [`Reply::truncate_to`] takes it back.
+/// A position in a reply that [`Reply::truncate_to`] can roll back to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Mark(usize);
 
-/// The place of a length that is not known yet; finish it with one of `Reply::finish_*`.
+/// A placeholder for a length that is not known yet. Complete it with one of `Reply::finish_*`.
 #[derive(Debug)]
 #[must_use = "the reply is broken until its length is filled in"]
 pub struct Deferred {
     at: usize,
 }
 
-/// The bytes that a deferred header gets at first: enough for lengths up to 9.
+/// Placeholder bytes for a deferred header, large enough for lengths up to 9.
 const DEFERRED: &[u8; 4] = b"*0\r\n";
 
 /// The output buffer of a client. One worker-wide `Vec` can serve all connections: see [`Reply::new`] and
@@ -49,9 +49,9 @@ impl Default for Reply {
     }
 }
 
-/// The buffer.
+/// Buffer management.
 impl Reply {
-    /// Appends replies to `buf`, in protocol `proto`.
+    /// Creates an encoder that appends replies to `buf` in protocol `proto`.
     pub fn new(buf: Vec<u8>, proto: Proto) -> Self {
         Self {
             buf,
@@ -61,8 +61,8 @@ impl Reply {
         }
     }
 
-    /// Leaves out strings that would make the buffer larger than this, in bytes. What is left is no valid
-    /// reply: see [`Reply::take_cut`].
+    /// Sets the buffer size limit, in bytes. Strings that would exceed it are omitted, which makes the reply invalid:
+    /// see [`Reply::take_cut`].
     pub fn set_limit(&mut self, bytes: usize) {
         self.limit = bytes;
     }
@@ -80,7 +80,7 @@ impl Reply {
         has_room
     }
 
-    /// The buffer with all that was written.
+    /// Consumes the encoder and returns its buffer.
     pub fn into_inner(self) -> Vec<u8> {
         self.buf
     }
@@ -90,47 +90,47 @@ impl Reply {
         std::mem::take(&mut self.buf)
     }
 
-    /// Forgets what was written and keeps the memory.
+    /// Clears the buffer but keeps its capacity.
     pub fn clear(&mut self) {
         self.buf.clear();
     }
 
-    /// All that was written.
+    /// Returns the bytes written so far.
     #[inline]
     pub fn as_bytes(&self) -> &[u8] {
         &self.buf
     }
 
-    /// Bytes written.
+    /// Returns the number of bytes written.
     #[inline]
     pub fn len(&self) -> usize {
         self.buf.len()
     }
 
-    /// Whether nothing was written.
+    /// Returns `true` if nothing has been written.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.buf.is_empty()
     }
 
-    /// The protocol that the client speaks.
+    /// Returns the client's protocol version.
     #[inline]
     pub fn proto(&self) -> Proto {
         self.proto
     }
 
-    /// HELLO: what follows is in `proto`.
+    /// Switches the protocol for subsequent replies (HELLO).
     pub fn set_proto(&mut self, proto: Proto) {
         self.proto = proto;
     }
 
-    /// The place reached so far.
+    /// Returns the current position.
     #[inline]
     pub fn mark(&self) -> Mark {
         Mark(self.buf.len())
     }
 
-    /// Takes back all that was written since `mark`: an error replaces half a reply.
+    /// Discards everything written since `mark`, so that an error can replace a partial reply.
     pub fn truncate_to(&mut self, mark: Mark) {
         self.buf.truncate(mark.0);
     }
@@ -144,26 +144,26 @@ impl Reply {
 
 /// Simple types.
 impl Reply {
-    /// `+OK`.
+    /// Appends `+OK`.
     #[inline]
     pub fn ok(&mut self) {
         self.raw(b"+OK\r\n");
     }
 
-    /// A status: `+text`. Line ends within are replaced by spaces.
+    /// Appends a simple string, `+text`, replacing line breaks with spaces.
     #[inline]
     pub fn simple(&mut self, text: &str) {
         self.buf.push(b'+');
         self.line(text.as_bytes());
     }
 
-    /// An error: `-text`; `text` begins with the code word (`ERR`, `WRONGTYPE`) and has no `-`. Line ends are
-    /// cut off at both sides and replaced by spaces within, as Redis does.
+    /// Appends an error, `-text`. `text` starts with the error code (`ERR`, `WRONGTYPE`), without the `-`. As in Redis,
+    /// leading and trailing line breaks are trimmed and inner ones become spaces.
     pub fn error(&mut self, text: &str) {
         self.error_bytes(text.as_bytes());
     }
 
-    /// [`error`](Self::error) for a text that quotes the client's bytes.
+    /// Appends an [`error`](Self::error) from raw bytes, for messages that quote client input.
     pub fn error_bytes(&mut self, text: &[u8]) {
         let is_end = |byte: &u8| matches!(byte, b'\r' | b'\n');
         let start = text.iter().position(|byte| !is_end(byte)).unwrap_or(text.len());
@@ -175,7 +175,7 @@ impl Reply {
         self.line(&text[start..end]);
     }
 
-    /// An integer: `:value`.
+    /// Appends an integer, `:value`.
     #[inline]
     pub fn int(&mut self, value: i64) {
         if (0..10).contains(&value) {
@@ -184,7 +184,7 @@ impl Reply {
         self.number(b':', value);
     }
 
-    /// A string.
+    /// Appends a bulk string.
     #[inline]
     pub fn bulk(&mut self, bytes: &[u8]) {
         if !self.has_room(bytes.len()) {
@@ -196,13 +196,13 @@ impl Reply {
         self.raw(b"\r\n");
     }
 
-    /// A string that spells an integer.
+    /// Appends an integer as a bulk string.
     #[inline]
     pub fn bulk_int(&mut self, value: i64) {
         self.bulk(itoa::Buffer::new().format(value).as_bytes());
     }
 
-    /// No value: `$-1`, in RESP3 `_`.
+    /// Appends a null: `$-1` in RESP2, `_` in RESP3.
     #[inline]
     pub fn null(&mut self) {
         self.raw(match self.proto {
@@ -211,7 +211,7 @@ impl Reply {
         });
     }
 
-    /// No array: `*-1`, in RESP3 `_`.
+    /// Appends a null array: `*-1` in RESP2, `_` in RESP3.
     #[inline]
     pub fn null_array(&mut self) {
         self.raw(match self.proto {
@@ -220,12 +220,12 @@ impl Reply {
         });
     }
 
-    /// A floating-point number; in RESP2 a string with the same text, that of [`format_double`].
+    /// Appends a double formatted by [`format_double`]. In RESP2 it is a bulk string.
     pub fn double(&mut self, value: f64) {
         match self.proto {
             Proto::Resp2 => {
-                // The longest text has 24 bytes, so the length has one or two digits: written behind the
-                // text's place it would have to move, so the text is made first, on the side of the buffer.
+                // The text has at most 24 bytes, so its length has one or two digits. Format it after a two-digit
+                // placeholder, and shift it back if one digit is enough.
                 let at = self.buf.len();
                 self.raw(b"$00\r\n");
                 let start = self.buf.len();
@@ -248,7 +248,7 @@ impl Reply {
         self.raw(b"\r\n");
     }
 
-    /// An integer of any size, given by its digits; in RESP2 a string.
+    /// Appends an arbitrary-precision integer, given as digits. In RESP2 it is a bulk string.
     pub fn big_number(&mut self, digits: &str) {
         match self.proto {
             Proto::Resp2 => self.bulk(digits.as_bytes()),
@@ -259,7 +259,7 @@ impl Reply {
         }
     }
 
-    /// A truth value; in RESP2 the integers 1 and 0.
+    /// Appends a boolean. In RESP2 it is the integer 1 or 0.
     #[inline]
     pub fn bool(&mut self, value: bool) {
         self.raw(match (self.proto, value) {
@@ -270,7 +270,7 @@ impl Reply {
         });
     }
 
-    /// A text for people, with the three letters of its format (`txt`, `mkd`); in RESP2 a string.
+    /// Appends a verbatim string with a three-letter format (`txt`, `mkd`). In RESP2 it is a bulk string.
     pub fn verbatim(&mut self, ext: &str, text: &[u8]) {
         match self.proto {
             Proto::Resp2 => self.bulk(text),
@@ -289,34 +289,34 @@ impl Reply {
     }
 }
 
-/// Aggregates: a header, behind which the caller writes the elements.
+/// Aggregate types. Each method writes a header, and the caller then writes the elements.
 impl Reply {
-    /// An array of `len` elements.
+    /// Starts an array of `len` elements.
     #[inline]
     pub fn array(&mut self, len: usize) {
         self.header(b'*', len);
     }
 
-    /// A map of `pairs` keys and values, each key before its value; in RESP2 an array of twice as many.
+    /// Starts a map of `pairs` entries, each written as key then value. In RESP2 it is an array of twice that length.
     #[inline]
     pub fn map(&mut self, pairs: usize) {
         let (kind, len) = self.map_header(pairs);
         self.header(kind, len);
     }
 
-    /// A set of `len` members; in RESP2 an array.
+    /// Starts a set of `len` members. In RESP2 it is an array.
     #[inline]
     pub fn set(&mut self, len: usize) {
         self.header(self.kind(b'~'), len);
     }
 
-    /// A message that answers no command, of `len` elements; in RESP2 an array.
+    /// Starts an out-of-band push message of `len` elements. In RESP2 it is an array.
     pub fn push(&mut self, len: usize) {
         self.header(self.kind(b'>'), len);
     }
 
-    /// Attributes of the reply that follows: `pairs` keys and values. RESP2 has none: false says that nothing was
-    /// written and that the pairs must not be written either.
+    /// Starts `pairs` key-value attributes for the next reply. In RESP2, which has no attributes, writes nothing and
+    /// returns `false`; the caller must then omit the pairs.
     #[must_use]
     pub fn attribute(&mut self, pairs: usize) -> bool {
         if self.proto == Proto::Resp3 {
@@ -325,8 +325,8 @@ impl Reply {
         self.proto == Proto::Resp3
     }
 
-    /// Begins an aggregate whose length comes later. Lengths below 10 cost nothing, larger ones move the elements
-    /// by the digits that are missing. Nested ones are finished from the inside out.
+    /// Starts an aggregate whose length is filled in later. Lengths below 10 cost nothing extra; larger ones shift the
+    /// elements to fit the extra digits. Finish nested aggregates innermost first.
     #[inline]
     pub fn defer(&mut self) -> Deferred {
         let at = self.buf.len();
@@ -334,19 +334,19 @@ impl Reply {
         Deferred { at }
     }
 
-    /// The deferred aggregate is an array of `len` elements.
+    /// Finishes a deferred aggregate as an array of `len` elements.
     #[inline]
     pub fn finish_array(&mut self, deferred: Deferred, len: usize) {
         self.finish(deferred, b'*', len);
     }
 
-    /// The deferred aggregate is a map of `pairs` keys and values.
+    /// Finishes a deferred aggregate as a map of `pairs` entries.
     pub fn finish_map(&mut self, deferred: Deferred, pairs: usize) {
         let (kind, len) = self.map_header(pairs);
         self.finish(deferred, kind, len);
     }
 
-    /// The deferred aggregate is a set of `len` members.
+    /// Finishes a deferred aggregate as a set of `len` members.
     pub fn finish_set(&mut self, deferred: Deferred, len: usize) {
         self.finish(deferred, self.kind(b'~'), len);
     }
@@ -362,7 +362,7 @@ impl Reply {
         }
     }
 
-    /// The type byte of an aggregate that is an array in RESP2.
+    /// Returns the type byte for an aggregate that becomes an array in RESP2.
     fn kind(&self, resp3: u8) -> u8 {
         match self.proto {
             Proto::Resp2 => b'*',
@@ -389,7 +389,7 @@ impl Reply {
         self.raw(b"\r\n");
     }
 
-    /// `text` as the rest of a line.
+    /// Appends `text` and CRLF, replacing inner line breaks with spaces.
     #[inline]
     fn line(&mut self, text: &[u8]) {
         let start = self.buf.len();
@@ -405,7 +405,7 @@ impl Reply {
     }
 }
 
-/// Appends a command as the replication log and the AOF hold it: an array of bulk strings.
+/// Appends a command as an array of bulk strings, the format of the replication log and the AOF.
 pub fn encode_command(out: &mut Vec<u8>, argv: &[&[u8]]) {
     out.reserve(argv.iter().map(|arg| arg.len() + 16).sum::<usize>() + 16);
     push_header(out, b'*', argv.len());
@@ -416,7 +416,7 @@ pub fn encode_command(out: &mut Vec<u8>, argv: &[&[u8]]) {
     }
 }
 
-/// A type byte, a length and CRLF.
+/// Appends a type byte, a length and CRLF.
 #[inline]
 fn push_header(out: &mut Vec<u8>, kind: u8, len: usize) {
     if len < 10 {

@@ -1,12 +1,12 @@
-//! Texts of numbers, exactly as Redis reads and writes them. Knows no protocol.
+//! Parses and formats numbers exactly as Redis does. Independent of the protocol.
 
 #[cfg(test)]
 mod tests;
 
 use std::io::Write as _;
 
-/// A canonical decimal integer: what `i64::to_string` prints and nothing else. No plus sign, no leading zero, no
-/// space, no `-0`, no overflow. These are the rules of every integer that Redis takes from a client.
+/// Parses a canonical decimal integer, accepting only the format that `i64::to_string` prints. Rejects plus signs,
+/// leading zeros, spaces, `-0` and overflow. Redis applies these rules to every integer from a client.
 #[inline]
 pub fn parse_i64(text: &[u8]) -> Option<i64> {
     let (negative, digits) = match text {
@@ -34,8 +34,9 @@ pub fn parse_i64(text: &[u8]) -> Option<i64> {
     }
 }
 
-/// Appends the text of `value` as C's `%.17g` writes it, which is how Redis 7.0 prints scores and coordinates:
-/// 17 significant digits without trailing zeros, an exponent below 1e-4 and from 1e17 on; `inf`, `-inf`, `nan`.
+/// Appends `value` formatted like C's `%.17g`, which Redis 7.0 uses for scores and coordinates. This gives 17
+/// significant digits without trailing zeros, with exponent notation below 1e-4 and from 1e17 up. Special values are
+/// `inf`, `-inf` and `nan`.
 pub fn format_double(value: f64, out: &mut Vec<u8>) {
     let magnitude = value.abs();
     if value.is_nan() {
@@ -55,18 +56,18 @@ pub fn format_double(value: f64, out: &mut Vec<u8>) {
     }
 }
 
-/// Below this, integers have at most 17 digits: all of them are significant and none is rounded.
+/// Bound below which integers have at most 17 digits and print without rounding.
 const MAX_EXACT: f64 = 1e17;
 
-/// The 17 digits nearest to `value`, ties to even, and the decimal exponent of the first. Only for fractions
-/// between about 1e-11 and 1e17, where 128 bits hold all of `mantissa * 10^k`: exact, and several times faster
-/// than the general way.
+/// Returns `value` rounded to 17 digits (ties to even), and the decimal exponent of the first digit. Handles only
+/// non-integers between about 1e-11 and 1e17, where `mantissa * 10^k` fits in 128 bits. It is exact, and several times
+/// faster than the general path.
 fn everyday_digits(value: f64) -> Option<(u64, i32)> {
     const MANTISSA_BITS: u32 = f64::MANTISSA_DIGITS - 1;
     let bits = value.to_bits();
     let binary_exponent = (bits >> MANTISSA_BITS) as i32 - 1023;
     let mantissa = bits & ((1 << MANTISSA_BITS) - 1) | 1 << MANTISSA_BITS;
-    // log10(2) = 0.30103: at most one too small, for the mantissa is left out.
+    // log10(2) = 0.30103. The estimate ignores the mantissa, so it may be too small by one.
     let mut exponent = (binary_exponent * 30103).div_euclid(100_000);
     loop {
         // value * 10^k = mantissa * 5^k / 2^shift has 17 digits before the point. 5^27 fits in a u64.
@@ -86,7 +87,7 @@ fn everyday_digits(value: f64) -> Option<(u64, i32)> {
     }
 }
 
-/// Lays out the 17 digits nearest to `value`, which is finite and positive.
+/// Formats `value`, which must be finite and positive, rounded to 17 digits.
 fn lay_out_rounded(value: f64, out: &mut Vec<u8>) {
     // d.dddddddddddddddde-ddd: 16 decimals, the exponent without padding.
     let mut text = [0u8; 32];

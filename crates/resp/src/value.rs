@@ -14,7 +14,7 @@ use crate::number::parse_i64;
 pub enum Value {
     /// A status, `+`.
     Simple(Vec<u8>),
-    /// An error, `-` (and RESP3's `!`), without that byte.
+    /// An error, `-` or RESP3's `!`, without the type byte.
     Error(Vec<u8>),
     /// An integer, `:`.
     Int(i64),
@@ -28,13 +28,13 @@ pub enum Value {
     Map(Vec<(Value, Value)>),
     /// `~`, in the order sent.
     Set(Vec<Value>),
-    /// `>`: a message that answers no command.
+    /// An out-of-band push message, `>`.
     Push(Vec<Value>),
     /// `,`.
     Double(f64),
     /// `#`.
     Bool(bool),
-    /// `=`: a text and the three letters of its format.
+    /// A verbatim string, `=`: its three-letter format and its text.
     Verbatim([u8; 3], Vec<u8>),
     /// `(`: the digits of an integer of any size.
     BigNumber(Vec<u8>),
@@ -42,10 +42,10 @@ pub enum Value {
     Attribute(Vec<(Value, Value)>, Box<Value>),
 }
 
-/// Why bytes are no reply.
+/// An error from decoding a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ValueError {
-    /// No type begins with this byte.
+    /// The type byte is unknown.
     #[error("no reply type begins with byte 0x{0:02x}")]
     UnknownType(u8),
     /// A length is not a number, or negative, or above the limit.
@@ -62,13 +62,13 @@ pub enum ValueError {
     TooDeep,
 }
 
-/// How deeply aggregates may be nested.
+/// Maximum nesting depth of aggregates.
 pub const MAX_DEPTH: usize = 128;
-/// The longest string and the largest number of elements.
+/// Maximum string length in bytes, and maximum element count.
 const MAX_LEN: usize = 1 << 30;
 
-/// Decodes the reply at the front of `input`: the value and its length in bytes, or `None` if it is not whole.
-/// Memory follows the bytes that are there, not the lengths they announce.
+/// Decodes the reply at the start of `input`. Returns the value and its length in bytes, or `None` if it is incomplete.
+/// Memory use depends on the bytes present, not on declared lengths.
 ///
 /// ```
 /// use holdfast_resp::{Value, decode_value};
@@ -79,7 +79,7 @@ const MAX_LEN: usize = 1 << 30;
 /// ```
 ///
 /// # Errors
-/// The bytes are no reply, whatever follows.
+/// Returns an error if the bytes cannot be the start of a valid reply.
 pub fn decode_value(input: &[u8]) -> Result<Option<(Value, usize)>, ValueError> {
     let mut reader = Reader { rest: input };
     match reader.value(0) {
@@ -90,7 +90,7 @@ pub fn decode_value(input: &[u8]) -> Result<Option<(Value, usize)>, ValueError> 
 }
 
 impl Value {
-    /// Writes the value as a server would; types that `reply`'s protocol lacks fall back.
+    /// Encodes the value as a server would, downgrading types that `reply`'s protocol lacks.
     pub fn write(&self, reply: &mut Reply) {
         match self {
             Self::Simple(text) => reply.simple(&String::from_utf8_lossy(text)),
@@ -209,7 +209,7 @@ impl<'i> Reader<'i> {
     }
 
     fn elements(&mut self, len: usize, depth: usize) -> Result<Vec<Value>, Stop> {
-        // No collect with a capacity: the length is only an announcement.
+        // Do not preallocate, because the declared length is untrusted.
         let mut elements = Vec::new();
         for _ in 0..len {
             elements.push(self.value(depth + 1)?);
@@ -233,7 +233,7 @@ impl<'i> Reader<'i> {
         }
     }
 
-    /// A length; `None` for -1.
+    /// Reads a length. Returns `None` for -1.
     fn len(&mut self) -> Result<Option<usize>, Stop> {
         match parse_i64(self.line()?) {
             Some(-1) => Ok(None),

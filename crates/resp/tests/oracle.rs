@@ -36,7 +36,7 @@ impl Redis {
         Self { child, dir }
     }
 
-    /// All that the server answers to `stream` on a connection of its own.
+    /// Sends `stream` on a new connection and returns all of the server's replies.
     fn answer(socket: &Path, stream: &[u8]) -> Vec<u8> {
         let mut connection = UnixStream::connect(socket).expect("the server listens");
         let mut replies = Vec::new();
@@ -61,7 +61,7 @@ impl Drop for Redis {
     }
 }
 
-/// What a server without any command answers to `stream`.
+/// Returns the replies that a server with no known commands would send for `stream`.
 fn expected(mut stream: &[u8]) -> Vec<u8> {
     let (mut decoder, mut scratch) = (CommandDecoder::new(), DecodeScratch::new());
     let mut reply = Reply::new(Vec::new(), Proto::Resp2);
@@ -91,7 +91,7 @@ fn unknown(frame: Frame<'_>) -> Vec<u8> {
     text
 }
 
-/// A few pieces of a stream; the words are no command's name and short enough to be quoted in full.
+/// Generates a short random stream. Its arguments are never command names and are short enough to be quoted in full.
 fn stream(rng: &mut SmallRng) -> Vec<u8> {
     let mut out = Vec::new();
     for _ in 0..rng.random_range(1..6) {

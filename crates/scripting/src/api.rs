@@ -1,4 +1,4 @@
-//! What `sandbox.lua` gets from Rust: the ways to the host, and what Lua cannot do by itself.
+//! Native functions for `sandbox.lua`: calls into the host, and operations that cannot be written in Lua.
 
 use std::cell::{Cell, RefCell};
 use std::fmt;
@@ -15,29 +15,29 @@ use crate::numbers::{Random, c_int, sha1_hex};
 use crate::reply::{self, Names};
 use crate::strings;
 
-/// A library's code may run for this long while it is loaded.
-const LOAD_LIMIT: Duration = Duration::from_millis(500);
-/// Time between two questions to the host whether a run may go on.
+/// Maximum time that a library's code may run during loading.
+const LOAD_TIMEOUT: Duration = Duration::from_millis(500);
+/// Interval at which a running script asks the host whether it may continue.
 const ASK_INTERVAL: Duration = Duration::from_millis(1);
-/// Arguments that a script gives back to a command larger than this are not kept.
-const KEEP_ARGV: usize = 256 << 10;
+/// Size of the largest command argument buffer that is kept for reuse, in bytes.
+const MAX_KEPT_ARGV_BYTES: usize = 256 << 10;
 
-/// What callbacks and the state's owner share.
+/// State shared between the callbacks and the owner of the Lua state.
 #[derive(Debug)]
 pub(crate) struct State {
     pub(crate) names: Names,
     pub(crate) random: Random,
     /// The protocol that the script has chosen for replies.
     pub(crate) resp: Cell<Proto>,
-    /// The run must end.
+    /// True if the script must be aborted.
     pub(crate) dying: Cell<bool>,
-    /// When the host was asked last whether the run may go on; None: not yet, and the run is young.
+    /// When the host was last asked whether the script may continue. `None` if the script has only just started.
     pub(crate) asked: Cell<Option<Instant>>,
     /// Bytes that the state may use while Lua code runs.
     pub(crate) memory_limit: Cell<usize>,
-    /// Functions of the library that is being loaded, and since when.
+    /// Start time of the current library load, and the functions registered so far.
     pub(crate) loading: RefCell<Option<(Instant, Vec<Registered>)>>,
-    /// Loading has taken too long.
+    /// True if the library load has timed out.
     pub(crate) timed_out: Cell<bool>,
     argv: RefCell<OwnedFrame>,
 }
@@ -57,12 +57,12 @@ impl State {
         })
     }
 
-    /// Called by the hook. Err: the code that runs must end.
+    /// Returns an error if the running code must be aborted. Called by the Lua hook.
     pub(crate) fn tick(&self) -> mlua::Result<()> {
         if let Ok(loading) = self.loading.try_borrow()
             && let Some((since, _)) = &*loading
         {
-            if self.timed_out.get() || since.elapsed() > LOAD_LIMIT {
+            if self.timed_out.get() || since.elapsed() > LOAD_TIMEOUT {
                 self.timed_out.set(true);
                 self.dying.set(true);
                 return Err(stop());
@@ -88,9 +88,9 @@ impl State {
 /// An error that a function of the `redis` table raises; scripts see a table (see `plain` in `sandbox.lua`).
 #[derive(Clone, Debug)]
 pub(crate) struct Raised {
-    /// The text, code word included.
+    /// The error message, including the error code.
     pub(crate) text: Vec<u8>,
-    /// A command's error, which has been counted already.
+    /// True if the error came from a command and has already been counted.
     pub(crate) counted: bool,
     /// Chunk and line of the call.
     pub(crate) place: Option<(String, usize)>,
@@ -121,7 +121,7 @@ impl Raised {
         }
     }
 
-    /// What an error says as a reply, whoever raised it.
+    /// Returns the reply text for an error of any origin.
     pub(crate) fn text_of(error: &mlua::Error) -> Vec<u8> {
         match Self::find(error) {
             Some(raised) => raised.text.clone(),
@@ -130,7 +130,7 @@ impl Raised {
     }
 }
 
-/// Lua's own text, without what `mlua` adds.
+/// Returns Lua's own error message, without the text that `mlua` adds.
 pub(crate) fn text_of(error: &mlua::Error) -> String {
     let text = match error {
         mlua::Error::SyntaxError { message, .. } => message.clone(),
@@ -150,10 +150,10 @@ fn stop() -> mlua::Error {
     })
 }
 
-/// Fills `argv` with a call's arguments. Numbers are written as Redis writes them, not as Lua would.
+/// Fills `argv` with a call's arguments. Numbers are formatted the Redis way, not the Lua way.
 ///
 /// # Errors
-/// They cannot be a command.
+/// Returns an error if there are no arguments, or one is neither a string nor a number.
 fn read_args(argv: &mut OwnedFrame, args: &[Value]) -> Result<(), &'static str> {
     argv.clear();
     if args.is_empty() {
@@ -174,15 +174,16 @@ fn read_args(argv: &mut OwnedFrame, args: &[Value]) -> Result<(), &'static str> 
     Ok(())
 }
 
-/// `{err = text}`
+/// Creates the table `{err = text}`.
 fn error_table(lua: &Lua, names: &Names, text: impl AsRef<[u8]>) -> mlua::Result<Value> {
     let table = lua.create_table_with_capacity(0, 1)?;
     table.raw_set(&names.err, lua.create_string(text)?)?;
     Ok(Value::Table(table))
 }
 
-/// Runs `f` without a limit of memory, as `mlua` then makes strings and tables without a protected call each: three times as
-/// fast. One reply is no larger than what the server has made already; replies that a script keeps are counted here.
+/// Runs `f` with the memory limit disabled. This is three times as fast, because `mlua` then needs no protected call
+/// for each string and table. A single reply is no larger than the one the server has already built. Replies that the
+/// script retains are checked against the limit afterwards.
 fn unlimited<R>(lua: &Lua, state: &State, f: impl FnOnce() -> mlua::Result<R>) -> mlua::Result<R> {
     lua.set_memory_limit(0)?;
     let mut result = f();
@@ -199,7 +200,7 @@ fn unlimited<R>(lua: &Lua, state: &State, f: impl FnOnce() -> mlua::Result<R>) -
     result
 }
 
-/// `redis.call` (`raise`: errors are raised) and `redis.pcall`.
+/// Implements `redis.call` (if `raise` is set, errors are raised) and `redis.pcall`.
 fn call(lua: &Lua, state: &State, args: &[Value], raise: bool) -> mlua::Result<Value> {
     let mut argv = state.argv.borrow_mut();
     if let Err(text) = read_args(&mut argv, args) {
@@ -226,7 +227,7 @@ fn call(lua: &Lua, state: &State, args: &[Value], raise: bool) -> mlua::Result<V
         }
         Some(value)
     });
-    if argv.memory() > KEEP_ARGV {
+    if argv.memory() > MAX_KEPT_ARGV_BYTES {
         *argv = OwnedFrame::default();
     }
     done.flatten().unwrap_or_else(|| {
@@ -289,7 +290,7 @@ fn log(lua: &Lua, args: &[Value]) -> mlua::Result<()> {
     Ok(())
 }
 
-/// `redis.error_reply` and `redis.status_reply`.
+/// Implements `redis.error_reply` and `redis.status_reply`.
 fn reply_table(lua: &Lua, names: &Names, args: &[Value], error: bool) -> mlua::Result<Value> {
     let [Value::String(text)] = args else {
         return error_table(lua, names, "ERR wrong number or type of arguments");
@@ -354,7 +355,7 @@ fn set_repl(lua: &Lua, args: &[Value]) -> mlua::Result<()> {
     Ok(())
 }
 
-/// Where the error that is being handled was raised: the innermost place in code of a script.
+/// Returns the location where the current error was raised: the innermost stack frame in script code.
 fn place(lua: &Lua) -> Option<(String, usize)> {
     const FRAMES: usize = 64;
     for level in 0..FRAMES {
@@ -371,10 +372,10 @@ fn place(lua: &Lua) -> Option<(String, usize)> {
     None
 }
 
-/// The name that the chunk of `sandbox.lua` is given: [`args::SANDBOX`] in messages.
+/// Chunk name of `sandbox.lua`. Messages show it as [`args::SANDBOX`].
 pub(crate) const SANDBOX_NAME: &str = "=sandbox";
 
-/// The table `native` of `sandbox.lua`.
+/// Builds the `native` table for `sandbox.lua`.
 pub(crate) fn natives(lua: &Lua, state: &Rc<State>) -> mlua::Result<Table> {
     let native = lua.create_table()?;
     native.set("redis", redis_table(lua, state)?)?;
@@ -415,7 +416,7 @@ pub(crate) fn natives(lua: &Lua, state: &Rc<State>) -> mlua::Result<Table> {
     Ok(native)
 }
 
-/// What of `math` draws numbers: as Redis has it, from a generator of its own.
+/// Builds the random number functions of `math`. As in Redis, they use a dedicated generator.
 fn math(lua: &Lua, state: &Rc<State>) -> mlua::Result<Table> {
     const EMPTY: &str = "interval is empty";
     let math = lua.create_table()?;
@@ -450,7 +451,7 @@ fn math(lua: &Lua, state: &Rc<State>) -> mlua::Result<Table> {
     Ok(math)
 }
 
-/// The functions of the `redis` table.
+/// Builds the functions of the `redis` table.
 fn redis_table(lua: &Lua, state: &Rc<State>) -> mlua::Result<Table> {
     let redis = lua.create_table()?;
     for (name, raise) in [("call", true), ("pcall", false)] {

@@ -1,17 +1,18 @@
-//! Arguments and errors of library functions, as Lua's auxiliary library words them: scripts match on these texts.
+//! Argument checks and errors for library functions. The wording follows Lua's auxiliary library, because scripts match
+//! on these messages.
 //!
 //! Must not know: what any function does.
 
 use mlua::{Error, IntoLuaMulti, Lua, LuaString, MultiValue, Result, Table, Value};
 
-/// The most values that a function may return: Lua 5.1 gives a C function 8000 stack slots, of which the arguments
-/// and mlua need some.
+/// Maximum number of values that a function may return. Lua 5.1 gives a C function 8000 stack slots, and the arguments
+/// and mlua need some of them.
 pub(crate) const MAX_RESULTS: usize = 7900;
 
-/// The chunk of `sandbox.lua` in messages.
+/// Chunk name of `sandbox.lua` as shown in messages.
 pub(crate) const SANDBOX: &str = "sandbox";
 
-/// The arguments of one call of a library function; numbered from 1, as in error texts.
+/// The arguments of a library function call. They are numbered from 1, as in error messages.
 pub(crate) struct Args<'a> {
     lua: &'a Lua,
     values: MultiValue,
@@ -22,7 +23,7 @@ impl<'a> Args<'a> {
         Self { lua, values }
     }
 
-    /// How many arguments were given, `nil` included.
+    /// Returns the number of arguments, including `nil` ones.
     pub(crate) fn len(&self) -> usize {
         self.values.len()
     }
@@ -31,7 +32,7 @@ impl<'a> Args<'a> {
         self.lua
     }
 
-    /// The argument, `nil` if it is missing.
+    /// Returns the argument, or `nil` if it is missing.
     pub(crate) fn value(&self, number: usize) -> &Value {
         self.values.get(number - 1).unwrap_or(&Value::Nil)
     }
@@ -44,7 +45,7 @@ impl<'a> Args<'a> {
         self.values.iter()
     }
 
-    /// A number, or a string that reads as one.
+    /// Returns the argument as a number. Numeric strings are converted.
     pub(crate) fn number(&self, number: usize) -> Result<f64> {
         let value = self.value(number);
         if let Value::Integer(_) | Value::Number(_) | Value::String(_) = value
@@ -55,12 +56,12 @@ impl<'a> Args<'a> {
         Err(self.type_error(number, "number"))
     }
 
-    /// A number without its fraction.
+    /// Returns the argument truncated to an integer.
     pub(crate) fn integer(&self, number: usize) -> Result<i64> {
         self.number(number).map(truncate)
     }
 
-    /// The same, or `default` if the argument is missing or `nil`.
+    /// Returns the argument truncated to an integer, or `default` if it is missing or `nil`.
     pub(crate) fn integer_or(&self, number: usize, default: i64) -> Result<i64> {
         if self.is_missing_or_nil(number) {
             return Ok(default);
@@ -68,7 +69,7 @@ impl<'a> Args<'a> {
         self.integer(number)
     }
 
-    /// A string, or the text of a number.
+    /// Returns the argument as a string. Numbers are converted.
     pub(crate) fn string(&self, number: usize) -> Result<LuaString> {
         match self.value(number) {
             Value::String(s) => Ok(s.clone()),
@@ -80,13 +81,14 @@ impl<'a> Args<'a> {
         }
     }
 
-    /// The error for an argument of the wrong type.
+    /// Builds the error for an argument of the wrong type.
     pub(crate) fn type_error(&self, number: usize, expected: &str) -> Error {
         let got = self.values.get(number - 1).map_or("no value", type_name);
         self.error(number, &format!("{expected} expected, got {got}"))
     }
 
-    /// The error for an argument of the wrong value. The function's name is the one by which the script called it.
+    /// Builds the error for an invalid argument value. The message uses the name by which the script called the
+    /// function.
     pub(crate) fn error(&self, number: usize, message: &str) -> Error {
         let (name, is_method) = self
             .lua
@@ -99,7 +101,7 @@ impl<'a> Args<'a> {
             })
             .unwrap_or_default();
         let name = name.as_deref().unwrap_or("?");
-        // A method's object is no argument in its caller's eyes.
+        // In a method call, `self` does not count as an argument.
         let number = if is_method {
             number.saturating_sub(1)
         } else {
@@ -114,7 +116,7 @@ impl<'a> Args<'a> {
         )
     }
 
-    /// The error, which does not say the place yet, as one of the call as a whole.
+    /// Adds the location of the call to an error that has none yet.
     pub(crate) fn placed(&self, error: Error) -> Error {
         match error {
             Error::RuntimeError(message) => self.raise(&message),
@@ -122,15 +124,15 @@ impl<'a> Args<'a> {
         }
     }
 
-    /// An error of the call as a whole.
+    /// Builds an error that is not tied to a particular argument.
     pub(crate) fn raise(&self, message: &str) -> Error {
         raise(self.lua, message)
     }
 }
 
-/// An error with the place of the call in front, if a Lua function of the script made it.
+/// Builds an error, prefixed with the call's location if the caller is a Lua function in the script.
 pub(crate) fn raise(lua: &Lua, message: &str) -> Error {
-    // A function of the sandbox may stand between the script and the one that fails.
+    // There may be a sandbox function on the stack between the script and the failing function.
     let place = (1..=2).find_map(|level| {
         lua.inspect_stack(level, |caller| {
             let source = caller.source().short_src.unwrap_or_default();
@@ -155,7 +157,7 @@ where
     table.raw_set(name, function)
 }
 
-/// Lua's own name of a value's type.
+/// Returns Lua's name for the type of a value.
 pub(crate) fn type_name(value: &Value) -> &'static str {
     match value {
         Value::Nil => "nil",
@@ -169,7 +171,8 @@ pub(crate) fn type_name(value: &Value) -> &'static str {
     }
 }
 
-/// The number, if it is one. mlua shows whole numbers as integers; Lua 5.1 knows doubles only.
+/// Returns the value as a double if it is a number. mlua exposes whole numbers as integers, but Lua 5.1 has only
+/// doubles.
 pub(crate) fn as_double(value: &Value) -> Option<f64> {
     match value {
         Value::Integer(n) => Some(*n as f64),
@@ -178,7 +181,7 @@ pub(crate) fn as_double(value: &Value) -> Option<f64> {
     }
 }
 
-/// C's conversion of a double to a 64-bit integer on x86-64, where all that does not fit becomes the least.
+/// Converts a double to a 64-bit integer as C does on x86-64: out-of-range values become `i64::MIN`.
 pub(crate) fn truncate(n: f64) -> i64 {
     const LIMIT: f64 = 9_223_372_036_854_775_808.0;
     if (-LIMIT..LIMIT).contains(&n) {

@@ -1,10 +1,10 @@
-//! `bit`: operations on 32-bit integers, as BitOp 1.0.2 has them.
+//! `bit`: operations on 32-bit integers, compatible with BitOp 1.0.2.
 
 use mlua::{Lua, Result, Table};
 
 use crate::args::{Args, add};
 
-/// The library's table.
+/// Builds the `bit` table.
 pub(crate) fn table(lua: &Lua) -> Result<Table> {
     let bit = lua.create_table()?;
     add(lua, &bit, "tobit", |args| Ok(operand(args, 1)? as i32))?;
@@ -26,9 +26,9 @@ pub(crate) fn table(lua: &Lua) -> Result<Table> {
     Ok(bit)
 }
 
-/// The argument's low 32 bits, rounded to the nearest integer, ties to even.
+/// Rounds the argument to the nearest integer (ties to even) and returns the low 32 bits.
 fn operand(args: &Args<'_>, number: usize) -> Result<u32> {
-    // 2^52 + 2^51: the sum's mantissa ends with the integer, negative ones in two's complement.
+    // Adding 2^52 + 2^51 leaves the integer in the low bits of the mantissa, in two's complement.
     const TO_MANTISSA: f64 = 6_755_399_441_055_744.0;
     Ok((args.number(number)? + TO_MANTISSA).to_bits() as u32)
 }
@@ -44,7 +44,8 @@ fn shift(args: &Args<'_>, shift: fn(u32, u32) -> u32) -> Result<i32> {
     Ok(shift(bits, operand(args, 2)? & 31) as i32)
 }
 
-/// The last digits in hexadecimal: as many as the second argument says, upper case if it is negative.
+/// Returns the low hexadecimal digits of a number. The second argument is the digit count; a negative count selects
+/// upper case.
 fn to_hex(args: &Args<'_>) -> Result<String> {
     let bits = operand(args, 1)?;
     let digits = if args.len() < 2 {

@@ -1,25 +1,25 @@
-//! The first line of a script (`#!lua flags=no-writes`) or of a library (`#!lua name=lib`).
+//! Parses the first line of a script (`#!lua flags=no-writes`) or library (`#!lua name=lib`).
 //!
-//! Source: the Redis pages "Eval scripts flags" and "Redis functions"; texts as 7.0.15 answers.
+//! Source: the Redis pages "Eval scripts flags" and "Redis functions". Error messages match Redis 7.0.15.
 
 use std::fmt;
 
-/// What a script or function says about itself.
+/// The flags that a script or function declares.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ScriptFlags(u8);
 
 impl ScriptFlags {
-    /// It does not write: it runs where writing is not allowed.
+    /// The script does not write, so it may run where writes are not allowed.
     pub const NO_WRITES: Self = Self(1);
-    /// It runs although memory is short.
+    /// The script may run when the server is out of memory.
     pub const ALLOW_OOM: Self = Self(2);
-    /// It runs on a replica with stale data.
+    /// The script may run on a replica with stale data.
     pub const ALLOW_STALE: Self = Self(4);
-    /// It does not run in cluster mode.
+    /// The script may not run in cluster mode.
     pub const NO_CLUSTER: Self = Self(8);
-    /// It may use keys of several slots.
+    /// The script may use keys from several slots.
     pub const ALLOW_CROSS_SLOT_KEYS: Self = Self(16);
-    /// A script without a header line: judged by what it does, command by command.
+    /// The script has no header line, so each command is checked when it is called.
     pub const COMPAT: Self = Self(32);
 
     /// Flags and their names, in Redis's order.
@@ -36,7 +36,7 @@ impl ScriptFlags {
         self.0 & other.0 == other.0
     }
 
-    /// The names of those that are set.
+    /// Returns the names of the flags that are set.
     pub fn names(self) -> impl Iterator<Item = &'static str> + Clone {
         Self::NAMES
             .into_iter()
@@ -44,17 +44,17 @@ impl ScriptFlags {
             .map(|(_, name)| name)
     }
 
-    /// Sets the flag of this name. False: there is none.
+    /// Sets a flag by name. Returns `false` if the name is unknown.
     pub fn set(&mut self, name: &[u8]) -> bool {
         let known = Self::NAMES.iter().find(|(_, n)| n.as_bytes() == name);
         known.map(|(flag, _)| self.0 |= flag.0).is_some()
     }
 }
 
-/// A script without its header line. Line numbers stay: the line's end is still there.
+/// A script with its header line stripped. The newline is kept to preserve line numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ScriptHeader<'s> {
-    /// What is said in the header.
+    /// The flags declared in the header.
     pub flags: ScriptFlags,
     /// Lua code.
     pub body: &'s [u8],
@@ -69,7 +69,7 @@ pub struct LibraryHeader<'s> {
     pub body: &'s [u8],
 }
 
-/// The header line is wrong; the text is Redis's, without code word.
+/// An invalid header line. Holds Redis's error message, without the error code.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HeaderError(pub Vec<u8>);
 
@@ -83,10 +83,10 @@ fn error(text: &str, quoted: &[u8]) -> HeaderError {
     HeaderError([text.as_bytes(), quoted].concat())
 }
 
-/// Takes the header line off a script for EVAL, if it has one.
+/// Parses and strips the header line of an EVAL script, if it has one.
 ///
 /// # Errors
-/// It names another engine, or an option or flag that there is not.
+/// Returns an error if the header names an unknown engine, option or flag.
 pub fn script_header(source: &[u8]) -> Result<ScriptHeader<'_>, HeaderError> {
     if !source.starts_with(b"#!") {
         return Ok(ScriptHeader {
@@ -114,10 +114,10 @@ pub fn script_header(source: &[u8]) -> Result<ScriptHeader<'_>, HeaderError> {
     Ok(ScriptHeader { flags, body })
 }
 
-/// Takes the header line off a library.
+/// Parses and strips the header line of a library.
 ///
 /// # Errors
-/// It has none, or names another engine, no name, or something else.
+/// Returns an error if the header is missing, has no library name, or names an unknown engine or option.
 pub fn library_header(source: &[u8]) -> Result<LibraryHeader<'_>, HeaderError> {
     if !source.starts_with(b"#!") {
         return Err(error("Missing library metadata", b""));
@@ -153,15 +153,15 @@ pub fn library_header(source: &[u8]) -> Result<LibraryHeader<'_>, HeaderError> {
     Ok(LibraryHeader { name, body })
 }
 
-/// Redis's text for a name that is none.
+/// Redis's error message for an invalid name.
 pub(crate) const BAD_NAME: &str = "Library names can only contain letters, numbers, or underscores(_) and must be at least one character long";
 
-/// True for names of libraries and functions.
+/// Returns `true` if `name` is a valid library or function name.
 pub(crate) fn is_name(name: &[u8]) -> bool {
     !name.is_empty() && name.iter().all(|&b| b.is_ascii_alphanumeric() || b == b'_')
 }
 
-/// The first line, and the rest with the line's end in front.
+/// Splits `source` into the first line and the rest, which starts with the newline.
 fn split_line(source: &[u8]) -> Option<(&[u8], &[u8])> {
     let end = source.iter().position(|&b| b == b'\n')?;
     Some(source.split_at(end))

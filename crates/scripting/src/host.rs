@@ -1,17 +1,17 @@
-//! What a running script may ask of the server, and how Lua's callbacks get at it.
+//! The interface from a running script to the server, and how Lua callbacks access it.
 //!
-//! Callbacks that Lua calls outlive every run, so they cannot borrow the server. [`Host`] is lent for the time of one run
-//! through a scoped thread-local: nothing is made and dropped for each call, as `mlua`'s scopes would.
+//! Lua callbacks outlive each run, so they cannot borrow the server. Instead, [`Host`] is lent through a scoped
+//! thread-local for the duration of a run. Unlike `mlua`'s scopes, this creates and drops nothing per call.
 
 use holdfast_resp::{Frame, Proto};
 use scoped_tls_hkt::scoped_thread_local;
 
-/// What became of a command that a script called.
+/// The outcome of a command called by a script.
 #[derive(Debug)]
 pub enum Called<'h> {
-    /// Its reply as RESP, an error reply included.
+    /// The RESP reply, which may be an error.
     Reply(&'h [u8]),
-    /// The run must end: nothing that the script does can prevent it.
+    /// The script must be aborted. It cannot catch or prevent this.
     Stop,
 }
 
@@ -28,30 +28,32 @@ pub enum LogLevel {
     Warning,
 }
 
-/// Answer to a script that tells that it is still running.
+/// The host's response to a periodic check from a running script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tick {
-    /// It may go on.
+    /// The script may continue.
     Continue,
-    /// It must end, as after [`Called::Stop`].
+    /// The script must be aborted, as after [`Called::Stop`].
     Stop,
 }
 
-/// The server, as one run sees it.
+/// The server as seen by a running script.
 pub trait Host {
     /// Runs a command; the reply is in protocol `proto` and valid until the next call.
     fn call(&mut self, argv: Frame<'_>, proto: Proto) -> Called<'_>;
-    /// Bytes that the Lua state may use from now on; None: as many as the run began with. Asked after each command.
+    /// Returns the new memory limit of the Lua state in bytes, or `None` for the run's initial limit. Called after each
+    /// command.
     fn memory_limit(&self) -> Option<usize> {
         None
     }
-    /// Whether the user could run this command with these keys; None: there is no such command.
+    /// Returns whether the user may run this command with these keys, or `None` if the command is unknown.
     fn may_call(&mut self, argv: Frame<'_>) -> Option<bool>;
     /// Writes a line to the server's log.
     fn log(&mut self, level: LogLevel, text: &[u8]);
-    /// Whether the effects of the commands that follow are propagated (`redis.set_repl`; bits: 1 AOF, 2 replicas).
+    /// Sets where the effects of subsequent commands are propagated (`redis.set_repl`). Bit values: 1 for the AOF, 2
+    /// for replicas.
     fn set_repl(&mut self, bits: u8);
-    /// Called every now and then while Lua code runs.
+    /// Decides whether the script may continue. Called periodically while Lua code runs.
     fn tick(&mut self) -> Tick;
 }
 
@@ -62,7 +64,7 @@ pub(crate) fn lend<R>(host: &mut dyn Host, f: impl FnOnce() -> R) -> R {
     HOST.set(host, f)
 }
 
-/// Gives the host to `f`; None outside of a run.
+/// Calls `f` with the host. Returns `None` if no script is running.
 pub(crate) fn with<R>(f: impl FnOnce(&mut dyn Host) -> R) -> Option<R> {
     HOST.is_set().then(|| HOST.with(|host| f(host)))
 }

@@ -1,33 +1,33 @@
-//! Whether a script can be seen, before it runs, to use no keys but those that it is given.
+//! Static check that a script uses only its declared keys.
 //!
-//! The source is read as tokens. Each call of a command must name the command, and its keys must be `KEYS[...]`, a local name
-//! of such a key, or `unpack(KEYS)`. Anything that could hide another way to a command or change `KEYS` means no. A "no" costs
-//! only speed; a wrong "yes" could end a script in the middle.
+//! The check works on tokens. Every command call must name the command literally, and its keys must be `KEYS[...]`, a
+//! local variable holding such a key, or `unpack(KEYS)`. Anything that could call a command indirectly or modify `KEYS`
+//! fails the check. A false negative costs only speed; a false positive could abort a script partway through.
 //!
-//! Must not know: which commands there are.
+//! Must not know: which commands exist.
 
 use std::collections::HashSet;
 
-/// Longer sources are not looked at.
-const MAX_SOURCE: usize = 64 << 10;
+/// Length of the longest source that is analyzed, in bytes.
+const MAX_SOURCE_BYTES: usize = 64 << 10;
 
-/// Arguments of a command that are keys; the command's name is argument 0.
+/// Positions of a command's key arguments. The command name is argument 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyArgs {
-    /// The first one.
+    /// Index of the first key.
     pub first: usize,
-    /// The last one; None: the last argument.
+    /// Index of the last key. `None` means the last argument.
     pub last: Option<usize>,
-    /// Distance between them.
+    /// Distance between consecutive keys.
     pub step: usize,
 }
 
-/// Which arguments of a command are keys; None: that cannot be told from its name.
+/// A lookup from command name to key positions. It returns `None` if the name alone does not determine them.
 pub type KeysOf<'a> = &'a dyn Fn(&[u8]) -> Option<Vec<KeyArgs>>;
 
-/// True if every run of the script uses its own keys alone.
+/// Returns `true` if every run of the script uses only its declared keys.
 pub fn uses_only_its_keys(source: &[u8], keys_of: KeysOf<'_>) -> bool {
-    if source.len() > MAX_SOURCE {
+    if source.len() > MAX_SOURCE_BYTES {
         return false;
     }
     let Some(tokens) = tokens(source) else {
@@ -45,15 +45,15 @@ pub fn uses_only_its_keys(source: &[u8], keys_of: KeysOf<'_>) -> bool {
 enum Token<'s> {
     /// A name or keyword.
     Name(&'s [u8]),
-    /// A text in quotes, without escapes.
+    /// A quoted string without escapes.
     Text(&'s [u8]),
-    /// A symbol, a number, another text.
+    /// A symbol, a number or any other kind of string.
     Other(&'s [u8]),
 }
 
 use Token::{Name, Other, Text};
 
-/// None: not a source that can be read here.
+/// Splits the source into tokens. Returns `None` if this tokenizer cannot handle it.
 fn tokens(source: &[u8]) -> Option<Vec<Token<'_>>> {
     let mut tokens = Vec::new();
     let mut rest = source;
@@ -95,7 +95,7 @@ fn tokens(source: &[u8]) -> Option<Vec<Token<'_>>> {
     Some(tokens)
 }
 
-/// Length of `[[...]]`, `[=[...]=]` and so on, if that stands here.
+/// Returns the length of the long string (`[[...]]`, `[=[...]=]` and so on) at the start of `rest`, if any.
 fn long_text(rest: &[u8]) -> Option<usize> {
     let level = rest.get(1..)?.iter().take_while(|byte| **byte == b'=').count();
     if rest[0] != b'[' || rest.get(level + 1) != Some(&b'[') {
@@ -120,26 +120,26 @@ fn quoted(rest: &[u8]) -> Option<(Option<Token<'_>>, usize)> {
     Some((Some(token), at + 1))
 }
 
-/// A source with what its local names stand for. Functions that return an option return None for "no".
+/// A tokenized script with its local variables classified. Methods return `None` when their check fails.
 struct Script<'s> {
     tokens: &'s [Token<'s>],
-    /// Names that were given a key, at least once.
+    /// Variables that are assigned a key at least once.
     keys: HashSet<&'s [u8]>,
-    /// Names that were given something else, at least once.
+    /// Variables that are assigned a non-key value at least once.
     others: HashSet<&'s [u8]>,
 }
 
-/// Ways to code or globals that these checks do not see.
-const HIDDEN_WAYS: [&[u8]; 5] = [b"_G", b"load", b"loadstring", b"getfenv", b"setfenv"];
+/// Names that give access to code or globals that this analysis cannot see.
+const INDIRECT_ACCESS_NAMES: [&[u8]; 5] = [b"_G", b"load", b"loadstring", b"getfenv", b"setfenv"];
 /// Names whose meaning the checks rely on.
-const FIXED: [&[u8]; 5] = [b"KEYS", b"redis", b"server", b"unpack", b"ipairs"];
+const RESERVED_NAMES: [&[u8]; 5] = [b"KEYS", b"redis", b"server", b"unpack", b"ipairs"];
 
 impl<'s> Script<'s> {
     fn is(&self, at: usize, symbol: &str) -> bool {
         matches!(self.tokens.get(at), Some(Name(text) | Other(text)) if *text == symbol.as_bytes())
     }
 
-    /// The name at a place, unless it is that of a field.
+    /// Returns the name at token `at`, unless it is a field name.
     fn name(&self, at: usize) -> Option<&'s [u8]> {
         let is_field = at > 0 && (self.is(at - 1, ".") || self.is(at - 1, ":"));
         match self.tokens.get(at) {
@@ -148,7 +148,7 @@ impl<'s> Script<'s> {
         }
     }
 
-    /// The bracket that closes the one at `at`.
+    /// Returns the index of the closing bracket that matches the one at `at`.
     fn closing(&self, at: usize) -> Option<usize> {
         let mut depth = 0usize;
         for i in at..self.tokens.len() {
@@ -164,7 +164,7 @@ impl<'s> Script<'s> {
         None
     }
 
-    /// The bracket that opens the one at `at`.
+    /// Returns the index of the opening bracket that matches the one at `at`.
     fn opening(&self, at: usize) -> Option<usize> {
         let mut depth = 0usize;
         for i in (0..=at).rev() {
@@ -180,13 +180,13 @@ impl<'s> Script<'s> {
         None
     }
 
-    /// The place behind `KEYS[...]`, if that stands at `at`.
+    /// Returns the index after `KEYS[...]` if such an expression starts at `at`.
     fn behind_key(&self, at: usize) -> Option<usize> {
         let is_key = self.name(at) == Some(b"KEYS") && self.is(at + 1, "[");
         is_key.then(|| self.closing(at + 1)).flatten().map(|end| end + 1)
     }
 
-    /// Whether no operator or call follows, which would make the value another one.
+    /// Returns `true` if the expression ends at `at`, with no operator or call following.
     fn ends_value(&self, at: usize) -> bool {
         match self.tokens.get(at) {
             None => true,
@@ -196,7 +196,7 @@ impl<'s> Script<'s> {
         }
     }
 
-    /// Sorts all names that the script declares or assigns.
+    /// Classifies all variables that the script declares or assigns.
     fn read_names(&mut self) -> Option<()> {
         let mut declared = HashSet::new();
         for at in 0..self.tokens.len() {
@@ -214,10 +214,10 @@ impl<'s> Script<'s> {
             }
         }
         let is_changed = |name: &&[u8]| self.keys.contains(name) || self.others.contains(name);
-        (!FIXED.iter().any(is_changed)).then_some(())
+        (!RESERVED_NAMES.iter().any(is_changed)).then_some(())
     }
 
-    /// `local a, b = KEYS[1], x`: from the first name on. The place of the `=`.
+    /// Reads a declaration like `local a, b = KEYS[1], x`, starting at the first name. Returns the index of the `=`.
     fn read_local(&mut self, mut at: usize) -> Option<usize> {
         let mut names = Vec::new();
         while let Some(name) = self.name(at).filter(|name| *name != b"function") {
@@ -243,7 +243,7 @@ impl<'s> Script<'s> {
         equals
     }
 
-    /// `for _, key in ipairs(KEYS) do` gives keys to its second name; other loops do not.
+    /// Classifies loop variables. Only the second variable of `for _, key in ipairs(KEYS) do` counts as a key.
     fn read_for(&mut self, at: usize) {
         let words = ["in", "ipairs", "(", "KEYS", ")", "do"];
         let over_keys = self.is(at + 1, ",") && words.iter().zip(at + 3..).all(|(word, i)| self.is(i, word));
@@ -262,11 +262,11 @@ impl<'s> Script<'s> {
         }
     }
 
-    /// Everything in front of a `=`, from the last target to the first.
+    /// Reads the assignment targets before a `=`, from last to first.
     fn read_assignment(&mut self, equals: usize) -> Option<()> {
         let mut end = equals;
         loop {
-            // A target is a name, with fields and indices behind it.
+            // A target is a name followed by any fields and indices.
             let Some(mut at) = end.checked_sub(1) else {
                 return Some(());
             };
@@ -275,7 +275,7 @@ impl<'s> Script<'s> {
                 match is_field {
                     true => at -= 2,
                     false if self.is(at, "]") || self.is(at, ")") => at = self.opening(at)?.checked_sub(1)?,
-                    // No target: this is a field of a table.
+                    // This is a table field, not an assignment target.
                     false => return Some(()),
                 }
             }
@@ -310,14 +310,14 @@ impl<'s> Script<'s> {
                         self.read_call(at + 3, keys_of)?;
                     }
                 }
-                Some(name) if HIDDEN_WAYS.contains(&name) => return None,
+                Some(name) if INDIRECT_ACCESS_NAMES.contains(&name) => return None,
                 _ => {}
             }
         }
         Some(())
     }
 
-    /// `unpack(KEYS)` or `ipairs(KEYS)`.
+    /// Returns `true` if `unpack(KEYS)` or `ipairs(KEYS)` starts at `at`.
     fn is_list(&self, at: usize) -> bool {
         matches!(self.name(at), Some(b"unpack" | b"ipairs"))
             && ["(", "KEYS", ")"]
@@ -326,7 +326,7 @@ impl<'s> Script<'s> {
                 .all(|(word, i)| self.is(i, word))
     }
 
-    /// The arguments of a command, from the bracket on.
+    /// Checks the arguments of a command call, starting at the opening parenthesis.
     fn read_call(&self, open: usize, keys_of: KeysOf<'_>) -> Option<()> {
         let end = self.is(open, "(").then(|| self.closing(open)).flatten()?;
         let mut args = Vec::new();
@@ -348,7 +348,7 @@ impl<'s> Script<'s> {
         };
         let last = args.last()?.clone();
         let is_list = last.len() == 4 && self.name(last.start) == Some(b"unpack") && self.is_list(last.start);
-        // Its last value may stand for several arguments.
+        // The last expression may expand to several arguments.
         let is_open = !(last.len() == 1 && !self.is(last.start, "...") || self.is(last.end - 1, "]"));
         for KeyArgs { first, last, step } in keys_of(name)? {
             let mut at = first;

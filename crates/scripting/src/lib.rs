@@ -1,15 +1,15 @@
-//! Lua 5.1 for EVAL and functions: the sandbox, the libraries that scripts find there, the conversion of replies.
+//! Lua 5.1 for EVAL and functions: the sandbox, the built-in libraries, and reply conversion.
 //!
 //! | what | where |
 //! |---|---|
-//! | one Lua state, and the ways to run something in it | [`Vm`] |
-//! | what a script asks of the server | [`Host`] |
+//! | a Lua state and the methods that run code in it | [`Vm`] |
+//! | the interface from a script to the server | [`Host`] |
 //! | the first line of a script or library (`#!lua name=x flags=a,b`) | [`script_header`], [`library_header`] |
-//! | whether a script keeps to the keys that it is given | [`uses_only_its_keys`] |
+//! | whether a script uses only its declared keys | [`uses_only_its_keys`] |
 //! | flags of scripts and functions | [`ScriptFlags`] |
 //! | the libraries `bit`, `struct`, `cjson`, `cmsgpack` | [`install_libraries`] |
 //!
-//! Must not know: sessions, sockets, the keyspace. What a script asks of the server goes through [`Host`].
+//! Must not know: sessions, sockets, the keyspace. Scripts reach the server only through [`Host`].
 
 #![forbid(unsafe_code)]
 

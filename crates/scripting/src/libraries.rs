@@ -1,16 +1,15 @@
-//! The libraries that scripts find beside Lua's own: `bit`, `struct`, `cjson`, `cmsgpack`.
+//! The libraries available to scripts in addition to Lua's own: `bit`, `struct`, `cjson`, `cmsgpack`.
 //!
-//! Their errors are [`mlua::Error::RuntimeError`] with the very text that a script of Redis gets, the place of the call
-//! included. To Lua code they are objects until `pcall` and its like turn them into that text.
+//! They raise [`mlua::Error::RuntimeError`] with exactly the message that Redis produces, including the call location.
+//! Lua code sees these errors as objects until `pcall` or a similar function converts them to strings.
 
 use mlua::{Lua, Result, Table};
 
-/// Adds the libraries to a table of globals. Lua's own `next` must still be there. `cjson` takes the settings that `lua`
-/// has as application data, an `Arc<CjsonSettings>`, so that several Luas can share them.
+/// Adds the libraries to a table of globals. Lua's own `next` must still be defined. `cjson` reads its settings from
+/// the application data of `lua` (an `Arc<CjsonSettings>`), so several Lua states can share them.
 ///
 /// # Errors
-///
-/// Memory.
+/// Returns an error if Lua runs out of memory.
 pub fn install(lua: &Lua, globals: &Table) -> Result<()> {
     globals.raw_set("bit", crate::bit::table(lua)?)?;
     globals.raw_set("struct", crate::struct_lib::table(lua)?)?;

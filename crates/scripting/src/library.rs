@@ -1,4 +1,4 @@
-//! What `redis.register_function` takes while a library loads.
+//! Argument parsing for `redis.register_function`, which a library calls while it loads.
 
 use mlua::{Function, MultiValue, Table, Value};
 
@@ -7,25 +7,25 @@ use crate::header::{BAD_NAME, ScriptFlags, is_name};
 /// One function of a library.
 #[derive(Clone, Debug)]
 pub struct Registered {
-    /// Its name.
+    /// The function name.
     pub name: Vec<u8>,
-    /// What it is for.
+    /// The description given at registration.
     pub description: Option<Vec<u8>>,
-    /// What it says about itself.
+    /// The flags that the function declares.
     pub flags: ScriptFlags,
     pub(crate) callback: Function,
 }
 
-/// Why a library could not be loaded; the text is Redis's, without code word.
+/// Why a library could not be loaded. The messages match Redis's, without the error code.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LoadError {
     /// The code does not compile.
     #[error("Error compiling function: {0}")]
     Compile(String),
-    /// It failed while it ran.
+    /// The code raised a runtime error.
     #[error("Error registering functions: {0}")]
     Run(String),
-    /// It registered nothing.
+    /// The code registered no functions.
     #[error("No functions registered")]
     Empty,
 }
@@ -33,7 +33,7 @@ pub enum LoadError {
 /// Reads the arguments of `redis.register_function`.
 ///
 /// # Errors
-/// What is wrong with them.
+/// Returns an error message if the arguments are invalid.
 pub(crate) fn read(args: MultiValue) -> Result<Registered, &'static str> {
     let mut args = args.into_iter();
     match (args.next(), args.next(), args.next()) {
@@ -124,7 +124,7 @@ fn finish(
     })
 }
 
-/// Strings, and numbers as Lua writes them.
+/// Returns the bytes of a string, or of a number formatted by Lua.
 fn text(value: &Value) -> Option<Vec<u8>> {
     match value {
         Value::String(s) => Some(s.as_bytes().to_vec()),

@@ -1,8 +1,9 @@
-//! Runs expressions of Lua in the unit tests, the same way here and in `redis-server`.
+//! Evaluates Lua expressions for unit tests, the same way here and in `redis-server`.
 
 use mlua::{Error, Function, Lua, Value};
 
-/// Writes the values of `EXPRESSION` as text, or the error behind a `!`. On one line, for errors name the line.
+/// Script that formats the values of `EXPRESSION`, or `!` followed by the error. It runs as a single line, because
+/// errors include the line number.
 const SCRIPT: &str = r#"
 local function show(v, depth)
   if type(v) == 'string' then
@@ -27,21 +28,21 @@ local function show_all(ok, ...)
 end
 return show_all(pcall(function() return EXPRESSION end))"#;
 
-/// The script that shows `expression`.
+/// Returns the script that evaluates and formats `expression`.
 pub(crate) fn script(expression: &str) -> String {
     SCRIPT.trim().replace('\n', " ").replace("EXPRESSION", expression)
 }
 
-/// A Lua with the libraries, in which errors are text as they are in Redis.
+/// Creates a Lua state with the libraries installed. Errors are strings, as in Redis.
 pub(crate) fn lua() -> Lua {
     lua_with(Lua::new())
 }
 
-/// The same from a Lua that has been prepared.
+/// Installs the libraries in an existing Lua state and converts errors to strings, as in Redis.
 pub(crate) fn lua_with(lua: Lua) -> Lua {
     let globals = lua.globals();
     crate::libraries::install(&lua, &globals).unwrap();
-    // As for scripts, whose globals are others.
+    // Mimic real scripts, which run with different globals.
     globals.set("next", Value::Nil).unwrap();
     let as_text = lua
         .create_function(|lua, value: Value| match value {
@@ -69,7 +70,7 @@ fn message(error: &Error) -> String {
     }
 }
 
-/// What the expression gives here.
+/// Evaluates the expression locally and returns the formatted result.
 pub(crate) fn eval(lua: &Lua, expression: &str) -> String {
     let chunk = lua.load(script(expression)).set_name("=user_script");
     match chunk.eval::<mlua::LuaString>() {
@@ -78,7 +79,7 @@ pub(crate) fn eval(lua: &Lua, expression: &str) -> String {
     }
 }
 
-/// Asserts what an expression gives.
+/// Asserts that an expression evaluates to `expected`.
 #[track_caller]
 pub(crate) fn check(expression: &str, expected: &str) {
     assert_eq!(eval(&lua(), expression), expected, "{expression}");

@@ -1,4 +1,4 @@
-//! `math.random` as Redis has it, and SHA1.
+//! Redis-compatible `math.random`, and SHA1.
 
 use std::cell::Cell;
 
@@ -13,21 +13,21 @@ pub(crate) struct Random(Cell<u64>);
 const MULTIPLIER: u64 = 0x5_DEEC_E66D;
 const INCREMENT: u64 = 0xB;
 const MASK: u64 = (1 << 48) - 1;
-/// Where POSIX lets an unseeded generator begin; scripts go on where the last one has stopped.
-const START: u64 = 0x1234_ABCD_330E;
+/// Initial state of an unseeded POSIX generator. Each script continues from the state that the previous one left.
+const INITIAL_STATE: u64 = 0x1234_ABCD_330E;
 /// Low bits of the state after seeding.
-const LOW: u64 = 0x330E;
+const SEED_LOW_BITS: u64 = 0x330E;
 
 impl Random {
     pub(crate) fn new() -> Self {
-        Self(Cell::new(START))
+        Self(Cell::new(INITIAL_STATE))
     }
 
     pub(crate) fn seed(&self, seed: i32) {
-        self.0.set((u64::from(seed as u32) << 16) | LOW);
+        self.0.set((u64::from(seed as u32) << 16) | SEED_LOW_BITS);
     }
 
-    /// A number from 0 up to, not including, 1: 31 bits of the state.
+    /// Returns a number in `[0, 1)`, taken from 31 bits of the state.
     pub(crate) fn next(&self) -> f64 {
         let x = self.0.get().wrapping_mul(MULTIPLIER).wrapping_add(INCREMENT) & MASK;
         self.0.set(x);
@@ -36,12 +36,12 @@ impl Random {
     }
 }
 
-/// A Lua number as C's `int`: cut to 64 bits, then to 32.
+/// Converts a Lua number to a C `int` by truncating it to 64 bits, then to 32.
 pub(crate) fn c_int(x: f64) -> i32 {
     truncate(x) as i32
 }
 
-/// SHA1 as 40 lower-case hex digits.
+/// Returns the SHA1 digest as 40 lower-case hex digits.
 pub fn sha1_hex(bytes: &[u8]) -> String {
     hex::encode(Sha1::digest(bytes))
 }

@@ -1,5 +1,5 @@
-//! Long work in Rust on behalf of a script. Lua's hook runs only while Lua code does, so this work checks whether the
-//! run has to end.
+//! Makes long-running Rust code interruptible when a script calls it. Lua's hook fires only in Lua code, so the Rust
+//! code has to check whether the script must be aborted.
 
 use std::rc::Rc;
 
@@ -8,9 +8,9 @@ use mlua::{Lua, Result};
 use crate::api::State;
 
 /// Steps between two checks: about a millisecond of matching.
-const STEPS: usize = 1 << 17;
-/// Steps of one Lua value that is read or written.
-pub(crate) const VALUE: usize = 16;
+const STEPS_PER_CHECK: usize = 1 << 17;
+/// Cost of reading or writing one Lua value, in steps.
+pub(crate) const STEPS_PER_VALUE: usize = 16;
 
 /// Counts the steps of one call of a library function.
 #[derive(Debug)]
@@ -21,10 +21,13 @@ pub(crate) struct Pace<'l> {
 
 impl<'l> Pace<'l> {
     pub(crate) fn new(lua: &'l Lua) -> Self {
-        Self { lua, left: STEPS }
+        Self {
+            lua,
+            left: STEPS_PER_CHECK,
+        }
     }
 
-    /// Notes that `steps` have been done. An error means that the run has to end.
+    /// Records `steps` of work. Returns an error if the script must be aborted.
     #[inline]
     pub(crate) fn spend(&mut self, steps: usize) -> Result<()> {
         match self.left.checked_sub(steps) {
@@ -38,7 +41,7 @@ impl<'l> Pace<'l> {
 
     #[cold]
     fn ask(&mut self) -> Result<()> {
-        self.left = STEPS;
+        self.left = STEPS_PER_CHECK;
         let state = self
             .lua
             .app_data_ref::<Rc<State>>()

@@ -1,7 +1,7 @@
-//! Lua 5.1's patterns: `find`, `match`, `gmatch`, `gsub` of `string`.
+//! Lua 5.1 pattern matching: `string.find`, `match`, `gmatch` and `gsub`.
 //!
-//! Lua's own functions recurse as deeply as a pattern has items, and some patterns take exponential time, in C, where no
-//! hook runs. Here the depth is bounded, as in Lua 5.2, and the run can be ended in the middle of a search.
+//! Lua's own functions recurse once per pattern item, and some patterns take exponential time in C, where no hook runs.
+//! This implementation bounds the depth, as Lua 5.2 does, and can abort the script in the middle of a search.
 
 use std::cell::Cell;
 
@@ -14,12 +14,12 @@ use crate::numbers::c_int;
 use crate::pace::Pace;
 
 const MAX_CAPTURES: usize = 32;
-/// Nested items and captures of a pattern: Lua 5.2's limit.
+/// Maximum nesting depth of pattern items and captures, as in Lua 5.2.
 const MAX_DEPTH: usize = 200;
-/// Without one of these a pattern is plain text.
+/// Special characters. A pattern with none of them is plain text.
 const SPECIALS: &[u8] = b"^$*+?.([%-";
 
-/// Adds the functions to a table. `gsub` takes text as the replacement; `next_match` is for the others.
+/// Adds the pattern functions to a table. `gsub` handles string replacements; other replacement types use `next_match`.
 pub(crate) fn install(lua: &Lua, table: &Table) -> Result<()> {
     add(lua, table, "find", |args| search(args, true))?;
     add(lua, table, "match", |args| search(args, false))?;
@@ -28,7 +28,7 @@ pub(crate) fn install(lua: &Lua, table: &Table) -> Result<()> {
     add(lua, table, "next_match", next_match)
 }
 
-/// `find` and `match`.
+/// Implements `find` and `match`.
 fn search(args: &Args<'_>, is_find: bool) -> Result<MultiValue> {
     let (text, pattern) = (args.string(1)?, args.string(2)?);
     let (text, pattern) = (text.as_bytes(), pattern.as_bytes());
@@ -55,7 +55,7 @@ fn search(args: &Args<'_>, is_find: bool) -> Result<MultiValue> {
     }
 }
 
-/// Where a search begins that was asked to begin at `position`: from 1, or from the end if it is negative.
+/// Converts a Lua position to a start offset. Positions count from 1, or from the end if negative.
 fn start_of(position: i64, len: usize) -> usize {
     match usize::try_from(position) {
         Ok(position) => position.saturating_sub(1).min(len),
@@ -67,7 +67,7 @@ fn nothing() -> MultiValue {
     MultiValue::from_iter([Value::Nil])
 }
 
-/// Patterns are C strings.
+/// Truncates a pattern at the first NUL, because patterns are C strings.
 fn until_nul(pattern: &[u8]) -> &[u8] {
     memchr::memchr(0, pattern).map_or(pattern, |end| &pattern[..end])
 }
@@ -97,7 +97,7 @@ fn gmatch(args: &Args<'_>) -> Result<Value> {
     Ok(Value::Function(step))
 }
 
-/// The position at which `gsub` continues after a match; None: the text is at its end.
+/// Returns the position at which `gsub` continues after a match, or `None` at the end of the text.
 fn behind(found: Found, text: &[u8], kept: &mut Vec<u8>) -> Option<usize> {
     if found.end > found.begin {
         return Some(found.end);
@@ -106,7 +106,7 @@ fn behind(found: Found, text: &[u8], kept: &mut Vec<u8>) -> Option<usize> {
     Some(found.begin + 1)
 }
 
-/// `gsub` with a text as the replacement. The text and the number of matches.
+/// Implements `gsub` with a string replacement. Returns the new string and the number of matches.
 fn gsub(args: &Args<'_>) -> Result<(LuaString, f64)> {
     let (text, pattern) = (args.string(1)?, args.string(2)?);
     let (text, pattern) = (text.as_bytes(), pattern.as_bytes());
@@ -145,7 +145,7 @@ fn gsub(args: &Args<'_>) -> Result<(LuaString, f64)> {
     Ok((args.lua().create_string(out)?, count as f64))
 }
 
-/// The next match of a text and a pattern from a position on: begin, end and captures, or nothing.
+/// Finds the next match starting at a position. Returns its start, end and captures, or no values if nothing matches.
 fn next_match(args: &Args<'_>) -> Result<MultiValue> {
     let (text, pattern) = (args.string(1)?, args.string(2)?);
     let (text, pattern) = (text.as_bytes(), pattern.as_bytes());
@@ -161,7 +161,7 @@ fn next_match(args: &Args<'_>) -> Result<MultiValue> {
     Ok(all)
 }
 
-/// Places in the text: from `begin` up to, not including, `end`.
+/// The byte range `begin..end` of a match.
 #[derive(Clone, Copy)]
 struct Found {
     begin: usize,
@@ -176,18 +176,18 @@ struct Capture {
 
 #[derive(Clone, Copy)]
 enum Len {
-    /// Its end has not been reached.
+    /// The capture is not closed yet.
     Open,
-    /// `()`: it stands for its place.
+    /// A position capture, `()`.
     Position,
     Bytes(usize),
 }
 
-/// One pattern on one text.
+/// State for matching one pattern against one string.
 struct Matcher<'a> {
     args: &'a Args<'a>,
     text: &'a [u8],
-    /// Without the anchor. Reading behind its end gives 0, which no pattern contains.
+    /// The pattern without its anchor. Reading past the end yields 0, which no pattern contains.
     pattern: &'a [u8],
     captures: [Capture; MAX_CAPTURES],
     level: usize,
@@ -195,7 +195,8 @@ struct Matcher<'a> {
     pace: Pace<'a>,
 }
 
-/// Where an item of the pattern matches up to, if it does. Errors are boxed, as this is returned often.
+/// The end position of a matched pattern item, or `None` for no match. Errors are boxed because this type is returned
+/// often.
 type Match = std::result::Result<Option<usize>, Box<Error>>;
 
 impl<'a> Matcher<'a> {
@@ -215,7 +216,7 @@ impl<'a> Matcher<'a> {
         }
     }
 
-    /// The first match that begins at `start` or, if the pattern is not anchored, behind it.
+    /// Returns the first match at or after `start`. An anchored pattern must match exactly at `start`.
     fn first(&mut self, start: usize, is_anchored: bool) -> Result<Option<Found>> {
         let last = if is_anchored { start } else { self.text.len() };
         for begin in start..=last {
@@ -235,7 +236,7 @@ impl<'a> Matcher<'a> {
         self.pattern.get(at).copied().unwrap_or(0)
     }
 
-    /// Whether the rest of the pattern from `p` on matches at `s`.
+    /// Matches the rest of the pattern, starting at `p`, against the text at `s`.
     fn matches(&mut self, s: usize, p: usize) -> Match {
         if self.depth >= MAX_DEPTH {
             return Err(self.fail("pattern too complex"));
@@ -297,7 +298,7 @@ impl<'a> Matcher<'a> {
         }
     }
 
-    /// As many repetitions as possible.
+    /// Matches as many repetitions as possible.
     fn most(&mut self, s: usize, p: usize, next: usize) -> Match {
         let mut end = s;
         while self.is_single(end, p, next) {
@@ -312,7 +313,7 @@ impl<'a> Matcher<'a> {
         Ok(None)
     }
 
-    /// As few repetitions as possible.
+    /// Matches as few repetitions as possible.
     fn fewest(&mut self, mut s: usize, p: usize, next: usize) -> Match {
         loop {
             if let Some(end) = self.matches(s, next + 1)? {
@@ -353,7 +354,7 @@ impl<'a> Matcher<'a> {
         Ok(end)
     }
 
-    /// `%bxy`: up to the `y` that belongs to the `x` at `s`.
+    /// Matches `%bxy`: from the `x` at `s` to the `y` that balances it.
     fn balanced(&mut self, s: usize, p: usize) -> Match {
         let (opens, closes) = (self.item(p), self.item(p + 1));
         if opens == 0 || closes == 0 {
@@ -378,7 +379,8 @@ impl<'a> Matcher<'a> {
         Ok(None)
     }
 
-    /// `%f[set]`: between a byte that is not in the set and one that is. The place behind it in the pattern.
+    /// Matches `%f[set]`: the boundary between a byte outside the set and a byte in it. Returns the pattern position
+    /// after the item.
     fn frontier(&self, s: usize, p: usize) -> Match {
         if self.item(p) != b'[' {
             return Err(self.fail("missing '[' after '%f' in pattern"));
@@ -390,7 +392,7 @@ impl<'a> Matcher<'a> {
         Ok(is_frontier.then_some(next))
     }
 
-    /// `%1`: the text of a capture once more.
+    /// Matches a back-reference such as `%1`.
     fn repeated(&mut self, s: usize, digit: u8) -> Match {
         let capture = usize::from(digit).checked_sub(usize::from(b'1'));
         let capture = capture.filter(|i| *i < self.level).map(|i| self.captures[i]);
@@ -410,7 +412,7 @@ impl<'a> Matcher<'a> {
         }
     }
 
-    /// The place behind the single item at `p`.
+    /// Returns the pattern position after the single item at `p`.
     fn class_end(&self, p: usize) -> std::result::Result<usize, Box<Error>> {
         match self.item(p) {
             b'%' if self.item(p + 1) == 0 => Err(self.fail("malformed pattern (ends with '%')")),
@@ -420,7 +422,7 @@ impl<'a> Matcher<'a> {
                 if self.item(at) == b'^' {
                     at += 1;
                 }
-                // A bracket that stands first is a member of the set.
+                // A bracket in first position is a member of the set.
                 loop {
                     match self.item(at) {
                         0 => return Err(self.fail("malformed pattern (missing ']')")),
@@ -436,7 +438,7 @@ impl<'a> Matcher<'a> {
         }
     }
 
-    /// Whether the byte at `s` is what the item from `p` to `next` stands for.
+    /// Returns `true` if the byte at `s` matches the pattern item at `p..next`.
     fn is_single(&self, s: usize, p: usize, next: usize) -> bool {
         let Some(byte) = self.text.get(s).copied() else {
             return false;
@@ -449,7 +451,7 @@ impl<'a> Matcher<'a> {
         }
     }
 
-    /// Whether a byte is in the set between the brackets at `p` and `end`.
+    /// Returns `true` if `byte` is in the set between the brackets at `p` and `end`.
     fn in_set(&self, byte: u8, mut p: usize, end: usize) -> bool {
         let is_negated = self.item(p + 1) == b'^';
         p += 1 + usize::from(is_negated);
@@ -470,7 +472,7 @@ impl<'a> Matcher<'a> {
         is_negated
     }
 
-    /// The value of a capture; of the first one, if there is none, the whole match.
+    /// Returns the value of capture `i`. If the pattern has no captures, index 0 is the whole match.
     fn capture(&self, i: usize, found: Found) -> Result<Value> {
         let text = |begin: usize, end: usize| {
             let text = self.args.lua().create_string(&self.text[begin..end]);
@@ -490,17 +492,17 @@ impl<'a> Matcher<'a> {
         }
     }
 
-    /// All captures, or the whole match if there are none.
+    /// Returns all captures, or the whole match if there are none.
     fn captures(&self, found: Found) -> Result<MultiValue> {
         (0..self.level.max(1)).map(|i| self.capture(i, found)).collect()
     }
 
-    /// Appends a replacement: `%0` is the match, `%1` to `%9` are captures, another byte behind `%` is itself.
+    /// Appends a replacement. `%0` is the match, `%1` to `%9` are captures, and any other byte after `%` is literal.
     fn expand(&self, replacement: &[u8], found: Found, out: &mut Vec<u8>) -> Result<()> {
         let mut rest = replacement;
         while let Some(at) = memchr::memchr(b'%', rest) {
             out.extend_from_slice(&rest[..at]);
-            // As in C, a text ends with a NUL.
+            // Treat the string as NUL-terminated, as in C.
             match rest.get(at + 1).copied().unwrap_or(0) {
                 b'0' => out.extend_from_slice(&self.text[found.begin..found.end]),
                 digit @ b'1'..=b'9' => match self.capture(usize::from(digit - b'1'), found)? {
@@ -517,7 +519,7 @@ impl<'a> Matcher<'a> {
     }
 }
 
-/// Whether a byte is in a class, as in C's locale; a class in upper case is everything else.
+/// Returns `true` if `byte` is in a character class of the C locale. An upper-case class letter means the complement.
 fn in_class(byte: u8, class: u8) -> bool {
     let is_in = match class.to_ascii_lowercase() {
         b'a' => byte.is_ascii_alphabetic(),
@@ -543,7 +545,7 @@ mod tests {
     use super::install;
     use crate::lua_testing::{eval, lua};
 
-    /// Lua's own functions, which are right for short texts and patterns.
+    /// Compares against Lua's own functions, which are correct for short strings and patterns.
     #[test]
     fn they_do_what_those_of_lua_do() {
         const PIECES: [&str; 34] = [

@@ -1,9 +1,9 @@
-//! From a command's reply to what a script sees: the table of the Redis page "Lua API", for RESP2 and RESP3.
+//! Converts command replies to Lua values. Follows the RESP2 and RESP3 conversion table on the Redis page "Lua API".
 
 use holdfast_resp::{Proto, parse_i64};
 use mlua::{Lua, LuaString, Table, Value};
 
-/// The names of the fields, made once: making a string for each reply would cost more than the reply.
+/// Cached field names. Creating these strings for each reply would cost more than the reply itself.
 #[derive(Debug)]
 pub(crate) struct Names {
     pub(crate) ok: LuaString,
@@ -35,7 +35,7 @@ impl Names {
     }
 }
 
-/// A reply as a Lua value. `bytes` is one whole reply, written by our own encoder in protocol `proto`.
+/// Converts a reply to a Lua value. `bytes` is one complete reply, written by our own encoder in protocol `proto`.
 pub(crate) fn to_lua(lua: &Lua, names: &Names, bytes: &[u8], proto: Proto) -> mlua::Result<Value> {
     let mut reader = Reader {
         lua,
@@ -46,7 +46,7 @@ pub(crate) fn to_lua(lua: &Lua, names: &Names, bytes: &[u8], proto: Proto) -> ml
     reader.value()
 }
 
-/// The text of an error reply.
+/// Returns the message if the reply is an error.
 pub(crate) fn error_text(bytes: &[u8]) -> Option<&[u8]> {
     let text = bytes.strip_prefix(b"-")?;
     Some(text.strip_suffix(b"\r\n").unwrap_or(text))
@@ -172,7 +172,7 @@ impl<'r> Reader<'r> {
     }
 }
 
-/// Tables cannot be indexed by nil or by what is no number.
+/// Sets a table entry. Skips `nil` and NaN, which are not valid keys.
 fn set(table: &Table, key: Value, value: Value) -> mlua::Result<()> {
     match key {
         Value::Nil => Ok(()),
@@ -181,7 +181,7 @@ fn set(table: &Table, key: Value, value: Value) -> mlua::Result<()> {
     }
 }
 
-/// Places to make at once: as many as are announced, within reason.
+/// Returns the number of table slots to preallocate: the declared length, up to a cap.
 fn hint(len: i64) -> usize {
     len.clamp(0, 1 << 20) as usize
 }

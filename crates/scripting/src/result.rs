@@ -1,4 +1,4 @@
-//! From what a script returns to a reply: the table of the Redis page "Lua API".
+//! Converts a script's return value to a reply. Follows the conversion table on the Redis page "Lua API".
 
 use holdfast_resp::{Deferred, Proto, Reply};
 use mlua::{Error, Result, Table, Value};
@@ -7,17 +7,18 @@ use crate::args::truncate;
 use crate::limits::MAX_OUTPUT;
 use crate::reply::Names;
 
-/// How deeply tables may be nested: each level holds a slot of a Lua stack, of which there are 8,000.
+/// Maximum nesting depth of tables. Each level uses one of Lua's 8,000 stack slots.
 const MAX_DEPTH: usize = 4000;
 
-/// Work that one result may cost: some seconds. A small table can stand for endless output, by containing itself or another one
-/// many times, and the run is over, so that SCRIPT KILL cannot end it.
+/// Maximum work for converting one result, in steps (a few seconds). A small table can expand to unbounded output by
+/// containing itself or another table many times. SCRIPT KILL cannot stop the conversion, because the script has
+/// already finished.
 const MAX_STEPS: usize = if cfg!(test) { 1 << 20 } else { 1 << 24 };
-/// Steps of a table, which has more fields to look at than a number.
+/// Cost of a table, in steps. It is higher than for a number because several fields must be checked.
 const TABLE_STEPS: usize = 8;
-/// Steps of a member of a map or a set, which is kept until its turn comes.
+/// Cost of a map or set member, in steps. Members are buffered until they are written.
 const KEPT_STEPS: usize = 8;
-/// Bytes that are moved in one step, when the length of an array is put in front of it.
+/// Bytes moved per step when an array's length is inserted before its elements.
 const BYTES_PER_STEP: usize = 64;
 
 /// An aggregate that is being written.
@@ -27,14 +28,14 @@ enum Open {
         /// Index of the next element.
         next: i64,
         header: Deferred,
-        /// Bytes of the reply in front of it.
+        /// Offset of the array in the reply, in bytes.
         begin: usize,
     },
-    /// Values that are left, last first.
+    /// The remaining values, in reverse order.
     Rest(Vec<Value>),
 }
 
-/// What a result may still cost.
+/// The remaining size and work budget for a result.
 struct Budget {
     /// Length of the reply buffer at which the result is too large.
     end: usize,
@@ -53,16 +54,17 @@ impl Budget {
     }
 }
 
-/// Writes a script's result. `resp`: what the script has chosen with `redis.setresp`; `most`: bytes of the reply.
+/// Writes a script's result. `resp` is the protocol chosen with `redis.setresp`, and `most` is the maximum reply size
+/// in bytes.
 ///
 /// # Errors
-/// The result is too large; a part of it has been written.
+/// Returns an error if the result is too large. Part of it has already been written in that case.
 pub(crate) fn write(names: &Names, value: Value, resp: Proto, reply: &mut Reply, most: usize) -> Result<()> {
     let mut budget = Budget {
         end: reply.len().saturating_add(most.min(MAX_OUTPUT)),
         steps: MAX_STEPS,
     };
-    // No recursion: how deep the tables go is for the script to say.
+    // Avoid recursion, because the script controls the nesting depth.
     let mut open: Vec<Open> = Vec::new();
     let mut next = Some(value);
     loop {

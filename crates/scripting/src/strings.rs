@@ -1,4 +1,5 @@
-//! What `string` offers in place of Lua's own functions, which can run for minutes without a hook or use up the machine stack.
+//! Replacements for the Lua `string` functions that can overflow the native stack or run for minutes without calling
+//! the hook.
 
 use std::rc::Rc;
 
@@ -9,7 +10,7 @@ use crate::args::{Args, add};
 use crate::numbers::c_int;
 use crate::patterns;
 
-/// The functions by name.
+/// Builds a table of the replacement functions, keyed by name.
 pub(crate) fn table(lua: &Lua, state: &Rc<State>) -> Result<Table> {
     let strings = lua.create_table()?;
     patterns::install(lua, &strings)?;
@@ -20,7 +21,7 @@ pub(crate) fn table(lua: &Lua, state: &Rc<State>) -> Result<Table> {
     Ok(strings)
 }
 
-/// `string.rep`. What the state has no room for (`limit` in bytes, 0: none) is not built first.
+/// Implements `string.rep`. Fails before allocating if the result would exceed `limit` bytes (0 means no limit).
 fn repeat(args: &Args<'_>, limit: usize) -> Result<mlua::LuaString> {
     let text = args.string(1)?;
     let times = usize::try_from(c_int(args.number(2)?)).unwrap_or(0);

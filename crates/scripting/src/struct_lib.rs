@@ -1,18 +1,18 @@
-//! `struct`: numbers and strings to and from packed bytes, as Roberto Ierusalimschy's library 0.2 with the limits that
-//! Redis 7.0 puts to it.
+//! `struct`: packs and unpacks numbers and strings. Compatible with version 0.2 of Roberto Ierusalimschy's library,
+//! with the limits that Redis 7.0 adds.
 
 use mlua::{Error, Lua, MultiValue, Result, Table, Value};
 
 use crate::args::{Args, MAX_RESULTS, add, truncate};
 
-/// Bytes of the widest integer.
+/// Size of the widest integer, in bytes.
 const MAX_INTEGER: usize = 32;
-/// Alignment that `!` without a number asks for.
+/// Alignment selected by `!` without a number, in bytes.
 const NATIVE_ALIGNMENT: usize = 8;
 
 const TOO_MANY_RESULTS: &str = "stack overflow (too many results)";
 
-/// The library's table.
+/// Builds the `struct` table.
 pub(crate) fn table(lua: &Lua) -> Result<Table> {
     let library = lua.create_table()?;
     add(lua, &library, "pack", pack)?;
@@ -21,7 +21,7 @@ pub(crate) fn table(lua: &Lua) -> Result<Table> {
     Ok(library)
 }
 
-/// A format as far as it has been read, with the byte order and alignment in force.
+/// A format string parser, with the current byte order and alignment.
 struct Format<'a> {
     args: &'a Args<'a>,
     rest: &'a [u8],
@@ -31,7 +31,7 @@ struct Format<'a> {
 
 impl<'a> Format<'a> {
     fn new(args: &'a Args<'a>, text: &'a [u8]) -> Self {
-        // A C string: it ends at the first NUL.
+        // The format is a C string, so it ends at the first NUL.
         let end = text.iter().position(|byte| *byte == 0).unwrap_or(text.len());
         Self {
             args,
@@ -41,7 +41,7 @@ impl<'a> Format<'a> {
         }
     }
 
-    /// The next option and its size in bytes, 0 for those without one.
+    /// Returns the next option and its size in bytes (0 if it has no size).
     fn next(&mut self) -> Result<Option<(u8, usize)>> {
         let Some((option, rest)) = self.rest.split_first() else {
             return Ok(None);
@@ -68,7 +68,7 @@ impl<'a> Format<'a> {
         Ok(size)
     }
 
-    /// The digits that follow, a C `int`.
+    /// Parses the next digits as a C `int`, or returns `default` if there are none.
     fn number(&mut self, default: usize) -> Result<usize> {
         let digits = self.rest.iter().take_while(|byte| byte.is_ascii_digit()).count();
         if digits == 0 {
@@ -83,17 +83,17 @@ impl<'a> Format<'a> {
         number.ok_or_else(|| self.args.raise("integral size overflow"))
     }
 
-    /// Bytes to skip at `position` before an option of `size` bytes.
+    /// Returns the number of padding bytes at `position` before an option of `size` bytes.
     fn padding(&self, position: usize, option: u8, size: usize) -> usize {
         if size == 0 || option == b'c' {
             return 0;
         }
         let size = size.min(self.align);
-        // Not quite a remainder: sizes that are no power of two are padded as Redis pads them.
+        // This is not a true modulo, so that sizes that are not a power of two are padded as in Redis.
         (size - (position & (size - 1))) & (size - 1)
     }
 
-    /// Takes in an option that stands for no value.
+    /// Applies a control option, which has no associated value.
     fn control(&mut self, option: u8) -> Result<()> {
         match option {
             b' ' => {}
@@ -153,7 +153,7 @@ fn takes_value(option: u8) -> bool {
     b"bBhHlLTiIfdcs".contains(&option)
 }
 
-/// A number to pack. Redis closes the list of arguments with a `nil`, so that is what a missing one is.
+/// Returns a number argument to pack. A missing one is reported as `nil`, because Redis appends `nil` to the arguments.
 fn packed_number(args: &Args<'_>, number: usize) -> Result<f64> {
     if number > args.len() {
         return Err(args.error(number, "number expected, got nil"));
@@ -169,7 +169,7 @@ fn put_string(args: &Args<'_>, number: usize, option: u8, size: usize, out: &mut
     let bytes = string.as_bytes();
     let size = if size == 0 { bytes.len() } else { size };
     let Some(bytes) = bytes.get(..size) else {
-        // Counted past the string, as Redis does.
+        // Report the argument after the string, as Redis does.
         return Err(args.error(number + 1, "string too short"));
     };
     out.extend_from_slice(bytes);
@@ -179,7 +179,7 @@ fn put_string(args: &Args<'_>, number: usize, option: u8, size: usize, out: &mut
     Ok(())
 }
 
-/// C's conversion of a double to a 64-bit word: negative ones in two's complement.
+/// Converts a double to a 64-bit word as C does. Negative values use two's complement.
 fn to_word(n: f64) -> u64 {
     const HALF: f64 = 9_223_372_036_854_775_808.0;
     if n >= HALF {
@@ -220,7 +220,7 @@ fn size(args: &Args<'_>) -> Result<f64> {
         if !option.is_ascii_alphanumeric() {
             format.control(option)?;
         }
-        // Each is below 2^31, and takes a byte of the format at least.
+        // Each size is below 2^31 and takes at least one byte of the format.
         total = total.saturating_add(padding).saturating_add(size);
     }
     Ok(total as f64)
@@ -229,7 +229,7 @@ fn size(args: &Args<'_>) -> Result<f64> {
 fn unpack(args: &Args<'_>) -> Result<MultiValue> {
     let text = args.string(1)?;
     let data = args.string(2)?;
-    // Unsigned, as in Redis: a negative position lies far behind the data.
+    // Unsigned, as in Redis: a negative position ends up far past the end of the data.
     let mut position = args.integer_or(3, 1)? as usize;
     if position == 0 {
         return Err(args.error(3, "offset must be 1 or greater"));
@@ -278,7 +278,7 @@ fn unpack(args: &Args<'_>) -> Result<MultiValue> {
     Ok(results.into())
 }
 
-/// A string among the results. Those stand in the slots in which mlua keeps values, which may run out before Lua's own.
+/// Creates a result string. Strings occupy mlua's value slots, which may run out before Lua's stack does.
 fn string(args: &Args<'_>, bytes: &[u8]) -> Result<Value> {
     let string = args.lua().create_string(bytes).map_err(|error| match error {
         Error::StackError => args.raise(TOO_MANY_RESULTS),
@@ -287,7 +287,7 @@ fn string(args: &Args<'_>, bytes: &[u8]) -> Result<Value> {
     string.map(Value::String)
 }
 
-/// Takes the number before a `c0`, which is its length.
+/// Pops the number that precedes a `c0` option and returns it as the string length.
 fn length_before(args: &Args<'_>, results: &mut Vec<Value>) -> Result<usize> {
     let length = match results.last() {
         Some(last @ (Value::Number(_) | Value::String(_))) => args.lua().coerce_number(last.clone())?,
@@ -300,7 +300,7 @@ fn length_before(args: &Args<'_>, results: &mut Vec<Value>) -> Result<usize> {
     Ok(to_word(length) as usize)
 }
 
-/// The low 64 bits of an integer; as C has it on x86-64, the sign of wider ones is looked for at that bit modulo 64.
+/// Reads the low 64 bits of an integer. For wider integers the sign bit's index is taken modulo 64, as in C on x86-64.
 fn get_integer(bytes: &[u8], big_endian: bool, signed: bool) -> f64 {
     let join = |word: u64, byte: &u8| word << 8 | u64::from(*byte);
     let word = if big_endian {
@@ -319,7 +319,7 @@ fn get_integer(bytes: &[u8], big_endian: bool, signed: bool) -> f64 {
     }
 }
 
-/// The bytes of a field whose option has this size, least significant first.
+/// Returns the `N` bytes of a field, least significant first.
 fn get<const N: usize>(field: &[u8], big_endian: bool) -> [u8; N] {
     let mut bytes = [0; N];
     bytes.copy_from_slice(field);

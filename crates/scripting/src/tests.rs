@@ -1,4 +1,4 @@
-//! Scripts against a host that keeps a few strings.
+//! Tests that run scripts against a mock host that stores a few strings.
 
 use std::collections::HashMap;
 

@@ -1,4 +1,4 @@
-//! One Lua state: compiles, runs, and keeps the functions of libraries. Each worker thread has one.
+//! A Lua state that compiles and runs scripts and holds library functions. Each worker thread has one.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -17,18 +17,18 @@ use crate::host::{self, Host};
 use crate::library::{LoadError, Registered};
 use crate::result;
 
-/// Instructions between two looks at the clock: some microseconds. A single instruction can take milliseconds, where it joins
-/// long texts.
-const TICK: u32 = 1000;
-/// A state that uses more than this after a run is cleaned at once.
-const KEEP: usize = 16 << 20;
-/// Sources that are longer are compiled piece by piece, within a time.
-const LONG_SOURCE: usize = 64 << 10;
+/// Number of instructions between clock checks, normally a few microseconds. A single instruction can take milliseconds
+/// if it concatenates long strings.
+const HOOK_INTERVAL_INSTRUCTIONS: u32 = 1000;
+/// Memory use above which a state is garbage-collected right after a run, in bytes.
+const GC_THRESHOLD_BYTES: usize = 16 << 20;
+/// Source length above which code is compiled in pieces under a time limit, in bytes.
+const LONG_SOURCE_BYTES: usize = 64 << 10;
 
-/// What scripts are told about the server.
+/// Server information and settings exposed to scripts.
 #[derive(Clone, Debug)]
 pub struct VmOptions {
-    /// What scripts have chosen for `cjson`, on whichever thread.
+    /// The `cjson` settings, shared by scripts on all threads.
     pub cjson: Arc<CjsonSettings>,
     /// `redis.REDIS_VERSION`
     pub version: &'static str,
@@ -36,7 +36,7 @@ pub struct VmOptions {
     pub version_num: u32,
 }
 
-/// See the module's documentation.
+/// A sandboxed Lua state with its loaded library functions.
 pub struct Vm {
     lua: Lua,
     state: Rc<State>,
@@ -47,7 +47,7 @@ pub struct Vm {
     load: Function,
     compile: Function,
     functions: HashMap<Vec<u8>, (Function, ScriptFlags)>,
-    /// Which state of the libraries the functions are from.
+    /// Version of the library set from which the functions were loaded.
     pub functions_version: u64,
 }
 
@@ -64,7 +64,7 @@ impl fmt::Debug for Vm {
 #[derive(Clone, Debug)]
 pub struct Compiled(Function);
 
-/// What a script has returned; [`Vm::write`] makes a reply of it.
+/// A script's return value. [`Vm::write`] converts it to a reply.
 #[derive(Debug)]
 pub struct Answer {
     value: Value,
@@ -74,18 +74,18 @@ pub struct Answer {
 /// Why a run failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScriptError {
-    /// The text, code word included.
+    /// The error message, including the error code.
     pub text: Vec<u8>,
-    /// Chunk and line where it was raised.
+    /// Chunk and line where the error was raised.
     pub place: Option<(String, i64)>,
-    /// A command's error, which has been counted already.
+    /// True if the error came from a command and has already been counted.
     pub counted: bool,
-    /// The host ended the run.
+    /// True if the host aborted the script.
     pub stopped: bool,
 }
 
 impl ScriptError {
-    /// A text, code word included.
+    /// Creates an error from a message that includes the error code.
     pub fn new(text: &str) -> Self {
         Self {
             text: text.into(),
@@ -97,10 +97,10 @@ impl ScriptError {
 }
 
 impl Vm {
-    /// A new state.
+    /// Creates a Lua state.
     ///
     /// # Errors
-    /// Memory is short, or the sandbox cannot be built.
+    /// Returns an error if memory runs out or the sandbox cannot be built.
     pub fn new(options: VmOptions) -> mlua::Result<Self> {
         let libs = StdLib::TABLE | StdLib::STRING | StdLib::MATH;
         let lua = Lua::new_with(libs, LuaOptions::default())?;
@@ -115,9 +115,10 @@ impl Vm {
         let env: Table = made.get("env")?;
         lua.set_globals(env.clone())?;
         let s = Rc::clone(&state);
-        lua.set_global_hook(HookTriggers::new().every_nth_instruction(TICK), move |_, _| {
-            s.tick().map(|()| VmState::Continue)
-        })?;
+        lua.set_global_hook(
+            HookTriggers::new().every_nth_instruction(HOOK_INTERVAL_INSTRUCTIONS),
+            move |_, _| s.tick().map(|()| VmState::Continue),
+        )?;
         Ok(Self {
             function_env: made.get("function_env")?,
             run: made.get("run")?,
@@ -132,21 +133,21 @@ impl Vm {
         })
     }
 
-    /// Bytes in use.
+    /// Returns the memory used by the Lua state, in bytes.
     pub fn used_memory(&self) -> usize {
         self.lua.used_memory()
     }
 
-    /// Compiles a script, header line taken off.
+    /// Compiles a script whose header line has been stripped.
     ///
     /// # Errors
-    /// Lua's text.
+    /// Returns Lua's error message if compilation fails.
     pub fn compile(&self, body: &[u8]) -> Result<Compiled, String> {
         self.compile_in(&self.env, "@user_script", body).map(Compiled)
     }
 
     fn compile_in(&self, env: &Table, name: &str, body: &[u8]) -> Result<Function, String> {
-        if body.len() > LONG_SOURCE {
+        if body.len() > LONG_SOURCE_BYTES {
             return self.compile_long(env, name, body).map_err(|e| text_of(&e));
         }
         self.lua
@@ -168,10 +169,10 @@ impl Vm {
         })
     }
 
-    /// Runs a script. `memory_limit`: bytes that the whole state may use meanwhile.
+    /// Runs a script. `memory_limit` is in bytes and applies to the whole Lua state during the run.
     ///
     /// # Errors
-    /// As [`ScriptError`] says.
+    /// Returns a [`ScriptError`] if the script fails or is aborted.
     pub fn run<'a>(
         &self,
         script: &Compiled,
@@ -183,10 +184,10 @@ impl Vm {
         self.enter(&self.run, &script.0, keys, argv, memory_limit, host)
     }
 
-    /// Runs a function of a library by its name in any case; None: there is none.
+    /// Runs a library function by its case-insensitive name. Returns `None` if there is no such function.
     ///
     /// # Errors
-    /// As [`ScriptError`] says.
+    /// Returns a [`ScriptError`] if the function fails or is aborted.
     pub fn call<'a>(
         &self,
         name: &[u8],
@@ -225,7 +226,7 @@ impl Vm {
         self.limit(memory_limit);
         let result = host::lend(host, || way.call::<(bool, Value)>((function, keys, argv)));
         self.limit(0);
-        if self.lua.used_memory() > KEEP {
+        if self.lua.used_memory() > GC_THRESHOLD_BYTES {
             let _pending_error = self.lua.gc_collect();
         }
         match result {
@@ -238,7 +239,7 @@ impl Vm {
         }
     }
 
-    /// True for an error reply of a command that the script has passed on: it has been counted already.
+    /// Returns `true` if the script returned a command's error reply, which has already been counted.
     pub fn is_counted(&self, answer: &Answer) -> bool {
         match &answer.value {
             Value::Table(t) => matches!(t.raw_get(&self.state.names.counted), Ok(Value::Boolean(true))),
@@ -255,11 +256,11 @@ impl Vm {
         }
     }
 
-    /// Runs a library's code (header line taken off) and says which functions it has registered. They are not yet
-    /// among those that [`Vm::call`] finds.
+    /// Runs a library's code (without the header line) and returns the functions it registered. They are not yet
+    /// available to [`Vm::call`].
     ///
     /// # Errors
-    /// As [`LoadError`] says.
+    /// See [`LoadError`].
     pub fn load_library(
         &self,
         body: &[u8],
@@ -293,12 +294,12 @@ impl Vm {
         LoadError::Run(String::from_utf8_lossy(&error.text).into_owned())
     }
 
-    /// Forgets the functions of all libraries.
+    /// Removes the functions of all libraries.
     pub fn clear_functions(&mut self) {
         self.functions.clear();
     }
 
-    /// Makes a library's functions known to [`Vm::call`].
+    /// Makes a library's functions available to [`Vm::call`].
     pub fn add_functions(&mut self, functions: Vec<Registered>) {
         for f in functions {
             self.functions
@@ -313,7 +314,7 @@ impl Vm {
             .expect("the state has mlua's own allocator");
     }
 
-    /// The error that a run ended with, as `handler` in `sandbox.lua` made it.
+    /// Converts the error value that `handler` in `sandbox.lua` built for a failed run.
     fn raised(&self, error: Value) -> ScriptError {
         let text = |v: &Value| match v {
             Value::String(s) => s.as_bytes().to_vec(),
@@ -335,7 +336,7 @@ impl Vm {
                 }
                 made.counted = matches!(t.raw_get(4), Ok(Value::Boolean(true)));
             }
-            // Without the handler: memory is short, or the handler itself failed.
+            // The handler did not produce this error: either memory ran out or the handler itself failed.
             Value::String(s) => made.text = [b"ERR ", &*s.as_bytes()].concat(),
             other => made.text = text(other),
         }
@@ -352,7 +353,7 @@ impl Vm {
     }
 }
 
-/// Libraries that scripts find under their names.
+/// Builds the table of libraries available to scripts, keyed by name.
 fn libraries(lua: &Lua) -> mlua::Result<Table> {
     let table = lua.create_table()?;
     crate::libraries::install(lua, &table)?;

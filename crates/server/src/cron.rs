@@ -1,4 +1,4 @@
-//! Periodic jobs, each one row in `JOBS`: they run on a thread of their own and never take a worker's time.
+//! Periodic jobs, one per row of `JOBS`. They run on their own thread and never take time from a worker.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -12,7 +12,7 @@ use holdfast_engine::execute::{self, ChunkState};
 use holdfast_engine::observe::latency::Event;
 use holdfast_engine::stats::Counters;
 use holdfast_engine::worker::Worker;
-use holdfast_engine::{CROWDED, Engine, blocking, memory};
+use holdfast_engine::{Engine, TOTAL_OUTPUT_HIGH_BYTES, blocking, memory};
 use holdfast_persistence::aof::rewrite;
 use holdfast_persistence::{images, saving};
 use holdfast_storage::evict::Policy;
@@ -21,7 +21,7 @@ use crate::server::Server;
 
 type Job = fn(&mut Cron, &mut Worker);
 
-/// Every job: its name, how often it runs (in ticks of `hz`; 0: once a second) and what it does.
+/// The job table: name, interval in `hz` ticks (0 means once a second), and function.
 const JOBS: &[(&str, u32, Job)] = &[
     ("active-expire", 1, active_expire),
     ("expire-fields", 1, expire_fields),
@@ -54,10 +54,10 @@ const JOBS: &[(&str, u32, Job)] = &[
 #[derive(Debug)]
 struct Cron {
     server: Arc<Server>,
-    /// Shard at which the search for expired keys goes on.
+    /// Shard at which the search for expired keys resumes.
     expire_shard: usize,
     expire_pace: Pace,
-    /// Shard at which the search for expired fields of hashes resumes.
+    /// Shard at which the search for expired hash fields resumes.
     fields_shard: usize,
     fields_pace: Pace,
     last_rates: Option<(Instant, Counters)>,
@@ -87,26 +87,26 @@ impl Cron {
     }
 }
 
-/// What INFO shows as `instantaneous_*`: means over the last samples.
+/// The `instantaneous_*` fields of INFO, averaged over recent samples.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Rates {
-    /// Commands in a second.
+    /// Commands per second.
     pub ops: f64,
-    /// Bytes received in a second.
+    /// Bytes received per second.
     pub net_in: f64,
-    /// Bytes sent in a second.
+    /// Bytes sent per second.
     pub net_out: f64,
-    /// Bytes sent to replicas in a second.
+    /// Bytes sent to replicas per second.
     pub repl_out: f64,
-    /// Bytes a second from the primary.
+    /// Bytes received from the primary per second.
     pub repl_in: f64,
-    /// Batches of commands in a second.
+    /// Command batches per second.
     pub cycles: f64,
-    /// Time of such a batch, in us.
+    /// Duration of a command batch, in us.
     pub cycle_us: f64,
 }
 
-/// Runs the jobs until the server ends. `row` is the row of counters of this thread.
+/// Runs the jobs until shutdown. `row` is this thread's row of counters.
 pub fn run(server: &Arc<Server>, row: usize) {
     let mut worker = Worker::new(Arc::clone(&server.engine), row);
     crash::note_row(row);
@@ -135,7 +135,7 @@ pub fn run(server: &Arc<Server>, row: usize) {
                 let every = if *every == 0 { hz } else { *every };
                 if tick.is_multiple_of(every) {
                     tracing::trace!(name, "periodic job");
-                    // The jobs before may have taken long.
+                    // The preceding jobs may have taken a long time.
                     worker.read_clocks();
                     crash::point(Phase::Cron);
                     job(&mut cron, &mut worker);
@@ -166,8 +166,8 @@ fn active_expire(cron: &mut Cron, w: &mut Worker) {
         .fetch_add(u64::from(!complete), Ordering::Relaxed);
 }
 
-/// Removes expired keys: looks at shard after shard, but only at chunks whose earliest expiry has passed, so it costs
-/// little when nothing is due. False: the time was over before the round was.
+/// Removes expired keys, shard by shard. Scans only chunks whose earliest expiry has passed, so it is cheap when
+/// nothing is due. Returns `false` if time ran out before the pass finished.
 fn remove_expired(cron: &mut Cron, w: &mut Worker, began: Instant) -> bool {
     let engine = Arc::clone(&w.engine);
     let effort = engine.config.int(Param::ActiveExpireEffort).clamp(1, 10) as u32;
@@ -193,18 +193,18 @@ fn remove_expired(cron: &mut Cron, w: &mut Worker, began: Instant) -> bool {
     cron.expire_pace.note(true)
 }
 
-/// Removes expired fields of hashes: a look at each shard's earliest time while there are hashes with such fields, and
-/// nothing at all otherwise.
+/// Removes expired hash fields by checking each shard's earliest field expiry. Does nothing if no hash has expiring
+/// fields.
 fn expire_fields(cron: &mut Cron, w: &mut Worker) {
     const BATCH: usize = 64;
-    const SHARE: u32 = 50;
+    const MIN_BUDGET_PERMILLE: u32 = 50;
     let engine = Arc::clone(&w.engine);
     let stands_still = !engine.active_expire.load(Ordering::Relaxed) || !execute::may_expire(w);
     if stands_still || !engine.keyspace.has_timed_hashes() {
         return;
     }
     let began = Instant::now();
-    let budget = cron.fields_pace.budget(period(&engine), SHARE);
+    let budget = cron.fields_pace.budget(period(&engine), MIN_BUDGET_PERMILLE);
     let shards = engine.keyspace.shard_count();
     for _ in 0..shards {
         let shard = (cron.fields_shard % shards) as u16;
@@ -232,37 +232,37 @@ fn expire_fields(cron: &mut Cron, w: &mut Worker) {
     cron.fields_pace.note(true);
 }
 
-/// How much time a job takes in one run. The time doubles after each run that was too short, up to three quarters of the period,
-/// and halves after each run that was long enough.
+/// A job's adaptive time budget. It doubles after each run that did not finish, up to three quarters of the period, and
+/// halves after each run that did.
 #[derive(Debug, Default)]
 struct Pace {
     doublings: u32,
 }
 
 impl Pace {
-    /// The time for the next run. `share`: the least, in thousandths of the period.
+    /// Returns the time budget for the next run. `share` is the minimum, in thousandths of the period.
     fn budget(&self, period: Duration, share: u32) -> Duration {
         (period * share / 1000 * (1 << self.doublings)).min(period * 3 / 4)
     }
 
-    /// Notes whether a run has done all that was due, and returns that.
+    /// Records whether a run finished all its work, and returns `complete`.
     fn note(&mut self, complete: bool) -> bool {
-        const MOST_DOUBLINGS: u32 = 5;
+        const MAX_DOUBLINGS: u32 = 5;
         self.doublings = match complete {
             true => self.doublings.saturating_sub(1),
-            false => (self.doublings + 1).min(MOST_DOUBLINGS),
+            false => (self.doublings + 1).min(MAX_DOUBLINGS),
         };
         complete
     }
 }
 
-/// Time between two runs of a job that runs with each tick.
+/// Returns the duration of one `hz` tick.
 fn period(engine: &Engine) -> Duration {
     let hz = engine.config.int(Param::Hz).clamp(1, 500) as u32;
     Duration::from_secs(1) / hz
 }
 
-/// The databases that have keys with an expiry in a shard.
+/// Returns the databases that have keys with an expiry in this shard.
 fn volatile_dbs(engine: &Engine, shard: u16) -> Vec<u32> {
     let mut locked = engine.keyspace.lock_one(shard);
     let dbs = locked.shard(shard).dbs.iter().enumerate();
@@ -271,7 +271,7 @@ fn volatile_dbs(engine: &Engine, shard: u16) -> Vec<u32> {
         .collect()
 }
 
-/// Evicts although nobody writes: CONFIG SET maxmemory takes effect by itself.
+/// Evicts keys in the background, so that CONFIG SET maxmemory takes effect even without writes.
 fn evict(_: &mut Cron, w: &mut Worker) {
     let used = memory::used();
     let engine = Arc::clone(&w.engine);
@@ -283,7 +283,7 @@ fn evict(_: &mut Cron, w: &mut Worker) {
     }
 }
 
-/// Ends clients that have been idle for `timeout`, or whose output has been over its soft limit for too long.
+/// Disconnects clients that have been idle for `timeout`, or whose output has been over its soft limit for too long.
 fn clients(_: &mut Cron, w: &mut Worker) {
     let engine = &w.engine;
     let timeout_ms = engine.config.int(Param::Timeout) * 1000;
@@ -298,7 +298,7 @@ fn clients(_: &mut Cron, w: &mut Worker) {
             tracing::debug!(client = client.id, "closing an idle client");
             client.kill();
         }
-        // A replica's limits have a job of their own.
+        // A separate job enforces the limits of replicas.
         if client.class() != ClientClass::Replica && engine.over_soft_limit(&client, w.steady_ms) {
             tracing::warn!(
                 client = client.id,
@@ -309,15 +309,17 @@ fn clients(_: &mut Cron, w: &mut Worker) {
             client.kill();
         }
     }
-    engine.output_crowded.store(output > CROWDED, Ordering::Relaxed);
+    engine
+        .output_crowded
+        .store(output > TOTAL_OUTPUT_HIGH_BYTES, Ordering::Relaxed);
 }
 
-/// Holds `maxmemory-clients` against what changes while connections are idle: the limit, and their mailboxes.
+/// Enforces `maxmemory-clients` for idle connections, because the limit can change and their mailboxes can grow.
 fn client_memory(_: &mut Cron, w: &mut Worker) {
     w.engine.client_memory.note_all(&w.engine.clients);
 }
 
-/// Forgets tracked keys where `tracking-table-max-keys` was made smaller.
+/// Evicts tracked keys after `tracking-table-max-keys` has been lowered.
 fn tracking(_: &mut Cron, w: &mut Worker) {
     const STEPS: usize = 10_000;
     w.engine
@@ -335,7 +337,7 @@ fn rates(cron: &mut Cron, w: &mut Worker) {
         }
         let rate = |new: u64, old: u64| new.saturating_sub(old) as f64 / seconds;
         let mut r = cron.server.rates.lock();
-        // A running mean over about 1.6 s, as INFO of Redis shows.
+        // A moving average over about 1.6 s, as in Redis's INFO.
         let blend = |old: f64, new: f64| old + (new - old) * 0.125;
         r.ops = blend(r.ops, rate(total.commands, last.commands));
         r.net_in = blend(r.net_in, rate(total.net_in, last.net_in));

@@ -1,15 +1,15 @@
-//! The way to the end of the server: replicas get what they do not have yet, then the data are saved.
+//! The shutdown sequence: let replicas catch up, then save the data.
 //!
 //! ```text
-//!   SHUTDOWN, SIGTERM, SIGINT -> wait for replicas (shutdown-timeout; writes held back) -> save -> end
-//!              |                     SHUTDOWN ABORT -> the server goes on
+//!   SHUTDOWN, SIGTERM, SIGINT -> wait for replicas (shutdown-timeout; writes paused) -> save -> exit
+//!              |                     SHUTDOWN ABORT -> the server keeps running
 //!              +-> in a cluster, a replica takes over first
 //! ```
 //!
-//! There is one end at a time: who asks for it while it is on its way is told what became of it. Facts:
-//! <https://redis.io/commands/shutdown> and what 7.0.15 does.
+//! Only one shutdown runs at a time. A client that requests another gets the outcome of the one in progress. Sources:
+//! <https://redis.io/commands/shutdown> and the behavior of Redis 7.0.15.
 //!
-//! Must not know: how a snapshot is written, who listens.
+//! Must not know: how a snapshot is written, the listeners.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -29,24 +29,24 @@ use parking_lot::{Condvar, Mutex};
 
 use crate::server::Server;
 
-/// The reply to who asked for an end that does not come.
+/// Error reply for a SHUTDOWN that failed or was aborted.
 pub const CANNOT_END: &str = "ERR Errors trying to SHUTDOWN. Check logs.";
 
-/// How often it is looked whether the replicas have everything.
-const LOOK: Duration = Duration::from_millis(2);
+/// Polling interval while waiting for replicas to catch up.
+const REPLICA_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// See the module's documentation.
+/// State of the shutdown sequence.
 #[derive(Debug, Default)]
 pub struct Ending {
     state: Mutex<State>,
-    /// The wait for replicas is called off.
+    /// Signaled when the wait for replicas is aborted.
     aborted: Condvar,
 }
 
 #[derive(Debug, Default)]
 struct State {
     stage: Stage,
-    /// How often replicas have been waited for.
+    /// Number of times a shutdown has waited for replicas.
     waits: u64,
     /// Clients that have called SHUTDOWN.
     asked: Vec<Arc<Waiter>>,
@@ -54,28 +54,28 @@ struct State {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Stage {
-    /// Nobody wants it to end.
+    /// No shutdown is in progress.
     #[default]
     None,
-    /// It waits for replicas, until then.
+    /// Waiting for replicas until this deadline.
     Waiting(Instant),
-    /// The data are being saved, or it ends now.
+    /// Saving the data, or about to exit.
     Saving,
 }
 
-/// What SHUTDOWN or a signal says about the end.
+/// Shutdown options, from SHUTDOWN or a signal.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Manner {
-    /// Whether it is to save; None: if there are save points.
+    /// Whether to save. `None` means save if save points are configured.
     pub save: Option<bool>,
-    /// Replicas are not waited for.
+    /// Whether to skip waiting for replicas.
     pub now: bool,
-    /// Errors of the save do not keep it from ending.
+    /// Whether to exit even if the save fails.
     pub force: bool,
 }
 
 impl Ending {
-    /// Somebody wants the server to end. False: it is on its way already; `waiter` is told what comes of it.
+    /// Requests a shutdown. Returns `false` if one is already in progress. `waiter` is notified of the outcome.
     pub fn begin(&self, server: &Server, waiter: Option<Arc<Waiter>>) -> bool {
         let mut state = self.state.lock();
         state.asked.retain(|w| !w.is_done());
@@ -88,7 +88,8 @@ impl Ending {
         first
     }
 
-    /// SHUTDOWN ABORT: the server goes on when this returns, and may be told to end again. False: nobody waits for replicas.
+    /// Implements SHUTDOWN ABORT. On return, the server is running normally and accepts a new shutdown request. Returns
+    /// `false` if no shutdown is waiting for replicas.
     pub fn abort(&self, server: &Server) -> bool {
         let mut state = self.state.lock();
         if !matches!(state.stage, Stage::Waiting(_)) {
@@ -103,7 +104,7 @@ impl Ending {
         true
     }
 
-    /// How long replicas are waited for at most; None: they are not.
+    /// Returns the remaining time to wait for replicas, or `None` if the server is not waiting for them.
     pub fn time_left(&self) -> Option<Duration> {
         match self.state.lock().stage {
             Stage::Waiting(until) => Some(until.saturating_duration_since(Instant::now())),
@@ -111,7 +112,7 @@ impl Ending {
         }
     }
 
-    /// The server goes on: tells those who wanted it to end.
+    /// Abandons the shutdown and notifies the clients that requested it.
     pub fn give_up(&self, server: &Server) {
         let asked = self.state.lock().leave(server);
         refuse(server, &asked);
@@ -119,7 +120,7 @@ impl Ending {
 }
 
 impl State {
-    /// Nobody wants an end any more. Who did is to be told.
+    /// Resets the shutdown state and returns the clients to notify.
     fn leave(&mut self, server: &Server) -> Vec<Arc<Waiter>> {
         self.stage = Stage::None;
         *server.engine.shutdown_since.lock() = None;
@@ -127,7 +128,7 @@ impl State {
     }
 }
 
-/// Tells clients that the end they have asked for does not come.
+/// Sends an error to clients whose shutdown request will not be carried out.
 fn refuse(server: &Server, asked: &[Arc<Waiter>]) {
     for waiter in asked.iter().filter(|w| !w.is_done()) {
         let mut reply = Reply::new(Vec::new(), waiter.proto);
@@ -136,10 +137,10 @@ fn refuse(server: &Server, asked: &[Arc<Waiter>]) {
     }
 }
 
-/// Goes the way to the end, for who has [begun](Ending::begin) it. Blocks this thread, which must not be one that serves
-/// clients. False: the server goes on, and whoever asked has been told.
+/// Runs the shutdown sequence after the caller has [begun](Ending::begin) it. Blocks, so it must not run on a thread
+/// that serves clients. Returns `false` if the server keeps running; the requesting clients have then been notified.
 pub fn go(server: &Arc<Server>, manner: Manner) -> bool {
-    // To end without saving is the way out of a script that does not end, and keeps its keys locked: that waits for nobody.
+    // SHUTDOWN NOSAVE is the escape from a runaway script that keeps its keys locked, so it must not wait in that case.
     let is_way_out = manner.save == Some(false) && server.engine.scripts.busy.text().is_some();
     let gives_way = || {
         let time = timeout(server).min(failover_time(&server.engine.config));
@@ -160,15 +161,15 @@ pub fn go(server: &Arc<Server>, manner: Manner) -> bool {
     false
 }
 
-/// `shutdown-timeout`
+/// Returns `shutdown-timeout` as a duration.
 fn timeout(server: &Server) -> Duration {
-    // A time that cannot be told is one that nobody lives to see.
+    // Clamp the timeout so that the deadline can be represented. The cap is effectively infinite.
     let far = Duration::from_secs(u64::from(u32::MAX));
     Duration::from_secs(server.engine.config.int(Param::ShutdownTimeout).unsigned_abs()).min(far)
 }
 
-/// Holds writes back and waits until all replicas have everything, for `shutdown-timeout` at most. False: it was aborted,
-/// and whoever did it has seen to the rest.
+/// Pauses writes and waits up to `shutdown-timeout` for all replicas to catch up. Returns `false` if the shutdown was
+/// aborted, in which case the aborting thread has cleaned up.
 fn wait_for_replicas(server: &Server) -> bool {
     if !primary::has_replicas_behind(&server.replication) {
         return true;
@@ -183,13 +184,13 @@ fn wait_for_replicas(server: &Server) -> bool {
         server.engine.hold_writes(Hold::End, true);
         state.waits
     };
-    // Writers that were let in before hold their shards.
+    // Wait for writers that were already admitted and still hold their shards.
     drop(server.engine.keyspace.lock(&ShardSet::All));
     let end = server.engine.log.end_offset();
     server.replication.primary.ask_for_acks(&server.replication, end);
     let mut state = ending.state.lock();
     loop {
-        // Another end may have begun since this one was called off.
+        // Another shutdown may have started since this one was aborted.
         if state.stage != Stage::Waiting(until) || state.waits != wait {
             return false;
         }
@@ -205,16 +206,16 @@ fn wait_for_replicas(server: &Server) -> bool {
             );
             return true;
         }
-        ending.aborted.wait_for(&mut state, LOOK);
+        ending.aborted.wait_for(&mut state, REPLICA_POLL_INTERVAL);
     }
 }
 
-/// Before the end: saves if somebody asked for it, or if there are save points. Others are held back meanwhile.
+/// Saves before shutdown if requested or if save points are configured. Clients are paused meanwhile.
 ///
 /// # Errors
-/// The save failed; the server goes on.
+/// Returns an error if the save fails. The server then keeps running.
 pub fn save_before_end(server: &Server, save_asked: Option<bool>) -> Result<(), String> {
-    // Its base is not there yet: what a restart would find is the file of before, or nothing.
+    // Until the AOF base exists, a restart would find only the previous file, or nothing.
     let until = Instant::now() + server.persistence.disk.first_base_timeout;
     while server.persistence.aof.state() == AofState::Beginning && Instant::now() < until {
         std::thread::sleep(Duration::from_millis(10));
@@ -227,7 +228,7 @@ pub fn save_before_end(server: &Server, save_asked: Option<bool>) -> Result<(), 
         && !server.engine.is_loading()
         && let Some(error) = server.engine.aof_error()
     {
-        // What it lacks is in memory only.
+        // The writes missing from the file exist only in memory.
         tracing::warn!(
             error,
             "The append only file lacks acknowledged writes, can't exit. SHUTDOWN NOSAVE ends without them."
@@ -254,7 +255,7 @@ pub fn save_before_end(server: &Server, save_asked: Option<bool>) -> Result<(), 
         return Ok(());
     }
     if wanted || server.persistence.aof.state() == AofState::On {
-        // Where the log ends now is where the files say that it does: replicas can go on from there.
+        // Freeze the log at the offset that the files will record, so that replicas can resume from it.
         server.engine.pause(i64::MAX / 2, holdfast_engine::PauseMode::All);
         server.replication.set_at_end(true);
     }
@@ -262,7 +263,8 @@ pub fn save_before_end(server: &Server, save_asked: Option<bool>) -> Result<(), 
         return Ok(());
     }
     tracing::warn!("Saving the final RDB snapshot before exiting.");
-    // A primary's stream is not held by the pause: what came during the save would have to be saved again.
+    // The pause does not stop the primary's stream. Halt it, or changes arriving during the save would need another
+    // save.
     let follower = &server.replication.follower;
     follower.halt(&mut server.engine.keyspace.lock(&ShardSet::All));
     let claim = server.persistence.snapshots.claim_in_turn(Purpose::Save, true);

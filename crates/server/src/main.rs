@@ -1,4 +1,4 @@
-//! The binary `holdfast`: the server, or one of the tools that need none.
+//! The `holdfast` binary: runs the server or one of the offline tools.
 
 use std::process::ExitCode;
 

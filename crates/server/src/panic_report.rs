@@ -11,17 +11,17 @@ use crate::watchdog;
 
 static SERVER: OnceLock<Weak<Server>> = OnceLock::new();
 
-/// Has every panic reported in the log. To be called once the log is there.
+/// Installs the hook that logs every panic. Call it after logging is initialized.
 pub fn install() {
     std::panic::set_hook(Box::new(report));
 }
 
-/// Names the server that panics are about.
+/// Registers the server with the panic hook.
 pub fn watch(server: &Arc<Server>) {
     let _first = SERVER.set(Arc::downgrade(server));
 }
 
-/// Ends the server if a task panics without which it serves nobody. The task keeps this as long as it runs.
+/// A guard that aborts the server if an essential task panics. The task holds it while it runs.
 #[derive(Debug)]
 pub struct Needed;
 
@@ -53,7 +53,7 @@ fn report(panic: &PanicHookInfo<'_>) {
     tracing::error!(
         "=== HOLDFAST BUG REPORT START ===\nBacktrace:\n{backtrace}\nPanic: {message}\nPlace: {place}\nThread: {name}\nIt ran: {command}\n=== HOLDFAST BUG REPORT END ==="
     );
-    // The runtime of a worker catches what its tasks panic with, and drops the connection.
+    // A worker's runtime catches panics in its tasks and drops the connection.
     let is_task = tokio::task::try_id().is_some();
     if crash::has_unlogged_change() {
         tracing::error!(
@@ -68,7 +68,7 @@ fn report(panic: &PanicHookInfo<'_>) {
     }
 }
 
-/// Ends the process by a signal, so that what supervises it sees a crash. What has been acknowledged is written first.
+/// Writes out acknowledged data, then aborts the process with a signal so that its supervisor sees a crash.
 fn end() -> ! {
     if let Some(server) = SERVER.get().and_then(Weak::upgrade) {
         watchdog::sync_log(&server);

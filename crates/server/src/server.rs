@@ -20,7 +20,7 @@ use crate::cron::Rates;
 use crate::ending::Ending;
 use crate::net::listener::WorkerHandle;
 
-/// Where the listening thread says how a rebind went.
+/// The channel on which the listener thread reports the result of a rebind.
 pub type RebindReply = std::sync::mpsc::Sender<Result<(), String>>;
 
 /// A running server.
@@ -72,7 +72,7 @@ impl Server {
         Session::new(Arc::clone(&self.engine), Arc::<Self>::downgrade(self), client)
     }
 
-    /// CONFIG RESETSTAT.
+    /// Resets the statistics (CONFIG RESETSTAT).
     pub fn reset_stats(&self) {
         let changes = holdfast_persistence::saving::changes(&self.persistence);
         self.engine.stats.reset();
@@ -90,11 +90,10 @@ impl Server {
         *self.rates.lock() = Rates::default();
     }
 
-    /// Listens on the addresses and the port that are configured now, in place of the old ones. On failure the old
-    /// ones go on.
+    /// Rebinds the listeners to the currently configured addresses and port. On failure, the old listeners stay active.
     ///
     /// # Errors
-    /// The text says which address is not to be had.
+    /// Returns an error naming the address that could not be bound.
     pub fn rebind(&self) -> Result<(), String> {
         let Some(control) = self.rebinds.get() else {
             return Ok(());

@@ -1,4 +1,4 @@
-//! From a configuration to a running server and back: limits, pid file, sockets, threads, signals, the orderly end.
+//! Server startup and clean shutdown: limits, pid file, sockets, threads, signals.
 
 use std::io;
 use std::sync::Arc;
@@ -23,23 +23,23 @@ use crate::net::listener::{self, WorkerHandle};
 use crate::server::{RebindReply, Server};
 use crate::{cron, panic_report, watchdog};
 
-/// Descriptors beside those of clients: listeners, files, runtimes.
+/// Number of file descriptors reserved for listeners, files and runtimes.
 const RESERVED_FILES: u64 = 32;
 
-/// How a server has ended.
+/// Why the server exited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
-    /// It was told to.
+    /// A shutdown was requested.
     Asked,
-    /// By an error that the log on standard output has told already.
+    /// An error occurred and has already been logged to standard output.
     Failed,
 }
 
-/// Runs a server until it is told to end.
+/// Runs a server until shutdown.
 ///
 /// # Errors
-/// It could not start: a directory, file or address is not to be had. The text is for the operator, who may not look into the
-/// log's file.
+/// Returns an error if startup fails because a directory, file or address is unavailable. The message is for the
+/// operator, in case the log file goes unread.
 pub fn run(config: Config) -> anyhow::Result<End> {
     let dir = text(&config, Param::Dir);
     std::env::set_current_dir(&dir).with_context(|| format!("Can't chdir to '{dir}'"))?;
@@ -68,7 +68,7 @@ pub fn run(config: Config) -> anyhow::Result<End> {
     }
 }
 
-/// The same with a log, to which errors are told by the caller.
+/// Runs the server once logging is set up. The caller logs any error.
 fn serve(config: Config) -> anyhow::Result<()> {
     raise_file_limit(&config);
     Registry::get().rename(config.lines(Param::RenameCommand))?;
@@ -76,8 +76,8 @@ fn serve(config: Config) -> anyhow::Result<()> {
     let threads = config.int(Param::IoThreads).max(1) as usize;
     let (server, garbage) = Server::new(config, threads, DiskOptions::default());
     panic_report::watch(&server);
-    // Before any thread starts: what is not loaded yet must not be taken for the data. A rewrite of the append-only file
-    // would put an empty one in its place.
+    // Set this before any thread starts, so that the empty keyspace is not mistaken for the data. An AOF rewrite would
+    // replace the file with an empty one.
     server.engine.set_loading(true);
     server.persistence.saving.neighbours.enter(&server.engine.config);
     leftovers::remove(&server.persistence);
@@ -101,7 +101,7 @@ fn serve(config: Config) -> anyhow::Result<()> {
         bail!("Configured to not listen anywhere");
     }
     note_port(&server);
-    // Last of what may fail by the configuration: it may turn Redis's files into ours.
+    // This is the last step that a bad configuration can fail, because it may convert Redis's files to our format.
     if server.engine.config.flag(Param::ClusterEnabled) {
         let cluster = holdfast_cluster::start(&server.replication, Arc::<Server>::downgrade(&server));
         let _first = server.cluster.set(cluster.map_err(anyhow::Error::msg)?);
@@ -211,7 +211,7 @@ fn say_ready(config: &Config) {
     }
 }
 
-/// The accept tasks, and the sockets they serve, to be listened on again if a rebind fails.
+/// The accept tasks and their sockets. The sockets are kept so that listening can resume if a rebind fails.
 struct Accepting {
     tasks: tokio::task::JoinSet<()>,
     sockets: Vec<Listening>,
@@ -235,8 +235,8 @@ fn spawn_acceptors(
     Ok(Accepting { tasks, sockets })
 }
 
-/// Binds the configured addresses anew. New ones are bound while the old are still open; if they collide with the old
-/// (another address set on the same port), the old are closed first and opened again on failure.
+/// Rebinds to the configured addresses. Normally the new sockets are bound while the old ones are still open. If they
+/// conflict (different addresses on the same port), the old ones are closed first and reopened on failure.
 async fn rebind_now(
     server: &Arc<Server>,
     accepting: &mut Accepting,
@@ -274,7 +274,7 @@ async fn rebind_now(
     Ok(())
 }
 
-/// INFO's `tcp_port`: the port for TLS if there is no other.
+/// Updates INFO's `tcp_port`. Uses the TLS port if there is no plain one.
 fn note_port(server: &Server) {
     let (plain, tls) = (
         server.engine.config.int(Param::Port),
@@ -292,12 +292,12 @@ fn same_port(server: &Server, accepting: &Accepting) -> bool {
         .any(|s| s.socket.local_addr().is_ok_and(|a| ports.contains(&a.port())))
 }
 
-/// Begins to load the data on a thread of its own; until that is over, clients are told so.
-/// [`run`] has set the flag before any thread was there.
+/// Starts loading the data on a separate thread. Clients get LOADING until it finishes. [`run`] set the loading flag
+/// before starting any thread.
 fn load(server: &Arc<Server>) -> io::Result<tokio::sync::oneshot::Receiver<Result<(), String>>> {
     let (done, loaded) = tokio::sync::oneshot::channel();
     if let Some((host, port)) = server.engine.config.replicaof() {
-        // It follows as soon as it has loaded what it has.
+        // Replication starts once the local data has been loaded.
         let mut all = server.engine.keyspace.lock(&ShardSet::All);
         let functions = server.engine.scripts.libraries.change();
         replica::follow(&server.replication, &mut all, &functions, host, port, None);
@@ -311,7 +311,7 @@ fn load(server: &Arc<Server>) -> io::Result<tokio::sync::oneshot::Receiver<Resul
     Ok(loaded)
 }
 
-/// Saves before the end, if that is to be. False: it failed, and the server goes on.
+/// Saves before shutdown, if required. Returns `false` if that fails and the server keeps running.
 async fn may_end(server: &Arc<Server>, why: Reason) -> bool {
     let flags = match why {
         Reason::Asked => return true, // SHUTDOWN has saved
@@ -334,16 +334,16 @@ async fn may_end(server: &Arc<Server>, why: Reason) -> bool {
     ended.unwrap_or(manner.force)
 }
 
-/// Why the server is to end.
+/// The cause of a shutdown.
 #[derive(Clone, Copy, Debug)]
 enum Reason {
     /// SHUTDOWN.
     Asked,
-    /// A signal, about which this directive says more.
+    /// A signal, with the directive that configures its shutdown options.
     Signal(Param),
 }
 
-/// What can bring the end. Signals are listened to all the time: one may come as soon as another's end was called off.
+/// The signal listeners. They stay registered, because a signal may arrive right after an earlier shutdown was aborted.
 struct Ends {
     term: Signal,
     int: Signal,
@@ -359,7 +359,7 @@ impl Ends {
         })
     }
 
-    /// Waits for the next one. Loses none if it is dropped.
+    /// Waits for the next shutdown request. Cancel-safe: dropping the future loses no request.
     async fn next(&mut self, server: &Server) -> Reason {
         loop {
             tokio::select! {
@@ -420,7 +420,7 @@ fn banner(config: &Config) {
     }
 }
 
-/// `redis_mode` of INFO.
+/// Returns INFO's `redis_mode`.
 fn mode(config: &Config) -> &'static str {
     if config.flag(Param::ClusterEnabled) {
         "cluster"
@@ -429,7 +429,7 @@ fn mode(config: &Config) -> &'static str {
     }
 }
 
-/// `pidfile`; with `daemonize`, Redis's default path if none is given.
+/// Returns the `pidfile` path. With `daemonize`, falls back to Redis's default path.
 fn pidfile(config: &Config) -> Option<String> {
     let path = text(config, Param::Pidfile);
     match (path.is_empty(), config.flag(Param::Daemonize)) {
@@ -439,10 +439,10 @@ fn pidfile(config: &Config) -> Option<String> {
     }
 }
 
-/// Raises the number of descriptors to what `maxclients` needs.
+/// Raises the file descriptor limit to fit `maxclients`.
 ///
 /// # Errors
-/// The system does not allow so many; the text is CONFIG SET's.
+/// Returns the CONFIG SET error message if the system does not allow that limit.
 pub fn allow_clients(config: &Config) -> Result<(), String> {
     let wanted = config.int(Param::Maxclients) as u64 + RESERVED_FILES;
     let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE).map_err(|e| e.to_string())?;
@@ -457,7 +457,7 @@ pub fn allow_clients(config: &Config) -> Result<(), String> {
     })
 }
 
-/// At start fewer clients are taken if the system does not allow more, and the log says so.
+/// Raises the file descriptor limit at startup. If the system refuses, lowers `maxclients` and logs a warning.
 fn raise_file_limit(config: &Config) {
     if allow_clients(config).is_ok() {
         return;
@@ -475,7 +475,7 @@ fn raise_file_limit(config: &Config) {
     let _stored = config.store(Param::Maxclients, &[clients.to_string().as_bytes()]);
 }
 
-/// The process's title, by `proc-title-template`.
+/// Sets the process title from `proc-title-template`.
 fn set_title(server: &Server) {
     if !server.engine.config.flag(Param::SetProcTitle) {
         return;
@@ -521,7 +521,7 @@ fn set_title(server: &Server) {
     proctitle::set_title(title.trim());
 }
 
-/// Which rights new files do not get. The system tells it only to who sets it, so no other thread may run yet.
+/// Returns the process's umask. It can only be read by setting it, so no other thread may be running yet.
 fn own_umask() -> u32 {
     let mask = umask(Mode::empty());
     umask(mask);

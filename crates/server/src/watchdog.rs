@@ -1,12 +1,12 @@
-//! The watchdog: a thread that notices workers which have not come back from a batch of commands for long.
+//! The watchdog thread, which detects workers that are stuck in a batch of commands.
 //!
 //! ```text
-//! worker    begin_batch, its client, the key of a command that may take long -> one Row of Progress
-//! watchdog  looks at all rows -> log, INFO, no new connections for this worker, BUSY while a script reaches no hook,
-//!           the end of the process if that has been asked for
+//! worker    begin_batch, its client, the key of a potentially slow command -> one Row of Progress
+//! watchdog  checks all rows -> log, INFO, no new connections for this worker, BUSY while a script
+//!           does not reach its hook, process exit if shutdown was requested
 //! ```
 //!
-//! Workers only store: nothing waits for the watchdog, and it waits for nothing that a worker may hold.
+//! Workers only do atomic stores. Nothing waits for the watchdog, and it waits for nothing that a worker may hold.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -22,29 +22,29 @@ use holdfast_persistence::saving;
 
 use crate::server::Server;
 
-/// Interval between two looks at the workers.
-const LOOK_INTERVAL: Duration = Duration::from_millis(200);
-/// A batch that takes longer is reported; then again whenever its time has doubled.
+/// Interval between checks of the workers.
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+/// Duration after which a running batch is reported. It is reported again each time its duration doubles.
 const LONG_BATCH: Duration = Duration::from_secs(1);
-/// The end of the server waits so long for a worker that does not come back, if nothing that was acknowledged is lost without it.
-/// Containers are killed after ten seconds.
-const LAST_WAIT: Duration = Duration::from_secs(8);
-/// The same if data would be lost that no file has.
-const LAST_WAIT_UNSAVED: Duration = Duration::from_secs(60);
-/// Time for the append-only file to be written when the process ends without its workers.
-const LAST_SYNC: Duration = Duration::from_secs(10);
+/// Time that shutdown waits for a stuck worker if no acknowledged write would be lost. Containers are killed after ten
+/// seconds.
+const STUCK_WORKER_TIMEOUT: Duration = Duration::from_secs(8);
+/// Time that shutdown waits for a stuck worker if unsaved data would be lost.
+const STUCK_WORKER_UNSAVED_TIMEOUT: Duration = Duration::from_secs(60);
+/// Timeout for flushing the append-only file when the process exits without waiting for its workers.
+const FINAL_SYNC_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Row of the periodic jobs, behind those of the workers.
+/// Row of the cron thread, relative to the end of the worker rows.
 const CRON_ROW: usize = 1;
 
-/// What the watchdog remembers of one thread.
+/// The watchdog's last observation of one thread.
 #[derive(Debug)]
 struct Seen {
     row: usize,
     batch: u64,
-    /// When the batch was seen first.
+    /// When the batch was first seen.
     since: Instant,
-    /// The time of the batch at which it is reported next.
+    /// The batch duration at which the next report is due.
     report_at: Duration,
 }
 
@@ -58,7 +58,7 @@ impl Seen {
         }
     }
 
-    /// Looks at the thread once more. The time of its batch if that is long, and whether it is to be reported.
+    /// Checks the thread. If its batch is slow, returns the duration so far and whether a report is due.
     fn look(&mut self, server: &Server) -> Option<(Duration, bool)> {
         let batch = server.engine.activity.batch(self.row);
         let busy = &server.engine.scripts.busy;
@@ -86,8 +86,8 @@ impl Seen {
         Some((took, is_due))
     }
 
-    /// Has others answered BUSY if the thread runs a script that is over its time. The script's own hook does that, unless one call
-    /// of a command keeps it.
+    /// Enables BUSY replies if the thread's script is over its time limit. The script's hook normally does this, but
+    /// cannot while the script is stuck in a single command.
     fn note_script(&self, server: &Server, took: Duration) {
         let busy = &server.engine.scripts.busy;
         let threshold = server.engine.config.int(Param::BusyReplyThreshold).max(0) as u64;
@@ -109,12 +109,12 @@ pub fn run(server: &Arc<Server>) {
     ]);
     let mut seen: Vec<Seen> = rows.map(|row| Seen::new(row, 0)).collect();
     loop {
-        std::thread::sleep(LOOK_INTERVAL);
+        std::thread::sleep(CHECK_INTERVAL);
         let long: Vec<_> = seen
             .iter_mut()
             .filter_map(|seen| Some((seen.look(server)?, seen.row)))
             .collect();
-        // Clients' commands first: the periodic jobs wait for what these have locked, as a rule.
+        // Prefer reporting client commands, because a stalled periodic job is usually waiting for their locks.
         let is_job = |row: usize| row == server.engine.threads + CRON_ROW;
         let first = long.iter().max_by_key(|((took, _), row)| (!is_job(*row), *took));
         let Some(((took, is_due), row)) = first else {
@@ -136,14 +136,18 @@ pub fn run(server: &Arc<Server>) {
     }
 }
 
-/// Whether the end of the server has waited long enough for a thread that has not come back for this time.
+/// Returns `true` if shutdown has waited long enough for a thread that has been stuck for `took`.
 fn must_end_without(server: &Server, took: Duration) -> bool {
     let is_kept = server.engine.shutdown.is_cancelled() || server.persistence.aof.state() == State::On;
-    let most = if is_kept { LAST_WAIT } else { LAST_WAIT_UNSAVED };
+    let most = if is_kept {
+        STUCK_WORKER_TIMEOUT
+    } else {
+        STUCK_WORKER_UNSAVED_TIMEOUT
+    };
     took > most && server.engine.shutdown_elapsed().is_some_and(|time| time > most)
 }
 
-/// Ends the process although a thread has not come back. The append-only file is written to its end before.
+/// Flushes the append-only file and exits the process, although a thread is stuck.
 fn end_without(server: &Arc<Server>, row: usize) -> ! {
     let changes = saving::changes(&server.persistence);
     let lost = if server.persistence.aof.state() == State::On {
@@ -161,20 +165,21 @@ fn end_without(server: &Arc<Server>, row: usize) -> ! {
     std::process::exit(1)
 }
 
-/// Has the append-only file written and synced, for [`LAST_SYNC`] at most: the thread that writes it may wait for another one.
+/// Writes and syncs the append-only file. Waits at most [`FINAL_SYNC_TIMEOUT`], because the writer thread may be blocked by
+/// another thread.
 pub fn sync_log(server: &Arc<Server>) {
     let (done, synced) = std::sync::mpsc::channel();
     let ends = Arc::clone(server);
     let thread = holdfast_threads::spawn("last-sync", move || {
         let _nobody_waits = done.send(ends.persistence.aof.stop(&ends.persistence));
     });
-    match thread.map(|_| synced.recv_timeout(LAST_SYNC)) {
+    match thread.map(|_| synced.recv_timeout(FINAL_SYNC_TIMEOUT)) {
         Ok(Ok(Ok(()))) => {}
         failed => tracing::error!(?failed, "the append only file could not be synced"),
     }
 }
 
-/// What kind of script a thread runs, if it runs one.
+/// Returns the kind of script that a thread is running, if any.
 fn script_on(server: &Server, row: usize) -> Option<Kind> {
     let client = server.engine.clients.get(server.engine.activity.client(row))?;
     let entry = Registry::get().by_id(client.last_command.load(Relaxed))?;

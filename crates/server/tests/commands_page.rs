@@ -1,4 +1,5 @@
-//! docs/commands.md is what the declarations say. `UPDATE=1 cargo test -p holdfast --test commands_page` writes it.
+//! Checks that docs/commands.md matches the declarations. Regenerate it with `UPDATE=1 cargo test -p holdfast --test
+//! commands_page`.
 
 use std::path::Path;
 

@@ -1,7 +1,7 @@
-//! Every transcript once more, without process and socket: on sessions and a worker of this thread.
+//! Runs every transcript in process, using sessions and a worker on this thread instead of sockets.
 //!
-//! What passes over a socket and fails here, or the other way round, points at the connection rather than at the
-//! commands; and a debugger can step from the command line to the handler.
+//! If the result differs from the run over a socket, suspect the connection code rather than the commands. A debugger
+//! can also step straight from the command to its handler.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -21,7 +21,7 @@ use holdfast_tests::reply::{DecodeError, Reply, encode_command};
 use holdfast_tests::transcript::{Endpoint, Expect, Received, Transcript, run};
 use holdfast_tests::wait::look_for;
 
-/// The server's allocator: it measures what is in use by it.
+/// The server's allocator, which it needs to measure memory use.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
@@ -35,9 +35,9 @@ struct InProcess {
 /// One connection.
 struct Link {
     session: Session,
-    /// What the client has not received yet.
+    /// Output that the client has not received yet.
     out: Vec<u8>,
-    /// What it sent while it could not be served.
+    /// Input that the client sent while it could not be served.
     backlog: Vec<u8>,
     waiting: Waiting,
     closing: bool,
@@ -64,7 +64,7 @@ impl InProcess {
             anyhow::bail!("the command line starts no server");
         };
         let (server, garbage) = Server::new(*config, WORKERS, holdfast_persistence::DiskOptions::default());
-        // Expired keys go and garbage is freed in the background, as in the real process.
+        // Run expiry and memory reclamation in the background, as the real process does.
         let cron = Arc::clone(&server);
         std::thread::spawn(move || run_periodic_jobs(&cron, WORKERS + 1));
         let reclaimer = Arc::clone(&server);
@@ -105,7 +105,7 @@ impl InProcess {
 }
 
 impl Link {
-    /// Executes what was sent, as far as it can be.
+    /// Executes as much pending input as possible.
     fn run(&mut self, worker: &mut Worker) {
         while matches!(self.waiting, Waiting::Nothing) && !self.backlog.is_empty() && !self.closing {
             let bytes = std::mem::take(&mut self.backlog);
@@ -123,7 +123,7 @@ impl Link {
         worker.end_batch();
         match flow {
             Flow::Continue => {}
-            // A replica's bytes would follow: the scheduler knows none.
+            // A replication stream would follow, which this scheduler does not support.
             Flow::Close | Flow::Replica(_) => self.closing = true,
             Flow::Blocked(wait) => {
                 let until = wait
@@ -141,7 +141,7 @@ impl Link {
         }
     }
 
-    /// What the connection's task does when it is woken.
+    /// Simulates a wakeup of the connection's task.
     fn wake(&mut self, server: &Server, worker: &mut Worker) {
         match std::mem::replace(&mut self.waiting, Waiting::Nothing) {
             Waiting::Nothing => {}

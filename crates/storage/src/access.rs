@@ -1,42 +1,42 @@
-//! The access clock of an entry: 24 bits that hold either the time of the last access (LRU policies: seconds, modulo
-//! 2^24) or the time in minutes and a logarithmic counter (LFU policies: 16 + 8 bits), as Redis defines them for
-//! OBJECT IDLETIME, OBJECT FREQ and RESTORE.
+//! The 24-bit access clock of an entry, as Redis defines it for OBJECT IDLETIME, OBJECT FREQ and RESTORE. Under LRU
+//! policies it holds the last access time in seconds, modulo 2^24. Under LFU policies it holds a 16-bit time in minutes
+//! and an 8-bit logarithmic counter.
 //!
-//! Must not know: which keys there are.
+//! Must not know: which keys exist.
 
 use rand::Rng;
 
-/// Counter of a new key, so that it is not the first to be evicted.
+/// Initial LFU counter of a new key, so that it is not the first to be evicted.
 pub const LFU_INIT: u8 = 5;
 const CLOCK_MAX: u32 = (1 << 24) - 1;
 
-/// How accesses are noted just now.
+/// The current settings for recording accesses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AccessPolicy {
-    /// Count frequencies (an LFU policy is set) instead of noting times.
+    /// True to count access frequency (an LFU policy is set) instead of recording access times.
     pub lfu: bool,
     /// `lfu-log-factor`.
     pub lfu_log_factor: u32,
     /// `lfu-decay-time` in minutes.
     pub lfu_decay_minutes: u32,
-    /// Do not note accesses at all (CLIENT NO-TOUCH).
+    /// True to record no accesses at all (CLIENT NO-TOUCH).
     pub no_touch: bool,
-    /// Milliseconds by which the clock of accesses is ahead of the time of day. The clock of accesses counts evenly when the
-    /// time of day is set.
+    /// Milliseconds by which the access clock is ahead of the wall clock. The access clock does not jump when the wall
+    /// clock is set.
     pub ahead_ms: i64,
 }
 
-/// LRU clock at a Unix time.
+/// Returns the lRU clock at a Unix time.
 pub fn lru_clock(now_ms: i64) -> u32 {
     (now_ms / 1000) as u32 & CLOCK_MAX
 }
 
-/// Milliseconds since the access that `clock` notes.
+/// Returns the milliseconds since the access recorded in `clock`.
 pub fn lru_idle_ms(clock: u32, now_ms: i64) -> u64 {
     u64::from(lru_clock(now_ms).wrapping_sub(clock) & CLOCK_MAX) * 1000
 }
 
-/// A clock that notes an access this many seconds ago, or the longest time before that it can note.
+/// Returns the clock value for an access `idle_s` seconds ago, clamped to the longest representable idle time.
 pub fn lru_clock_idle(now_ms: i64, idle_s: u64) -> u32 {
     let idle = idle_s.min(u64::from(CLOCK_MAX - 1)) as u32;
     lru_clock(now_ms).wrapping_sub(idle) & CLOCK_MAX
@@ -46,7 +46,7 @@ fn minutes(now_ms: i64) -> u32 {
     (now_ms / 60_000) as u32 & 0xFFFF
 }
 
-/// The counter of `clock`, lowered by the time that has passed.
+/// Returns the LFU counter of `clock`, decayed by the elapsed time.
 pub fn lfu_counter(clock: u32, now_ms: i64, decay_minutes: u32) -> u8 {
     let counter = (clock & 0xFF) as u8;
     let idle = minutes(now_ms).wrapping_sub(clock >> 8) & 0xFFFF;
@@ -56,19 +56,19 @@ pub fn lfu_counter(clock: u32, now_ms: i64, decay_minutes: u32) -> u8 {
     }
 }
 
-/// A clock with this counter, as of now.
+/// Returns an LFU clock value with the given counter and the current time.
 pub fn lfu_clock(now_ms: i64, counter: u8) -> u32 {
     minutes(now_ms) << 8 | u32::from(counter)
 }
 
 impl AccessPolicy {
-    /// Time by the clock of accesses when the time of day is `now_ms`.
+    /// Converts the wall-clock time `now_ms` to access-clock time.
     #[inline]
     pub fn time_ms(&self, now_ms: i64) -> i64 {
         now_ms + self.ahead_ms
     }
 
-    /// Clock of a new entry. `now_ms`: time of day.
+    /// Returns the clock value for a new entry. `now_ms` is wall-clock time.
     pub fn fresh(&self, now_ms: i64) -> u32 {
         let now_ms = self.time_ms(now_ms);
         if self.lfu {
@@ -78,7 +78,7 @@ impl AccessPolicy {
         }
     }
 
-    /// Clock after one more access. `now_ms`: time of day.
+    /// Returns the clock value after one more access. `now_ms` is wall-clock time.
     #[inline]
     pub fn touched(&self, clock: u32, now_ms: i64, rng: &mut impl Rng) -> u32 {
         let now_ms = self.time_ms(now_ms);

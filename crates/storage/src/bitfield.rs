@@ -12,13 +12,13 @@ pub struct FieldType {
     bits: u8,
 }
 
-/// What happens when a result does not fit: OVERFLOW.
+/// The OVERFLOW behavior when a result does not fit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Overflow {
     /// Only the low bits are kept.
     #[default]
     Wrap,
-    /// The nearest integer that fits is taken.
+    /// The result saturates at the type's minimum or maximum.
     Sat,
     /// Nothing changes and the reply is nil.
     Fail,
@@ -39,14 +39,14 @@ impl FieldType {
             .then_some(FieldType { signed, bits })
     }
 
-    /// Width in bits.
+    /// Returns the width in bits.
     pub fn bits(self) -> u64 {
         self.bits.into()
     }
 
-    /// Parses an offset: a bit's number, or `#n` for the n-th integer of this type. `None` if Redis would
-    /// answer `ERR bit offset is not an integer or out of range`, which it does too if the offset's byte lies at
-    /// `max_bytes` (`proto-max-bulk-len`) or behind.
+    /// Parses an offset: a bit number, or `#n` for the n-th integer of this type. Returns `None` where Redis replies
+    /// `ERR bit offset is not an integer or out of range`. That includes offsets at or beyond byte `max_bytes`
+    /// (`proto-max-bulk-len`).
     pub fn parse_offset(self, text: &[u8], max_bytes: u64) -> Option<u64> {
         let (number, scale) = match text {
             [b'#', number @ ..] => (number, self.bits()),
@@ -58,15 +58,15 @@ impl FieldType {
             .filter(|offset| i64::try_from(*offset).is_ok() && offset / 8 < max_bytes)
     }
 
-    /// Length in bytes that a string must have to hold an integer of this type at `offset`.
+    /// Returns the length in bytes that a string must have to hold an integer of this type at `offset`.
     pub fn needed_len(self, offset: u64) -> u64 {
         (offset + self.bits()).div_ceil(8)
     }
 
-    /// Returns the integer at `offset`; bits behind the end are 0.
+    /// Returns the integer at `offset`. Bits past the end read as 0.
     pub fn get(self, bytes: &[u8], offset: u64) -> i64 {
         let top = (window(bytes, offset) << (offset % 8)) >> 64;
-        // The integer's bits are the highest of the 64.
+        // The integer occupies the top bits of the 64-bit word.
         let top = top as u64;
         let shift = 64 - u32::from(self.bits);
         if self.signed {
@@ -76,8 +76,8 @@ impl FieldType {
         }
     }
 
-    /// Stores `value` at `offset` and returns the integer that was there, or `None` if it does not fit and
-    /// `overflow` is [`Overflow::Fail`]. To an unsigned type a negative `value` is a very large one.
+    /// Stores `value` at `offset` and returns the previous integer, or `None` if `value` does not fit and `overflow` is
+    /// [`Overflow::Fail`]. An unsigned type treats a negative `value` as a very large one.
     pub fn set(self, bytes: &mut [u8], offset: u64, value: i64, overflow: Overflow) -> Option<i64> {
         let wide = if self.signed {
             i128::from(value)
@@ -85,7 +85,7 @@ impl FieldType {
             i128::from(value as u64)
         };
         let (_, max) = self.limits();
-        // Redis computes the room above the value in 64 bits, so that the lowest values seem too high to it.
+        // Redis computes `max - value` in 64 bits. That wraps for the lowest values, so Redis treats them as too high.
         let room_wraps = self.signed && max - wide > i128::from(i64::MAX);
         let fitted = match overflow {
             Overflow::Sat if room_wraps && self.bits < 64 => max as i64,
@@ -134,7 +134,7 @@ impl FieldType {
         }
     }
 
-    /// Writes the low bits of `value`; what lies behind the end is left out.
+    /// Writes the low bits of `value`, dropping any bits past the end of the string.
     fn write(self, bytes: &mut [u8], offset: u64, value: i64) {
         let shift = 128 - u32::from(self.bits);
         let aligned = ((value as u128) << shift) >> (offset % 8);
@@ -151,8 +151,8 @@ impl FieldType {
     }
 }
 
-/// The 16 bytes from that of bit `offset` on, followed by zeros at the end, first byte highest. An integer
-/// takes at most 9 of them.
+/// Returns 16 bytes as a big-endian number, starting at the byte that contains bit `offset` and zero-padded past the
+/// end. An integer spans at most 9 of them.
 fn window(bytes: &[u8], offset: u64) -> u128 {
     let tail = usize::try_from(offset / 8)
         .ok()

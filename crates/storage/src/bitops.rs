@@ -1,18 +1,18 @@
-//! Strings as arrays of bits: GETBIT, SETBIT, BITCOUNT, BITPOS and BITOP. Bit 0 is the highest bit of byte 0.
-//! Knows no keys: a missing key is for the caller. Integers at bit offsets are in `bitfield`.
+//! Strings as bit arrays: GETBIT, SETBIT, BITCOUNT, BITPOS and BITOP. Bit 0 is the highest bit of byte 0. Knows no
+//! keys: the caller handles missing keys. Integers at bit offsets are in `bitfield`.
 //!
-//! Source: the pages of these commands, and the answers of Redis 7.0.15.
+//! Source: the command pages, and the replies of Redis 7.0.15.
 
 use std::collections::HashMap;
 
-/// Returns the bit at `offset`; bits behind the end are 0.
+/// Returns the bit at `offset`. Bits past the end read as 0.
 pub fn get_bit(bytes: &[u8], offset: u64) -> bool {
     let byte = usize::try_from(offset / 8).ok().and_then(|at| bytes.get(at));
     byte.is_some_and(|byte| byte & (0x80 >> (offset % 8)) != 0)
 }
 
-/// Sets the bit at `offset` and returns what it was. Behind the end it changes nothing: the caller grows
-/// the string first.
+/// Sets the bit at `offset` and returns its previous value. Does nothing past the end, so the caller must grow the
+/// string first.
 pub fn set_bit(bytes: &mut [u8], offset: u64, bit: bool) -> bool {
     let Some(byte) = usize::try_from(offset / 8).ok().and_then(|at| bytes.get_mut(at)) else {
         return false;
@@ -27,7 +27,7 @@ pub fn set_bit(bytes: &mut [u8], offset: u64, bit: bool) -> bool {
     old
 }
 
-/// What the indexes of BITCOUNT and BITPOS count.
+/// The unit of BITCOUNT and BITPOS indexes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unit {
     /// Bytes, the default.
@@ -46,19 +46,18 @@ pub fn count(bytes: &[u8]) -> u64 {
     in_words + tail.iter().map(|byte| u64::from(byte.count_ones())).sum::<u64>()
 }
 
-/// Counts the bits that are set between two indexes, both included and negative ones counted from the end:
-/// BITCOUNT.
+/// Counts the set bits in an inclusive range (BITCOUNT). Negative indexes count from the end.
 pub fn count_range(bytes: &[u8], start: i64, end: i64, unit: Unit) -> u64 {
-    // Two negative indexes in the wrong order mean nothing even if both lie before the beginning.
+    // Two negative indexes in reverse order give an empty range, even if both lie before the start of the string.
     if start < 0 && end < 0 && start > end {
         return 0;
     }
     resolve(bytes, start, end, unit).map_or(0, |(first, last)| count_bits(bytes, first, last))
 }
 
-/// Finds the first bit equal to `bit` between two indexes, both included and negative ones counted from the
-/// end: BITPOS. Without an `end` the string counts as followed by zeros, unless nothing of it is left from
-/// `start` on. Returns the position from the beginning of the string, or -1.
+/// Finds the first bit equal to `bit` in an inclusive range (BITPOS). Negative indexes count from the end. Without
+/// `end`, the string is treated as zero-padded, unless the range from `start` is empty. Returns the position from the
+/// start of the string, or -1.
 pub fn position(bytes: &[u8], bit: bool, start: i64, end: Option<i64>, unit: Unit) -> i64 {
     let Some((first, last)) = resolve(bytes, start, end.unwrap_or(-1), unit) else {
         return -1;
@@ -70,8 +69,7 @@ pub fn position(bytes: &[u8], bit: bool, start: i64, end: Option<i64>, unit: Uni
     }
 }
 
-/// Turns indexes as the commands take them into the first and the last bit of the range, or `None` if it
-/// is empty.
+/// Converts command indexes to the first and last bit of the range. Returns `None` if the range is empty.
 fn resolve(bytes: &[u8], start: i64, end: i64, unit: Unit) -> Option<(u64, u64)> {
     let scale = match unit {
         Unit::Byte => 1,
@@ -91,17 +89,17 @@ fn resolve(bytes: &[u8], start: i64, end: i64, unit: Unit) -> Option<(u64, u64)>
     })
 }
 
-/// Bits `from..8` of a byte.
+/// Returns a mask for bits `from..8` of a byte.
 fn mask_from(from: u64) -> u8 {
     0xff >> from
 }
 
-/// Bits `0..=to` of a byte.
+/// Returns a mask for bits `0..=to` of a byte.
 fn mask_to(to: u64) -> u8 {
     !(0x7f >> to)
 }
 
-/// Counts bits `first..=last`, which lie within `bytes`.
+/// Counts the set bits in `first..=last`, which must lie within `bytes`.
 fn count_bits(bytes: &[u8], first: u64, last: u64) -> u64 {
     let bytes = &bytes[(first / 8) as usize..=(last / 8) as usize];
     let before = bytes[0] & !mask_from(first % 8);
@@ -109,7 +107,7 @@ fn count_bits(bytes: &[u8], first: u64, last: u64) -> u64 {
     count(bytes) - u64::from(before.count_ones() + after.count_ones())
 }
 
-/// Finds the first of the bits `first..=last`, which lie within `bytes`, that is `bit`.
+/// Finds the first bit equal to `bit` in `first..=last`, which must lie within `bytes`.
 fn find(bytes: &[u8], bit: bool, first: u64, last: u64) -> Option<u64> {
     let flip = if bit { 0 } else { 0xff };
     let (from, to) = ((first / 8) as usize, (last / 8) as usize);
@@ -137,27 +135,27 @@ fn find(bytes: &[u8], bit: bool, first: u64, last: u64) -> Option<u64> {
     in_byte(within.map_or(to, |within| from + 1 + equal + within))
 }
 
-/// The operations of BITOP on two and more strings.
+/// The BITOP operations on two or more strings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BitOp {
-    /// Bits that are set in all.
+    /// Bits set in all sources.
     And,
-    /// Bits that are set in any.
+    /// Bits set in any source.
     Or,
-    /// Bits that are set in an odd number of them.
+    /// Bits set in an odd number of sources.
     Xor,
-    /// Bits that are set in the first and in no other.
+    /// Bits set only in the first source.
     Diff,
-    /// Bits that are set in another, and not in the first.
+    /// Bits clear in the first source and set in any other.
     Diff1,
-    /// Bits that are set in the first and in another.
+    /// Bits set in the first source and in at least one other.
     AndOr,
-    /// Bits that are set in exactly one.
+    /// Bits set in exactly one source.
     One,
 }
 
-/// Combines `sources` into a string as long as the longest; shorter ones are followed by zeros: BITOP. A source that is
-/// given many times costs no more than one that is given twice.
+/// Combines `sources` into a string as long as the longest one, zero-padding the shorter ones (BITOP). A source
+/// repeated many times costs no more than one given twice.
 pub fn combine(op: BitOp, sources: &[&[u8]]) -> Vec<u8> {
     let Some((first, others)) = sources.split_first() else {
         return Vec::new();
@@ -188,13 +186,13 @@ pub fn combine(op: BitOp, sources: &[&[u8]]) -> Vec<u8> {
     out
 }
 
-/// Leaves out sources that are the same memory as earlier ones and change the result no more. The first source stays.
+/// Drops repeats of a source (same address and length) that cannot affect the result. Always keeps the first source.
 fn without_repeats<'s>(op: BitOp, sources: &[&'s [u8]]) -> Vec<&'s [u8]> {
     if sources.len() < 3 {
         return sources.to_vec();
     }
     let memory = |source: &[u8]| (source.as_ptr(), source.len());
-    // How often each source is given, and how often it has been kept.
+    // For each source: the number of occurrences, and the number kept so far.
     let mut times: HashMap<(*const u8, usize), (usize, usize)> = HashMap::new();
     for source in sources {
         times.entry(memory(source)).or_default().0 += 1;
@@ -214,7 +212,7 @@ fn without_repeats<'s>(op: BitOp, sources: &[&'s [u8]]) -> Vec<&'s [u8]> {
     sources.iter().filter(is_kept).copied().collect()
 }
 
-/// The first string against all the others together.
+/// Combines the first string with the OR of all the others.
 fn first_and_others(op: BitOp, first: &[u8], others: &[&[u8]]) -> Vec<u8> {
     let mut out = combine(BitOp::Or, others);
     out.resize(out.len().max(first.len()), 0);
@@ -230,7 +228,7 @@ fn first_and_others(op: BitOp, first: &[u8], others: &[&[u8]]) -> Vec<u8> {
     out
 }
 
-/// Bits that one string has and no other.
+/// Returns the bits that are set in exactly one source.
 fn exactly_one(sources: &[&[u8]]) -> Vec<u8> {
     let len = sources.iter().map(|source| source.len()).max().unwrap_or(0);
     let (mut once, mut more) = (vec![0u8; len], vec![0u8; len]);
@@ -244,7 +242,7 @@ fn exactly_one(sources: &[&[u8]]) -> Vec<u8> {
     once
 }
 
-/// Returns `source` with every bit turned: BITOP NOT.
+/// Returns `source` with every bit inverted (BITOP NOT).
 pub fn not(source: &[u8]) -> Vec<u8> {
     source.iter().map(|byte| !byte).collect()
 }

@@ -1,6 +1,6 @@
-//! The doors to the data: every read and every change of a key goes through [`Data`], which expires lazily, notes
-//! accesses, tells watchers and records [`Effects`]. A change that no door recorded is not possible: values are only
-//! lent as [`Edit`] guards, which count as a change unless they are given back as unchanged.
+//! Data access. Every read and write of a key goes through [`Data`], which expires keys lazily, records accesses,
+//! notifies watchers and records [`Effects`]. No change can go unrecorded: values are mutable only through [`Edit`]
+//! guards, which count as a change unless explicitly released as unchanged.
 //!
 //! Must not know: commands, replies, the log; the clock (it is passed in).
 
@@ -34,25 +34,25 @@ use crate::value::{Kind, Value, ValueMut};
 #[error("Operation against a key holding the wrong kind of value")]
 pub struct WrongType;
 
-/// What happens to the expiry when a value is set.
+/// How the expiry is handled when a value is set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Expiry {
-    /// The key lives for ever.
+    /// Remove the expiry.
     Clear,
-    /// As it was.
+    /// Keep the current expiry.
     Keep,
     /// Unix time in milliseconds.
     At(i64),
 }
 
-/// What a look-up does with a key whose time is over.
+/// How a lookup handles an expired key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnExpired {
     /// Remove it (a primary).
     Remove,
-    /// Answer as if it were not there (a replica: its primary decides).
+    /// Treat the key as missing (on a replica, where the primary decides when to delete it).
     Hide,
-    /// Answer as if its time were not over (loading, applying the primary's stream).
+    /// Treat the key as not expired (while loading or applying the primary's stream).
     Ignore,
 }
 
@@ -64,20 +64,20 @@ pub struct Data<'a, 'k> {
     pub db: u32,
     /// Unix time in milliseconds, the same for the whole command.
     pub now_ms: i64,
-    /// What the command does.
+    /// The command's recorded effects.
     pub effects: &'a mut Effects,
-    /// How accesses are noted.
+    /// How accesses are recorded.
     pub access: AccessPolicy,
-    /// What happens to keys whose time is over.
+    /// How expired keys are handled.
     pub on_expired: OnExpired,
-    /// Randomness.
+    /// Random number generator.
     pub rng: &'a mut SmallRng,
-    /// Hash of the key that dispatch has looked at already: (address, length) of the argument.
+    /// Address, length and hash of the key argument that dispatch has already hashed.
     known: (usize, usize, KeyHash),
 }
 
 impl<'a, 'k> Data<'a, 'k> {
-    /// Data of database `db` in the locked shards at time `now_ms`.
+    /// Creates a view of database `db` in the locked shards at time `now_ms`.
     pub fn new(
         locked: &'a mut Locked<'k>,
         db: u32,
@@ -97,23 +97,23 @@ impl<'a, 'k> Data<'a, 'k> {
         }
     }
 
-    /// Tells that `key` (this very slice) has this hash, so that it need not be computed again.
+    /// Caches the hash of `key` (this exact slice) to avoid recomputing it.
     #[inline]
     pub fn know(&mut self, key: &[u8], hash: KeyHash) {
         self.known = (key.as_ptr().addr(), key.len(), hash);
     }
 
-    /// The keyspace.
+    /// Returns the keyspace.
     pub fn keyspace(&self) -> &'k Keyspace {
         self.locked.keyspace()
     }
 
-    /// The locked shards, for commands that work on whole databases.
+    /// Returns the locked shards, for commands that work on whole databases.
     pub fn locked(&mut self) -> &mut Locked<'k> {
         self.locked
     }
 
-    /// For commands that walk over all shards without stopping the others: see [`Locked::roam`].
+    /// Switches to `shard`, for commands that scan all shards without blocking other commands. See [`Locked::roam`].
     pub fn roam(&mut self, shard: u16) {
         self.locked.roam(shard);
     }
@@ -126,7 +126,7 @@ impl<'a, 'k> Data<'a, 'k> {
         self.keyspace().hash(key)
     }
 
-    /// Finds a live key. A key whose time is over is dealt with as `on_expired` says.
+    /// Finds a live key. An expired key is handled according to `on_expired`.
     #[inline]
     fn find(&mut self, key: &[u8]) -> Option<(u16, Pos)> {
         self.find_in(self.db, key)
@@ -235,7 +235,7 @@ impl<'a, 'k> Data<'a, 'k> {
                 if let Some(old) = old {
                     discard(self.effects, old);
                 }
-                // A string that is replaced because it has been counted up or lengthened is still the same value.
+                // Incrementing or appending to a string does not count as overwriting it.
                 if event.0 != Class::String || event == Event::SET {
                     self.effects.overwritten(db, key, changed_kind);
                 }
@@ -252,7 +252,7 @@ impl<'a, 'k> Data<'a, 'k> {
         self.changed(db, key, event);
     }
 
-    /// Deletes a key. False: there was none.
+    /// Deletes a key. Returns `false` if it did not exist.
     pub fn delete(&mut self, key: &[u8]) -> bool {
         let Some((s, pos)) = self.find(key) else {
             return false;
@@ -263,7 +263,7 @@ impl<'a, 'k> Data<'a, 'k> {
         true
     }
 
-    /// Takes a key out with its expiry, as part of a change that the caller records with [`Data::changed`].
+    /// Removes a key and returns its value and expiry. The caller records the change with [`Data::changed`].
     pub fn take(&mut self, key: &[u8]) -> Option<(Value, Option<i64>)> {
         let (s, pos) = self.find(key)?;
         Some(self.remove_at(self.db, s, pos, key))
@@ -280,7 +280,7 @@ impl<'a, 'k> Data<'a, 'k> {
         (entry.into_value(), at)
     }
 
-    /// Puts a value under a key of any database, replacing what was there; the caller records the change with
+    /// Stores a value under a key in any database, replacing any existing value. The caller records the change with
     /// [`Data::changed`].
     pub fn put(&mut self, db: u32, key: &[u8], value: Value, expire_at_ms: Option<i64>) {
         let mut old_kind = None;
@@ -329,8 +329,8 @@ impl<'a, 'k> Data<'a, 'k> {
         self.effects.event(db, Event::NEW, key);
     }
 
-    /// Sets (Some, Unix ms) or removes (None) the expiry. False: no such key. No event is recorded: several
-    /// commands do this under different names; they call [`Data::changed`].
+    /// Sets the expiry (Unix ms), or removes it if `at` is `None`. Returns `false` if the key does not exist. Records
+    /// no event, because the event name depends on the command; callers use [`Data::changed`].
     pub fn set_expire_at_ms(&mut self, key: &[u8], at: Option<i64>) -> bool {
         let Some((s, pos)) = self.find(key) else {
             return false;
@@ -352,7 +352,7 @@ impl<'a, 'k> Data<'a, 'k> {
         }
     }
 
-    /// Records one change of a key: watchers are told, the event is noted, the command will be propagated.
+    /// Records one change to a key: notifies watchers, records the event and marks the command for propagation.
     pub fn changed(&mut self, db: u32, key: &[u8], event: Event) {
         let h = self.hash(key);
         let s = self.keyspace().shard_of(h.slot);
@@ -362,8 +362,8 @@ impl<'a, 'k> Data<'a, 'k> {
         self.effects.event(db, event, key);
     }
 
-    /// Removes a key because memory is short; `volatile_only`: unless it has no expiry (it may have lost it since it was
-    /// chosen). False: it is gone already, or stays.
+    /// Evicts a key. With `volatile_only`, a key without an expiry is kept, because it may have lost its expiry since
+    /// it was selected. Returns `false` if the key is already gone or is kept.
     pub fn evict(&mut self, key: &[u8], volatile_only: bool) -> bool {
         let Some((s, pos)) = self.find(key) else {
             return false;
@@ -375,18 +375,19 @@ impl<'a, 'k> Data<'a, 'k> {
         true
     }
 
-    /// Removes a key if its time is over.
+    /// Removes a key if it has expired.
     pub fn expire_if_due(&mut self, key: &[u8]) {
         let _gone = self.find(key);
     }
 
-    /// Removes the expired keys that share a bucket with `hash`, and expired fields of one hash of the same shard.
+    /// Removes the expired keys in the bucket for `hash`, and the expired fields of one hash in the same shard.
     pub fn expire_beside(&mut self, hash: KeyHash) {
-        /// More than a bucket has: entries that did not fit move up.
-        const MOST: usize = 16;
+        /// Maximum keys removed per call. Exceeds a bucket's capacity because overflow entries move into the freed
+        /// slots.
+        const MAX_EXPIRED_KEYS: usize = 16;
         let s = self.keyspace().shard_of(hash.slot);
         let (db, now_ms) = (self.db, self.now_ms);
-        for _ in 0..MOST {
+        for _ in 0..MAX_EXPIRED_KEYS {
             let table = &self.locked.shard(s).dbs[db as usize].table;
             let Some(pos) = table.expired_beside(hash.hash, now_ms) else {
                 break;
@@ -406,14 +407,15 @@ impl<'a, 'k> Data<'a, 'k> {
 }
 
 impl Db {
-    /// True if [`Data::expire_beside`] has something to do. Costs two comparisons while nothing in the neighbourhood is due.
+    /// Returns `true` if [`Data::expire_beside`] has work to do. Costs two comparisons when nothing nearby is due.
     #[inline]
     pub fn has_expired_beside(&self, hash: KeyHash, now_ms: i64) -> bool {
         self.fields.is_due(now_ms) || self.table.expired_beside(hash.hash, now_ms).is_some()
     }
 }
 
-/// Before an entry changes or goes: a running snapshot that has not seen it gets its state.
+/// Saves an entry's pre-image for a running snapshot that has not visited it yet. Called before the entry is changed or
+/// removed.
 #[inline]
 fn keep_state(shard: &mut Shard, db: u32, pos: Pos) {
     if let Some(cut) = &shard.snapshot {
@@ -425,7 +427,7 @@ fn keep_state(shard: &mut Shard, db: u32, pos: Pos) {
     }
 }
 
-/// Takes an entry out of a database's table, and out of the index of fields that expire.
+/// Removes an entry from a database's table and from the field expiry index.
 fn remove_entry(keyspace: &Keyspace, db: &mut Db, pos: Pos) -> Entry {
     let entry = db.table.remove(pos, |k| keyspace.table_hash(k));
     keyspace.note_fields(db, entry.key(), entry.next_field_expiry_ms(), None);
@@ -438,15 +440,15 @@ fn note_touched(effects: &mut Effects, db: u32, key: &[u8]) {
     }
 }
 
-/// Who waits for a stream as a member of a group is told that it has gone: there is no group any more.
+/// Wakes group consumers blocked on a removed stream, because their group no longer exists.
 fn note_gone(effects: &mut Effects, shard: &Shard, db: u32, key: &[u8], entry: &Entry) {
     if entry.kind() == Kind::Stream && shard.is_awaited(db, key) {
         effects.ready.push((db, key.into()));
     }
 }
 
-/// Values that are slow to free are handed to whoever frees garbage; others are freed here.
-const FREE_EFFORT: usize = 64;
+/// The `free_effort` above which a value is queued as garbage instead of being freed inline.
+const MAX_INLINE_FREE_EFFORT: usize = 64;
 
 fn discard(effects: &mut Effects, mut value: Value) {
     if let Some(big) = ValueMut::of(&mut value).into_undoable_open()
@@ -454,7 +456,9 @@ fn discard(effects: &mut Effects, mut value: Value) {
     {
         return Cut::of(&origin).removed(&origin, value);
     }
-    if value.free_effort() > FREE_EFFORT || matches!(&value, Value::Heap(h) if h.as_slice().len() > 1 << 20) {
+    if value.free_effort() > MAX_INLINE_FREE_EFFORT
+        || matches!(&value, Value::Heap(h) if h.as_slice().len() > 1 << 20)
+    {
         effects.garbage.push(Garbage::Value(value));
     }
 }

@@ -47,7 +47,7 @@ impl Digest {
         self.0 = Sha1::digest(self.0).into();
     }
 
-    /// The raw bytes.
+    /// Returns the raw bytes.
     pub fn as_bytes(&self) -> &[u8; 20] {
         &self.0
     }
@@ -76,17 +76,17 @@ pub enum DigestType {
     Stream = 6,
 }
 
-/// The digest of one value, fed by the method of its type for each part.
+/// The digest of one value. Add each element with the method for the value's type.
 #[derive(Debug, Clone, Copy)]
 pub struct ValueDigest(Digest);
 
 impl ValueDigest {
-    /// Starts the digest that DEBUG DIGEST-VALUE answers, which does not depend on the key.
+    /// Starts a digest for DEBUG DIGEST-VALUE, which does not depend on the key.
     pub fn new(kind: DigestType) -> ValueDigest {
         ValueDigest::start(Digest::default(), kind)
     }
 
-    /// Starts the digest that `key`'s entry adds to the data set's.
+    /// Starts the digest that `key` contributes to the data set's digest.
     pub fn with_key(key: &[u8], kind: DigestType) -> ValueDigest {
         let mut digest = Digest::default();
         digest.mix(key);
@@ -113,7 +113,7 @@ impl ValueDigest {
         self.pair(field, value, false);
     }
 
-    /// The same for a field that expires, whenever that is.
+    /// Adds a hash field that has an expiry, with its value. The expiry time is not included.
     pub fn expiring_field(&mut self, field: &[u8], value: &[u8]) {
         self.pair(field, value, true);
     }
@@ -138,7 +138,7 @@ impl ValueDigest {
         self.0.mix(format!("{ms}.{seq}").as_bytes());
     }
 
-    /// Returns the digest; `expires` tells whether the key has a time to live, whatever it is.
+    /// Returns the digest. `expires` is true if the key has a TTL; the TTL's value is not included.
     pub fn finish(mut self, expires: bool) -> Digest {
         if expires {
             self.0.xor(b"!!expire!!");
@@ -152,13 +152,13 @@ impl ValueDigest {
 pub struct DatasetDigest(Digest);
 
 impl DatasetDigest {
-    /// Opens the database with this index, which is not empty. The databases come in ascending order.
+    /// Starts a non-empty database. Databases must be added in ascending order.
     pub fn database(&mut self, index: u32) {
         self.0.mix(&index.to_be_bytes());
     }
 
-    /// Adds the digest of a key's entry, which was started [`ValueDigest::with_key`], to the open database.
-    /// The keys come in any order.
+    /// Adds a key's digest, started with [`ValueDigest::with_key`], to the current database. Keys may be added in any
+    /// order.
     pub fn entry(&mut self, entry: &Digest) {
         self.0.xor(entry.as_bytes());
     }
@@ -178,7 +178,7 @@ mod tests {
         assert_eq!(DatasetDigest::default().finish().to_string(), "0".repeat(40));
     }
 
-    /// As DEBUG DIGEST answers after `SET a 1`.
+    /// Matches the reply to DEBUG DIGEST after `SET a 1`.
     #[test]
     fn one_string() {
         let mut value = ValueDigest::with_key(b"a", DigestType::String);

@@ -1,5 +1,5 @@
-//! What a command did to the data: recorded by the doors of [`crate::data`], read by whoever propagates (replication
-//! log), wakes (blocked clients) and tells (keyspace events).
+//! The effects of a command on the data. They are recorded by [`crate::data`] and used to write the replication log,
+//! wake blocked clients and publish keyspace events.
 //!
 //! Must not know: RESP, clients, the log.
 
@@ -44,61 +44,61 @@ impl Event {
     pub const PERSIST: Self = Self(Class::Generic, "persist");
     /// A string was set.
     pub const SET: Self = Self(Class::String, "set");
-    /// A key is new.
+    /// A key was created.
     pub const NEW: Self = Self(Class::New, "new");
-    /// A key that was there has been given another value as a whole.
+    /// An existing key's value was replaced entirely.
     pub const OVERWRITTEN: Self = Self(Class::Overwritten, "overwritten");
-    /// And that one is of another type.
+    /// An existing key's value was replaced with one of another type.
     pub const TYPE_CHANGED: Self = Self(Class::TypeChanged, "type_changed");
-    /// A key was looked up and is not there.
+    /// A key was looked up and does not exist.
     pub const KEYMISS: Self = Self(Class::KeyMiss, "keymiss");
 }
 
-/// One event of one key.
+/// An event on a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyEvent {
     /// Database number.
     pub db: u32,
-    /// What happened.
+    /// The event.
     pub event: Event,
-    /// To which key.
+    /// The affected key.
     pub key: Box<[u8]>,
 }
 
-/// Why a key went away without a command that names it.
+/// The reason a key was removed without an explicit command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Gone {
-    /// Its time was over.
+    /// The key expired.
     Expired,
-    /// Memory was short.
+    /// The key was evicted to free memory.
     Evicted,
-    /// It was a hash, and the time of its last fields was over.
+    /// The key was a hash whose last fields expired.
     Emptied,
 }
 
-/// A key that went away by itself: logged as DEL before the command that noticed.
+/// A key that was removed automatically. Logged as a DEL before the command that triggered the removal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Removal {
     /// Database number.
     pub db: u32,
     /// The key.
     pub key: Box<[u8]>,
-    /// Why.
+    /// The reason for the removal.
     pub why: Gone,
 }
 
-/// Fields of a hash whose time was over: logged as HDEL before the command that noticed.
+/// Expired hash fields. Logged as an HDEL before the command that triggered their removal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FieldRemoval {
     /// Database number.
     pub db: u32,
-    /// The hash, which has other fields.
+    /// The key of the hash, which still has other fields.
     pub key: Box<[u8]>,
     /// The fields.
     pub fields: Vec<Box<[u8]>>,
 }
 
-/// Something to be freed.
+/// Data waiting to be freed.
 #[derive(Debug)]
 pub enum Garbage {
     /// One value.
@@ -108,9 +108,9 @@ pub enum Garbage {
 }
 
 impl Garbage {
-    /// Estimated bytes that freeing this gives back.
+    /// Estimates the number of bytes that freeing this releases.
     pub fn bytes(&self) -> usize {
-        /// Elements of a collection, or entries of a table, that the estimate looks at.
+        /// Number of collection elements or table entries sampled for the estimate.
         const SAMPLES: usize = 16;
         match self {
             Self::Value(value) => value.as_ref().memory_usage(SAMPLES),
@@ -134,32 +134,32 @@ pub struct Effects {
     pub removals: Vec<Removal>,
     /// Fields that expired, in order.
     pub field_removals: Vec<FieldRemoval>,
-    /// How many these were, with those of hashes that are gone.
+    /// Number of expired fields, including those of hashes that were deleted as a result.
     pub expired_fields: u64,
     /// Events of the classes in `event_mask`, in order.
     pub events: Vec<KeyEvent>,
-    /// Classes that somebody listens to (bits of [`Class`]); other events are not even copied.
+    /// Event classes that have listeners (bits of [`Class`]). Other events are not recorded.
     pub event_mask: u16,
-    /// Keys for which clients wait and which came into being, in order: (database, key).
+    /// Newly created keys that clients are blocked on, in order, as (database, key).
     pub ready: Vec<(u32, Box<[u8]>)>,
     /// Values to be freed after the locks are released, perhaps by another thread.
     pub garbage: Vec<Garbage>,
     /// Successful look-ups.
     pub hits: u64,
-    /// Look-ups of keys that are not there.
+    /// Lookups of missing keys.
     pub misses: u64,
-    /// A key whose value cannot have been changed by anyone who did not say so: client tracking's set of touched keys.
+    /// The modified keys, for client tracking, as (database, key).
     pub touched: Vec<(u32, Box<[u8]>)>,
-    /// Whole databases were emptied or swapped: client tracking tells everybody to forget everything.
+    /// True if whole databases were flushed or swapped. Client tracking then invalidates all keys for all clients.
     pub flushed: bool,
     /// All databases were emptied.
     pub emptied: bool,
-    /// True if somebody wants `touched`.
+    /// True if `touched` should be collected.
     pub want_touched: bool,
 }
 
 impl Effects {
-    /// Forgets everything but the settings.
+    /// Clears everything except the settings.
     pub fn clear(&mut self) {
         self.dirty = 0;
         self.removals.clear();
@@ -175,7 +175,7 @@ impl Effects {
         self.misses = 0;
     }
 
-    /// Gives lists back that take more than `bytes`.
+    /// Shrinks each list whose capacity exceeds `bytes`.
     pub fn shrink(&mut self, bytes: usize) {
         fn one<T>(list: &mut Vec<T>, bytes: usize) {
             if list.capacity() * size_of::<T>() > bytes {
@@ -190,7 +190,7 @@ impl Effects {
         one(&mut self.touched, bytes);
     }
 
-    /// True if nothing happened to the data.
+    /// Returns `true` if the data was not changed.
     pub fn is_clean(&self) -> bool {
         self.dirty == 0 && self.removals.is_empty() && self.field_removals.is_empty()
     }
@@ -203,7 +203,7 @@ impl Effects {
         }
     }
 
-    /// Records an event if somebody listens.
+    /// Records an event if its class has listeners.
     #[inline]
     pub fn event(&mut self, db: u32, event: Event, key: &[u8]) {
         if self.event_mask & event.0 as u16 != 0 {

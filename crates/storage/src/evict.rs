@@ -1,7 +1,7 @@
-//! Choosing what to evict: samples of random shards, the best candidates kept in a small pool, as Redis's
-//! approximated LRU and LFU do.
+//! Selects keys to evict by sampling random shards and keeping the best candidates in a small pool, like Redis's
+//! approximated LRU and LFU.
 //!
-//! Must not know: how much memory is used, or what an eviction is told to.
+//! Must not know: how much memory is used, or where evictions are reported.
 
 use rand::Rng;
 
@@ -23,7 +23,7 @@ pub enum Policy {
 }
 
 impl Policy {
-    /// Only keys with an expiry may go.
+    /// Returns `true` if only keys with an expiry may be evicted.
     pub const fn volatile_only(self) -> bool {
         match self {
             Self::VolatileLru | Self::VolatileLfu | Self::VolatileRandom | Self::VolatileTtl => true,
@@ -31,13 +31,13 @@ impl Policy {
         }
     }
 
-    /// Accesses are counted, not dated.
+    /// Returns `true` if the policy tracks access frequency rather than access time.
     pub const fn is_lfu(self) -> bool {
         matches!(self, Self::AllKeysLfu | Self::VolatileLfu)
     }
 }
 
-/// A key that may be evicted; the higher the score, the sooner.
+/// An eviction candidate. Higher scores are evicted first.
 #[derive(Clone, Debug)]
 pub struct Candidate {
     /// Score: idle ms, or 255 - frequency, or closeness of the expiry.
@@ -48,19 +48,20 @@ pub struct Candidate {
     pub key: Box<[u8]>,
 }
 
-const POOL: usize = 16;
-/// Shards that one choice looks at, at most, to find a key at all.
-const TRIES: usize = 64;
+const POOL_CAPACITY: usize = 16;
+/// Maximum number of randomly chosen shards probed per selection.
+const MAX_RANDOM_PROBES: usize = 64;
 
 /// The best candidates seen so far.
 #[derive(Debug, Default)]
 pub struct Pool {
-    /// Ascending score.
+    /// Candidates in ascending order of score.
     best: Vec<Candidate>,
 }
 
 impl Pool {
-    /// Samples keys and takes the best candidate; None if there is no key that may go. No lock may be held.
+    /// Samples keys and returns the best candidate, or `None` if no key can be evicted. The caller must not hold any
+    /// lock.
     pub fn choose(
         &mut self,
         keyspace: &Keyspace,
@@ -75,14 +76,14 @@ impl Pool {
         }
         let shards = keyspace.shard_count();
         let start = rng.random_range(0..shards);
-        // A random shard per sample, so that the pool is not filled from one place; if few shards have keys, all
-        // shards are walked through once.
+        // Pick a random shard for each sample, so that the pool is not filled from a single shard. If few shards have
+        // keys, fall back to scanning all shards once.
         let mut found = 0;
-        for step in 0..shards.max(TRIES) {
+        for step in 0..shards.max(MAX_RANDOM_PROBES) {
             if found >= samples.max(1) {
                 break;
             }
-            let shard = if step < TRIES {
+            let shard = if step < MAX_RANDOM_PROBES {
                 rng.random_range(0..shards)
             } else {
                 (start + step) % shards
@@ -130,7 +131,7 @@ impl Pool {
             return;
         }
         let at = self.best.partition_point(|b| b.score < c.score);
-        if self.best.len() < POOL {
+        if self.best.len() < POOL_CAPACITY {
             self.best.insert(at, c);
         } else if at > 0 {
             self.best.remove(0);

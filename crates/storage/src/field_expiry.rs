@@ -1,15 +1,15 @@
-//! Which hashes of one database in one shard have fields that expire, by the time of the next one: so that who looks
-//! for fields whose time is over finds them without a search, and pays nothing while there are none.
+//! An index of the hashes with expiring fields in one database of one shard, ordered by earliest field expiry. It finds
+//! expired fields without a search and costs nothing while there are none.
 //!
-//! The doors of [`crate::data`] keep it exact: a hash with expiring fields stands here once, with its next time.
+//! The mutating methods of [`crate::data`] keep it exact: each such hash appears once, with its earliest expiry.
 
 use std::collections::BTreeSet;
 
-/// See the module's documentation.
+/// An index of hashes by their earliest field expiry.
 #[derive(Debug)]
 pub struct FieldIndex {
     by_time: BTreeSet<(i64, Box<[u8]>)>,
-    /// The earliest time, or the end of time.
+    /// The earliest expiry in the index, or `i64::MAX` if it is empty.
     next_ms: i64,
 }
 
@@ -23,30 +23,30 @@ impl Default for FieldIndex {
 }
 
 impl FieldIndex {
-    /// Whether a field of some hash is due.
+    /// Returns `true` if any hash has an expired field.
     #[inline]
     pub fn is_due(&self, now_ms: i64) -> bool {
         self.next_ms <= now_ms
     }
 
-    /// Number of hashes with fields that expire.
+    /// Returns the number of hashes with fields that expire.
     pub fn len(&self) -> usize {
         self.by_time.len()
     }
 
-    /// Whether there is none.
+    /// Returns `true` if no hash has expiring fields.
     pub fn is_empty(&self) -> bool {
         self.by_time.is_empty()
     }
 
-    /// Up to `most` hashes of which a field is due, the earliest first.
+    /// Returns the keys of up to `most` hashes with an expired field, earliest first.
     pub fn due(&self, now_ms: i64, most: usize) -> impl Iterator<Item = &[u8]> {
         let due = self.by_time.iter().take_while(move |(at, _)| *at <= now_ms);
         due.take(most).map(|(_, key)| &**key)
     }
 
-    /// The next time of a key's hash was `before` and is `after`; None: no field expires, or the key is no hash, or no
-    /// more. Returns by how much the number of hashes has changed.
+    /// Updates a key's earliest field expiry from `before` to `after`. `None` means that no field expires, or that the
+    /// key is missing or not a hash. Returns the change in the number of indexed hashes.
     pub fn note(&mut self, key: &[u8], before: Option<i64>, after: Option<i64>) -> isize {
         if before == after {
             return 0;

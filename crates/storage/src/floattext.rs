@@ -1,13 +1,12 @@
-//! The grammar of C's `strtod`, shared by doubles and long doubles: takes a text apart and rounds binary
-//! mantissas. Knows no limits of its callers' formats but those that are passed in.
+//! The grammar of C's `strtod`, shared by doubles and long doubles: splits text into its components and rounds binary
+//! mantissas. The limits of the target format are passed in by the caller.
 
-/// A text that is a number to `strtod` from its first byte to its last. NaN is none, since every caller
-/// refuses it.
+/// Text that `strtod` accepts in its entirety. NaN is excluded, because every caller rejects it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Scanned<'a> {
     /// `inf` or `infinity`.
     Infinity {
-        /// A minus stood before it.
+        /// True if preceded by a minus sign.
         negative: bool,
     },
     /// A decimal float.
@@ -24,7 +23,7 @@ pub(crate) struct Decimal<'a> {
     pub integer: &'a [u8],
     /// Digits after the point, maybe none.
     pub fraction: &'a [u8],
-    /// Power of ten, held within [`EXPONENT_LIMIT`].
+    /// Power of ten, clamped to [`EXPONENT_LIMIT`].
     pub exponent: i64,
 }
 
@@ -33,17 +32,17 @@ pub(crate) struct Decimal<'a> {
 pub(crate) struct Hex {
     pub negative: bool,
     pub mantissa: u128,
-    /// Digits that are not all zero were cut off below the mantissa.
+    /// True if nonzero digits below the mantissa were discarded.
     pub sticky: bool,
     /// Power of two.
     pub exponent: i64,
 }
 
-/// Larger exponents are cut to this; no text that fits in memory can make up for it.
+/// Magnitude to which exponents are clamped. No text that fits in memory has enough digits to offset it.
 const EXPONENT_LIMIT: i64 = 1 << 50;
 
 impl Scanned<'_> {
-    /// Tells whether all digits are zero.
+    /// Returns `true` if all digits are zero.
     pub fn is_zero(&self) -> bool {
         match self {
             Scanned::Infinity { .. } => false,
@@ -53,7 +52,7 @@ impl Scanned<'_> {
     }
 }
 
-/// Takes `text` apart, or returns `None` if it is not wholly a number.
+/// Splits `text` into its components. Returns `None` unless the whole text is a number.
 pub(crate) fn scan(text: &[u8]) -> Option<Scanned<'_>> {
     let (negative, body) = match text {
         [b'-', body @ ..] => (true, body),
@@ -104,10 +103,10 @@ fn scan_hex(negative: bool, text: &[u8]) -> Option<Hex> {
     })
 }
 
-/// The digits before a point, those after it, and the text behind them.
+/// The integer digits, the fraction digits and the remaining text.
 type Digits<'a> = (&'a [u8], &'a [u8], &'a [u8]);
 
-/// Splits `digits [. digits] rest`; at least one digit must be there.
+/// Splits `digits [. digits] rest`. Requires at least one digit.
 fn split_digits(text: &[u8], is_digit: impl Fn(&u8) -> bool) -> Option<Digits<'_>> {
     let count = |text: &[u8]| text.iter().take_while(|byte| is_digit(byte)).count();
     let (integer, rest) = text.split_at(count(text));
@@ -118,7 +117,7 @@ fn split_digits(text: &[u8], is_digit: impl Fn(&u8) -> bool) -> Option<Digits<'_
     (!integer.is_empty() || !fraction.is_empty()).then_some((integer, fraction, rest))
 }
 
-/// Parses nothing, or `mark`, an optional sign and digits up to the end of `text`.
+/// Parses an optional exponent: `mark`, an optional sign, and digits up to the end of `text`.
 fn scan_exponent(text: &[u8], mark: u8) -> Option<i64> {
     let Some((first, rest)) = text.split_first() else {
         return Some(0);
@@ -140,15 +139,15 @@ fn scan_exponent(text: &[u8], mark: u8) -> Option<i64> {
     Some(if negative { -magnitude } else { magnitude })
 }
 
-/// Rounds `mantissa * 2^exponent` (a little more if `sticky`) to `bits` significant bits (64 at most), ties
-/// to even, but to no multiple of less than `2^min_exponent`. The result's mantissa is normalized unless
-/// its exponent is `min_exponent`; there is no upper limit to its exponent.
+/// Rounds `mantissa * 2^exponent` (slightly more if `sticky`) to `bits` significant bits (at most 64), ties to even.
+/// The result is always a multiple of `2^min_exponent`. Its mantissa is normalized unless its exponent is
+/// `min_exponent`. The exponent has no upper limit.
 pub(crate) fn round(mantissa: u128, sticky: bool, exponent: i64, bits: u32, min_exponent: i64) -> (u64, i64) {
     debug_assert!((1..=64).contains(&bits));
     if mantissa == 0 {
         return (0, min_exponent);
     }
-    // All 128 bits in use, so that whatever is cut off lies to the right.
+    // Normalize to 128 bits, so that rounding only ever discards low bits.
     let left = mantissa.leading_zeros();
     let mantissa = mantissa << left;
     let exponent = exponent - i64::from(left);
@@ -162,7 +161,7 @@ pub(crate) fn round(mantissa: u128, sticky: bool, exponent: i64, bits: u32, min_
     let above_half = mantissa & half != 0 && (below != 0 || sticky || kept & 1 == 1);
     match kept.checked_add(u64::from(above_half)) {
         Some(rounded) if bits == 64 || rounded >> bits == 0 => (rounded, exponent + cut),
-        // Carried into a bit more: a power of two.
+        // Rounding carried into an extra bit, so the result is a power of two.
         Some(_) | None => (1 << (bits - 1), exponent + cut + 1),
     }
 }

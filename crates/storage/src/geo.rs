@@ -1,5 +1,5 @@
-//! Points on the earth as scores of a sorted set: GEOADD, GEOPOS, GEODIST, GEOHASH and the distances of
-//! GEOSEARCH. Knows no keys and no sorted sets; which scores a search has to look at is in `geosearch`.
+//! Geographic points as sorted set scores: GEOADD, GEOPOS, GEODIST, GEOHASH and the distances of GEOSEARCH. Knows no
+//! keys or sorted sets. `geosearch` computes the score ranges that a search must scan.
 //!
 //! ```text
 //! score = 52 bits, exact in a double:  lon25 lat25 lon24 lat24 ... lon0 lat0
@@ -7,7 +7,7 @@
 //!         lat = (latitude + 85.05112878) / 170.10225756 * 2^26
 //! ```
 //!
-//! Source: the GEOADD command page (EPSG:900913 limits), and the answers of Redis 7.0.15.
+//! Source: the GEOADD command page (EPSG:900913 limits), and the replies of Redis 7.0.15.
 
 mod polygon;
 
@@ -45,7 +45,7 @@ impl Point {
         Cell::at(self, MAX_STEP, LATITUDE_LIMIT).bits() as f64
     }
 
-    /// Returns the middle of the cell that a score stands for, which is where the point lies from then on.
+    /// Decodes a score to the center of its cell, which is the stored point's effective position.
     pub fn from_score(score: f64) -> Point {
         let area = Cell::from_bits(score as u64, MAX_STEP).area();
         let middle = |(min, max): (f64, f64), limit: f64| ((min + max) / 2.0).clamp(-limit, limit);
@@ -116,7 +116,7 @@ impl Unit {
             .map(|(_, unit)| unit)
     }
 
-    /// Length of the unit in metres.
+    /// Returns the length of the unit in metres.
     pub fn metres(self) -> f64 {
         match self {
             Unit::Metres => 1.0,
@@ -130,12 +130,12 @@ impl Unit {
 /// The area of a search, around a centre.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Shape {
-    /// BYRADIUS: all within a distance.
+    /// BYRADIUS: all points within a distance.
     Radius {
         /// The distance in metres.
         metres: f64,
     },
-    /// BYBOX: a box along the axes.
+    /// BYBOX: an axis-aligned box.
     Box {
         /// East to west, in metres.
         width_m: f64,
@@ -168,8 +168,8 @@ impl Shape {
     }
 }
 
-/// Returns a distance, in whatever unit, as GEODIST writes it: with 4 decimals. Redis scales and rounds in a
-/// double, which near a tie is not what `printf` does.
+/// Formats a distance in any unit with 4 decimals, as GEODIST does. Redis scales and rounds in a double, which differs
+/// from `printf` near a tie.
 pub fn format_distance(distance: f64) -> String {
     const LARGEST: f64 = 9e18;
     let scaled = (distance * 1e4).round_ties_even();
@@ -196,7 +196,7 @@ pub(crate) struct Cell {
     pub step: u32,
 }
 
-/// Where a cell lies, in degrees, least first.
+/// A cell's bounds in degrees, as (min, max).
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Area {
     pub longitude: (f64, f64),
@@ -204,8 +204,8 @@ pub(crate) struct Area {
 }
 
 impl Cell {
-    /// The cell that holds `point` on a map up to `latitude_limit`. On the very edge in the north and the east it
-    /// is one row or column beyond the last, as in Redis.
+    /// Returns the cell containing `point` on a map that extends to `latitude_limit`. A point exactly on the north or
+    /// east edge maps to one row or column past the last, as in Redis.
     pub fn at(point: Point, step: u32, latitude_limit: f64) -> Cell {
         let cells = (1u64 << step) as f64;
         let index = |degrees: f64, limit: f64| ((degrees + limit) / (2.0 * limit) * cells) as u32;
@@ -225,12 +225,12 @@ impl Cell {
         }
     }
 
-    /// The bits of both coordinates in turn, latitude lowest.
+    /// Interleaves the bits of both coordinates, with latitude in the lowest bit.
     pub fn bits(self) -> u64 {
         spread(self.lat) | spread(self.lon) << 1
     }
 
-    /// Degrees from edge to edge.
+    /// Returns the cell's bounds in degrees.
     pub fn area(self) -> Area {
         let cells = (1u64 << self.step) as f64;
         let edges = |index: u32, limit: f64| {
@@ -243,8 +243,8 @@ impl Cell {
         }
     }
 
-    /// The cell some columns east and rows north; the map is joined at its edges. A coordinate that does not move
-    /// stays as it is, even one beyond the edge.
+    /// Returns the cell `east` columns and `north` rows away, wrapping at the map's edges. A coordinate with a zero
+    /// offset is unchanged, even if it lies past the edge.
     pub fn moved(self, east: i32, north: i32) -> Cell {
         let mask = (1u32 << self.step) - 1;
         let moved = |index: u32, by: i32| {
@@ -292,7 +292,7 @@ mod tests {
         Point::new(longitude, latitude).unwrap()
     }
 
-    /// The figures of the command pages.
+    /// Checks the examples from the command pages.
     #[test]
     fn sicily() {
         let palermo = Point::from_score(point(13.361389, 38.115556).score());

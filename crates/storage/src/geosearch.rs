@@ -1,7 +1,8 @@
-//! Which scores GEOSEARCH and GEORADIUS have to look at: the cell of the centre and its eight neighbours, on
-//! the finest grid on which these cover the shape. Knows no sorted sets.
+//! Computes the score ranges that GEOSEARCH and GEORADIUS must scan: the center's cell and its eight neighbors, on the
+//! finest grid where they cover the shape. Knows no sorted sets.
 //!
-//! The cells come in the order in which Redis visits them, since an unsorted search replies in it:
+//! The cells are returned in the order Redis visits them, because that determines the reply order of an unsorted
+//! search:
 //!
 //! ```text
 //!     6 1 5      0 centre
@@ -9,14 +10,14 @@
 //!     8 2 7
 //! ```
 //!
-//! Source: the answers of Redis 7.0.15, order included.
+//! Source: the replies of Redis 7.0.15, including their order.
 
 use crate::geo::{Area, Cell, EARTH_RADIUS_M, LATITUDE_LIMIT, MAX_STEP, Point, Shape, degrees, radians};
 
 /// Half the length of the equator on the Web Mercator map, in metres.
 const MERCATOR_MAX_M: f64 = 20_037_726.37;
 
-/// Columns east and rows north of the centre, in the order drawn at the top.
+/// Cell offsets (east, north) from the center, in the order shown in the module documentation.
 const NEIGHBOURS: [(i32, i32); 9] = [
     (0, 0),
     (0, 1),
@@ -34,12 +35,12 @@ const NEIGHBOURS: [(i32, i32); 9] = [
 pub struct ScoreRange {
     /// First score.
     pub min: f64,
-    /// First score behind the range.
+    /// Exclusive upper bound.
     pub max: f64,
 }
 
-/// Returns the ranges of scores in which all points of `shape` around `centre` lie, and others besides: the
-/// caller filters with [`Shape::distance_within`]. The ranges do not overlap.
+/// Returns non-overlapping score ranges that cover all points of `shape` around `centre`. They also cover other points,
+/// so the caller filters with [`Shape::distance_within`].
 pub fn ranges(shape: Shape, centre: Point) -> Vec<ScoreRange> {
     let bounds = bounding_box(shape, centre);
     let radius = match shape {
@@ -52,8 +53,8 @@ pub fn ranges(shape: Shape, centre: Point) -> Vec<ScoreRange> {
     }
     let cell = Cell::at(centre, step, LATITUDE_LIMIT);
     let area = cell.area();
-    // What the centre's own cell covers on a side needs no neighbours there. On the coarsest grid the
-    // neighbours on both sides are one.
+    // Skip the neighbors on any side where the center cell already covers the shape. On the coarsest grid, opposite
+    // neighbors are the same cell.
     let needed = |(east, north): (i32, i32)| {
         step == 1
             || !((north < 0 && area.latitude.0 < bounds.latitude.0)
@@ -75,11 +76,11 @@ pub fn ranges(shape: Shape, centre: Point) -> Vec<ScoreRange> {
     cells.into_iter().map(score_range).collect()
 }
 
-/// Most cells that a box is divided into.
+/// Maximum number of cells that a box is divided into.
 const BOX_CELLS: u64 = 16;
 
-/// Returns the ranges of scores in which all points of a box lie, given its corners in the south-west and the
-/// north-east, and others besides. The ranges do not overlap.
+/// Returns non-overlapping score ranges that cover the box with the given south-west and north-east corners. They also
+/// cover points outside it.
 pub fn ranges_of_box(low: Point, high: Point) -> Vec<ScoreRange> {
     let corners = |step| {
         (
@@ -92,13 +93,13 @@ pub fn ranges_of_box(low: Point, high: Point) -> Vec<ScoreRange> {
         let (low, high) = corners(step);
         span(low.lon, high.lon).saturating_mul(span(low.lat, high.lat))
     };
-    // The finest grid on which the box takes few cells; on the coarsest there are only few.
+    // Use the finest grid on which the box fits the cell limit. The coarsest grid always does.
     let step = (1..=MAX_STEP)
         .rev()
         .find(|step| cells(*step) <= BOX_CELLS)
         .unwrap_or(1);
     let (low, high) = corners(step);
-    // On the very edge of the map a corner lies beyond the last cell, where no point is.
+    // A corner exactly on the map's edge falls past the last cell, where there are no points.
     let last = (1u32 << step) - 1;
     (low.lat.min(last)..=high.lat.min(last))
         .flat_map(|lat| (low.lon.min(last)..=high.lon.min(last)).map(move |lon| Cell { lon, lat, step }))
@@ -115,7 +116,7 @@ fn score_range(cell: Cell) -> ScoreRange {
     }
 }
 
-/// The least box along the axes that holds the shape, in degrees. It may reach beyond the map.
+/// Returns the shape's axis-aligned bounding box in degrees. It may extend beyond the map.
 fn bounding_box(shape: Shape, centre: Point) -> Area {
     let (east_m, north_m) = match shape {
         Shape::Radius { metres } => (metres, metres),
@@ -135,7 +136,8 @@ fn bounding_box(shape: Shape, centre: Point) -> Area {
     }
 }
 
-/// The finest grid whose cells are about as large as the radius; coarser near the poles, where cells are narrow.
+/// Returns the finest grid whose cells are about as large as the radius; coarser near the poles, where cells are
+/// narrow.
 fn estimate_step(radius_m: f64, latitude: f64) -> u32 {
     if radius_m == 0.0 {
         return MAX_STEP;
@@ -146,7 +148,7 @@ fn estimate_step(radius_m: f64, latitude: f64) -> u32 {
         range *= 2.0;
         step += 1;
     }
-    // Two coarser, so that nine cells cover the shape in most cases.
+    // Go two levels coarser, so that nine cells usually cover the shape.
     step -= 2;
     if latitude.abs() > 66.0 {
         step -= 1;
@@ -157,7 +159,7 @@ fn estimate_step(radius_m: f64, latitude: f64) -> u32 {
     step.clamp(1, MAX_STEP as i32) as u32
 }
 
-/// Tells whether the cell's neighbours reach as far as the box on all sides.
+/// Returns `true` if the cell's neighbors cover the box on all sides.
 fn covers(cell: Cell, bounds: Area) -> bool {
     cell.moved(0, 1).area().latitude.1 >= bounds.latitude.1
         && cell.moved(0, -1).area().latitude.0 <= bounds.latitude.0

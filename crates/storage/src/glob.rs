@@ -25,7 +25,7 @@ pub fn matches(pattern: &[u8], text: &[u8], nocase: bool) -> bool {
     }
     let mut pattern = pattern;
     let mut rest = text;
-    // What follows the last `*`, and the text from where it is to be tried next.
+    // The pattern after the last `*`, and the text position to retry it from.
     let mut retry: Option<(&[u8], &[u8])> = None;
     loop {
         let matched = match (pattern.split_first(), rest.split_first()) {
@@ -46,7 +46,7 @@ pub fn matches(pattern: &[u8], text: &[u8], nocase: bool) -> bool {
                 }
                 None => false,
             },
-            // The text is at its end, so no later start can do better.
+            // The text is exhausted, so a later start cannot match either.
             (Some(_), None) => return false,
             (None, Some(_)) => false,
         };
@@ -63,7 +63,7 @@ pub fn matches(pattern: &[u8], text: &[u8], nocase: bool) -> bool {
     }
 }
 
-/// Tells whether `pattern` holds a byte with a special meaning, so that it may match more than itself.
+/// Returns `true` if `pattern` contains a special byte and so may match more than its literal text.
 pub fn is_pattern(pattern: &[u8]) -> bool {
     pattern
         .iter()
@@ -90,8 +90,8 @@ fn match_one(pattern: &[u8], byte: u8, nocase: bool) -> Option<&[u8]> {
     }
 }
 
-/// Matches `byte` against the set whose text, without the `[`, opens `set`. Returns the pattern after the
-/// set, or `None` if the byte does not match.
+/// Matches `byte` against a character class. `set` starts just after the `[`. Returns the pattern after the class, or
+/// `None` if the byte does not match.
 fn match_set(set: &[u8], byte: u8, nocase: bool) -> Option<&[u8]> {
     let (negated, mut set) = match set {
         [b'^', rest @ ..] => (true, rest),
@@ -130,8 +130,8 @@ fn same(a: u8, b: u8, nocase: bool) -> bool {
     }
 }
 
-/// The range is put in order before its ends are folded to lower case, as Redis does: without regard to
-/// case, `[Z-a]` holds nothing.
+/// Returns `true` if `byte` is in the range. As in Redis, the bounds are ordered before they are lowercased, so a
+/// case-insensitive `[Z-a]` matches nothing.
 fn in_range(low: u8, high: u8, byte: u8, nocase: bool) -> bool {
     if nocase {
         (low.to_ascii_lowercase()..=high.to_ascii_lowercase()).contains(&byte.to_ascii_lowercase())

@@ -1,5 +1,5 @@
-//! HyperLogLog, byte for byte as Redis keeps it in a string: PFADD, PFCOUNT, PFMERGE. Knows no keys; how the
-//! sparse form is packed is in `hllsparse`.
+//! HyperLogLog in Redis's exact string format: PFADD, PFCOUNT, PFMERGE. Knows no keys. The sparse encoding is in
+//! `hllsparse`.
 //!
 //! ```text
 //! +------+-----+-----+----------+     16 bytes, then the registers
@@ -10,11 +10,11 @@
 //! sparse: runs of equal registers
 //! ```
 //!
-//! An element's hash (MurmurHash64A) gives a register, by its low 14 bits, and how many zeros end the rest; the
-//! register keeps the largest such number, plus one. The estimate is the improved one of Otmar Ertl, "New
-//! cardinality estimation algorithms for HyperLogLog sketches" (2017), so it needs no bias tables.
+//! The low 14 bits of an element's hash (MurmurHash64A) select a register. The register stores the largest number of
+//! trailing zeros seen in the remaining bits, plus one. Counting uses the improved estimator from Otmar Ertl, "New
+//! cardinality estimation algorithms for HyperLogLog sketches" (2017), which needs no bias tables.
 //!
-//! Source: the PFADD, PFCOUNT and PFMERGE command pages, the paper, and the bytes of Redis 7.0.15.
+//! Source: the PFADD, PFCOUNT and PFMERGE command pages, the paper, and the bytes produced by Redis 7.0.15.
 
 use crate::hllsparse;
 
@@ -41,28 +41,28 @@ const SPARSE: u8 = 1;
 const STALE: u64 = 1 << 63;
 const HASH_SEED: u64 = 0xadc8_3b19;
 
-/// Why a string cannot be used as a HyperLogLog. The texts, code word included, are Redis's.
+/// The reason a string cannot be used as a HyperLogLog. The messages, including the error codes, match Redis.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum HllError {
-    /// The header is wrong.
+    /// The header is invalid.
     #[error("WRONGTYPE Key is not a valid HyperLogLog string value.")]
     NotHyperLogLog,
-    /// The header is right, but the registers are not.
+    /// The header is valid, but the registers are corrupt.
     #[error("INVALIDOBJ Corrupted HLL object detected")]
     Corrupted,
 }
 
-/// How the registers are kept.
+/// The encoding of the registers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Encoding {
-    /// 6 bits each.
+    /// 6 bits per register.
     Dense,
-    /// Runs.
+    /// Run-length encoded.
     Sparse,
 }
 
 impl Encoding {
-    /// The name that PFDEBUG ENCODING answers.
+    /// Returns the name reported by PFDEBUG ENCODING.
     pub fn name(self) -> &'static str {
         match self {
             Encoding::Dense => "dense",
@@ -74,8 +74,8 @@ impl Encoding {
 /// Registers of one byte each, unpacked.
 pub type Registers = [u8; REGISTERS];
 
-/// Returns an empty HyperLogLog, sparse, 18 bytes, as PFADD without elements makes one: its count is 0, but
-/// marked as stale.
+/// Returns an empty 18-byte sparse HyperLogLog, as created by PFADD without elements. Its cached count is 0 and marked
+/// stale.
 pub fn new_sparse() -> Vec<u8> {
     let mut hll = Vec::with_capacity(HEADER_LEN + 2);
     hll.extend_from_slice(MAGIC);
@@ -86,11 +86,11 @@ pub fn new_sparse() -> Vec<u8> {
     hll
 }
 
-/// Returns the encoding that the header tells.
+/// Returns the encoding declared in the header.
 ///
 /// # Errors
-/// [`HllError::NotHyperLogLog`] if the header is none, or if the length is not that of a dense one that it says
-/// it is. The registers are not looked at.
+/// Returns [`HllError::NotHyperLogLog`] if the header is invalid or a dense HyperLogLog has the wrong length. The
+/// registers are not checked.
 pub fn encoding(hll: &[u8]) -> Result<Encoding, HllError> {
     if hll.len() < HEADER_LEN || !hll.starts_with(MAGIC) {
         return Err(HllError::NotHyperLogLog);
@@ -102,16 +102,16 @@ pub fn encoding(hll: &[u8]) -> Result<Encoding, HllError> {
     }
 }
 
-/// Tells whether the string's header is that of a HyperLogLog.
+/// Returns `true` if the string has a valid HyperLogLog header.
 pub fn is_valid(hll: &[u8]) -> bool {
     encoding(hll).is_ok()
 }
 
-/// Adds an element and tells whether a register changed. A sparse HyperLogLog becomes dense rather than to
-/// grow beyond `sparse_max_bytes`, header included.
+/// Adds an element and returns `true` if a register changed. A sparse HyperLogLog becomes dense if it would exceed
+/// `sparse_max_bytes`, including the header.
 ///
 /// # Errors
-/// If `hll` is no HyperLogLog or corrupted.
+/// Returns an error if `hll` is not a HyperLogLog or is corrupt.
 pub fn add(hll: &mut Vec<u8>, element: &[u8], sparse_max_bytes: usize) -> Result<bool, HllError> {
     let (index, rank) = index_and_rank(element);
     raise(hll, index, rank, sparse_max_bytes)
@@ -130,10 +130,10 @@ pub fn store_count(hll: &mut [u8], count: u64) {
     }
 }
 
-/// Estimates the number of distinct elements from the registers, whatever the header holds.
+/// Estimates the number of distinct elements from the registers, ignoring the cached count.
 ///
 /// # Errors
-/// If `hll` is no HyperLogLog or corrupted.
+/// Returns an error if `hll` is not a HyperLogLog or is corrupt.
 pub fn count(hll: &[u8]) -> Result<u64, HllError> {
     let mut histogram = [0u32; 64];
     match encoding(hll)? {
@@ -145,12 +145,12 @@ pub fn count(hll: &[u8]) -> Result<u64, HllError> {
     Ok(estimate(&histogram))
 }
 
-/// The union of HyperLogLogs that are added one after the other, so that none needs to be copied: PFCOUNT of several
-/// keys, PFMERGE.
+/// A union of HyperLogLogs, built incrementally so that none has to be copied. Used by multi-key PFCOUNT and by
+/// PFMERGE.
 #[derive(Debug)]
 pub struct Union {
     registers: Box<Registers>,
-    /// One of those that were added is dense.
+    /// True if any added HyperLogLog is dense.
     dense: bool,
 }
 
@@ -167,7 +167,7 @@ impl Union {
     /// Adds a HyperLogLog.
     ///
     /// # Errors
-    /// If `hll` is no HyperLogLog or corrupted; the union is then of no use any more.
+    /// Returns an error if `hll` is not a HyperLogLog or is corrupt. The union is then unusable.
     pub fn add(&mut self, hll: &[u8]) -> Result<(), HllError> {
         self.dense |= encoding(hll)? == Encoding::Dense;
         raise_to(&mut self.registers, hll)
@@ -182,11 +182,11 @@ impl Union {
         estimate(&histogram)
     }
 
-    /// Merges the union into `dest`. The result is dense if `dest` or a member of the union is, and may become so as with
-    /// [`add`]. The caller passes [`new_sparse`] for a key that is missing.
+    /// Merges the union into `dest`. The result is dense if `dest` or any member of the union is, and may also become
+    /// dense as in [`add`]. For a missing key, the caller passes [`new_sparse`].
     ///
     /// # Errors
-    /// If `dest` is no HyperLogLog or corrupted; it is then unchanged.
+    /// Returns an error and leaves `dest` unchanged if it is not a HyperLogLog or is corrupt.
     pub fn merge_into(mut self, dest: &mut Vec<u8>, sparse_max_bytes: usize) -> Result<(), HllError> {
         raise_to(&mut self.registers, dest)?;
         if self.dense {
@@ -205,10 +205,10 @@ impl Union {
     }
 }
 
-/// Makes a HyperLogLog dense and tells whether it was not so before: PFDEBUG TODENSE.
+/// Converts a HyperLogLog to dense and returns `true` if it was sparse (PFDEBUG TODENSE).
 ///
 /// # Errors
-/// If `hll` is no HyperLogLog or corrupted; it is then unchanged.
+/// Returns an error if `hll` is not a HyperLogLog or is corrupt. It is then left unchanged.
 pub fn to_dense(hll: &mut Vec<u8>) -> Result<bool, HllError> {
     if encoding(hll)? == Encoding::Dense {
         return Ok(false);
@@ -221,21 +221,21 @@ pub fn to_dense(hll: &mut Vec<u8>) -> Result<bool, HllError> {
     Ok(true)
 }
 
-/// Returns all registers: PFDEBUG GETREG (which in Redis makes the HyperLogLog dense, too).
+/// Returns all registers for PFDEBUG GETREG (which in Redis also converts the HyperLogLog to dense).
 ///
 /// # Errors
-/// If `hll` is no HyperLogLog or corrupted.
+/// Returns an error if `hll` is not a HyperLogLog or is corrupt.
 pub fn registers(hll: &[u8]) -> Result<Box<Registers>, HllError> {
     let mut registers = Box::new([0; REGISTERS]);
     raise_to(&mut registers, hll)?;
     Ok(registers)
 }
 
-/// Returns the runs of a sparse HyperLogLog as text, `Z:16384` or `z:3 v:2,1` and so on, or `None` if it is dense:
-/// PFDEBUG DECODE.
+/// Formats the runs of a sparse HyperLogLog for PFDEBUG DECODE, such as `Z:16384` or `z:3 v:2,1`. Returns `None` if it
+/// is dense.
 ///
 /// # Errors
-/// If `hll` is no HyperLogLog or corrupted.
+/// Returns an error if `hll` is not a HyperLogLog or is corrupt.
 pub fn decode(hll: &[u8]) -> Result<Option<String>, HllError> {
     match encoding(hll)? {
         Encoding::Dense => Ok(None),
@@ -243,11 +243,11 @@ pub fn decode(hll: &[u8]) -> Result<Option<String>, HllError> {
     }
 }
 
-/// Checks the code against itself: PFSELFTEST. Adds `elements` numbers derived from `seed` and compares both
-/// encodings and, at every power of ten, the estimate. Takes some 100 ns an element.
+/// Runs PFSELFTEST. Adds `elements` numbers derived from `seed`, compares the two encodings, and checks the estimate at
+/// every power of ten. Takes about 100 ns per element.
 ///
 /// # Errors
-/// A text that says what failed.
+/// Returns a message describing the failure.
 pub fn self_test(seed: u64, elements: u64) -> Result<(), String> {
     let mut dense = new_sparse();
     to_dense(&mut dense).map_err(|error| error.to_string())?;
@@ -280,15 +280,15 @@ fn make_stale(hll: &mut [u8]) {
     hll[COUNT.end - 1] |= 0x80;
 }
 
-/// The register of an element, and the value that it should have at least.
+/// Returns an element's register index and the minimum value that the register must hold.
 fn index_and_rank(element: &[u8]) -> (usize, u8) {
     let hash = murmur64a(element, HASH_SEED);
-    // The bit above the hash's end bounds the count of zeros.
+    // A sentinel bit above the hash bits caps the number of trailing zeros.
     let rest = hash >> INDEX_BITS | 1 << RANK_BITS;
     (hash as usize & (REGISTERS - 1), rest.trailing_zeros() as u8 + 1)
 }
 
-/// Raises a register to `value` and tells whether it was lower.
+/// Raises a register to `value`. Returns `true` if it was lower.
 fn raise(hll: &mut Vec<u8>, index: usize, value: u8, sparse_max_bytes: usize) -> Result<bool, HllError> {
     let changed = match encoding(hll)? {
         Encoding::Dense => raise_dense(&mut hll[HEADER_LEN..], index, value),
@@ -346,7 +346,7 @@ fn pack(registers: &Registers, packed: &mut [u8]) {
     }
 }
 
-/// Raises each register to that of `hll` if it is lower.
+/// Sets each register to the maximum of itself and the corresponding register of `hll`.
 fn raise_to(registers: &mut Registers, hll: &[u8]) -> Result<(), HllError> {
     let body = match encoding(hll)? {
         Encoding::Dense => {
@@ -364,7 +364,7 @@ fn raise_to(registers: &mut Registers, hll: &[u8]) -> Result<(), HllError> {
     })
 }
 
-/// Ertl's improved estimator, from how many registers hold each value.
+/// Computes Ertl's improved estimate from a histogram of register values.
 fn estimate(histogram: &[u32; 64]) -> u64 {
     /// 1 / (2 ln 2)
     const ALPHA: f64 = 0.721_347_520_444_481_7;

@@ -1,4 +1,5 @@
-//! The sparse form of a HyperLogLog: runs of equal registers. Knows no header but that one lies before it.
+//! The sparse HyperLogLog encoding: runs of equal registers. Knows only that a header precedes the runs, not what it
+//! contains.
 //!
 //! ```text
 //! 00llllll           l + 1 registers (1 to 64) that are 0
@@ -6,24 +7,24 @@
 //! 1vvvvvll           l + 1 registers (1 to 4) that are v + 1 (1 to 32)
 //! ```
 //!
-//! The bytes after each change are Redis's, whose files and replicas carry them; so the places where runs are
-//! joined, and where they are not, follow it.
+//! After every change the bytes match those of Redis, because they end up in Redis files and replicas. Runs are
+//! therefore merged exactly where Redis merges them.
 
 use crate::hll::{HEADER_LEN, HllError, REGISTERS};
 
 /// The runs of an empty HyperLogLog: 16384 zeros.
 pub(crate) const EMPTY: [u8; 2] = [0x7f, 0xff];
 
-/// Largest value of a register that the form can hold.
+/// Largest register value that the sparse encoding can hold.
 const MAX_VALUE: u8 = 32;
 /// Longest run of a value that is not 0.
 const MAX_VALUE_RUN: u16 = 4;
 /// Longest run of zeros that takes one byte.
 const MAX_SHORT_ZEROS: u16 = 64;
-/// Runs that are looked at, from the one before a change on, to join what has become equal.
+/// Number of runs checked for merging after a change, starting with the run before it.
 const JOIN_SCAN: usize = 5;
 
-/// Some registers that hold the same value.
+/// Consecutive registers with the same value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Run {
     pub value: u8,
@@ -31,14 +32,14 @@ pub(crate) struct Run {
     pub len: u16,
 }
 
-/// What became of [`raise`].
+/// The outcome of [`raise`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Raised {
-    /// The register was as high already.
+    /// The register was already at least as high.
     No,
-    /// The register was lower.
+    /// The register was raised.
     Yes,
-    /// The value or the length does not fit the form, and nothing changed.
+    /// The value or the resulting size is too large for the sparse encoding. Nothing was changed.
     TooLarge,
 }
 
@@ -90,7 +91,8 @@ impl Run {
 /// Calls `f` with each run and the index of its first register.
 ///
 /// # Errors
-/// If the runs are not those of all registers. `f` never sees a run beyond the last register.
+/// Returns an error unless the runs cover all registers exactly. `f` is never called for a run that extends past the
+/// last register.
 pub(crate) fn each_run(body: &[u8], mut f: impl FnMut(usize, Run)) -> Result<(), HllError> {
     let mut rest = body;
     let mut first = 0;
@@ -124,11 +126,11 @@ pub(crate) fn describe(body: &[u8]) -> Result<String, HllError> {
     Ok(parts.join(" "))
 }
 
-/// Raises register `index` to `value` in `hll`, whose runs start behind its header. Rather than to grow beyond
-/// `max_bytes`, header included, nothing changes.
+/// Raises register `index` to `value` in `hll`, whose runs follow its header. Changes nothing if the result would grow
+/// beyond `max_bytes`, including the header.
 ///
 /// # Errors
-/// If no run holds the register.
+/// Returns an error if no run contains the register.
 pub(crate) fn raise(
     hll: &mut Vec<u8>,
     index: usize,
@@ -164,9 +166,9 @@ pub(crate) fn raise(
 
 /// The run that holds a register.
 struct Found {
-    /// Where it is.
+    /// Byte offset of the run.
     at: usize,
-    /// Where the run before it is, or it itself if it is the first.
+    /// Byte offset of the previous run, or of this run if it is the first.
     before: usize,
     /// Index of its first register.
     first: usize,
@@ -193,7 +195,7 @@ fn find(hll: &[u8], index: usize) -> Result<Found, HllError> {
     }
 }
 
-/// Joins neighbouring runs of one value other than 0, as far as a run may be long, among the runs from `at` on.
+/// Merges adjacent runs with the same nonzero value, up to the maximum run length, starting at `at`.
 fn join(hll: &mut Vec<u8>, mut at: usize) {
     for _ in 0..JOIN_SCAN {
         let Some((run, bytes)) = hll.get(at..).and_then(first_run) else {
@@ -208,7 +210,7 @@ fn join(hll: &mut Vec<u8>, mut at: usize) {
                     ..run
                 }
                 .push_to(&mut joined);
-                // Stays here: the joined run may be joined again.
+                // Do not advance, because the merged run may merge again.
                 hll.splice(at..at + 2, joined);
             }
             Some(_) | None => at += bytes,

@@ -1,8 +1,8 @@
-//! The shared keyspace: hash slot -> shard -> lock -> databases. Any thread may lock any shards and work on them.
+//! The shared keyspace: hash slot -> shard -> lock -> databases. Any thread may lock and operate on any shards.
 //!
-//! Order of locks: ascending shard number, all at once, by [`Keyspace::lock`]; nobody holds a shard and asks for
-//! another, so there is no deadlock. One exception: a script that finds out too late that it needs more, see
-//! [`Extender`]. A lock is never held across an await: [`Locked`] is not Send.
+//! Lock order: [`Keyspace::lock`] acquires all required shards in one call, in ascending order. A thread that holds
+//! shards never requests more, so there is no deadlock. The one exception is a script that discovers too late that it
+//! needs more shards; see [`Extender`]. A lock is never held across an await, because [`Locked`] is not Send.
 //!
 //! Must not know: commands, time, effects.
 
@@ -48,31 +48,32 @@ pub struct Keyspace {
     shards: Box<[Padded]>,
     hasher: foldhash::fast::RandomState,
     databases: u32,
-    /// How often a lock was taken by somebody else when it was asked for.
+    /// Number of lock attempts that found the lock held by another thread.
     contended: AtomicU64,
-    /// Hashes whose fields expire, everywhere.
+    /// Number of hashes with expiring fields, across all shards.
     timed_hashes: AtomicIsize,
-    /// Slots whose keys are on their way here, and not shown.
+    /// Slots that are being imported, whose keys are hidden.
     pub hidden: Hidden,
-    /// The last snapshot that was begun.
+    /// The most recently started snapshot.
     cut: Mutex<Weak<Cut>>,
-    /// Held by the one thread that may take further shards while it holds some: see [`Extender`].
+    /// Held by the one thread that may lock additional shards while already holding some. See [`Extender`].
     extender: Mutex<()>,
-    /// That thread takes them now: threads that wait for a shard and hold others release those.
+    /// True while the extender is locking additional shards. Threads waiting for a shard must then release the shards
+    /// they hold.
     extending: AtomicBool,
-    /// Held while `extending` is set, so that the other threads can wait for the end.
+    /// Held while `extending` is set, so that other threads can wait for the extension to finish.
     extension: Mutex<()>,
 }
 
 impl Keyspace {
-    /// Number of shards of a server: enough that sixteen threads seldom meet, few enough to lock all of them in
+    /// Number of shards per server: enough that sixteen threads rarely contend, and few enough to lock them all in
     /// microseconds.
     pub const SHARDS: usize = 512;
 
-    /// An empty keyspace.
+    /// Creates an empty keyspace.
     ///
     /// # Panics
-    /// If `shards` is not a power of two from 1 to 16384.
+    /// Panics if `shards` is not a power of two from 1 to 16384.
     pub fn new(databases: u32, shards: usize) -> Self {
         assert!(shards.is_power_of_two() && shards <= slot::SLOTS as usize);
         let shard = || Padded(Mutex::new(Shard::new(databases)));
@@ -90,7 +91,7 @@ impl Keyspace {
         }
     }
 
-    /// The snapshot that is not over.
+    /// Returns the running snapshot, if any.
     pub(crate) fn running_cut(&self) -> Option<Arc<Cut>> {
         self.cut.lock().upgrade().filter(|cut| !cut.is_over())
     }
@@ -99,28 +100,27 @@ impl Keyspace {
         *self.cut.lock() = Arc::downgrade(cut);
     }
 
-    /// Number of databases.
+    /// Returns the number of databases.
     pub fn databases(&self) -> u32 {
         self.databases
     }
 
-    /// Number of shards.
+    /// Returns the number of shards.
     pub fn shard_count(&self) -> usize {
         self.shards.len()
     }
 
-    /// How often a lock was taken by somebody else when it was asked for.
+    /// Returns the number of lock attempts that found the lock held by another thread.
     pub fn contended(&self) -> u64 {
         self.contended.load(Ordering::Relaxed)
     }
 
-    /// True if fields of some hash expire.
+    /// Returns `true` if any hash has expiring fields.
     pub fn has_timed_hashes(&self) -> bool {
         self.timed_hashes.load(Ordering::Relaxed) > 0
     }
 
-    /// The next time at which a field of a key's hash expires was `before` and is `after`: see
-    /// [`crate::field_expiry::FieldIndex::note`].
+    /// Updates a hash's earliest field expiry from `before` to `after`. See [`crate::field_expiry::FieldIndex::note`].
     #[inline]
     pub(crate) fn note_fields(&self, db: &mut Db, key: &[u8], before: Option<i64>, after: Option<i64>) {
         if before != after {
@@ -129,7 +129,7 @@ impl Keyspace {
         }
     }
 
-    /// Empties a database's part in one shard and gives its keys.
+    /// Empties one shard's part of a database and returns its key table.
     pub(crate) fn take_table(&self, db: &mut Db) -> Table {
         let fields = std::mem::take(&mut db.fields);
         self.timed_hashes
@@ -137,7 +137,7 @@ impl Keyspace {
         std::mem::take(&mut db.table)
     }
 
-    /// Slot and hash of a key.
+    /// Returns the slot and hash of a key.
     #[inline]
     pub fn hash(&self, key: &[u8]) -> KeyHash {
         KeyHash {
@@ -146,7 +146,7 @@ impl Keyspace {
         }
     }
 
-    /// Hash of a key for the tables.
+    /// Returns the hash of a key for the tables.
     #[inline]
     pub fn table_hash(&self, key: &[u8]) -> u64 {
         let mut h = self.hasher.build_hasher();
@@ -154,14 +154,14 @@ impl Keyspace {
         h.finish()
     }
 
-    /// The shard of a slot.
+    /// Returns the shard of a slot.
     #[inline]
     pub fn shard_of(&self, slot: u16) -> u16 {
         slot & (self.shards.len() - 1) as u16
     }
 
-    /// Asks the processor for what a look-up of this key will read first: its bucket. A hint for a key that will be used
-    /// soon; nothing happens if somebody else holds the shard.
+    /// Prefetches the bucket of a key that will be looked up soon. This is only a hint and does nothing if the shard is
+    /// locked.
     #[inline]
     pub fn prefetch_bucket(&self, db: u32, key: KeyHash) {
         if let Some(shard) = self.shards[self.shard_of(key.slot) as usize].0.try_lock() {
@@ -169,7 +169,7 @@ impl Keyspace {
         }
     }
 
-    /// The same for what it will read next: its entry.
+    /// Prefetches a key's entry, which a lookup reads after the bucket. Does nothing if the shard is locked.
     #[inline]
     pub fn prefetch_entry(&self, db: u32, key: KeyHash) {
         if let Some(shard) = self.shards[self.shard_of(key.slot) as usize].0.try_lock() {
@@ -177,8 +177,8 @@ impl Keyspace {
         }
     }
 
-    /// The same for elements of one collection, which several commands in a row will look up: first what tells where
-    /// they are, then they themselves.
+    /// Prefetches elements of one collection that consecutive commands will look up: first their table slots, then the
+    /// elements. Does nothing if the shard is locked.
     pub fn prefetch_elements<'e>(
         &self,
         db: u32,

@@ -21,13 +21,13 @@ const MIN_EXPONENT: i64 = -16445;
 /// Exponent of the largest numbers, whose mantissas reach 2^64 - 1.
 const MAX_EXPONENT: i64 = 16320;
 
-/// Longest text, in bytes, that is taken for a long double.
+/// Maximum length in bytes of text parsed as a long double.
 pub const MAX_TEXT: usize = 5 * 1024 - 1;
 
-/// Why INCRBYFLOAT refuses.
+/// An INCRBYFLOAT error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum IncrByFloatError {
-    /// The present value or the increment is no float, or is out of the range of a long double.
+    /// The current value or the increment is not a float, or is out of range for a long double.
     #[error("value is not a valid float")]
     NotAFloat,
     /// The sum is infinite or not a number.
@@ -35,10 +35,10 @@ pub enum IncrByFloatError {
     NanOrInfinity,
 }
 
-/// Adds `increment` to `old`, both as text, and returns the sum's text: INCRBYFLOAT.
+/// Adds `increment` to `old`, both given as text, and returns the sum as text (INCRBYFLOAT).
 ///
 /// # Errors
-/// If either text is no float, or if the sum is not finite.
+/// Returns an error if either input is not a float or the sum is not finite.
 pub fn incr_by_float(old: &[u8], increment: &[u8]) -> Result<Vec<u8>, IncrByFloatError> {
     let old = LongDouble::parse(old).ok_or(IncrByFloatError::NotAFloat)?;
     let increment = LongDouble::parse(increment).ok_or(IncrByFloatError::NotAFloat)?;
@@ -65,12 +65,12 @@ pub enum LongDouble {
     Finite(Finite),
     /// Infinity; only as an operand, since no sum may become infinite.
     Infinite {
-        /// Below zero.
+        /// True for negative infinity.
         negative: bool,
     },
 }
 
-/// A finite long double, drawn at the top of the file.
+/// A finite long double, in the representation shown in the module documentation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Finite {
     negative: bool,
@@ -79,7 +79,7 @@ pub struct Finite {
 }
 
 impl From<f64> for LongDouble {
-    /// Exact. NaN, which no caller has, becomes infinity.
+    /// Converts exactly. NaN, which no caller passes, becomes infinity.
     fn from(value: f64) -> LongDouble {
         let negative = value.is_sign_negative();
         let bits = value.to_bits();
@@ -93,8 +93,8 @@ impl From<f64> for LongDouble {
 }
 
 impl LongDouble {
-    /// Parses what `strtold` accepts to the last byte; no leading space, no NaN, no value that would become
-    /// infinite or zero by its size, and at most [`MAX_TEXT`] bytes.
+    /// Parses text that `strtold` accepts in its entirety. Rejects leading spaces, NaN, values that overflow to
+    /// infinity or underflow to zero, and text longer than [`MAX_TEXT`] bytes.
     pub fn parse(text: &[u8]) -> Option<LongDouble> {
         if text.len() > MAX_TEXT {
             return None;
@@ -112,7 +112,7 @@ impl LongDouble {
         }
     }
 
-    /// Tells whether the value is a number; HINCRBYFLOAT refuses other increments at once.
+    /// Returns `true` if the value is finite. HINCRBYFLOAT rejects other increments immediately.
     pub fn is_finite(self) -> bool {
         matches!(self, LongDouble::Finite(_))
     }
@@ -160,8 +160,8 @@ fn add(a: Finite, b: Finite) -> LongDouble {
         });
     }
     let (high, low) = if a.exponent >= b.exponent { (a, b) } else { (b, a) };
-    // The higher one moves left as far as 128 bits allow with one to spare; what then still sticks out of the
-    // lower one on the right only matters for being there.
+    // Shift the operand with the higher exponent left as far as 128 bits allow, leaving one spare bit. Any bits shifted
+    // out of the other operand only set the sticky flag.
     let distance = high.exponent - low.exponent;
     let left = distance.min(63);
     let right = distance - left;
@@ -176,7 +176,7 @@ fn add(a: Finite, b: Finite) -> LongDouble {
         return finite(high.negative, big + small, sticky, exponent);
     }
     if big >= small {
-        // With bits cut off, the difference lies below `big - small` by less than one.
+        // If bits were discarded, the true difference is between `big - small - 1` and `big - small`.
         let negative = if big == small && !sticky {
             false
         } else {
@@ -184,7 +184,7 @@ fn add(a: Finite, b: Finite) -> LongDouble {
         };
         finite(negative, big - small - u128::from(sticky), sticky, exponent)
     } else {
-        // Only without a distance, so nothing was cut off.
+        // Only reached if the exponents are equal, so no bits were discarded.
         finite(low.negative, small - big, false, exponent)
     }
 }
@@ -219,7 +219,7 @@ fn from_decimal(decimal: &Decimal<'_>) -> LongDouble {
     if exponent >= 0 {
         big.multiply_by_power_of_five(exponent as u64);
     } else {
-        // Enough bits that 128 or more of them outlive the division.
+        // Shift far enough that at least 128 bits remain after the division.
         let bits = 128 + (exponent.unsigned_abs() * 7).div_ceil(3);
         let words = bits.div_ceil(64);
         big.shift_left_words(words as usize);
@@ -230,7 +230,7 @@ fn from_decimal(decimal: &Decimal<'_>) -> LongDouble {
     finite(negative, top, sticky || cut, binary + dropped)
 }
 
-/// The common case, without a large number: digits that fit in a word, and a power of five that does.
+/// Handles the common case without big integers: both the digits and the power of five fit in a word.
 fn from_short_decimal(negative: bool, digits: &[u8], exponent: i64) -> Option<LongDouble> {
     if digits.len() > TENS.1 || !(-(FIVES.1 as i64)..=0).contains(&exponent) {
         return None;
@@ -241,7 +241,7 @@ fn from_short_decimal(negative: bool, digits: &[u8], exponent: i64) -> Option<Lo
     let left = u128::from(value).leading_zeros();
     let value = u128::from(value) << left;
     let power = u128::from(5u64.pow(exponent.unsigned_abs() as u32));
-    // The quotient has 65 bits and more.
+    // The quotient has at least 65 bits.
     let (quotient, sticky) = (value / power, value % power != 0);
     Some(finite(negative, quotient, sticky, exponent - i64::from(left)))
 }
@@ -329,7 +329,7 @@ impl Big {
         self.multiply_add(5u64.pow((exponent % FIVES.1) as u32), 0);
     }
 
-    /// Divides, rounding down, and tells whether there was a remainder.
+    /// Divides, rounding down. Returns `true` if there was a remainder.
     fn divide_by_power_of_five(&mut self, exponent: u64) -> bool {
         let mut sticky = false;
         for _ in 0..exponent / FIVES.1 {
@@ -479,7 +479,7 @@ mod tests {
             parse(&("1".to_owned() + &"0".repeat(5000) + "e-5000")),
             parse("1")
         );
-        // Halfway between two numbers, but for a one five thousand digits behind the point.
+        // Exactly halfway between two numbers, except for a 1 five thousand digits after the decimal point.
         let tie = "18446744073709551617.".to_owned() + &"0".repeat(5000);
         assert_eq!(parse(&tie), parse("18446744073709551616"));
         assert_eq!(parse(&(tie + "1")), parse("18446744073709551618"));
@@ -514,7 +514,7 @@ mod tests {
             prop_assert_eq!(String::from_utf8(format_f64_human(value)).unwrap(), text);
         }
 
-        /// A double survives the way through the longer format, and its exact decimal text is read exactly.
+        /// A double converts to a long double without loss, and its exact decimal text parses exactly.
         #[test]
         fn exact_texts_are_exact(bits: u64) {
             let value = f64::from_bits(bits);

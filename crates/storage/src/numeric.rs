@@ -5,7 +5,7 @@
 
 use crate::floattext::{self, Scanned};
 
-/// No text of a 64-bit integer is longer, sign included.
+/// Maximum length of a 64-bit integer as text, including the sign.
 const MAX_I64_TEXT: usize = 20;
 
 /// Parses a signed 64-bit integer that is written the one canonical way: decimal digits with an optional
@@ -39,9 +39,9 @@ pub fn parse_i64(text: &[u8]) -> Option<i64> {
     }
 }
 
-/// Parses a double as ZADD takes its scores: what C's `strtod` accepts to the last byte (decimal and hexadecimal
-/// floats, `inf` and `infinity` in any case, a plus), but no leading space, no NaN, and nothing so large or so
-/// small that it would become infinite or zero.
+/// Parses a double the way ZADD parses scores. C's `strtod` must accept the whole text (decimal and hexadecimal floats,
+/// case-insensitive `inf` and `infinity`, a leading plus). Rejects leading spaces, NaN, and values that overflow to
+/// infinity or underflow to zero.
 #[inline]
 pub fn parse_f64(text: &[u8]) -> Option<f64> {
     if let Some(value) = parse_short_integer(text) {
@@ -56,9 +56,8 @@ pub fn parse_f64(text: &[u8]) -> Option<f64> {
     (!out_of_range).then_some(value)
 }
 
-/// Parses one end of a score range as ZRANGEBYSCORE and ZCOUNT take it, without its `(`. It is laxer than
-/// [`parse_f64`]: leading white space is skipped, the text ends at a zero byte, an empty text is 0, and what
-/// is too large or too small becomes infinite or zero.
+/// Parses a score bound for ZRANGEBYSCORE and ZCOUNT, without its `(`. More lenient than [`parse_f64`]: leading
+/// whitespace is skipped, a zero byte ends the text, empty text is 0, and out-of-range values become infinity or zero.
 pub fn parse_score_bound(text: &[u8]) -> Option<f64> {
     let end = memchr::memchr(0, text).unwrap_or(text.len());
     let text = &text[..end];
@@ -72,7 +71,7 @@ pub fn parse_score_bound(text: &[u8]) -> Option<f64> {
     Some(to_f64(text, &scanned))
 }
 
-/// The common case of a score: at most 15 digits, so exact in a double.
+/// Parses the most common kind of score: an integer of at most 15 digits, which a double represents exactly.
 #[inline]
 fn parse_short_integer(text: &[u8]) -> Option<f64> {
     if text.is_empty() || text.len() > 15 {
@@ -93,7 +92,7 @@ fn to_f64(text: &[u8], scanned: &Scanned<'_>) -> f64 {
     match scanned {
         Scanned::Infinity { negative } => sign(f64::INFINITY, *negative),
         Scanned::Hex(hex) => sign(hex_to_f64(hex), hex.negative),
-        // The scanner accepts a subset of what Rust's parser does, and that rounds correctly.
+        // The scanner accepts a subset of the syntax of Rust's parser, which rounds correctly.
         Scanned::Decimal(_) => {
             let text = std::str::from_utf8(text).expect("a decimal float is ASCII");
             text.parse().expect("a scanned decimal float parses")
@@ -135,15 +134,15 @@ fn hex_to_f64(hex: &floattext::Hex) -> f64 {
 /// Integers of at most this magnitude are printed by [`format_f64_17g`] as integers; they have at most 17 digits.
 const MAX_EXACT_INTEGER: f64 = 4_503_599_627_370_496.0;
 
-/// Returns the text of C's `%.17g`, in which Redis 7.0 writes scores: 17 significant digits without trailing
-/// zeros, an exponent below -4 or from 17 up, `inf`, `-inf`, `nan` and `-0`.
+/// Formats a value like C's `%.17g`, which Redis 7.0 uses for scores: 17 significant digits without trailing zeros, in
+/// scientific notation if the exponent is below -4 or at least 17. Special values are `inf`, `-inf`, `nan` and `-0`.
 pub fn format_f64_17g(value: f64) -> Vec<u8> {
     let mut out = Vec::with_capacity(24);
     push_f64_17g(&mut out, value);
     out
 }
 
-/// Appends what [`format_f64_17g`] returns.
+/// Appends `value` to `out` in the format of [`format_f64_17g`].
 pub fn push_f64_17g(out: &mut Vec<u8>, value: f64) {
     const DIGITS: i32 = 17;
     if value.abs() <= MAX_EXACT_INTEGER && value.fract() == 0.0 && (value != 0.0 || value.is_sign_positive())
@@ -207,8 +206,8 @@ pub fn push_f64_17g(out: &mut Vec<u8>, value: f64) {
     }
 }
 
-/// Returns the 17 significant digits of a number from 0.0001 to 2^53, and how many of them stand before the point
-/// (less than none if zeros follow it). This is what scores mostly are, and needs no arbitrary precision.
+/// Returns the 17 significant digits of a number between 0.0001 and 2^53, and how many precede the decimal point
+/// (negative if zeros follow the point). Most scores are in this range, which needs no arbitrary-precision arithmetic.
 fn plain_digits(value: f64) -> Option<(u64, i32)> {
     const LEAST: u64 = 10u64.pow(16);
     if !(0.0001..9e15).contains(&value) {
@@ -232,7 +231,7 @@ fn plain_digits(value: f64) -> Option<(u64, i32)> {
     let half = 1u128 << (shift - 1);
     let kept = (scaled >> shift) as u64;
     let digits = kept + u64::from(rest > half || (rest == half && kept & 1 == 1));
-    // A carry into an 18th digit is left to the general way.
+    // A carry into an 18th digit is left to the general path.
     (LEAST..10 * LEAST).contains(&digits).then_some((digits, point))
 }
 
@@ -466,7 +465,7 @@ mod tests {
             prop_assert_eq!(parse_f64(g17(value).as_bytes()).map(f64::to_bits), Some(value.to_bits()));
         }
 
-        /// The short way to the digits gives those of the long one.
+        /// The fast path produces the same digits as the general path.
         #[test]
         fn plain_digits_are_the_general_ones(mantissa in 1u64..1 << 53, shift in 0i32..67) {
             let value = mantissa as f64 / 2f64.powi(shift);

@@ -1,9 +1,8 @@
-//! The hash slot of a key: CRC16 of the key or of its hash tag, modulo 16384. Knows nothing of shards, of
-//! nodes or of who owns a slot.
+//! The hash slot of a key: CRC16 of the key or its hash tag, modulo 16384. Knows nothing of shards, nodes or slot
+//! ownership.
 //!
-//! Source: the Redis Cluster specification, "Key distribution model" and "Hash tags". The CRC is
-//! CRC-16/XMODEM: polynomial 0x1021, initial value 0, no reflection, no final xor; the check value of
-//! `123456789` is 0x31C3.
+//! Source: the Redis Cluster specification, "Key distribution model" and "Hash tags". The CRC is CRC-16/XMODEM:
+//! polynomial 0x1021, initial value 0, no reflection, no final xor. The check value of `123456789` is 0x31C3.
 
 /// Number of hash slots in a cluster.
 pub const SLOTS: u16 = 16384;
@@ -35,7 +34,7 @@ pub fn hash_tag(key: &[u8]) -> Option<&[u8]> {
     (close > 0).then(|| &rest[..close])
 }
 
-/// Returns false if `key` surely holds no `{`. The zero-byte trick on words never misses one.
+/// Returns `false` if `key` definitely contains no `{`. The word-wise zero-byte test has no false negatives.
 #[inline]
 fn may_hold_open_brace(key: &[u8]) -> bool {
     const LOW: u64 = 0x0101_0101_0101_0101;
@@ -62,10 +61,11 @@ pub fn crc16(data: &[u8]) -> u16 {
     let (blocks, mut tail) = data.as_chunks::<8>();
     let mut crc = 0u16;
     for block in blocks {
-        // One load and shifts: loads are what the look-ups need. The CRC so far goes into the first two bytes.
+        // Use one load plus shifts, to leave load capacity for the table lookups. The running CRC is XORed into the
+        // first two bytes.
         let b = u64::from_le_bytes(*block) ^ u64::from(crc.swap_bytes());
         let at = |n: u32| look_up(7 - n as usize, (b >> (8 * n)) as u8);
-        // What does not wait for the block before is added up first.
+        // Combine the terms that do not depend on the previous block first.
         crc = ((at(2) ^ at(3)) ^ (at(4) ^ at(5)) ^ (at(6) ^ at(7))) ^ (at(0) ^ at(1));
     }
     if let Some((b, rest)) = tail.split_first_chunk::<4>() {
@@ -86,8 +86,8 @@ fn look_up(zeros: usize, byte: u8) -> u16 {
     TABLES[zeros][usize::from(byte)]
 }
 
-/// `TABLES[n][b]` is the CRC of byte `b` followed by `n` zero bytes: eight look-ups that do not wait for
-/// each other stand for eight that do (slicing-by-8; 4 KiB in all).
+/// `TABLES[n][b]` is the CRC of byte `b` followed by `n` zero bytes. This replaces eight dependent lookups with eight
+/// independent ones (slicing-by-8; 4 KiB in total).
 static TABLES: [[u16; 256]; 8] = tables();
 
 const fn tables() -> [[u16; 256]; 8] {
@@ -142,7 +142,7 @@ mod tests {
     fn known_vectors() {
         assert_eq!(crc16(b""), 0);
         assert_eq!(crc16(b"123456789"), 0x31C3);
-        // As CLUSTER KEYSLOT answers.
+        // Expected values are from CLUSTER KEYSLOT.
         assert_eq!(key_slot(b""), 0);
         assert_eq!(key_slot(b"foo"), 12182);
         assert_eq!(key_slot(b"bar"), 5061);

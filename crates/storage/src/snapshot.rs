@@ -1,20 +1,20 @@
-//! Snapshots without fork: the data as they were at one moment, read while writers go on.
+//! Point-in-time snapshots without fork, read while writes continue.
 //!
 //! ```text
-//! begin (every shard locked): each shard gets a new epoch and a handle of the cut
-//! walk  (one shard locked for a short slice at a time): entries of an older epoch go to the sink, and get the new one
-//! write (a door in `data`): an entry of an older epoch hands over its image before it changes, and gets the new epoch
+//! begin (all shards locked): each shard gets a new epoch and a handle to the snapshot's shared state
+//! scan  (one shard locked per short slice): entries with an older epoch go to the sink and get the new epoch
+//! write (a mutating method in `data`): an entry with an older epoch has its pre-image saved and gets the new epoch
 //! ```
 //!
-//! So each entry that existed at the cut is seen once: by the walk as it is, or as the image that a writer left. What
-//! is made after the cut has the new epoch from the start. There is no second copy of the data: extra memory is the
-//! images that wait, which [`Cut::waiting_bytes`] tells, so that writers can be held back.
+//! Each entry that existed at the snapshot point is therefore seen exactly once: either by the scan or as a pre-image
+//! saved by a writer. Entries created later start with the new epoch. There is no second copy of the data. The only
+//! extra memory is the queued pre-images, which [`Cut::waiting_bytes`] reports so that writers can be throttled.
 //!
-//! A big collection is not copied and not read in one go. It gets an `Undo`: the walk takes it in slices, and a
-//! change of an element that the walk has not reached leaves the element's old state there. A big list is shared node by
-//! node. So no lock is held for longer than a slice, whatever the size of a value.
+//! A big collection is neither copied nor read in one step. It gets an `Undo` and is scanned in slices. Changing an
+//! element that the scan has not reached saves the element's pre-image in the `Undo`. A big list is shared node by
+//! node. No lock is held for longer than one slice, regardless of value size.
 //!
-//! Must not know: files, formats, the log. What is seen goes to a [`Sink`].
+//! Must not know: files, formats, the log. All output goes to a [`Sink`].
 
 mod cut;
 mod items;
@@ -33,31 +33,31 @@ use crate::encoding::entry::Entry;
 use crate::keyspace::Shard;
 use crate::value::{Kind, ValueRef};
 
-/// Takes what a snapshot sees. Called with a shard locked: it may write to memory and nothing else.
+/// The receiver of a snapshot's data. It is called with a shard locked, so it may only write to memory.
 pub trait Sink {
-    /// A whole value.
+    /// Writes a whole value.
     fn value(&mut self, meta: &Meta<'_>, value: ValueRef<'_>);
-    /// A collection of `len` elements, or a string of `len` bytes, begins; exactly so many follow: those of sets and hashes in any order, fields
-    /// whose time is over among them, those of sorted sets nearly in order.
+    /// Starts a collection of exactly `len` elements, or a string of exactly `len` bytes. Set and hash elements follow
+    /// in any order, including expired fields. Sorted set elements follow in nearly sorted order.
     fn begin(&mut self, meta: &Meta<'_>, kind: Kind, len: usize);
-    /// Its next element.
+    /// Writes the next element of the current value.
     fn element(&mut self, element: Element<'_>);
-    /// It ends.
+    /// Ends the current value.
     fn end(&mut self);
-    /// Bytes written since the sink was made: slices end by it.
+    /// Returns the total bytes written to the sink. Used to limit the size of a slice.
     fn written(&self) -> usize;
 }
 
-/// Whether a snapshot is over.
+/// Whether a snapshot has finished.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Progress {
-    /// There is more to walk.
+    /// More data remains to be scanned.
     More,
-    /// Everything has been seen.
+    /// All data has been scanned.
     Done,
 }
 
-/// Writes the keys of one database in a locked shard as they are, without a snapshot.
+/// Writes the current keys of one database in a locked shard, without taking a snapshot.
 pub fn write_all(shard: &Shard, db: u32, sink: &mut impl Sink) {
     for entry in shard.dbs[db as usize].table.iter() {
         sink.value(&meta_of(entry, db), entry.value());

@@ -1,5 +1,5 @@
-//! The value of a key: owned, borrowed and borrowed to be changed. Matches on these enums have no wildcard, so a new
-//! type leads the compiler to every place that must know it.
+//! A key's value in owned, borrowed and mutably borrowed form. Matches on these enums have no wildcard arm, so the
+//! compiler flags every place that must handle a new type.
 
 mod kind;
 
@@ -20,23 +20,23 @@ use crate::types::set::Set;
 use crate::types::stream::Stream;
 use crate::types::zset::Zset;
 
-/// A string with an allocation of its own: shared with the network while nobody changes it, growable once somebody does.
+/// A separately allocated string. It is shared with the network layer until first modified, and is growable afterwards.
 #[derive(Debug)]
 pub enum HeapStr {
-    /// As it came.
+    /// Unmodified, reference-counted bytes.
     Shared(Bytes),
-    /// Being changed in place.
+    /// A buffer that is modified in place.
     Owned(Vec<u8>),
-    /// A snapshot is in the middle of it.
+    /// A string that a snapshot is partway through.
     Walked(Box<WalkedStr>),
 }
 
-/// Strings from this length on are walked in pieces by a snapshot; shorter ones are copied if they are changed while it
-/// holds them, in some tenths of a millisecond.
-const WALKED_FROM: usize = if cfg!(test) { 4 << 10 } else { 1 << 20 };
+/// Length in bytes at which a snapshot scans a string in pieces. A shorter string is copied if it is modified while the
+/// snapshot holds it, which takes a few tenths of a millisecond.
+const MIN_SLICED_STRING_BYTES: usize = if cfg!(test) { 4 << 10 } else { 1 << 20 };
 
 impl HeapStr {
-    /// The bytes.
+    /// Returns the bytes.
     pub fn as_slice(&self) -> &[u8] {
         match self {
             Self::Shared(b) => b,
@@ -45,14 +45,14 @@ impl HeapStr {
         }
     }
 
-    /// These bytes are about to change: a snapshot that has not seen them keeps them.
+    /// Saves the pre-image of a byte range that is about to change, if a snapshot has not yet scanned it.
     pub(crate) fn note(&mut self, bytes: &Range<usize>) {
         if let Self::Walked(walked) = self {
             walked.note(bytes);
         }
     }
 
-    /// The bytes, growable. Copies once if they are shared with somebody.
+    /// Returns the bytes as a growable buffer. Copies them once if they are shared.
     pub fn make_mut(&mut self) -> &mut Vec<u8> {
         if let Self::Shared(b) = self {
             *self = Self::Owned(Vec::from(std::mem::take(b)));
@@ -64,7 +64,7 @@ impl HeapStr {
         }
     }
 
-    /// The bytes by reference count. They are copied if they are changed afterwards, not now.
+    /// Returns a reference-counted handle to the bytes. They are copied only if modified later.
     pub fn share(&mut self) -> Bytes {
         match self {
             Self::Owned(v) => *self = Self::Shared(Bytes::from(std::mem::take(v))),
@@ -74,7 +74,7 @@ impl HeapStr {
         self.to_bytes()
     }
 
-    /// The bytes by reference count; copies if they are in the growable form.
+    /// Returns a reference-counted handle to the bytes, copying them if they are in the growable form.
     pub fn to_bytes(&self) -> Bytes {
         match self {
             Self::Shared(b) => b.clone(),
@@ -89,7 +89,7 @@ impl Undoable for HeapStr {
         Kind::String
     }
 
-    /// Bytes.
+    /// Returns the length in bytes.
     fn elements(&self) -> usize {
         self.as_slice().len()
     }
@@ -99,12 +99,12 @@ impl Undoable for HeapStr {
     }
 
     fn is_big(&self) -> bool {
-        self.elements() >= WALKED_FROM
+        self.elements() >= MIN_SLICED_STRING_BYTES
     }
 
     fn open(&mut self, origin: Arc<Origin>) {
         let mut text = std::mem::replace(self, Self::Owned(Vec::new()));
-        // What an earlier snapshot that was given up has left.
+        // Discard state left over from an aborted snapshot.
         if let Self::Walked(walked) = &mut text {
             let inner = std::mem::replace(&mut walked.text, Self::Owned(Vec::new()));
             text = inner;
@@ -145,7 +145,8 @@ pub enum Value {
     Int(i64),
     /// A string that is stored inside its entry if it is short.
     Str(Box<[u8]>),
-    /// The same, but `raw` in OBJECT ENCODING whatever its length (it was changed in place).
+    /// A string that is stored inline if short, but reported as `raw` by OBJECT ENCODING at any length because it was
+    /// modified in place.
     RawStr(Box<[u8]>),
     /// A long string.
     Heap(Box<HeapStr>),
@@ -166,11 +167,11 @@ pub enum Value {
 pub enum ValueRef<'a> {
     /// String, encoding `int`.
     Int(i64),
-    /// String inside its entry; `raw` tells `raw` from `embstr`.
+    /// An inline string, with encoding `raw` or `embstr`.
     Str {
         /// The string.
         bytes: &'a [u8],
-        /// OBJECT ENCODING says `raw`.
+        /// True if OBJECT ENCODING reports `raw`.
         raw: bool,
     },
     /// Long string.
@@ -187,7 +188,7 @@ pub enum ValueRef<'a> {
     Stream(&'a Stream),
 }
 
-/// A value lent to be changed in place.
+/// A mutably borrowed value.
 #[derive(Debug)]
 pub enum ValueMut<'a> {
     /// String, encoding `int`.
@@ -209,7 +210,7 @@ pub enum ValueMut<'a> {
 }
 
 impl ValueRef<'_> {
-    /// Type of the value.
+    /// Returns the type of the value.
     pub const fn kind(&self) -> Kind {
         match self {
             Self::Int(_) | Self::Str { .. } | Self::Heap(_) => Kind::String,
@@ -221,7 +222,7 @@ impl ValueRef<'_> {
         }
     }
 
-    /// Name of the encoding, as OBJECT ENCODING answers.
+    /// Returns the name reported by OBJECT ENCODING.
     pub fn encoding(&self) -> &'static str {
         match self {
             Self::Int(_) => "int",
@@ -235,7 +236,7 @@ impl ValueRef<'_> {
         }
     }
 
-    /// A copy: collections element by element, long strings by reference while nobody changes them.
+    /// Returns a copy. Collections are copied element by element, and long strings are shared until modified.
     pub fn duplicate(&self) -> Value {
         match self {
             Self::Int(i) => Value::Int(*i),
@@ -250,7 +251,7 @@ impl ValueRef<'_> {
         }
     }
 
-    /// Estimated bytes beside the entry itself, looking at `samples` elements of a collection (0: all).
+    /// Estimates the bytes used outside the entry itself, from `samples` elements of a collection (0 means all).
     pub fn memory_usage(&self, samples: usize) -> usize {
         match self {
             Self::Int(_) | Self::Str { .. } => 0,
@@ -265,7 +266,7 @@ impl ValueRef<'_> {
 }
 
 impl<'a> ValueMut<'a> {
-    /// An owned value, lent. Short strings outside of an entry are lent as their bytes.
+    /// Mutably borrows an owned value. A short string is borrowed as a byte slice.
     pub fn of(value: &'a mut Value) -> Self {
         match value {
             Value::Int(i) => Self::Int(i),
@@ -289,19 +290,19 @@ impl<'a> ValueMut<'a> {
         }
     }
 
-    /// The collection, if it is so large that a snapshot walks it in slices.
+    /// Returns the collection if it is large enough for a snapshot to scan in slices.
     pub(crate) fn into_undoable(self) -> Option<&'a mut dyn Undoable> {
         self.undoable_any().filter(|big| big.is_big())
     }
 
-    /// The collection, if a snapshot is in the middle of it.
+    /// Returns the collection if a snapshot is partway through it.
     pub(crate) fn into_undoable_open(self) -> Option<&'a mut dyn Undoable> {
         self.undoable_any().filter(|big| big.origin().is_some())
     }
 }
 
 impl Value {
-    /// Lends it.
+    /// Borrows the value.
     pub fn as_ref(&self) -> ValueRef<'_> {
         match self {
             Self::Int(i) => ValueRef::Int(*i),
@@ -316,7 +317,7 @@ impl Value {
         }
     }
 
-    /// How many allocations freeing this takes: the measure by which a value is freed in the background.
+    /// Returns the number of allocations to free, which determines whether the value is freed in the background.
     pub fn free_effort(&self) -> usize {
         match self {
             Self::Int(_) | Self::Str(_) | Self::RawStr(_) => 0,

@@ -1,7 +1,7 @@
-//! How long a snapshot holds a lock while it is at a value of a million elements, or at one of few elements that are large,
-//! and how long a change of such a value takes meanwhile. `HOLDFAST_ELEMENTS=1000000 cargo test --release -p
-//! holdfast-storage --test lock_holds -- --nocapture` prints the figures; here it is seen that what the snapshot says is
-//! right, whatever changes meanwhile.
+//! Measures how long a snapshot holds a lock while scanning a value with a million elements or a few large ones, and
+//! how long a concurrent write to that value takes. `HOLDFAST_ELEMENTS=1000000 cargo test --release -p holdfast-storage
+//! --test lock_holds -- --nocapture` prints the figures. The test itself checks that the snapshot is correct despite
+//! the writes.
 
 use std::time::Duration;
 
@@ -22,13 +22,14 @@ use rand::rngs::SmallRng;
 const CHANGE: Event = Event(Class::Generic, "change");
 const KEY: &[u8] = b"big";
 
-/// Adds up what it sees, so that values can be told from each other.
+/// A sink that sums its input, so that different values can be told apart.
 #[derive(Default)]
 struct Sum {
     elements: u64,
     bytes: u64,
     written: usize,
-    /// When a value was over: the lock is given back before that, and what is freed afterwards holds nobody up.
+    /// Time at which the last value ended. The lock is released by then, so freeing memory afterwards blocks no other
+    /// thread.
     ended: Option<Duration>,
 }
 
@@ -81,7 +82,7 @@ impl Sink for Sum {
     }
 }
 
-/// Processor time of this thread: that others have the core is no hold of ours.
+/// Returns this thread's CPU time, so that time spent descheduled does not count as lock hold time.
 fn now() -> Duration {
     clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID)
         .expect("Linux has this clock")
@@ -100,14 +101,15 @@ fn name(i: usize) -> Vec<u8> {
     format!("element:{i:08}").into_bytes()
 }
 
-/// The same, and bytes behind it.
+/// Returns an element name padded with `bytes` extra bytes.
 fn long_name(i: usize, bytes: usize) -> Vec<u8> {
     let mut name = name(i);
     name.resize(name.len() + bytes, b'.');
     name
 }
 
-/// Elements of a kind's value, and bytes of each where they are large: few of them, and so many bytes in all.
+/// Returns the element count and the extra bytes per element for a kind of value. The "of large" kinds have few, large
+/// elements.
 fn sizes(kind: &str, count: usize) -> (usize, usize) {
     match kind.ends_with(" of large") {
         true => ((count / 40).min(1000), count / 10),
@@ -172,7 +174,7 @@ fn build(kind: &str, count: usize, bytes: usize) -> Value {
     }
 }
 
-/// Changes the value at a place.
+/// Modifies the value at position `at`.
 fn change(d: &mut Data<'_, '_>, kind: &str, at: usize, count: usize, bytes: usize) {
     let name = |i| match kind {
         "hash of large" => name(i),
@@ -226,7 +228,7 @@ fn change(d: &mut Data<'_, '_>, kind: &str, at: usize, count: usize, bytes: usiz
     }
 }
 
-/// Walks over the value, with changes between the slices. Returns the sum, and how long each step and each change took.
+/// Scans the value, with changes between the slices. Returns the sum and the duration of each step and each change.
 fn walk(kind: &str, count: usize, changing: bool) -> (Sum, Times, Times) {
     let keyspace = Keyspace::new(1, 4);
     let (count, bytes) = sizes(kind, count);
@@ -249,7 +251,7 @@ fn walk(kind: &str, count: usize, changing: bool) -> (Sum, Times, Times) {
     }
 }
 
-/// A machine that does something else for a moment does so in one run, and a step that is long is long in all.
+/// Number of runs. Machine noise affects a single run, while a genuinely slow step is slow in all of them.
 const RUNS: usize = 3;
 
 type Times = Vec<Duration>;
@@ -290,7 +292,7 @@ fn a_big_value_is_seen_as_it_was_whatever_changes() {
         }
         let longest = |times: Times| times.into_iter().max().unwrap_or_default();
         let (step, change) = (longest(steps), longest(changes));
-        // Lists and streams are written as a whole, when no lock is held any more.
+        // Lists and streams are written in one piece after the lock is released.
         let locked = !matches!(kind, "list" | "stream");
         let note = if locked { "" } else { " (no lock)" };
         println!("{kind:14} {step:>12.1?}{note:10} {change:>12.1?}");

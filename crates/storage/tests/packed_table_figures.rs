@@ -1,6 +1,6 @@
-//! Figures of the packed table with the product's allocator: CPU nanoseconds per operation and resident bytes per
-//! entry, beside the standard library's table. Run by hand:
-//! `cargo test --release -p holdfast-storage --test packed_table_figures -- --ignored --nocapture`.
+//! Benchmarks the packed table against the standard library's table, using the production allocator: CPU nanoseconds
+//! per operation and resident bytes per entry. Run manually: `cargo test --release -p holdfast-storage --test
+//! packed_table_figures -- --ignored --nocapture`.
 
 use std::collections::HashSet;
 use std::hint::black_box;
@@ -39,7 +39,7 @@ fn timed(name: &str, mut each: impl FnMut(u64)) {
     println!("  {name:<24}{:>7.0} ns", (cpu_ns() - start) / ENTRIES as f64);
 }
 
-/// `LEN` bytes of which the last seven are the number's digits.
+/// Returns a `LEN`-byte key whose last seven bytes are the number's digits.
 fn key<const LEN: usize>(first: u8, mut number: u64) -> [u8; LEN] {
     let mut key = [first; LEN];
     for digit in key.iter_mut().rev().take(7) {

@@ -1,5 +1,5 @@
-//! Resident memory of streams with the product's allocator: 100 streams, two small fields an entry. redis-server 7.0.15
-//! takes 14.3 bytes for each of the same entries.
+//! Measures the resident memory of 100 streams with two small fields per entry, using the production allocator.
+//! redis-server 7.0.15 takes 14.3 bytes per entry for the same data.
 
 use holdfast_storage::types::stream::{Stream, StreamId, StreamLimits};
 
@@ -9,9 +9,10 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 const STREAMS: u64 = 100;
 const ENTRIES: u64 = 1_000_000;
 const PAGE: usize = 4096;
-/// Bytes of an entry at most, its share of nodes, tree and allocator included. Nearly one of them is memory of the sizes
-/// through which the nodes grew, all at the same time here; the allocator gives it back after its decay time.
-const TARGET: f64 = 15.0;
+/// Maximum bytes per entry, including node, tree and allocator overhead. Nearly one byte of this is left over in the
+/// size classes that the nodes grew through, all simultaneously in this test. The allocator releases it after its decay
+/// time.
+const MAX_ENTRY_BYTES: f64 = 15.0;
 
 fn resident_bytes() -> usize {
     let statm = std::fs::read_to_string("/proc/self/statm").expect("Linux");
@@ -23,7 +24,7 @@ fn resident_bytes() -> usize {
         * PAGE
 }
 
-/// As `XADD stream:N * f N g v` sends them, some entries each millisecond.
+/// Appends entries as `XADD stream:N * f N g v` would, several per millisecond.
 fn fill(streams: &mut [Stream]) {
     let limits = StreamLimits::default();
     for n in 0..ENTRIES {
@@ -46,7 +47,7 @@ fn an_entry_of_two_small_fields_takes_about_fourteen_bytes() {
     let estimated: usize = streams.iter().map(|stream| stream.memory_usage(0)).sum();
     let estimated = estimated as f64 / ENTRIES as f64;
     println!("resident {each:.1} B, estimated {estimated:.1} B for each entry");
-    assert!(each <= TARGET, "{each:.1} bytes for each entry");
+    assert!(each <= MAX_ENTRY_BYTES, "{each:.1} bytes for each entry");
     assert!(
         (estimated - each).abs() < 4.0,
         "MEMORY USAGE tells {estimated:.1}, {each:.1} are taken"

@@ -1,5 +1,5 @@
-//! What a large sorted set costs: CPU ns per operation and bytes of resident memory per member. Not a test of anything:
-//! `cargo test -p holdfast-storage --profile ci --test zset_figures -- --ignored --nocapture`.
+//! Benchmarks a large sorted set: CPU ns per operation and resident bytes per member. It only prints figures: `cargo
+//! test -p holdfast-storage --profile ci --test zset_figures -- --ignored --nocapture`.
 
 #![allow(missing_docs, clippy::unwrap_used)]
 
@@ -21,7 +21,7 @@ fn resident() -> usize {
     statm.split(' ').nth(1).unwrap().parse::<usize>().unwrap() * 4096
 }
 
-/// CPU time of this thread: other work on the machine does not count.
+/// Returns this thread's CPU time, which excludes other work on the machine.
 fn cpu_ns() -> f64 {
     let stat = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap();
     stat.split(' ').next().unwrap().parse().unwrap()

@@ -15,10 +15,10 @@ pub mod memory;
 use std::io;
 use std::thread::{Builder, JoinHandle, Scope, ScopedJoinHandle};
 
-/// Starts a thread. A thread that runs for long and has no runtime calls [`memory::publish`] before it waits.
+/// Starts a thread. A long-running thread without a runtime must call [`memory::publish`] before it blocks.
 ///
 /// # Errors
-/// The system has no more threads.
+/// Returns an error if the OS cannot create a thread.
 pub fn spawn<T: Send + 'static>(
     name: &str,
     run: impl FnOnce() -> T + Send + 'static,
@@ -26,10 +26,10 @@ pub fn spawn<T: Send + 'static>(
     begin(Builder::new().name(name.to_owned()), run)
 }
 
-/// As [`spawn`], with a stack of this size in bytes.
+/// Starts a thread like [`spawn`], with a stack of `stack_bytes` bytes.
 ///
 /// # Errors
-/// The system has no more threads.
+/// Returns an error if the OS cannot create a thread.
 pub fn spawn_with_stack<T: Send + 'static>(
     name: &str,
     stack_bytes: usize,
@@ -48,10 +48,10 @@ fn begin<T: Send + 'static>(
     })
 }
 
-/// Starts a thread that ends before `scope` does.
+/// Starts a thread that exits before `scope` ends.
 ///
 /// # Errors
-/// The system has no more threads.
+/// Returns an error if the OS cannot create a thread.
 pub fn spawn_scoped<'scope, T: Send + 'scope>(
     scope: &'scope Scope<'scope, '_>,
     name: &str,
@@ -63,12 +63,12 @@ pub fn spawn_scoped<'scope, T: Send + 'scope>(
     })
 }
 
-/// A runtime for the thread that will run it, which publishes its memory whenever it has nothing to do.
+/// Returns a builder for a current-thread runtime that publishes its memory usage whenever it goes idle.
 pub fn runtime() -> tokio::runtime::Builder {
     runtime_with(|| {})
 }
 
-/// As [`runtime`]; the thread calls `before_sleep` whenever it has nothing to do.
+/// Returns a builder like [`runtime`] whose thread also calls `before_sleep` whenever it goes idle.
 pub fn runtime_with(before_sleep: impl Fn() + Send + Sync + 'static) -> tokio::runtime::Builder {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     builder

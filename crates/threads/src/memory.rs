@@ -1,11 +1,11 @@
-//! How much memory all threads together have allocated, cheaply enough to ask before every write.
+//! Tracks the total memory allocated by all threads, cheaply enough to check before every write.
 //!
 //! ```text
-//! rows   | worker-0 | worker-1 | cron | ... |     a cache line each: no thread waits for another one to publish
-//! rest   what ended threads have left, and what threads without a row have published
+//! rows   | worker-0 | worker-1 | cron | ... |     one cache line each, so threads never contend
+//! rest   balance of exited threads and of threads without a row
 //! ```
 //!
-//! A thread gets a row when it first publishes, and gives it back when it ends.
+//! A thread claims a row when it first publishes and releases it on exit.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
@@ -17,7 +17,7 @@ const ROWS: usize = 256;
 
 static TABLE: [Row; ROWS] = [const { Row::new() }; ROWS];
 static FREE_ROWS: Mutex<[bool; ROWS]> = Mutex::new([true; ROWS]);
-/// Rows from here on have never been in use.
+/// High-water mark: rows at or above this index have never been used.
 static USED_ROWS: AtomicUsize = AtomicUsize::new(0);
 static REST: AtomicI64 = AtomicI64::new(0);
 
@@ -38,12 +38,12 @@ impl Row {
     }
 }
 
-/// What one thread publishes.
+/// One thread's memory accounting state.
 struct Account {
     counters: Option<(ThreadLocal<u64>, ThreadLocal<u64>)>,
-    /// None: all rows are taken, and the thread adds to [`REST`].
+    /// The thread's row, or `None` if all rows were taken and the thread adds to [`REST`] instead.
     row: Option<usize>,
-    /// What a thread without a row has added to [`REST`].
+    /// Bytes that a thread without a row has added to [`REST`].
     added: Cell<i64>,
     unsent: Cell<i64>,
 }
@@ -96,7 +96,7 @@ impl Drop for Account {
         let Some(row) = self.row else {
             return self.publish();
         };
-        // In this order, and read in the opposite one: a sum that has these bytes twice would evict keys.
+        // Write in this order and read in the reverse order, because counting these bytes twice would evict keys.
         TABLE[row].allocated.store(0, Ordering::Relaxed);
         TABLE[row].unsent.store(0, Ordering::Relaxed);
         REST.fetch_add(self.bytes(), Ordering::Release);
@@ -107,18 +107,18 @@ impl Drop for Account {
 /// Publishes what this thread has allocated and freed so far.
 #[inline]
 pub fn publish() {
-    // While a thread ends, its account may be closed already.
+    // The account may already be destroyed if the thread is exiting.
     let _closed = ACCOUNT.try_with(Account::publish);
 }
 
-/// Notes that the reply buffers of this thread's connections have grown by `bytes`, or shrunk. Counts from the next
-/// [`publish`] on.
+/// Adjusts the size of this thread's reply buffers by `bytes`, which may be negative. Takes effect at the next
+/// [`publish`].
 #[inline]
 pub fn note_unsent(bytes: i64) {
     let _closed = ACCOUNT.try_with(|account| account.unsent.set(account.unsent.get() + bytes));
 }
 
-/// Bytes that all threads have allocated and not freed.
+/// Returns the bytes currently allocated across all threads.
 pub fn used() -> u64 {
     let rest = REST.load(Ordering::Acquire);
     let rows = &TABLE[..USED_ROWS.load(Ordering::Relaxed)];
@@ -126,7 +126,7 @@ pub fn used() -> u64 {
     (rest + rows).max(0) as u64
 }
 
-/// Bytes of replies that wait in connections' buffers until the clients read.
+/// Returns the bytes of buffered replies that clients have not read yet.
 pub fn unsent() -> u64 {
     let rows = &TABLE[..USED_ROWS.load(Ordering::Relaxed)];
     let rows: i64 = rows.iter().map(|row| row.unsent.load(Ordering::Relaxed)).sum();

@@ -1,4 +1,5 @@
-//! The sum of what threads publish, beside the allocator's own figure. In one test, as both are the process's.
+//! Compares the total that threads publish with the allocator's own figure. This is a single test because both are
+//! process-wide.
 
 use std::sync::mpsc::channel;
 
@@ -10,7 +11,8 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 const MB: usize = 1 << 20;
 
-/// `threads`: how many there are. The allocator counts what each of them keeps for its next allocations.
+/// Asserts that both totals match. The tolerance grows with the number of `threads`, because the allocator's figure
+/// includes each thread's cache.
 fn assert_exact(when: &str, threads: usize) {
     memory::publish();
     epoch::advance().expect("the allocator answers");
@@ -25,7 +27,7 @@ fn assert_exact(when: &str, threads: usize) {
 #[test]
 fn the_sum_is_right_whichever_thread_allocates_and_frees() {
     assert_exact("at first", 2);
-    // More threads than rows, at once, each with memory that another one frees.
+    // Run more concurrent threads than there are rows, each allocating memory that another thread frees.
     let (give, take) = channel();
     let threads: Vec<_> = (0..300)
         .map(|_| {

@@ -1,6 +1,7 @@
-//! `check-aof`: reads an append-only file to its end, says where it is damaged, and cuts it there if asked to.
+//! `check-aof`: reads an entire append-only file, reports any corruption, and optionally truncates the file at that
+//! point.
 //!
-//! Only the last part may be cut: what stands in the parts behind it came later.
+//! Only the last file may be truncated, because any other file is followed by newer data.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -16,14 +17,14 @@ use crate::files::{at, file_system, hold_directory, manifests, read_small};
 use crate::log_keys::LogKeys;
 use crate::progress::Progress;
 
-/// Names of commands that are counted apart.
-const NAMES: usize = 256;
-/// Longest name that is, in bytes.
+/// Maximum number of command names counted separately.
+const MAX_COMMAND_NAMES: usize = 256;
+/// Maximum length of a counted command name, in bytes.
 const NAME_MAX: usize = 32;
-/// Bytes that are read at once.
-const BUFFER: usize = 256 << 10;
+/// Read buffer size, in bytes.
+const READ_BUFFER_BYTES: usize = 256 << 10;
 
-/// Runs the tool. False: something is damaged and was not mended; the report says so.
+/// Runs the tool. Returns `false` if it reported corruption that was not repaired.
 pub fn run(options: &CheckAof, answers: &mut dyn BufRead, out: &mut dyn Write) -> Result<bool, String> {
     let fs = file_system(options.key_file.as_deref())?;
     let path = the_file(&options.file)?;
@@ -43,7 +44,7 @@ pub fn run(options: &CheckAof, answers: &mut dyn BufRead, out: &mut dyn Write) -
     Ok(good)
 }
 
-/// The file itself, or the manifest of a directory.
+/// Returns `path` if it is a file, or its manifest if it is a directory.
 fn the_file(path: &Path) -> Result<PathBuf, String> {
     if !path.is_dir() {
         return Ok(path.to_owned());
@@ -55,7 +56,7 @@ fn the_file(path: &Path) -> Result<PathBuf, String> {
     }
 }
 
-/// Whether the first line that is no comment is one of a manifest.
+/// Returns `true` if the first non-comment line is a manifest line.
 fn is_manifest(path: &Path, fs: &EncryptedFs) -> Result<bool, String> {
     let file = fs.open(path).map_err(at(path))?;
     let mut beginning = Vec::new();
@@ -77,27 +78,27 @@ struct Check<'a> {
     counts: Counts,
 }
 
-/// A line of the report.
+/// Writes a line of the report.
 macro_rules! say {
     ($check:expr, $($text:tt)*) => {
         writeln!($check.out, $($text)*).map_err(|error| error.to_string())?
     };
 }
 
-/// What is wrong behind the whole part of a file.
+/// A problem found after the valid prefix of a file.
 struct Fault {
     what: String,
-    /// It may be cut off: what is before it is surely ours.
+    /// True if truncation is a safe repair, because the preceding data is known to be valid.
     mendable: bool,
 }
 
-/// What was read of a file.
+/// The result of reading a file.
 struct Found {
-    /// Bytes up to the end of the last whole command or transaction.
+    /// End offset of the last complete command or transaction.
     good_to: u64,
-    /// Line behind them.
+    /// Number of the line after the valid prefix.
     line: u64,
-    /// Where the first command after the time stands.
+    /// Offset of the first command after the requested timestamp.
     late_from: Option<u64>,
     fault: Option<Fault>,
 }
@@ -133,7 +134,7 @@ impl Check<'_> {
         Ok(true)
     }
 
-    /// Checks a file. True: it is whole, or has been made so.
+    /// Checks a file. Returns `true` if it is valid or was repaired.
     fn part(&mut self, path: &Path, is_last: bool) -> Result<bool, String> {
         let name = path.display();
         let on_disk = self.fs.len(path).map_err(at(path))?;
@@ -193,12 +194,12 @@ impl Check<'_> {
         Ok(true)
     }
 
-    /// Where the commands begin: behind an RDB, if there is one. None: it is damaged.
+    /// Returns the offset at which commands start, after any RDB preamble. Returns `None` if the preamble is corrupt.
     fn preamble(&mut self, path: &Path, len: u64) -> Result<Option<u64>, String> {
         let mut magic = Vec::new();
         match self.open(path)?.take(6).read_to_end(&mut magic) {
             Ok(_) => {}
-            // The commands' reader says so.
+            // The command reader reports the truncation later.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {}
             Err(error) => return Err(at(path)(error)),
         }
@@ -222,8 +223,8 @@ impl Check<'_> {
         self.fs.open(path).map_err(at(path))
     }
 
-    /// Reads the commands behind byte `begin`. The second: how many bytes there are, of an encrypted file as far as it
-    /// can be read.
+    /// Reads the commands from offset `begin`. Also returns the file's size in bytes, which for an encrypted file
+    /// covers only the readable part.
     fn commands(&mut self, path: &Path, begin: u64, on_disk: u64) -> Result<(Found, u64), String> {
         let (good_to, cut) = match ending(self.fs, path).map_err(at(path))? {
             Some(Ending::Torn(at)) => (at, Some("the last commands are not whole")),
@@ -232,7 +233,7 @@ impl Check<'_> {
         };
         let mut file = self.open(path)?.take(good_to);
         io::copy(&mut file.by_ref().take(begin), &mut io::sink()).map_err(at(path))?;
-        let mut reader = AofReader::new(BufReader::with_capacity(BUFFER, file), begin);
+        let mut reader = AofReader::new(BufReader::with_capacity(READ_BUFFER_BYTES, file), begin);
         let mut progress = Progress::new(on_disk);
         self.counts.keys.begin_part();
         let mut read = Found {
@@ -254,7 +255,7 @@ impl Check<'_> {
                         && *time > to
                         && read.late_from.is_none()
                     {
-                        // A transaction stays whole.
+                        // Never split a transaction.
                         read.late_from = Some(whole);
                     }
                     progress.at(reader.position(), self.counts.commands, "commands");
@@ -327,7 +328,7 @@ impl Check<'_> {
     }
 }
 
-/// What an error means for the file; the error itself if the disk failed.
+/// Classifies a read error as a fault in the file. Disk failures are returned as errors.
 fn fault(error: AofError, seen: u64) -> Result<Fault, io::Error> {
     let what = error.to_string();
     match error {
@@ -345,7 +346,7 @@ fn fault(error: AofError, seen: u64) -> Result<Fault, io::Error> {
                 Some(DecryptError::Trailing { .. }) => u32::MAX,
                 Some(_) | None => return Err(error),
             };
-            // If not even the first block is genuine, the key may be the wrong one.
+            // If even the first block fails authentication, the key may be wrong.
             Ok(Fault {
                 what,
                 mendable: block > 0,
@@ -354,14 +355,14 @@ fn fault(error: AofError, seen: u64) -> Result<Fault, io::Error> {
     }
 }
 
-/// What is in the increments.
+/// Statistics about the commands in the incremental files.
 #[derive(Debug, Default)]
 struct Counts {
     commands: u64,
     transactions: u64,
-    /// Earliest and latest time.
+    /// Earliest and latest timestamp.
     times: Option<(i64, i64)>,
-    /// Commands and their bytes by name; the empty name stands for those beyond the bound.
+    /// Command count and bytes by command name. Names beyond the limit are grouped under the empty name.
     names: BTreeMap<String, (u64, u64)>,
     keys: LogKeys,
 }
@@ -382,7 +383,7 @@ impl Counts {
         self.keys.add(&name, args, bytes);
         name.truncate(NAME_MAX);
         let mut name = name.escape_ascii().to_string();
-        if self.names.len() >= NAMES && !self.names.contains_key(&name) {
+        if self.names.len() >= MAX_COMMAND_NAMES && !self.names.contains_key(&name) {
             name.clear();
         }
         let count = self.names.entry(name).or_default();

@@ -1,4 +1,4 @@
-//! `check-rdb`: reads a snapshot to its end, says where it is damaged, and what is in it.
+//! `check-rdb`: reads an entire snapshot, reports any corruption, and summarizes the contents.
 
 use std::io::{Read, Write};
 use std::path::Path;
@@ -13,10 +13,10 @@ use crate::files::{at, file_system};
 use crate::progress::Progress;
 use crate::summary::Summary;
 
-/// Longest part of a note that is shown.
-const NOTE_SHOWN: usize = 100;
+/// Maximum number of bytes shown for an AUX field.
+const MAX_AUX_SHOWN_BYTES: usize = 100;
 
-/// Runs the tool. False: the file is damaged, and the report says so.
+/// Runs the tool. Returns `false` if it reported the file as corrupt.
 pub fn run(options: &CheckRdb, out: &mut dyn Write) -> Result<bool, String> {
     let path = &options.file;
     if path.is_dir() {
@@ -33,24 +33,24 @@ pub fn run(options: &CheckRdb, out: &mut dyn Write) -> Result<bool, String> {
     Ok(matches!(checked, Checked::Whole { .. }))
 }
 
-/// What was found.
+/// The result of checking an RDB.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Checked {
-    /// It is whole.
+    /// The RDB is valid.
     Whole {
-        /// Where it ends.
+        /// End offset of the RDB.
         end: u64,
         /// Whether more bytes follow.
         rest: bool,
     },
-    /// It is not; the report says how.
+    /// The RDB is corrupt. The report has the details.
     Damaged,
 }
 
-/// Reads an RDB from its beginning and reports on it. `len`: about the bytes of it, for the progress.
+/// Reads an RDB from the start and writes a report. `len` is its approximate size in bytes, used for progress output.
 ///
 /// # Errors
-/// The report cannot be written.
+/// Returns an error if the report cannot be written.
 pub fn check(file: impl Read, len: u64, path: &Path, out: &mut dyn Write) -> std::io::Result<Checked> {
     writeln!(out, "[offset 0] Checking RDB file {}", path.display())?;
     let now_ms = SystemTime::now()
@@ -109,7 +109,7 @@ pub fn check(file: impl Read, len: u64, path: &Path, out: &mut dyn Write) -> std
     Ok(Checked::Whole { end, rest })
 }
 
-/// `begin`: where the item begins in which something is wrong at `offset`.
+/// Reports corruption at `offset`, inside the item that starts at `begin`.
 fn damaged(
     out: &mut dyn Write,
     begin: u64,
@@ -131,7 +131,11 @@ fn write_counts(out: &mut dyn Write, summary: &Summary) -> std::io::Result<()> {
 }
 
 fn shown(note: &[u8]) -> String {
-    let text = note[..note.len().min(NOTE_SHOWN)].escape_ascii();
-    let more = if note.len() > NOTE_SHOWN { "..." } else { "" };
+    let text = note[..note.len().min(MAX_AUX_SHOWN_BYTES)].escape_ascii();
+    let more = if note.len() > MAX_AUX_SHOWN_BYTES {
+        "..."
+    } else {
+        ""
+    };
     format!("{text}{more}")
 }

@@ -1,4 +1,4 @@
-//! The command lines of the tools.
+//! Command-line arguments of the tools.
 
 use std::path::PathBuf;
 
@@ -8,26 +8,26 @@ use clap::{Args, Parser};
 #[derive(Debug, Parser)]
 #[command(name = "holdfast", disable_help_subcommand = true)]
 pub enum Tool {
-    /// Check a snapshot file and say what is in it.
+    /// Check a snapshot file and summarize its contents.
     CheckRdb(CheckRdb),
-    /// Check an append-only file: a manifest with all its parts, or one file.
+    /// Check an append-only file: either a manifest and all the files it lists, or a single file.
     CheckAof(CheckAof),
-    /// Encrypt a file, or a directory of the append-only file, with the first key.
+    /// Encrypt a file or an AOF directory with the first key in the key file.
     Encrypt(Convert),
-    /// Decrypt a file, or a directory of the append-only file.
+    /// Decrypt a file or an AOF directory.
     Decrypt(Convert),
-    /// Print a line of a key file with a new key.
+    /// Generate a new key and print it as a key file line.
     GenerateKey(GenerateKey),
-    /// Make the cluster's log of this node the truth, when a majority of those who vote is lost for good.
+    /// Recover the cluster from this node's log after a majority of voters is permanently lost.
     RecoverCluster(RecoverCluster),
-    /// Ask a running server whether it serves; exit code 0 if it does.
+    /// Check whether a running server is serving; exit with code 0 if it is.
     Healthcheck(Healthcheck),
 }
 
 /// `check-rdb`.
 #[derive(Debug, Args)]
 pub struct CheckRdb {
-    /// The keys with which the file is encrypted.
+    /// The key file, if the snapshot is encrypted.
     #[arg(long, value_name = "FILE")]
     pub key_file: Option<PathBuf>,
     /// The snapshot file.
@@ -37,38 +37,38 @@ pub struct CheckRdb {
 /// `check-aof`.
 #[derive(Debug, Args)]
 pub struct CheckAof {
-    /// The keys with which the files are encrypted.
+    /// The key file, if the files are encrypted.
     #[arg(long, value_name = "FILE")]
     pub key_file: Option<PathBuf>,
-    /// Cut off what stands behind the last whole command or transaction.
+    /// Truncate the file after the last complete command or transaction.
     #[arg(long)]
     pub fix: bool,
-    /// Do not ask before.
+    /// Do not ask for confirmation.
     #[arg(long, requires = "fix")]
     pub yes: bool,
-    /// Cut off what was written after this time, in Unix seconds (needs the timestamps of aof-timestamp-enabled).
+    /// Remove everything written after this time, in Unix seconds (requires timestamps from aof-timestamp-enabled).
     #[arg(long, value_name = "TIMESTAMP", conflicts_with = "fix", value_parser = clap::value_parser!(i64).range(1..))]
     pub truncate_to_timestamp: Option<i64>,
-    /// The manifest, or one file, or the directory with one manifest.
+    /// A manifest, a single AOF file, or a directory that contains one manifest.
     pub file: PathBuf,
 }
 
 /// `encrypt` and `decrypt`.
 #[derive(Debug, Args)]
 pub struct Convert {
-    /// The keys: those of encryption-key-file.
+    /// The key file, as used for encryption-key-file.
     #[arg(long, value_name = "FILE")]
     pub key_file: PathBuf,
-    /// What is read.
+    /// The source file or directory.
     pub from: PathBuf,
-    /// What is made; it must not be there yet.
+    /// The destination, which must not exist yet.
     pub to: PathBuf,
 }
 
 /// `generate-key`.
 #[derive(Debug, Args)]
 pub struct GenerateKey {
-    /// Its id; default: `key-` and the Unix time.
+    /// The key's ID. Defaults to `key-` followed by the Unix time.
     #[arg(long)]
     pub id: Option<String>,
 }
@@ -76,26 +76,27 @@ pub struct GenerateKey {
 /// `recover-cluster`.
 #[derive(Debug, Args)]
 pub struct RecoverCluster {
-    /// Do it. What only the lost nodes knew of the cluster is gone then; without this, it is only told what there is.
+    /// Perform the recovery, discarding cluster changes known only to the lost nodes. Without this flag, only print a
+    /// report.
     #[arg(long)]
     pub yes_the_others_are_gone: bool,
-    /// Do it although other nodes that vote answer. There are two clusters then, if they go on.
+    /// Recover even if other voters respond. If they keep running, there will be two clusters.
     #[arg(long, requires = "yes_the_others_are_gone")]
     pub even_if_they_answer: bool,
-    /// The file of the node: that of cluster-config-file. The node must not run.
+    /// The node's cluster-config-file. The node must be stopped.
     pub file: PathBuf,
 }
 
 /// `healthcheck`.
 #[derive(Debug, Args)]
 pub struct Healthcheck {
-    /// Where it runs.
+    /// The server's host.
     #[arg(long, default_value = "127.0.0.1")]
     pub host: String,
-    /// Its port for clients.
+    /// The server's client port.
     #[arg(long, default_value_t = 6379)]
     pub port: u16,
-    /// How long to wait for its answer, in milliseconds.
+    /// Reply timeout, in milliseconds.
     #[arg(long, default_value_t = 2000, value_parser = clap::value_parser!(u64).range(1..=600_000))]
     pub timeout_ms: u64,
 }

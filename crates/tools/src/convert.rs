@@ -1,5 +1,5 @@
-//! `encrypt`, `decrypt`, `generate-key`: files from one form into the other. Nothing is ever overwritten: a new file comes
-//! into being whole, under its name, or not at all.
+//! The `encrypt`, `decrypt` and `generate-key` tools. They never overwrite a file, and each new file is created
+//! atomically.
 
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, BufWriter, Read, Write};
@@ -15,8 +15,8 @@ use crate::cli::{Convert, GenerateKey};
 use crate::files::{at, keys, manifests, read_small};
 use crate::progress::Progress;
 
-/// Bytes that are converted at once.
-const STEP: usize = 256 << 10;
+/// Number of bytes converted at a time.
+const CHUNK_BYTES: usize = 256 << 10;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum To {
@@ -24,17 +24,17 @@ enum To {
     Plain,
 }
 
-/// `encrypt`. What is encrypted with another key of the file is decrypted first.
+/// Runs `encrypt`. Input encrypted with another key from the key file is decrypted first.
 pub fn encrypt(options: &Convert, out: &mut dyn Write) -> Result<bool, String> {
     convert(options, To::Encrypted, out)
 }
 
-/// `decrypt`.
+/// Runs `decrypt`.
 pub fn decrypt(options: &Convert, out: &mut dyn Write) -> Result<bool, String> {
     convert(options, To::Plain, out)
 }
 
-/// `generate-key`.
+/// Runs `generate-key`.
 pub fn generate_key(options: &GenerateKey, out: &mut dyn Write) -> Result<bool, String> {
     let id = options.id.clone().unwrap_or_else(|| {
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
@@ -95,7 +95,7 @@ fn convert_dir(from: &Path, target: &Path, to: To, keys: &KeyRing) -> Result<Vec
         for path in &manifests {
             let manifest = Manifest::parse(&read_small(path)?)
                 .map_err(|error| format!("{}: {error}", path.display()))?;
-            // What is about to be removed may be gone already.
+            // History files may already have been removed.
             let history = manifest
                 .history
                 .iter()
@@ -117,7 +117,7 @@ fn convert_dir(from: &Path, target: &Path, to: To, keys: &KeyRing) -> Result<Vec
         Ok(said)
     })();
     if made.is_err() {
-        // The first error is the one that helps.
+        // Ignore cleanup errors and report the original one.
         let _ = fs::remove_dir_all(&temporary);
     }
     made
@@ -125,7 +125,7 @@ fn convert_dir(from: &Path, target: &Path, to: To, keys: &KeyRing) -> Result<Vec
 
 struct Done {
     was_encrypted: bool,
-    /// The file says where it ends.
+    /// True if the file has an end marker.
     ended: bool,
     bytes: u64,
 }
@@ -153,7 +153,7 @@ fn convert_file(from: &Path, target: &Path, to: To, keys: &KeyRing) -> Result<Do
     if !meta.is_file() {
         return Err(format!("{} is no regular file", from.display()));
     }
-    // Room that is not used stays behind.
+    // Do not copy unused preallocated space.
     let good_to = match ending(&RealFs, from).map_err(at(from))? {
         None => meta.len(),
         Some(Ending::Room(at)) => at,
@@ -168,7 +168,7 @@ fn convert_file(from: &Path, target: &Path, to: To, keys: &KeyRing) -> Result<Do
     make(target, mode, |file| {
         let mut progress = Progress::new(good_to);
         let source = source.take(good_to);
-        let mut sink = BufWriter::with_capacity(STEP, file);
+        let mut sink = BufWriter::with_capacity(CHUNK_BYTES, file);
         let done = match to {
             To::Plain => transfer(source, keys, &mut sink, &mut progress)?,
             To::Encrypted => {
@@ -184,7 +184,7 @@ fn convert_file(from: &Path, target: &Path, to: To, keys: &KeyRing) -> Result<Do
     .map_err(|error| format!("{}: {error}", from.display()))
 }
 
-/// Copies what is in a file, decrypted.
+/// Copies a file's contents, decrypting them if necessary.
 fn transfer(
     mut source: impl Read,
     keys: &KeyRing,
@@ -194,7 +194,7 @@ fn transfer(
     let mut beginning = Vec::new();
     Read::by_ref(&mut source).take(8).read_to_end(&mut beginning)?;
     let whole = io::Cursor::new(beginning.clone()).chain(source);
-    let mut buffer = vec![0; STEP];
+    let mut buffer = vec![0; CHUNK_BYTES];
     let mut first = [0; 6];
     let mut bytes = 0;
     let mut pump = |source: &mut dyn Read| -> io::Result<()> {
@@ -247,7 +247,7 @@ fn copy(from: &Path, target: &Path) -> Result<(), String> {
         .map_err(at(target))
 }
 
-/// Makes a file with these permissions, whole and on the disk, or none. It must not be there.
+/// Atomically and durably creates a file with the given permissions. The file must not already exist.
 fn make<T>(target: &Path, mode: u32, write: impl FnOnce(&mut File) -> io::Result<T>) -> io::Result<T> {
     let temporary = temporary(target);
     let mut file = OpenOptions::new()
@@ -259,7 +259,7 @@ fn make<T>(target: &Path, mode: u32, write: impl FnOnce(&mut File) -> io::Result
         let done = write(&mut file)?;
         file.set_permissions(Permissions::from_mode(mode & 0o7777))?;
         file.sync_all()?;
-        // Unlike a rename, a link fails if the name is there.
+        // Unlike a rename, a link fails if the target exists.
         fs::hard_link(&temporary, target)?;
         Ok(done)
     })();

@@ -1,4 +1,4 @@
-//! Opening what is to be looked at, encrypted or not.
+//! Helpers for opening encrypted and plaintext input files.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -11,10 +11,10 @@ use holdfast_files::fs::{RealFs, directory_of};
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
 
-/// Longest manifest that is read, in bytes: far above one of a million increments.
+/// Maximum manifest size, in bytes. This is ample for a million incremental files.
 const MANIFEST_MAX: u64 = 64 << 20;
 
-/// An error with the file that it is about.
+/// Returns a function that formats an I/O error with the file's path.
 pub fn at(path: &Path) -> impl FnOnce(io::Error) -> String + '_ {
     move |error| match error.kind() {
         io::ErrorKind::NotFound => format!("Cannot open file {}: No such file or directory", path.display()),
@@ -22,7 +22,7 @@ pub fn at(path: &Path) -> impl FnOnce(io::Error) -> String + '_ {
     }
 }
 
-/// The keys of a key file; a warning goes to standard error if others can read it.
+/// Loads a key file. Warns on standard error if other users can read it.
 pub fn keys(path: &Path) -> Result<KeyRing, String> {
     let keys = KeyRing::load(path).map_err(|error| error.to_string())?;
     if std::fs::metadata(path).is_ok_and(|meta| meta.permissions().mode() & 0o077 != 0) {
@@ -34,13 +34,13 @@ pub fn keys(path: &Path) -> Result<KeyRing, String> {
     Ok(keys)
 }
 
-/// The files of the machine, decrypted if there is a key file.
+/// Returns the real file system, with decryption if a key file is given.
 pub fn file_system(key_file: Option<&Path>) -> Result<EncryptedFs, String> {
     let keys = key_file.map(keys).transpose()?;
     Ok(EncryptedFs::new(Arc::new(RealFs), keys))
 }
 
-/// All of a file that is small by nature: a manifest.
+/// Reads the whole of a small file, such as a manifest.
 pub fn read_small(path: &Path) -> Result<Vec<u8>, String> {
     let mut text = Vec::new();
     let file = File::open(path).map_err(at(path))?;
@@ -53,7 +53,7 @@ pub fn read_small(path: &Path) -> Result<Vec<u8>, String> {
     Ok(text)
 }
 
-/// The manifests in a directory.
+/// Lists the manifests in a directory.
 pub fn manifests(dir: &Path) -> Result<Vec<PathBuf>, String> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(dir).map_err(at(dir))? {
@@ -69,7 +69,7 @@ pub fn manifests(dir: &Path) -> Result<Vec<PathBuf>, String> {
     Ok(found)
 }
 
-/// Keeps servers from a file's directory, by the lock files that they hold there, until it is dropped.
+/// Acquires the server lock files in a file's directory, keeping servers out until the result is dropped.
 pub fn hold_directory(file: &Path) -> Result<Vec<Flock<File>>, String> {
     let dir = directory_of(file);
     let mut held = Vec::new();
@@ -87,7 +87,7 @@ pub fn hold_directory(file: &Path) -> Result<Vec<Flock<File>>, String> {
                     path.display()
                 ));
             }
-            // No lock can be held here, so nobody holds one.
+            // Locking is not possible here, so no server can hold this lock.
             Err(_) => {}
         }
     }

@@ -1,6 +1,6 @@
-//! `healthcheck`: asks a running server whether it serves, for a container's HEALTHCHECK.
+//! `healthcheck`: checks whether a running server is serving, for a container's HEALTHCHECK.
 //!
-//! Must not know: passwords. A server that wants one is alive.
+//! Must not know: passwords. A server that requires one counts as alive.
 
 use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
@@ -8,13 +8,13 @@ use std::time::{Duration, Instant};
 
 use crate::cli::Healthcheck;
 
-/// An answer is a line; who sends more is no server of ours.
-const LONGEST: usize = 1024;
+/// Maximum reply length, in bytes. A Holdfast server replies with a single line.
+const MAX_REPLY_BYTES: usize = 1024;
 
-/// Asks. True: it serves.
+/// Runs the check. Returns `true` if the server is serving, and `false` otherwise, for example while it is loading.
 ///
 /// # Errors
-/// It cannot be reached, does not answer in time, or is still loading: the text says which.
+/// Returns a descriptive error if the server is unreachable or does not reply in time.
 pub fn run(options: &Healthcheck, out: &mut dyn Write) -> Result<bool, String> {
     let line = ask(options).map_err(|error| match error.kind() {
         io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => {
@@ -46,7 +46,7 @@ fn ask(options: &Healthcheck) -> io::Result<String> {
         stream.set_write_timeout(Some(left()))?;
         stream.write_all(b"*1\r\n$4\r\nPING\r\n")?;
         let mut line = Vec::new();
-        while !line.ends_with(b"\r\n") && line.len() < LONGEST {
+        while !line.ends_with(b"\r\n") && line.len() < MAX_REPLY_BYTES {
             stream.set_read_timeout(Some(left()))?;
             let mut byte = [0];
             if stream.read(&mut byte)? == 0 {
@@ -59,8 +59,8 @@ fn ask(options: &Healthcheck) -> io::Result<String> {
     Err(failed)
 }
 
-/// Errors that a server gives which serves others: it wants a password, its user may do little, it is a replica without its
-/// primary, or a script runs for long.
+/// Returns `true` for PONG and for errors that a working server can send: a password is required, the user lacks
+/// permission, a replica has lost its primary, or a long script is running.
 fn serves(line: &str) -> bool {
     line == "+PONG"
         || ["-NOAUTH", "-NOPERM", "-MASTERDOWN", "-BUSY", "-WRONGPASS"]

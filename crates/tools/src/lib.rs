@@ -1,4 +1,4 @@
-//! The tools inside the binary `holdfast`: they look at files, and change them when asked to.
+//! Tools built into the `holdfast` binary. They inspect files and modify them on request.
 //!
 //! | tool | where |
 //! |---|---|
@@ -8,8 +8,8 @@
 //! | `healthcheck` | [`healthcheck`] |
 //! | `recover-cluster FILE` | [`recover_cluster`] |
 //!
-//! Reports go to standard output, in the words of `redis-check-rdb` and `redis-check-aof` where those have some; progress
-//! and errors go to standard error. Exit codes are those of Redis's tools: 0 all is well, 1 anything else.
+//! Reports go to standard output and use the wording of `redis-check-rdb` and `redis-check-aof` where possible.
+//! Progress and errors go to standard error. Exit codes match the Redis tools: 0 on success, 1 otherwise.
 //!
 //! Must not know: the server, its configuration.
 
@@ -35,7 +35,7 @@ use clap::Parser;
 
 use cli::Tool;
 
-/// The names of the tools, as the first argument.
+/// Tool names accepted as the first argument.
 pub const TOOLS: [&str; 7] = [
     "check-rdb",
     "check-aof",
@@ -46,8 +46,9 @@ pub const TOOLS: [&str; 7] = [
     "recover-cluster",
 ];
 
-/// Runs a tool if the arguments, the program's name among them, ask for one: `holdfast check-rdb FILE`, or the program
-/// called `redis-check-rdb`, as a link to it may be. None: it is the server that is wanted.
+/// Runs the tool selected by `args`, which include the program name. A tool is selected by subcommand (`holdfast
+/// check-rdb FILE`) or by program name (a link named `redis-check-rdb`). Returns `None` if the server should run
+/// instead.
 pub fn run(args: &[OsString]) -> Option<ExitCode> {
     let args = tool_arguments(args)?;
     let tool = match Tool::try_parse_from(args) {
@@ -83,7 +84,7 @@ pub fn run(args: &[OsString]) -> Option<ExitCode> {
     })
 }
 
-/// The arguments with the tool's name as the second, if a tool is meant.
+/// Returns the arguments with the tool name in second position, or `None` if they do not select a tool.
 fn tool_arguments(args: &[OsString]) -> Option<Vec<OsString>> {
     let program = args.first()?;
     let called = Path::new(program)

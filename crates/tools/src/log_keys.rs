@@ -1,19 +1,20 @@
-//! Which keys take most of an append-only file: the bytes of the commands that name them. Only the largest are kept, so a
-//! log of any length needs little memory.
+//! Finds the keys that take the most space in an append-only file, measured by the size of the commands that name them.
+//! Only the largest are tracked, so memory use stays low for any log size.
 //!
-//! Must not know: what the commands do, beyond where their keys stand.
+//! Must not know: what the commands do, beyond the positions of their keys.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 use std::io::{self, Write};
 
-/// Keys that are listed.
-const BIGGEST: usize = 10;
-/// Bytes of a key that are shown.
-const KEY_SHOWN: usize = 64;
-/// Keys that are kept when there are twice as many: one that takes a noticeable part of the log is among them.
-const KEPT: usize = if cfg!(test) { 100 } else { 50_000 };
+/// Number of largest keys to list.
+const MAX_LISTED_KEYS: usize = 10;
+/// Maximum number of bytes shown per key.
+const MAX_KEY_SHOWN_BYTES: usize = 64;
+/// Number of keys retained when the table is pruned at twice this size. Any key with a significant share of the log
+/// survives pruning.
+const RETAINED_KEYS: usize = if cfg!(test) { 100 } else { 50_000 };
 /// Commands without a key.
 const KEYLESS: [&[u8]; 11] = [
     b"SELECT",
@@ -29,7 +30,7 @@ const KEYLESS: [&[u8]; 11] = [
     b"PUBLISH",
 ];
 
-/// See the module's documentation.
+/// Per-key size statistics for an append-only file.
 #[derive(Debug, Default)]
 pub struct LogKeys {
     db: u32,
@@ -37,23 +38,23 @@ pub struct LogKeys {
     keys: HashMap<(u32, u64), Share>,
 }
 
-/// What stands in the log of one key.
+/// One key's share of the log.
 #[derive(Debug)]
 struct Share {
     bytes: u64,
     commands: u64,
-    /// Its beginning, and its length.
+    /// A prefix of the key. `key_len` is its full length.
     key: Vec<u8>,
     key_len: usize,
 }
 
 impl LogKeys {
-    /// A part begins: in database 0.
+    /// Starts a new AOF file, which always begins in database 0.
     pub fn begin_part(&mut self) {
         self.db = 0;
     }
 
-    /// Counts a command that takes so many bytes; `name` is its name in capitals.
+    /// Counts a command of `bytes` bytes. `name` is the command name in upper case.
     pub fn add(&mut self, name: &[u8], args: &[Vec<u8>], bytes: u64) {
         if name == b"SELECT" {
             let db = args
@@ -87,20 +88,20 @@ impl LogKeys {
             .or_insert_with(|| Share {
                 bytes: 0,
                 commands: 0,
-                key: key[..key.len().min(KEY_SHOWN)].to_vec(),
+                key: key[..key.len().min(MAX_KEY_SHOWN_BYTES)].to_vec(),
                 key_len: key.len(),
             });
         share.bytes += bytes;
         share.commands += 1;
-        if self.keys.len() >= 2 * KEPT {
+        if self.keys.len() >= 2 * RETAINED_KEYS {
             let mut sizes: Vec<u64> = self.keys.values().map(|share| share.bytes).collect();
-            let (_, least, _) = sizes.select_nth_unstable_by_key(KEPT, |bytes| Reverse(*bytes));
+            let (_, least, _) = sizes.select_nth_unstable_by_key(RETAINED_KEYS, |bytes| Reverse(*bytes));
             let least = *least;
             self.keys.retain(|_, share| share.bytes > least);
         }
     }
 
-    /// The table; nothing if no command has a key.
+    /// Writes the table of the largest keys, or nothing if no command had a key.
     pub fn write(&self, out: &mut dyn Write) -> io::Result<()> {
         if self.keys.is_empty() {
             return Ok(());
@@ -110,7 +111,7 @@ impl LogKeys {
         writeln!(out)?;
         writeln!(out, "the keys that take most of the commands")?;
         writeln!(out, "{:>16} {:>14} {:>4} key", "bytes", "commands", "db")?;
-        for ((db, _), share) in biggest.into_iter().take(BIGGEST) {
+        for ((db, _), share) in biggest.into_iter().take(MAX_LISTED_KEYS) {
             let more = if share.key_len > share.key.len() {
                 "..."
             } else {
@@ -173,7 +174,7 @@ mod tests {
             if i % 10 == 0 {
                 add(&mut keys, "RPUSH big 1234567890");
             }
-            assert!(keys.keys.len() < 2 * KEPT);
+            assert!(keys.keys.len() < 2 * RETAINED_KEYS);
         }
         assert_eq!(told(&keys)[0], "20000 1000 0 big");
     }

@@ -1,12 +1,12 @@
-//! How far it has come, on standard error, once a second, for what takes more than one.
+//! Prints progress to standard error once a second, for operations that take longer than a second.
 
 use std::time::{Duration, Instant};
 
-const EVERY: Duration = Duration::from_secs(1);
-/// Calls between two looks at the clock.
-const CALLS: u32 = 256;
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+/// Number of calls between clock checks.
+const CALLS_PER_CLOCK_CHECK: u32 = 256;
 
-/// See the module's documentation.
+/// A rate-limited progress reporter.
 #[derive(Debug)]
 pub struct Progress {
     total: u64,
@@ -15,7 +15,7 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// Of `total` bytes.
+    /// Creates a reporter for `total` bytes of work.
     pub fn new(total: u64) -> Self {
         Self {
             total,
@@ -24,10 +24,10 @@ impl Progress {
         }
     }
 
-    /// So many bytes, and so many of `what`, are done.
+    /// Records that `bytes` bytes and `count` items are done. `what` names the items.
     pub fn at(&mut self, bytes: u64, count: u64, what: &str) {
         self.calls = self.calls.wrapping_add(1);
-        if self.calls.is_multiple_of(CALLS) && self.shown.elapsed() >= EVERY {
+        if self.calls.is_multiple_of(CALLS_PER_CLOCK_CHECK) && self.shown.elapsed() >= REPORT_INTERVAL {
             self.shown = Instant::now();
             let percent = 100.0 * bytes as f64 / self.total.max(1) as f64;
             eprintln!(

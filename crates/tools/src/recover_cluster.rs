@@ -1,8 +1,8 @@
-//! `recover-cluster`: the way out when a majority of the nodes that vote is lost for good. One node's log becomes the truth,
-//! and that node the only one that votes; the others that are left follow it as soon as they hear of it. It tells what
-//! there is, and does nothing unless it is told to.
+//! `recover-cluster`: recovers from the permanent loss of a majority of voters. One node becomes the only voter and its
+//! log becomes authoritative. The surviving nodes follow it as soon as they hear from it. Without explicit
+//! confirmation, the tool only prints a report.
 //!
-//! Must not know: how nodes agree, the server.
+//! Must not know: how consensus works, the server.
 
 use std::ffi::OsString;
 use std::io::{self, Write};
@@ -16,15 +16,15 @@ use holdfast_consensus::storage::{DiskStore, Store, StoreError};
 
 use crate::cli::RecoverCluster;
 
-/// How long another node may take to answer.
-const PATIENCE: Duration = Duration::from_secs(2);
-/// Nodes that are asked at the same time.
-const AT_ONCE: usize = 64;
+/// Timeout for connecting to another node.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum number of nodes probed concurrently.
+const MAX_CONCURRENT_PROBES: usize = 64;
 
-/// Tells, and recovers if told to. True: the node can be started.
+/// Prints a report, and performs the recovery if confirmed. Returns `true` if the node can be started.
 ///
 /// # Errors
-/// The file cannot be read, or is in use, or cannot be written.
+/// Returns an error if the file is in use or cannot be read or written.
 pub fn run(options: &RecoverCluster, out: &mut dyn Write) -> Result<bool, String> {
     let file = &options.file;
     if !file.is_file() {
@@ -133,7 +133,7 @@ fn tell(kept: &Kept, voters: &[&Node], answering: &[&Node], out: &mut dyn Write)
     Ok(())
 }
 
-/// Names the nodes that do not answer, with what only they may have, and says what to do.
+/// Lists the unreachable nodes and the data that only they may hold, and explains the next steps.
 fn name_lost(kept: &Kept, silent: &[&Node], out: &mut dyn Write) -> io::Result<()> {
     writeln!(
         out,
@@ -160,7 +160,7 @@ fn name_lost(kept: &Kept, silent: &[&Node], out: &mut dyn Write) -> io::Result<(
     )
 }
 
-/// What a node does in its shard.
+/// Describes a node's role in its node group.
 fn role(kept: &Kept, node: &Node) -> String {
     let state = &kept.state;
     match state.shards.get(&node.shard) {
@@ -170,7 +170,7 @@ fn role(kept: &Kept, node: &Node) -> String {
     }
 }
 
-/// The other nodes that do not answer.
+/// Returns the other nodes that are unreachable.
 fn silent(kept: &Kept) -> Vec<&Node> {
     let others: Vec<&Node> = kept
         .state
@@ -179,7 +179,7 @@ fn silent(kept: &Kept) -> Vec<&Node> {
         .filter(|node| node.id != kept.node)
         .collect();
     let mut silent = Vec::new();
-    for some in others.chunks(AT_ONCE) {
+    for some in others.chunks(MAX_CONCURRENT_PROBES) {
         std::thread::scope(|scope| {
             let asked: Vec<_> = some
                 .iter()
@@ -203,11 +203,11 @@ fn host(node: &Node) -> &str {
     }
 }
 
-/// Whether somebody listens where the node's bus is.
+/// Returns `true` if the node's bus address accepts connections.
 fn answers(node: &Node) -> bool {
     let addresses = (host(node), node.endpoint.bus_port).to_socket_addrs();
     addresses.is_ok_and(|mut addresses| {
-        addresses.any(|address| TcpStream::connect_timeout(&address, PATIENCE).is_ok())
+        addresses.any(|address| TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).is_ok())
     })
 }
 

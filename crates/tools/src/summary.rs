@@ -1,4 +1,4 @@
-//! What is in a snapshot: keys and bytes by type and encoding, and the biggest keys.
+//! Summarizes a snapshot: key counts and bytes by type and encoding, and the largest keys.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -7,21 +7,21 @@ use std::io::{self, Write};
 use holdfast_rdb::file::Record;
 use holdfast_storage::value::ValueRef;
 
-/// Keys that are listed.
-const BIGGEST: usize = 10;
-/// Bytes of a key that are shown.
-const KEY_SHOWN: usize = 64;
+/// Number of largest keys to list.
+const MAX_LISTED_KEYS: usize = 10;
+/// Maximum number of bytes shown per key.
+const MAX_KEY_SHOWN_BYTES: usize = 64;
 
-/// See the module's documentation.
+/// Statistics about a snapshot's contents.
 #[derive(Debug, Default)]
 pub struct Summary {
-    /// Keys, those whose time is over among them.
+    /// Number of keys, including expired ones.
     pub keys: u64,
-    /// Keys that expire.
+    /// Number of keys with an expiry time.
     pub expiring: u64,
-    /// Keys whose time is over.
+    /// Number of keys that have already expired.
     pub expired: u64,
-    /// Libraries of functions.
+    /// Number of function libraries.
     pub functions: u64,
     groups: BTreeMap<(&'static str, &'static str), Group>,
     biggest: BinaryHeap<Reverse<Big>>,
@@ -34,7 +34,7 @@ struct Group {
     bytes: u64,
 }
 
-/// Ordered by bytes first.
+/// One of the largest keys. Ordered by size first.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Big {
     bytes: u64,
@@ -46,7 +46,7 @@ struct Big {
 }
 
 impl Summary {
-    /// Counts a key that takes so many bytes in the file.
+    /// Counts a key that occupies `bytes` bytes in the file.
     pub fn add(&mut self, record: &Record, bytes: u64, now_ms: i64) {
         self.keys += 1;
         if let Some(at_ms) = record.expire_at_ms {
@@ -64,7 +64,7 @@ impl Summary {
         group.keys += 1;
         group.elements += elements;
         group.bytes += bytes;
-        if self.biggest.len() == BIGGEST {
+        if self.biggest.len() == MAX_LISTED_KEYS {
             if self
                 .biggest
                 .peek()
@@ -77,14 +77,14 @@ impl Summary {
         self.biggest.push(Reverse(Big {
             bytes,
             db: record.db,
-            key: record.key[..record.key.len().min(KEY_SHOWN)].to_vec(),
+            key: record.key[..record.key.len().min(MAX_KEY_SHOWN_BYTES)].to_vec(),
             key_len: record.key.len(),
             kind,
             elements,
         }));
     }
 
-    /// The tables.
+    /// Writes the summary tables.
     pub fn write(&self, out: &mut dyn Write) -> io::Result<()> {
         if self.functions > 0 {
             writeln!(out, "[info] {} libraries of functions", self.functions)?;
@@ -134,7 +134,7 @@ impl Summary {
     }
 }
 
-/// Elements of a collection; 1 for a string.
+/// Returns the number of elements in a collection, or 1 for a string.
 fn elements(value: ValueRef<'_>) -> u64 {
     let elements = match value {
         ValueRef::Int(_) | ValueRef::Str { .. } | ValueRef::Heap(_) => 1,

@@ -8,19 +8,19 @@ use std::path::Path;
 use holdfast_config::{Config, Param};
 use socket2::{Domain, Protocol, Socket, Type};
 
-/// A socket that is listened on.
+/// A listening socket.
 #[derive(Debug)]
 pub struct Listening {
     /// The socket.
     pub socket: std::net::TcpListener,
-    /// Those who connect speak TLS.
+    /// True if clients on this socket use TLS.
     pub tls: bool,
 }
 
-/// Binds `bind` x `port` and `bind` x `tls-port`. Addresses behind `-` may be missing.
+/// Binds every `bind` address on `port` and `tls-port`. Addresses prefixed with `-` may be unavailable.
 ///
 /// # Errors
-/// An address cannot be bound; the text names it.
+/// Returns an error naming the address that could not be bound.
 pub fn bind_tcp(config: &Config) -> io::Result<Vec<Listening>> {
     let mut listeners = Vec::new();
     for (param, tls) in [(Param::Port, false), (Param::TlsPort, true)] {
@@ -33,10 +33,11 @@ pub fn bind_tcp(config: &Config) -> io::Result<Vec<Listening>> {
     Ok(listeners)
 }
 
-/// The cluster bus listens on the addresses that clients are taken on; on all if these have none but a Unix socket.
+/// Binds the cluster bus on the same addresses as the client listeners, or on all addresses if clients use only a Unix
+/// socket.
 ///
 /// # Errors
-/// The text names the address.
+/// Returns an error naming the address that could not be bound.
 pub fn bind_bus(config: &Config, port: u16) -> io::Result<Vec<std::net::TcpListener>> {
     let listeners = bind_port(config, port)?;
     if !listeners.is_empty() {
@@ -65,7 +66,8 @@ fn bind_port(config: &Config, port: u16) -> io::Result<Vec<std::net::TcpListener
     Ok(listeners)
 }
 
-/// Whether clients are taken on this address of the machine. Other servers may have the same port on others.
+/// Returns `true` if this server accepts clients on the given local address. Other servers may use the same port on
+/// other addresses.
 pub fn is_own(config: &Config, address: SocketAddr) -> bool {
     let ports = [Param::Port, Param::TlsPort].map(|param| config.int(param));
     ports.contains(&address.port().into())
@@ -103,7 +105,7 @@ fn bind_one(address: &str, port: u16, backlog: i32) -> io::Result<std::net::TcpL
 /// Listens on one address.
 ///
 /// # Errors
-/// As the system says.
+/// Returns the operating system's error.
 pub fn bind_address(address: SocketAddr, config: &Config) -> io::Result<std::net::TcpListener> {
     bind_socket(address, config.int(Param::TcpBacklog) as i32)
 }
@@ -120,10 +122,10 @@ fn bind_socket(address: SocketAddr, backlog: i32) -> io::Result<std::net::TcpLis
     Ok(socket.into())
 }
 
-/// Binds the unix socket, if one is configured. A file that is left over is replaced.
+/// Binds the Unix socket, if one is configured. Replaces a leftover socket file.
 ///
 /// # Errors
-/// As the system says, with the path.
+/// Returns the operating system's error, with the path added.
 pub fn bind_unix(config: &Config) -> io::Result<Option<std::os::unix::net::UnixListener>> {
     let path = config.text(Param::Unixsocket);
     if path.is_empty() {

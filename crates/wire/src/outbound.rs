@@ -1,7 +1,6 @@
-//! Connections that this server opens to another one, as a replica or as the source of a migration; read and written by a
-//! thread that waits.
+//! Outgoing connections to another server, opened by a replica or a migration source. They use blocking I/O.
 //!
-//! Must not know: what is said on them.
+//! Must not know: the protocol spoken on them.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpStream};
@@ -13,10 +12,10 @@ use rustls::{ClientConnection, StreamOwned};
 
 use crate::tls::Tls;
 
-/// Connects from `bind-source-addr`, within this time.
+/// Connects from `bind-source-addr`, with `within` as the timeout.
 ///
 /// # Errors
-/// Nobody answers.
+/// Returns an error if the connection fails or times out.
 pub fn connect(config: &Config, address: SocketAddr, within: Duration) -> io::Result<TcpStream> {
     let socket = socket2::Socket::new(
         socket2::Domain::for_address(address),
@@ -32,11 +31,11 @@ pub fn connect(config: &Config, address: SocketAddr, within: Duration) -> io::Re
     Ok(socket.into())
 }
 
-/// Speaks TLS over it, as `tls-replication` wants. `within`: how long a read of the handshake may take; it stays the
-/// stream's timeout for reads.
+/// Wraps a connection in TLS for `tls-replication`. `within` is the read timeout for the handshake, and stays set
+/// afterwards.
 ///
 /// # Errors
-/// No authorities are configured, `host` is no name for a certificate, or the other side has another one.
+/// Returns an error if no CA is configured, `host` is not a valid server name, or the peer's certificate is rejected.
 pub fn over_tls(
     tls: &Tls,
     host: &str,

@@ -1,4 +1,4 @@
-//! The bytes of a connection, whatever carries them.
+//! A connection's byte stream, independent of the transport.
 
 use std::io;
 use std::pin::Pin;
@@ -22,7 +22,7 @@ pub enum Stream {
 }
 
 impl Stream {
-    /// As [`AsyncRead::poll_read`].
+    /// Forwards to [`AsyncRead::poll_read`].
     pub fn poll_read(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         match self {
             Self::Tcp(s) => Pin::new(s).poll_read(cx, buf),
@@ -31,7 +31,7 @@ impl Stream {
         }
     }
 
-    /// Reads to the end of `buf`.
+    /// Reads and appends to `buf`.
     pub fn poll_read_buf(&mut self, cx: &mut Context<'_>, buf: &mut impl BufMut) -> Poll<io::Result<usize>> {
         match self {
             Self::Tcp(s) => poll_read_buf(Pin::new(s), cx, buf),
@@ -40,7 +40,7 @@ impl Stream {
         }
     }
 
-    /// As [`AsyncWrite::poll_write`]. What TLS has taken is on its way only after [`Self::poll_flush`].
+    /// Forwards to [`AsyncWrite::poll_write`]. With TLS, data may stay buffered until [`Self::poll_flush`].
     pub fn poll_write(&mut self, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         match self {
             Self::Tcp(s) => Pin::new(s).poll_write(cx, buf),
@@ -49,7 +49,7 @@ impl Stream {
         }
     }
 
-    /// As [`AsyncWrite::poll_write_vectored`].
+    /// Forwards to [`AsyncWrite::poll_write_vectored`].
     pub fn poll_write_vectored(
         &mut self,
         cx: &mut Context<'_>,
@@ -62,10 +62,10 @@ impl Stream {
         }
     }
 
-    /// Whether small parts are sent at once; nothing that a unix socket would know.
+    /// Sets `TCP_NODELAY`. Does nothing on a Unix socket.
     ///
     /// # Errors
-    /// As the system says.
+    /// Returns the operating system's error.
     pub fn set_nodelay(&self, on: bool) -> io::Result<()> {
         match self {
             Self::Tcp(s) => s.set_nodelay(on),
@@ -74,7 +74,7 @@ impl Stream {
         }
     }
 
-    /// Sends what was taken and not sent yet: only TLS keeps something back.
+    /// Flushes buffered data. Only TLS buffers any.
     pub fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
             Self::Tcp(_) | Self::Unix(_) => Poll::Ready(Ok(())),

@@ -1,8 +1,8 @@
-//! TLS: what the `tls-*` directives say, as configurations of rustls.
+//! Builds rustls configurations from the `tls-*` directives.
 //!
-//! Differs from Redis: versions before 1.2 are not spoken, and the library chooses the ciphers. As in Redis a peer's
-//! certificate must come from a trusted authority, and the name in it is not compared with an address: nodes know each
-//! other by addresses that change.
+//! Differs from Redis: TLS versions before 1.2 are unsupported, and the library chooses the ciphers. As in Redis, a
+//! peer's certificate must be signed by a trusted CA, but its name is not checked against the address, because node
+//! addresses change.
 //!
 //! Must not know: sockets, sessions.
 
@@ -30,29 +30,29 @@ const MANY_SESSIONS: usize = 1 << 20;
 /// Why TLS cannot be used as configured. The text is for the log.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    /// A directive that is needed is missing.
+    /// A required directive is missing.
     #[error("{0}")]
     Missing(&'static str),
-    /// `tls-protocols` has a word that means nothing, or nothing that is spoken.
+    /// `tls-protocols` contains an unknown name or no supported version.
     #[error("Invalid tls-protocols specified: {0}. Use a combination of 'TLSv1.2' and 'TLSv1.3'")]
     Protocols(String),
-    /// A file cannot be read or holds nothing of use.
+    /// A file cannot be read or has no usable content.
     #[error("{0}: {1}")]
     File(PathBuf, String),
-    /// The certificate and the key do not belong together, or are of an unknown kind.
+    /// The certificate and key do not match, or their type is unsupported.
     #[error("{0}: {1}")]
     Certificate(PathBuf, rustls::Error),
-    /// The library refuses the combination.
+    /// rustls rejects the combination of settings.
     #[error("{0}")]
     Library(String),
 }
 
-/// What connections are made with.
+/// The rustls configurations for new connections.
 #[derive(Clone, Debug, Default)]
 pub struct Made {
-    /// For clients that connect. None: TLS is not used.
+    /// Configuration for incoming connections, or `None` if TLS is off.
     pub server: Option<Arc<ServerConfig>>,
-    /// For connections that this server makes (`tls-replication`, `tls-cluster`).
+    /// Configuration for outgoing connections (`tls-replication`, `tls-cluster`).
     pub client: Option<Arc<ClientConfig>>,
 }
 
@@ -63,15 +63,15 @@ pub struct Tls {
 }
 
 impl Tls {
-    /// What new connections use.
+    /// Returns the configurations for new connections.
     pub fn current(&self) -> Made {
         self.made.lock().clone()
     }
 
-    /// Reads the directives and the files that they name. Connections that exist go on with what they have.
+    /// Reads the directives and the files that they name. Existing connections keep their configuration.
     ///
     /// # Errors
-    /// See [`TlsError`]; what was in use stays in use.
+    /// See [`TlsError`]. The previous configuration stays in effect.
     pub fn configure(&self, config: &Config) -> Result<(), TlsError> {
         let outgoing = config.flag(Param::TlsReplication) || config.flag(Param::TlsCluster);
         let made = if config.int(Param::TlsPort) == 0 && !outgoing {
@@ -216,7 +216,7 @@ struct Pair {
 }
 
 impl Pair {
-    /// None: no certificate is configured.
+    /// Reads a certificate and its key. Returns `None` if no certificate is configured.
     fn read(config: &Config, (cert, key, pass): (Param, Param, Param)) -> Result<Option<Self>, TlsError> {
         let path = PathBuf::from(text(config, cert));
         if path.as_os_str().is_empty() {
@@ -249,7 +249,7 @@ fn private_key(path: &Path, password: &str) -> Result<PrivateKeyDer<'static>, Tl
     PrivateKeyDer::from_pem_slice(&pem).map_err(|e| TlsError::File(path.to_owned(), e.to_string()))
 }
 
-/// The text of a private key, without its password.
+/// Returns a private key as PEM, decrypting it if needed.
 fn key_pem(path: &Path, password: &str) -> Result<Vec<u8>, TlsError> {
     let wrong = |e: &dyn std::fmt::Display| TlsError::File(path.to_owned(), e.to_string());
     let pem = fs::read_to_string(path).map_err(|e| wrong(&e))?;
@@ -268,18 +268,18 @@ fn key_pem(path: &Path, password: &str) -> Result<Vec<u8>, TlsError> {
     Ok(pem.as_bytes().to_vec())
 }
 
-/// The same as text, for the cluster's bus, whose listener takes nothing else.
+/// The certificates and key as PEM, the only format that the cluster bus listener accepts.
 #[derive(Debug)]
 pub struct Pems {
     /// Certificates of all trusted authorities.
     pub authorities: Vec<u8>,
     /// This server's certificate and its chain.
     pub certificate: Vec<u8>,
-    /// Its key, without a password.
+    /// The decrypted private key.
     pub key: Vec<u8>,
 }
 
-/// Reads what the directives name.
+/// Reads the PEM files that the directives name.
 ///
 /// # Errors
 /// See [`TlsError`].
@@ -299,7 +299,7 @@ pub fn pems(config: &Config) -> Result<Pems, TlsError> {
     })
 }
 
-/// The file, and those of the directory that hold certificates.
+/// Returns the CA file, plus the files in the CA directory that contain certificates.
 fn authority_files(config: &Config) -> Result<Vec<PathBuf>, TlsError> {
     let (file, dir) = (
         text(config, Param::TlsCaCertFile),
@@ -322,7 +322,7 @@ fn authority_files(config: &Config) -> Result<Vec<PathBuf>, TlsError> {
     Ok(files)
 }
 
-/// The trusted authorities of the file and of all files of the directory; None: neither is configured.
+/// Loads the trusted CAs from the CA file and directory. Returns `None` if neither is configured.
 fn roots(config: &Config) -> Result<Option<Arc<RootCertStore>>, TlsError> {
     let file = PathBuf::from(text(config, Param::TlsCaCertFile));
     if file.as_os_str().is_empty() && text(config, Param::TlsCaCertDir).is_empty() {
@@ -364,7 +364,7 @@ fn text(config: &Config, param: Param) -> String {
     String::from_utf8_lossy(&config.text(param)).into_owned()
 }
 
-/// Trusts a certificate by who has signed it, whatever name is in it.
+/// A verifier that checks a certificate's issuer but ignores its name.
 #[derive(Debug)]
 struct AnyName(Arc<WebPkiServerVerifier>);
 
@@ -381,7 +381,7 @@ impl ServerCertVerifier for AnyName {
             .0
             .verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now)
         {
-            // The name is looked at last: everything else is right.
+            // The name is checked last, so all other checks have passed.
             Err(rustls::Error::InvalidCertificate(
                 CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
             )) => Ok(ServerCertVerified::assertion()),

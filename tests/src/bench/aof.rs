@@ -1,7 +1,7 @@
-//! The append-only file beside Redis's: how many writes of 50 clients are acknowledged in a second under each policy, and
-//! what that is of the same server's throughput without the file.
+//! Compares append-only file performance with Redis. Measures acknowledged writes per second from 50 clients under each
+//! fsync policy, and relates that to the same server's throughput without the file.
 //!
-//! Both servers write to the same disk, in turns. With `always` the figure is how many clients share a sync.
+//! The servers take turns writing to the same disk. With `always`, the result reflects how many clients share an fsync.
 
 use anyhow::{Result, ensure};
 
@@ -14,17 +14,17 @@ use crate::server::{Options, Role, Server};
 /// 100 bytes.
 const VALUE: &str =
     "0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789abcdefghijklmnopqrstuvwxyzAB";
-/// Clients that write.
+/// Number of writing clients.
 const CLIENTS: u64 = 50;
 
-/// A load that both take.
+/// A workload run against both servers.
 #[derive(Debug, Clone, Copy)]
 struct Row {
-    /// `appendfsync`; None: `appendonly no`.
+    /// The `appendfsync` policy, or `None` for `appendonly no`.
     policy: Option<&'static str>,
     commands: u64,
     pipeline: u64,
-    /// Server and load on a core each: as if the load came from another machine.
+    /// Pin the server and the load generator to separate cores, to simulate load from another machine.
     apart: bool,
 }
 
@@ -73,23 +73,23 @@ const ROWS: &[Row] = &[
     },
 ];
 
-/// One load's figures.
+/// The results of one workload.
 #[derive(Debug, Clone)]
 pub struct Line {
-    /// What was measured.
+    /// Name of the workload.
     pub name: String,
-    /// Thousand SETs per second of the server under test.
+    /// Throughput of the server under test, in thousands of SETs per second.
     pub subject: Spread,
-    /// Of `redis-server`.
+    /// Throughput of `redis-server`, in thousands of SETs per second.
     pub oracle: Spread,
-    /// Of each round, the first to the second.
+    /// Per-round ratio of `subject` to `oracle`.
     pub ratio: Spread,
 }
 
 /// Measures every row.
 ///
 /// # Errors
-/// A server or a load generator that fails.
+/// Fails if a server or the load generator fails.
 pub fn measure(rounds: usize, effort: Effort) -> Result<Vec<Line>> {
     let mut lines = Vec::new();
     for row in ROWS {
@@ -130,7 +130,7 @@ fn name(row: &Row) -> String {
     format!("{policy}, {pipeline}{apart}")
 }
 
-/// A fresh server, so that no earlier file is rewritten meanwhile.
+/// Measures one round on a fresh server, so that no earlier file is rewritten during the run.
 fn once(role: Role, row: &Row, effort: Effort) -> Result<f64> {
     let options = Options::new()
         .directive("save", "")
@@ -169,7 +169,7 @@ fn once(role: Role, row: &Row, effort: Effort) -> Result<f64> {
     Ok(load.per_second / 1000.0)
 }
 
-/// The table as Markdown.
+/// Renders the table as Markdown.
 pub fn table(lines: &[Line], rounds: usize) -> String {
     let mut text = format!(
         "\n## Append-only file\n\nThousand SETs of 100 bytes per second, `redis-benchmark` with {CLIENTS} clients on the same disk, and on the same cores \

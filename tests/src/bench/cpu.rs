@@ -1,4 +1,4 @@
-//! CPU per command: both servers on one core, the load on another, rounds in turns.
+//! Measures CPU time per command. The servers take turns on one core, and the load generator runs on another.
 
 use anyhow::{Context, Result};
 
@@ -7,15 +7,15 @@ use super::rows::{KEYS, Row, prepare};
 use super::{Effort, Spread};
 use crate::server::Server;
 
-/// Connections that carry the load.
+/// Number of load generator connections.
 const CLIENTS: u64 = 50;
 
 /// One server's figures for a row.
 #[derive(Debug, Clone)]
 pub struct Figures {
-    /// CPU microseconds of the server per command.
+    /// Server CPU time per command, in microseconds.
     pub cpu_us: Spread,
-    /// Thousand commands per second.
+    /// Thousands of commands per second.
     pub thousand_per_second: Spread,
     /// The 99th percentile of the latency, in milliseconds.
     pub p99_ms: Spread,
@@ -26,18 +26,18 @@ pub struct Figures {
 pub struct Measured {
     /// The row.
     pub row: Row,
-    /// The server under test, or why it cannot run the row.
+    /// Results for the server under test, or the reason it cannot run the row.
     pub subject: Result<Figures, String>,
-    /// `redis-server`.
+    /// Results for `redis-server`.
     pub oracle: Figures,
-    /// The ratio of CPU per command, ours to Redis's, round by round.
+    /// Per-round ratio of Holdfast's CPU time per command to Redis's.
     pub ratio: Option<Spread>,
 }
 
 /// Measures one row.
 ///
 /// # Errors
-/// A server or a load generator that fails.
+/// Fails if a server or the load generator fails.
 pub fn measure(
     row: &Row,
     subject: &Server,
@@ -50,7 +50,7 @@ pub fn measure(
     let mut ours = Vec::new();
     let mut theirs = Vec::new();
     for round in 0..rounds {
-        // Who goes first changes, so that a machine that warms up or slows down favours neither.
+        // Alternate which server runs first, so that drift in machine speed favours neither.
         for turn in 0..2 {
             if (round + turn) % 2 == 0 {
                 theirs.push(one_round(row, oracle, effort, core)?);
@@ -84,7 +84,7 @@ fn figures(rounds: &[(f64, Load)]) -> Figures {
     }
 }
 
-/// The error that the server gives to the row's command, if it gives one.
+/// Returns the server's error reply to the row's command, if any.
 fn refusal(row: &Row, server: &Server) -> Result<Option<String>> {
     let mut client = server.connect()?;
     prepare(&mut client, super::rows::Ground::Empty, 0)?;
@@ -114,10 +114,10 @@ fn one_round(row: &Row, server: &Server, effort: Effort, core: Option<usize>) ->
     Ok((cpu_us, load))
 }
 
-/// CPU time of all of a process's threads, user and system, in nanoseconds, from the scheduler's own account.
+/// Returns the user plus system CPU time of all threads of a process in nanoseconds, from the scheduler statistics.
 ///
 /// # Errors
-/// When the process is gone or the kernel keeps no such account.
+/// Fails if the process has exited or the kernel does not keep these statistics.
 pub fn cpu_ns(pid: u32) -> Result<u64> {
     let mut total = 0;
     for task in std::fs::read_dir(format!("/proc/{pid}/task"))? {

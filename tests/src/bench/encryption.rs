@@ -1,7 +1,8 @@
-//! What encryption at rest costs: two servers under test, one of which has a key, take the same writes in turns.
+//! Measures the cost of encryption at rest. Two servers under test, one with an encryption key, take turns running the
+//! same writes.
 //!
-//! Both log every write with `appendfsync everysec`. The ratio of throughput is the promise; the ratio of CPU per command
-//! holds on a busy machine, too.
+//! Both log every write with `appendfsync everysec`. The target is stated as a throughput ratio. The ratio of CPU time
+//! per command stays reliable even on a busy machine.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -21,19 +22,19 @@ const KEY: &str = "bench 000102030405060708090a0b0c0d0e0f101112131415161718191a1
 /// 100 bytes.
 const VALUE: &str =
     "0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789abcdefghijklmnopqrstuvwxyzAB";
-/// Keys that are saved and loaded, of 100 bytes each.
-const SAVED: u64 = 1_000_000;
+/// Number of keys saved and loaded, at 100 bytes each.
+const SAVED_KEYS: u64 = 1_000_000;
 
-/// A load that both take.
+/// A workload run against both servers.
 #[derive(Debug, Clone, Copy)]
 pub struct Row {
-    /// Its name.
+    /// Name of the workload.
     pub name: &'static str,
     commands: u64,
     pipeline: u64,
 }
 
-/// Every load.
+/// All workloads.
 pub const ROWS: &[Row] = &[
     Row {
         name: "SET of 100 bytes, pipeline 16",
@@ -47,23 +48,23 @@ pub const ROWS: &[Row] = &[
     },
 ];
 
-/// A figure of both servers, and of each round the ratio of encrypted to plain.
+/// One metric for both servers, with the per-round ratio of encrypted to plain.
 #[derive(Debug, Clone)]
 pub struct Line {
-    /// What was measured, with its unit.
+    /// Name and unit of the metric.
     pub name: String,
-    /// Without a key.
+    /// Result without encryption.
     pub plain: Spread,
-    /// With one.
+    /// Result with encryption.
     pub encrypted: Spread,
-    /// Encrypted to plain.
+    /// Ratio of encrypted to plain.
     pub ratio: Spread,
 }
 
-/// Measures everything.
+/// Runs all measurements.
 ///
 /// # Errors
-/// A server or a load generator that fails.
+/// Fails if a server or the load generator fails.
 pub fn measure(rounds: usize, effort: Effort) -> Result<Vec<Line>> {
     let folder = tempfile::tempdir()?;
     let (plain, encrypted) = (start(&folder, false)?, start(&folder, true)?);
@@ -90,7 +91,7 @@ pub fn measure(rounds: usize, effort: Effort) -> Result<Vec<Line>> {
     }
     for server in [&plain, &encrypted] {
         let mut client = server.connect()?;
-        let populate = format!("DEBUG POPULATE {} key 100", effort.scale(SAVED));
+        let populate = format!("DEBUG POPULATE {} key 100", effort.scale(SAVED_KEYS));
         ensure!(!client.command("FLUSHALL")?.is_error() && !client.command(&populate)?.is_error());
     }
     let save_and_load = |server: &Server| -> Result<[f64; 2]> {
@@ -122,7 +123,7 @@ fn start(folder: &TempDir, encrypted: bool) -> Result<Server> {
     Server::start(Role::Subject, &options)
 }
 
-/// Takes two figures of each server in each round; who goes first changes.
+/// Measures two metrics per server in each round, alternating which server runs first.
 fn in_turns(
     rounds: usize,
     names: [String; 2],
@@ -150,7 +151,7 @@ fn in_turns(
     Ok(names.into_iter().enumerate().map(line).collect())
 }
 
-/// The table as Markdown.
+/// Renders the table as Markdown.
 pub fn table(lines: &[Line], rounds: usize) -> String {
     let mut text = format!(
         "\n## Encryption at rest\n\nHoldfast with `encryption-key-file` beside Holdfast without; both with `appendonly yes` and \

@@ -1,4 +1,4 @@
-//! The load: `redis-benchmark`, pinned to a core of its own, and what it says.
+//! Runs the load generator, `redis-benchmark`, pinned to its own core, and parses its output.
 
 use std::process::Command;
 
@@ -6,7 +6,7 @@ use anyhow::{Context, Result, bail};
 
 use crate::server::{Server, tool};
 
-/// What `redis-benchmark` reported.
+/// The results reported by `redis-benchmark`.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Load {
     /// Commands per second.
@@ -15,27 +15,27 @@ pub struct Load {
     pub p99_ms: f64,
 }
 
-/// How `redis-benchmark` is run.
+/// The parameters of a `redis-benchmark` run.
 #[derive(Debug, Clone)]
 pub struct Shape<'a> {
     /// The command; `__rand_int__` becomes a random number of 12 digits.
     pub command: &'a [&'a str],
-    /// How many commands.
+    /// Number of commands.
     pub commands: u64,
-    /// Commands sent at once.
+    /// Pipeline depth.
     pub pipeline: u64,
-    /// Random numbers are below this.
+    /// Exclusive upper bound of the random numbers.
     pub keys: u64,
-    /// Connections.
+    /// Number of connections.
     pub clients: u64,
     /// The core to run on.
     pub core: Option<usize>,
 }
 
-/// Runs the load to its end.
+/// Runs the workload to completion.
 ///
 /// # Errors
-/// A missing `redis-benchmark`, or one that fails.
+/// Fails if `redis-benchmark` is missing or fails.
 pub fn run(server: &Server, shape: &Shape<'_>) -> Result<Load> {
     let program = tool("redis-benchmark", "apt-get install redis-tools")?;
     let mut command = match shape.core {

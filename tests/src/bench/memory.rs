@@ -1,4 +1,4 @@
-//! Memory: growth of the resident set per item, for the shapes of the table of figures to beat.
+//! Measures resident set growth per item, for each data shape in the table of performance targets.
 
 use anyhow::Result;
 
@@ -6,25 +6,25 @@ use super::rows::fill;
 use super::{Effort, start};
 use crate::server::Role;
 
-/// Items of each shape.
+/// Number of items stored per shape.
 const ITEMS: u64 = 1_000_000;
 
 type Command = fn(u64) -> Vec<Vec<u8>>;
 
-/// What is stored.
+/// A kind of data to store.
 #[derive(Debug, Clone, Copy)]
 pub struct Shape {
-    /// Its name.
+    /// Name of the shape.
     pub name: &'static str,
     /// The command that stores the n-th item, or group of items.
     command: Command,
     /// Items per command.
     per_command: u64,
-    /// Bytes per item to reach.
+    /// Target size in bytes per item.
     pub target: f64,
 }
 
-/// What a shape takes.
+/// The measured memory use of a shape.
 #[derive(Debug, Clone)]
 pub struct Measured {
     /// The shape.
@@ -149,10 +149,10 @@ pub const SHAPES: &[Shape] = &[
     },
 ];
 
-/// Measures one shape, on a fresh server each.
+/// Measures one shape on a fresh instance of each server.
 ///
 /// # Errors
-/// A server that fails.
+/// Fails if a server fails.
 pub fn measure(shape: &Shape, effort: Effort) -> Result<Measured> {
     Ok(Measured {
         shape: *shape,

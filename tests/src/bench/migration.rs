@@ -1,5 +1,5 @@
-//! A gigabyte of slots changes its node while clients write to it: all at once (`CLUSTER MIGRATESLOTS`), and key by key
-//! (`redis-cli --cluster reshard`), which `redis-server` is measured by, too.
+//! Measures migrating a gigabyte of slot data under write load, both atomically (`CLUSTER MIGRATESLOTS`) and key by key
+//! (`redis-cli --cluster reshard`). The key-by-key method is also measured on `redis-server`.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -13,47 +13,47 @@ use crate::cluster::{Cluster, Setup, tags};
 use crate::server::Role;
 use crate::slots::rows;
 
-/// Slots of the first of three primaries, as redis-cli divides them.
+/// Number of slots that redis-cli assigns to the first of three primaries.
 const SLOTS: u16 = 5461;
-/// Bytes of data in a full run, and of each value.
-const DATA: u64 = 1_000_000_000;
+/// Total data size of a full run, and the size of each value, in bytes.
+const DATA_BYTES: u64 = 1_000_000_000;
 const VALUE_BYTES: usize = 1000;
-/// Connections that write, one command at a time.
+/// Number of writing connections. Each sends one command at a time.
 const WRITERS: usize = 8;
-/// Nothing takes longer.
-const PATIENCE: Duration = Duration::from_secs(600);
-/// A reply takes no longer.
-const REPLY: Duration = Duration::from_secs(30);
+/// Timeout for any step of the benchmark.
+const STEP_TIMEOUT: Duration = Duration::from_secs(600);
+/// Timeout for one reply.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How slots travel.
+/// The migration method.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Way {
     AtOnce,
     KeyByKey,
 }
 
-/// What one kind of migration showed.
+/// The results of one migration method.
 #[derive(Debug, Clone)]
 pub struct Line {
-    /// Whose server, and how.
+    /// Name of the server and the method.
     pub name: &'static str,
-    /// Seconds from the order until the slots have their new owner.
+    /// Seconds from the request until the slots have their new owner.
     pub seconds: Spread,
-    /// Thousand SETs per second before, and meanwhile.
+    /// Thousands of SETs per second before the migration.
     pub before: Spread,
-    /// See `before`.
+    /// Thousands of SETs per second during the migration.
     pub meanwhile: Spread,
-    /// The longest time that a client waited for one SET meanwhile, redirections included, in ms.
+    /// Maximum SET latency during the migration, including redirections, in ms.
     pub longest_ms: Spread,
 }
 
-/// What travels, and how much of it.
+/// The amount of data to migrate.
 #[derive(Debug, Clone, Copy)]
 struct Size {
     slots: u16,
-    /// In each slot.
+    /// Number of keys per slot.
     keys: u64,
-    /// The load runs so long before the slots begin to travel.
+    /// How long the load runs before the migration starts.
     before: Duration,
 }
 
@@ -63,7 +63,9 @@ impl Size {
         let slots = if smoke { 40 } else { SLOTS };
         Size {
             slots,
-            keys: effort.scale(DATA / VALUE_BYTES as u64).div_ceil(u64::from(slots)),
+            keys: effort
+                .scale(DATA_BYTES / VALUE_BYTES as u64)
+                .div_ceil(u64::from(slots)),
             before: Duration::from_millis(if smoke { 100 } else { 3000 }),
         }
     }
@@ -90,10 +92,10 @@ const LINES: [(&str, Role, Way); 3] = [
     ),
 ];
 
-/// Measures all, in turns.
+/// Measures all methods, taking turns.
 ///
 /// # Errors
-/// A cluster that does not form, or slots that do not travel.
+/// Fails if a cluster does not form or the slots do not migrate.
 pub fn measure(rounds: usize, effort: Effort) -> Result<Vec<Line>> {
     let mut all: [Vec<Once>; LINES.len()] = Default::default();
     for round in 0..rounds {
@@ -116,7 +118,11 @@ pub fn measure(rounds: usize, effort: Effort) -> Result<Vec<Line>> {
 }
 
 fn client(cluster: &Cluster) -> Routed {
-    Routed::new(cluster.connect_from(0, REPLY), cluster.addresses(), REPLY)
+    Routed::new(
+        cluster.connect_from(0, REPLY_TIMEOUT),
+        cluster.addresses(),
+        REPLY_TIMEOUT,
+    )
 }
 
 fn key(slot: u16, number: u64) -> String {
@@ -165,9 +171,9 @@ fn once(role: Role, way: Way, effort: Effort) -> Result<Once> {
         }
         measured
     })?;
-    // All of it is there, at the new owner.
+    // Check that the new owner has all keys.
     let mut client = cluster.connect(1)?;
-    client.set_timeout(REPLY);
+    client.set_timeout(REPLY_TIMEOUT);
     let found = client.command("DBSIZE")?.integer();
     ensure!(
         found == i64::try_from(size.keys * u64::from(size.slots)).ok(),
@@ -194,7 +200,7 @@ fn fill(cluster: &Cluster, size: Size) -> Result<()> {
     Ok(())
 }
 
-/// Writes to one key after the other until it is to stop.
+/// Writes one key at a time until `stop` is set.
 fn write(
     cluster: &Cluster,
     writer: u64,
@@ -205,7 +211,7 @@ fn write(
 ) -> Result<()> {
     let mut client = client(cluster);
     let value = "w".repeat(VALUE_BYTES);
-    // Far from each other, so that slots of all ages are written to.
+    // Use a large stride, so that writes reach slots at every stage of the migration.
     let mut turn = writer * 7919;
     while !stop.load(Ordering::Relaxed) {
         turn += 7919 * WRITERS as u64;
@@ -220,7 +226,7 @@ fn write(
             }
             let again = matches!(&reply, crate::reply::Reply::Error(text)
                 if text.starts_with(b"TRYAGAIN") || text.starts_with(b"CLUSTERDOWN"));
-            ensure!(again && began.elapsed() < REPLY, "{reply:?}");
+            ensure!(again && began.elapsed() < REPLY_TIMEOUT, "{reply:?}");
         }
         longest_us.fetch_max(began.elapsed().as_micros() as u64, Ordering::Relaxed);
         written.fetch_add(1, Ordering::Relaxed);
@@ -230,7 +236,7 @@ fn write(
 
 fn at_once(cluster: &Cluster, slots: u16) -> Result<()> {
     let mut client: Client = cluster.connect(0)?;
-    client.set_timeout(REPLY);
+    client.set_timeout(REPLY_TIMEOUT);
     let last = (slots - 1).to_string();
     let reply = client.call(&[
         "CLUSTER",
@@ -248,7 +254,7 @@ fn at_once(cluster: &Cluster, slots: u16) -> Result<()> {
         match rows.first().context("the migration is told")?["state"].as_str() {
             "success" => return Ok(()),
             "failed" | "cancelled" => anyhow::bail!("{rows:?}"),
-            _ => ensure!(began.elapsed() < PATIENCE, "in vain: {rows:?}"),
+            _ => ensure!(began.elapsed() < STEP_TIMEOUT, "in vain: {rows:?}"),
         }
         std::thread::sleep(Duration::from_millis(20));
     }
@@ -272,13 +278,13 @@ fn key_by_key(cluster: &Cluster, slots: u16) -> Result<()> {
     cluster.redis_cli(&words).map(|_| ())
 }
 
-/// The table as Markdown.
+/// Renders the table as Markdown.
 pub fn table(lines: &[Line], rounds: usize) -> String {
     let mut text = format!(
         "\n## Slot migration\n\n{SLOTS} slots with {} MB in values of {VALUE_BYTES} bytes go from one of three primaries to another, while \
          {WRITERS} connections overwrite\nthem, one SET after the other; everything on the same cores; {rounds} rounds in turns. Median, and the \
          range of the rounds.\n\n| | s | 1000 SETs/s before | meanwhile | longest SET, ms |\n|---|---|---|---|---|\n",
-        DATA / 1_000_000
+        DATA_BYTES / 1_000_000
     );
     let range = |s: Spread| format!("{:.2} ({:.2}-{:.2})", s.median, s.low, s.high);
     for line in lines {

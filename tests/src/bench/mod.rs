@@ -1,9 +1,18 @@
-//! The benchmark: the server under test beside `redis-server`, on one machine, in one run.
+//! Benchmarks the server under test against `redis-server`, on one machine and in one run.
 //!
-//! An absolute figure of one machine says little; the ratio of two servers measured in turns on the same core holds.
-//! [`rows`] says what is measured, [`cpu`] measures CPU per command, [`memory`] the resident set per item, [`workers`]
-//! one worker against two, [`persistence`] saving and loading, [`encryption`] what keys cost, [`aof`] the append-only file,
-//! [`replication`] a primary with replicas, [`migration`] slots that change their node, and [`report`] writes the tables.
+//! Absolute numbers from one machine mean little, but the ratio of two servers taking turns on the same core is
+//! reliable.
+//!
+//! - [`rows`]: the workloads
+//! - [`cpu`]: CPU time per command
+//! - [`memory`]: resident set size per item
+//! - [`workers`]: one worker versus two
+//! - [`persistence`]: saving and loading
+//! - [`encryption`]: the cost of encryption
+//! - [`aof`]: the append-only file
+//! - [`replication`]: a primary with replicas
+//! - [`migration`]: slot migration
+//! - [`report`]: the result tables
 
 pub mod aof;
 pub mod cpu;
@@ -23,11 +32,11 @@ use anyhow::Result;
 /// How much to measure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Effort {
-    /// What docs/benchmarks.md is written from.
+    /// The full run, which produces docs/benchmarks.md.
     Full,
-    /// A tenth of the commands and items, one round: for a look while working.
+    /// One round with a tenth of the commands and items, for a quick check during development.
     Quick,
-    /// A hundredth or less: only shows that everything runs.
+    /// A hundredth of the full run or less, only to show that everything works.
     Smoke,
 }
 
@@ -42,17 +51,18 @@ impl Effort {
     }
 }
 
-/// Where servers and load generators run if they are not to disturb each other. On a machine with one core: anywhere.
+/// The cores that keep servers and load generators from disturbing each other. Nothing is pinned on a single-core
+/// machine.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Cores {
     /// The servers' core.
     pub server: Option<usize>,
-    /// The load generator's.
+    /// The load generator's core.
     pub load: Option<usize>,
 }
 
 impl Cores {
-    /// A core for each, where the machine has two.
+    /// Assigns separate cores if the machine has at least two.
     pub fn apart() -> Cores {
         match std::thread::available_parallelism() {
             Ok(cores) if cores.get() > 1 => Cores {
@@ -64,18 +74,18 @@ impl Cores {
     }
 }
 
-/// A server for measuring, with one worker unless said otherwise; pinned to `core` where one is given.
+/// Starts a benchmark server with `threads` workers, pinned to `core` if given.
 ///
 /// # Errors
-/// As for [`Server::start`].
+/// Fails if [`Server::start`] fails.
 pub fn start(role: Role, core: Option<usize>, threads: usize) -> Result<Server> {
     Server::start(role, &pinned(Options::new().threads(threads), core)?)
 }
 
-/// Has the server run on `core`, where one is given.
+/// Returns options that pin the server to `core`, if given.
 ///
 /// # Errors
-/// `taskset` is not there.
+/// Fails if `taskset` is not installed.
 pub fn pinned(options: Options, core: Option<usize>) -> Result<Options> {
     let Some(core) = core else {
         return Ok(options);
@@ -84,19 +94,19 @@ pub fn pinned(options: Options, core: Option<usize>) -> Result<Options> {
     Ok(options.wrapper(&["taskset", "-c", &core.to_string()]))
 }
 
-/// The middle value, and the least and the greatest.
+/// The median, minimum and maximum of some samples.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Spread {
     /// The median.
     pub median: f64,
-    /// The least.
+    /// The minimum.
     pub low: f64,
-    /// The greatest.
+    /// The maximum.
     pub high: f64,
 }
 
 impl Spread {
-    /// Of the given values; zeros where there are none.
+    /// Summarizes `values`. Returns zeros if there are none.
     pub fn of(values: impl IntoIterator<Item = f64>) -> Spread {
         let mut values: Vec<f64> = values.into_iter().collect();
         values.sort_by(f64::total_cmp);

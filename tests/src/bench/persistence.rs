@@ -1,9 +1,9 @@
-//! Saving and loading: how long they take, what a save in the background takes of memory, and what clients notice of it.
+//! Measures save and load times, and the memory cost and client impact of a background save.
 //!
 //! ```text
-//!   writers (2 connections, 16 SETs at once, keys at random)  --- as fast as they can --->
-//!   probe   (1 connection, one SET after the other)           how long did the slowest take?
-//!                 BGSAVE ...............................done  the same time again without a save
+//!   writers (2 connections, pipeline 16, random keys)         --- as fast as possible --->
+//!   probe   (1 connection, one SET at a time)                 records the maximum latency
+//!                 BGSAVE ...............................done  then the same duration without a save
 //!   memory        BGSAVE ...............................done  proportional set size of the server and its children
 //! ```
 
@@ -23,48 +23,48 @@ use crate::reply::Reply;
 use crate::server::{Options, Role, Server};
 use crate::wait::wait_within;
 
-/// Keys, and bytes of each value.
+/// Number of keys.
 pub const KEYS: u64 = 2_000_000;
-/// See there.
+/// Size of each value, in bytes.
 pub const VALUE_BYTES: usize = 100;
-/// Connections that write, and commands that each has on its way.
+/// Number of writing connections.
 pub const WRITERS: usize = 2;
-/// See there.
+/// Number of commands in flight per writer.
 pub const PIPELINE: usize = 16;
-/// Workers of the server under test.
+/// Number of workers in the server under test.
 pub const THREADS: usize = 2;
 
-/// Digits of a key's number.
+/// Number of digits in a key name.
 const DIGITS: usize = 12;
-/// How often memory is looked at: often enough for a save of a second, seldom enough not to slow it down.
-const SAMPLE: Duration = Duration::from_millis(50);
-/// A save that takes longer has failed.
+/// Memory sampling interval. It is short enough for a one-second save, and long enough not to slow the save down.
+const MEMORY_SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
+/// Timeout for one save.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// One server's figures.
 #[derive(Debug, Clone)]
 pub struct Figures {
-    /// SAVE, nobody writing, in seconds.
+    /// Duration of SAVE without writers, in seconds.
     pub save_s: Spread,
-    /// From the log: loading at start, in seconds.
+    /// Load time at startup according to the server log, in seconds.
     pub load_s: Spread,
-    /// BGSAVE with the writers, in seconds.
+    /// Duration of BGSAVE under write load, in seconds.
     pub background_s: Spread,
-    /// Longest answer to the probe without a save, in milliseconds.
+    /// Maximum probe latency without a save, in ms.
     pub pause_ms: Spread,
-    /// The same during BGSAVE.
+    /// Maximum probe latency during BGSAVE, in ms.
     pub save_pause_ms: Spread,
-    /// What the writers wrote during BGSAVE, in thousand SETs per second.
+    /// Thousands of SETs per second during BGSAVE.
     pub writes: Spread,
-    /// The same without a save.
+    /// Thousands of SETs per second without a save.
     pub idle_writes: Spread,
     /// Memory before BGSAVE, in MB.
     pub memory_mb: f64,
-    /// The most that it grew by during BGSAVE, in MB.
+    /// Peak memory growth during BGSAVE, in MB.
     pub growth_mb: Spread,
 }
 
-/// Both servers.
+/// The results for both servers.
 #[derive(Debug, Clone)]
 pub struct Measured {
     /// Number of keys.
@@ -75,10 +75,10 @@ pub struct Measured {
     pub oracle: Figures,
 }
 
-/// Measures both servers in turns.
+/// Measures both servers, taking turns.
 ///
 /// # Errors
-/// A server that fails.
+/// Fails if a server fails.
 pub fn measure(rounds: usize, effort: Effort) -> Result<Measured> {
     let keys = effort.scale(KEYS);
     let mut found = [Samples::default(), Samples::default()];
@@ -165,12 +165,12 @@ fn one_round(role: Role, keys: u64, samples: &mut Samples) -> Result<()> {
     Ok(())
 }
 
-/// Thousand commands per second since a moment.
+/// Returns the rate since `began`, in thousands of commands per second.
 fn rate_of(written: &AtomicU64, before: u64, began: Instant) -> f64 {
     (written.load(Ordering::Relaxed) - before) as f64 / began.elapsed().as_secs_f64() / 1000.0
 }
 
-/// Seconds, from the line that both servers write when they have loaded a file.
+/// Parses the load time in seconds from the line that both servers log after loading a file.
 fn loaded_in(log: &str) -> Result<f64> {
     let line = log
         .lines()
@@ -185,7 +185,7 @@ fn expect_ok(reply: &Reply) -> Result<()> {
     Ok(())
 }
 
-/// Saves in the background and waits for the end.
+/// Runs BGSAVE and waits for it to finish.
 fn background_save(client: &mut Client) -> Result<()> {
     let reply = client.command("BGSAVE")?;
     anyhow::ensure!(!reply.is_error(), "{reply:?}");
@@ -197,15 +197,15 @@ fn background_save(client: &mut Client) -> Result<()> {
     Ok(())
 }
 
-/// A batch of SETs in which the numbers of the keys change.
+/// A reusable batch of SETs whose key numbers are updated in place.
 struct Batch {
     bytes: Vec<u8>,
-    /// Where the numbers stand.
+    /// Offsets of the key numbers in `bytes`.
     numbers: Vec<usize>,
 }
 
 impl Batch {
-    /// Values that no compression makes smaller.
+    /// Creates a batch with incompressible values.
     fn new(commands: usize, rng: &mut SmallRng) -> Self {
         let (mut bytes, mut numbers) = (Vec::new(), Vec::new());
         for _ in 0..commands {
@@ -250,14 +250,16 @@ fn connect(address: SocketAddr) -> Result<TcpStream> {
 }
 
 fn fill(server: &Server, keys: u64) -> Result<()> {
-    const AT_ONCE: u64 = 200;
+    const FILL_BATCH_KEYS: u64 = 200;
     let (mut stream, mut rng) = (connect(server.address())?, SmallRng::seed_from_u64(1));
     let mut replies = Vec::new();
     let mut next = 0;
-    // Not all keys have the same value, and not each one its own: what matters is that none compresses.
-    let mut batches: Vec<Batch> = (0..50).map(|_| Batch::new(AT_ONCE as usize, &mut rng)).collect();
+    // Values repeat across some keys. That is fine, because they only need to be incompressible.
+    let mut batches: Vec<Batch> = (0..50)
+        .map(|_| Batch::new(FILL_BATCH_KEYS as usize, &mut rng))
+        .collect();
     while next < keys {
-        let batch = &mut batches[(next / AT_ONCE % 50) as usize];
+        let batch = &mut batches[(next / FILL_BATCH_KEYS % 50) as usize];
         batch.name(|| {
             next += 1;
             (next - 1).min(keys - 1)
@@ -267,7 +269,7 @@ fn fill(server: &Server, keys: u64) -> Result<()> {
     Ok(())
 }
 
-/// Runs `work` while the writers write; it is given the number of their commands.
+/// Runs `work` under write load and passes it the writers' command counter.
 fn with_writers(server: &Server, keys: u64, work: impl FnOnce(&AtomicU64) -> Result<()>) -> Result<()> {
     let (stop, written) = (AtomicBool::new(false), AtomicU64::new(0));
     std::thread::scope(|scope| {
@@ -296,7 +298,7 @@ fn with_writers(server: &Server, keys: u64, work: impl FnOnce(&AtomicU64) -> Res
     })
 }
 
-/// Runs `work` and tells how many milliseconds the slowest of a client's SETs took meanwhile.
+/// Runs `work` and also returns the maximum SET latency of a probe client during that time, in ms.
 fn probed<T>(server: &Server, keys: u64, work: impl FnOnce() -> T) -> Result<(T, f64)> {
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
@@ -320,7 +322,7 @@ fn probed<T>(server: &Server, keys: u64, work: impl FnOnce() -> T) -> Result<(T,
     })
 }
 
-/// Runs `work` and tells the most memory that the process and its children took meanwhile.
+/// Runs `work` and also returns the peak memory use of the process and its children during that time.
 fn watched<T>(pid: u32, work: impl FnOnce() -> T) -> Result<(T, u64)> {
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
@@ -328,7 +330,7 @@ fn watched<T>(pid: u32, work: impl FnOnce() -> T) -> Result<(T, u64)> {
             let mut most = 0;
             while !stop.load(Ordering::Relaxed) {
                 most = most.max(resident_bytes(pid)?);
-                std::thread::sleep(SAMPLE);
+                std::thread::sleep(MEMORY_SAMPLE_INTERVAL);
             }
             Ok(most)
         });
@@ -339,12 +341,12 @@ fn watched<T>(pid: u32, work: impl FnOnce() -> T) -> Result<(T, u64)> {
     })
 }
 
-/// Proportional set size of a process and its children, in bytes: pages that they share count once.
+/// Returns the proportional set size of a process and its children, in bytes. Shared pages count once.
 pub(super) fn resident_bytes(pid: u32) -> Result<u64> {
     let children = std::fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).unwrap_or_default();
     let mut total = pss(pid).context("the server is gone")?;
     for child in children.split_whitespace() {
-        // It may be gone again.
+        // The child may already have exited.
         total += child.parse().ok().and_then(pss).unwrap_or(0);
     }
     Ok(total)

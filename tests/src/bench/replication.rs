@@ -1,5 +1,5 @@
-//! A primary with replicas: what a full synchronization takes of time and memory, what replicas cost the primary, how far
-//! they are behind. The replicas are `redis-server` for both primaries, so that only the primary differs.
+//! Measures replication: the time and memory of a full sync, the overhead on the primary, and replica lag. The replicas
+//! are always `redis-server`, so that only the primary differs.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -16,47 +16,47 @@ use crate::client::Client;
 use crate::server::{Options, Role, Server};
 use crate::wait::{wait_until, wait_within};
 
-/// Keys of the data set.
+/// Number of keys in the data set.
 const KEYS: u64 = 2_000_000;
-/// Bytes of each value.
+/// Size of each value, in bytes.
 pub const VALUE_BYTES: u64 = 100;
-/// Commands of one load.
+/// Number of commands per load run.
 const COMMANDS: u64 = 2_000_000;
-/// Keys that the load writes.
-const WRITTEN: u64 = 100_000;
+/// Number of distinct keys that the load writes.
+const WRITTEN_KEYS: u64 = 100_000;
 const MB: f64 = (1 << 20) as f64;
-/// Nothing takes longer.
-const PATIENCE: Duration = Duration::from_secs(600);
+/// Timeout for any step of the benchmark.
+const STEP_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// What one primary showed.
+/// The results for one primary.
 #[derive(Debug, Clone, Copy)]
 pub struct Figures {
-    /// Seconds of a full synchronization, without other load.
+    /// Duration of a full sync without load, in seconds.
     pub sync_s: Spread,
-    /// The same while clients write as fast as they can.
+    /// Duration of a full sync under maximum write load, in seconds.
     pub loaded_sync_s: Spread,
-    /// Thousand SETs per second meanwhile.
+    /// Thousands of SETs per second during the full sync.
     pub loaded_rate: Spread,
-    /// Megabytes that the primary and its children took more at most meanwhile.
+    /// Peak memory growth of the primary and its children during the sync under load, in MB.
     pub growth_mb: Spread,
-    /// Megabytes that they took before the first round.
+    /// Memory use of the primary and its children before the first round, in MB.
     pub memory_mb: f64,
-    /// The primary's CPU for one SET without replicas, in us.
+    /// The primary's CPU time per SET without replicas, in microseconds.
     pub alone_us: Spread,
-    /// The same with two.
+    /// The primary's CPU time per SET with two replicas, in microseconds.
     pub followed_us: Spread,
-    /// Thousand SETs per second without replicas.
+    /// Thousands of SETs per second without replicas.
     pub alone_rate: Spread,
-    /// The same with two, on the same cores.
+    /// Thousands of SETs per second with two replicas on the same cores.
     pub followed_rate: Spread,
-    /// Milliseconds after the load until both replicas had acknowledged everything.
+    /// Time from the end of the load until both replicas acknowledged all writes, in ms.
     pub lag_ms: Spread,
 }
 
-/// What both primaries showed.
+/// The results for both primaries.
 #[derive(Debug, Clone, Copy)]
 pub struct Measured {
-    /// Keys of the data set.
+    /// Number of keys in the data set.
     pub keys: u64,
     /// The server under test.
     pub subject: Figures,
@@ -67,7 +67,7 @@ pub struct Measured {
 /// Measures both primaries, one after the other.
 ///
 /// # Errors
-/// A server that does not start, or does not do what it is told.
+/// Fails if a server does not start or a command fails.
 pub fn measure(rounds: usize, effort: Effort) -> Result<Measured> {
     Ok(Measured {
         keys: effort.scale(KEYS),
@@ -91,18 +91,18 @@ fn figures(role: Role, rounds: usize, effort: Effort) -> Result<Figures> {
     let options = Options::new()
         .threads(2)
         .directive("repl-diskless-sync-delay", "0")
-        // Redis would drop its replica under load otherwise, and begin anew.
+        // Otherwise Redis would drop its replica under load and restart the sync.
         .directive("client-output-buffer-limit", "replica 4gb 4gb 60")
         .directive("repl-timeout", "600");
     let primary = Server::start(role, &options)?;
     let mut client = primary.connect()?;
-    client.set_timeout(PATIENCE);
+    client.set_timeout(STEP_TIMEOUT);
     let keys = effort.scale(KEYS);
     let filled = client.command(&format!("DEBUG POPULATE {keys} filled {VALUE_BYTES}"))?;
     ensure!(!filled.is_error(), "{filled:?}");
     let commands = effort.scale(COMMANDS);
     let mut all = Rounds::default();
-    run(&primary, WRITTEN * 4)?;
+    run(&primary, WRITTEN_KEYS * 4)?;
     let memory_mb = resident_bytes(primary.pid())? as f64 / MB;
     for _ in 0..rounds {
         all.alone.push(run(&primary, commands)?);
@@ -137,7 +137,7 @@ fn figures(role: Role, rounds: usize, effort: Effort) -> Result<Figures> {
     })
 }
 
-/// CPU of the primary for one SET in us, and thousand SETs per second.
+/// Runs the load. Returns the primary's CPU time per SET in microseconds, and thousands of SETs per second.
 fn run(primary: &Server, commands: u64) -> Result<(f64, f64)> {
     let before = cpu::cpu_ns(primary.pid())?;
     let load = load::run(
@@ -146,17 +146,17 @@ fn run(primary: &Server, commands: u64) -> Result<(f64, f64)> {
             command: &["SET", "key:__rand_int__", VALUE],
             commands,
             pipeline: 16,
-            keys: WRITTEN,
+            keys: WRITTEN_KEYS,
             clients: 20,
             core: None,
         },
     )?;
-    // A thread that has ended takes its time along.
+    // The total can decrease, because it excludes threads that have exited.
     let used = cpu::cpu_ns(primary.pid())?.saturating_sub(before);
     Ok((used as f64 / 1000.0 / commands as f64, load.per_second / 1000.0))
 }
 
-/// A new replica, and the seconds from REPLICAOF until it has the data.
+/// Starts a replica. Also returns the seconds from REPLICAOF until it is synced.
 fn follow(primary: &Server) -> Result<(Server, f64)> {
     let replica = Server::start(Role::Oracle, &Options::new())?;
     let mut client = replica.connect()?;
@@ -164,9 +164,9 @@ fn follow(primary: &Server) -> Result<(Server, f64)> {
     let began = Instant::now();
     let reply = client.command(&format!("REPLICAOF 127.0.0.1 {port}"))?;
     ensure!(!reply.is_error(), "{reply:?}");
-    // While it loads it answers with an error.
-    client.set_timeout(PATIENCE);
-    wait_within(PATIENCE, "the link is up", || {
+    // The replica replies with an error while it is loading.
+    client.set_timeout(STEP_TIMEOUT);
+    wait_within(STEP_TIMEOUT, "the link is up", || {
         let info = client.command("INFO replication")?;
         let up = |text: &str| text.contains("master_link_status:up");
         Ok(info.text().is_some_and(up).then_some(()))
@@ -180,7 +180,7 @@ struct Loaded {
     growth_mb: f64,
 }
 
-/// The same while clients write.
+/// Measures the full sync of a new replica under write load.
 fn follow_under_load(primary: &Server, client: &mut Client) -> Result<Loaded> {
     let stop = Arc::new(AtomicBool::new(false));
     let peak = Arc::new(AtomicU64::new(0));
@@ -199,8 +199,8 @@ fn follow_under_load(primary: &Server, client: &mut Client) -> Result<Loaded> {
         let load = scope.spawn(|| -> Result<(u64, Duration)> {
             let (began, mut written) = (Instant::now(), 0);
             while !stop.load(Ordering::Relaxed) {
-                run(primary, WRITTEN)?;
-                written += WRITTEN;
+                run(primary, WRITTEN_KEYS)?;
+                written += WRITTEN_KEYS;
             }
             Ok((written, began.elapsed()))
         });

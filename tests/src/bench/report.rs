@@ -1,4 +1,4 @@
-//! The tables as Markdown, and what machine they are from.
+//! Renders the result tables and a description of the machine as Markdown.
 
 use std::process::Command;
 
@@ -22,14 +22,14 @@ pub struct Report {
     pub aof: Vec<aof::Line>,
     /// A primary with replicas.
     pub replication: Option<replication::Measured>,
-    /// Slots that change their node.
+    /// Slot migration.
     pub migration: Vec<migration::Line>,
     /// Rounds per row.
     pub rounds: usize,
 }
 
 impl Report {
-    /// The whole as a document.
+    /// Renders the whole report as Markdown.
     pub fn to_markdown(&self) -> String {
         let mut text = String::from("# Benchmarks\n\n");
         text.push_str("Written by `cargo run --release -p holdfast-tests --bin bench`. Ratios are Holdfast / Redis in the same\n");
@@ -120,7 +120,7 @@ impl Report {
                     measured.oracle,
                     subject / measured.oracle,
                     shape.target,
-                    // A figure is shown without its fraction, so it is judged without it.
+                    // Compare the rounded value, because that is the one displayed.
                     if subject.round() <= shape.target {
                         ""
                     } else {
@@ -323,11 +323,11 @@ fn replication_table(measured: &replication::Measured, rounds: usize) -> String 
     text
 }
 
-/// The document with its part `title` as in `new`, or with that part at its end. What somebody has written below the tables, under
-/// headings of their own, stays.
+/// Returns `document` with section `title` replaced by the one in `new`, or appended if it was missing. Hand-written
+/// text under separate headings below the tables is preserved.
 ///
 /// # Panics
-/// If `new` has no such part.
+/// Panics if `new` has no such section.
 pub fn replace_part(document: &str, title: &str, new: &str) -> String {
     let heading = format!("\n## {title}\n");
     let bounds = |text: &str| {

@@ -1,22 +1,22 @@
-//! What is measured: the rows of the table of figures to beat.
+//! The benchmark workloads, one per row in the table of performance targets.
 
 use anyhow::Result;
 
 use crate::client::Client;
 
-/// Keys that the commands choose from.
+/// Number of keys that the commands choose from.
 pub const KEYS: u64 = 100_000;
-/// Bytes of a value.
+/// The value that the commands store.
 pub const VALUE: &str = "xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx";
 
-/// What must be there before the load starts.
+/// The data that must exist before the load starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ground {
     /// Nothing.
     Empty,
     /// [`KEYS`] strings.
     Strings,
-    /// One list, as long as there will be commands.
+    /// One list with an element for each command to be sent.
     LongList,
     /// One list of 1,000 elements.
     List,
@@ -27,17 +27,17 @@ pub enum Ground {
 /// One row of the table.
 #[derive(Debug, Clone, Copy)]
 pub struct Row {
-    /// Its name, for people and for `--rows`.
+    /// The display name, also matched by `--rows`.
     pub name: &'static str,
     /// The command.
     pub command: &'static [&'static str],
-    /// Commands sent at once.
+    /// Pipeline depth.
     pub pipeline: u64,
     /// How many commands a round sends.
     pub commands: u64,
-    /// What must be there before.
+    /// The initial data.
     pub ground: Ground,
-    /// The ratio of CPU per command to reach, ours to Redis's.
+    /// Target ratio of Holdfast's CPU time per command to Redis's.
     pub target: f64,
 }
 
@@ -196,10 +196,10 @@ pub const ROWS: &[Row] = &[
     ),
 ];
 
-/// Empties the server and lays the ground.
+/// Flushes the server and loads the initial data.
 ///
 /// # Errors
-/// A server that breaks off.
+/// Fails if the connection breaks.
 pub fn prepare(client: &mut Client, ground: Ground, commands: u64) -> Result<()> {
     client.command("FLUSHALL")?;
     match ground {
@@ -222,7 +222,7 @@ pub fn prepare(client: &mut Client, ground: Ground, commands: u64) -> Result<()>
 /// Sends `count` commands in batches.
 ///
 /// # Errors
-/// A server that breaks off or refuses one.
+/// Fails if the connection breaks or the server rejects a command.
 pub fn fill(client: &mut Client, count: u64, command: impl Fn(u64) -> Vec<Vec<u8>>) -> Result<()> {
     const BATCH_BYTES: usize = 64 * 1024;
     let mut batch: Vec<Vec<Vec<u8>>> = Vec::new();

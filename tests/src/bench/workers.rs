@@ -1,7 +1,7 @@
-//! One worker against two, on all cores.
+//! Compares one worker with two, using all cores.
 //!
-//! The load generator needs cores too: on a small machine only commands that cost the server much more than the
-//! generator show what a second worker is worth.
+//! The load generator needs cores too. On a small machine, a second worker only helps with commands that cost the
+//! server much more than the generator.
 
 use anyhow::Result;
 
@@ -13,7 +13,7 @@ use crate::server::Role;
 /// A command whose throughput is measured with one and with two workers.
 #[derive(Debug, Clone, Copy)]
 pub struct Row {
-    /// Its name.
+    /// Name of the workload.
     pub name: &'static str,
     command: &'static [&'static str],
     commands: u64,
@@ -22,14 +22,14 @@ pub struct Row {
     ground: Ground,
 }
 
-/// What one and two workers serve.
+/// Throughput with one and with two workers.
 #[derive(Debug, Clone)]
 pub struct Measured {
     /// The row.
     pub row: Row,
-    /// Thousand commands per second with one worker.
+    /// Thousands of commands per second with one worker.
     pub one: Spread,
-    /// Thousand commands per second with two.
+    /// Thousands of commands per second with two workers.
     pub two: Spread,
 }
 
@@ -82,7 +82,7 @@ pub const ROWS: &[Row] = &[
 /// Measures one row.
 ///
 /// # Errors
-/// A server or a load generator that fails.
+/// Fails if a server or the load generator fails.
 pub fn measure(row: &Row, rounds: usize, effort: Effort) -> Result<Measured> {
     let one = start(Role::Subject, None, 1)?;
     let two = start(Role::Subject, None, 2)?;

@@ -1,4 +1,4 @@
-//! Measures the server under test beside `redis-server` and writes docs/benchmarks.md.
+//! Benchmarks the server under test against `redis-server` and writes docs/benchmarks.md.
 //!
 //! `cargo run --release -p holdfast-tests --bin bench`
 
@@ -12,17 +12,17 @@ use holdfast_tests::bench::{
 };
 use holdfast_tests::server::{Role, tool};
 
-/// Measures the server under test beside redis-server: CPU per command, memory per item, one worker against two, saving and
-/// loading, encryption at rest, the append-only file, replication, slots that migrate.
+/// Benchmarks the server under test against redis-server: CPU per command, memory per item, one worker versus two,
+/// saving and loading, encryption at rest, the append-only file, replication and slot migration.
 #[derive(Parser)]
 struct Arguments {
-    /// One round of a tenth of the commands; nothing is written unless --out is given.
+    /// Run one round with a tenth of the commands. No file is written unless --out is given.
     #[arg(long)]
     quick: bool,
-    /// Shows that everything runs; the figures mean nothing.
+    /// Only check that everything runs. The results are meaningless.
     #[arg(long)]
     smoke: bool,
-    /// Measure this part only; in docs/benchmarks.md it takes the place of the old one.
+    /// Measure only this part and replace its section in docs/benchmarks.md.
     #[arg(long, value_enum)]
     only: Option<Part>,
     /// Measure only rows and shapes whose name contains one of these words.
@@ -49,7 +49,7 @@ enum Part {
 }
 
 impl Part {
-    /// Its heading in the document.
+    /// Returns the part's heading in the document.
     fn title(self) -> &'static str {
         match self {
             Part::Cpu => "Server CPU per command",
@@ -121,7 +121,7 @@ fn main() -> Result<()> {
     let whole = effort == Effort::Full && arguments.rows.is_empty();
     let default = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/benchmarks.md");
     if let (Some(part), true, None) = (arguments.only, whole, &arguments.out) {
-        // The other parts stay as they were measured.
+        // Keep the earlier results of the other parts.
         let document = std::fs::read_to_string(&default)?;
         text = replace_part(&document, part.title(), &text);
     }

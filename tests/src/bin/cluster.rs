@@ -1,5 +1,5 @@
-//! The campaigns of [`holdfast_tests::cluster`], beside clusters of redis-server:
-//! `cargo run --release -p holdfast-tests --bin cluster -- --rounds 20`.
+//! Runs the campaigns of [`holdfast_tests::cluster`] on Holdfast and on redis-server clusters: `cargo run --release -p
+//! holdfast-tests --bin cluster -- --rounds 20`.
 
 use std::time::Duration;
 
@@ -10,32 +10,33 @@ use holdfast_tests::cluster::{kills, moved};
 use holdfast_tests::failover::median_and_worst;
 use holdfast_tests::server::Role;
 
-/// Six nodes, three of them primaries, under writes with WAIT 1: a primary is killed again and again, or cut off, or stands
-/// still.
+/// Repeatedly kills, partitions or freezes a primary in a six-node cluster (three primaries) while clients write with
+/// WAIT 1.
 #[derive(Parser)]
 struct Options {
-    /// How often a primary of Holdfast's cluster is killed.
+    /// Number of primary kills in the Holdfast cluster.
     #[arg(long, default_value_t = 20)]
     rounds: usize,
-    /// How often in each of the clusters of redis-server: at its default node timeout, and at 1000 ms.
+    /// Number of primary kills in each redis-server cluster. One uses the default node timeout, the other 1000 ms.
     #[arg(long, default_value_t = 5)]
     redis_rounds: usize,
-    /// In place of kills: links that are cut and slow, processes that stand still. Takes root.
+    /// Test partitions, slow links and frozen processes instead of kills. Requires root.
     #[arg(long)]
     parted: bool,
-    /// In place of kills: all nodes restart with each other's addresses, some of them 15 s late, in so many rounds.
+    /// Instead of kills, run this many rounds in which all nodes restart with each other's addresses, some of them 15 s
+    /// late.
     #[arg(long)]
     moved: Option<u64>,
     /// The seed of the first round of `--moved`.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Each node has a host of its own and does not know its own address (`--moved`). Takes root.
+    /// With `--moved`, run each node on its own host without telling it its address. Requires root.
     #[arg(long)]
     hosts: bool,
-    /// Without redis-server.
+    /// Skip redis-server.
     #[arg(long)]
     alone: bool,
-    /// Without Holdfast.
+    /// Skip Holdfast.
     #[arg(long)]
     redis: bool,
 }
@@ -79,8 +80,8 @@ fn main() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// How soon every slot is to be served when all nodes are back.
-const SERVED: Duration = Duration::from_secs(15);
+/// Time within which every slot must be served after all nodes are back.
+const MAX_RECOVERY_TIME: Duration = Duration::from_secs(15);
 
 fn all_moved(options: &Options, rounds: u64) -> anyhow::Result<()> {
     let mut setup = Setup::new(Role::Subject);
@@ -98,7 +99,11 @@ fn all_moved(options: &Options, rounds: u64) -> anyhow::Result<()> {
         report.lost.len()
     );
     anyhow::ensure!(report.lost.is_empty(), "lost: {:?}", report.lost);
-    anyhow::ensure!(worst <= SERVED, "slots were not served for {}", seconds(worst));
+    anyhow::ensure!(
+        worst <= MAX_RECOVERY_TIME,
+        "slots were not served for {}",
+        seconds(worst)
+    );
     Ok(())
 }
 
@@ -138,7 +143,7 @@ fn killed(name: &str, setup: Setup, rounds: usize) -> anyhow::Result<Vec<String>
     Ok(report.lost)
 }
 
-/// What happens to a cluster in one story.
+/// A failure scenario to run on a cluster.
 type Story = Box<dyn Fn(Setup) -> anyhow::Result<Outcome>>;
 
 fn parted(name: &str, setup: &Setup) -> anyhow::Result<Vec<String>> {
@@ -156,7 +161,7 @@ fn parted(name: &str, setup: &Setup) -> anyhow::Result<Vec<String>> {
     for (what, story) in stories {
         let outcome = match story(setup.clone()) {
             Ok(outcome) => outcome,
-            // Redis is not ours to mend: what it does not survive is told.
+            // Report a Redis failure and continue, because it is not a Holdfast bug.
             Err(error) if setup.role == Role::Oracle => {
                 let text = format!("{error:#}");
                 println!("{name:24} {what}: {}", text.lines().next().unwrap_or_default());

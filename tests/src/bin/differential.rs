@@ -24,10 +24,10 @@ struct Arguments {
     /// Compare the state (digest, encodings, times to live) after this many commands.
     #[arg(long, default_value_t = 5000)]
     state_every: u64,
-    /// Seconds to spend on shortening the commands that lead to a difference; 0 turns it off.
+    /// Seconds to spend minimising the command sequence that causes a difference. 0 disables this.
     #[arg(long, default_value_t = 30)]
     minimise: u64,
-    /// Go on after a difference until this many kinds are found.
+    /// Continue until this many kinds of difference are found.
     #[arg(long, default_value_t = 1)]
     differences: usize,
     /// Print how often each command was compared and how many replies were errors.
@@ -36,7 +36,7 @@ struct Arguments {
     /// Leave out commands that the server does not have yet.
     #[arg(long)]
     known_only: bool,
-    /// Workers of the server under test.
+    /// Number of workers in the server under test.
     #[arg(long, default_value_t = 2)]
     threads: usize,
 }

@@ -1,26 +1,26 @@
-//! The campaign of [`holdfast_tests::failover`], beside redis-server doing the same:
-//! `cargo run --release -p holdfast-tests --bin failover -- --failovers 20`.
+//! Runs the campaign of [`holdfast_tests::failover`] on Holdfast and on redis-server: `cargo run --release -p
+//! holdfast-tests --bin failover -- --failovers 20`.
 
 use clap::Parser;
 use holdfast_tests::failover::{Plan, Report, campaign, median_and_worst};
 use holdfast_tests::server::Role;
 
-/// Two servers swap their roles by FAILOVER, again and again, under writes.
+/// Repeatedly swaps the roles of two servers with FAILOVER, under write load.
 #[derive(Parser)]
 struct Options {
-    /// How often, for each of the two kinds of servers.
+    /// Number of failovers for each of Holdfast and Redis.
     #[arg(long, default_value_t = 20)]
     failovers: usize,
-    /// Clients that write, each one write at a time.
+    /// Number of writing clients. Each sends one write at a time.
     #[arg(long, default_value_t = 8)]
     writers: usize,
-    /// Keys that are there before.
+    /// Number of preloaded keys.
     #[arg(long, default_value_t = 100_000)]
     keys: usize,
-    /// Blocks into which the failovers are divided; the two kinds take turns.
+    /// Number of blocks to split the failovers into. Holdfast and Redis alternate by block.
     #[arg(long, default_value_t = 4)]
     blocks: usize,
-    /// Without redis-server.
+    /// Skip redis-server.
     #[arg(long)]
     alone: bool,
 }

@@ -1,15 +1,15 @@
-//! Every command with up to 100,000 arguments, beside redis-server:
-//! `cargo run --release -p holdfast-tests --bin large_commands [-- --only BITOP]`.
+//! Runs every command with up to 100,000 arguments and compares the cost with redis-server: `cargo run --release -p
+//! holdfast-tests --bin large_commands [-- --only BITOP]`.
 //!
-//! Fails if other clients wait, or memory grows, more than three times as much as with redis-server.
+//! Fails if the delay for other clients or the memory growth is more than three times that of redis-server.
 
 use clap::Parser;
 use holdfast_tests::large_commands::{Cost, Plan, Row, Selection, run};
 
-/// Less than this is noise.
+/// Noise floors, below which measurements are not meaningful.
 const FLOOR_MS: f64 = 20.0;
 const FLOOR_MB: f64 = 20.0;
-const MOST: f64 = 3.0;
+const MAX_RATIO_TO_REDIS: f64 = 3.0;
 
 /// Sends each command with 1, 1,000 and 100,000 arguments to both servers.
 #[derive(Parser)]
@@ -19,7 +19,7 @@ struct Options {
     only: Option<String>,
 }
 
-/// What of a row is too much.
+/// Describes the measurements in `row` that exceed the limit.
 fn faults(row: &Row) -> Vec<String> {
     let Some(theirs) = row.theirs else {
         return Vec::new();
@@ -30,7 +30,7 @@ fn faults(row: &Row) -> Vec<String> {
     ];
     pairs
         .into_iter()
-        .filter(|(_, ours, theirs, floor)| *ours > MOST * theirs.max(*floor))
+        .filter(|(_, ours, theirs, floor)| *ours > MAX_RATIO_TO_REDIS * theirs.max(*floor))
         .map(|(what, ours, theirs, _)| format!("{ours:.0} {what} instead of {theirs:.0}"))
         .collect()
 }
@@ -74,7 +74,7 @@ fn main() -> anyhow::Result<()> {
     }
     anyhow::ensure!(
         wrong.is_empty(),
-        "some commands cost more than {MOST} times as much"
+        "some commands cost more than {MAX_RATIO_TO_REDIS} times as much"
     );
     Ok(())
 }

@@ -6,19 +6,19 @@ use holdfast_tests::failover::median_and_worst;
 use holdfast_tests::resync::{Plan, run};
 use holdfast_tests::server::Role;
 
-/// A replica's connection is ended again and again under load.
+/// Repeatedly disconnects a replica under load.
 #[derive(Parser)]
 struct Options {
-    /// Keys of the data set, of all types.
+    /// Number of keys in the data set, which covers all types.
     #[arg(long, default_value_t = 2_000_000)]
     keys: u64,
-    /// How often the connection is ended.
+    /// Number of disconnects.
     #[arg(long, default_value_t = 20)]
     disconnects: u64,
-    /// Clients that write, in pipelines.
+    /// Number of clients that send pipelined writes.
     #[arg(long, default_value_t = 2)]
     writers: u64,
-    /// The part of the rate that the clients reach without a replica at which they write.
+    /// Write rate, as a fraction of the rate that the clients reach without a replica.
     #[arg(long, default_value_t = 0.55)]
     share: f64,
 }

@@ -4,10 +4,10 @@ use clap::Parser;
 use holdfast_tests::sentinel::campaign;
 use holdfast_tests::server::Role;
 
-/// Real sentinels fail a primary over, again and again, under writes.
+/// Runs repeated failovers with real sentinels, under write load.
 #[derive(Parser)]
 struct Options {
-    /// How often the primary fails, in turn by SIGKILL and by SIGSTOP.
+    /// Number of primary failures, alternating between SIGKILL and SIGSTOP.
     #[arg(long, default_value_t = 10)]
     failovers: usize,
     /// Use redis-server in place of Holdfast, to compare.

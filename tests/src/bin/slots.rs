@@ -6,10 +6,10 @@ use holdfast_tests::slots::torture;
 /// Slots migrate under load while either side is killed.
 #[derive(Parser)]
 struct Options {
-    /// How often.
+    /// Number of rounds.
     #[arg(long, default_value_t = 20)]
     rounds: usize,
-    /// Where the random numbers begin.
+    /// Random seed.
     #[arg(long, default_value_t = 1)]
     seed: u64,
 }

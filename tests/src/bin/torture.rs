@@ -1,4 +1,4 @@
-//! The long form of the campaign of kills; `tests/tests/torture.rs` is the short one.
+//! The long version of the crash test. The short version is `tests/tests/torture.rs`.
 //!
 //! `cargo run -p holdfast-tests --bin torture -- --rounds 200 --policy always [--encrypted] [--convert] [--oracle]`
 
@@ -8,31 +8,31 @@ use clap::Parser;
 use holdfast_tests::server::Role;
 use holdfast_tests::torture::{Config, Policy, run};
 
-/// Kills a server under load, again and again, and looks for what is missing or there by half.
+/// Repeatedly kills a server under load and checks for lost or partially applied writes.
 #[derive(Parser)]
 struct Arguments {
-    /// Which steps are done, and when servers are killed.
+    /// Random seed, which determines the steps and the kill times.
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// Number of kills.
     #[arg(long, default_value_t = 200)]
     rounds: u32,
-    /// Clients that write.
+    /// Number of writing clients.
     #[arg(long, default_value_t = 6)]
     writers: usize,
-    /// How data are kept.
+    /// Persistence policy.
     #[arg(long, value_enum, default_value_t = Policy::Always)]
     policy: Policy,
-    /// With encrypted files.
+    /// Encrypt the files.
     #[arg(long)]
     encrypted: bool,
     /// Turn the append-only file off before each round, and on under load.
     #[arg(long)]
     convert: bool,
-    /// How long a round lasts, at most, in milliseconds.
+    /// Maximum duration of a round, in milliseconds.
     #[arg(long, default_value_t = 1500)]
     longest_ms: u64,
-    /// Kill redis-server instead: how the campaign is tested itself.
+    /// Kill redis-server instead, to validate the test itself.
     #[arg(long)]
     oracle: bool,
 }

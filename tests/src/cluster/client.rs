@@ -1,5 +1,6 @@
-//! A client that knows who has which slot: it asks any node, keeps a connection to each, and follows redirections. Must not
-//! know: what is written.
+//! A cluster-aware client. It fetches the slot map from any node, keeps a connection per node and follows redirections.
+//!
+//! Must not know: what is written.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -11,14 +12,14 @@ use super::{Connect, SLOTS};
 use crate::client::Client;
 use crate::reply::Reply;
 
-/// Redirections that one command follows: as many as redis-py's and ioredis's.
-const REDIRECTIONS: usize = 16;
+/// Maximum number of redirections per command, as in redis-py and ioredis.
+const MAX_REDIRECTIONS: usize = 16;
 
-/// Such a client.
+/// A client that routes each command to the owner of its slot.
 pub struct Routed {
     connect: Connect,
     nodes: Vec<SocketAddr>,
-    /// Whom to ask next for the owners.
+    /// Index of the next node to ask for the slot map.
     next: usize,
     owners: Vec<Option<SocketAddr>>,
     connections: HashMap<SocketAddr, Client>,
@@ -26,7 +27,7 @@ pub struct Routed {
 }
 
 impl Routed {
-    /// Knows these nodes to ask; a reply may take so long.
+    /// Creates a client with the given seed nodes and reply timeout.
     pub fn new(connect: Connect, nodes: Vec<SocketAddr>, timeout: Duration) -> Routed {
         Routed {
             connect,
@@ -38,25 +39,24 @@ impl Routed {
         }
     }
 
-    /// Has one command executed by the owner of `slot`. An error reply that is no redirection is a reply. After an error, the
-    /// next command asks who owns what.
+    /// Runs one command on the owner of `slot`. An error reply other than a redirection is returned as `Ok`. After a
+    /// failure, the next command refreshes the slot map.
     ///
     /// # Errors
-    /// Nobody is known to own the slot, the owner does not answer, or sends on and on.
+    /// Fails if the slot has no known owner, the owner does not reply, or there are too many redirections.
     pub fn call<A: AsRef<[u8]>>(&mut self, slot: u16, words: &[A]) -> Result<Reply> {
         let words: Vec<&[u8]> = words.iter().map(AsRef::as_ref).collect();
         let mut replies = self.call_all(slot, &[words])?;
         replies.pop().context("a reply for the command")
     }
 
-    /// Has commands executed by the owner of `slot`, one after the other, in one round trip. All are sent again if the first
-    /// one is redirected.
+    /// Runs commands on the owner of `slot` in one pipeline. If the first is redirected, all are resent.
     ///
     /// # Errors
-    /// As for [`Routed::call`].
+    /// Fails in the same cases as [`Routed::call`].
     pub fn call_all(&mut self, slot: u16, commands: &[Vec<&[u8]>]) -> Result<Vec<Reply>> {
         let mut asking = None;
-        for _ in 0..REDIRECTIONS {
+        for _ in 0..MAX_REDIRECTIONS {
             let owner = match asking {
                 Some(address) => address,
                 None => self.owner(slot)?,
@@ -100,10 +100,10 @@ impl Routed {
         Ok(replies)
     }
 
-    /// Who owns a slot, as far as anybody says.
+    /// Returns the owner of `slot`, fetching the slot map if needed.
     ///
     /// # Errors
-    /// Nobody says.
+    /// Fails if no owner is reported.
     pub fn owner(&mut self, slot: u16) -> Result<SocketAddr> {
         if self.owners[usize::from(slot)].is_none() {
             self.learn()?;
@@ -111,13 +111,13 @@ impl Routed {
         self.owners[usize::from(slot)].with_context(|| format!("nobody owns slot {slot}"))
     }
 
-    /// Forgets a node's connection, and who owns what.
+    /// Drops the connection to `node` and clears the slot map.
     pub fn forget(&mut self, node: SocketAddr) {
         self.connections.remove(&node);
         self.owners.fill(None);
     }
 
-    /// Asks the next node for all owners.
+    /// Fetches the slot map from the next node.
     fn learn(&mut self) -> Result<()> {
         let mut last = None;
         for _ in 0..self.nodes.len() {
@@ -150,7 +150,7 @@ impl Routed {
     }
 }
 
-/// First and last slot of a range of CLUSTER SLOTS, and where its primary is.
+/// Parses a CLUSTER SLOTS range into its first slot, last slot and primary address.
 fn parse(range: &Reply) -> Option<(u16, u16, SocketAddr)> {
     let Reply::Array(parts) = range else { return None };
     let slot = |n: usize| -> Option<u16> { u16::try_from(parts.get(n)?.integer()?).ok() };
@@ -161,7 +161,7 @@ fn parse(range: &Reply) -> Option<(u16, u16, SocketAddr)> {
     Some((slot(0)?, slot(1)?, address.parse().ok()?))
 }
 
-/// Where MOVED or ASK (true) send.
+/// Parses the target of a MOVED or ASK error. The flag is `true` for ASK.
 fn redirection(reply: &Reply) -> Option<(bool, SocketAddr)> {
     let Reply::Error(text) = reply else { return None };
     let mut words = std::str::from_utf8(text).ok()?.split(' ');

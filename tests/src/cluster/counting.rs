@@ -1,6 +1,7 @@
-//! A client that increments a counter beside one node, as fast as that answers, and remembers the highest number that it was
-//! told. Whatever happens to the node, the counter must not be lower in the end. Must not know: what happens to the cluster
-//! meanwhile.
+//! A client that runs next to one node, increments a counter on it as fast as possible, and records the highest
+//! acknowledged value. Whatever happens to the node, the final counter must not be lower than that.
+//!
+//! Must not know: what happens to the cluster meanwhile.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -14,12 +15,12 @@ use crate::client::Client;
 use crate::reply::Reply;
 use crate::wait::wait_until;
 
-/// How long the client waits for a reply before it takes a new connection.
+/// How long the client waits for a reply before it reconnects.
 const TIMEOUT: Duration = Duration::from_millis(1000);
 /// Pause after an error.
 const BACK_OFF: Duration = Duration::from_millis(2);
 
-/// When a number counts as told.
+/// The point at which a value counts as acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Told {
     /// Once INCR has answered.
@@ -34,7 +35,7 @@ struct Shared {
     highest: AtomicI64,
 }
 
-/// See the module's documentation. It ends when it is dropped.
+/// A background client that increments a counter until it is dropped.
 pub struct Counting {
     key: String,
     shared: Arc<Shared>,
@@ -42,7 +43,7 @@ pub struct Counting {
 }
 
 impl Counting {
-    /// Begins to increment the key, which belongs to this node.
+    /// Starts incrementing `key`, which must belong to `node`.
     pub fn start(cluster: &Cluster, node: usize, key: &str, told: Told) -> Counting {
         let shared = Arc::<Shared>::default();
         let connect = cluster.connect_from(node, TIMEOUT);
@@ -73,24 +74,24 @@ impl Counting {
         }
     }
 
-    /// The highest number that the client was told.
+    /// Returns the highest acknowledged value.
     pub fn highest(&self) -> i64 {
         self.shared.highest.load(Ordering::Relaxed)
     }
 
-    /// Waits until this number of further values has been sent.
+    /// Waits until the acknowledged value has grown by `more`.
     ///
     /// # Errors
-    /// They do not come.
+    /// Fails on timeout.
     pub fn wait_for(&self, more: i64) -> Result<()> {
         let enough = self.highest() + more;
         wait_until("the counter grows", || Ok(self.highest() >= enough))
     }
 
-    /// Ends; the highest number that was told, and the number that the cluster has.
+    /// Stops the client. Returns the highest acknowledged value and the value stored in the cluster.
     ///
     /// # Errors
-    /// The cluster does not answer.
+    /// Fails if the cluster does not reply.
     pub fn finish(mut self, cluster: &Cluster) -> Result<(i64, i64)> {
         self.end();
         let mut client = load::client(cluster);
@@ -123,7 +124,7 @@ fn prepare(mut client: Client, told: Told) -> Result<Client> {
     Ok(client)
 }
 
-/// The number that the client has been told.
+/// Increments the counter and returns the acknowledged value.
 fn increment(client: &mut Client, key: &str, told: Told) -> Result<i64> {
     let reply = client.call(&["INCR", key])?;
     let number = reply.integer().with_context(|| format!("INCR: {reply:?}"))?;

@@ -1,4 +1,4 @@
-//! A primary is killed under writes, again and again: how long some slot is not writable, and what is lost.
+//! Repeatedly kills a primary under write load, and measures the write outage and lost writes.
 
 use std::time::{Duration, Instant};
 
@@ -10,27 +10,27 @@ use super::{Cluster, Setup};
 /// One round.
 #[derive(Clone, Debug)]
 pub struct Round {
-    /// The node that led the control plane was killed, too, or was the primary.
+    /// True if the control plane leader was among the killed nodes.
     pub leader: bool,
-    /// From the kill until every slot took a write.
+    /// Time from the kill until every slot accepted a write.
     pub outage: Duration,
 }
 
-/// What a campaign found.
+/// The results of a campaign.
 #[derive(Debug)]
 pub struct Report {
-    /// For each kill.
+    /// One entry per kill.
     pub rounds: Vec<Round>,
-    /// Writes that were acknowledged with WAIT 1.
+    /// Number of writes acknowledged with WAIT 1.
     pub acked: usize,
-    /// Keys of those that are gone.
+    /// Keys of acknowledged writes that were lost.
     pub lost: Vec<String>,
 }
 
-/// Runs so many rounds on a new cluster.
+/// Runs `rounds` rounds on a new cluster.
 ///
 /// # Errors
-/// The cluster does not form, does not go on, or is not whole again after a round.
+/// Fails if the cluster does not form, does not resume service, or does not fully recover after a round.
 pub fn campaign(setup: Setup, rounds: usize) -> Result<Report> {
     let mut cluster = Cluster::start(setup)?;
     let writers = writers(&cluster);
@@ -63,8 +63,8 @@ pub fn campaign(setup: Setup, rounds: usize) -> Result<Report> {
     })
 }
 
-/// Primaries in turn; in every third round the leader of the control plane, with a primary of another shard if it is none
-/// itself.
+/// Picks the nodes to kill, rotating through the primaries. Every third round picks the control plane leader instead.
+/// If the leader is a replica, a primary from another node group is added.
 fn victims(cluster: &Cluster, round: usize) -> Result<Vec<usize>> {
     let primaries = cluster.primaries();
     let next = *primaries

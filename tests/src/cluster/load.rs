@@ -1,5 +1,6 @@
-//! Writers of numbered keys, and the check of what they were told: whatever was acknowledged with WAIT 1 must be there in the
-//! end. Must not know: what happens to the cluster meanwhile.
+//! Writers of numbered keys, and a final check that every write acknowledged with WAIT 1 still exists.
+//!
+//! Must not know: what happens to the cluster meanwhile.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -14,23 +15,23 @@ use super::{Cluster, SLOTS, slot_of, tags};
 use crate::reply::Reply;
 use crate::wait::wait_until;
 
-/// How long a writer waits for a reply; a primary that died or stands still gives none.
+/// How long a writer waits for a reply. A dead or frozen primary never replies.
 const TIMEOUT: Duration = Duration::from_millis(1000);
-/// The same for who measures how soon a slot is writable again; what takes longer is tried again.
+/// Reply timeout of the probe that measures when a slot is writable again. The probe retries after a timeout.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
-/// A client that nobody takes a write from tries again after this time.
+/// Delay before retrying after a failed write.
 const BACK_OFF: Duration = Duration::from_millis(2);
-/// Keys that are read at once in the end.
-const AT_ONCE: usize = 500;
+/// Number of keys per read in the final check.
+const READ_BATCH_KEYS: usize = 500;
 
 /// A write that was acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Write {
-    /// Its number, which is its value, too.
+    /// The write's sequence number, which is also its value.
     pub number: u64,
     /// When it was sent.
     pub sent: Instant,
-    /// Whether a replica had it, by WAIT.
+    /// True if WAIT confirmed that a replica had the write.
     pub replicated: bool,
 }
 
@@ -39,7 +40,7 @@ struct Shared {
     stop: AtomicBool,
     replicated: AtomicUsize,
     acked: Mutex<Vec<Write>>,
-    /// What kept the last write that did not count from counting.
+    /// The reason for the most recent failed or unconfirmed write.
     trouble: Mutex<String>,
 }
 
@@ -56,7 +57,7 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Writes keys of this hash tag by this client, with WAIT 1 after each write if `wait`.
+    /// Starts writing keys with hash tag `tag` through `client`. If `wait` is set, each write is followed by WAIT 1.
     pub fn start(tag: &str, mut client: Routed, wait: bool) -> Writer {
         let shared = Arc::new(Shared {
             tag: tag.to_owned(),
@@ -88,7 +89,7 @@ impl Writer {
                         own.replicated
                             .fetch_add(usize::from(replicated), Ordering::Relaxed);
                     }
-                    // It may be there or not. Whoever refuses is asked again, but not as fast as he can refuse.
+                    // The write may or may not have been applied. Back off before retrying to avoid a busy loop.
                     Err(error) => {
                         own.note_trouble(format!("write {number}: {error:#}"));
                         std::thread::park_timeout(BACK_OFF);
@@ -102,15 +103,15 @@ impl Writer {
         }
     }
 
-    /// Writes so far that a replica had.
+    /// Returns the number of writes confirmed by a replica so far.
     pub fn count(&self) -> usize {
         self.shared.replicated.load(Ordering::Relaxed)
     }
 
-    /// Waits for so many more writes.
+    /// Waits for `more` additional confirmed writes.
     ///
     /// # Errors
-    /// They do not come.
+    /// Fails on timeout.
     pub fn wait_for(&self, more: usize) -> Result<()> {
         let enough = self.count() + more;
         wait_until("writes go on", || Ok(self.count() >= enough)).with_context(|| {
@@ -120,7 +121,7 @@ impl Writer {
         })
     }
 
-    /// Ends; what was acknowledged.
+    /// Stops the writer and returns its acknowledged writes.
     pub fn finish(mut self) -> Acked {
         self.end();
         Acked {
@@ -143,25 +144,25 @@ impl Drop for Writer {
     }
 }
 
-/// What one writer was told.
+/// The acknowledged writes of one writer.
 #[derive(Debug)]
 pub struct Acked {
     /// The hash tag of its keys.
     pub tag: String,
-    /// In the order of their numbers.
+    /// The writes, ordered by sequence number.
     pub writes: Vec<Write>,
 }
 
 impl Acked {
-    /// How many writes a replica had.
+    /// Returns the number of writes confirmed by a replica.
     pub fn replicated(&self) -> usize {
         self.writes.iter().filter(|write| write.replicated).count()
     }
 
-    /// Keys of writes that are gone, though a replica had them.
+    /// Returns the keys of writes that were lost even though a replica confirmed them.
     ///
     /// # Errors
-    /// The cluster does not answer, or a key has a value that was never written to it.
+    /// Fails if the cluster does not reply, or a key has a value that was never written to it.
     pub fn lost(&self, client: &mut Routed) -> Result<Vec<String>> {
         let kept = self.kept(client)?;
         Ok(self
@@ -172,13 +173,13 @@ impl Acked {
             .collect())
     }
 
-    /// The numbers of those of the acknowledged writes that are there.
+    /// Returns the sequence numbers of the acknowledged writes that still exist.
     ///
     /// # Errors
-    /// As for [`Acked::lost`].
+    /// Fails in the same cases as [`Acked::lost`].
     pub fn kept(&self, client: &mut Routed) -> Result<BTreeSet<u64>> {
         let mut kept = BTreeSet::new();
-        for writes in self.writes.chunks(AT_ONCE) {
+        for writes in self.writes.chunks(READ_BATCH_KEYS) {
             let mut words = vec!["MGET".to_owned()];
             words.extend(writes.iter().map(|write| key(&self.tag, write.number)));
             let reply = client.call(slot_of(self.tag.as_bytes()), &words)?;
@@ -207,7 +208,7 @@ fn key(tag: &str, number: u64) -> String {
     format!("{{{tag}}}{number}")
 }
 
-/// True once a replica is known to have it, too.
+/// Writes one key. Returns `true` if a replica confirmed the write.
 fn write(client: &mut Routed, tag: &str, number: u64, wait: bool) -> Result<bool> {
     let (key, value) = (key(tag, number), number.to_string());
     let mut commands: Vec<Vec<&[u8]>> = vec![vec![b"SET", key.as_bytes(), value.as_bytes()]];
@@ -223,7 +224,7 @@ fn write(client: &mut Routed, tag: &str, number: u64, wait: bool) -> Result<bool
         .is_some_and(|replicas| replicas > 0))
 }
 
-/// A client of the cluster as writers use it.
+/// Creates a cluster client with the writers' timeout.
 pub fn client(cluster: &Cluster) -> Routed {
     client_within(cluster, TIMEOUT)
 }
@@ -233,14 +234,14 @@ fn client_within(cluster: &Cluster, wait: Duration) -> Routed {
     Routed::new(connect, cluster.addresses(), wait)
 }
 
-/// A writer without WAIT from the second client's host, who asks one node alone who owns what.
+/// Starts a writer on the second client host. It does not use WAIT, and fetches the slot map only from `node`.
 pub fn stubborn_writer(cluster: &Cluster, slot: u16, node: usize) -> Writer {
     let connect = cluster.connect_from(cluster.clients() + 1, TIMEOUT);
     let client = Routed::new(connect, vec![cluster.addresses()[node]], TIMEOUT);
     Writer::start(&tags()[usize::from(slot)], client, false)
 }
 
-/// A writer for each third of the slots, each to a slot of its own.
+/// Starts three writers, each on one slot in a different third of the slot range.
 pub fn writers(cluster: &Cluster) -> Vec<Writer> {
     let slots = [100, 8000, 16000];
     slots
@@ -249,12 +250,12 @@ pub fn writers(cluster: &Cluster) -> Vec<Writer> {
         .collect()
 }
 
-/// Writes to slots again and again until all of them took a write, one after the other; how long after `begin` that was.
+/// Retries until all `slots` accept a write in a single pass. Returns the time since `begin`.
 ///
 /// # Errors
-/// They never do.
+/// Fails on timeout.
 pub fn wait_until_writable(cluster: &Cluster, slots: &[u16], begin: Instant) -> Result<Duration> {
-    // Made before it is needed: it takes a while.
+    // Build the tag table in advance, because that is slow.
     tags();
     let mut client = client_within(cluster, PROBE_TIMEOUT);
     let mut last = String::new();
@@ -262,7 +263,7 @@ pub fn wait_until_writable(cluster: &Cluster, slots: &[u16], begin: Instant) -> 
         for slot in slots {
             if let Err(why) = probe(&mut client, *slot) {
                 last = why;
-                // What it knows of owners may be old.
+                // The client's slot map may be stale.
                 client = client_within(cluster, PROBE_TIMEOUT);
                 return Ok(false);
             }
@@ -274,7 +275,7 @@ pub fn wait_until_writable(cluster: &Cluster, slots: &[u16], begin: Instant) -> 
     Ok(took)
 }
 
-/// Writes to a slot; why it was refused.
+/// Writes to a slot. Returns the reason if the write is rejected.
 fn probe(client: &mut Routed, slot: u16) -> std::result::Result<(), String> {
     let key = format!("{{{}}}probe", tags()[usize::from(slot)]);
     match client.call(slot, &["SET", &key, "1"]) {
@@ -283,13 +284,14 @@ fn probe(client: &mut Routed, slot: u16) -> std::result::Result<(), String> {
     }
 }
 
-/// Slots that stand for all while a cluster's thirds do not change owners in parts: the ends and the middle of each.
+/// The first, middle and last slot of each third of the slot range. They represent all slots as long as each third has
+/// a single owner.
 pub const PROBES: [u16; 9] = [0, 2730, 5460, 5461, 8192, 10922, 10923, 13653, 16383];
 
-/// Writes to every single slot, to each until it takes the write.
+/// Writes to every slot, retrying each until it accepts the write.
 ///
 /// # Errors
-/// One never does.
+/// Fails if a slot does not become writable in time.
 pub fn write_to_every_slot(cluster: &Cluster) -> Result<()> {
     let mut client = client(cluster);
     for slot in 0..SLOTS {
@@ -307,11 +309,11 @@ pub fn write_to_every_slot(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Ends the writers and compares what they were told with what is there: how many writes a replica had, and those of them
-/// that are lost.
+/// Stops the writers and checks their acknowledged writes against the stored data. Returns the number of
+/// replica-confirmed writes and the keys of any that were lost.
 ///
 /// # Errors
-/// The cluster does not answer.
+/// Fails if the cluster does not reply.
 pub fn check(cluster: &Cluster, writers: Vec<Writer>) -> Result<(usize, Vec<String>)> {
     let mut client = client(cluster);
     let (mut count, mut lost) = (0, Vec::new());

@@ -1,14 +1,16 @@
-//! Clusters of real processes, of either kind of server: on the loopback, or each node on a host of its own. Campaigns kill,
-//! stop and cut off nodes under writes, and look for what was acknowledged and is gone.
+//! Clusters of real Holdfast or Redis processes, either on loopback or with one host per node. Campaigns kill, freeze
+//! and partition nodes under write load, then check for lost acknowledged writes.
 //!
 //! ```text
-//! mod.rs      the nodes: formed by redis-cli, killed, started again at the same address or another        redis_cli.rs   runs it
-//! client.rs   a client that knows who has which slot, and follows redirections
-//! load.rs     writers of numbered keys, each write with WAIT 1; the check of what they were told
-//! counting.rs a counter beside one node, and the highest number that its client was told
-//! kills.rs    a primary is killed, again and again        parted.rs   links are cut, processes stand still
-//! moved.rs    all nodes restart with each other's addresses
-//! odd.rs      wall clocks that differ and jump; a log whose disk is full
+//! mod.rs        forms the cluster; kills nodes and restarts them at the same or a new address
+//! redis_cli.rs  runs redis-cli, which forms the cluster
+//! client.rs     a client that caches the slot map and follows redirections
+//! load.rs       writers of numbered keys with WAIT 1, and the check of acknowledged writes
+//! counting.rs   a counter on one node, and its highest acknowledged value
+//! kills.rs      repeated primary kills
+//! parted.rs     partitions and frozen processes
+//! moved.rs      all nodes restart with each other's addresses
+//! odd.rs        clock skew and clock jumps; a full disk under the Raft log
 //! ```
 
 use std::net::SocketAddr;
@@ -40,39 +42,39 @@ mod redis_cli;
 
 pub use redis_cli::{ask_redis_cli, redis_cli};
 
-/// Slots of a cluster.
+/// Number of hash slots in a cluster.
 pub const SLOTS: u16 = 16384;
 
-/// Voters of the control plane at most.
+/// Maximum number of voters in the control plane.
 const MAX_VOTERS: usize = 5;
 
-/// How long a node that is asked for its state may take to answer: it may stand still or be cut off.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// Timeout for querying a node, which may be frozen or partitioned.
+const NODE_QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Opens connections from somewhere: from this machine, or from a host of a network.
+/// A function that opens connections from this machine or from a simulated host.
 pub type Connect = Arc<dyn Fn(SocketAddr) -> Result<Client> + Send + Sync>;
 
-/// What kind of cluster.
+/// The configuration of a test cluster.
 #[derive(Clone, Debug)]
 pub struct Setup {
-    /// Whose servers.
+    /// The server implementation to run.
     pub role: Role,
-    /// Shards.
+    /// Number of primaries.
     pub primaries: usize,
-    /// Replicas of each.
+    /// Number of replicas per primary.
     pub replicas: usize,
     /// Directives of every node.
     pub directives: Vec<(String, String)>,
-    /// Each node is on a host of its own, and there is one more host for clients on each side of a partition: two.
+    /// Run each node on its own host, and add two client hosts, one for each side of a partition.
     pub hosts: bool,
-    /// By how many seconds the nodes' wall clocks are ahead of this machine's, in turn; empty: they have none of their own.
+    /// Each node's wall clock offset from this machine's, in seconds. If empty, the nodes use the real clock.
     pub clocks: Vec<i64>,
-    /// The first node's folder is a file system of its own, of so many kilobytes.
+    /// Size in kilobytes of a dedicated file system for the first node's directory.
     pub small_disk: Option<u32>,
 }
 
 impl Setup {
-    /// Three primaries with a replica each, on the loopback.
+    /// Configures three primaries with one replica each, on loopback.
     pub fn new(role: Role) -> Setup {
         Setup {
             role,
@@ -85,28 +87,28 @@ impl Setup {
         }
     }
 
-    /// Each on a host of its own.
+    /// Runs each node on its own host.
     #[must_use]
     pub fn on_hosts(mut self) -> Setup {
         self.hosts = true;
         self
     }
 
-    /// Each with a wall clock of its own, which is so many seconds ahead: a number for each node.
+    /// Gives each node its own wall clock. `ahead` holds one offset per node, in seconds.
     #[must_use]
     pub fn clocks(mut self, ahead: &[i64]) -> Setup {
         self.clocks = ahead.to_vec();
         self
     }
 
-    /// The first one on a disk of so many kilobytes.
+    /// Puts the first node on a disk of the given size.
     #[must_use]
     pub fn small_disk(mut self, kilobytes: u32) -> Setup {
         self.small_disk = Some(kilobytes);
         self
     }
 
-    /// With this directive.
+    /// Adds a directive to every node.
     #[must_use]
     pub fn directive(mut self, name: &str, value: &str) -> Setup {
         self.directives.push((name.to_owned(), value.to_owned()));
@@ -114,7 +116,7 @@ impl Setup {
     }
 }
 
-/// Where a node listens.
+/// The host and ports on which a node listens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Place {
     /// The number of its host, if nodes have hosts of their own.
@@ -123,9 +125,9 @@ pub struct Place {
     bus: u16,
 }
 
-/// One node; its place and its folder outlive its processes.
+/// A node, whose address and directory survive restarts.
 struct Node {
-    /// Without those of its place.
+    /// Start options, excluding those derived from `place`.
     options: Options,
     place: Place,
     address: SocketAddr,
@@ -145,10 +147,11 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts the nodes and has `redis-cli --cluster create` make a cluster of them; waits until all replicas follow.
+    /// Starts the nodes, forms a cluster with `redis-cli --cluster create`, and waits until all replicas are
+    /// replicating.
     ///
     /// # Errors
-    /// A program is missing, or the cluster does not form; the message carries the logs.
+    /// Fails if a program is missing or the cluster does not form. The error includes the logs.
     pub fn start(setup: Setup) -> Result<Cluster> {
         let dir = tempfile::Builder::new().prefix("holdfast-cluster-").tempdir()?;
         let count = setup.primaries * (1 + setup.replicas);
@@ -168,7 +171,7 @@ impl Cluster {
         for number in 0..count {
             let own = cluster._dir.path().join(format!("node{number}"));
             std::fs::create_dir(&own)?;
-            // A host has all its ports for itself.
+            // On a dedicated host, every port is free.
             let (port, bus) = match cluster.setup.hosts {
                 true => (6379, 16379),
                 false => free_cluster_ports()?,
@@ -208,7 +211,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Where a node has its files, and what it takes for the time of day.
+    /// Returns the options for a node's data directory and wall clock.
     fn options(&self, number: usize, own: &Path) -> Result<Options> {
         let disk = self.disk.as_ref().filter(|_| number == 0);
         let mut wrapper = disk.map_or(Ok(Vec::new()), SmallDisk::wrapper)?;
@@ -230,10 +233,10 @@ impl Cluster {
         }
     }
 
-    /// [`redis_cli()`] beside the first node.
+    /// Runs [`redis_cli()`] on the first node's host.
     ///
     /// # Errors
-    /// It failed; the message has its words.
+    /// Fails if redis-cli fails. The error includes its output.
     pub fn redis_cli(&self, words: &[&str]) -> Result<String> {
         match &self.network {
             Some(network) => network.host(0).inside(|| redis_cli(words)),
@@ -241,54 +244,54 @@ impl Cluster {
         }
     }
 
-    /// How many nodes.
+    /// Returns the number of nodes.
     pub fn count(&self) -> usize {
         self.nodes.len()
     }
 
-    /// What kind of servers.
+    /// Returns the server implementation that the nodes run.
     pub fn role(&self) -> Role {
         self.setup.role
     }
 
-    /// Where all nodes listen.
+    /// Returns the addresses of all nodes.
     pub fn addresses(&self) -> Vec<SocketAddr> {
         self.nodes.iter().map(|node| node.address).collect()
     }
 
-    /// The name of a node.
+    /// Returns a node's ID.
     pub fn id(&self, node: usize) -> &str {
         &self.nodes[node].id
     }
 
-    /// The network of the hosts.
+    /// Returns the network that connects the hosts.
     ///
     /// # Errors
-    /// The cluster is on the loopback.
+    /// Fails if the cluster runs on loopback.
     pub fn network(&self) -> Result<&Network> {
         self.network
             .as_deref()
             .context("the nodes have no hosts of their own")
     }
 
-    /// The wall clock of a node.
+    /// Returns a node's fake wall clock.
     ///
     /// # Errors
-    /// It has this machine's.
+    /// Fails if the node uses the real clock.
     pub fn clock(&self, node: usize) -> Result<&WallClock> {
         self.clocks.get(node).context("the node has no clock of its own")
     }
 
-    /// The first node's disk.
+    /// Returns the first node's small disk.
     ///
     /// # Errors
-    /// It has none of its own.
+    /// Fails if the node has no dedicated disk.
     pub fn disk(&self) -> Result<&SmallDisk> {
         self.disk.as_ref().context("the node has no disk of its own")
     }
 
-    /// Connects from beside a node; or from one of the two clients' hosts, which come after the nodes'. Waits so long for a
-    /// connection at most.
+    /// Returns a function that connects from `host` with the timeout `wait`. The two client hosts are numbered after
+    /// the nodes' hosts.
     pub fn connect_from(&self, host: usize, wait: Duration) -> Connect {
         match &self.network {
             Some(network) => {
@@ -303,33 +306,34 @@ impl Cluster {
         }
     }
 
-    /// The number of the host of the clients on the others' side of a partition; the next one is for those beside the node
-    /// that is cut off.
+    /// Returns the index of the client host on the majority side of a partition. The next index is the client host on
+    /// the isolated node's side.
     pub fn clients(&self) -> usize {
         self.count()
     }
 
-    /// A connection to a node, from beside it.
+    /// Connects to a node from its own host.
     ///
     /// # Errors
-    /// It does not run or does not accept.
+    /// Fails if the node is down or does not accept the connection.
     pub fn connect(&self, node: usize) -> Result<Client> {
-        let mut client = self.connect_from(self.nodes[node].place.host, PATIENCE)(self.nodes[node].address)?;
-        client.set_timeout(PATIENCE);
+        let mut client =
+            self.connect_from(self.nodes[node].place.host, NODE_QUERY_TIMEOUT)(self.nodes[node].address)?;
+        client.set_timeout(NODE_QUERY_TIMEOUT);
         Ok(client)
     }
 
     fn ask(&self, node: usize, command: &str) -> Result<String> {
         let words: Vec<&str> = command.split(' ').collect();
         let ask = || self.connect(node)?.text(&words);
-        // The whole machine may have stood still for longer than a reply may take.
+        // Retry once, because the whole machine may have stalled for longer than the timeout.
         ask().or_else(|_| ask())
     }
 
-    /// A field of a node's CLUSTER INFO; empty if it is not there.
+    /// Returns a field of a node's CLUSTER INFO, or an empty string if it is missing.
     ///
     /// # Errors
-    /// The node does not answer.
+    /// Fails if the node does not reply.
     pub fn cluster_info(&self, node: usize, field: &str) -> Result<String> {
         let text = self.ask(node, "CLUSTER INFO")?;
         let value = text
@@ -338,7 +342,7 @@ impl Cluster {
         Ok(value.unwrap_or_default().trim().to_owned())
     }
 
-    /// The numbers of the nodes that call themselves primaries of slots, of those that run and answer.
+    /// Returns the indices of the responsive nodes that report being a primary with slots.
     pub fn primaries(&self) -> Vec<usize> {
         (0..self.count())
             .filter(|node| self.is_primary(*node).unwrap_or(false))
@@ -358,10 +362,10 @@ impl Cluster {
         Ok(words.len() > 8 && words[2].contains("master"))
     }
 
-    /// The primary that a node follows, by the node's own word.
+    /// Returns the primary that `node` reports replicating from.
     ///
     /// # Errors
-    /// It does not answer.
+    /// Fails if the node does not reply.
     pub fn primary_of(&self, node: usize) -> Result<Option<usize>> {
         let nodes = self.ask(node, "CLUSTER NODES")?;
         let myself = nodes.lines().find(|line| line.contains("myself"));
@@ -369,7 +373,7 @@ impl Cluster {
         Ok(self.nodes.iter().position(|node| node.id == primary))
     }
 
-    /// The node that leads the control plane; none in a cluster that has no such thing.
+    /// Returns the control plane leader, or `None` if the cluster has none.
     pub fn leader(&self) -> Option<usize> {
         let mut leaders = (0..self.count()).filter_map(|node| {
             let running = self.nodes[node].server.is_some() && !self.nodes[node].stopped;
@@ -382,39 +386,39 @@ impl Cluster {
         leaders.next()
     }
 
-    /// The server of a node.
+    /// Returns a node's server process.
     ///
     /// # Errors
-    /// It was killed.
+    /// Fails if the node was killed.
     pub fn server(&self, node: usize) -> Result<&Server> {
         self.nodes[node].server.as_ref().context("the node was killed")
     }
 
-    /// Whether its process was not killed here.
+    /// Returns `true` unless the test has killed the node.
     pub fn runs(&self, node: usize) -> bool {
         self.nodes[node].server.is_some()
     }
 
-    /// SIGKILL.
+    /// Kills a node with SIGKILL.
     pub fn kill(&mut self, node: usize) {
         drop(self.nodes[node].server.take());
         self.nodes[node].stopped = false;
     }
 
-    /// SIGSTOP.
+    /// Freezes a node with SIGSTOP.
     ///
     /// # Errors
-    /// It does not run.
+    /// Fails if the node is not running.
     pub fn stop(&mut self, node: usize) -> Result<()> {
         self.signal(node, Signal::SIGSTOP)?;
         self.nodes[node].stopped = true;
         Ok(())
     }
 
-    /// SIGCONT.
+    /// Resumes a node with SIGCONT.
     ///
     /// # Errors
-    /// It does not run.
+    /// Fails if the node is not running.
     pub fn resume(&mut self, node: usize) -> Result<()> {
         self.signal(node, Signal::SIGCONT)?;
         self.nodes[node].stopped = false;
@@ -425,23 +429,23 @@ impl Cluster {
         self.server(node)?.signal(signal)
     }
 
-    /// Starts a node that was killed, at its address and on its data.
+    /// Restarts a killed node with the same address and data.
     ///
     /// # Errors
-    /// It does not start.
+    /// Fails if the node does not start.
     pub fn start_again(&mut self, node: usize) -> Result<()> {
         self.start_at(node, self.nodes[node].place)
     }
 
-    /// Where a node listens, or did when it was killed.
+    /// Returns a node's current or most recent host and ports.
     pub fn place(&self, node: usize) -> Place {
         self.nodes[node].place
     }
 
-    /// Starts a node that was killed at another place, on its data.
+    /// Restarts a killed node at `place`, with its existing data.
     ///
     /// # Errors
-    /// It does not start.
+    /// Fails if the node does not start.
     pub fn start_at(&mut self, node: usize, place: Place) -> Result<()> {
         ensure!(self.nodes[node].server.is_none(), "node {node} runs");
         let server = self.launch(place, &self.nodes[node].options)?;
@@ -450,10 +454,10 @@ impl Cluster {
         Ok(())
     }
 
-    /// Waits until all nodes that were told to end have done so; from now on others of this kind start in their place.
+    /// Waits for all nodes to exit after a shutdown request. Later restarts use the server implementation `role`.
     ///
     /// # Errors
-    /// One does not end.
+    /// Fails if a node does not exit.
     pub fn becomes(&mut self, role: Role) -> Result<()> {
         for node in &mut self.nodes {
             node.server.take().map_or(Ok(()), Server::wait_for_end)?;
@@ -462,14 +466,14 @@ impl Cluster {
         Ok(())
     }
 
-    /// Waits until all nodes agree that all is well, and every replica has what its primary has.
+    /// Waits until all nodes report a healthy cluster and every replica is in sync.
     ///
     /// # Errors
-    /// They never do; the message carries what was amiss and the logs.
+    /// Fails if the wait times out. The error includes the last problem and the logs.
     pub fn wait_until_whole(&self) -> Result<()> {
         let mut amiss = String::new();
         let waited = wait_until("the cluster is whole", || {
-            // A node that is busy with a role that changes ends connections: that is looked at again.
+            // Retry on errors, because a node closes connections while it changes role.
             amiss = match self.amiss() {
                 Ok(None) => return Ok(true),
                 Ok(Some(what)) => what,
@@ -480,7 +484,7 @@ impl Cluster {
         waited.with_context(|| format!("{amiss}\n{}", self.logs()))
     }
 
-    /// What is not as it should be.
+    /// Describes why the cluster is unhealthy, or returns `None` if it is healthy.
     fn amiss(&self) -> Result<Option<String>> {
         let count = self.count().to_string();
         let mut primaries = 0;
@@ -492,7 +496,7 @@ impl Cluster {
                 }
             }
             if self.setup.role == Role::Subject {
-                // With fewer the loss of one may stop it: the founder is the only one at first.
+                // With fewer voters, losing one could stop the cluster. Initially the founding node is the only voter.
                 let voters = self.cluster_info(node, "cluster_raft_voters")?;
                 let wanted = (self.count().min(MAX_VOTERS) - 1) / 2 * 2 + 1;
                 if voters != wanted.to_string() {
@@ -529,7 +533,7 @@ impl Cluster {
         Ok(None)
     }
 
-    /// The last lines of all logs.
+    /// Returns the last lines of every node's log.
     pub fn logs(&self) -> String {
         let mut text = String::new();
         for (number, node) in self.nodes.iter().enumerate() {
@@ -547,14 +551,14 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        // A process that stands still is killed as well as any.
+        // SIGKILL also works on a frozen process.
         for node in &mut self.nodes {
             node.server = None;
         }
     }
 }
 
-/// The slot of a key without a hash tag, or of a tag: CRC-16/XMODEM of its bytes, modulo 16384.
+/// Returns the slot of a hash tag, or of a key without one: CRC-16/XMODEM of its bytes, modulo 16384.
 pub fn slot_of(key: &[u8]) -> u16 {
     let mut crc = 0u16;
     for byte in key {
@@ -566,7 +570,7 @@ pub fn slot_of(key: &[u8]) -> u16 {
     crc % SLOTS
 }
 
-/// A hash tag for each slot, made once.
+/// Returns a hash tag for each slot. The table is built once.
 pub fn tags() -> &'static [String] {
     static TAGS: OnceLock<Vec<String>> = OnceLock::new();
     TAGS.get_or_init(|| {

@@ -1,5 +1,5 @@
-//! All nodes are killed and come back with each other's addresses, as containers do; some of them are late. Every key must be
-//! there, and every slot be served soon after the last node is back.
+//! Kills all nodes and restarts them with each other's addresses, as can happen with containers. Some restart late. No
+//! key may be lost, and every slot must be served soon after the last node is back.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -14,26 +14,27 @@ use super::{Cluster, Place, Setup, slot_of};
 use crate::reply::Reply;
 use crate::wait::wait_until;
 
-/// Keys that each round writes.
+/// Number of keys written per round.
 const KEYS: usize = 60;
 
-/// What a campaign found.
+/// The results of a campaign.
 #[derive(Debug, Default)]
 pub struct Report {
-    /// For each round, the time from the start of the last node until every slot took a write.
+    /// For each round, the time from starting the last node until every slot accepted a write.
     pub outages: Vec<Duration>,
-    /// Keys that were written.
+    /// Number of keys written.
     pub keys: usize,
-    /// Keys that are gone or have another value.
+    /// Keys that are missing or have the wrong value.
     pub lost: Vec<String>,
 }
 
-/// Runs a round for each seed on a new cluster. Late nodes come back when the others have missed them, after `late` at the earliest.
+/// Runs one round per seed on a new cluster. Late nodes restart once the others have marked them as failed and `late`
+/// has elapsed.
 ///
 /// # Errors
-/// The cluster does not form, or is not whole again after a round.
+/// Fails if the cluster does not form or does not fully recover after a round.
 pub fn campaign(setup: Setup, seeds: impl Iterator<Item = u64>, late: Duration) -> Result<Report> {
-    // Each node has everything on its disk when it is killed.
+    // Ensure that all data is on disk when a node is killed.
     let setup = setup
         .directive("appendonly", "yes")
         .directive("appendfsync", "always");
@@ -62,12 +63,12 @@ pub fn campaign(setup: Setup, seeds: impl Iterator<Item = u64>, late: Duration) 
     Ok(report)
 }
 
-/// What happens in one round.
+/// The plan for one round.
 #[derive(Debug)]
 struct Round {
-    /// The nodes in the order in which they come back, each with its new place.
+    /// The nodes in restart order, each with its new address.
     order: Vec<(usize, Place)>,
-    /// How many of them are late.
+    /// Number of nodes that restart late.
     late: usize,
 }
 
@@ -84,7 +85,7 @@ impl Round {
         }
     }
 
-    /// Returns the time from the start of the last node until every slot takes a write.
+    /// Runs the round. Returns the time from starting the last node until every slot accepts a write.
     fn run(&self, cluster: &mut Cluster, late: Duration) -> Result<Duration> {
         (0..cluster.count()).for_each(|node| cluster.kill(node));
         let in_time = self.order.len() - self.late;
@@ -97,7 +98,7 @@ impl Round {
         wait_until_writable(cluster, &super::load::PROBES, Instant::now())
     }
 
-    /// Waits until the nodes that are back have found each other and take the late ones for dead, and at least this long.
+    /// Waits at least `late`, and until the restarted nodes have found each other and marked the late nodes as failed.
     fn wait_until_missed(&self, cluster: &Cluster, late: Duration) -> Result<()> {
         let begin = Instant::now();
         let (back, missing) = self.order.split_at(self.order.len() - self.late);

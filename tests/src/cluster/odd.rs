@@ -1,32 +1,32 @@
-//! Clusters whose machines are odd: wall clocks that differ by a minute and jump by hours, a full disk under the log of what is
-//! agreed on. Writes with WAIT 1 go on all the time.
+//! Cluster tests with machine faults: wall clocks that differ by a minute and jump by hours, and a full disk under the
+//! Raft log. Clients write with WAIT 1 throughout.
 
 use anyhow::{Context, Result, ensure};
 
 use super::client::Routed;
 use super::load::{check, client, writers};
-use super::{Cluster, PATIENCE, Setup, tags};
+use super::{Cluster, NODE_QUERY_TIMEOUT, Setup, tags};
 use crate::client::Client;
 use crate::clocks::ahead;
 use crate::wait::wait_until;
 
-/// By how many seconds the wall clocks of six nodes are ahead of this machine's.
+/// Wall clock offsets of the six nodes from this machine's clock, in seconds.
 pub const CLOCKS: [i64; 6] = [0, 7, -7, 60, -60, 1];
 /// An hour, in seconds.
-const HOUR: i64 = 3600;
-/// Room that a node's log has, in kilobytes: a new one takes a fifth of it.
-const SMALL: u32 = 4096;
-/// Bytes of a library of functions that is agreed on to fill a log.
-const LIBRARY: usize = 100_000;
+const HOUR_SECONDS: i64 = 3600;
+/// Size of the disk for a node's log, in kilobytes. A new log uses a fifth of it.
+const SMALL_DISK_KB: u32 = 4096;
+/// Size in bytes of the function library that is committed to fill the Raft log.
+const LIBRARY_BYTES: usize = 100_000;
 
-/// How many writes were acknowledged with WAIT 1, and which of them are gone.
+/// The number of writes acknowledged with WAIT 1, and the keys of any that were lost.
 pub type Kept = (usize, Vec<String>);
 
-/// Every node's wall clock jumps, one after the other: an hour ahead, an hour back. Nobody is to lose a role by that, and a
-/// key that lives for a day goes on to do so.
+/// Moves each node's wall clock in turn, an hour ahead and then an hour back. No node may change role, and a key with a
+/// one-day TTL must not expire early.
 ///
 /// # Errors
-/// A role changed, writes do not go on, or a key does not live as long as it should.
+/// Fails if a role changes, writes stall, or a key has the wrong TTL.
 pub fn clocks_jump(setup: Setup) -> Result<Kept> {
     let cluster = Cluster::start(setup.clocks(&CLOCKS))?;
     let before = cluster.primaries();
@@ -38,11 +38,11 @@ pub fn clocks_jump(setup: Setup) -> Result<Kept> {
     }
     let writers = writers(&cluster);
     for (node, clock) in CLOCKS.iter().enumerate().take(cluster.count()) {
-        for jump in [HOUR, -HOUR] {
+        for jump in [HOUR_SECONDS, -HOUR_SECONDS] {
             cluster.clock(node)?.set(clock + jump)?;
             let mut asking = cluster.connect(node)?;
             wait_until("the clock has jumped", || {
-                Ok((ahead(&mut asking)? - clock - jump).abs() < HOUR / 2)
+                Ok((ahead(&mut asking)? - clock - jump).abs() < HOUR_SECONDS / 2)
             })?;
             writers.iter().try_for_each(|writer| writer.wait_for(10))?;
         }
@@ -58,21 +58,21 @@ pub fn clocks_jump(setup: Setup) -> Result<Kept> {
         // All clocks are an hour back by now.
         let fits = left
             .integer()
-            .is_some_and(|left| (86_400..86_400 + 2 * HOUR).contains(&left));
+            .is_some_and(|left| (86_400..86_400 + 2 * HOUR_SECONDS).contains(&left));
         ensure!(fits, "{key} lives for {left:?} s");
     }
     cluster.wait_until_whole()?;
     check(&cluster, writers)
 }
 
-/// The disk of the first node, a primary, is full, and what the cluster agrees on then does not fit on it. It says so, tells
-/// nothing as agreed on, and a replica takes its place. When there is room again it goes on by itself; if it was killed
-/// meanwhile, when it is started.
+/// Fills the disk of the first node, a primary, so that new Raft entries do not fit. The node must report the error and
+/// report nothing as committed, and a replica must take over. Once space is freed, the node must recover automatically,
+/// or on restart if it was killed meanwhile.
 ///
 /// # Errors
-/// Anything of that is not so.
+/// Fails if any of these expectations is not met.
 pub fn log_on_a_full_disk(setup: Setup) -> Result<Kept> {
-    let mut cluster = Cluster::start(setup.small_disk(SMALL))?;
+    let mut cluster = Cluster::start(setup.small_disk(SMALL_DISK_KB))?;
     let writers = writers(&cluster);
     writers.iter().try_for_each(|writer| writer.wait_for(20))?;
     let mut version = 0;
@@ -92,9 +92,9 @@ pub fn log_on_a_full_disk(setup: Setup) -> Result<Kept> {
             Ok(!leads && line.is_some_and(|line| line.contains("slave")))
         })
         .with_context(|| cluster.logs())?;
-        // The node itself would name itself as the owner.
-        let connect = cluster.connect_from(cluster.clients(), PATIENCE);
-        let mut client = Routed::new(connect, cluster.addresses().split_off(1), PATIENCE);
+        // Skip the first node, which would still report itself as the owner.
+        let connect = cluster.connect_from(cluster.clients(), NODE_QUERY_TIMEOUT);
+        let mut client = Routed::new(connect, cluster.addresses().split_off(1), NODE_QUERY_TIMEOUT);
         let key = format!("{{{}}}probe", tags()[100]);
         wait_until("its slots take writes", || {
             let reply = client.call(100, &["SET", &key, "1"]);
@@ -125,12 +125,12 @@ pub fn log_on_a_full_disk(setup: Setup) -> Result<Kept> {
     check(&cluster, writers)
 }
 
-/// Has a library of functions agreed on, which takes much room in the log.
+/// Commits a function library that takes a lot of space in the Raft log.
 fn load_library(cluster: &Cluster, version: u64) -> Result<()> {
     let code = format!(
         "#!lua name=long\n--{}\nredis.register_function{{function_name='version', \
          callback=function() return '{version}' end, flags={{'no-writes'}}}}",
-        "x".repeat(LIBRARY)
+        "x".repeat(LIBRARY_BYTES)
     );
     let load = ["FUNCTION", "LOAD", "REPLACE", &code];
     let loaded = Client::connect(cluster.addresses()[1])?.call(&load)?;

@@ -1,8 +1,8 @@
-//! Clusters whose links are cut or slow, and whose processes stand still: who serves meanwhile, who does not, and what is
-//! lost.
+//! Cluster tests with partitions, slow links and frozen processes. They check which nodes keep serving and which writes
+//! are lost.
 //!
-//! In each story a third of the slots has one primary that gets into trouble. Clients on the others' side write with WAIT 1
-//! all the time. What matters is told in [`Outcome`].
+//! In each scenario, a fault hits the primary of a third of the slots. Clients on the majority side write with WAIT 1
+//! throughout. [`Outcome`] holds the results.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -12,58 +12,58 @@ use anyhow::{Context, Result, ensure};
 use super::load::{PROBES, check, stubborn_writer, wait_until_writable, writers};
 use super::{Cluster, Setup, tags};
 
-/// A slot of the primary that gets into trouble.
+/// A slot owned by the affected primary.
 const SLOT: u16 = 8000;
-/// A slot of the same primary that a client on its side writes to.
-const BESIDE: u16 = 8001;
-/// Writes that a process which stands still finds when it goes on.
-const QUEUED: u64 = 100;
+/// Another slot of the affected primary, written by a client on its side of the partition.
+const MINORITY_CLIENT_SLOT: u16 = 8001;
+/// Number of writes queued for a frozen process to read when it resumes.
+const QUEUED_WRITES: u64 = 100;
 
-/// What came of a story.
+/// The results of a scenario.
 #[derive(Debug)]
 pub struct Outcome {
-    /// From the trouble until every slot took a write; none if no slot was to be without a primary.
+    /// Time from the fault until every slot accepted a write. `None` if the scenario expects no outage.
     pub outage: Option<Duration>,
-    /// Writes that were acknowledged with WAIT 1.
+    /// Number of writes acknowledged with WAIT 1.
     pub acked: usize,
-    /// Keys of those that are gone.
+    /// Keys of acknowledged writes that were lost.
     pub lost: Vec<String>,
-    /// Writes that the old primary acknowledged, though they were sent to it after another one served the slot. It has to be
-    /// none, as they are lost.
+    /// Number of writes that the old primary acknowledged although they were sent after the failover. Must be 0,
+    /// because such writes are lost.
     pub late: usize,
-    /// How long after the trouble began the old primary was sent the last write that it acknowledged.
+    /// Time from the fault until the client sent the last write that the old primary acknowledged.
     pub last_ack: Option<Duration>,
 }
 
-/// What goes wrong with a link.
+/// The direction in which a link fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cut {
-    /// Nothing passes.
+    /// Packets are dropped in both directions.
     Both,
-    /// The primary hears nothing, and is heard.
+    /// The primary can send but not receive.
     Deaf,
-    /// The primary hears, and is not heard.
+    /// The primary can receive but not send.
     Mute,
 }
 
-/// The primary of a slot, by the word of the cluster.
+/// Returns the primary that the cluster reports for `slot`.
 fn owner(cluster: &Cluster, slot: u16) -> Result<usize> {
     let address: SocketAddr = super::load::client(cluster).owner(slot)?;
     let node = cluster.addresses().iter().position(|own| *own == address);
     node.context("it is one of ours")
 }
 
-/// A primary is cut off from all other nodes. The clients on the others' side do not reach it either; one client stays with it,
-/// and writes to it as long as it takes writes. Then the links heal.
+/// Isolates a primary from all other nodes and their clients, then heals the partition. One client stays on the
+/// primary's side and writes for as long as it accepts writes.
 ///
 /// # Errors
-/// The others do not go on, or not all are together again in the end.
+/// Fails if the other nodes do not resume service or the cluster does not fully recover.
 pub fn cut_off(setup: Setup, cut: Cut) -> Result<Outcome> {
     let cluster = Cluster::start(setup.on_hosts())?;
     let network = cluster.network()?;
     let old = owner(&cluster, SLOT)?;
     let writers = writers(&cluster);
-    let stubborn = stubborn_writer(&cluster, BESIDE, old);
+    let stubborn = stubborn_writer(&cluster, MINORITY_CLIENT_SLOT, old);
     writers.iter().try_for_each(|writer| writer.wait_for(20))?;
     let (mine, his) = (cluster.clients(), cluster.clients() + 1);
     let begin = Instant::now();
@@ -79,7 +79,7 @@ pub fn cut_off(setup: Setup, cut: Cut) -> Result<Outcome> {
     network.cut(mine, old);
     let outage = wait_until_writable(&cluster, &PROBES, begin)?;
     let served = Instant::now();
-    // The new primary's only replica is the one that is cut off: WAIT succeeds in the other shards alone.
+    // The new primary's only replica is the isolated node, so WAIT succeeds only in the other node groups.
     for writer in [&writers[0], &writers[2]] {
         writer.wait_for(20)?;
     }
@@ -98,17 +98,17 @@ pub fn cut_off(setup: Setup, cut: Cut) -> Result<Outcome> {
     })
 }
 
-/// A primary's process stands still until another one serves its slots; meanwhile its socket takes writes, which it finds
-/// when it goes on. If the nodes have wall clocks of their own, its clock then says what it said an hour ago.
+/// Freezes a primary until another node serves its slots. Writes queue up in its socket, and it reads them when it
+/// resumes. If the nodes have fake wall clocks, its clock is also set back an hour.
 ///
 /// # Errors
-/// The others do not go on, or not all are together again in the end.
+/// Fails if the other nodes do not resume service or the cluster does not fully recover.
 pub fn stand_still(setup: Setup) -> Result<Outcome> {
     let mut cluster = Cluster::start(setup)?;
     let old = owner(&cluster, SLOT)?;
     let writers = writers(&cluster);
     writers.iter().try_for_each(|writer| writer.wait_for(20))?;
-    let tag = &tags()[usize::from(BESIDE)];
+    let tag = &tags()[usize::from(MINORITY_CLIENT_SLOT)];
     let mut beside = cluster.connect(old)?;
     beside.set_timeout(crate::client::REPLY_TIMEOUT);
     let first = beside.call(&["SET", &format!("{{{tag}}}first"), "1"])?;
@@ -116,7 +116,7 @@ pub fn stand_still(setup: Setup) -> Result<Outcome> {
     let begin = Instant::now();
     cluster.stop(old)?;
     let outage = wait_until_writable(&cluster, &PROBES, begin)?;
-    for number in 0..QUEUED {
+    for number in 0..QUEUED_WRITES {
         beside.send(&["SET", &format!("{{{tag}}}{number}"), "1"])?;
     }
     if let Ok(clock) = cluster.clock(old) {
@@ -124,8 +124,8 @@ pub fn stand_still(setup: Setup) -> Result<Outcome> {
     }
     cluster.resume(old)?;
     let mut late = 0;
-    for _ in 0..QUEUED {
-        // A connection that it closes instead acknowledges nothing, too.
+    for _ in 0..QUEUED_WRITES {
+        // Closing the connection is also acceptable, because it acknowledges nothing.
         let Ok(reply) = beside.receive() else { break };
         late += usize::from(reply.text() == Some("OK"));
     }
@@ -141,10 +141,10 @@ pub fn stand_still(setup: Setup) -> Result<Outcome> {
     })
 }
 
-/// Every packet between two nodes is late. Nobody is to lose a role by that.
+/// Delays every packet between nodes. No node may change role.
 ///
 /// # Errors
-/// A role changed, or the writes do not go on.
+/// Fails if a role changes or writes stall.
 pub fn slow_links(setup: Setup, delay: Duration) -> Result<Outcome> {
     let cluster = Cluster::start(setup.on_hosts())?;
     let network = cluster.network()?;

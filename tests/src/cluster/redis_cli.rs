@@ -1,4 +1,4 @@
-//! `redis-cli`, which makes clusters and changes them.
+//! Runs `redis-cli` to create and reconfigure clusters.
 
 use std::io::Write;
 use std::process::{Command, Stdio};
@@ -7,20 +7,20 @@ use anyhow::{Context, Result, ensure};
 
 use crate::server::tool;
 
-/// Runs redis-cli, saying yes to what it asks; what it printed.
+/// Runs redis-cli, answers yes to its prompts, and returns its output.
 ///
 /// # Errors
-/// It failed; the message has its words.
+/// Fails if redis-cli fails. The error includes its output.
 pub fn redis_cli(words: &[&str]) -> Result<String> {
     let (text, well) = ask_redis_cli(words)?;
     ensure!(well, "redis-cli {words:?}: {text}");
     Ok(text)
 }
 
-/// The same, and whether it ended well.
+/// Runs redis-cli and answers yes to its prompts. Returns its output and whether it succeeded.
 ///
 /// # Errors
-/// It is not there.
+/// Fails if redis-cli is not installed.
 pub fn ask_redis_cli(words: &[&str]) -> Result<(String, bool)> {
     let mut child = Command::new(tool("redis-cli", "apt-get install redis-tools")?)
         .args(words)
@@ -28,7 +28,7 @@ pub fn ask_redis_cli(words: &[&str]) -> Result<(String, bool)> {
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()?;
-    // It may have ended without asking.
+    // redis-cli may have exited without prompting.
     let _asked = child.stdin.take().context("no input")?.write_all(b"yes\nyes\n");
     let output = child.wait_with_output()?;
     let mut text = String::from_utf8_lossy(&output.stdout).into_owned();

@@ -1,12 +1,12 @@
-//! Commands whose reply is left to chance: the subject chooses, the oracle says whether the choice was possible.
+//! Checks commands with random replies. The subject makes the choice, and the oracle confirms that it was valid.
 //!
-//! For SPOP the oracle then loses the same members, so that both stay equal.
+//! For SPOP, the same members are then removed from the oracle to keep both servers equal.
 
 use crate::reply::Reply;
 
 use super::pool::{Args, cmd};
 
-/// What the oracle is asked about a reply of the subject.
+/// The oracle queries that validate a reply from the subject.
 #[derive(Debug)]
 pub struct Check {
     /// The commands to send to the oracle in place of the original.
@@ -26,8 +26,8 @@ enum CheckKind {
     },
 }
 
-/// How to check the subject's reply; `None` when the original is simply to be mirrored: errors, nulls, empty replies
-/// and every command that has nothing to do with chance.
+/// Returns the check for the subject's reply, or `None` if the oracle should run the original command. That applies to
+/// errors, nulls, empty replies and all deterministic commands.
 pub fn check(args: &[Vec<u8>], subject: &Reply) -> Option<Check> {
     let name = args.first()?.to_ascii_uppercase();
     let picked = picked_bytes(subject);
@@ -119,7 +119,8 @@ fn picked_check(args: &[Vec<u8>], subject: &Reply, ask: impl Fn(Vec<u8>, Args) -
     })
 }
 
-/// The names of a reply and, with WITHVALUES or WITHSCORES, what belongs to them: flat in RESP2, in pairs in RESP3.
+/// Splits a reply into names and, with WITHVALUES or WITHSCORES, their values. Handles flat RESP2 replies and RESP3
+/// pairs.
 fn split_pairs(args: &[Vec<u8>], subject: &Reply) -> Option<(Vec<Reply>, Option<Vec<Reply>>)> {
     if subject.bytes().is_some() {
         return Some((vec![subject.clone()], None));
@@ -144,10 +145,10 @@ fn split_pairs(args: &[Vec<u8>], subject: &Reply) -> Option<(Vec<Reply>, Option<
 }
 
 impl Check {
-    /// Judges the oracle's answers to [`Check::commands`].
+    /// Evaluates the oracle's replies to [`Check::commands`].
     ///
     /// # Errors
-    /// What is wrong with the subject's choice.
+    /// Fails if the subject's choice was invalid, and describes why.
     pub fn judge(&self, subject: &Reply, answers: &[Reply]) -> Result<(), String> {
         match &self.kind {
             CheckKind::Popped { members, wanted } => {

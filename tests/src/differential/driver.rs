@@ -22,16 +22,16 @@ const HISTORY: usize = 4000;
 const HISTORY_SHOWN: usize = 12;
 const SCAN_PAGES: usize = 20_000;
 
-/// A difference that nothing explains.
+/// An unexplained difference between the servers.
 #[derive(Debug, Clone)]
 pub struct Difference {
-    /// What kind of difference: the minimiser and the collector of several differences keep to one kind.
+    /// The kind of difference. The minimiser preserves it, and collected differences are grouped by it.
     pub kind: String,
-    /// All that is to be said about it.
+    /// The full description.
     pub text: String,
 }
 
-/// What was compared, counted.
+/// Comparison statistics.
 #[derive(Debug, Default)]
 pub struct Tally {
     /// How often each explained difference came up.
@@ -65,7 +65,7 @@ pub struct Driver<'a> {
     history: VecDeque<(usize, Args)>,
     batch: Vec<(usize, Args)>,
     batch_bytes: usize,
-    /// What was compared.
+    /// Comparison statistics so far.
     pub tally: Tally,
     /// Commands compared so far.
     pub commands: u64,
@@ -115,10 +115,10 @@ impl<'a> Side<'a> {
 }
 
 impl<'a> Driver<'a> {
-    /// Empties both servers and connects to them.
+    /// Flushes both servers and connects to them.
     ///
     /// # Errors
-    /// A server that does not answer.
+    /// Fails if a server does not reply.
     pub fn new(subject: &'a Server, oracle: &'a Server) -> Result<Driver<'a>> {
         let mut driver = Driver {
             subject: Side::new(subject)?,
@@ -142,10 +142,10 @@ impl<'a> Driver<'a> {
         Ok(driver)
     }
 
-    /// Takes a unit; it may wait for its batch to fill.
+    /// Submits a unit, which may be buffered until its batch is full.
     ///
     /// # Errors
-    /// A server that breaks off. The inner result is a difference.
+    /// Fails if a connection breaks. A difference is reported in the inner result.
     pub fn take(&mut self, unit: &Unit) -> Result<Result<(), Difference>> {
         match unit {
             Unit::Commands(commands) => {
@@ -174,10 +174,10 @@ impl<'a> Driver<'a> {
         }
     }
 
-    /// Sends what waits and compares the replies.
+    /// Sends the buffered commands and compares the replies.
     ///
     /// # Errors
-    /// As for [`Driver::take`].
+    /// Fails if a connection breaks. As in [`Driver::take`], a difference is reported in the inner result.
     pub fn flush(&mut self) -> Result<Result<(), Difference>> {
         let batch = std::mem::take(&mut self.batch);
         self.batch_bytes = 0;
@@ -186,7 +186,7 @@ impl<'a> Driver<'a> {
         };
         let connection = *connection;
         let commands: Vec<Args> = batch.into_iter().map(|(_, args)| args).collect();
-        // Where no reply decides what the oracle is asked, both servers can work at the same time.
+        // Both servers can run concurrently if the oracle's commands do not depend on the subject's replies.
         let together = !commands.iter().any(|args| is_left_to_chance(args));
         self.subject.send(connection, &commands)?;
         if together {
@@ -237,10 +237,10 @@ impl<'a> Driver<'a> {
         Ok(Ok(()))
     }
 
-    /// Compares what both servers hold: the digest, and each key's encoding and time to live.
+    /// Compares the data on both servers: the digest, and each key's encoding and TTL.
     ///
     /// # Errors
-    /// As for [`Driver::take`].
+    /// Fails if a connection breaks. As in [`Driver::take`], a difference is reported in the inner result.
     pub fn compare_state(&mut self) -> Result<Result<(), Difference>> {
         if let Err(difference) = self.flush()? {
             return Ok(Err(difference));
@@ -258,7 +258,7 @@ impl<'a> Driver<'a> {
         })
     }
 
-    /// Compares one reply; within EXEC, each reply by the rule of its command.
+    /// Compares one reply. Each element of an EXEC reply is compared using its own command's rule.
     fn compare_one(
         &mut self,
         connection: usize,
@@ -355,7 +355,7 @@ impl<'a> Driver<'a> {
             .first()
             .map(|name| String::from_utf8_lossy(name).to_ascii_uppercase())
             .unwrap_or_default();
-        // These are no commands, and each is only one of many.
+        // Names that start with `~` are random unknown commands, so group them as one kind.
         let name = if name.starts_with('~') {
             "~".to_owned()
         } else {
@@ -401,7 +401,7 @@ impl<'a> Driver<'a> {
         Difference { kind, text }
     }
 
-    /// The last commands that name one of `keys`; the last of all when there are none.
+    /// Returns the most recent commands that mention one of `keys`. If `keys` is empty, all commands qualify.
     fn history_of(&self, keys: &[Vec<u8>]) -> String {
         let keys: BTreeSet<_> = keys.iter().collect();
         let wide = [&b"FLUSHALL"[..], b"FLUSHDB", b"SWAPDB", b"SELECT"];
@@ -428,7 +428,7 @@ impl<'a> Driver<'a> {
     }
 }
 
-/// Where two collections part, so that nobody has to compare long lines by eye.
+/// Describes where two collections first differ, to save comparing long lines by eye.
 fn first_difference(subject: &Reply, oracle: &Reply) -> Option<String> {
     let (left, right) = (subject.elements()?, oracle.elements()?);
     if left.len() != right.len() {
@@ -443,7 +443,7 @@ fn first_difference(subject: &Reply, oracle: &Reply) -> Option<String> {
     ))
 }
 
-/// A word or two that say what kind of reply it is: differences of one kind share them.
+/// Returns a short label for the kind of reply, used to group differences.
 fn shape(name: &str, reply: &Reply) -> String {
     const ERROR_BYTES: usize = 28;
     let text = format!("{reply:?}");
@@ -501,12 +501,12 @@ fn scan_all(client: &mut Client, before: &Args, after: &Args) -> Result<Scanned>
     Ok(Scanned::Endless)
 }
 
-/// Asks one side's control connection.
+/// Runs a command on one side's control connection.
 pub(super) fn ask(side: &mut Side<'_>, line: &[&str]) -> Result<Reply> {
     side.control.call(&cmd_words(line)).with_context(|| side.log())
 }
 
-/// Asks one side's control connection many things at once.
+/// Pipelines commands on one side's control connection.
 pub(super) fn ask_all(side: &mut Side<'_>, commands: &[Args]) -> Result<Vec<Reply>> {
     let mut replies = Vec::with_capacity(commands.len());
     for chunk in commands.chunks(BATCH_COMMANDS) {

@@ -1,13 +1,13 @@
-//! The differences that are meant, in one table.
+//! The table of intentional differences.
 //!
-//! Each is listed in docs/compatibility.md too. A run prints how often each was used: an entry that is never used is
-//! one to remove.
+//! Each is also listed in docs/compatibility.md. A run prints how often each was used. An entry that is never used
+//! should be removed.
 
 use std::collections::BTreeMap;
 
 use crate::reply::Reply;
 
-/// A difference that is meant.
+/// An intentional difference.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reason {
     /// OBJECT ENCODING of a small set.
@@ -16,19 +16,19 @@ pub enum Reason {
     ListListpack,
     /// OBJECT ENCODING of a set after SPOP with a count.
     SetRebuilt,
-    /// SORT among equals.
+    /// The order of ties in SORT.
     SortTies,
-    /// ZRANK with a third word.
+    /// ZRANK with a third argument.
     RankWithScore,
-    /// COMMAND GETKEYS of a command whose number of keys is none.
+    /// COMMAND GETKEYS of a command with an invalid key count.
     KeyCount,
     /// Rules about commands in ACL LIST and ACL GETUSER.
     AclRules,
-    /// ACL DRYRUN of a command some of whose keys cannot be told from its arguments.
+    /// ACL DRYRUN of a command whose keys cannot all be determined from its arguments.
     AclKeys,
-    /// Arguments that are wrong whatever the key holds.
+    /// Arguments that are invalid regardless of the key's value.
     CheckedFirst,
-    /// SORT by what is hardly a number.
+    /// SORT by values that are numbers only under lenient parsing.
     SortNumbers,
     /// An error that quotes an argument with a zero byte.
     ZeroByteInError,
@@ -36,7 +36,7 @@ pub enum Reason {
     ScriptText,
 }
 
-/// Every difference that is meant, with its reason.
+/// Every intentional difference, with its explanation.
 pub const EXPLAINED: &[(Reason, &str)] = &[
     (
         Reason::SetListpack,
@@ -89,11 +89,11 @@ pub const EXPLAINED: &[(Reason, &str)] = &[
 ];
 
 impl Reason {
-    /// The reason that explains these replies to `args`, beyond those that the comparing rules find by themselves.
+    /// Returns the reason why the replies to `args` differ, for cases that the comparison rules do not cover.
     pub fn for_replies(args: &[Vec<u8>], subject: &Reply, oracle: &Reply) -> Option<Reason> {
         let name = args.first()?.to_ascii_uppercase();
         if name == b"ACL" && args.len() > 4 && oracle.is_error() && !subject.is_error() {
-            // ACL DRYRUN asks for the arguments of another command.
+            // ACL DRYRUN validates the arguments of the inner command.
             return Reason::for_replies(&args[3..], subject, oracle);
         }
         if matches!(name.as_slice(), b"ZRANK" | b"ZREVRANK") && args.len() == 4 && oracle.is_error() {
@@ -137,7 +137,7 @@ impl Reason {
     }
 }
 
-/// Whether the arguments end before all kinds of keys that the command has, or its number of keys is wrong.
+/// Returns `true` if the arguments lack one of the command's kinds of key, or the key count is invalid.
 fn has_untold_keys(args: &[Vec<u8>]) -> bool {
     let name = args
         .first()
@@ -152,16 +152,18 @@ fn has_untold_keys(args: &[Vec<u8>]) -> bool {
     }
 }
 
-/// Whether both are errors, or texts, that begin alike.
+/// Returns `true` if the replies are both errors or both strings, and have the same prefix.
 fn same_first_words(subject: &Reply, oracle: &Reply) -> bool {
-    const ALIKE: usize = 10;
+    const COMMON_PREFIX_BYTES: usize = 10;
     match (subject, oracle) {
         (Reply::Error(left), Reply::Error(right)) => {
-            left.len() >= ALIKE && left.get(..ALIKE) == right.get(..ALIKE)
+            left.len() >= COMMON_PREFIX_BYTES
+                && left.get(..COMMON_PREFIX_BYTES) == right.get(..COMMON_PREFIX_BYTES)
         }
-        // What ACL DRYRUN says is no error.
+        // ACL DRYRUN replies with a string instead of an error.
         (Reply::Bulk(left), Reply::Bulk(right)) => {
-            left.len() >= ALIKE && left.get(..ALIKE) == right.get(..ALIKE)
+            left.len() >= COMMON_PREFIX_BYTES
+                && left.get(..COMMON_PREFIX_BYTES) == right.get(..COMMON_PREFIX_BYTES)
         }
         _ => false,
     }
@@ -179,7 +181,7 @@ impl Usage {
         *self.counts.entry(reason).or_default() += 1;
     }
 
-    /// The table with its counts, a line each.
+    /// Formats the table with one line and count per reason.
     pub fn to_text(&self) -> String {
         EXPLAINED
             .iter()

@@ -1,4 +1,4 @@
-//! Delta debugging: the fewest units of a stream that still show a difference of the same kind.
+//! Delta debugging: reduces a stream to the fewest units that still cause the same kind of difference.
 
 use std::time::{Duration, Instant};
 
@@ -8,10 +8,10 @@ use super::driver::{Difference, Driver};
 use super::stream::Unit;
 use crate::server::Server;
 
-/// Replays `units` on emptied servers; the state is compared at the end.
+/// Replays `units` on flushed servers and compares their final state.
 ///
 /// # Errors
-/// A server that breaks off.
+/// Fails if a connection breaks.
 pub fn replay(units: &[Unit], subject: &Server, oracle: &Server) -> Result<Option<Difference>> {
     let mut driver = Driver::new(subject, oracle)?;
     for unit in units {
@@ -22,10 +22,11 @@ pub fn replay(units: &[Unit], subject: &Server, oracle: &Server) -> Result<Optio
     Ok(driver.compare_state()?.err())
 }
 
-/// Leaves out units while the difference stays, for at most `patience`. The last unit of `units` is where it showed.
+/// Removes units as long as the difference persists, spending at most `patience`. The difference must have appeared at
+/// the last of `units`.
 ///
 /// # Errors
-/// A server that breaks off.
+/// Fails if a connection breaks.
 pub fn minimise(
     units: Vec<Unit>,
     kind: &str,

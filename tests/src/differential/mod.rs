@@ -1,8 +1,8 @@
-//! Random command streams to subject and oracle, every reply compared.
+//! Sends random command streams to the subject and the oracle, and compares every reply.
 //!
-//! [`stream`] makes the commands of a seed from [`pool`] and [`families`]; [`driver`] sends them in batches to both
-//! servers and compares by the rules of [`replies`], [`chance`] and `state`; [`explained`] lists the differences that
-//! are meant; [`minimise`] shortens what shows another.
+//! [`stream`] generates the commands for a seed, using [`pool`] and [`families`]. [`driver`] sends them to both servers
+//! in batches and compares the results using [`replies`], [`chance`] and `state`. [`explained`] lists the intentional
+//! differences. [`minimise`] shortens a stream that causes any other difference.
 
 pub mod chance;
 pub mod driver;
@@ -25,7 +25,7 @@ use driver::{Difference, Driver, Tally};
 use families::Family;
 use stream::{Stream, Unit};
 
-/// One run.
+/// The configuration of one run.
 #[derive(Debug, Clone)]
 pub struct Config {
     /// The stream's seed.
@@ -40,16 +40,17 @@ pub struct Config {
     pub minimise: Duration,
     /// How many kinds of differences to collect before stopping.
     pub differences: usize,
-    /// The subject's workers.
+    /// Number of workers in the subject.
     pub threads: usize,
     /// Leave out commands that the subject does not have yet. For work on a half-finished server.
     pub known_only: bool,
-    /// Another subject than the server under test, with directives of its own: this is how the test is tested.
+    /// A directive that plants a difference, to validate the test itself. If set, another server with this directive
+    /// replaces the server under test.
     pub planted: Option<(String, String)>,
 }
 
 impl Config {
-    /// All families, stopping at the first difference.
+    /// Creates a configuration that uses all families and stops at the first difference.
     pub fn new(seed: u64, commands: u64) -> Config {
         Config {
             seed,
@@ -65,27 +66,27 @@ impl Config {
     }
 }
 
-/// What a run found.
+/// The results of a run.
 #[derive(Debug, Default)]
 pub struct Report {
     /// Commands compared.
     pub commands: u64,
-    /// The explained differences, counted, as text.
+    /// A formatted table of the explained differences and their counts.
     pub explained: String,
     /// For each command: how often it was compared, and how many of the replies were errors.
     pub coverage: BTreeMap<String, (u64, u64)>,
-    /// Each kind of difference: its text with the commands that lead to it, and how often it came up.
+    /// For each kind of difference: a description with the commands that cause it, and the number of occurrences.
     pub differences: BTreeMap<String, (String, u64)>,
 }
 
-/// Runs the stream of a seed against both servers.
+/// Runs a seed's stream against both servers.
 ///
-/// After a difference both servers are emptied and the stream goes on, until enough kinds are found.
+/// After a difference, both servers are flushed and the stream continues until enough kinds are found.
 ///
 /// # Errors
-/// A server that cannot be started or breaks off.
+/// Fails if a server does not start or a connection breaks.
 pub fn run(config: &Config) -> Result<Report> {
-    // Redis looks for expired timeouts of blocked clients `hz` times a second only.
+    // Redis checks the timeouts of blocked clients only `hz` times per second.
     let options = Options::new().threads(config.threads).directive("hz", "500");
     let oracle = Server::start(Role::Oracle, &options)?;
     let subject = match &config.planted {
@@ -126,7 +127,7 @@ pub fn run(config: &Config) -> Result<Report> {
     Ok(report)
 }
 
-/// Commands, in capitals, that the oracle has and the subject has not.
+/// Returns the upper-case names of commands that the oracle has and the subject lacks.
 fn missing_commands(subject: &Server, oracle: &Server) -> Result<BTreeSet<String>> {
     let list = |server: &Server| -> Result<BTreeSet<String>> {
         let reply = server.connect()?.command("COMMAND LIST")?;

@@ -1,15 +1,15 @@
-//! Where random commands take their words from: small pools of keys and values, so that commands meet often, and the
-//! values that have broken servers before.
+//! The source of arguments for random commands. The key and value pools are small, so that commands often interact, and
+//! include values that have broken servers before.
 //!
-//! Everything comes from one seeded generator and nothing depends on a reply, so a seed is a stream.
+//! All values come from one seeded generator and none depends on a reply, so the seed determines the stream.
 
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
-/// A command's words.
+/// A command's arguments.
 pub type Args = Vec<Vec<u8>>;
 
-/// What a key is meant to hold. Most commands ask for their own kind and sometimes get another.
+/// The intended type of a key. Most commands request their own kind, but occasionally get another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     /// Strings.
@@ -26,11 +26,11 @@ pub enum Kind {
     Bits,
     /// Streams.
     Log,
-    /// Sorted sets in which every score is the same: ranges by member are defined for these only, so they stay apart.
+    /// Sorted sets whose scores are all equal. Kept separate because lexicographical ranges are defined only for these.
     Lexical,
-    /// Sorted sets of positions: other scores decode to positions that no document defines, so they stay apart.
+    /// Sorted sets of positions. Kept separate because other scores decode to undefined positions.
     Geo,
-    /// HyperLogLogs: their bytes are not for other commands to change.
+    /// HyperLogLogs, whose bytes other commands must not change.
     Sketch,
 }
 
@@ -45,8 +45,8 @@ const MIXING: [Kind; 7] = [
     Kind::Log,
 ];
 
-/// Numbers, almost-numbers and oddities. None lies where a server would allocate hundreds of megabytes, or where a
-/// time to live would end during a run.
+/// Numbers, malformed numbers and other edge cases. None makes a server allocate hundreds of megabytes or sets a TTL
+/// that expires during a run.
 const NASTY: &[&str] = &[
     "",
     "-1",
@@ -96,14 +96,14 @@ const WORDS: &[&str] = &[
     "-inf",
 ];
 
-/// The seeded source of all words.
+/// The seeded generator of all arguments.
 pub struct Pool {
     rng: SmallRng,
     ticket: u64,
 }
 
 impl Pool {
-    /// The pool of a seed.
+    /// Creates a pool from a seed.
     pub fn new(seed: u64) -> Pool {
         Pool {
             rng: SmallRng::seed_from_u64(seed),
@@ -111,39 +111,39 @@ impl Pool {
         }
     }
 
-    /// A number from 0 to `bound - 1`.
+    /// Returns a number from 0 to `bound - 1`.
     pub fn below(&mut self, bound: u64) -> u64 {
         self.rng.random_range(0..bound.max(1))
     }
 
-    /// True `times` out of `of`.
+    /// Returns `true` with probability `times / of`.
     pub fn chance(&mut self, times: u64, of: u64) -> bool {
         self.below(of) < times
     }
 
-    /// A number from `low` to `high`, both included.
+    /// Returns a number from `low` to `high` inclusive.
     pub fn between(&mut self, low: i64, high: i64) -> i64 {
         self.rng.random_range(low..=high)
     }
 
-    /// One of `choices`.
+    /// Returns one of `choices`.
     pub fn one_of<T: Copy>(&mut self, choices: &[T]) -> T {
         let index = self.rng.random_range(0..choices.len());
         choices[index]
     }
 
-    /// A different number each time, growing.
+    /// Returns the next number in an increasing sequence.
     pub fn ticket(&mut self) -> u64 {
         self.ticket += 1;
         self.ticket
     }
 
-    /// The newest of these numbers.
+    /// Returns the number most recently returned by `ticket`.
     pub fn last_ticket(&self) -> u64 {
         self.ticket
     }
 
-    /// A key, mostly of this kind.
+    /// Returns a key that is usually of the given kind.
     pub fn key(&mut self, kind: Kind) -> Vec<u8> {
         let kind = if MIXING.contains(&kind) {
             if self.chance(1, 14) {
@@ -162,7 +162,7 @@ impl Pool {
         self.key_of(kind)
     }
 
-    /// A key that always is of this kind.
+    /// Returns a key that is always of the given kind.
     pub fn key_of(&mut self, kind: Kind) -> Vec<u8> {
         let prefix = match kind {
             Kind::Text => "s",
@@ -179,7 +179,7 @@ impl Pool {
         format!("{prefix}:{}", self.below(6)).into_bytes()
     }
 
-    /// A key of any of the kinds that mix.
+    /// Returns a key of any kind in `MIXING`.
     pub fn any_key(&mut self) -> Vec<u8> {
         let kind = self.one_of(&MIXING);
         self.key(kind)
@@ -195,7 +195,7 @@ impl Pool {
         }
     }
 
-    /// A value for a string, an element, a field's value.
+    /// Returns a value for a string, an element or a hash field.
     pub fn value(&mut self) -> Vec<u8> {
         match self.below(20) {
             0..=5 => self.between(-20, 300).to_string().into_bytes(),
@@ -224,7 +224,7 @@ impl Pool {
         vec![letter; length]
     }
 
-    /// A member of a set or sorted set, a field of a hash, an element of a list: from a pool that gives collisions.
+    /// Returns a set or sorted set member, hash field or list element. The pool is small enough to cause collisions.
     pub fn member(&mut self) -> Vec<u8> {
         match self.below(16) {
             0..=6 => self.between(-5, 30).to_string().into_bytes(),
@@ -235,13 +235,13 @@ impl Pool {
         }
     }
 
-    /// From one to a few members.
+    /// Returns one or a few members.
     pub fn members(&mut self) -> Args {
         let count = if self.chance(1, 3) { 1 + self.below(6) } else { 1 };
         (0..count).map(|_| self.member()).collect()
     }
 
-    /// Enough members to push a collection over the threshold of its packed encoding: integers or words.
+    /// Returns enough integers or strings to push a collection past the threshold of its packed encoding.
     pub fn many(&mut self) -> Args {
         let count = self.one_of(&[100, 129, 200, 513]);
         let start = self.between(-50, 400);
@@ -257,7 +257,7 @@ impl Pool {
             .collect()
     }
 
-    /// An index or a range's end.
+    /// Returns an index or a range bound.
     pub fn index(&mut self) -> Vec<u8> {
         match self.below(12) {
             0 => self.nasty(),
@@ -268,7 +268,7 @@ impl Pool {
         }
     }
 
-    /// A count, mostly small and positive.
+    /// Returns a count, usually small and positive.
     pub fn count(&mut self) -> Vec<u8> {
         match self.below(14) {
             0 => self.nasty(),
@@ -278,7 +278,7 @@ impl Pool {
         }
     }
 
-    /// An integer that a counter is changed by.
+    /// Returns an increment for a counter.
     pub fn step(&mut self) -> Vec<u8> {
         match self.below(10) {
             0 | 1 => self.nasty(),
@@ -287,7 +287,7 @@ impl Pool {
         }
     }
 
-    /// A floating-point number whose sums are exact in every format.
+    /// Returns a float whose sums are exact in every floating-point format.
     pub fn float(&mut self) -> Vec<u8> {
         match self.below(12) {
             0 => self.nasty(),
@@ -298,7 +298,7 @@ impl Pool {
         }
     }
 
-    /// A score.
+    /// Returns a score.
     pub fn score(&mut self) -> Vec<u8> {
         match self.below(24) {
             0 => self.nasty(),
@@ -323,7 +323,7 @@ impl Pool {
         }
     }
 
-    /// A bound of a range by score.
+    /// Returns a bound for a score range.
     pub fn score_bound(&mut self) -> Vec<u8> {
         match self.below(8) {
             0 => b"-inf".to_vec(),
@@ -333,7 +333,7 @@ impl Pool {
         }
     }
 
-    /// A bound of a range by member.
+    /// Returns a bound for a lexicographical range.
     pub fn lex_bound(&mut self) -> Vec<u8> {
         match self.below(8) {
             0 => b"-".to_vec(),
@@ -344,12 +344,12 @@ impl Pool {
         }
     }
 
-    /// A value that breaks things.
+    /// Returns an edge-case value.
     pub fn nasty(&mut self) -> Vec<u8> {
         self.one_of(NASTY).into()
     }
 
-    /// The same for an id of a stream: `*` would be another id on each server.
+    /// Returns an edge-case stream ID. Excludes `*`, which would give a different ID on each server.
     pub fn nasty_id(&mut self) -> Vec<u8> {
         match self.nasty() {
             nasty if nasty == b"*" => b"1-1-1".to_vec(),
@@ -357,7 +357,7 @@ impl Pool {
         }
     }
 
-    /// Seconds from now, far enough that none passes during a run and far from each other.
+    /// Returns a TTL in seconds. The values are widely spaced and too long to expire during a run.
     pub fn far_seconds(&mut self) -> Vec<u8> {
         if self.chance(1, 8) {
             return self
@@ -375,7 +375,7 @@ impl Pool {
         (self.between(1, 5) * 100_000).to_string().into_bytes()
     }
 
-    /// The same in milliseconds.
+    /// Returns a TTL in ms that is too long to expire during a run.
     pub fn far_milliseconds(&mut self) -> Vec<u8> {
         if self.chance(1, 8) {
             return self.far_seconds_bad();
@@ -396,7 +396,7 @@ impl Pool {
         .into()
     }
 
-    /// A point in time, in seconds, in the next century.
+    /// Returns a Unix time in seconds, in the next century.
     pub fn far_instant(&mut self) -> Vec<u8> {
         if self.chance(1, 8) {
             return self.far_seconds_bad();
@@ -406,7 +406,7 @@ impl Pool {
             .into_bytes()
     }
 
-    /// The same in milliseconds.
+    /// Returns a Unix time in ms, in the next century.
     pub fn far_instant_milliseconds(&mut self) -> Vec<u8> {
         if self.chance(1, 8) {
             return self.far_seconds_bad();
@@ -417,7 +417,7 @@ impl Pool {
     }
 }
 
-/// A command that is being put together.
+/// A command builder.
 #[derive(Debug, Clone)]
 pub struct Command(pub Args);
 
@@ -427,14 +427,14 @@ pub fn cmd(name: &str) -> Command {
 }
 
 impl Command {
-    /// Adds a word.
+    /// Appends an argument.
     #[must_use]
     pub fn arg(mut self, word: impl Into<Vec<u8>>) -> Command {
         self.0.push(word.into());
         self
     }
 
-    /// Adds words.
+    /// Appends several arguments.
     #[must_use]
     pub fn args(mut self, words: impl IntoIterator<Item = Vec<u8>>) -> Command {
         self.0.extend(words);
@@ -447,7 +447,7 @@ impl Command {
         self.arg(number.to_string())
     }
 
-    /// Adds what `add` adds, where `condition` holds.
+    /// Applies `add` if `condition` is true.
     #[must_use]
     pub fn when(self, condition: bool, add: impl FnOnce(Command) -> Command) -> Command {
         if condition { add(self) } else { self }

@@ -1,42 +1,42 @@
-//! What it means for two replies to be the same, command by command.
+//! Per-command rules for comparing replies.
 //!
-//! Most replies must be equal byte by byte. The others have a rule of their own.
+//! Most replies must be byte-identical. The others have their own rules.
 
 use super::explained::Reason;
 use crate::reply::Reply;
 
-/// How far times may lie apart: subject and oracle see a command at different moments.
-const SECONDS_APART: i64 = 10;
+/// Tolerance for comparing times, in seconds. The subject and the oracle run a command at different moments.
+const TIME_TOLERANCE_SECONDS: i64 = 10;
 
 /// How replies to a command are compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Rule {
     /// Equal in every byte.
     Exact,
-    /// Equal as a collection of elements.
+    /// Equal elements, in any order.
     AnyOrder,
-    /// Equal as a collection of pairs.
+    /// Equal pairs, in any order.
     PairsInAnyOrder,
     /// Equal, or positive integers at most this far apart.
     Near(i64),
     /// Both of the same type.
     SameType,
-    /// SORT: exact, or a difference that ties explain.
+    /// SORT: equal except for the order of ties.
     Sort,
     /// OBJECT ENCODING.
     Encoding,
-    /// Users: the rules about commands may be said otherwise.
+    /// ACL users: command rules may be expressed differently.
     Users,
-    /// Equal but for what depends on the time, and for consumers.
+    /// Equal except for time-dependent values and consumers.
     Stream,
-    /// One page of a scan: which elements are on it is the server's affair.
+    /// One page of a scan, whose elements are up to the server.
     Page,
 }
 
 /// The outcome of a comparison that found no unexplained difference.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Same {
-    /// Nothing to explain.
+    /// The replies match.
     Yes,
     /// Different, for a known reason.
     Explained(Reason),
@@ -71,18 +71,18 @@ fn rule(args: &[Vec<u8>]) -> Rule {
     match (word(0).as_slice(), word(1).as_slice()) {
         (b"SMEMBERS" | b"SUNION" | b"SINTER" | b"SDIFF" | b"KEYS" | b"HKEYS" | b"HVALS", _) => Rule::AnyOrder,
         (b"HGETALL", _) => Rule::PairsInAnyOrder,
-        (b"TTL" | b"EXPIRETIME", _) => Rule::Near(SECONDS_APART),
-        (b"PTTL" | b"PEXPIRETIME", _) => Rule::Near(SECONDS_APART * 1000),
+        (b"TTL" | b"EXPIRETIME", _) => Rule::Near(TIME_TOLERANCE_SECONDS),
+        (b"PTTL" | b"PEXPIRETIME", _) => Rule::Near(TIME_TOLERANCE_SECONDS * 1000),
         (b"OBJECT", b"ENCODING") => Rule::Encoding,
         (b"OBJECT", b"IDLETIME") => Rule::Near(600),
         (b"OBJECT", b"REFCOUNT") | (b"MEMORY", b"USAGE") | (b"HELLO" | b"TIME", _) => Rule::SameType,
-        // The texts are our own.
+        // Holdfast has its own help texts.
         (b"OBJECT" | b"PUBSUB" | b"COMMAND" | b"MEMORY" | b"CONFIG" | b"CLIENT" | b"ACL", b"HELP") => {
             Rule::SameType
         }
         (b"ACL", b"LIST" | b"GETUSER") => Rule::Users,
         (b"XPENDING", _) | (b"XINFO", b"STREAM" | b"GROUPS") => Rule::Stream,
-        // Redis 7.2 makes a consumer that reads nothing, the oracle does not.
+        // Redis 7.2 creates a consumer even if it reads nothing. The oracle does not.
         (b"XINFO", b"CONSUMERS") | (b"XGROUP", b"CREATECONSUMER") => Rule::SameType,
         (b"SORT" | b"SORT_RO", _) => Rule::Sort,
         (b"SCAN" | b"HSCAN" | b"SSCAN" | b"ZSCAN", _) => Rule::Page,
@@ -90,7 +90,7 @@ fn rule(args: &[Vec<u8>]) -> Rule {
     }
 }
 
-/// The elements in groups of `size`, sorted by their text; `None` where the reply has no elements.
+/// Returns the elements in groups of `size`, sorted by text. Returns `None` if the reply is not a collection.
 fn sorted(reply: &Reply, size: usize) -> Option<Vec<String>> {
     let elements = reply.elements()?;
     let size = if matches!(reply, Reply::Map(_)) { 2 } else { size };
@@ -108,15 +108,15 @@ fn sorted(reply: &Reply, size: usize) -> Option<Vec<String>> {
     Some(groups)
 }
 
-/// A reply about a stream without its consumers, times and what follows from them, and without the numbers of entries that
-/// groups have read, which Redis 8 and Valkey 9 count otherwise than the oracle.
+/// Strips consumers, times and time-derived values from a stream reply. Also strips the groups' entries-read counts,
+/// which Redis 8 and Valkey 9 compute differently from the oracle.
 fn timeless(reply: &Reply) -> Reply {
-    const EARLIEST: i64 = 1_000_000_000_000;
+    const MIN_TIMESTAMP_MS: i64 = 1_000_000_000_000;
     const LEFT_OUT: [&[u8]; 3] = [b"consumers", b"entries-read", b"lag"];
     let is_left_out = |name: &Reply| name.bytes().is_some_and(|name| LEFT_OUT.contains(&name));
     match reply {
-        Reply::Integer(time) if *time > EARLIEST => Reply::Integer(0),
-        // Of XPENDING: the id, the owner, how long it has been idle, and how often it was delivered.
+        Reply::Integer(time) if *time > MIN_TIMESTAMP_MS => Reply::Integer(0),
+        // An XPENDING entry: ID, owner, idle time and delivery count.
         Reply::Array(elements)
             if matches!(
                 elements.as_slice(),
@@ -184,20 +184,20 @@ fn sort(args: &[Vec<u8>], subject: &Reply, oracle: &Reply) -> Option<Same> {
         .then_some(Same::Explained(Reason::SortTies))
 }
 
-/// Whether two lists of users, or two users, agree in all but the rules about single commands and categories.
+/// Returns `true` if two users or user lists match, ignoring rules for individual commands and categories.
 fn same_users(subject: &Reply, oracle: &Reply) -> bool {
     let is_rule = |word: &str| {
         let word = word.trim_matches(['"', '(', ')']);
         word.starts_with(['+', '-']) && !word.ends_with("@all")
     };
-    // A selector's end may stand behind such a rule.
+    // Keep the punctuation, because a selector may close right after an ignored rule.
     let rest = |line: String| -> String {
         let words = line.split(' ').map(|word| {
             let end = word.chars().filter(|c| matches!(c, '(' | ')' | '"'));
             if is_rule(word) {
                 end.collect()
             } else {
-                // Shown so that it reads back: see docs/compatibility.md.
+                // Holdfast prints this form so that it parses back correctly. See docs/compatibility.md.
                 word.replace("%RW~*", "~*")
             }
         });
@@ -221,7 +221,7 @@ fn page(subject: &Reply, oracle: &Reply) -> bool {
     is_page(subject) && is_page(oracle)
 }
 
-/// Compares two encodings read while looking at the state; for the rules see [`compare`].
+/// Compares two encodings during a state comparison, using the rules of [`compare`].
 pub fn compare_encodings(subject: &Reply, oracle: &Reply) -> Option<Same> {
     if subject == oracle {
         Some(Same::Yes)
@@ -230,9 +230,9 @@ pub fn compare_encodings(subject: &Reply, oracle: &Reply) -> Option<Same> {
     }
 }
 
-/// Compares two times to live in milliseconds.
+/// Compares two TTLs in ms.
 pub fn compare_ttls(subject: &Reply, oracle: &Reply) -> bool {
-    subject == oracle || near(subject, oracle, SECONDS_APART * 1000)
+    subject == oracle || near(subject, oracle, TIME_TOLERANCE_SECONDS * 1000)
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Compares what both servers hold: DEBUG DIGEST, and each key's type, encoding and time to live.
+//! Compares the data on both servers: DEBUG DIGEST, and each key's type, encoding and TTL.
 
 use anyhow::{Context, Result};
 
@@ -10,15 +10,15 @@ use super::replies::{Same, compare_encodings, compare_ttls};
 use crate::reply::Reply;
 use crate::words::quote;
 
-/// A difference in what the servers hold.
+/// A difference in the servers' data.
 pub(super) struct Found {
     pub(super) kind: String,
     pub(super) text: String,
     pub(super) keys: Vec<Vec<u8>>,
 }
 
-/// Commands that are asked about every key.
-const QUESTIONS: usize = 3;
+/// Number of commands sent per key.
+const QUERIES_PER_KEY: usize = 3;
 
 pub(super) fn compare(
     subject: &mut Side<'_>,
@@ -108,8 +108,8 @@ fn compare_keys(
     let mut in_order = Vec::new();
     for ((key, left), right) in keys
         .iter()
-        .zip(left.chunks(QUESTIONS))
-        .zip(right.chunks(QUESTIONS))
+        .zip(left.chunks(QUERIES_PER_KEY))
+        .zip(right.chunks(QUERIES_PER_KEY))
     {
         let encodings = compare_encodings(&left[1], &right[1]);
         if let Some(Same::Explained(reason)) = encodings {
@@ -152,7 +152,8 @@ fn compare_keys(
     compare_orders(database, &in_order, subject, oracle)
 }
 
-/// A listpack in place of the oracle's hashtable or quicklist is right only within Redis's default limits.
+/// Checks that a listpack is within Redis's default limits. Only then may it stand in for the oracle's hashtable or
+/// quicklist.
 fn too_big_for_listpack(key: &[u8], reason: Reason, subject: &mut Side<'_>) -> Result<Option<String>> {
     const SET_ENTRIES: usize = 128;
     const SET_VALUE_BYTES: usize = 64;
@@ -187,7 +188,7 @@ fn too_big_for_listpack(key: &[u8], reason: Reason, subject: &mut Side<'_>) -> R
         .map(<[u8]>::len)
         .collect();
     let longest = lengths.iter().copied().max().unwrap_or_default();
-    // Integers take less in a listpack than as text.
+    // Integers take less space in a listpack than as text.
     let total: usize = lengths.iter().filter(|length| **length > 20).sum();
     let fits = lengths.len() <= entries && longest <= value_bytes && total <= bytes;
     Ok((!fits).then(|| {
@@ -198,7 +199,8 @@ fn too_big_for_listpack(key: &[u8], reason: Reason, subject: &mut Side<'_>) -> R
     }))
 }
 
-/// Collections that both servers keep in an encoding with an order of its own must be in the same order.
+/// Returns a command that dumps the collection if both servers use the same ordered encoding. The order must then match
+/// too.
 fn ordered_dump(key: &[u8], kind: &Reply, subject: &Reply, oracle: &Reply) -> Option<Args> {
     if subject != oracle {
         return None;

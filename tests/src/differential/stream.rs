@@ -1,13 +1,14 @@
-//! The stream of a seed: commands of the chosen families on a few connections, some damaged, some in transactions.
+//! Generates a seed's command stream: commands of the chosen families on a few connections, some corrupted and some in
+//! transactions.
 //!
-//! A [`Unit`] is what the minimiser may leave out: a transaction or a scan goes as a whole.
+//! A [`Unit`] is the smallest piece that the minimiser may remove, so a transaction or a scan is removed as a whole.
 
 use super::families::{FAMILIES, Family};
 use super::pool::{Args, Command, Kind, Pool, cmd};
 
-/// Connections that a stream uses. The last speaks RESP3.
+/// Number of connections that a stream uses. The last one uses RESP3.
 pub const CONNECTIONS: usize = 3;
-/// A connection keeps the word for about this many units, so that batches grow.
+/// Approximate number of consecutive units on one connection, which allows larger batches.
 const UNITS_PER_TURN: u64 = 24;
 
 /// Commands that belong together.
@@ -15,11 +16,11 @@ const UNITS_PER_TURN: u64 = 24;
 pub enum Unit {
     /// Commands, each with the number of its connection.
     Commands(Vec<(usize, Args)>),
-    /// A scan from cursor 0 until the cursor is 0 again. The cursor stands behind `before` and in front of `after`.
+    /// A full scan, from cursor 0 until the cursor is 0 again. The cursor argument goes between `before` and `after`.
     Scan {
         /// The connection.
         connection: usize,
-        /// The command's name, and its key where it has one.
+        /// The command name, and the key if it takes one.
         before: Args,
         /// The options.
         after: Args,
@@ -27,7 +28,7 @@ pub enum Unit {
 }
 
 impl Unit {
-    /// How many commands it counts for.
+    /// Returns the number of commands. A scan counts as one.
     pub fn len(&self) -> usize {
         match self {
             Unit::Commands(commands) => commands.len(),
@@ -35,7 +36,7 @@ impl Unit {
         }
     }
 
-    /// The names of its commands, in capitals.
+    /// Returns the command names in upper case.
     pub fn names(&self) -> Vec<String> {
         let name = |args: &Args| {
             args.first()
@@ -47,13 +48,13 @@ impl Unit {
         }
     }
 
-    /// Whether it holds no command.
+    /// Returns `true` if the unit has no commands.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 }
 
-/// The endless stream of a seed.
+/// An infinite command stream generated from a seed.
 pub struct Stream {
     pool: Pool,
     families: Vec<Family>,
@@ -61,7 +62,7 @@ pub struct Stream {
 }
 
 impl Stream {
-    /// The stream of `seed` over `families`; all of them when the list is empty.
+    /// Creates the stream for `seed` from `families`, or from all families if the list is empty.
     pub fn new(seed: u64, families: &[Family]) -> Stream {
         let all = || FAMILIES.iter().map(|(family, _)| *family).collect();
         let families = if families.is_empty() {
@@ -87,9 +88,9 @@ impl Stream {
         args
     }
 
-    /// MULTI to EXEC. Commands whose reply is left to chance stay outside: the oracle could not be brought to the
-    /// subject's choice. So do RESET and HELLO, which end the transaction or
-    /// change the form of its replies, and SORT, which must be prepared for.
+    /// Generates a MULTI/EXEC transaction. Random commands are excluded because the oracle could not mirror the
+    /// subject's choice. RESET and HELLO are excluded because they end the transaction or change the reply format. SORT
+    /// is excluded because it needs setup commands.
     fn transaction(&mut self) -> Unit {
         let connection = self.connection;
         let other = (connection + 1) % CONNECTIONS;
@@ -142,7 +143,7 @@ impl Stream {
                 self.valid_command()
             };
             let name = args[0].to_ascii_uppercase();
-            // Queued, a word more than Redis 7.0 knows ends the whole transaction there.
+            // Redis 7.0 rejects the extra argument while queuing, which aborts the whole transaction.
             let newer = name.ends_with(b"RANK") && args.len() > 3;
             let apart = newer || name == b"RESET" || name == b"HELLO" || name.starts_with(b"SORT");
             if !is_left_to_chance(&args) && !apart {
@@ -206,8 +207,9 @@ impl Iterator for Stream {
     }
 }
 
-/// Lets SORT work on a copy, and prepares for it: redis-server's SORT turns a small sorted set into a skiplist, and takes
-/// an error number that another command left behind for its own. A command that parses a number without error clears it.
+/// Adds setup commands to a SORT, to work around two redis-server quirks. SORT converts a small sorted set to a
+/// skiplist, so it runs on a copy. SORT also picks up a stale `errno` from earlier commands, so a command that
+/// successfully parses a number clears that first.
 fn if_sort_on_a_copy(mut args: Args) -> Vec<Args> {
     const COPY: &str = "sort:copy";
     let sorts = args
@@ -229,7 +231,7 @@ fn if_sort_on_a_copy(mut args: Args) -> Vec<Args> {
     vec![copied.0, clearing.0, args, cmd("DEL").arg(COPY).0]
 }
 
-/// Whether the reply depends on the server's dice.
+/// Returns `true` if the command's reply is random.
 pub fn is_left_to_chance(args: &[Vec<u8>]) -> bool {
     let name = args
         .first()
@@ -262,7 +264,7 @@ fn bad_scan(pool: &mut Pool) -> Args {
     }
 }
 
-/// Makes some commands invalid, and writes some names in another case.
+/// Randomly makes a command invalid or changes the case of its name.
 fn damage(args: &mut Args, pool: &mut Pool) {
     if pool.chance(1, 10) {
         let upper = pool.chance(1, 2);
@@ -277,7 +279,7 @@ fn damage(args: &mut Args, pool: &mut Pool) {
     if !pool.chance(1, 12) {
         return;
     }
-    // A blocking command must keep its timeout, and these keys their equal scores.
+    // A blocking command must keep its timeout, and `lex:` keys must keep their equal scores.
     let name = args[0].to_ascii_uppercase();
     let careful = (name.starts_with(b"B") && !name.starts_with(b"BIT"))
         || name == b"COMMAND"

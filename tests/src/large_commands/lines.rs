@@ -1,9 +1,9 @@
-//! One line for each command that takes many arguments.
+//! A template for each variadic command.
 //!
-//! What stands in brackets is repeated until there are as many arguments as wanted; `{n}` is the number of repetitions and
-//! `{i}` the number of this one. `key:string`, `key:list` and so on are keys that hold a value of this type.
+//! The part in brackets is repeated to reach the desired argument count. `{n}` is the number of repetitions, and `{i}`
+//! is the index of the current one. `key:string`, `key:list` and so on are keys that hold a value of that type.
 
-/// The lines.
+/// Templates of non-blocking commands.
 pub(super) const LINES: &[&str] = &[
     "DEL [key:string]",
     "UNLINK [key:string]",
@@ -119,7 +119,7 @@ pub(super) const LINES: &[&str] = &[
     "KEYS [a*]",
 ];
 
-/// Lines of commands that wait for many keys.
+/// Templates of commands that block on many keys.
 pub(super) const BLOCKING: &[&str] = &[
     "BLPOP [new:{i}] 0.01",
     "BLMPOP 0.01 {n} [new:{i}] LEFT",
@@ -127,7 +127,8 @@ pub(super) const BLOCKING: &[&str] = &[
     "BZMPOP 0.01 {n} [new:{i}] MIN",
 ];
 
-/// Commands that end the server, make it another one's replica, never answer, or answer for as long as they are told.
+/// Commands that are skipped because they shut the server down, make it a replica, never reply, or take as long as the
+/// caller asks.
 pub(super) const LEFT_OUT: &[&str] = &[
     "BGREWRITEAOF",
     "BGSAVE",

@@ -1,4 +1,4 @@
-//! One command: the data that it needs, the command itself, and a second client that measures how long it has to wait.
+//! Measures one command: loads the data it needs, runs it, and records how long a second client has to wait.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -11,25 +11,25 @@ use crate::server::{Options, Role, Server};
 use crate::words;
 
 /// How long a command may take before its server is replaced.
-const PATIENCE: Duration = Duration::from_secs(20);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// How large a command is, and how large the values are that it names.
+/// The size of a command and of the values that it accesses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Plan {
-    /// Repetitions of what stands in brackets.
+    /// Number of repetitions of the bracketed part.
     pub repetitions: usize,
-    /// Bytes of a value; a collection has an element for each 100 of them.
+    /// Size of a value in bytes. A collection has one element per 100 bytes.
     pub value_bytes: usize,
 }
 
 impl Plan {
-    /// From one large value to many small ones.
+    /// Plans ranging from one large value to many small ones.
     pub const ALL: &[Plan] = &[
         Plan::of(1, 10_000_000),
         Plan::of(1_000, 100_000),
         Plan::of(100_000, 100),
     ];
-    /// The same values, named a hundred times as often.
+    /// Two plans with equal value sizes. The second has 100 times as many repetitions.
     pub const GROWTH: &[Plan] = &[Plan::of(1_000, 100), Plan::of(100_000, 100)];
 
     const fn of(repetitions: usize, value_bytes: usize) -> Plan {
@@ -40,16 +40,16 @@ impl Plan {
     }
 }
 
-/// What a command cost.
+/// The measured cost of a command.
 #[derive(Debug, Clone, Copy)]
 pub struct Cost {
-    /// The command was answered with an error, or not in time.
+    /// True if the command returned an error or timed out.
     pub failed: bool,
-    /// Longest time for which a GET of a key that the command names had to wait, in milliseconds.
+    /// Maximum latency of a concurrent read of one of the command's keys, in ms.
     pub held_ms: f64,
     /// Time from the command's last byte to the end of its reply, in milliseconds.
     pub took_ms: f64,
-    /// By how much the resident set grew at its peak, in megabytes.
+    /// Peak growth of the resident set, in MB.
     pub peak_mb: f64,
 }
 
@@ -72,10 +72,10 @@ pub(super) fn run(server: &mut Server, role: Role, line: &str, plan: Plan) -> Re
     let done = AtomicBool::new(false);
     let (reply, took, held) = std::thread::scope(|scope| -> Result<_> {
         let mut other = server.connect()?;
-        other.set_timeout(PATIENCE);
+        other.set_timeout(COMMAND_TIMEOUT);
         let done = &done;
         let prober = scope.spawn(move || longest_wait(&mut other, watched, done));
-        client.set_timeout(PATIENCE);
+        client.set_timeout(COMMAND_TIMEOUT);
         let began = Instant::now();
         let reply = client.send_raw(&bytes).and_then(|()| client.receive());
         let took = began.elapsed();
@@ -96,13 +96,13 @@ pub(super) fn run(server: &mut Server, role: Role, line: &str, plan: Plan) -> Re
     })
 }
 
-/// Asks for the key again and again until the command is done.
+/// Polls `key` until the command finishes, and returns the maximum latency.
 fn longest_wait(client: &mut Client, key: &[u8], done: &AtomicBool) -> Duration {
     let mut longest = Duration::ZERO;
     loop {
         let last = done.load(Ordering::Relaxed);
         let began = Instant::now();
-        // The length is enough: the value would take longer to send than it is locked.
+        // Use STRLEN, because sending the value would take longer than waiting for the lock.
         let answered = client.call(&[&b"STRLEN"[..], key]);
         longest = longest.max(began.elapsed());
         if last || answered.is_err() {
@@ -111,7 +111,7 @@ fn longest_wait(client: &mut Client, key: &[u8], done: &AtomicBool) -> Duration 
     }
 }
 
-/// The words of a line, with its brackets repeated.
+/// Expands a template into arguments, repeating its bracketed parts.
 fn expand(line: &str, repetitions: usize) -> Result<Vec<Vec<u8>>> {
     let count = repetitions.to_string();
     let mut command = Vec::new();
@@ -134,7 +134,7 @@ fn expand(line: &str, repetitions: usize) -> Result<Vec<Vec<u8>>> {
     }
 }
 
-/// Makes the values that a line names.
+/// Creates the values that a template refers to.
 fn fill(client: &mut Client, line: &str, bytes: usize) -> Result<()> {
     let elements = (bytes / 100).max(1);
     if line.contains("key:string") {
@@ -183,7 +183,7 @@ fn reset_peak(pid: u32) -> Result<u64> {
     peak_bytes(pid)
 }
 
-/// The highest resident set since the last reset, in bytes.
+/// Returns the peak resident set size since the last reset, in bytes.
 fn peak_bytes(pid: u32) -> Result<u64> {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));

@@ -1,10 +1,10 @@
-//! Where the programs are: the server under test, the oracle, and tools of the system.
+//! Locates the server under test, the oracle and system tools.
 
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 
-/// Which of the two servers.
+/// The role of a server in a test.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
     /// The server under test.
@@ -13,7 +13,7 @@ pub enum Role {
     Oracle,
 }
 
-/// A binary and what it is.
+/// A server binary and its implementation.
 #[derive(Debug, Clone)]
 pub struct Binary {
     pub(super) path: PathBuf,
@@ -21,10 +21,10 @@ pub struct Binary {
 }
 
 impl Binary {
-    /// The binary for `role`.
+    /// Locates the binary for `role`.
     ///
     /// # Errors
-    /// When it is missing; the message says how to get it.
+    /// Fails if the binary is missing. The error says how to get it.
     pub fn find(role: Role) -> Result<Binary> {
         match role {
             Role::Subject => subject(),
@@ -32,12 +32,12 @@ impl Binary {
         }
     }
 
-    /// Where it is.
+    /// Returns the binary's path.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Whether it is a `redis-server`, also when it plays the subject.
+    /// Returns `true` for a `redis-server`, even if it is used as the subject.
     pub fn is_redis(&self) -> bool {
         self.is_redis
     }
@@ -74,7 +74,7 @@ fn subject() -> Result<Binary> {
     })
 }
 
-/// The folder into which cargo puts the binaries of the profile that built the running executable.
+/// Returns cargo's output directory for the profile that built the running executable.
 fn target_dir() -> Result<PathBuf> {
     let exe = std::env::current_exe().context("finding the running executable")?;
     let mut dir = exe.parent().context("the running executable has no folder")?;
@@ -92,10 +92,10 @@ fn oracle() -> Result<Binary> {
     Ok(Binary { path, is_redis: true })
 }
 
-/// The path of a program that the tests need.
+/// Returns the path of a program that the tests need.
 ///
 /// # Errors
-/// When it is not on the `PATH`; the message names `remedy`, the command that installs it.
+/// Fails if the program is not on the `PATH`. The error includes `remedy`, the command that installs it.
 pub fn tool(name: &str, remedy: &str) -> Result<PathBuf> {
     on_path(Path::new(name)).with_context(|| format!("`{name}` is not installed: `{remedy}`"))
 }

@@ -1,4 +1,4 @@
-//! What a server writes to its standard output and error: the last lines are kept, and can be waited for.
+//! Captures the last lines of a server's stdout and stderr, and lets tests wait for a line.
 
 use std::collections::VecDeque;
 use std::io::{BufRead, BufReader, Read};
@@ -17,7 +17,7 @@ pub(super) struct Log {
 #[derive(Default)]
 struct LogState {
     lines: VecDeque<String>,
-    /// Streams that have not come to their end.
+    /// Number of streams that have not reached EOF.
     open: usize,
 }
 
@@ -41,12 +41,13 @@ impl Log {
         });
     }
 
-    /// Waits until a kept line contains `text`; false after `wait`.
+    /// Waits until a retained line contains `text`. Returns `false` on timeout.
     pub(super) fn wait_for(&self, text: &str, wait: Duration) -> bool {
         self.wait(wait, |state| state.lines.iter().any(|line| line.contains(text)))
     }
 
-    /// Waits until all has been read that a process wrote which has ended; false after `wait`, as a child of it may go on.
+    /// Waits until all output of an exited process has been read. Returns `false` on timeout, which can happen if one
+    /// of its children is still running.
     pub(super) fn wait_for_end(&self, wait: Duration) -> bool {
         self.wait(wait, |state| state.open == 0)
     }

@@ -1,4 +1,4 @@
-//! A TCP relay before a node, whose connections a test cuts whenever it likes. It counts what goes through.
+//! A TCP relay in front of a node. It counts the relayed bytes, and a test can cut its connections at any time.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -15,17 +15,17 @@ struct Shared {
     over: AtomicBool,
 }
 
-/// See the module's documentation.
+/// A TCP relay whose connections can be cut on demand.
 pub struct Relay {
     address: SocketAddr,
     shared: Arc<Shared>,
 }
 
 impl Relay {
-    /// Listens; connections end at once until it knows where they lead.
+    /// Starts listening. Connections are closed immediately until a target is set.
     ///
     /// # Errors
-    /// There is no port.
+    /// Fails if no port is available.
     pub fn start() -> Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         let address = listener.local_addr()?;
@@ -45,17 +45,17 @@ impl Relay {
         Ok(Self { address, shared })
     }
 
-    /// Where it listens.
+    /// Returns the listening address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Where connections lead from now on.
+    /// Sets the target for new connections.
     pub fn lead_to(&self, target: SocketAddr) {
         *self.shared.target.lock().unwrap_or_else(PoisonError::into_inner) = Some(target);
     }
 
-    /// Bytes that have gone through, in both directions.
+    /// Returns the number of bytes relayed in both directions.
     pub fn bytes(&self) -> u64 {
         self.shared.bytes.load(Ordering::Relaxed)
     }

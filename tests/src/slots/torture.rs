@@ -1,5 +1,5 @@
-//! Migrations under load, of which one side is killed at a random moment, round after round. Nothing that was acknowledged
-//! may be lost or done twice.
+//! Repeatedly migrates slots under load and kills one side at a random moment. No acknowledged write may be lost or
+//! applied twice.
 
 use std::time::Duration;
 
@@ -11,40 +11,40 @@ use super::writers::{self, Seen};
 use super::{Nodes, SLOTS, has_ended, migration};
 use crate::wait::look_for;
 
-/// What is killed in a round.
+/// The node killed in a round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Victim {
     /// The node that sends.
     Source,
     /// The node that receives.
     Target,
-    /// Nobody; the migration is given up by an operator, if it is not over before.
+    /// Neither node. The migration is cancelled, as an operator would do, unless it has already ended.
     Nobody,
 }
 
-/// What happened.
+/// The results of a run.
 #[derive(Debug)]
 pub struct Report {
-    /// For each round: who was killed, and how the migration ended.
+    /// The victim and the final migration state of each round.
     pub rounds: Vec<(Victim, String)>,
-    /// What the writers saw.
+    /// The writers' statistics.
     pub seen: Seen,
 }
 
-/// Every write is in the file before it is acknowledged, so that a kill loses none.
-const SAFE: &[(&str, &str)] = &[
+/// Directives that persist every write before it is acknowledged, so a kill loses none.
+const DURABLE_DIRECTIVES: &[(&str, &str)] = &[
     ("appendonly", "yes"),
     ("appendfsync", "always"),
     ("cluster-slot-migration-max-rate", "1mb"),
 ];
 
-/// Runs `rounds` rounds with numbers from `seed`.
+/// Runs `rounds` rounds with the random seed `seed`.
 ///
 /// # Errors
-/// A key that is not what it must be, or something that never comes to its end.
+/// Fails if a key has the wrong value or a step times out.
 pub fn run(rounds: usize, seed: u64) -> Result<Report> {
     let mut rng = StdRng::seed_from_u64(seed);
-    let mut nodes = Nodes::start(3, SAFE)?;
+    let mut nodes = Nodes::start(3, DURABLE_DIRECTIVES)?;
     fill(&nodes)?;
     let seeds: Vec<_> = nodes.nodes.iter().map(|node| node.address).collect();
     let writers = writers::start(&seeds, 2, 40);
@@ -54,7 +54,7 @@ pub fn run(rounds: usize, seed: u64) -> Result<Report> {
         let other = 1 - owner;
         let victim = [Victim::Source, Victim::Target, Victim::Nobody][(round + rng.random_range(0..2)) % 3];
         let name = nodes.migrate(owner, other, 0, SLOTS / 2)?;
-        // Anything from the first connection to the moment after the end.
+        // Pick any moment from the first connection to just after the migration ends.
         let wait = Duration::from_millis(rng.random_range(0..1500));
         let mut client = nodes.nodes[owner].connect()?;
         look_for(wait, || Ok(migration(&mut client, &name)?.filter(has_ended)))?;
@@ -84,14 +84,14 @@ pub fn run(rounds: usize, seed: u64) -> Result<Report> {
     Ok(Report { rounds: report, seen })
 }
 
-/// Kill -9, and a start with the files that are there.
+/// Kills a node with SIGKILL and restarts it with its existing files.
 fn bounce(nodes: &mut Nodes, node: usize) -> Result<()> {
     nodes.nodes[node].kill();
     nodes.nodes[node].restart()?;
     nodes.wait_until_ok()
 }
 
-/// Data that make a migration last for a while.
+/// Writes enough data to make a migration take a while.
 fn fill(nodes: &Nodes) -> Result<()> {
     let mut client = nodes.client();
     let value = vec![b'x'; 4000];

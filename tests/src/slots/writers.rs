@@ -1,6 +1,6 @@
-//! Writers that know what each of their keys must be: a counter that goes up by one with each write. A write that is lost
-//! shows as a number that comes again, a write that is done twice as a number that is left out, and a key that is seen at two
-//! places, or at none, as both.
+//! Writers that verify their keys. Each key is a counter that every write increments. A lost write shows up as a
+//! repeated value, and a duplicated write as a skipped value. A key that is visible on two nodes, or on none, shows up
+//! as both.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -13,24 +13,24 @@ use anyhow::{Context, Result, bail, ensure};
 use super::{Answer, ClusterClient, key_slot};
 use crate::reply::Reply;
 
-/// What the writers have seen.
+/// The writers' statistics.
 #[derive(Debug, Default, Clone)]
 pub struct Seen {
     /// Writes that were acknowledged.
     pub writes: u64,
-    /// MOVED.
+    /// Number of MOVED redirects.
     pub moved: u64,
-    /// ASK: an atomic migration gives none.
+    /// Number of ASK redirects. An atomic migration causes none.
     pub asked: u64,
-    /// Answers that nobody serves.
+    /// Number of replies saying that no node serves the slot.
     pub down: u64,
-    /// Writes of which nobody knows whether they were done.
+    /// Number of writes with an unknown outcome.
     pub unknown: u64,
-    /// The longest time that an answer took.
+    /// Maximum reply latency.
     pub longest: Duration,
 }
 
-/// Writers at work.
+/// A set of running writers.
 pub struct Writers {
     stop: Arc<AtomicBool>,
     /// Writes that were acknowledged so far.
@@ -42,7 +42,7 @@ pub struct Writers {
 struct Pair {
     keys: [String; 2],
     slot: u16,
-    /// The number that is certain, and how many more there may be.
+    /// The confirmed counter value, and the number of unconfirmed increments.
     known: i64,
     open: i64,
 }
@@ -65,10 +65,10 @@ pub fn start(seeds: &[SocketAddr], threads: usize, pairs: usize) -> Writers {
 }
 
 impl Writers {
-    /// Waits until so many more writes were acknowledged.
+    /// Waits until `more` additional writes are acknowledged, or a writer stops because it found an error.
     ///
     /// # Errors
-    /// A writer has found something wrong, or none goes on.
+    /// Fails if the writers make no progress in time.
     pub fn wait_for(&self, more: u64) -> Result<()> {
         let wanted = self.writes.load(Ordering::Relaxed) + more;
         crate::wait::wait_until("the writers go on", || {
@@ -77,10 +77,10 @@ impl Writers {
         })
     }
 
-    /// Ends the writers. Each has looked at all of its keys once more.
+    /// Stops the writers, each of which verifies all its keys one last time.
     ///
     /// # Errors
-    /// A key was not what it must be.
+    /// Fails if a key had the wrong value.
     pub fn finish(self) -> Result<Seen> {
         self.stop.store(true, Ordering::Release);
         let mut all = Seen::default();
@@ -135,7 +135,7 @@ fn write(
     Ok(seen)
 }
 
-/// One transaction: both keys go up by one. Every third time they are looked at before.
+/// Increments both keys in one transaction. Every third turn verifies them first.
 fn step(client: &mut ClusterClient, pair: &mut Pair, turn: usize, seen: &mut Seen) -> Result<()> {
     if turn.is_multiple_of(3) {
         check(client, pair)?;
@@ -165,7 +165,7 @@ fn step(client: &mut ClusterClient, pair: &mut Pair, turn: usize, seen: &mut See
     }
 }
 
-/// Both keys are the same, and what they must be.
+/// Checks that both keys hold the same, expected value.
 fn check(client: &mut ClusterClient, pair: &mut Pair) -> Result<()> {
     let [a, b] = &pair.keys;
     let reply = loop {
@@ -185,7 +185,7 @@ fn check(client: &mut ClusterClient, pair: &mut Pair) -> Result<()> {
     Ok(())
 }
 
-/// The number that two keys have. A key that is not there is 0.
+/// Returns the common value of two keys. A missing key counts as 0.
 fn both(reply: &Reply) -> Result<i64> {
     let number = |reply: &Reply| match reply {
         Reply::Integer(n) => Ok(*n),

@@ -1,5 +1,5 @@
-//! Jobs with rising numbers: one client adds them to a list, another waits for them and moves each to a second list. Both
-//! lists together always hold a row of numbers without a gap, each once.
+//! A queue of sequentially numbered jobs. One client pushes them to a list, and another blocks on that list and moves
+//! each job to a second one. Together, the lists always hold a sequence without gaps or duplicates.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,13 +10,13 @@ use crate::client::Client;
 
 const JOBS: &str = "jobs";
 const DONE: &str = "done";
-/// Moved jobs that are kept.
-const KEPT: u64 = 500;
+/// Number of moved jobs to keep.
+const MAX_KEPT_JOBS: u64 = 500;
 
-/// What is known of the jobs.
+/// The expected state of the job queue.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Courier {
-    /// Number of the last job that must be there.
+    /// Number of the last job that must exist.
     added: u64,
     /// Number of the last job that must have been moved.
     moved: u64,
@@ -25,7 +25,7 @@ pub struct Courier {
 }
 
 impl Courier {
-    /// Adds and moves jobs until the server is gone or `stop` is set: what was acknowledged.
+    /// Adds and moves jobs until the server dies or `stop` is set. Returns the acknowledged state.
     pub fn run(&self, address: SocketAddr, stop: &AtomicBool) -> Courier {
         std::thread::scope(|scope| {
             let mover = scope.spawn(|| {
@@ -43,7 +43,8 @@ impl Courier {
         })
     }
 
-    /// What must be there after a round in which `told` was acknowledged, all of it or at least what was there before.
+    /// Updates the expected state after a round that acknowledged `told`. If `all` is set, all of it must survive.
+    /// Otherwise only the earlier state must.
     pub fn expect(&mut self, told: Courier, all: bool) {
         if all {
             *self = told;
@@ -52,10 +53,10 @@ impl Courier {
         }
     }
 
-    /// Compares with the server's lists, and goes on from there. Returns the number of jobs moved in all.
+    /// Checks the server's lists and adopts them as the new state. Returns the total number of moved jobs.
     ///
     /// # Errors
-    /// A job is missing, or there twice, or in the wrong list.
+    /// Fails if a job is missing, duplicated or in the wrong list.
     pub fn verify(&mut self, client: &mut Client) -> Result<u64> {
         client.command("SELECT 0")?;
         let mut list = |name: &str| -> Result<Vec<u64>> {
@@ -121,7 +122,7 @@ fn mover(address: SocketAddr, stop: &AtomicBool, moved: &mut u64) -> Result<()> 
             *moved = number.parse()?;
         }
         if moved.is_multiple_of(100) {
-            client.command(&format!("LTRIM {DONE} -{KEPT} -1"))?;
+            client.command(&format!("LTRIM {DONE} -{MAX_KEPT_JOBS} -1"))?;
         }
     }
     Ok(())

@@ -1,10 +1,10 @@
-//! Servers that are killed under load, again and again, on the same data: what was acknowledged must be there, what was
-//! not may be there, nothing may be there by half.
+//! Repeatedly kills a server under load and restarts it on the same data. Acknowledged writes must survive,
+//! unacknowledged writes may survive, and no write may be partially applied.
 //!
-//! Each writer has keys of its own and does steps that follow from the seed ([`model`]); after a restart its keys must be
-//! the state after some number of steps, between what it knows to be safe and what it sent ([`verify`]). Transactions
-//! also move amounts between accounts that all share. A courier takes jobs from one list to another while its partner
-//! adds to the first ([`courier`]). A disturber saves and rewrites files meanwhile.
+//! Each writer has its own keys and runs steps derived from the seed ([`model`]). After a restart, its keys must match
+//! the state after some step between the last durable one and the last one sent ([`verify`]). Transactions also
+//! transfer amounts between shared accounts. One client moves jobs between two lists while another adds them
+//! ([`courier`]). Meanwhile, a further client triggers saves and rewrites.
 
 pub mod courier;
 pub mod model;
@@ -28,42 +28,43 @@ use courier::Courier;
 use model::Model;
 use writer::{End, Writer};
 
-/// How data are kept.
+/// The persistence policy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Policy {
     /// `appendfsync always`: nothing acknowledged is lost.
     Always,
-    /// `appendfsync everysec`: as good as always, since the machine goes on.
+    /// `appendfsync everysec`: as safe as `always` here, because the machine does not crash.
     Everysec,
-    /// `appendfsync no`: the same.
+    /// `appendfsync no`: as safe as `always` here, because the machine does not crash.
     No,
-    /// Snapshots alone: what was written after the last good one is lost, and that one is of one moment.
+    /// Snapshots only. Writes after the last successful snapshot are lost, and the snapshot must reflect a single point
+    /// in time.
     Snapshots,
 }
 
-/// A campaign.
+/// The configuration of a campaign.
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// Which steps are done, and when servers are killed.
+    /// Random seed, which determines the steps and the kill times.
     pub seed: u64,
     /// Number of kills.
     pub rounds: u32,
-    /// Clients that write.
+    /// Number of writing clients.
     pub writers: usize,
-    /// How data are kept.
+    /// The persistence policy.
     pub policy: Policy,
-    /// With `encryption-key-file`.
+    /// Encrypt the files with `encryption-key-file`.
     pub encrypted: bool,
-    /// Begins each round with the log off, and turns it on under load.
+    /// Start each round with the AOF off, and turn it on under load.
     pub convert: bool,
-    /// How long a round lasts, at most.
+    /// Maximum duration of a round.
     pub longest: Duration,
     /// The server.
     pub role: Role,
 }
 
 impl Config {
-    /// The short form, for the test suite.
+    /// Returns the short configuration used by the test suite.
     pub fn short(seed: u64, policy: Policy) -> Config {
         Config {
             seed,
@@ -78,26 +79,26 @@ impl Config {
     }
 }
 
-/// What happened.
+/// The results of a campaign.
 #[derive(Debug, Default)]
 pub struct Report {
-    /// Servers killed under load, and asked to end.
+    /// Number of kills under load.
     pub killed: u32,
-    /// See there.
+    /// Number of graceful shutdowns under load.
     pub ended: u32,
-    /// Servers killed while they started, which includes loading.
+    /// Number of kills during startup, which includes loading.
     pub killed_early: u32,
-    /// Kills while a rewrite or a save ran, as far as INFO told just before.
+    /// Number of kills during a rewrite, according to INFO just before the kill.
     pub in_rewrite: u32,
-    /// See there.
+    /// Number of kills during a save, according to INFO just before the kill.
     pub in_save: u32,
-    /// Saves and rewrites that ended well under load.
+    /// Number of saves and rewrites that succeeded under load.
     pub snapshots: u32,
     /// Steps acknowledged.
     pub acknowledged: u64,
-    /// Steps found that were not acknowledged: sent, and cut off from their replies.
+    /// Number of steps that survived although their replies never arrived.
     pub beyond: u64,
-    /// Steps acknowledged and lost, which snapshots allow.
+    /// Number of acknowledged steps that were lost, which the snapshot policy allows.
     pub lost: u64,
     /// Jobs that the couriers moved.
     pub jobs: u64,
@@ -111,7 +112,7 @@ enum Ending {
     Shutdown,
 }
 
-/// Which of a writer's steps may be found.
+/// The bounds on how many of a writer's steps may survive a restart.
 #[derive(Debug, Clone, Copy, Default)]
 struct Bounds {
     least: u64,
@@ -119,12 +120,12 @@ struct Bounds {
     most: u64,
 }
 
-/// What is known to be safe while a round runs.
+/// The state known to be durable during a round.
 #[derive(Debug)]
 struct Safe {
     /// Steps of each writer that are on disk.
     steps: Vec<u64>,
-    /// The log is on: what is acknowledged is as safe as the policy makes it.
+    /// True if the AOF is on, so acknowledged writes are as durable as the policy guarantees.
     logged: bool,
 }
 
@@ -139,11 +140,11 @@ struct Campaign {
     report: Report,
 }
 
-/// Runs a campaign in a folder of its own. `progress` is called after each round.
+/// Runs a campaign in its own directory. Calls `progress` after each round.
 ///
 /// # Errors
-/// Something acknowledged is missing, something is there by half, a server does not start again. The files are kept then,
-/// and the message says where.
+/// Fails if an acknowledged write is missing, a write is partially applied, or the server does not restart. The files
+/// are then kept, and the error gives their location.
 pub fn run(config: &Config, progress: impl Fn(u32, &Report)) -> Result<Report> {
     let home = tempfile::Builder::new().prefix("holdfast-torture-").tempdir()?;
     std::fs::create_dir(home.path().join("data"))?;
@@ -178,7 +179,7 @@ impl Campaign {
     fn round(&mut self) -> Result<()> {
         let server = self.start()?;
         if self.config.convert {
-            // The snapshot holds the data meanwhile; the log's files are of before.
+            // While the AOF is off, its files are stale and the snapshot holds the data.
             let mut client = server.connect()?;
             for line in ["SAVE", "CONFIG SET appendonly no"] {
                 let reply = client.command(line)?;
@@ -220,7 +221,7 @@ impl Campaign {
                 .collect();
             let courier = scope.spawn(|| courier.run(round.address, &round.stop));
             let disturber = scope.spawn(|| round.disturb());
-            // The moment of the kill is random: nothing is waited for.
+            // This sleep only randomizes the moment of the kill. It does not wait for a condition.
             std::thread::sleep(lasts);
             if let Ok(info) = server.connect().and_then(|mut c| c.command("INFO persistence")) {
                 let has = |field: &str| info.text().is_some_and(|t| t.contains(field));
@@ -246,7 +247,7 @@ impl Campaign {
         let keeps_all = match (self.config.policy, ending) {
             (Policy::Always | Policy::Everysec | Policy::No, Ending::Kill) => safe.logged,
             (Policy::Snapshots, Ending::Kill) => false,
-            // Snapshots have a save point, so the end saves.
+            // The snapshot policy has a save point, so shutdown saves.
             (_, Ending::Terminate | Ending::Shutdown) => true,
         };
         for (writer, end) in writers.iter().zip(&ends) {
@@ -266,7 +267,7 @@ impl Campaign {
         Ok(())
     }
 
-    /// Starts the server, sometimes only after it was killed while it loaded, and looks at what it holds.
+    /// Starts the server and verifies its data. Sometimes kills it during loading first.
     fn start(&mut self) -> Result<Server> {
         for _ in 0..self.rng.random_range(0..3) {
             let server = Server::launch(self.config.role, &self.options())?;
@@ -302,7 +303,7 @@ impl Campaign {
                 .directive("appendonly", "yes")
                 .directive("appendfsync", "no"),
         };
-        // Small, so that it is rewritten without being asked, too.
+        // Use a small threshold so that automatic rewrites also occur.
         let options = options
             .directive("auto-aof-rewrite-percentage", "100")
             .directive("auto-aof-rewrite-min-size", "4mb");
@@ -327,7 +328,7 @@ struct Round<'a> {
 }
 
 impl Round<'_> {
-    /// Saves and rewrites until the end; the number of those that ended well.
+    /// Triggers saves and rewrites until the round ends. Returns the number that succeeded.
     fn disturb(&self) -> Result<u32> {
         let mut ended = 0;
         match self.save_and_rewrite(&mut ended) {
@@ -373,7 +374,7 @@ impl Round<'_> {
         Ok(())
     }
 
-    /// Until neither a save nor a rewrite runs or is to come.
+    /// Waits until no save or rewrite is running or scheduled.
     fn wait_for_snapshot(&self, client: &mut Client) -> Result<()> {
         wait_until("nothing is saved or rewritten", || {
             let info = client.command("INFO persistence")?;

@@ -1,5 +1,5 @@
-//! What a writer's keys must hold after its first `n` steps. Steps follow from seed, writer and number alone, so the
-//! state after any number of them can be told, and a server's data be compared with it.
+//! Models a writer's keys after its first `n` steps. A step depends only on the seed, the writer and the step number.
+//! The state after any step can therefore be computed and compared with the server's data.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -7,14 +7,14 @@ use anyhow::{Context, Result, bail};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
-/// Accounts that all writers share; what is in them adds up to nothing.
+/// Number of accounts shared by all writers. Their balances sum to zero.
 pub const ACCOUNTS: u64 = 16;
-/// Databases that writers use.
+/// Number of databases that the writers use.
 pub const DATABASES: usize = 3;
-/// Expiries lie this far away, in Unix milliseconds: nothing expires while the test runs.
+/// Base expiry time in Unix ms, late enough that nothing expires during the test.
 const FAR_MS: u64 = 9_000_000_000_000;
-/// Elements that a list keeps, and entries that a stream keeps.
-const KEPT: usize = 30;
+/// Number of elements kept in a list, and of entries kept in a stream.
+const MAX_KEPT_ELEMENTS: usize = 30;
 
 /// One command.
 pub type Words = Vec<Vec<u8>>;
@@ -30,21 +30,21 @@ pub enum Form {
     Script,
 }
 
-/// What a writer does at once: all of it, or nothing.
+/// An atomic unit of a writer's work.
 #[derive(Debug)]
 pub struct Step {
     /// How it is sent.
     pub form: Form,
     /// Commands on the writer's own keys.
     pub commands: Vec<Words>,
-    /// From one account to the other, so much. Only in a transaction.
+    /// A transfer: source account, destination account and amount. Only used in transactions.
     pub transfer: Option<(u64, u64, i64)>,
 }
 
 /// A key's value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Value {
-    /// A string, a counter too.
+    /// A string or a counter.
     Text(Vec<u8>),
     /// A list.
     List(VecDeque<Vec<u8>>),
@@ -54,30 +54,30 @@ pub enum Value {
     Set(BTreeSet<Vec<u8>>),
     /// A sorted set, scores as text.
     Zset(BTreeMap<Vec<u8>, Vec<u8>>),
-    /// Ids and the value of the one field.
+    /// A stream: each entry's ID and the value of its single field.
     Stream(VecDeque<(Vec<u8>, Vec<u8>)>),
 }
 
 /// A key's value and expiry (-1: none).
 pub type Keys = BTreeMap<Vec<u8>, (Value, i64)>;
 
-/// See the module's documentation.
+/// The expected state of one writer's data.
 #[derive(Debug, Clone, Default)]
 pub struct Model {
     /// Number of steps done.
     pub steps: u64,
     /// The writer's keys.
     pub keys: Keys,
-    /// What the writer has moved into each account.
+    /// The net amount that the writer has transferred to each account.
     pub accounts: BTreeMap<u64, i64>,
 }
 
-/// The database of a writer.
+/// Returns a writer's database.
 pub fn database(writer: usize) -> usize {
     writer % DATABASES
 }
 
-/// Step `number` (from 1) of a writer.
+/// Generates a writer's step `number`, counting from 1.
 pub fn step(seed: u64, writer: usize, number: u64) -> Step {
     let mut rng =
         SmallRng::seed_from_u64(seed ^ (writer as u64) << 48 ^ number.wrapping_mul(0x9E37_79B9_7F4A_7C15));
@@ -155,7 +155,7 @@ impl Maker<'_> {
     }
 
     fn trim_list(&self, key: &[u8]) -> Words {
-        words(&[b"LTRIM", key, format!("-{KEPT}").as_bytes(), b"-1"])
+        words(&[b"LTRIM", key, format!("-{MAX_KEPT_ELEMENTS}").as_bytes(), b"-1"])
     }
 
     fn command(&mut self) -> Words {
@@ -214,8 +214,9 @@ impl Maker<'_> {
             }
             16 => {
                 let (key, text) = (self.key("stream", 3), self.text());
-                let (id, kept) = (format!("{}-1", self.number), KEPT.to_string());
-                // A second entry of the same step has the same id in another key, or fails in both: see `Model`.
+                let (id, kept) = (format!("{}-1", self.number), MAX_KEPT_ELEMENTS.to_string());
+                // A second XADD in this step reuses the ID. On the same key, it fails in both the server and the model
+                // (see `Model`).
                 words(&[
                     b"XADD",
                     &key,
@@ -249,10 +250,10 @@ fn words(all: &[&[u8]]) -> Words {
 }
 
 impl Model {
-    /// Does the next step.
+    /// Applies the next step.
     ///
     /// # Errors
-    /// A mistake of this test: a command that is not known here.
+    /// Fails if the model does not know a command, which is a bug in the test.
     pub fn apply(&mut self, step: &Step) -> Result<()> {
         self.steps += 1;
         if let Some((from, to, amount)) = step.transfer {
@@ -291,7 +292,7 @@ impl Model {
                 other => unreachable!("{other:?}"),
             }),
             b"LTRIM" => self.with(key, Value::List(VecDeque::new()), |value| match value {
-                Value::List(list) => drop(list.drain(..list.len().saturating_sub(KEPT))),
+                Value::List(list) => drop(list.drain(..list.len().saturating_sub(MAX_KEPT_ELEMENTS))),
                 other => unreachable!("{other:?}"),
             }),
             b"HSET" => self.with(key, Value::Hash(BTreeMap::new()), |value| match value {
@@ -320,10 +321,10 @@ impl Model {
             }),
             b"XADD" => self.with(key, Value::Stream(VecDeque::new()), |value| match value {
                 Value::Stream(entries) => {
-                    // The same id again is an error in the server, and changes nothing.
+                    // The server rejects a duplicate ID and changes nothing.
                     if entries.back().is_none_or(|(id, _)| *id != args[4]) {
                         entries.push_back((args[4].clone(), args[6].clone()));
-                        entries.drain(..entries.len().saturating_sub(KEPT));
+                        entries.drain(..entries.len().saturating_sub(MAX_KEPT_ELEMENTS));
                     }
                 }
                 other => unreachable!("{other:?}"),
@@ -348,7 +349,7 @@ impl Model {
         self.keys.insert(key, (value, -1));
     }
 
-    /// Changes a value, which is there or is made from `empty`; a collection without elements goes away.
+    /// Modifies a value, starting from `empty` if the key is missing. Removes a collection that becomes empty.
     fn with(&mut self, key: Vec<u8>, empty: Value, change: impl FnOnce(&mut Value)) {
         let value = &mut self.keys.entry(key.clone()).or_insert((empty, -1)).0;
         change(value);

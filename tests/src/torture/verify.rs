@@ -1,4 +1,4 @@
-//! What a server holds after it was killed, compared with what it may hold.
+//! Checks a server's data after a kill against the allowed states.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,11 +8,11 @@ use super::model::{ACCOUNTS, Keys, Model, Value, database, step};
 use crate::client::Client;
 use crate::reply::Reply;
 
-/// Brings `model` to the state in which the server holds the writer's keys: that after at least `least` and at most
-/// `most` steps.
+/// Advances `model` until it matches the writer's keys on the server, which must happen between `least` and `most`
+/// steps.
 ///
 /// # Errors
-/// The server holds what is the state after no such number of steps; the message says what differs.
+/// Fails if no state in that range matches. The error lists the differences.
 pub fn advance(
     client: &mut Client,
     seed: u64,
@@ -43,10 +43,10 @@ pub fn advance(
     )
 }
 
-/// The accounts hold what the writers' steps moved there, and nothing else.
+/// Checks that each account holds exactly the sum of the writers' transfers.
 ///
 /// # Errors
-/// They do not.
+/// Fails if a balance differs.
 pub fn accounts(client: &mut Client, models: &[Model]) -> Result<()> {
     client.command("SELECT 0")?;
     for account in 0..ACCOUNTS {

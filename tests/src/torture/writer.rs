@@ -1,5 +1,5 @@
-//! A client that does the steps of a [`Model`](super::model::Model) one after the other, some ahead of their replies,
-//! and remembers what was acknowledged when.
+//! A client that runs the steps of a [`Model`](super::model::Model) in order, pipelining some, and tracks their
+//! acknowledgements.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -12,32 +12,32 @@ use super::model::{Form, Step, Words, database, step};
 use crate::client::Client;
 use crate::reply::{Reply, encode_command};
 
-/// Steps that are sent before the first one's reply is read, at most.
-const AHEAD: u64 = 16;
-/// Runs the commands in ARGV, each after the number of its words.
+/// Maximum number of steps sent before the first reply is read.
+const MAX_STEPS_IN_FLIGHT: u64 = 16;
+/// A script that runs the commands in ARGV. Each command is preceded by its argument count.
 const SCRIPT: &[u8] = b"local i = 1 while ARGV[i] do local n = tonumber(ARGV[i]) \
     redis.pcall(unpack(ARGV, i + 1, i + n)) i = i + n + 1 end return i";
 
-/// What a writer knows of itself.
+/// A writer's progress.
 #[derive(Debug)]
 pub struct Writer {
-    /// Number among the writers.
+    /// Index of the writer.
     pub index: usize,
-    /// Steps sent, or begun to be.
+    /// Number of steps fully or partly sent.
     pub sent: AtomicU64,
     /// Steps acknowledged.
     pub acknowledged: AtomicU64,
 }
 
-/// How it ended.
+/// The result of a writer's run.
 #[derive(Debug, Default)]
 pub struct End {
-    /// An error reply, which there must not be.
+    /// An unexpected error reply, if any.
     pub refused: Option<String>,
 }
 
 impl Writer {
-    /// A writer that has done `steps`.
+    /// Creates a writer that has already completed `steps` steps.
     pub fn new(index: usize, steps: u64) -> Writer {
         Writer {
             index,
@@ -46,10 +46,10 @@ impl Writer {
         }
     }
 
-    /// Does steps until the server is gone, refuses one, or `stop` is set.
+    /// Runs steps until the server dies, the server rejects a step, or `stop` is set.
     pub fn run(&self, seed: u64, address: SocketAddr, stop: &AtomicBool) -> End {
         let mut end = End::default();
-        // Whatever fails: the server is gone, or says so below.
+        // A failure means that the server is gone. Error replies are recorded in `end`.
         let _gone = self.work(seed, address, stop, &mut end);
         end
     }
@@ -61,7 +61,7 @@ impl Writer {
         let mut next = self.sent.load(Ordering::SeqCst) + 1;
         while !stop.load(Ordering::Relaxed) {
             let (mut bytes, mut awaited) = (Vec::new(), Vec::new());
-            let last = next + rng.random_range(0..AHEAD);
+            let last = next + rng.random_range(0..MAX_STEPS_IN_FLIGHT);
             for number in next..=last {
                 let commands = sent_as(&step(seed, self.index, number), self.index);
                 commands.iter().for_each(|c| encode_command(c, &mut bytes));
@@ -85,7 +85,7 @@ impl Writer {
     }
 }
 
-/// An error that is none of the steps' own (the same id in a stream twice).
+/// Returns any unexpected error in `reply`. Duplicate stream ID errors are expected.
 fn refusal(reply: &Reply) -> Option<String> {
     match reply {
         Reply::Error(text) if !text.starts_with(b"ERR The ID specified in XADD") => {
@@ -97,7 +97,7 @@ fn refusal(reply: &Reply) -> Option<String> {
     }
 }
 
-/// The commands in which a step is sent.
+/// Returns the commands to send for a step.
 fn sent_as(step: &Step, writer: usize) -> Vec<Words> {
     let word = |text: &str| text.as_bytes().to_vec();
     match step.form {

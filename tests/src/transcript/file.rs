@@ -1,4 +1,4 @@
-//! A transcript as a file: parsing and writing back, remarks and empty lines included.
+//! Parses and writes transcript files, preserving comments and empty lines.
 
 use std::path::Path;
 
@@ -15,14 +15,14 @@ pub(super) const ANY_ORDER: &str = "(any order)";
 const REDIS: &str = "[redis]";
 const HOLDFAST: &str = "[holdfast]";
 
-/// A transcript that was read.
+/// A parsed transcript.
 pub struct Transcript {
     pub(super) name: String,
     pub(super) items: Vec<Item>,
 }
 
 pub(super) enum Item {
-    /// A remark or an empty line, kept as it stands.
+    /// A comment or an empty line, kept verbatim.
     Text(String),
     Step(Step),
 }
@@ -31,7 +31,7 @@ pub(super) struct Step {
     pub(super) line: usize,
     pub(super) connection: u32,
     pub(super) action: Action,
-    /// The line that asks, as written.
+    /// The request line, verbatim.
     asks: String,
     pub(super) redis: Vec<String>,
     holdfast: Option<Alternative>,
@@ -58,7 +58,7 @@ impl Transcript {
     /// Reads the transcript at `path`.
     ///
     /// # Errors
-    /// An unreadable file, or a line that is neither remark, command nor reply; the message says which.
+    /// Fails if the file is unreadable, or a line is not a comment, command or reply. The error identifies the line.
     pub fn read(path: &Path) -> Result<Transcript> {
         let text = std::fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))?;
         let name = path
@@ -67,10 +67,10 @@ impl Transcript {
         Transcript::parse(&name, &text)
     }
 
-    /// Parses a transcript; `name` is what messages call it.
+    /// Parses a transcript. `name` identifies it in messages.
     ///
     /// # Errors
-    /// As for [`Transcript::read`].
+    /// Fails if a line is invalid, as in [`Transcript::read`].
     pub fn parse(name: &str, text: &str) -> Result<Transcript> {
         let mut items: Vec<Item> = Vec::new();
         let mut section = Section::Redis;
@@ -103,7 +103,7 @@ impl Transcript {
         })
     }
 
-    /// The file's text; parsing it gives the same transcript.
+    /// Serializes the transcript. Parsing the result gives the same transcript.
     pub fn to_text(&self) -> String {
         let mut text = String::new();
         for item in &self.items {
@@ -136,7 +136,7 @@ impl Step {
         &self.asks
     }
 
-    /// SUBSCRIBE and its kin reply once per channel; everything else once.
+    /// Returns the expected number of replies: one per channel for SUBSCRIBE and related commands, otherwise one.
     pub(super) fn likely_replies(&self) -> usize {
         let Action::Send(args) = &self.action else {
             return 1;
@@ -194,7 +194,7 @@ impl Step {
     }
 }
 
-/// `> WORDS`, `2> WORDS` or `2<`; `None` when the line asks nothing.
+/// Parses `> ARGS`, `2> ARGS` or `2<`. Returns `None` for any other line.
 fn parse_asking(line: &str) -> Result<Option<(u32, Action)>> {
     let digits = line.len() - line.trim_start_matches(|c: char| c.is_ascii_digit()).len();
     let (number, rest) = line.split_at(digits);

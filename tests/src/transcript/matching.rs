@@ -1,8 +1,8 @@
-//! Does a reply, as lines, match the lines of a transcript?
+//! Matches the lines of a reply against the expected lines of a transcript.
 
 use super::file::{ANY_ORDER, CLOSED, NO_REPLY, UNTIL, WAITS};
 
-/// Whether the line begins a reply (rather than being an element of one, or a modifier).
+/// Returns `true` if the line starts a reply, as opposed to being an element or a modifier.
 pub(super) fn is_reply_head(line: &str) -> bool {
     !line.starts_with(' ') && ![ANY_ORDER, CLOSED, NO_REPLY, UNTIL, WAITS].contains(&line)
 }
@@ -69,7 +69,7 @@ fn unordered(wanted: &[String], got: &[String], pairs: bool) -> bool {
     sorted(wanted) == sorted(got)
 }
 
-/// The elements of an array, or the pairs of a map, each with all of its lines.
+/// Groups lines by array element or by map pair.
 fn groups(mut lines: &[String], pairs: bool) -> Vec<Vec<String>> {
     let mut groups = Vec::new();
     while !lines.is_empty() {
@@ -84,7 +84,7 @@ fn groups(mut lines: &[String], pairs: bool) -> Vec<Vec<String>> {
     groups
 }
 
-/// The first line and those that are indented deeper than it.
+/// Counts the first line plus the following lines that are indented more deeply.
 fn group_length(lines: &[String]) -> usize {
     let Some((first, rest)) = lines.split_first() else {
         return 0;
@@ -101,7 +101,7 @@ fn is_map(head: &str) -> bool {
     head.trim_start().starts_with('%')
 }
 
-/// Whether the line is a form that stands for a whole reply.
+/// Returns `true` if the line is a wildcard for a whole reply.
 fn is_form(line: &str) -> bool {
     line == "(any)"
         || ["(integer ", "(error ", "(text "]

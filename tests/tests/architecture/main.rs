@@ -13,7 +13,7 @@ mod workspace;
 
 use std::collections::BTreeMap;
 
-/// Each crate and those of ours that it may depend on.
+/// Each crate and the workspace crates that it may depend on.
 const ALLOWED: &[(&str, &[&str])] = &[
     ("holdfast-resp", &[]),
     ("holdfast-storage", &[]),
@@ -59,7 +59,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "holdfast-threads",
         ],
     ),
-    // The tests speak to processes; they run transcripts in process, too, for which they need the server alone.
+    // The tests talk to server processes. They depend on the server crate only to run transcripts in process.
     ("holdfast-tests", &["holdfast"]),
 ];
 
@@ -94,7 +94,7 @@ fn crates_look_one_way() {
     );
 }
 
-/// Calls `check` with the path and the text of each source file of these folders of the workspace, this one excepted.
+/// Calls `check` with the path and text of each source file in the given workspace folders, except this file.
 fn each_source(folders: &[&str], check: impl Fn(&str, &str)) {
     for path in folders.iter().flat_map(|folder| workspace::files(folder)) {
         if path.ends_with(".rs") && !path.starts_with("tests/tests/architecture/") {
@@ -126,7 +126,7 @@ fn threads_are_started_where_their_memory_is_counted() {
         "scope.spawn(",
     ];
     each_source(&["crates"], |path, text| {
-        // Tests stand at the end of a file, or in files of their own.
+        // Tests are at the end of a file or in separate files.
         let code = text.split("#[cfg(test)]\nmod ").next().unwrap_or_default();
         let is_test = path.contains("tests") || path.contains("/examples/");
         let start = starts.iter().find(|start| code.contains(*start));

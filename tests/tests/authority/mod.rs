@@ -1,5 +1,5 @@
-//! An authority that signs certificates for tests of TLS. Stands here and not in the library of the tests, as only tests may use
-//! what makes certificates.
+//! A certificate authority for TLS tests. It is not in the test library because only test targets may use the
+//! certificate generator.
 
 use std::fs;
 use std::path::PathBuf;
@@ -8,14 +8,14 @@ use anyhow::Result;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use tempfile::TempDir;
 
-/// An authority, and a folder with what it has signed: its own certificate is in `ca.crt`.
+/// A certificate authority and a directory of the certificates it has signed. Its own certificate is `ca.crt`.
 pub struct Authority {
     dir: TempDir,
     issuer: CertifiedIssuer<'static, KeyPair>,
 }
 
 impl Authority {
-    /// One that nobody knows.
+    /// Creates a new self-signed authority.
     pub fn new() -> Result<Authority> {
         let dir = tempfile::tempdir()?;
         let mut params = CertificateParams::new(Vec::new())?;
@@ -26,7 +26,7 @@ impl Authority {
         Ok(Authority { dir, issuer })
     }
 
-    /// Where a file of this name is.
+    /// Returns the path of a file in the authority's directory.
     pub fn path(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }

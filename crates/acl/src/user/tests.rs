@@ -3,7 +3,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::testing::{defaults, text, user};
 
-/// The error of the last rule; the ones before it are right.
+/// Returns the error of the last rule. All earlier rules must be valid.
 fn error(rules: &[&str]) -> Option<RuleError> {
     let (last, before) = rules.split_last().expect("a rule");
     let mut user = User::new(&defaults());
@@ -128,7 +128,7 @@ fn passwords() {
 #[test]
 fn a_user_does_not_grow_without_end() {
     let mut user = User::new(&defaults());
-    let error = (0..=MOST_ITEMS).find_map(|i| user.apply(format!(">{i}").as_bytes(), &defaults()).err());
+    let error = (0..=MAX_ITEMS).find_map(|i| user.apply(format!(">{i}").as_bytes(), &defaults()).err());
     assert_eq!(error, Some(RuleError::TooMany));
 }
 
@@ -151,7 +151,7 @@ fn command_rule() -> impl Strategy<Value = String> {
     ]
 }
 
-/// Characters that have a meaning somewhere between a client and a file, and some that no file can hold.
+/// Characters that are special at some stage between a client and the ACL file, plus some that the file cannot store.
 const HOSTILE: &str = "[a-c*?\"'\\\\()#\u{1}\u{7f}\u{e9} \t]{0,4}";
 
 fn inner_rule() -> impl Strategy<Value = String> {

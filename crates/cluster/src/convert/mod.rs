@@ -1,7 +1,8 @@
-//! A node of a Redis Cluster starts again as one of this kind: `cluster-config-file` is Redis's. It keeps its name, finds the
-//! others where the file says that they were, and tells the group what it was; when all have, roles and slots are as they were.
-//! Redis's file stays beside ours, as `nodes.conf.converting` until then and as `nodes.conf.redis` from then on.
-//! docs/adr/0023-conversion.md has the reasons. Must not know: how nodes agree.
+//! Converts a Redis Cluster node that restarts as Holdfast with Redis's `cluster-config-file`. The node keeps its id,
+//! contacts the other nodes at the addresses in the file, and reports its former role to the Raft group. Once all nodes
+//! have reported, the roles and slots are restored. Redis's file is kept next to ours, as `nodes.conf.converting`
+//! during the conversion and as `nodes.conf.redis` afterwards. See docs/adr/0023-conversion.md for the rationale. Must
+//! not know: how nodes agree.
 
 mod nodes_conf;
 
@@ -25,29 +26,30 @@ use super::{claim, slots};
 use crate::Cluster;
 use nodes_conf::{Named, NodesConf};
 
-/// How often operators are told who is waited for.
-const REMIND_MS: i64 = 10_000;
-/// Nodes that a reminder names.
-const NAMED_AT_ONCE: usize = 5;
+/// Interval between log reminders about missing nodes, in ms.
+const REMINDER_INTERVAL_MS: i64 = 10_000;
+/// Maximum number of nodes listed in one reminder.
+const MAX_NODES_PER_REMINDER: usize = 5;
 
-/// What a node was in a Redis Cluster, until it is so again.
+/// A node's former Redis Cluster configuration, kept until it has been restored.
 #[derive(Debug)]
 pub struct Conversion {
     conf: NodesConf,
-    /// Redis's file while this lasts, and afterwards.
+    /// Paths of Redis's file during and after the conversion.
     converting: PathBuf,
     kept: PathBuf,
-    /// It was moved by this start.
+    /// True if the file was renamed during this startup.
     is_new: bool,
     reminded_ms: AtomicI64,
-    /// Nodes that an operator has given up here before this node had found the others.
+    /// Nodes that an operator told this node to give up on before it had found the others.
     gone: Mutex<BTreeSet<NodeId>>,
 }
 
-/// Whether the node that has this `cluster-config-file` was one of a Redis Cluster, and what it was. The file is ours from now on.
+/// Starts or resumes a conversion if this `cluster-config-file` came from a Redis Cluster node. Afterwards the path is
+/// free for Holdfast's own file.
 ///
 /// # Errors
-/// The text is for the operator. The file is as it was.
+/// Returns a message for the operator. The file is left unchanged.
 pub fn begin(path: &Path) -> Result<Option<Conversion>, String> {
     let (converting, kept) = (beside(path, "converting"), beside(path, "redis"));
     let named =
@@ -57,7 +59,7 @@ pub fn begin(path: &Path) -> Result<Option<Conversion>, String> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         text => text.map_err(|error| named(&error))?,
     };
-    // It was read before it was moved.
+    // The file already parsed successfully before it was renamed.
     let conf = nodes_conf::parse(&text).map_err(|error| format!("{}: {error}", converting.display()))?;
     let conversion = Conversion {
         conf,
@@ -94,7 +96,7 @@ fn beside(path: &Path, ending: &str) -> PathBuf {
     name.into()
 }
 
-/// The path, or another one beside it if a file of an earlier conversion stands there.
+/// Returns `path`, or a numbered variant if a file from an earlier conversion already has that name.
 fn free(path: &Path) -> PathBuf {
     let mut free = path.to_owned();
     let mut number = 1;
@@ -105,7 +107,7 @@ fn free(path: &Path) -> PathBuf {
     free
 }
 
-/// Moves the file if it is Redis's and can be read as such, so that ours can take its place.
+/// Renames the file if it is a valid Redis `nodes.conf`, so that ours can replace it.
 fn move_away(path: &Path, to: &Path) -> io::Result<bool> {
     let file = match File::open(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
@@ -116,12 +118,12 @@ fn move_away(path: &Path, to: &Path) -> io::Result<bool> {
     if !nodes_conf::is_one(&begin) {
         return Ok(false);
     }
-    // Redis has it as long as it runs.
+    // Redis holds this lock while it is running.
     let _lock = Flock::lock(file, FlockArg::LockExclusiveNonblock)
         .map_err(|_| io::Error::other("a Redis node uses it: stop that one first"))?;
     nodes_conf::parse(&fs::read_to_string(path)?).map_err(io::Error::other)?;
     if to.exists() {
-        // Of a conversion that has not ended.
+        // Left over from an unfinished conversion.
         fs::rename(to, free(to))?;
     }
     fs::rename(path, to)?;
@@ -129,12 +131,12 @@ fn move_away(path: &Path, to: &Path) -> io::Result<bool> {
 }
 
 impl Conversion {
-    /// The node's name.
+    /// Returns this node's id.
     pub fn me(&self) -> NodeId {
         self.conf.me
     }
 
-    /// The node has not started: Redis finds its file where it was.
+    /// Moves Redis's file back to its original path after a failed startup.
     pub fn undo(&self, path: &Path) {
         if self.is_new
             && let Err(error) = fs::rename(&self.converting, path)
@@ -143,11 +145,12 @@ impl Conversion {
         }
     }
 
-    /// Where the nodes are by `cluster-seeds`, or were by the file, without those that are `gone`. That order is the same for all
-    /// of them, as the first one founds the cluster. Another node in one of these places has nothing to do with it.
+    /// Returns the seed addresses from `cluster-seeds`, or else from Redis's file, excluding the nodes in `gone`. The
+    /// order is the same on every node, because the first seed creates the cluster. An unrelated node at one of these
+    /// addresses is ignored.
     ///
     /// # Errors
-    /// The text is for the operator.
+    /// Returns a message for the operator.
     pub fn seeds(&self, config: &Config, gone: &BTreeSet<NodeId>) -> Result<Seeds, String> {
         let mut at = crate::seeds::seeds(config)?;
         if at.is_empty() {
@@ -167,7 +170,7 @@ impl Conversion {
         Ok(Seeds { at, known })
     }
 
-    /// What this node was, and the number of its keys now.
+    /// Returns this node's former role and slots, with its current key count.
     fn former(&self, keys: u64) -> Former {
         let nodes = &self.conf.nodes;
         let own = nodes[&self.me()].former.clone();
@@ -182,13 +185,14 @@ impl Conversion {
         }
     }
 
-    /// Nodes that can be found, but for those that are `gone`.
+    /// Returns the nodes with a known address, excluding those in `gone`.
     fn expected<'a>(&'a self, gone: &'a BTreeSet<NodeId>) -> impl Iterator<Item = (&'a NodeId, &'a Named)> {
         let nodes = self.conf.nodes.iter();
         nodes.filter(|(id, node)| **id == self.me() || !(node.host.is_empty() || gone.contains(id)))
     }
 
-    /// Who is missing. While this node is alone, it does without those that an operator has given up.
+    /// Returns the nodes that the conversion is waiting for. While this node is alone, it skips nodes that an operator
+    /// has given up on.
     fn missing(&self, cluster: &Cluster, view: &View) -> Missing<'_> {
         if view.state.nodes.len() > 1 {
             return Missing::Some;
@@ -211,22 +215,22 @@ impl Conversion {
         }
     }
 
-    /// Redis's file is not needed any more, but for the way back.
+    /// Archives Redis's file, which is now needed only for a rollback.
     fn end(&self) {
         if let Err(error) = fs::rename(&self.converting, free(&self.kept)) {
             tracing::warn!("{} could not be renamed: {error}", self.converting.display());
         }
     }
 
-    /// Tells now and then who is waited for.
+    /// Periodically logs which nodes are still missing.
     fn remind(&self, view: &View, missing: &Missing<'_>, now_ms: i64) {
-        if now_ms - self.reminded_ms.load(Ordering::Relaxed) < REMIND_MS {
+        if now_ms - self.reminded_ms.load(Ordering::Relaxed) < REMINDER_INTERVAL_MS {
             return;
         }
         self.reminded_ms.store(now_ms, Ordering::Relaxed);
         let awaited = &view.state.former.awaited;
         let mut names = String::new();
-        for id in awaited.iter().take(NAMED_AT_ONCE) {
+        for id in awaited.iter().take(MAX_NODES_PER_REMINDER) {
             let comma = if names.is_empty() { "" } else { ", " };
             let _ = match self.conf.nodes.get(id) {
                 Some(node) => write!(names, "{comma}{id} ({}:{})", node.host, node.port),
@@ -255,23 +259,23 @@ impl Conversion {
     }
 }
 
-/// Who is waited for.
+/// The nodes that the conversion is waiting for.
 enum Missing<'a> {
-    /// The node by which the others find each other.
+    /// The founding node, through which the others discover each other.
     Founder(NodeId, &'a Named),
-    /// The same, by its address in `cluster-seeds`.
+    /// The founding node, identified by its address in `cluster-seeds`.
     Seed(String),
-    /// Those that have not told what they were.
+    /// Nodes that have not reported their former role yet.
     Some,
 }
 
 impl Cluster {
-    /// Whether this node waits to be what it was in a Redis Cluster.
+    /// Returns `true` while this node is waiting to regain its Redis Cluster role.
     pub fn is_converting(&self) -> bool {
         self.conversion.lock().is_some()
     }
 
-    /// How Redis finds its file again, if this node has not become what it was there.
+    /// Returns a hint on how to roll back to Redis, if the conversion is unfinished.
     pub fn way_back(&self) -> Option<String> {
         let conversion = self.conversion.lock().clone()?;
         let file = conversion.converting.display();
@@ -280,7 +284,7 @@ impl Cluster {
         ))
     }
 
-    /// The node is not to be what it was (CLUSTER RESET).
+    /// Stops trying to restore the node's former role (CLUSTER RESET).
     pub fn stop_converting(&self, config: &Config) {
         if let Some(conversion) = self.conversion.lock().take() {
             conversion.end();
@@ -291,7 +295,7 @@ impl Cluster {
     }
 }
 
-/// Once a second: tells the group what this node was, until roles and slots are as they were.
+/// Reports this node's former role to the Raft group until roles and slots are restored. Called once a second.
 pub fn look(cluster: &Arc<Cluster>) {
     let Some(conversion) = cluster.conversion.lock().clone() else {
         return;
@@ -303,7 +307,7 @@ pub fn look(cluster: &Arc<Cluster>) {
         cluster.stop_converting(&cluster.engine.config);
         converted(cluster, &view, &conversion);
     } else if cluster.engine.is_loading() {
-        // What a node has must not be served before it is there.
+        // The node's slots must not be served before its data is loaded.
     } else if is_told(cluster, &view) {
         let missing = conversion.missing(cluster, &view);
         conversion.remind(&view, &missing, cluster.engine.steady_ms());
@@ -330,7 +334,8 @@ pub fn look(cluster: &Arc<Cluster>) {
     }
 }
 
-/// Whether the others know what this node was, and whether it has come with its data: it may have been started again since.
+/// Returns `true` if this node has reported its former role and the report is still right about whether it has data.
+/// The node may have restarted since.
 fn is_told(cluster: &Cluster, view: &View) -> bool {
     let told = view.state.former.told.get(&view.me);
     told.is_some_and(|told| (told.keys > 0) == (slots::total(&cluster.engine.keyspace) > 0))

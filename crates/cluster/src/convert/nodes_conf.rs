@@ -1,5 +1,5 @@
-//! The `nodes.conf` of a Redis Cluster's node, as far as it says who was what: Redis 3 to 7.2 and Valkey write a line for each
-//! node as CLUSTER NODES shows it, and one that begins with `vars`. Must not know: what is done with it.
+//! Parses roles and slots from a Redis Cluster `nodes.conf`. Redis 3 to 7.2 and Valkey write one line per node in
+//! CLUSTER NODES format, plus a line starting with `vars`. Must not know: how the result is used.
 
 use std::collections::BTreeMap;
 
@@ -7,29 +7,29 @@ use holdfast_consensus::state::{Former, MAX_NODES};
 use holdfast_consensus::{NodeId, SLOTS, SlotSet};
 use holdfast_engine::routing::BUS_OFFSET;
 
-/// A node that the file names.
+/// A node listed in the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Named {
     /// Its address; empty if it was not known.
     pub host: String,
-    /// Where clients reached it.
+    /// The client port.
     pub port: u16,
-    /// The port of its bus.
+    /// The cluster bus port.
     pub bus_port: u16,
-    /// What it was.
+    /// The node's former role and slots.
     pub former: Former,
 }
 
-/// What the file says.
+/// The parsed contents of a `nodes.conf`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodesConf {
-    /// The node that wrote it.
+    /// The node that wrote the file.
     pub me: NodeId,
-    /// All nodes, that one included. What was on its way is known of that one only.
+    /// All nodes, including `me`. Migrating and importing slots are known only for `me`.
     pub nodes: BTreeMap<NodeId, Named>,
 }
 
-/// Whether these are the first bytes of such a file.
+/// Returns `true` if the bytes look like the start of a Redis `nodes.conf`.
 pub fn is_one(begin: &[u8]) -> bool {
     let id = begin
         .get(..40)
@@ -38,10 +38,10 @@ pub fn is_one(begin: &[u8]) -> bool {
     begin.starts_with(b"vars ") || (id.is_some() && begin.get(40) == Some(&b' '))
 }
 
-/// Reads the file.
+/// Parses the file.
 ///
 /// # Errors
-/// The line that is not as it should be, and why.
+/// Returns a message with the invalid line's number and the reason.
 pub fn parse(text: &str) -> Result<NodesConf, String> {
     let mut nodes = BTreeMap::new();
     let mut me = None;
@@ -97,7 +97,7 @@ pub fn parse(text: &str) -> Result<NodesConf, String> {
     Ok(NodesConf { me, nodes })
 }
 
-/// `host:port@bus-port,hostname,more`, of which all behind the port may be missing.
+/// Parses `host:port@bus-port,hostname,more`. Everything after the port is optional.
 fn parse_address(text: &str) -> Option<(&str, u16, u16)> {
     let address = text.split(',').next()?;
     let (address, bus_port) = match address.split_once('@') {
@@ -113,7 +113,7 @@ fn parse_address(text: &str) -> Option<(&str, u16, u16)> {
     Some((host, port, bus_port))
 }
 
-/// `[7->-id]`: the slot was on its way to that node; `[7-<-id]`: from there.
+/// Parses `[7->-id]` (slot migrating to that node) or `[7-<-id]` (slot being imported from it).
 fn parse_open(word: &str) -> Option<(u16, Option<NodeId>)> {
     let word = word.strip_prefix('[')?.strip_suffix(']')?;
     let (slot, other) = word.split_once('-')?;
@@ -126,7 +126,8 @@ fn parse_open(word: &str) -> Option<(u16, Option<NodeId>)> {
     }
 }
 
-/// `7` and `0-5460`. What stands in brackets was on its way: the node that had it is its owner.
+/// Parses slots such as `7` and `0-5460`. Skips bracketed entries, because a migrating slot still belongs to its source
+/// node.
 fn parse_slots(words: &[&str]) -> Option<SlotSet> {
     let owned = words.iter().filter(|word| !word.starts_with('['));
     let ranges = owned.map(|word| {

@@ -1,12 +1,13 @@
-//! Which replicas belong to the in-sync set, by what each has acknowledged and when.
+//! Decides which replicas belong to the in-sync set, based on the offsets they acknowledge and when.
 //!
 //! ```text
-//! outside --(close behind)--> candidate --(has all that was answered before)--> entry "add"    --> member
-//! member  --(has not acknowledged for `replica-lag-max`)--------------------> entry "remove" --> outside
+//! outside --(nearly caught up)--> candidate --(has all earlier answered writes)--> entry "add"    --> member
+//! member  --(has not acknowledged for `replica-lag-max`)-------------------------> entry "remove" --> outside
 //! ```
 //!
-//! Replies wait for candidates and members alike. So a candidate has every write that is answered after its start, and it is
-//! proposed once it has those that were answered before, too. A member is waited for until its removal is agreed on.
+//! Replies wait for both candidates and members, so a candidate has every write answered since it became a candidate.
+//! It is proposed as a member once it also has the earlier writes. Replies wait for a member until its removal is
+//! committed.
 //!
 //! Deterministic: times and offsets are arguments. Must not know: connections, how nodes agree.
 
@@ -14,27 +15,28 @@ use std::collections::{BTreeMap, VecDeque};
 
 use holdfast_consensus::NodeId;
 
-/// Longest time that counts between two steps, in ms. A process that was stopped has not waited for its replicas meanwhile.
-const LONGEST_STEP_MS: u64 = 100;
-/// A replica that failed to keep up is no candidate for this many times `replica-lag-max`.
-const REST: u64 = 4;
-/// A candidate is behind by no more than what was written in this part of `replica-lag-max`.
-const CLOSE: u64 = 5;
+/// Maximum time counted between two steps, in ms. Time during which this process was suspended must not count as
+/// replica lag.
+const MAX_STEP_MS: u64 = 100;
+/// Cooldown before a replica that failed to keep up can be a candidate again, as a multiple of `replica-lag-max`.
+const COOLDOWN_FACTOR: u64 = 4;
+/// Divisor of `replica-lag-max` that gives the maximum lag at which a replica can become a candidate.
+const CANDIDATE_LAG_DIVISOR: u64 = 5;
 
-/// A replica of the shard, as its primary sees it.
+/// A replica as seen by its primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Replica {
-    /// Its name.
+    /// The replica's node id.
     pub node: NodeId,
-    /// Offset of the log that it has acknowledged; 0: none.
+    /// The acknowledged log offset, or 0 if there is none.
     pub acked: u64,
-    /// Its connection follows the log.
+    /// True if the replica is connected and streaming the log.
     pub is_connected: bool,
-    /// It is in the agreed set.
+    /// True if the replica is in the committed in-sync set.
     pub is_member: bool,
 }
 
-/// A change of the agreed set that is due.
+/// A change to the in-sync set that should be proposed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Due {
     /// Candidates that have every write that was answered.
@@ -53,39 +55,39 @@ impl Due {
 #[derive(Debug)]
 struct Candidate {
     since_ms: u64,
-    /// Writes that may have been answered without this replica end here; `None` until that is known.
+    /// End offset of the writes that may have been answered without waiting for this replica. `None` until known.
     answered_to: Option<u64>,
-    /// It may be in the agreed set already.
+    /// True once the candidate has been proposed, so it may already be in the committed set.
     is_proposed: bool,
 }
 
-/// See the module's documentation.
+/// The state machine that decides membership of the in-sync set.
 #[derive(Debug, Default)]
 pub struct Rule {
-    /// The clock of the caller at the last step, and the time that has counted since the first.
+    /// The caller's clock at the last step, and the time counted since the first step, in ms.
     clock_ms: Option<u64>,
     now_ms: u64,
-    /// Times and the end of the log then, oldest first.
+    /// Samples of (time, log end offset), oldest first.
     past: VecDeque<(u64, u64)>,
     candidates: BTreeMap<NodeId, Candidate>,
-    /// Until when a replica is no candidate.
+    /// The time at which each replica's cooldown ends and it can be a candidate again.
     rests: BTreeMap<NodeId, u64>,
 }
 
 impl Rule {
-    /// Judges all replicas of the shard. To be called several times in `max_lag_ms`. `clock_ms`: a monotonic clock;
-    /// `end`: the offset behind the last change in the log.
+    /// Evaluates all replicas of the node group. Must be called several times per `max_lag_ms`. `clock_ms` is a
+    /// monotonic time, and `end` is the log offset just after the last change.
     pub fn step(&mut self, clock_ms: u64, end: u64, max_lag_ms: u64, replicas: &[Replica]) -> Due {
         let passed = clock_ms.saturating_sub(self.clock_ms.replace(clock_ms).unwrap_or(clock_ms));
-        self.now_ms += passed.min(LONGEST_STEP_MS);
+        self.now_ms += passed.min(MAX_STEP_MS);
         let now = self.now_ms;
         self.past.push_back((now, end));
         while self.past.get(1).is_some_and(|(at, _)| at + max_lag_ms <= now) {
             self.past.pop_front();
         }
-        // What a replica must have by now, and what it has if it is close behind.
+        // The offset that a replica must have reached by now, and the offset at which it counts as nearly caught up.
         let owed = self.end_before(max_lag_ms).unwrap_or(0);
-        let close = self.end_before(max_lag_ms / CLOSE);
+        let close = self.end_before(max_lag_ms / CANDIDATE_LAG_DIVISOR);
         let is_outside = |node| replicas.iter().any(|r| r.node == node && !r.is_member);
         self.candidates.retain(|node, _| is_outside(*node));
         self.rests.retain(|_, until| *until > now);
@@ -93,7 +95,7 @@ impl Rule {
         let mut due = Due::default();
         for replica in replicas {
             let Replica { node, acked, .. } = *replica;
-            let rest = now + REST * max_lag_ms;
+            let rest = now + COOLDOWN_FACTOR * max_lag_ms;
             if replica.is_member {
                 if acked < owed {
                     due.remove.push(node);
@@ -128,24 +130,25 @@ impl Rule {
         due
     }
 
-    /// The replicas outside the agreed set that replies wait for.
+    /// Returns the replicas that replies wait for but that are not in the committed set.
     pub fn candidates(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.candidates.keys().copied()
     }
 
-    /// Replies wait for all candidates now. Those that did not wait for the new ones depend on no more than `answered_to`.
+    /// Records that replies now wait for all candidates. Replies that did not wait for the new candidates depend only
+    /// on offsets up to `answered_to`.
     pub fn note_answered(&mut self, answered_to: u64) {
         for candidate in self.candidates.values_mut() {
             candidate.answered_to.get_or_insert(answered_to);
         }
     }
 
-    /// It is agreed that these replicas are not in the set.
+    /// Records that the removal of these replicas from the set has been committed.
     pub fn removed(&mut self, nodes: &[NodeId]) {
         self.candidates.retain(|node, _| !nodes.contains(node));
     }
 
-    /// The end of the log so long ago. `None`: the first step was later.
+    /// Returns the log's end offset as of `ago_ms` ago, or `None` if that is before the first step.
     fn end_before(&self, ago_ms: u64) -> Option<u64> {
         let mut newest_first = self.past.iter().rev();
         let found = newest_first.find(|(at, _)| at + ago_ms <= self.now_ms);
@@ -164,7 +167,7 @@ mod tests {
         NodeId::from_bytes([number; 20])
     }
 
-    /// A shard with one replica, stepped with a clock driven by hand.
+    /// A node group with one replica, driven by a manual clock.
     struct Run {
         rule: Rule,
         clock_ms: u64,
@@ -192,7 +195,7 @@ mod tests {
             self.rule.step(self.clock_ms, self.end, LAG_MS, &[self.replica])
         }
 
-        /// Time until something is due, in ms.
+        /// Steps until a change is due. Returns the elapsed time in ms and the change.
         fn until_due(&mut self) -> (u64, Due) {
             let begin = self.clock_ms;
             for _ in 0..1000 {
@@ -285,7 +288,10 @@ mod tests {
         while run.rule.candidates().next().is_none() {
             run.step();
         }
-        assert!(run.clock_ms - begin > (REST - 1) * LAG_MS, "not at once again");
+        assert!(
+            run.clock_ms - begin > (COOLDOWN_FACTOR - 1) * LAG_MS,
+            "not at once again"
+        );
     }
 
     #[test]

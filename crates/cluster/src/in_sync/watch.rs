@@ -1,9 +1,9 @@
-//! The replicas that a primary's replies wait for (`replication-acks`): notes what each acknowledges, opens the gate as far as
-//! all have the log, and has changes of the in-sync set agreed on.
+//! Tracks the replicas that a primary's replies wait for (`replication-acks`). Records their acknowledgements, advances
+//! the reply gate to the offset that all of them have reached, and proposes changes to the in-sync set.
 //!
 //! ```text
-//! REPLCONF ACK -> acknowledged -> gate: replies leave          new view -> refresh: who is in the set
-//! 20 times a second: look -> rule: who keeps up, who does not -> an entry that all nodes agree on
+//! REPLCONF ACK -> acknowledged -> gate: replies are sent       new view -> refresh: updates the members
+//! 20 times a second: look -> rule: which replicas keep up -> a committed entry
 //! ```
 //!
 //! Must not know: how replicas are fed, which replies wait.
@@ -23,24 +23,24 @@ use super::connected;
 use super::rule::{Due, Replica, Rule};
 use crate::Cluster;
 
-/// See the module's documentation.
+/// The acknowledgement state of the replicas that replies wait for.
 #[derive(Debug, Default)]
 pub struct Watch(Mutex<Inner>);
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// The shard's epoch in which this node is its primary; 0: it is none.
+    /// The node group epoch in which this node is the primary, or 0 if it is not a primary.
     epoch: u64,
-    /// The agreed set, and the candidates for it.
+    /// The members of the committed set, plus the candidates.
     awaited: Vec<Awaited>,
     rule: Rule,
-    /// An entry is being agreed on.
+    /// True while a proposal is in flight.
     is_proposing: bool,
     /// `replication-acks in-sync`.
     holds_replies: bool,
     /// `min-in-sync-replicas`.
     least: usize,
-    /// The gate counts replicas.
+    /// True if the reply gate waits for replicas.
     is_on: bool,
 }
 
@@ -48,7 +48,7 @@ struct Inner {
 #[derive(Debug)]
 struct Awaited {
     node: NodeId,
-    /// Its connection. Without one it keeps what it has acknowledged before.
+    /// The replica's connection. While it is disconnected, its last acknowledged offsets are kept.
     replica: Option<Arc<Attached>>,
     received: u64,
     synced: u64,
@@ -63,7 +63,7 @@ impl Awaited {
     }
 }
 
-/// Takes note of the current view. Nothing happens on a node that is no primary, or is not one yet.
+/// Applies the current view. Does nothing unless this node is already acting as a primary.
 pub fn refresh(cluster: &Cluster) {
     let mut inner = cluster.in_sync.0.lock();
     // Read with the lock held: an older view never replaces a newer one.
@@ -71,11 +71,12 @@ pub fn refresh(cluster: &Cluster) {
     inner.publish(cluster);
 }
 
-/// This node is about to become a replica: what waits for replicas is never answered. Every shard is locked.
+/// Stops tracking because this node is about to become a replica. Replies still waiting for replicas are never sent.
+/// The caller must hold every shard lock.
 pub fn end(cluster: &Cluster) {
     let mut inner = cluster.in_sync.0.lock();
     if inner.is_on {
-        // Replies to blocked commands, and messages, that their connections have not taken yet.
+        // Discard messages and replies to blocked commands that are still in client mailboxes.
         for client in cluster
             .engine
             .clients
@@ -95,20 +96,20 @@ pub fn end(cluster: &Cluster) {
     cluster.engine.set_too_few_in_sync(false);
 }
 
-/// A replica has acknowledged something.
+/// Handles an acknowledgement from a replica.
 pub fn acknowledged(cluster: &Cluster, replica: &Arc<Attached>) {
     let mut inner = cluster.in_sync.0.lock();
     let is_its = |awaited: &&mut Awaited| awaited.replica.as_ref().is_some_and(|r| Arc::ptr_eq(r, replica));
     match inner.awaited.iter_mut().find(is_its) {
         Some(awaited) => awaited.note_acks(),
-        // It may be a new connection of one of them.
+        // An awaited replica may have reconnected.
         None => inner.follow(cluster, &cluster.view()),
     }
     inner.publish(cluster);
 }
 
-/// Judges the replicas, and has a change of the set agreed on if one is due. To be called 20 times a second, inside a
-/// runtime.
+/// Evaluates the replicas and proposes a change to the in-sync set if needed. Must be called 20 times a second, inside
+/// a runtime.
 pub fn look(cluster: &Arc<Cluster>) {
     let mut inner = cluster.in_sync.0.lock();
     let view = cluster.view();
@@ -117,15 +118,15 @@ pub fn look(cluster: &Arc<Cluster>) {
         return;
     };
     let due = inner.judge(cluster, shard);
-    // Replies wait for new candidates from here on. The log's lock orders this: a reply that found the gate open depends on
-    // no more than the end that is read now.
+    // From here on, replies wait for the new candidates. The log's lock provides the ordering: a reply that has already
+    // passed the gate depends at most on the end offset read below.
     inner.follow(cluster, &view);
     inner.publish(cluster);
     inner.rule.note_answered(cluster.engine.log.extent().end);
     if inner.awaited.len() < inner.least {
         cluster.engine.gate.end_waiting();
     }
-    // While this server ends its replicas leave, and one of them is to take over.
+    // During shutdown the replicas disconnect, but they must stay in the set so that one can take over.
     if due.is_empty() || inner.is_proposing || cluster.engine.shutdown.is_cancelled() {
         return;
     }
@@ -166,7 +167,7 @@ fn names(nodes: &[NodeId]) -> Vec<String> {
 }
 
 impl Inner {
-    /// Takes the set from the view.
+    /// Updates the in-sync set from the view.
     fn follow(&mut self, cluster: &Cluster, view: &View) {
         let shard = view.my_shard().filter(|_| view.is_primary());
         let Some(shard) = shard.filter(|_| !cluster.engine.role.is_replica() && !cluster.engine.is_loading())
@@ -231,7 +232,8 @@ impl Inner {
             .step(clock_ms, cluster.engine.log.changed_to(), max_lag_ms, &replicas)
     }
 
-    /// Opens the gate as far as all awaited replicas have the log, and tells those who wait for acknowledgements.
+    /// Advances the reply gate to the offset that all awaited replicas have reached, and notifies clients waiting for
+    /// acknowledgements.
     fn publish(&mut self, cluster: &Cluster) {
         if self.epoch == 0 {
             return;
@@ -253,7 +255,7 @@ impl Inner {
         } else {
             if !std::mem::replace(&mut self.is_on, true) {
                 let end = cluster.engine.log.changed_to();
-                // Data that others wrote before are known to all replicas once these have the log up to here.
+                // Data written earlier is known to be on all replicas only once they reach this offset.
                 gate.set_floor(end);
                 gate.turn_on(
                     Source::InSyncReplicas,

@@ -1,7 +1,8 @@
-//! The source's connection to the target of a migration: commands go there, and marks between them come back when what stood
-//! before them has been done. Only so many bytes are on their way as a target that stands still may hold.
+//! The source's connection to the target of a migration. It sends commands interleaved with marks, and the target
+//! acknowledges each mark after executing everything before it. This limits the bytes in flight to what a stalled
+//! target may buffer.
 //!
-//! Must not know: what the commands say.
+//! Must not know: what the commands contain.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read, Write};
@@ -13,36 +14,36 @@ use holdfast_engine::Engine;
 use holdfast_resp::{encode_command, parse_i64};
 use holdfast_wire::outbound;
 
-/// Making a connection takes no longer.
-const CONNECT: Duration = Duration::from_secs(5);
-/// A read waits so long at most before orders are looked at.
-const TICK: Duration = Duration::from_millis(20);
-/// Bytes after which a mark is sent.
-const BETWEEN_MARKS: usize = 256 << 10;
-/// Marks that may be on their way.
-const MARKS: usize = 8;
-/// Longest line that the target may answer.
-const LINE: usize = 64 << 10;
+/// Timeout for connecting to the target.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum time a read blocks before checking for cancellation.
+const READ_POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Number of bytes sent between marks.
+const MARK_INTERVAL_BYTES: usize = 256 << 10;
+/// Maximum number of unacknowledged marks.
+const MAX_MARKS_IN_FLIGHT: usize = 8;
+/// Maximum length of a reply line from the target, in bytes.
+const MAX_LINE_BYTES: usize = 64 << 10;
 
 /// Why nothing more can be sent.
 #[derive(Debug, thiserror::Error)]
 pub enum Broken {
-    /// No connection, or it has failed.
+    /// The connection could not be established or has failed.
     #[error("the connection to the target: {0}")]
     Io(#[from] io::Error),
-    /// The target has closed it.
+    /// The target closed the connection.
     #[error("the target has closed the connection")]
     Closed,
-    /// The target has refused something.
+    /// The target replied with an error.
     #[error("the target: {0}")]
     Refused(String),
-    /// The target says what nobody asked.
+    /// The target sent an unexpected reply.
     #[error("the target answers something else than it was asked")]
     Confused,
-    /// The target has done nothing for too long.
+    /// The target timed out.
     #[error("the target has taken nothing for {} s", .0.as_secs())]
     Silence(Duration),
-    /// Nobody wants it any more.
+    /// The transfer was cancelled.
     #[error("it is no longer wanted")]
     Stopped,
 }
@@ -52,18 +53,18 @@ enum Stream {
     Tls(Box<rustls::StreamOwned<rustls::ClientConnection, TcpStream>>),
 }
 
-/// See the module's documentation.
+/// A flow-controlled connection to the target of a migration.
 pub struct Courier<'a> {
     stream: Stream,
-    /// Asked now and then; true ends everything.
+    /// Polled periodically; returns `true` to cancel the transfer.
     stopped: &'a dyn Fn() -> bool,
-    /// How long the target may do nothing.
+    /// Timeout for an unresponsive target.
     patience: Duration,
     inbox: Vec<u8>,
     marks: VecDeque<u64>,
     last_mark: u64,
     since_mark: usize,
-    /// Bytes sent in all.
+    /// Total bytes sent.
     pub sent: u64,
 }
 
@@ -76,8 +77,8 @@ impl std::fmt::Debug for Courier<'_> {
 }
 
 impl<'a> Courier<'a> {
-    /// Connects, as a replica connects to its primary: by TLS if `tls-replication` says so, with `masteruser` and
-    /// `masterauth`.
+    /// Connects the way a replica connects to its primary: over TLS if `tls-replication` is set, authenticating with
+    /// `masteruser` and `masterauth`.
     ///
     /// # Errors
     /// See [`Broken`].
@@ -93,7 +94,7 @@ impl<'a> Courier<'a> {
             if stopped() {
                 return Err(Broken::Stopped);
             }
-            match outbound::connect(&engine.config, address, CONNECT)
+            match outbound::connect(&engine.config, address, CONNECT_TIMEOUT)
                 .and_then(|tcp| over(engine, tcp, host, patience))
             {
                 Ok(stream) => {
@@ -143,7 +144,7 @@ impl<'a> Courier<'a> {
         }
     }
 
-    /// Sends a command and waits for its number.
+    /// Sends a command and waits for its integer reply.
     ///
     /// # Errors
     /// See [`Broken`].
@@ -161,8 +162,8 @@ impl<'a> Courier<'a> {
         self.line(patience)
     }
 
-    /// Sends commands, whole or in parts. Waits while too many bytes are on their way. `whole`: a command ends here, so that a
-    /// mark may follow.
+    /// Sends complete or partial commands, blocking while too many bytes are in flight. `whole` means that `bytes` ends
+    /// on a command boundary, so a mark may follow.
     ///
     /// # Errors
     /// See [`Broken`].
@@ -170,16 +171,16 @@ impl<'a> Courier<'a> {
         self.write(bytes)?;
         self.sent += bytes.len() as u64;
         self.since_mark += bytes.len();
-        if whole && self.since_mark >= BETWEEN_MARKS {
+        if whole && self.since_mark >= MARK_INTERVAL_BYTES {
             self.mark()?;
         }
-        while self.marks.len() > MARKS {
+        while self.marks.len() > MAX_MARKS_IN_FLIGHT {
             self.take_mark()?;
         }
         Ok(())
     }
 
-    /// Waits until the target has done all that was sent.
+    /// Waits until the target has executed everything sent so far.
     ///
     /// # Errors
     /// See [`Broken`].
@@ -214,8 +215,8 @@ impl<'a> Courier<'a> {
     }
 
     fn write(&mut self, bytes: &[u8]) -> Result<(), Broken> {
-        // A target that takes nothing is noticed by the socket's own patience.
-        for piece in bytes.chunks(BETWEEN_MARKS) {
+        // The socket's write timeout detects a target that has stopped reading.
+        for piece in bytes.chunks(MARK_INTERVAL_BYTES) {
             self.check()?;
             let written = match &mut self.stream {
                 Stream::Plain(tcp) => tcp.write_all(piece),
@@ -236,7 +237,7 @@ impl<'a> Courier<'a> {
         Ok(())
     }
 
-    /// The next line, without its end.
+    /// Reads the next line, without its terminator.
     fn line(&mut self, patience: Duration) -> Result<Vec<u8>, Broken> {
         let began = Instant::now();
         loop {
@@ -248,7 +249,7 @@ impl<'a> Courier<'a> {
                     None => Ok(line),
                 };
             }
-            if self.inbox.len() > LINE {
+            if self.inbox.len() > MAX_LINE_BYTES {
                 return Err(Broken::Confused);
             }
             self.check()?;
@@ -279,11 +280,11 @@ impl<'a> Courier<'a> {
 fn over(engine: &Engine, tcp: TcpStream, host: &str, patience: Duration) -> io::Result<Stream> {
     tcp.set_nodelay(true)?;
     tcp.set_write_timeout(Some(patience))?;
-    tcp.set_read_timeout(Some(TICK))?;
+    tcp.set_read_timeout(Some(READ_POLL_INTERVAL))?;
     if !engine.config.flag(Param::TlsReplication) {
         return Ok(Stream::Plain(tcp));
     }
-    let tls = outbound::over_tls(&engine.tls, host, tcp, CONNECT)?;
-    tls.sock.set_read_timeout(Some(TICK))?;
+    let tls = outbound::over_tls(&engine.tls, host, tcp, CONNECT_TIMEOUT)?;
+    tls.sock.set_read_timeout(Some(READ_POLL_INTERVAL))?;
     Ok(Stream::Tls(Box::new(tls)))
 }

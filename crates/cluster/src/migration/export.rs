@@ -1,13 +1,13 @@
-//! The source's side: a thread that sends one migration after the other, and tries again what failed while the cluster's
-//! state says that it runs.
+//! The source side of slot migration: a thread that sends migrations one at a time. It retries a failed migration as
+//! long as the cluster state lists it as running.
 //!
 //! ```text
-//!  connect, the target makes room -> cut -> walk -> the log, until little is left -> writers wait, the rest -> Commit
+//!  connect, target clears the slots -> snapshot -> send the log until little is left -> pause writes, send the rest -> Commit
 //!                 ^                                                                                    |
-//!                 +------------ any failure: a pause, twice as long each time, and anew --------------+
+//!                 +------------ any failure: restart after a delay that doubles each time -------------+
 //! ```
 //!
-//! Must not know: how commands are encoded, who serves what.
+//! Must not know: how commands are encoded, which node serves which slot.
 
 mod of_slots;
 mod pause;
@@ -37,24 +37,25 @@ use crate::{Cluster, react};
 use of_slots::OfSlots;
 use pause::Pause;
 
-/// Pause after the first failure, and the longest.
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
-const LONGEST_PAUSE: Duration = Duration::from_secs(5);
-/// How often somebody who waits looks whether it is to stop.
-const LOOK: Duration = Duration::from_millis(20);
-/// Bytes of the snapshot that are sent at once, and of the log that are read at once.
-const PIECE: usize = 64 << 10;
-const STEP: usize = 256 << 10;
-/// The target makes room for so long at most.
-const MAKING_ROOM: Duration = Duration::from_secs(120);
-/// While writers are slowed because of it, a target that does nothing is given up after this time.
-const STOPPED: Duration = Duration::from_secs(10);
-/// Replicas of the target are waited for so long before the handoff.
+/// Initial and maximum delay before a retry.
+const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(100);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
+/// Interval at which the waiting thread checks for cancellation.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Chunk sizes for sending the snapshot and for reading the log, in bytes.
+const SNAPSHOT_CHUNK_BYTES: usize = 64 << 10;
+const LOG_CHUNK_BYTES: usize = 256 << 10;
+/// Timeout for the target to clear the slots.
+const CLEAR_SLOTS_TIMEOUT: Duration = Duration::from_secs(120);
+/// Timeout for a stalled target while writers are being throttled because of it.
+const STALLED_TARGET_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum wait for the target's replicas before the handoff.
 const REPLICAS: Duration = Duration::from_millis(1000);
-/// A handoff that is expected to take this part of the time since the snapshot may begin, however much is left to send.
-const SHARE: u32 = 10;
+/// Divisor of the time since the snapshot. A handoff expected to take no longer than the result may start, however much
+/// is left to send.
+const HANDOFF_TIME_DIVISOR: u32 = 10;
 
-/// Why a try has failed.
+/// The reason a migration attempt failed.
 #[derive(Debug, thiserror::Error)]
 enum Failed {
     #[error(transparent)]
@@ -73,7 +74,7 @@ enum Failed {
     Plane(String),
 }
 
-/// Starts the thread if there is something to send, and no thread.
+/// Starts the export thread if there is something to send and it is not already running.
 pub fn follow(cluster: &Arc<Cluster>) {
     if cluster.engine.is_loading()
         || next_of(&cluster.view()).next().is_none()
@@ -92,13 +93,13 @@ pub fn follow(cluster: &Arc<Cluster>) {
     }
 }
 
-/// What this node has to send.
+/// Returns the migrations that this node has to send.
 fn next_of(view: &View) -> impl Iterator<Item = &Migration> {
     let all = view.state.migrations.values();
     all.filter(|migration| view.is_primary() && goes_from_here(view, migration))
 }
 
-/// When a migration is tried next, and how often it has failed.
+/// The time of the next attempt and the failure count for each migration.
 type Due = BTreeMap<MigrationId, (Instant, u32)>;
 
 fn run(cluster: &Arc<Cluster>) {
@@ -108,12 +109,12 @@ fn run(cluster: &Arc<Cluster>) {
         due.retain(|id, _| view.state.migrations.contains_key(id));
         let now = Instant::now();
         let at = |migration: &&Migration| due.get(&migration.id).map_or(now, |(at, _)| *at);
-        // The one that has waited longest; those that begin at once in their order.
+        // Pick the migration that has waited longest. Ties go to the one created first.
         let Some(migration) = next_of(&view).min_by_key(|m| (at(m), m.begun)) else {
             return; // whoever begins one starts a thread, if he comes after this; cron does in any case
         };
         if at(&migration) > now {
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
             continue;
         }
         let (id, now_ms) = (migration.id, cluster.engine.now_ms());
@@ -128,13 +129,14 @@ fn run(cluster: &Arc<Cluster>) {
         match result {
             Ok(()) => {}
             Err(Failed::Broken(Broken::Stopped)) => {
-                // It was cancelled, or this node is no primary any more. Not again at once, should the view be an old one.
-                due.insert(id, (Instant::now() + FIRST_PAUSE, failures));
+                // The migration was cancelled, or this node is no longer a primary. Delay the retry in case the view is
+                // stale.
+                due.insert(id, (Instant::now() + INITIAL_RETRY_DELAY, failures));
             }
             Err(error) => {
-                let pause = FIRST_PAUSE
+                let pause = INITIAL_RETRY_DELAY
                     .saturating_mul(1 << failures.min(8))
-                    .min(LONGEST_PAUSE);
+                    .min(MAX_RETRY_DELAY);
                 tracing::warn!(
                     "Migration {id}: {error}. It is tried again in {} ms.",
                     pause.as_millis()
@@ -154,7 +156,7 @@ fn run(cluster: &Arc<Cluster>) {
     }
 }
 
-/// One try to send one migration.
+/// One attempt to send a migration.
 struct Try<'a> {
     cluster: &'a Arc<Cluster>,
     migration: &'a Migration,
@@ -163,7 +165,7 @@ struct Try<'a> {
     began: Instant,
 }
 
-/// What is left to send after the snapshot.
+/// State for sending the changes that follow the snapshot.
 struct Rest<'a> {
     courier: Courier<'a>,
     reader: LogReader,
@@ -212,7 +214,7 @@ impl<'a> Try<'a> {
 
     fn patience(&self) -> Duration {
         let timeout = Duration::from_secs(self.cluster.engine.config.int(Param::ReplTimeout).max(1) as u64);
-        timeout.min(STOPPED)
+        timeout.min(STALLED_TARGET_TIMEOUT)
     }
 
     fn run(self) -> Result<(), Failed> {
@@ -228,7 +230,7 @@ impl<'a> Try<'a> {
         let id = self.migration.id;
         courier.ask_ok(
             &[b"CLUSTER", b"SYNCSLOTS", b"BEGIN", id.as_str().as_bytes()],
-            MAKING_ROOM,
+            CLEAR_SLOTS_TIMEOUT,
         )?;
         self.stage(Stage::Snapshot);
         let rest = self.send_snapshot(courier)?;
@@ -242,7 +244,7 @@ impl<'a> Try<'a> {
                 return Ok(claim);
             }
             self.check()?;
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
@@ -267,7 +269,7 @@ impl<'a> Try<'a> {
         let mut sink = OfSlots::new(&self.migration.slots);
         loop {
             let progress = walker.step(&mut sink)?;
-            if sink.commands.pending() >= PIECE || progress == Progress::Done {
+            if sink.commands.pending() >= SNAPSHOT_CHUNK_BYTES || progress == Progress::Done {
                 let bytes = sink.commands.take();
                 courier.send(&bytes, sink.commands.is_whole())?;
                 self.keep_rate(courier.sent, || cluster.persistence.snapshots.is_cancelled())?;
@@ -297,8 +299,8 @@ impl<'a> Try<'a> {
         })
     }
 
-    /// Waits while more was sent than `cluster-slot-migration-max-rate` allows since the try began, unless `hurries` says that
-    /// this does not count.
+    /// Sleeps until the average rate of this attempt is within `cluster-slot-migration-max-rate`, or until `hurries`
+    /// returns `true`.
     fn keep_rate(&self, sent: u64, hurries: impl Fn() -> bool) -> Result<(), Failed> {
         loop {
             let rate = self
@@ -311,15 +313,16 @@ impl<'a> Try<'a> {
                 return Ok(());
             }
             self.check()?;
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
-    /// Reads a part of the log and sends what belongs to the slots. False: there was nothing.
+    /// Reads a chunk of the log and sends the commands for the migrating slots. Returns `false` if there was nothing to
+    /// read.
     fn send_log(&self, rest: &mut Rest<'_>) -> Result<bool, Failed> {
         let chunk = rest
             .reader
-            .read_changes(rest.read_to, STEP)
+            .read_changes(rest.read_to, LOG_CHUNK_BYTES)
             .map_err(|_| Failed::LogGone)?;
         if chunk.end == rest.read_to {
             return Ok(false);
@@ -332,7 +335,7 @@ impl<'a> Try<'a> {
             rest.courier.send(&rest.part, true)?;
             rest.part.clear();
         }
-        // What was sent is not needed here any more: a try that fails begins with another snapshot.
+        // The log that was sent can be released, because a retry starts from a new snapshot.
         rest.reader.advance_to(rest.read_to);
         self.migrations().set_place(Some(rest.read_to));
         Ok(true)
@@ -346,12 +349,13 @@ impl<'a> Try<'a> {
         loop {
             self.check()?;
             let more = self.send_log(&mut rest)?;
-            // A log that grows faster than the rate allows would never be sent: it is read twice as fast as it grows at least.
+            // Read the log at least twice as fast as it grows. Otherwise a log growing faster than the rate limit would
+            // never be fully sent.
             let done = rest.read_to - from;
             self.keep_rate(rest.courier.sent, || done < (end() - first_end).saturating_mul(2))?;
             let left = end().saturating_sub(rest.read_to);
             read = read.max(rest.read_to - from);
-            // By what was sent so far.
+            // Estimate the remaining time from the throughput so far.
             let took = began.elapsed();
             let will_take = took.mul_f64(left as f64 / read.max(1) as f64);
             let limit = self
@@ -360,13 +364,13 @@ impl<'a> Try<'a> {
                 .config
                 .int(Param::ClusterSlotMigrationHandoffMaxLagBytes)
                 .max(0) as u64;
-            if more && left > limit && will_take * SHARE > took {
+            if more && left > limit && will_take * HANDOFF_TIME_DIVISOR > took {
                 continue;
             }
             rest.courier.settle()?;
             self.migrations().table.heard(id, self.cluster.engine.now_ms());
             if !self.replicas_have(&mut rest, REPLICAS)? {
-                std::thread::sleep(LOOK);
+                std::thread::sleep(POLL_INTERVAL);
                 continue;
             }
             if self.hand_over(&mut rest)? {
@@ -375,7 +379,7 @@ impl<'a> Try<'a> {
         }
     }
 
-    /// Whether the target's replicas that may be promoted have everything that was sent.
+    /// Returns `true` if the target's promotable replicas have everything sent so far.
     fn replicas_have(&self, rest: &mut Rest<'_>, patience: Duration) -> Result<bool, Failed> {
         let ms = patience.as_millis().to_string();
         let words: [&[u8]; 4] = [b"CLUSTER", b"SYNCSLOTS", b"REPLICAS", ms.as_bytes()];
@@ -390,8 +394,8 @@ impl<'a> Try<'a> {
         Ok(lacking == 0)
     }
 
-    /// Has writers of the slots wait, sends the rest, and has the owner changed. False: it took too long; writers go on, and
-    /// so does the sending.
+    /// Pauses writes to the slots, sends the remaining changes and transfers ownership. Returns `false` on timeout, in
+    /// which case writes resume and streaming continues.
     fn hand_over(&self, rest: &mut Rest<'_>) -> Result<bool, Failed> {
         self.stage(Stage::Handoff);
         let timeout = Duration::from_millis(
@@ -425,7 +429,7 @@ impl<'a> Try<'a> {
             return Ok(false);
         }
         self.commit()?;
-        // Clients that have waited find the new owner.
+        // Apply the new view first, so that paused clients are redirected to the new owner.
         react::to_view(self.cluster);
         drop(pause);
         tracing::info!(
@@ -438,7 +442,7 @@ impl<'a> Try<'a> {
         Ok(true)
     }
 
-    /// Has the owner changed. While it is not known whether it is, nothing is written.
+    /// Commits the change of ownership. Writes stay paused while the outcome is unknown.
     fn commit(&self) -> Result<(), Failed> {
         let id = self.migration.id;
         let failed = |error: &dyn std::fmt::Display| Failed::Plane(error.to_string());
@@ -452,7 +456,7 @@ impl<'a> Try<'a> {
                 Ok(_) => return Ok(()),
                 Err(error) => error,
             };
-            // An earlier proposal whose answer was lost may have been agreed on.
+            // An earlier proposal may have been committed even though its response was lost.
             let view = self.cluster.view();
             let over = view.state.finished_migrations.iter().find(|m| m.id == id);
             match (over.map(|m| &m.phase), &error) {
@@ -466,7 +470,7 @@ impl<'a> Try<'a> {
                         return Err(failed(&error));
                     }
                     tracing::warn!("Migration {id}: {error}. Writers of its slots wait until it is known.");
-                    std::thread::sleep(LOOK);
+                    std::thread::sleep(POLL_INTERVAL);
                 }
             }
         }

@@ -1,8 +1,8 @@
-//! The part of the replication log that is about some slots: commands about other slots, about no key, and signs of life are
-//! left out; a transaction stays one. Commands that change slots of both kinds at once have no such part, and are an error:
-//! whoever reads begins anew, with a snapshot that has them behind it.
+//! Filters the replication log down to a set of slots. Commands for other slots, keyless commands and heartbeats are
+//! dropped, and transactions stay atomic. A command that modifies slots both inside and outside the set cannot be
+//! filtered and is an error. The caller must then restart from a snapshot taken after that command.
 //!
-//! Must not know: where the log comes from, where the part goes.
+//! Must not know: where the log comes from, where the output goes.
 
 use holdfast_commands::key_positions::{KeyRefs, find_keys};
 use holdfast_commands::spec::KeyFlags;
@@ -11,50 +11,50 @@ use holdfast_engine::registry::Registry;
 use holdfast_resp::{CommandDecoder, DecodeLimits, DecodeScratch, Frame, encode_command, parse_i64};
 use holdfast_storage::slot::key_slot;
 
-/// Why a part of the log cannot be told.
+/// The reason the log cannot be filtered.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoPart {
-    /// Everything has gone at once (FLUSHALL, FLUSHDB), or databases have changed places.
+    /// The data was flushed (FLUSHALL, FLUSHDB) or databases were swapped.
     #[error("{0} changed the data as a whole")]
     Whole(String),
-    /// A command about slots that travel and others that do not.
+    /// A command touches both migrating and non-migrating slots.
     #[error("{0} changed slots that migrate together with others")]
     Straddles(String),
-    /// A command that this server does not know: a mistake of this program.
+    /// The log contains an unknown command. This indicates a bug.
     #[error("the log has a command that is not known: {0}")]
     Unknown(String),
-    /// What is read is no log: a mistake of this program.
+    /// The input is not a valid log. This indicates a bug.
     #[error("the log cannot be read: {0}")]
     Malformed(String),
 }
 
-/// A transaction that has begun, as far as it belongs to the part.
+/// The commands of an open transaction that have passed the filter.
 #[derive(Debug, Default)]
 struct Transaction {
     bytes: Vec<u8>,
     commands: usize,
-    /// The database that is selected for the reader, should the transaction come to be sent.
+    /// The database that the receiver will have selected if the transaction is sent.
     selected: Option<u32>,
 }
 
-/// Reads the log from a place on, in pieces of any size.
+/// A streaming log filter that accepts input in chunks of any size.
 #[derive(Debug)]
 pub struct Filter {
     slots: SlotSet,
     decoder: CommandDecoder,
     scratch: DecodeScratch,
     limits: DecodeLimits,
-    /// The database that the log has selected, ...
+    /// The database selected in the input log.
     db: u32,
-    /// ... and the reader of the part.
+    /// The database selected in the filtered output.
     selected: Option<u32>,
     transaction: Option<Transaction>,
 }
 
 impl Filter {
-    /// For these slots. `db`: the database that is selected where reading begins.
+    /// Creates a filter for `slots`. `db` is the database selected at the starting offset.
     pub fn new(slots: SlotSet, db: u32) -> Self {
-        // What is in the log has been let in once; only memory limits it.
+        // Logged commands have already passed the size limits, so only memory limits them here.
         let limits = DecodeLimits {
             max_bulk_len: usize::MAX,
             max_query_buffer: usize::MAX,
@@ -72,15 +72,15 @@ impl Filter {
         }
     }
 
-    /// Whether the next byte begins a command that is in no transaction.
+    /// Returns `true` if the input is at a command boundary outside any transaction.
     pub fn is_between_commands(&self) -> bool {
         self.transaction.is_none() && self.decoder.buffered() == 0
     }
 
-    /// Takes the next bytes of the log and appends what belongs to the part to `out`.
+    /// Consumes the next bytes of the log and appends the matching commands to `out`.
     ///
     /// # Errors
-    /// See [`NoPart`]; the filter is of no use afterwards.
+    /// See [`NoPart`]. The filter is unusable after an error.
     pub fn take(&mut self, mut input: &[u8], out: &mut Vec<u8>) -> Result<(), NoPart> {
         let mut decoder = std::mem::take(&mut self.decoder);
         let mut scratch = std::mem::take(&mut self.scratch);
@@ -138,7 +138,7 @@ impl Filter {
             _ => {}
         }
         let mut keys = KeyRefs::new();
-        // What is in the log has run, so that its arguments fit.
+        // Logged commands have already run, so their arguments are valid.
         let _fits = find_keys(entry.spec, frame, &mut keys);
         let keys = keys.iter().filter(|key| !key.flags.has(KeyFlags::NOT_KEY));
         let (mut inside, mut outside) = (Vec::new(), false);
@@ -157,7 +157,7 @@ impl Filter {
             self.put(frame, out);
             return Ok(());
         }
-        // Keys that go away together need not have anything else in common.
+        // Keys deleted by one command may be unrelated, so the deletion can be split.
         if matches!(entry.spec.name, "del" | "unlink") {
             let words: Vec<&[u8]> = [&b"DEL"[..]].into_iter().chain(inside).collect();
             let some = holdfast_resp::OwnedFrame::from_args(words);
@@ -169,7 +169,7 @@ impl Filter {
         Err(NoPart::Straddles(shown()))
     }
 
-    /// Appends a command to the part, in the database that it was made for.
+    /// Appends a command to the output, preceded by SELECT if the database has changed.
     fn put(&mut self, frame: &Frame<'_>, out: &mut Vec<u8>) {
         let (out, selected) = match &mut self.transaction {
             Some(transaction) => {

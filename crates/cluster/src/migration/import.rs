@@ -12,20 +12,20 @@ use crate::{Cluster, react};
 /// Why a session cannot begin.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotHere {
-    /// This node does not know the migration, yet or any more.
+    /// This node does not know the migration yet, or no longer knows it.
     #[error("TRYAGAIN this node knows of no such migration")]
     Unknown,
-    /// Its slots do not come here.
+    /// This node is not the target of the migration.
     #[error("ERR the slots of this migration do not come to this node")]
     NotTarget,
 }
 
-/// A new try: those before are over. What they have brought is to be removed before anything comes.
+/// Starts a new attempt and ends all earlier ones. Their keys must be removed before new data arrives.
 ///
 /// # Errors
 /// See [`NotHere`].
 pub fn begin(cluster: &Arc<Cluster>, id: MigrationId) -> Result<Importing, NotHere> {
-    // What expires and what is removed goes by what has been taken note of.
+    // Apply the latest view first, because expiry and key removal depend on the last applied view.
     react::to_view(cluster);
     let migrations = &cluster.migrations;
     let view = cluster.view();
@@ -44,7 +44,7 @@ pub fn begin(cluster: &Arc<Cluster>, id: MigrationId) -> Result<Importing, NotHe
     if let Some(earlier) = migrations.sessions.lock().insert(id, Arc::clone(&over)) {
         earlier.store(true, Ordering::Release);
     }
-    // It may have ended between the look and the entry.
+    // The migration may have ended between the check above and registering the session.
     if !cluster.view().state.migrations.contains_key(&id) {
         over.store(true, Ordering::Release);
     }
@@ -65,10 +65,10 @@ pub fn begin(cluster: &Arc<Cluster>, id: MigrationId) -> Result<Importing, NotHe
     ))
 }
 
-/// Whether everything so far is here.
+/// Confirms that everything sent so far has been imported.
 ///
 /// # Errors
-/// Why not, as a reply.
+/// Returns an error reply with the reason if it has not.
 pub fn confirm(importing: &Importing, migrations: &Migrations, now_ms: i64) -> Result<(), String> {
     if let Some(failed) = importing.failure() {
         return Err(format!("ERR a command of the migration failed: {failed}"));

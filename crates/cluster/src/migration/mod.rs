@@ -1,12 +1,12 @@
-//! Atomic migration of slots: a snapshot of the slots and their part of the log go from the source to the target, which
-//! does not serve them yet; then writers of the slots wait for a moment, the rest follows, and one committed entry changes
-//! the owner ([ADR 0020](../../../../../docs/adr/0020-atomic-slot-migration.md)).
+//! Atomic slot migration. The source sends a snapshot of the slots and their part of the log to the target, which does
+//! not serve them yet. It then briefly pauses writes to the slots and sends the remaining changes. One committed entry
+//! transfers ownership ([ADR 0020](../../../../../docs/adr/0020-atomic-slot-migration.md)).
 //!
 //! ```text
 //! entry Begin  -> export   the source's thread: connects, snapshot, log, handoff, entry Commit
-//!                 courier  its connection       filter   the slots' part of the log       handoff  the pause
-//!              -> import   the target's session: commands into slots that it does not serve
-//! table        what CLUSTER GETSLOTMIGRATIONS and CLUSTER MIGRATION STATUS tell
+//!                 courier  its connection       filter   the slots' part of the log       handoff  the write pause
+//!              -> import   the target's session: writes to slots that it does not serve yet
+//! table        status for CLUSTER GETSLOTMIGRATIONS and CLUSTER MIGRATION STATUS
 //! ```
 //!
 //! Must not know: how nodes agree.
@@ -32,21 +32,21 @@ use table::Table;
 
 pub use export::follow;
 
-/// Why a migration was given up, if an operator wanted it.
+/// The reason recorded when an operator cancels a migration.
 pub const BY_OPERATOR: &str = "cancelled by an operator";
 
-/// The migrations that this node has a part in.
+/// The migrations that this node takes part in.
 #[derive(Debug)]
 pub struct Migrations {
-    /// What is told of them.
+    /// The reported status of each migration.
     pub table: Table,
-    /// The thread of the source is there.
+    /// True while the export thread is running.
     exporting: AtomicBool,
-    /// Offset from which on the log is kept for the target; [`u64::MAX`]: it is not.
+    /// The offset from which the log is retained for the target, or [`u64::MAX`] if it is not retained.
     place: AtomicU64,
-    /// For each migration that comes here: raised when its session has to end.
+    /// One flag per incoming migration, set when its session must end.
     sessions: Mutex<BTreeMap<MigrationId, Arc<AtomicBool>>>,
-    /// How often the data were changed as a whole.
+    /// Number of times the dataset was flushed or swapped.
     flushes: AtomicU64,
 }
 
@@ -63,7 +63,7 @@ impl Default for Migrations {
 }
 
 impl Migrations {
-    /// Offset from which on the log is kept for a target, if it is.
+    /// Returns the offset from which the log is retained for a target, if any.
     pub fn place(&self) -> Option<u64> {
         Some(self.place.load(Ordering::Acquire)).filter(|place| *place != u64::MAX)
     }
@@ -72,7 +72,7 @@ impl Migrations {
         self.place.store(place.unwrap_or(u64::MAX), Ordering::Release);
     }
 
-    /// All data went at once: what had come is gone as well.
+    /// Records a flush, which also discards everything imported so far.
     pub fn note_flush(&self) {
         self.flushes.fetch_add(1, Ordering::AcqRel);
     }
@@ -82,18 +82,18 @@ impl Migrations {
     }
 }
 
-/// Whether this node's shard is the source of a migration.
+/// Returns `true` if this node group is the source of the migration.
 pub fn goes_from_here(view: &View, migration: &Migration) -> bool {
     view.my_shard().is_some_and(|shard| shard.id == migration.from)
 }
 
-/// Whether this node's shard is the target of a migration.
+/// Returns `true` if this node group is the target of the migration.
 pub fn comes_here(view: &View, migration: &Migration) -> bool {
     view.my_shard().is_some_and(|shard| shard.id == migration.to)
 }
 
-/// Takes note of a new view. Sessions that have to end know it when this returns; what they are in the middle of holds
-/// locks. Returns slots that have come and are not wanted: their keys are nobody's.
+/// Applies a new view. On return, import sessions that must end have been signalled, though a command in progress may
+/// still hold its locks. Returns the slots of abandoned imports, whose keys are now orphaned.
 pub fn to_view(
     engine: &Engine,
     routing: &SlotRouting,
@@ -119,7 +119,8 @@ pub fn to_view(
         }
         left = left.iter().filter(|slot| !coming.contains(*slot)).collect();
     }
-    // Such keys neither expire nor are evicted before they are served, as the source decides about them; nor are they shown.
+    // Until this node serves them, imported keys are hidden. They are not expired or evicted either, because the source
+    // decides that.
     engine.keyspace.hidden.set(coming.iter());
     routing.set_coming(coming);
     migrations.table.to_view(view, engine.now_ms());

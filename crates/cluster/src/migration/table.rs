@@ -1,5 +1,5 @@
-//! What this node tells of migrations that its shard has a part in. It is kept in memory; whether a migration runs, and how it
-//! ended, is in the cluster's state. Must not know: sockets, data.
+//! In-memory status of the migrations that this node group takes part in. The cluster state, not this table, records
+//! whether a migration is running and how it ended. Must not know: sockets, data.
 
 use std::collections::BTreeMap;
 
@@ -9,24 +9,24 @@ use parking_lot::Mutex;
 
 use super::{BY_OPERATOR, comes_here, goes_from_here};
 
-/// How far the source is.
+/// The stage of a migration on the source.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Stage {
-    /// It waits for its turn, or until it is tried again.
+    /// Queued, or waiting for a retry.
     #[default]
     Waiting,
-    /// It connects; the target makes room.
+    /// Connecting, and waiting for the target to clear the slots.
     Connecting,
-    /// The keys as they were at one moment are being sent.
+    /// Sending the point-in-time snapshot.
     Snapshot,
-    /// What was written since is being sent.
+    /// Sending the writes made since the snapshot.
     Changes,
-    /// Writers wait; the owner is about to change.
+    /// Writes are paused and ownership is about to change.
     Handoff,
 }
 
 impl Stage {
-    /// As CLUSTER GETSLOTMIGRATIONS shows it.
+    /// Returns the name shown by CLUSTER GETSLOTMIGRATIONS.
     pub fn name(self) -> &'static str {
         match self {
             Self::Waiting => "waiting-to-connect",
@@ -38,36 +38,36 @@ impl Stage {
     }
 }
 
-/// What is told of one migration. Times are in Unix ms, 0: not yet.
+/// The reported status of one migration. Times are in Unix ms, or 0 if the event has not happened yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Told {
-    /// When this node heard of it.
+    /// When this node learned of the migration.
     pub created_ms: i64,
-    /// When the first try began.
+    /// When the first attempt started.
     pub started_ms: i64,
-    /// When it was over.
+    /// When the migration ended.
     pub ended_ms: i64,
-    /// When anything was noted last.
+    /// When this status was last updated.
     pub updated_ms: i64,
-    /// When the other side said something last.
+    /// When the last message from the peer was received.
     pub ack_ms: i64,
-    /// How far it is.
+    /// The current stage.
     pub stage: Stage,
-    /// Tries that failed.
+    /// Number of failed attempts.
     pub retries: u64,
-    /// Why the last of them did.
+    /// The error of the last failed attempt.
     pub last_error: String,
-    /// For how long writers waited, in the last handoff.
+    /// Duration of the write pause in the last handoff, in ms.
     pub pause_ms: u64,
-    /// The most that writers left for the snapshot, in bytes.
+    /// Peak size of the pre-images kept for the snapshot, in bytes.
     pub images: u64,
 }
 
-/// See the module's documentation.
+/// The status of each migration, by id.
 #[derive(Debug, Default)]
 pub struct Table(Mutex<BTreeMap<MigrationId, Told>>);
 
-/// The state's word for how a migration ended, and why; None: it runs.
+/// Returns the name of a migration's final state and the reason, or `None` if it is still running.
 pub fn ended(migration: &Migration) -> Option<(&'static str, &str)> {
     match &migration.phase {
         Phase::Running => None,
@@ -78,7 +78,7 @@ pub fn ended(migration: &Migration) -> Option<(&'static str, &str)> {
 }
 
 impl Table {
-    /// Takes note of migrations that begin and end. Those that the state has forgotten are forgotten.
+    /// Records migrations that have started or ended, and drops those no longer in the cluster state.
     pub(super) fn to_view(&self, view: &View, now_ms: i64) {
         let mut table = self.0.lock();
         let all = || {
@@ -100,12 +100,12 @@ impl Table {
         table.retain(|id, _| known.contains(id));
     }
 
-    /// What is told of a migration.
+    /// Returns the status of a migration.
     pub fn get(&self, id: MigrationId) -> Told {
         self.0.lock().get(&id).cloned().unwrap_or_default()
     }
 
-    /// Notes something of a migration that the state knows.
+    /// Updates the status of a migration, if it is known.
     pub(super) fn note(&self, id: MigrationId, now_ms: i64, note: impl FnOnce(&mut Told)) {
         if let Some(told) = self.0.lock().get_mut(&id) {
             note(told);
@@ -113,7 +113,7 @@ impl Table {
         }
     }
 
-    /// The other side has said something.
+    /// Records that a message from the peer was received.
     pub(super) fn heard(&self, id: MigrationId, now_ms: i64) {
         if let Some(told) = self.0.lock().get_mut(&id) {
             told.ack_ms = now_ms;

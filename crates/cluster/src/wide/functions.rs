@@ -1,6 +1,7 @@
-//! The cluster's libraries of functions are a node's, once the cluster has ever had a word on them; until then a node keeps
-//! those of its files, and tells the cluster of them. A primary logs what changes, for its files and for replicas that are
-//! no nodes; a node that replicates does not believe its primary in this. Must not know: what a library does.
+//! Keeps a node's function libraries in sync with the cluster's. Until the cluster commits its first function change, a
+//! node keeps the libraries from its own files and proposes them to the cluster. A primary logs each change for its
+//! files and for replicas outside the cluster. Replicas inside the cluster ignore function changes from their primary.
+//! Must not know: what a library does.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,44 +18,44 @@ use holdfast_log::Record;
 use holdfast_resp::encode_command;
 use parking_lot::Mutex;
 
-/// How long a client of this node may still delete what was deleted elsewhere.
-const DELETED: Duration = Duration::from_secs(60);
-/// Names that are remembered for that.
+/// How long a local client may still successfully delete a library that was deleted through another node.
+const REPEAT_DELETE_WINDOW: Duration = Duration::from_secs(60);
+/// Maximum number of deleted library names remembered.
 const MAX_DELETED: usize = 1000;
 
-/// What was made of the libraries.
+/// The state of syncing the libraries with the cluster.
 #[derive(Debug, Default)]
 pub struct Memory {
-    /// The cluster, its word on functions, and the version of the set that was made of them.
+    /// The cluster id and function index last applied, and the resulting version of the local library set.
     seen: Mutex<Option<(ClusterId, u64, u64)>>,
-    /// This node's own libraries are on their way to the cluster.
+    /// True while this node's own libraries are being proposed to the cluster.
     adopting: AtomicBool,
     strangers: Mutex<Strangers>,
 }
 
-/// What came from other nodes. Clients that know of no cluster-wide functions load and delete on each node; to each node
-/// its first time is the first.
+/// Library changes made through other nodes. Clients unaware of cluster-wide functions repeat each load or delete on
+/// every node, so each node must accept the first such command it receives.
 #[derive(Debug, Default)]
 struct Strangers {
     /// Libraries that no client of this node has loaded, by name.
     loaded: BTreeMap<Vec<u8>, ()>,
-    /// Libraries that no client of this node has deleted, and when they went.
+    /// Libraries deleted only through other nodes, with the time of deletion.
     deleted: BTreeMap<Vec<u8>, Instant>,
 }
 
 impl Memory {
-    /// True once for a library that came from another node: a client of this one may load it, too.
+    /// Returns `true` once per library loaded through another node, so that a local client may repeat the load.
     pub fn take_loaded(&self, name: &[u8]) -> bool {
         self.strangers.lock().loaded.remove(name).is_some()
     }
 
-    /// True once for a library that was deleted elsewhere: a client of this node may delete it, too.
+    /// Returns `true` once per library deleted through another node, so that a local client may repeat the delete.
     pub fn take_deleted(&self, name: &[u8]) -> bool {
         let at = self.strangers.lock().deleted.remove(name);
-        at.is_some_and(|at| at.elapsed() < DELETED)
+        at.is_some_and(|at| at.elapsed() < REPEAT_DELETE_WINDOW)
     }
 
-    /// A client of this node has loaded or deleted this.
+    /// Records that a local client has loaded or deleted this library.
     pub fn is_own(&self, name: &[u8]) {
         let mut strangers = self.strangers.lock();
         strangers.loaded.remove(name);
@@ -77,7 +78,7 @@ impl Memory {
         }
         strangers
             .deleted
-            .retain(|_, at| now.saturating_duration_since(*at) < DELETED);
+            .retain(|_, at| now.saturating_duration_since(*at) < REPEAT_DELETE_WINDOW);
         for name in deleted {
             strangers.loaded.remove(name);
             if strangers.deleted.len() < MAX_DELETED {
@@ -87,7 +88,7 @@ impl Memory {
     }
 }
 
-/// Makes the node's libraries the cluster's.
+/// Updates this node's libraries to match the cluster's.
 pub(super) fn follow(engine: &Engine, memory: &Memory, view: &View) {
     let state = &view.state;
     let mut seen = memory.seen.lock();
@@ -149,7 +150,7 @@ pub(super) fn follow(engine: &Engine, memory: &Memory, view: &View) {
         encode_command(&mut log, &[b"FUNCTION", b"DELETE", name]);
     }
     change.commit(|| {
-        // A role changes only after this look at the view, or before.
+        // The role cannot change while this view is being applied.
         if !engine.role.is_replica() && !log.is_empty() {
             engine.log.append(Record {
                 db: 0,
@@ -158,14 +159,14 @@ pub(super) fn follow(engine: &Engine, memory: &Memory, view: &View) {
         }
     });
     engine.log.notify();
-    // What was there at the start is nobody's news.
+    // Libraries present at startup do not count as changes from other nodes.
     if seen.is_some() {
         memory.note(&loaded, &deleted);
     }
     *seen = Some((made_of.0, made_of.1, engine.scripts.libraries.version()));
 }
 
-/// The libraries that are not here, or with other code.
+/// Compiles the wanted libraries that are missing locally or whose code differs.
 fn read(engine: &Engine, wanted: &BTreeMap<Bytes, Bytes>, now: &LibrarySet) -> Vec<Library> {
     wanted
         .iter()
@@ -181,7 +182,8 @@ fn read(engine: &Engine, wanted: &BTreeMap<Bytes, Bytes>, now: &LibrarySet) -> V
         .collect()
 }
 
-/// What a primary has from its files while the cluster has no word on functions: name and code.
+/// Returns the name and code of each library that a primary loaded from its files, as long as the cluster has committed
+/// no function change.
 pub(super) fn to_adopt(engine: &Engine, view: &View) -> Vec<(Bytes, Bytes)> {
     if view.state.functions_index > 0 || engine.is_loading() || !view.is_primary() {
         return Vec::new();

@@ -1,6 +1,7 @@
-//! What holds on all nodes besides slots and roles: users, libraries of functions, some directives. A change that a client
-//! asks for here is agreed on first ([`crate::commands`]' `agreed`); this is the other half, which makes a node what the
-//! state says, whoever asked, and however long the node was away. docs/adr/0021-cluster-wide.md has the reasons.
+//! Cluster-wide state other than slots and roles: users, function libraries and some directives. A client's change is
+//! first committed (`agreed` in [`crate::commands`]). This module then applies the committed state to the node,
+//! wherever the change originated and however long the node was offline. See docs/adr/0021-cluster-wide.md for the
+//! rationale.
 //!
 //! ```text
 //! users      accounts, their connections      functions   the set of libraries      settings   directives
@@ -17,32 +18,33 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 pub use sync::{adopt, announce, to_view};
 
-/// What a node remembers of cluster-wide things.
+/// A node's local bookkeeping for cluster-wide state.
 #[derive(Debug, Default)]
 pub struct Wide {
-    /// Held by the client of this node whose change is being agreed on: the next one sees what it did.
+    /// Held while a local client's change is being committed, so that the next client sees its effect.
     pub turn: tokio::sync::Mutex<()>,
-    /// That client's id, 0 for none, and whether its own change ends its connection: its reply leaves first.
+    /// The id of the client holding `turn` (0 if none), and whether its own change disconnects it. Its reply is sent
+    /// before the disconnect.
     asker: AtomicU64,
     ends_asker: AtomicBool,
-    /// What was made of the libraries.
+    /// The state of syncing the libraries with the cluster.
     functions: functions::Memory,
 }
 
 impl Wide {
-    /// A client has its turn.
+    /// Records that this client's change is starting.
     pub fn begin(&self, client: u64) {
         self.ends_asker.store(false, Ordering::Release);
         self.asker.store(client, Ordering::Release);
     }
 
-    /// Its turn is over. True: its connection is to end.
+    /// Ends the client's change. Returns `true` if its connection must be closed.
     pub fn end(&self) -> bool {
         self.asker.store(0, Ordering::Release);
         self.ends_asker.load(Ordering::Acquire)
     }
 
-    /// The libraries.
+    /// Returns the sync state of the function libraries.
     pub fn functions(&self) -> &functions::Memory {
         &self.functions
     }

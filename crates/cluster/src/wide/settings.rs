@@ -1,7 +1,11 @@
-//! Directives that hold on all nodes. Chosen: what clients notice and should not depend on which node they have reached, and
-//! what a failover must not change. Not: what belongs to a machine (memory, files, addresses, threads), passwords, and
-//! what is looked at on one node (slow log, latency); what says whether to serve while the cluster is down, when nothing can be
-//! agreed on. Must not know: what they do.
+//! Cluster-wide directives. These are the settings that clients should see identically on every node, and those that a
+//! failover must not change. The following stay per node:
+//!
+//! - machine resources (memory, files, addresses, threads) and passwords
+//! - diagnostics (slow log, latency)
+//! - whether to serve while the cluster is down, because nothing can be committed then
+//!
+//! Must not know: what the directives do.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +15,7 @@ use holdfast_config::Param;
 
 use crate::Cluster;
 
-/// The directives.
+/// The cluster-wide directives.
 pub const WIDE: [Param; 8] = [
     Param::AclPubsubDefault,
     Param::BusyReplyThreshold,
@@ -23,7 +27,7 @@ pub const WIDE: [Param; 8] = [
     Param::NotifyKeyspaceEvents,
 ];
 
-/// Whether a directive, by any of its names, holds on all nodes.
+/// Looks up a cluster-wide directive by any of its names.
 pub fn find(name: &[u8]) -> Option<Param> {
     Param::find(name).filter(|param| WIDE.contains(param))
 }

@@ -8,8 +8,8 @@ use holdfast_engine::routing::plane::PlaneError;
 use super::{functions, settings, users};
 use crate::Cluster;
 
-/// Makes this node what the view says. `before`: the view that was followed last. One call at a time; no shard may be
-/// locked.
+/// Applies the cluster-wide state in a view. `before` is the last view applied. Calls must not overlap, and no shard
+/// may be locked.
 pub fn to_view(cluster: &Arc<Cluster>, before: Option<&Arc<View>>, now: &Arc<View>) {
     if before.is_none_or(|before| !Arc::ptr_eq(before, now)) {
         settings::follow(
@@ -23,7 +23,7 @@ pub fn to_view(cluster: &Arc<Cluster>, before: Option<&Arc<View>>, now: &Arc<Vie
     functions::follow(&cluster.engine, &cluster.wide.functions, now);
 }
 
-/// Once a second: tells the cluster of libraries that it never heard of.
+/// Proposes local libraries that the cluster does not know yet. Called once a second.
 pub fn announce(cluster: &Arc<Cluster>) {
     if !functions::to_adopt(&cluster.engine, &cluster.view()).is_empty()
         && cluster.wide.functions.begin_adopting()
@@ -39,10 +39,11 @@ pub fn announce(cluster: &Arc<Cluster>) {
     }
 }
 
-/// Tells the cluster of this node's libraries, if it has no word on functions yet. Whoever calls has the turn.
+/// Proposes this node's libraries if the cluster has committed no function change yet. The caller must hold the `turn`
+/// lock.
 ///
 /// # Errors
-/// It was not agreed on.
+/// Returns an error if a proposal fails.
 pub async fn adopt(cluster: &Arc<Cluster>) -> Result<(), PlaneError> {
     for (library, code) in functions::to_adopt(&cluster.engine, &cluster.view()) {
         let code = Some(code);

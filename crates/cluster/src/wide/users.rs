@@ -1,5 +1,5 @@
-//! Users of the whole cluster take the place of those that a node has under the same names from its files. Must not know:
-//! what rules mean.
+//! Applies cluster-wide users, which override users of the same name from a node's own files. Must not know: what rules
+//! mean.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use super::Wide;
 
 type Table = BTreeMap<Bytes, Bytes>;
 
-/// Sets and removes what has changed.
+/// Updates or removes the users that have changed.
 pub(super) fn follow(engine: &Arc<Engine>, wide: &Wide, before: Option<&Table>, now: &Table) {
     let known = |name: &Bytes| before.and_then(|before| before.get(name));
     for (name, rules) in now.iter().filter(|(name, rules)| known(name) != Some(*rules)) {
@@ -30,7 +30,7 @@ pub(super) fn follow(engine: &Arc<Engine>, wide: &Wide, before: Option<&Table>, 
         .map(|(name, _)| String::from_utf8_lossy(name))
         .collect();
     if !left.is_empty() {
-        // This node has joined a cluster that does not know them. Whoever made them may still need them.
+        // This node has joined a cluster that does not know these users. Keep them, because they may still be needed.
         tracing::warn!(
             "users that are this node's alone until it restarts, as its cluster does not know them: {}",
             left.join(", ")
@@ -47,7 +47,7 @@ fn set(engine: &Arc<Engine>, wide: &Wide, name: &[u8], rules: &[u8]) {
         return;
     }
     let user = acl::user_of_rules(name, rules, &defaults(&engine.config)).unwrap_or_else(|error| {
-        // Made by a newer version, perhaps. Nobody gets more rights than they were given.
+        // The rules may come from a newer version. Deny everything rather than risk granting too much.
         let name = String::from_utf8_lossy(name);
         tracing::error!("user {name} of the cluster may do nothing here: {error}");
         acl::nobody(&engine.config)

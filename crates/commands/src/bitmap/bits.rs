@@ -71,7 +71,7 @@ fn setbit(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     ctx.done_int(old.into())
 }
 
-/// The number of a bit; its byte must lie within the longest string.
+/// Parses a bit offset, which must lie within the maximum string length.
 fn bit_offset(limits: &Limits, text: &[u8]) -> Result<u64, CmdError> {
     numeric::parse_i64(text)
         .and_then(|offset| u64::try_from(offset).ok())

@@ -116,14 +116,14 @@ fn bitpos(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         _ => return Err(CmdError::Syntax),
     };
     let Some(text) = ctx.data.string(args.get(1))? else {
-        // As if the string were endless zeros.
+        // Treat a missing key as an infinite string of zeros.
         return ctx.done_int(if bit { -1 } else { 0 });
     };
     let position = text.with(|text| bitops::position(text, bit, start, end, unit));
     ctx.done_int(position)
 }
 
-/// The word at `i`: BIT or BYTE, which is the default.
+/// Parses argument `i` as BIT or BYTE. The default is BYTE.
 fn unit(args: Args<'_>, i: usize) -> Result<Unit, CmdError> {
     if args.is(i, "BIT") {
         Ok(Unit::Bit)

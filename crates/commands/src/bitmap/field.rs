@@ -113,11 +113,11 @@ pub(crate) const BITFIELD_RO: Command = Command {
     run: bitfield_ro,
 };
 
-/// One integer, and what is done to it.
+/// An operation on one bit field.
 #[derive(Clone, Copy, Debug)]
 struct Operation {
     field: FieldType,
-    /// Of its first bit.
+    /// Offset of the field's first bit.
     offset: u64,
     action: Action,
 }
@@ -207,12 +207,12 @@ fn operation(
     })
 }
 
-/// Bytes that the string must have for all that is written; None if nothing is.
+/// Returns the string length in bytes that the writes need, or `None` if there are no writes.
 fn needed_len(operations: &[Operation]) -> Option<u64> {
     writes(operations).map(|op| op.field.needed_len(op.offset)).max()
 }
 
-/// The first byte that is written to.
+/// Returns the index of the first byte written.
 fn first_byte(operations: &[Operation]) -> u64 {
     writes(operations).map(|op| op.offset / 8).min().unwrap_or(0)
 }
@@ -240,7 +240,7 @@ fn read(ctx: &mut Ctx<'_, '_>, key: &[u8], operations: &[Operation]) -> CmdResul
 }
 
 impl Operation {
-    /// Writes its reply and tells whether the string is another one now.
+    /// Performs the operation and writes its reply. Returns `true` if the string changed.
     fn perform(self, text: &mut [u8], reply: &mut Reply) -> bool {
         let Self {
             field,

@@ -9,10 +9,10 @@ use holdfast_storage::effects::{Class, Event};
 
 use crate::ctx::Command;
 
-/// What every command that changes bits in place is called in events.
+/// The keyspace event of all commands that change bits in place.
 const EVENT: Event = Event(Class::String, "setbit");
 
-/// The family.
+/// All bitmap commands.
 pub const COMMANDS: &[&Command] = &[
     &bits::GETBIT,
     &bits::SETBIT,

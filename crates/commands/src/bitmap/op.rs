@@ -37,7 +37,7 @@ pub(crate) const BITOP: Command = Command {
     run: bitop,
 };
 
-/// NOT is none of those that take several strings. The last four came with Redis 8.2.
+/// The operations by name. NOT maps to `None` because it takes only one string. The last four were added in Redis 8.2.
 const OPERATIONS: [(&str, Option<BitOp>); 8] = [
     ("AND", Some(BitOp::And)),
     ("OR", Some(BitOp::Or)),
@@ -73,7 +73,7 @@ fn bitop(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         None => bitops::not(sources[0]),
     };
     let (to, len) = (args.get(2), result.len());
-    // Servers before Redis 8.2 do not know these operations: the log gets what they come to.
+    // Servers older than Redis 8.2 do not support these operations, so log the result instead.
     if matches!(op, Some(BitOp::Diff | BitOp::Diff1 | BitOp::AndOr | BitOp::One)) {
         match len {
             0 => ctx.log.rewrite(&[b"DEL", to]),

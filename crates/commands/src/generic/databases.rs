@@ -113,7 +113,7 @@ fn same_objects() -> CmdError {
     CmdError::msg("ERR source and destination objects are the same")
 }
 
-/// The number of a database that exists.
+/// Validates a database number.
 fn database(ctx: &Ctx<'_, '_>, number: i64) -> Result<u32, CmdError> {
     if i32::try_from(number).is_err() {
         return Err(CmdError::msg(format!(

@@ -1,4 +1,5 @@
-//! DEL, UNLINK: <https://redis.io/commands/del>. Both free big values away from the locks, so they do the same.
+//! DEL, UNLINK: <https://redis.io/commands/del>. They behave identically, because both free large values outside the
+//! locks.
 
 use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx};

@@ -1,4 +1,4 @@
-//! DUMP: a value as bytes, for RESTORE. <https://redis.io/commands/dump>
+//! DUMP: serializes a value for RESTORE. <https://redis.io/commands/dump>
 
 use holdfast_rdb::payload;
 

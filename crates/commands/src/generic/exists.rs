@@ -1,4 +1,4 @@
-//! EXISTS, TOUCH and TYPE: is it there, and what is it? <https://redis.io/commands/exists>
+//! EXISTS, TOUCH and TYPE: the existence and type of keys. <https://redis.io/commands/exists>
 
 use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};

@@ -155,7 +155,7 @@ fn pexpireat(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     set_expiry(ctx, args, "pexpireat", 1, 0)
 }
 
-/// When the expiry is set, seen from the one that the key has (None: it lives for ever).
+/// The condition for setting an expiry. It is checked against the key's current expiry (`None` for a persistent key).
 #[derive(Clone, Copy, Debug, Default)]
 struct Condition {
     nx: bool,
@@ -202,7 +202,7 @@ impl Condition {
     }
 }
 
-/// `unit_ms`: what the number counts; `base_ms`: from when.
+/// Sets the key's expiry to `base_ms` plus the time argument multiplied by `unit_ms`.
 fn set_expiry(
     ctx: &mut Ctx<'_, '_>,
     args: Args<'_>,
@@ -223,7 +223,8 @@ fn set_expiry(
     if !condition.holds(current, at) {
         return ctx.done_int(0);
     }
-    // A time that is over deletes, but only where keys expire by themselves: not while loading or following a primary.
+    // A time in the past deletes the key, but only if this server expires keys: not while loading or replicating from a
+    // primary.
     if at <= ctx.data.now_ms && ctx.data.on_expired == OnExpired::Remove {
         ctx.data.delete(key);
         ctx.log.rewrite(&[b"DEL", key]);

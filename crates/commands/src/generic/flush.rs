@@ -1,5 +1,5 @@
-//! FLUSHDB, FLUSHALL, SWAPDB: <https://redis.io/commands/flushall>. They take every shard for a moment; the tables are
-//! freed off the locks, with ASYNC or without.
+//! FLUSHDB, FLUSHALL, SWAPDB: <https://redis.io/commands/flushall>. They briefly lock every shard. The tables are freed
+//! outside the locks, with or without ASYNC.
 
 use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx};
@@ -82,7 +82,7 @@ fn flushall(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     ctx.done_ok()
 }
 
-/// Nothing, ASYNC or SYNC.
+/// Checks that the mode is ASYNC, SYNC or absent.
 fn check_mode(args: Args<'_>) -> Result<(), CmdError> {
     let mut rest = args.cursor(1);
     let _word = rest.accept("ASYNC") || rest.accept("SYNC");

@@ -85,15 +85,15 @@ fn keys(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     Ok(Outcome::Done)
 }
 
-/// Draws of a shard before the shards are walked through one by one.
-const DRAWS: usize = 128;
+/// Number of random shards to try before scanning the shards in order.
+const MAX_RANDOM_SHARD_ATTEMPTS: usize = 128;
 
-/// One shard at a time: a key of a random shard, as long as shards with keys are easily found, else a key of the next
+/// Replies with a key from a random shard, locking one shard at a time. If random attempts find no key, uses the next
 /// shard that has one.
 fn randomkey(ctx: &mut Ctx<'_, '_>, _: Args<'_>) -> CmdResult {
     let keyspace = ctx.data.keyspace();
     let shards = keyspace.shard_count();
-    for _ in 0..DRAWS {
+    for _ in 0..MAX_RANDOM_SHARD_ATTEMPTS {
         let shard = ctx.data.rng.random_range(0..shards);
         let mut rng = ctx.data.rng.clone();
         let live_at = live_at(ctx);
@@ -129,15 +129,15 @@ fn dbsize(ctx: &mut Ctx<'_, '_>, _: Args<'_>) -> CmdResult {
     ctx.done_int(size as i64)
 }
 
-/// The selected database's table in a shard; the lock moves there.
+/// Moves the lock to `shard` and returns that shard's table for the selected database.
 fn table<'a>(ctx: &'a mut Ctx<'_, '_>, shard: usize) -> &'a Table {
     let db = ctx.data.db as usize;
     ctx.data.roam(shard as u16);
     &ctx.data.locked().shard(shard as u16).dbs[db].table
 }
 
-/// Keys with an expiry up to this time are not there any more. Walks over many keys do not remove those: their removal
-/// would have to be logged under the lock of the shard, which the walk has left by then.
+/// Returns the cutoff time: keys that expire at or before it count as missing. Scans do not remove these keys, because
+/// the removal must be logged under the shard's lock, which the scan has released by then.
 pub(super) fn live_at(ctx: &Ctx<'_, '_>) -> i64 {
     match ctx.data.on_expired {
         OnExpired::Remove | OnExpired::Hide => ctx.data.now_ms,

@@ -19,7 +19,7 @@ mod tests;
 
 use crate::ctx::Command;
 
-/// The family.
+/// All generic commands.
 pub const COMMANDS: &[&Command] = &[
     &databases::COPY,
     &databases::MOVE,

@@ -1,4 +1,4 @@
-//! OBJECT and its subcommands: how a value is kept. <https://redis.io/commands/object>
+//! OBJECT and its subcommands, which report how a value is stored. <https://redis.io/commands/object>
 
 use holdfast_storage::access;
 use holdfast_storage::encoding::entry::Entry;
@@ -116,7 +116,7 @@ pub(crate) const OBJECT_REFCOUNT: Command = Command {
     run: refcount,
 };
 
-/// Reached only with a word that is no subcommand, or with none.
+/// Reports a missing or unknown subcommand.
 fn object(_: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     match args.opt(1) {
         None => Err(CmdError::Arity("object")),
@@ -129,7 +129,7 @@ fn object(_: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     }
 }
 
-/// The entry of the key, without noting an access.
+/// Returns the key's entry without recording an access.
 fn entry<'a>(ctx: &'a mut Ctx<'_, '_>, args: Args<'_>) -> Option<&'a Entry> {
     ctx.data.peek_entry(args.get(2))
 }
@@ -174,10 +174,11 @@ fn idletime(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     ctx.done_int((idle_ms / 1000) as i64)
 }
 
-/// What Redis answers for the small integers that all its keys share.
-const SHARED: i64 = i32::MAX as i64;
+/// The reference count that Redis reports for its shared small integers.
+const SHARED_INTEGER_REFCOUNT: i64 = i32::MAX as i64;
 
-/// Values are not shared here. Small integers answer as if they were, since programs that compare with Redis expect it.
+/// Replies with a simulated reference count. Holdfast does not share values, but reports small integers as shared
+/// because programs that compare it with Redis expect that.
 fn refcount(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let shared = match entry(ctx, args).map(Entry::value) {
         None => return ctx.done_null(),
@@ -192,7 +193,7 @@ fn refcount(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
             | ValueRef::Stream(_),
         ) => false,
     };
-    ctx.done_int(if shared { SHARED } else { 1 })
+    ctx.done_int(if shared { SHARED_INTEGER_REFCOUNT } else { 1 })
 }
 
 const HELP: &[&str] = &[

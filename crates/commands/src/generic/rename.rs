@@ -73,7 +73,7 @@ fn renamenx(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     ctx.done_int(1)
 }
 
-/// The value moves with its expiry.
+/// Moves a value and its expiry to another key.
 fn move_value(ctx: &mut Ctx<'_, '_>, from: &[u8], to: &[u8]) {
     let Some((value, expire_at_ms)) = ctx.data.take(from) else {
         return;

@@ -1,4 +1,4 @@
-//! RESTORE: a key from the bytes of DUMP. <https://redis.io/commands/restore>
+//! RESTORE: creates a key from a DUMP payload. <https://redis.io/commands/restore>
 
 use holdfast_rdb::payload::{self, PayloadError};
 use holdfast_storage::access;
@@ -39,7 +39,7 @@ pub(crate) const RESTORE: Command = Command {
     run: restore,
 };
 
-/// `RESTORE-ASKING`: RESTORE among servers of a cluster.
+/// `RESTORE-ASKING`: the variant of RESTORE used between cluster nodes.
 pub(crate) const RESTORE_ASKING: Command = Command {
     spec: &Spec {
         name: "restore-asking",
@@ -57,7 +57,7 @@ pub(crate) const RESTORE_ASKING: Command = Command {
     run: restore,
 };
 
-/// What stands behind the payload.
+/// The options after the payload.
 #[derive(Default)]
 struct Options {
     replace: bool,
@@ -90,7 +90,7 @@ impl Options {
         Ok(options)
     }
 
-    /// The access clock of the key, if something is said about it that the policy in force notes.
+    /// Returns the key's access clock if the option for the current eviction policy (FREQ or IDLETIME) was given.
     fn clock(&self, ctx: &Ctx<'_, '_>) -> Option<u32> {
         let now_ms = ctx.data.access.time_ms(ctx.data.now_ms);
         if ctx.limits.lfu {
@@ -118,7 +118,8 @@ fn restore(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let expire_at_ms = match ttl {
         0 => None,
         at if options.absolute => Some(at),
-        // Redis lets the sum wrap and drops the key; that the key lives for ever is what was asked for.
+        // Redis lets the sum wrap and drops the key. Saturate instead, because the client in effect asked for a key
+        // that never expires.
         ttl => Some(ttl.saturating_add(now_ms)),
     };
     if expire_at_ms.is_some_and(|at| at <= now_ms) && ctx.data.on_expired != OnExpired::Ignore {

@@ -1,7 +1,7 @@
-//! SCAN: <https://redis.io/commands/scan>. One shard after the other, one lock at a time.
+//! SCAN: <https://redis.io/commands/scan>. Visits the shards in order, holding one lock at a time.
 //!
 //! ```text
-//! cursor:  [ cursor within the shard's table | number of the shard ]      0 begins, and 0 ends
+//! cursor:  [ cursor within the shard's table | shard number ]      a scan starts and ends at 0
 //! ```
 
 use holdfast_resp::Reply;
@@ -41,27 +41,27 @@ pub(crate) const SCAN: Command = Command {
     run: scan,
 };
 
-/// The options that SCAN, SSCAN, HSCAN and ZSCAN share, and TYPE.
+/// The options shared by SCAN, SSCAN, HSCAN and ZSCAN, plus the TYPE option.
 #[derive(Clone, Copy, Debug)]
 pub struct ScanOptions<'a> {
-    /// None: everything matches.
+    /// The MATCH pattern. `None` matches everything.
     pub(crate) pattern: Option<&'a [u8]>,
-    /// About how many elements a call visits, at least 1.
+    /// Approximate number of elements visited per call, at least 1.
     pub count: usize,
-    /// Name of a type, of SCAN alone.
+    /// The type name given with TYPE (SCAN only).
     pub(crate) kind: Option<&'a [u8]>,
 }
 
 impl<'a> ScanOptions<'a> {
-    /// Reads the words behind the cursor; `with_type` for SCAN.
+    /// Parses the arguments after the cursor. SCAN sets `with_type` to allow TYPE.
     pub(crate) fn parse(rest: Cursor<'a>, with_type: bool) -> Result<Self, CmdError> {
         Self::parse_all(rest, with_type, false).map(|(options, _)| options)
     }
 
-    /// Reads the words behind the cursor of CLUSTERSCAN, SLOT among them.
+    /// Parses the CLUSTERSCAN arguments after the cursor, including SLOT.
     ///
     /// # Errors
-    /// Those of SCAN.
+    /// Returns the same errors as SCAN.
     pub fn parse_with_slot(rest: Cursor<'a>) -> Result<(Self, Option<i64>), CmdError> {
         Self::parse_all(rest, true, true)
     }
@@ -97,18 +97,18 @@ impl<'a> ScanOptions<'a> {
         Ok((options, slot))
     }
 
-    /// Name of the type that TYPE asks for.
+    /// Returns the type name given with TYPE.
     pub fn kind(&self) -> Option<&'a [u8]> {
         self.kind
     }
 
-    /// True if the name passes MATCH.
+    /// Returns `true` if `name` matches the MATCH pattern.
     pub fn matches(&self, name: &[u8]) -> bool {
         self.pattern.is_none_or(|p| glob::matches(p, name, false))
     }
 }
 
-/// A cursor, read as C's `strtoul` reads it: a sign is allowed, nothing at all is 0.
+/// Parses a cursor like C's `strtoul`: a sign is allowed, and an empty string is 0.
 pub(crate) fn parse_cursor(text: &[u8]) -> Result<u64, CmdError> {
     let (negative, digits) = match text {
         [] => return Ok(0),
@@ -141,8 +141,8 @@ fn scan(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     Ok(Outcome::Done)
 }
 
-/// Visits buckets until enough keys were found or ten times as many buckets were visited; shards without keys cost
-/// nothing. Returns the next cursor and the number of keys written.
+/// Visits buckets until it has found COUNT keys or visited ten times COUNT buckets. Empty shards do not count. Returns
+/// the next cursor and the number of keys written.
 fn walk(ctx: &mut Ctx<'_, '_>, cursor: u64, options: &ScanOptions<'_>, keys: &mut Reply) -> (u64, usize) {
     let keyspace = ctx.data.keyspace();
     let shards = keyspace.shard_count() as u64;

@@ -1,4 +1,4 @@
-//! Keys and databases: replies (those of redis-server 7.0.15), events and what is propagated.
+//! Tests of key and database commands: replies (matching redis-server 7.0.15), events and propagation.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use crate::testing::Fixture;
 const NOT_INTEGER: &str = "-ERR value is not an integer or out of range";
 const SYNTAX: &str = "-ERR syntax error";
 
-/// A string `k`, a list `l`; nothing in the log. It is 1000000 ms past the epoch.
+/// Creates a fixture with a string `k`, a list `l` and an empty log. The Unix time is 1000000 ms.
 fn fixture() -> Fixture {
     let mut f = Fixture::new();
     f.check(&[("SET k v", "+OK"), ("RPUSH l a", ":1")]);
@@ -109,7 +109,8 @@ fn a_time_that_is_over_deletes() {
 
 #[test]
 fn expiries_may_depend_on_the_one_before() {
-    // For ever, then 100 seconds: which of the conditions lets the new expiry in?
+    // Check whether each condition allows the new expiry, first on a persistent key and then on one with a 100-second
+    // TTL.
     let cases = [
         ("NX", 100, true, false),
         ("XX", 100, false, true),
@@ -319,7 +320,7 @@ fn names_are_listed() {
     );
 }
 
-/// Walks with SCAN to its end; at most `most` calls.
+/// Runs a full SCAN iteration in at most `most` calls.
 fn scan(f: &mut Fixture, words: &str, most: usize) -> Vec<String> {
     let (mut cursor, mut names) = ("0".to_owned(), Vec::new());
     for _ in 0..most {
@@ -363,7 +364,7 @@ fn a_scan_finds_every_key_that_stays() {
     assert_eq!(scan(&mut f, "MATCH k99*", 5000).len(), 11);
     assert!(scan(&mut f, "TYPE list", 5000).is_empty());
     assert!(scan(&mut f, "TYPE nonsense", 5000).is_empty());
-    // Growing and shrinking meanwhile loses nothing.
+    // The scan misses no keys when the table grows or shrinks between calls.
     let mut seen = BTreeSet::new();
     let mut cursor = "0".to_owned();
     for step in 0.. {

@@ -1,4 +1,4 @@
-//! TTL, PTTL, EXPIRETIME, PEXPIRETIME and PERSIST: the expiry that a key has. <https://redis.io/commands/ttl>
+//! TTL, PTTL, EXPIRETIME, PEXPIRETIME and PERSIST: read or remove a key's expiry. <https://redis.io/commands/ttl>
 
 use holdfast_storage::effects::Event;
 
@@ -117,12 +117,12 @@ fn pexpiretime(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     answer(ctx, args, |at| at)
 }
 
-/// Half a second is rounded up, as Redis does. The sum cannot overflow: it is taken in two parts.
+/// Converts ms to seconds, rounding halves up as Redis does. The sum is computed in two parts to avoid overflow.
 fn round_to_seconds(ms: i64) -> i64 {
     ms / 1000 + i64::from(ms % 1000 >= 500)
 }
 
-/// -2: no such key; -1: no expiry.
+/// Replies with the expiry converted by `text`, -2 if the key is missing, or -1 if it has no expiry.
 fn answer(ctx: &mut Ctx<'_, '_>, args: Args<'_>, text: impl FnOnce(i64) -> i64) -> CmdResult {
     let key = args.get(1);
     let answer = match ctx.data.peek_counted(key) {

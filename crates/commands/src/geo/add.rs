@@ -1,4 +1,4 @@
-//! GEOADD: <https://redis.io/commands/geoadd>. It goes into the log as the ZADD that it is.
+//! GEOADD: <https://redis.io/commands/geoadd>. It is logged as the equivalent ZADD.
 
 use super::words;
 use crate::args::Args;

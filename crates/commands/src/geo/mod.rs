@@ -1,4 +1,4 @@
-//! Points on the earth, kept as scores of sorted sets.
+//! Geographic points, stored as sorted set scores.
 
 mod add;
 mod point;
@@ -10,7 +10,7 @@ mod words;
 
 use crate::ctx::Command;
 
-/// The family.
+/// All geo commands.
 pub const COMMANDS: &[&Command] = &[
     &add::GEOADD,
     &point::GEODIST,

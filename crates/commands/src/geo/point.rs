@@ -1,4 +1,4 @@
-//! GEOPOS, GEODIST and GEOHASH: questions about single members.
+//! GEOPOS, GEODIST and GEOHASH: queries on individual members.
 
 use holdfast_storage::geo::{Point, Unit};
 use holdfast_storage::types::zset::Zset;

@@ -92,7 +92,7 @@ pub(crate) const GEOSEARCH: Command = Command {
     run: geosearch,
 };
 
-/// Of Valkey 9.0, in place of a centre and a shape around it.
+/// The BYPOLYGON argument from Valkey 9.0, which replaces the centre and shape arguments.
 const POLYGON: Arg = Arg::block(
     "polygon",
     &[
@@ -467,7 +467,7 @@ fn search(ctx: &mut Ctx<'_, '_>, args: Args<'_>, asker: Asker) -> CmdResult {
         (hit.member.to_cow(), score)
     });
     let result = Zset::from_unsorted(scored, &limits);
-    // Every member stored counts as a change; the store itself counts for one.
+    // Each stored member counts as a change. `store` already counts one.
     ctx.data.effects.dirty += result.len().saturating_sub(1) as u64;
     let event = match asker {
         Asker::Search | Asker::SearchStore => "geosearchstore",
@@ -476,7 +476,7 @@ fn search(ctx: &mut Ctx<'_, '_>, args: Args<'_>, asker: Asker) -> CmdResult {
     store(ctx, destination, result, event)
 }
 
-/// One member: alone, or in front of what else is asked for.
+/// Writes one member, followed by any requested details.
 fn show(reply: &mut Reply, hit: &Hit<'_>, search: &Search<'_>) {
     let extras = [search.with_dist, search.with_hash, search.with_coord]
         .into_iter()

@@ -1,4 +1,4 @@
-//! What a search asks for, as it is written in GEOSEARCH and in GEORADIUS, and what it finds.
+//! Parses and runs GEOSEARCH and GEORADIUS queries.
 //!
 //! Must not know: replies, destinations.
 
@@ -11,27 +11,27 @@ use super::words;
 use crate::args::{Args, Cursor};
 use crate::error::CmdError;
 
-/// Which command asks: the words differ.
+/// The command being parsed, which determines the syntax.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Asker {
-    /// GEORADIUS: longitude, latitude and radius stand first.
+    /// GEORADIUS: longitude, latitude and radius come first.
     Radius {
         /// STORE and STOREDIST are allowed.
         store: bool,
     },
-    /// GEORADIUSBYMEMBER: member and radius stand first.
+    /// GEORADIUSBYMEMBER: member and radius come first.
     ByMember {
         /// STORE and STOREDIST are allowed.
         store: bool,
     },
     /// GEOSEARCH.
     Search,
-    /// GEOSEARCHSTORE: the destination stands before the key.
+    /// GEOSEARCHSTORE: the destination comes before the source key.
     SearchStore,
 }
 
 impl Asker {
-    /// Index of the key that is searched.
+    /// Returns the argument index of the key to search.
     pub fn key_at(self) -> usize {
         match self {
             Self::Radius { .. } | Self::ByMember { .. } | Self::Search => 1,
@@ -51,34 +51,34 @@ impl Asker {
     }
 }
 
-/// In which order members are shown.
+/// The order of the results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Sort {
-    /// As they are met.
+    /// The order in which members are found.
     None,
     Nearest,
     Farthest,
 }
 
-/// Where a search begins.
+/// The centre of a search.
 #[derive(Clone, Copy, Debug)]
 enum Centre {
     At(Point),
-    /// A member of a set that does not exist: nothing will be found.
+    /// The centre is a member of a missing set, so the search finds nothing.
     Nowhere,
 }
 
 /// The area of a search.
 #[derive(Clone, Debug)]
 enum Area {
-    /// Around the centre.
+    /// A shape around the centre.
     Around(Shape),
-    /// Anywhere; its centre is its own.
+    /// A polygon, which defines its own centre.
     Polygon(Polygon),
 }
 
 impl Area {
-    /// Scores of everything inside, and of more.
+    /// Returns score ranges that cover the area. They may also include points outside it.
     fn ranges(&self, centre: Point) -> Vec<geosearch::ScoreRange> {
         match self {
             Self::Around(shape) => geosearch::ranges(*shape, centre),
@@ -89,7 +89,7 @@ impl Area {
         }
     }
 
-    /// How far a point is from the centre, in metres, if it lies inside.
+    /// Returns the distance of `point` from the centre in metres, or `None` if it is outside the area.
     fn distance_within(&self, centre: Point, point: Point) -> Option<f64> {
         match self {
             Self::Around(shape) => shape.distance_within(centre, point),
@@ -103,7 +103,7 @@ impl Area {
 pub(super) struct Search<'a> {
     centre: Option<Centre>,
     area: Option<Area>,
-    /// In which distances are shown.
+    /// The unit of distances in the reply.
     pub unit: Unit,
     sort: Sort,
     count: Option<usize>,
@@ -114,9 +114,9 @@ pub(super) struct Search<'a> {
     pub with_hash: bool,
     /// Show coordinates.
     pub with_coord: bool,
-    /// Where the result is stored, if it is.
+    /// The key in which to store the result, if any.
     pub destination: Option<&'a [u8]>,
-    /// Store distances, not places.
+    /// Store distances instead of positions.
     pub store_dist: bool,
 }
 
@@ -127,14 +127,14 @@ pub(super) struct Hit<'s> {
     pub member: Item<'s>,
     /// Its score.
     pub score: f64,
-    /// Where it is.
+    /// The member's position.
     pub point: Point,
-    /// How far from the centre, in metres.
+    /// Distance from the centre, in metres.
     pub metres: f64,
 }
 
 impl<'a> Search<'a> {
-    /// Reads a command that searches `set`.
+    /// Parses a command that searches `set`.
     pub fn parse(args: Args<'a>, asker: Asker, set: Option<&Zset>) -> Result<Self, CmdError> {
         let mut search = Self {
             centre: None,
@@ -157,7 +157,7 @@ impl<'a> Search<'a> {
             }
             Asker::ByMember { .. } => {
                 search.centre = Some(centre_of(set, args.get(2))?);
-                // Redis does not look at the radius if there is no set.
+                // Redis does not validate the radius if the set is missing.
                 if set.is_some() {
                     search.circle(args.get(3), args.get(4))?;
                 }
@@ -181,7 +181,7 @@ impl<'a> Search<'a> {
     }
 
     fn options(&mut self, mut rest: Cursor<'a>, asker: Asker, set: Option<&Zset>) -> Result<(), CmdError> {
-        // Of two words that exclude each other, the second is not understood; the same word may be repeated.
+        // If two options are mutually exclusive, the second is rejected. Repeating an option is allowed.
         let (mut from_member, mut from_point, mut radius, mut rectangle) = (false, false, false, false);
         let mut polygon = false;
         while rest.left() > 0 {
@@ -268,14 +268,14 @@ impl<'a> Search<'a> {
         if self.any && self.count.is_none() {
             return Err(CmdError::msg("ERR the ANY argument requires COUNT argument"));
         }
-        // The first ones that are met are not the nearest.
+        // COUNT needs sorting, because the first members found may not be the nearest.
         if self.count.is_some() && self.sort == Sort::None && !self.any {
             self.sort = Sort::Nearest;
         }
         Ok(())
     }
 
-    /// Members of `set` inside the shape, in the order asked for and no more than asked for.
+    /// Returns the members of `set` inside the shape, sorted and limited as requested.
     pub fn run<'s>(&self, set: &'s Zset) -> Vec<Hit<'s>> {
         let (Some(Centre::At(centre)), Some(area)) = (self.centre, &self.area) else {
             return Vec::new();

@@ -1,4 +1,4 @@
-//! Replies, errors and effects of the family. The replies were recorded from redis-server 7.0.15.
+//! Tests of the geo commands: replies, errors and effects. The replies were recorded from redis-server 7.0.15.
 
 use crate::testing::Fixture;
 
@@ -146,7 +146,7 @@ fn effects() {
     }
 }
 
-/// The example of Valkey's documentation, and what does not go together.
+/// Checks the example from Valkey's documentation and invalid option combinations.
 #[test]
 fn polygons() {
     let mut f = Fixture::new();

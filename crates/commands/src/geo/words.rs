@@ -1,4 +1,4 @@
-//! Coordinates, distances and units as they are written and shown.
+//! Parses and formats coordinates, distances and units.
 //!
 //! Must not know: keys, sorted sets.
 
@@ -9,7 +9,7 @@ use holdfast_storage::longdouble::format_f64_human;
 use crate::args::{self, Cursor};
 use crate::error::CmdError;
 
-/// A point on the map.
+/// Parses a longitude and a latitude.
 pub(super) fn point(longitude: &[u8], latitude: &[u8]) -> Result<Point, CmdError> {
     let (longitude, latitude) = (args::float(longitude)?, args::float(latitude)?);
     Point::new(longitude, latitude).ok_or_else(|| {
@@ -19,14 +19,14 @@ pub(super) fn point(longitude: &[u8], latitude: &[u8]) -> Result<Point, CmdError
     })
 }
 
-/// A unit of length.
+/// Parses a unit of length.
 pub(super) fn unit(text: &[u8]) -> Result<Unit, CmdError> {
     Unit::parse(text).ok_or(CmdError::msg(
         "ERR unsupported unit provided. please use M, KM, FT, MI",
     ))
 }
 
-/// A circle, and the unit in which it was given.
+/// Parses a circle and its unit.
 pub(super) fn circle(radius: &[u8], of: &[u8]) -> Result<(Shape, Unit), CmdError> {
     let radius = args::float(radius).map_err(|_| CmdError::msg("ERR need numeric radius"))?;
     if radius < 0.0 {
@@ -37,7 +37,7 @@ pub(super) fn circle(radius: &[u8], of: &[u8]) -> Result<(Shape, Unit), CmdError
     Ok((Shape::Radius { metres }, unit))
 }
 
-/// A box, and the unit in which it was given.
+/// Parses a box and its unit.
 pub(super) fn rectangle(width: &[u8], height: &[u8], of: &[u8]) -> Result<(Shape, Unit), CmdError> {
     let width = args::float(width).map_err(|_| CmdError::msg("ERR need numeric width"))?;
     let height = args::float(height).map_err(|_| CmdError::msg("ERR need numeric height"))?;
@@ -52,7 +52,7 @@ pub(super) fn rectangle(width: &[u8], height: &[u8], of: &[u8]) -> Result<(Shape
     Ok((shape, unit))
 }
 
-/// A polygon: `num-vertices longitude latitude [longitude latitude ...]`.
+/// Parses a polygon: `num-vertices longitude latitude [longitude latitude ...]`.
 pub(super) fn polygon(rest: &mut Cursor<'_>) -> Result<Polygon, CmdError> {
     let few = || CmdError::msg("ERR a polygon needs at least 3 vertices");
     let count = usize::try_from(rest.int()?).map_err(|_| few())?;

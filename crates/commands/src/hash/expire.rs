@@ -1,4 +1,4 @@
-//! HEXPIRE, HPEXPIRE, HEXPIREAT, HPEXPIREAT: <https://redis.io/commands/hexpire>. They came with Redis 7.4 and Valkey 9.0.
+//! HEXPIRE, HPEXPIRE, HEXPIREAT, HPEXPIREAT: <https://redis.io/commands/hexpire>. Added in Redis 7.4 and Valkey 9.0.
 
 use holdfast_storage::data::OnExpired;
 use holdfast_storage::effects::{Class, Event};
@@ -11,9 +11,9 @@ use crate::error::CmdError;
 use crate::flags;
 use crate::spec::{Arg, Group, KeySpec, Spec};
 
-/// Fields expire.
+/// The event for setting an expiry on fields.
 pub(super) const HEXPIRE_EVENT: Event = Event(Class::Hash, "hexpire");
-/// Fields are removed, here because their time is over already.
+/// The event for deleting fields, used here when the expiry time is in the past.
 pub(super) const HDEL_EVENT: Event = Event(Class::Hash, "hdel");
 
 /// `HEXPIRE key seconds [NX|XX|GT|LT] FIELDS numfields field [field ...]`
@@ -139,7 +139,8 @@ fn hpexpireat(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     set_expiry(ctx, args, "hpexpireat", 1, 0)
 }
 
-/// When a field's time is changed, seen from the one that it has (None: it lives for ever).
+/// The condition for changing a field's expiry. It is checked against the current expiry (`None` for a persistent
+/// field).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Condition {
     Always,
@@ -149,16 +150,17 @@ enum Condition {
     Lt,
 }
 
-/// The words behind the time.
+/// The arguments after the time.
 struct Options {
     condition: Condition,
-    /// Index of the first field, and how many there are.
+    /// Argument index of the first field, and the number of fields.
     first: usize,
     count: usize,
 }
 
 impl Options {
-    /// Reads conditions and FIELDS, in any order. A condition may come again, another one may not.
+    /// Parses the condition and FIELDS, in any order. A condition may be repeated, but not combined with a different
+    /// one.
     fn parse(args: Args<'_>) -> Result<Self, CmdError> {
         let (mut condition, mut fields) = (Condition::Always, None);
         let mut rest = args.cursor(3);
@@ -213,7 +215,7 @@ impl Condition {
     }
 }
 
-/// `unit_ms`: what the number counts; `base_ms`: from when.
+/// Sets the fields' expiry to `base_ms` plus the time argument multiplied by `unit_ms`.
 fn set_expiry(
     ctx: &mut Ctx<'_, '_>,
     args: Args<'_>,
@@ -226,7 +228,8 @@ fn set_expiry(
     let at_ms = expiry_ms(args.int(2)?, (unit_ms, base_ms), command, ctx.obeys())?;
     let options = Options::parse(args)?;
     let (condition, fields) = (options.condition, args.from(options.first).take(options.count));
-    // A time that is over deletes, but only where fields expire by themselves: not while loading or following a primary.
+    // A time in the past deletes the fields, but only if this server expires fields: not while loading or replicating
+    // from a primary.
     let over = at_ms <= ctx.data.now_ms && ctx.data.on_expired == OnExpired::Remove;
     ctx.reply.array(fields.len());
     let Some(mut hash) = ctx.data.edit::<Hash>(key)? else {

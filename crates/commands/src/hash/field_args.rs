@@ -1,5 +1,4 @@
-//! What the commands about expiring fields have in common: `FIELDS numfields field ...`, the times, and the commands
-//! that the log gets.
+//! Helpers for the field expiry commands: parsing of `FIELDS numfields field ...`, expiry times, and logging.
 
 use holdfast_storage::types::hash::FIELD_EXPIRY_MAX_MS;
 use holdfast_storage::value::Kind;
@@ -8,7 +7,7 @@ use crate::args::{self, Args};
 use crate::ctx::Ctx;
 use crate::error::CmdError;
 
-/// The fields behind `FIELDS numfields`, which stands at argument `at` and ends the command.
+/// Returns the fields of the `FIELDS numfields` clause, which starts at argument `at` and must end the command.
 pub(super) fn fields<'a>(
     args: Args<'a>,
     at: usize,
@@ -31,7 +30,7 @@ pub(super) fn fields<'a>(
     Ok(fields)
 }
 
-/// An error if the key holds no hash; the look-up is part of a write.
+/// Returns an error if the key holds a type other than a hash. The lookup counts as part of a write.
 pub(super) fn check_type(ctx: &mut Ctx<'_, '_>, key: &[u8]) -> Result<(), CmdError> {
     match ctx.data.get_for_write(key) {
         Some(value) if value.kind() != Kind::Hash => Err(CmdError::WrongType),
@@ -39,8 +38,8 @@ pub(super) fn check_type(ctx: &mut Ctx<'_, '_>, key: &[u8]) -> Result<(), CmdErr
     }
 }
 
-/// A time of `value` units after `base_ms`, in Unix ms. If the command comes from a log (`obeys`), a time that is too late
-/// becomes the latest one: Valkey has no such limit.
+/// Returns the Unix time in ms that is `value` units after `base_ms`. If the command comes from a log (`obeys`), a time
+/// above the maximum is clamped, because Valkey has no such limit.
 pub(super) fn expiry_ms(
     value: i64,
     (unit_ms, base_ms): (i64, i64),
@@ -65,7 +64,7 @@ pub(super) fn log_removed(ctx: &mut Ctx<'_, '_>, key: &[u8], fields: &[&[u8]]) {
     ctx.log.rewrite(&argv);
 }
 
-/// Logs that fields expire at a time.
+/// Logs that fields expire at `at_ms`.
 pub(super) fn log_expiry(ctx: &mut Ctx<'_, '_>, key: &[u8], at_ms: i64, fields: &[&[u8]]) {
     let (mut at, mut count) = (itoa::Buffer::new(), itoa::Buffer::new());
     let (at, count) = (at.format(at_ms).as_bytes(), count.format(fields.len()).as_bytes());
@@ -74,7 +73,7 @@ pub(super) fn log_expiry(ctx: &mut Ctx<'_, '_>, key: &[u8], at_ms: i64, fields: 
     ctx.log.rewrite(&argv);
 }
 
-/// Logs that fields live for ever.
+/// Logs that fields were made persistent.
 pub(super) fn log_persisted(ctx: &mut Ctx<'_, '_>, key: &[u8], fields: &[&[u8]]) {
     let mut count = itoa::Buffer::new();
     let mut argv: Vec<&[u8]> = vec![b"HPERSIST", key, b"FIELDS", count.format(fields.len()).as_bytes()];

@@ -19,7 +19,7 @@ mod ttl;
 
 use crate::ctx::Command;
 
-/// The family.
+/// All hash commands.
 pub const COMMANDS: &[&Command] = &[
     &expire::HEXPIRE,
     &expire::HEXPIREAT,

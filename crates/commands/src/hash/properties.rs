@@ -1,4 +1,4 @@
-//! Hashes against a model, what draws may give, and encodings.
+//! Property tests for hashes: comparison with a model, random sampling, and encodings.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +23,7 @@ fn pairs(f: &mut Fixture, line: &str) -> Vec<(String, String)> {
         .collect()
 }
 
-/// The reply of a line by the definition of its command.
+/// Applies a command to the model and returns the expected reply.
 fn expected(model: &mut Model, words: &[&str]) -> String {
     match words[0] {
         "HSET" => {
@@ -79,7 +79,7 @@ fn line() -> impl Strategy<Value = String> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(if cfg!(debug_assertions) { 300 } else { 2_000 }))]
 
-    /// Replies and contents are those of the model, and a replica that gets the log has the same hash.
+    /// Replies and contents match the model, and a replica that applies the log ends up with the same hash.
     #[test]
     fn a_hash_of_a_model(
         lines in prop::collection::vec(line(), 1..80),

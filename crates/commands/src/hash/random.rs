@@ -38,7 +38,7 @@ pub(crate) const HRANDFIELD: Command = Command {
     run: hrandfield,
 };
 
-/// Largest count with WITHVALUES, for the reply has twice as many strings.
+/// Maximum count with WITHVALUES, which doubles the number of strings in the reply.
 const MAX_PAIRS: usize = (i64::MAX / 2) as usize;
 
 fn hrandfield(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
@@ -91,7 +91,7 @@ fn one(ctx: &mut Ctx<'_, '_>, key: &[u8]) -> CmdResult {
     Ok(Outcome::Done)
 }
 
-/// Begins an array of `len` fields, with their values if `values`: pairs in RESP3, one after the other in RESP2.
+/// Starts an array of `len` fields. If `values` is set, it holds field-value pairs: nested in RESP3, flat in RESP2.
 fn begin(reply: &mut Reply, len: usize, values: bool) {
     match (values, reply.proto()) {
         (true, Proto::Resp2) => reply.array(len.saturating_mul(2)),

@@ -43,7 +43,7 @@ fn hscan(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         return Ok(Outcome::Done);
     };
     let options = ScanOptions::parse(args.cursor(3), false)?;
-    // The next cursor stands in front of the fields, so these are kept aside.
+    // Buffer the fields, because the next cursor comes before them in the reply.
     let (mut pairs, mut found) = (Reply::new(Vec::new(), ctx.reply.proto()), 0);
     let next = hash.scan(cursor, options.count, |field, value| {
         if field.with_bytes(|field| options.matches(field)) {

@@ -103,7 +103,7 @@ fn hmset(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     ctx.done_ok()
 }
 
-/// Sets all pairs and answers how many fields are new.
+/// Sets all pairs and returns the number of new fields.
 fn set_all(ctx: &mut Ctx<'_, '_>, args: Args<'_>, command: &'static str) -> Result<i64, CmdError> {
     if !args.len().is_multiple_of(2) {
         return Err(CmdError::Arity(command));

@@ -1,4 +1,4 @@
-//! HSETEX, HGETEX and HGETDEL: <https://redis.io/commands/hsetex>. They came with Redis 8.0 and Valkey 9.0.
+//! HSETEX, HGETEX and HGETDEL: <https://redis.io/commands/hsetex>. Added in Redis 8.0 and Valkey 9.0.
 
 use holdfast_storage::data::OnExpired;
 use holdfast_storage::effects::{Class, Event};
@@ -109,28 +109,28 @@ pub(crate) const HGETDEL: Command = Command {
 
 const HSET_EVENT: Event = Event(Class::Hash, "hset");
 
-/// What happens to the times of the fields.
+/// The requested change to the fields' expiry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Times {
-    /// Nothing was said.
+    /// No expiry option was given.
     Default,
     /// KEEPTTL.
     Keep,
     /// PERSIST.
     Persist,
-    /// Unix ms.
+    /// Expire at this Unix time in ms.
     At(i64),
 }
 
-/// What the two commands have of their own.
+/// The syntax differences between HSETEX and HGETEX.
 #[derive(Clone, Copy, Debug)]
 struct Syntax {
     command: &'static str,
-    /// The word in place of a time, and what it means.
+    /// The keyword accepted instead of a time, and its meaning.
     word: (&'static str, Times),
-    /// Error if two are given.
+    /// The error message for more than one expiry option.
     only_one: &'static str,
-    /// Arguments for each field.
+    /// Number of arguments per field.
     width: usize,
     conditions: bool,
 }
@@ -151,13 +151,13 @@ const GET_SYNTAX: Syntax = Syntax {
     conditions: false,
 };
 
-/// The arguments behind the key; the options may stand on either side of the fields.
+/// The arguments after the key. Options may come before or after the fields.
 #[derive(Debug)]
 struct Parsed {
     times: Times,
     /// FNX: true, FXX: false.
     must_be_new: Option<bool>,
-    /// Index of the first field, and how many there are.
+    /// Argument index of the first field, and the number of fields.
     first: usize,
     count: usize,
 }
@@ -165,7 +165,7 @@ struct Parsed {
 impl Parsed {
     fn parse(ctx: &Ctx<'_, '_>, args: Args<'_>, syntax: &Syntax) -> Result<Self, CmdError> {
         let now_ms = ctx.data.now_ms;
-        // (word, ms in a unit, from when)
+        // (option, ms per unit, base time)
         let units = [
             ("EX", 1000, now_ms),
             ("PX", 1, now_ms),
@@ -229,8 +229,8 @@ impl Parsed {
         })
     }
 
-    /// True if the times of the fields are over already, which removes the fields (not while loading or following a
-    /// primary, which decides).
+    /// Returns `true` if the expiry time has passed, so the fields must be removed. Always returns `false` while
+    /// loading or replicating, because the primary decides when fields expire.
     fn is_over(&self, ctx: &Ctx<'_, '_>) -> bool {
         matches!(self.times, Times::At(at_ms) if at_ms <= ctx.data.now_ms)
             && ctx.data.on_expired == OnExpired::Remove

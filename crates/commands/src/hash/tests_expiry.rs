@@ -1,4 +1,4 @@
-//! Fields that expire: the examples of the documentation, effects, errors, and a model with a clock.
+//! Tests of field expiry: documentation examples, effects, errors, and a model with a clock.
 
 use std::collections::BTreeMap;
 
@@ -144,7 +144,7 @@ fn fields_go_when_somebody_looks() {
         ("DEL h".into(), "hexpired h; del h".into())
     );
     assert!(!f.keyspace.has_timed_hashes());
-    // A write that meets what is due works on what is left.
+    // A write first removes expired fields, then operates on the rest.
     f.run("HSETEX h PX 5 FIELDS 1 a 1");
     f.run("HSET h b 1");
     f.log();
@@ -176,7 +176,7 @@ fn many_fields_that_end_at_once_go_in_steps() {
     }
     f.log();
     f.now_ms += 10;
-    // Who writes meets no field that is over.
+    // A write never sees an expired field.
     assert_eq!(f.run("HINCRBY h f2999 1"), ":1");
     assert_eq!(
         f.log().split("; ").map(|c| c.split(' ').count()).sum::<usize>(),
@@ -363,7 +363,7 @@ fn array(items: impl Iterator<Item = String>) -> String {
     format!("*{} {}", items.len(), items.join(" "))
 }
 
-/// The reply of a line by the definition of its command.
+/// Applies a command to the model and returns the expected reply.
 fn expected(model: &mut Model, line: &str, now: i64) -> String {
     model.retain(|_, (_, at)| at.is_none_or(|at| at > now));
     let words: Vec<&str> = line.split(' ').collect();
@@ -460,8 +460,8 @@ fn expected(model: &mut Model, line: &str, now: i64) -> String {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(if cfg!(debug_assertions) { 300 } else { 3_000 }))]
 
-    /// Replies are those of the model; a replica that gets the log, and never expires anything itself, has the same
-    /// hash; the keyspace knows of the hash as long as its fields expire.
+    /// Replies match the model. A replica that applies the log and never expires fields ends up with the same hash. The
+    /// keyspace tracks the hash as long as it has fields with an expiry.
     #[test]
     fn fields_expire_as_in_a_model(
         steps in prop::collection::vec(step(), 1..80),

@@ -1,5 +1,5 @@
-//! HTTL, HPTTL, HEXPIRETIME, HPEXPIRETIME and HPERSIST: <https://redis.io/commands/httl>. They came with Redis 7.4 and
-//! Valkey 9.0.
+//! HTTL, HPTTL, HEXPIRETIME, HPEXPIRETIME and HPERSIST: <https://redis.io/commands/httl>. Added in Redis 7.4 and Valkey
+//! 9.0.
 
 use holdfast_storage::effects::{Class, Event};
 use holdfast_storage::types::hash::Hash;
@@ -11,7 +11,7 @@ use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::flags;
 use crate::spec::{Arg, Group, KeySpec, Spec};
 
-/// Fields live for ever.
+/// The event for making fields persistent.
 pub(super) const HPERSIST_EVENT: Event = Event(Class::Hash, "hpersist");
 
 /// `HTTL key FIELDS numfields field [field ...]`
@@ -124,7 +124,7 @@ fn hpexpiretime(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     tell(ctx, args, |at_ms| at_ms)
 }
 
-/// Milliseconds as seconds, rounded up, as Redis does for fields (keys' seconds are rounded to the nearest).
+/// Converts ms to seconds, rounding up as Redis does for fields. For keys, Redis rounds to the nearest second.
 fn seconds(ms: i64) -> i64 {
     (ms + 999) / 1000
 }

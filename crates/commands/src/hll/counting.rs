@@ -73,7 +73,7 @@ pub(crate) const PFMERGE: Command = Command {
     run: pfmerge,
 };
 
-/// PFMERGE too is called so in events.
+/// The keyspace event of both PFADD and PFMERGE.
 const EVENT: Event = Event(Class::String, "pfadd");
 
 fn pfadd(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
@@ -112,8 +112,8 @@ fn pfcount(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
             None => hll::count(text).map(|count| (false, count)),
         }
     })?;
-    // The estimate is kept in the value, and the replicas' values stay the same bytes; a replica does not begin to differ
-    // by itself.
+    // Cache the estimate in the value and log the command, so that replicas stay byte-identical. A replica does not
+    // cache for its own clients, because it would diverge.
     if !cached && ctx.data.on_expired != OnExpired::Hide {
         raw::change_quietly(&mut ctx.data, key, |text| {
             hll::store_count(text, count);
@@ -126,7 +126,7 @@ fn pfcount(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 
 fn pfmerge(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let key = args.get(1);
-    // The destination is one of the sources: its look-up counts as theirs do.
+    // The destination is also a source, so its lookup is counted like the others.
     let sources = union(&mut ctx.data, args.from(1))?;
     let max = ctx.limits.hll_sparse_max_bytes;
     raw::change_if(&mut ctx.data, key, EVENT, raw::ANYWHERE, |text| {
@@ -139,7 +139,7 @@ fn pfmerge(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     ctx.done_ok()
 }
 
-/// An error if the key holds anything but a HyperLogLog.
+/// Returns an error if the key holds anything but a HyperLogLog.
 pub(crate) fn check(data: &mut Data<'_, '_>, key: &[u8]) -> Result<(), CmdError> {
     match data.string_for_write(key)? {
         None => Ok(()),
@@ -147,7 +147,7 @@ pub(crate) fn check(data: &mut Data<'_, '_>, key: &[u8]) -> Result<(), CmdError>
     }
 }
 
-/// The union of the HyperLogLogs of those keys that exist. A key that is named again costs a look-up only.
+/// Returns the union of the HyperLogLogs at `keys`, skipping missing keys. A repeated key costs only a lookup.
 fn union<'k>(data: &mut Data<'_, '_>, keys: impl Iterator<Item = &'k [u8]>) -> Result<hll::Union, CmdError> {
     let (mut union, mut seen) = (hll::Union::default(), HashSet::new());
     for key in keys {

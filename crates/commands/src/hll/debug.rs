@@ -1,4 +1,4 @@
-//! PFDEBUG and PFSELFTEST: for tests of Redis's kind.
+//! PFDEBUG and PFSELFTEST, for Redis-style tests.
 
 use holdfast_storage::hll;
 
@@ -44,7 +44,7 @@ pub(crate) const PFSELFTEST: Command = Command {
     run: pfselftest,
 };
 
-/// How many elements PFSELFTEST adds: some 10 ms.
+/// Number of elements that PFSELFTEST adds, which takes about 10 ms.
 const SELF_TEST_ELEMENTS: u64 = 100_000;
 
 fn pfdebug(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {

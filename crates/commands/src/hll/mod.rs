@@ -5,7 +5,7 @@ mod debug;
 
 use crate::ctx::Command;
 
-/// The family.
+/// All HyperLogLog commands.
 pub const COMMANDS: &[&Command] = &[
     &counting::PFADD,
     &counting::PFCOUNT,

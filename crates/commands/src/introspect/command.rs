@@ -1,4 +1,4 @@
-//! COMMAND and its subcommands over a list of commands: everything but the lookup that dispatch does.
+//! Implements COMMAND and its subcommands over a list of commands. Command lookup for dispatch is done elsewhere.
 //!
 //! Must not know: which commands exist, sessions.
 
@@ -9,22 +9,22 @@ use super::{Listed, write_docs, write_info, write_keys};
 use crate::key_positions::Argv;
 use crate::spec::{Acl, Spec};
 
-/// All commands of the server, to be asked about.
+/// All commands of the server, for introspection.
 #[derive(Debug)]
 pub struct Catalogue<'a>(Vec<Listed<'a>>);
 
 impl<'a> Catalogue<'a> {
-    /// Of these commands and subcommands, in any order.
+    /// Builds a catalogue from commands and subcommands given in any order.
     pub fn new(specs: impl IntoIterator<Item = &'a Spec>) -> Self {
         Self(super::tree(specs))
     }
 
-    /// The commands, ordered by name.
+    /// Returns the commands, sorted by name.
     pub fn commands(&self) -> &[Listed<'a>] {
         &self.0
     }
 
-    /// The command `name` or the subcommand `container|name`, in any case.
+    /// Finds the command `name` or the subcommand `container|name`, ignoring case.
     pub fn find(&self, name: &[u8]) -> Option<Listed<'a>> {
         let name = name.to_ascii_lowercase();
         let container = name.split(|&byte| byte == b'|').next()?;
@@ -46,8 +46,7 @@ impl<'a> Catalogue<'a> {
         })
     }
 
-    /// The command that the arguments call, of a container its subcommand. A container called without one is found
-    /// itself.
+    /// Returns the command or subcommand that `argv` invokes. Returns the container if no subcommand is given.
     fn called(&self, argv: &Tail<'_, impl Argv + ?Sized>) -> Option<&'a Spec> {
         let listed = self
             .find(argv.arg(0))
@@ -72,12 +71,13 @@ impl<'a> Catalogue<'a> {
         }
     }
 
-    /// COMMAND COUNT: the number of commands without subcommands.
+    /// COMMAND COUNT: replies with the number of commands, not counting subcommands.
     pub fn count(&self, reply: &mut Reply) {
         reply.int(self.0.len() as i64);
     }
 
-    /// COMMAND INFO [name...]: one entry per name, null for what does not exist; every command if no name is given.
+    /// `COMMAND INFO [name...]`: writes one entry per name, or null for an unknown name. Lists every command if no name
+    /// is given.
     pub fn info<V: Argv + ?Sized>(&self, reply: &mut Reply, argv: &V) {
         if argv.argc() == 2 {
             return self.all(reply);
@@ -91,7 +91,8 @@ impl<'a> Catalogue<'a> {
         }
     }
 
-    /// COMMAND DOCS [name...]: a map with those names that exist; every command if no name is given.
+    /// `COMMAND DOCS [name...]`: writes a map of the named commands, skipping unknown names. Lists every command if no
+    /// name is given.
     pub fn docs<V: Argv + ?Sized>(&self, reply: &mut Reply, argv: &V) {
         if argv.argc() == 2 {
             reply.map(self.0.len());
@@ -147,7 +148,8 @@ impl<'a> Catalogue<'a> {
         reply.finish_array(list, len);
     }
 
-    /// COMMAND GETKEYS and, with `with_flags`, COMMAND GETKEYSANDFLAGS of the full command behind both words.
+    /// Handles COMMAND GETKEYS, or COMMAND GETKEYSANDFLAGS if `with_flags` is set. The command to inspect starts at
+    /// argument 2.
     pub fn keys<V: Argv + ?Sized>(&self, reply: &mut Reply, argv: &V, with_flags: bool) {
         let argv = Tail { argv, from: 2 };
         match self.called(&argv) {
@@ -157,13 +159,13 @@ impl<'a> Catalogue<'a> {
     }
 }
 
-/// The ACL category of this name, in any case, without the `@`.
+/// Finds an ACL category by name (without the `@`), ignoring case.
 pub fn category(name: &[u8]) -> Option<Acl> {
     let named = |&&(_, text): &&(Acl, &str)| name.eq_ignore_ascii_case(text.as_bytes());
     Acl::ALL.iter().find(named).map(|&(category, _)| category)
 }
 
-/// Arguments without the first ones.
+/// A view of the arguments starting at index `from`.
 struct Tail<'a, V: ?Sized> {
     argv: &'a V,
     from: usize,
@@ -178,7 +180,7 @@ impl<V: Argv + ?Sized> Argv for Tail<'_, V> {
     }
 }
 
-/// COMMAND HELP, one line each.
+/// The lines of the COMMAND HELP reply.
 pub const HELP: &[&str] = &[
     "COMMAND <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
     "(no subcommand)",

@@ -1,4 +1,4 @@
-//! Tests of the shapes. The comparison with Redis, command by command, is an end-to-end test.
+//! Tests of the reply formats. An end-to-end test compares each command with Redis.
 
 use holdfast_resp::Proto;
 

@@ -66,7 +66,7 @@ const XREAD: Spec = spec(
         },
     }],
 );
-/// A module's command could look like this: known by its specs alone.
+/// A command described only by its key specs, as a module command might be.
 const BY_KEYWORD: Spec = spec("by-keyword", &[KEYWORD]);
 const FROM_END: Spec = spec(
     "from-end",
@@ -107,7 +107,7 @@ fn words(line: &str) -> Vec<&str> {
         .collect()
 }
 
-/// The keys as words, with an error marked by `!` behind what was found.
+/// Returns the keys separated by spaces, followed by `!` if there was an error.
 fn found(spec: &Spec, line: &str) -> String {
     let argv = words(line);
     let mut keys = KeyRefs::new();
@@ -162,7 +162,7 @@ fn commands_with_a_grammar_of_their_own() {
         (&MIGRATE, "migrate h 1 '' 0 10 auth2 keys keys keys a b", "a b"),
         (&MIGRATE, "migrate h 1 k 0 10 keys a", "!"),
         (&XREAD, "xread count 1 STREAMS a b 1 2", "a b"),
-        // The key spec would take the name of the consumer for the keyword.
+        // The key spec would mistake the consumer name for the keyword.
         (&XREAD, "xreadgroup count 1 group g streams streams a >", "a"),
         (&XREAD, "xread streams a", "!"),
         (&XREAD, "xread count 1", "!"),

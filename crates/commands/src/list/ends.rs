@@ -1,6 +1,6 @@
-//! The words LEFT and RIGHT, the events of the two ends, and how elements are written.
+//! Helpers for the two ends of a list: LEFT and RIGHT arguments, keyspace events, and element replies.
 //!
-//! Must not know: which command asks.
+//! Must not know: which command calls it.
 
 use holdfast_resp::Reply;
 use holdfast_storage::effects::{Class, Event};
@@ -10,7 +10,7 @@ use holdfast_storage::types::list::End;
 use crate::args::Cursor;
 use crate::error::CmdError;
 
-/// Takes LEFT or RIGHT.
+/// Consumes LEFT or RIGHT.
 pub(super) fn take_end(rest: &mut Cursor<'_>) -> Result<End, CmdError> {
     if rest.accept("LEFT") {
         Ok(End::Front)
@@ -21,7 +21,7 @@ pub(super) fn take_end(rest: &mut Cursor<'_>) -> Result<End, CmdError> {
     }
 }
 
-/// The word for an end, in the replication log.
+/// Returns the keyword for `end`, for the replication log.
 pub(super) const fn end_word(end: End) -> &'static [u8] {
     match end {
         End::Front => b"LEFT",
@@ -29,7 +29,7 @@ pub(super) const fn end_word(end: End) -> &'static [u8] {
     }
 }
 
-/// The command that pops at an end, in the replication log.
+/// Returns the name of the command that pops from `end`, for the replication log.
 pub(super) const fn pop_word(end: End) -> &'static [u8] {
     match end {
         End::Front => b"LPOP",
@@ -37,7 +37,7 @@ pub(super) const fn pop_word(end: End) -> &'static [u8] {
     }
 }
 
-/// Elements were added at an end.
+/// Returns the event for a push to `end`.
 pub(super) const fn pushed(end: End) -> Event {
     match end {
         End::Front => Event(Class::List, "lpush"),
@@ -45,7 +45,7 @@ pub(super) const fn pushed(end: End) -> Event {
     }
 }
 
-/// Elements were taken from an end.
+/// Returns the event for a pop from `end`.
 pub(super) const fn popped(end: End) -> Event {
     match end {
         End::Front => Event(Class::List, "lpop"),
@@ -53,7 +53,7 @@ pub(super) const fn popped(end: End) -> Event {
     }
 }
 
-/// An element as a string.
+/// Writes an element as a bulk string.
 pub(super) fn write(reply: &mut Reply, item: Item<'_>) {
     match item {
         Item::Int(i) => reply.bulk_int(i),

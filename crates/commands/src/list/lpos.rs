@@ -33,15 +33,15 @@ pub(crate) const LPOS: Command = Command {
     run: lpos,
 };
 
-/// What to look for, beside the element.
+/// The search options of LPOS.
 struct Search {
-    /// From which end.
+    /// The end at which the search starts.
     end: End,
-    /// How many matches are passed over.
+    /// Number of matches to skip.
     skip: u64,
-    /// How many matches are wanted; None: one, and the reply is not an array.
+    /// Number of matches to return. `None` returns a single match instead of an array.
     count: Option<usize>,
-    /// How many elements are compared.
+    /// Maximum number of elements to compare.
     max_len: usize,
 }
 
@@ -75,7 +75,7 @@ impl Search {
         Ok(search)
     }
 
-    /// Indices of the matches, in the order of the search.
+    /// Returns the indices of the matches, in search order.
     fn matches(&self, list: &List, element: &[u8]) -> impl Iterator<Item = usize> {
         let (len, end) = (list.len(), self.end);
         let mut rest = list.iter_end(end).take(self.max_len);

@@ -17,7 +17,7 @@ mod tests;
 
 use crate::ctx::Command;
 
-/// The family.
+/// All list commands.
 pub const COMMANDS: &[&Command] = &[
     &blocking_pop::BLPOP,
     &blocking_pop::BRPOP,

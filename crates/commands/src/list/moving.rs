@@ -180,8 +180,8 @@ fn wait_for_source(ctx: &mut Ctx<'_, '_>, timeout_ms: Option<u64>) -> CmdResult 
     ctx.done_null()
 }
 
-/// Moves an element from argument 1 to argument 2 and writes it; false: there is none, and nothing is written. The
-/// destination's type does not matter then.
+/// Moves an element from the list at argument 1 to the list at argument 2 and replies with it. If there is no element,
+/// returns `false` without replying or checking the destination's type.
 fn move_element(ctx: &mut Ctx<'_, '_>, args: Args<'_>, from: End, to: End) -> Result<bool, CmdError> {
     let (source, destination) = (args.get(1), args.get(2));
     let limits = &ctx.limits.list;
@@ -189,7 +189,7 @@ fn move_element(ctx: &mut Ctx<'_, '_>, args: Args<'_>, from: End, to: End) -> Re
         return Ok(false);
     };
     if source == destination {
-        // Within one list, so that it never is empty in between.
+        // Rotate within one edit, so the list is never seen as empty.
         let element = list.pop(from, limits, |item| item.to_vec()).unwrap_or_default();
         list.push(to, &element, limits);
         list.finish2(pushed(to), popped(from), 1);

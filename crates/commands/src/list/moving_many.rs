@@ -1,4 +1,4 @@
-//! LMOVEM and BLMOVEM: <https://redis.io/commands/lmovem>. They came with Redis 8.10.
+//! LMOVEM and BLMOVEM: <https://redis.io/commands/lmovem>. Added in Redis 8.10.
 
 use holdfast_storage::types::list::{End, List};
 
@@ -84,15 +84,15 @@ const HOW_MANY: Arg = Arg::block(
 )
 .opt();
 
-/// What to move.
+/// The parsed options of a move.
 #[derive(Clone, Copy, Debug)]
 struct Move {
     from: End,
     to: End,
     count: usize,
-    /// All of them or none.
+    /// Move exactly `count` elements, or none.
     exactly: bool,
-    /// They keep their order; otherwise they are moved one by one.
+    /// Preserve the order of the elements instead of moving them one by one.
     bulk: bool,
 }
 
@@ -157,8 +157,8 @@ fn blmovem(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     Ok(Outcome::Done)
 }
 
-/// Moves elements from argument 1 to argument 2 and writes them as they then stand; false: there are not enough, and
-/// nothing is written. The destination's type does not matter then.
+/// Moves elements from the list at argument 1 to the list at argument 2 and replies with them in their new order. If
+/// there are too few, returns `false` without replying or checking the destination's type.
 fn move_elements(ctx: &mut Ctx<'_, '_>, args: Args<'_>, what: Move) -> Result<bool, CmdError> {
     let (source, destination) = (args.get(1), args.get(2));
     let limits = &ctx.limits.list;
@@ -170,15 +170,15 @@ fn move_elements(ctx: &mut Ctx<'_, '_>, args: Args<'_>, what: Move) -> Result<bo
         return Ok(false);
     }
     let count = what.count.min(list.len());
-    // A list that is emptied on the way would lose its expiry.
+    // A list that became empty during the move would lose its expiry.
     let is_whole = source == destination && count == list.len();
     let mut elements: Vec<Vec<u8>> = list
         .iter_end(what.from)
         .take(count)
         .map(|item| item.to_vec())
         .collect();
-    // As they were taken; one by one, what is pushed at the front last comes first, and all at once they stand as they
-    // stood in the source.
+    // Convert from pop order to destination order. Elements pushed to the front one by one end up reversed. A bulk move
+    // keeps the order of the source.
     let reversed = match what.bulk {
         true => what.from == End::Back,
         false => what.to == End::Front,
@@ -192,7 +192,7 @@ fn move_elements(ctx: &mut Ctx<'_, '_>, args: Args<'_>, what: Move) -> Result<bo
         list.finish2(pushed(what.to), popped(what.from), 1);
     } else {
         list.unchanged();
-        // Events come in the order of LMOVE: the push before the pop.
+        // As with LMOVE, the push event comes before the pop event.
         let mut list = ctx.data.edit_or_create::<List>(destination)?;
         put(&mut list, what.to, &elements, limits);
         list.finish(pushed(what.to), 1);
@@ -206,7 +206,7 @@ fn move_elements(ctx: &mut Ctx<'_, '_>, args: Args<'_>, what: Move) -> Result<bo
     elements.iter().for_each(|element| ctx.reply.bulk(element));
     let pop_first = source == destination && what.from == what.to && !is_whole;
     let to = match (is_whole, what.from) {
-        // All elements are there twice before they are popped.
+        // The list holds every element twice until the pop.
         (true, End::Front) => End::Back,
         (true, End::Back) => End::Front,
         (false, _) => what.to,
@@ -221,7 +221,7 @@ fn move_elements(ctx: &mut Ctx<'_, '_>, args: Args<'_>, what: Move) -> Result<bo
     Ok(true)
 }
 
-/// Logs that elements were put at one end, where they stand in this order. No server before Redis 8.10 knows LMOVEM.
+/// Logs a push that leaves `elements` at `end` in the given order. Servers older than Redis 8.10 do not support LMOVEM.
 fn log_push(log: &mut Propagation, key: &[u8], end: End, elements: &[Vec<u8>]) {
     let elements = elements.iter().map(Vec::as_slice);
     let argv: Vec<&[u8]> = match end {
@@ -239,7 +239,7 @@ fn log_pop(log: &mut Propagation, key: &[u8], end: End, count: usize) {
     log.rewrite(&[command, key, itoa::Buffer::new().format(count).as_bytes()]);
 }
 
-/// Puts elements at one end, where they stand in this order.
+/// Pushes `elements` to `end` so that they appear in the given order.
 fn put(list: &mut List, end: End, elements: &[Vec<u8>], limits: &holdfast_storage::types::list::ListLimits) {
     match end {
         End::Back => elements

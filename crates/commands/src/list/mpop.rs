@@ -66,7 +66,7 @@ fn lmpop(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 }
 
 fn blmpop(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    // The timeout stands first and is looked at last.
+    // The timeout is the first argument but is validated last.
     let what = What::parse(args.cursor(2))?;
     let timeout_ms = timeout::parse(args.get(1), ctx.data.now_ms)?;
     if pop_first(ctx, args, &what)? {
@@ -86,7 +86,7 @@ fn blmpop(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     Ok(Outcome::Done)
 }
 
-/// What to pop from where.
+/// The parsed arguments of LMPOP and BLMPOP.
 struct What {
     /// Indices of the keys.
     keys: std::ops::Range<usize>,
@@ -99,7 +99,7 @@ impl What {
     fn parse(mut rest: Cursor<'_>) -> Result<Self, CmdError> {
         let number = at_least_one(rest.word()?, "ERR numkeys should be greater than 0")?;
         let first = rest.at();
-        // One more argument than the keys must be there: the end.
+        // The keys must be followed by one more argument: LEFT or RIGHT.
         if number >= rest.left() {
             return Err(CmdError::Syntax);
         }
@@ -123,7 +123,7 @@ pub(super) fn at_least_one(text: &[u8], error: &'static str) -> Result<usize, Cm
         .ok_or(CmdError::msg(error))
 }
 
-/// Pops from the first key that has elements; false: none has, and nothing is written.
+/// Pops from the first non-empty list. Returns `false` without replying if all are empty.
 fn pop_first(ctx: &mut Ctx<'_, '_>, args: Args<'_>, what: &What) -> Result<bool, CmdError> {
     let limits = &ctx.limits.list;
     for i in what.keys.clone() {

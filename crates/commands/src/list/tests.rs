@@ -1,4 +1,4 @@
-//! The commands of lists: replies, events and what is propagated. The expected replies are those of redis-server 7.0.15.
+//! Tests of the list commands: replies, events and propagation. The expected replies match redis-server 7.0.15.
 
 use std::collections::VecDeque;
 
@@ -13,7 +13,7 @@ const NO_OPPOSITE: &str =
 const NOT_INTEGER: &str = "-ERR value is not an integer or out of range";
 const SYNTAX: &str = "-ERR syntax error";
 
-/// A list `l` of a to e, and a string `s`; nothing in the log.
+/// Creates a fixture with a list `l` holding a to e, a string `s` and an empty log.
 fn fixture() -> Fixture {
     let mut f = Fixture::new();
     f.check(&[("RPUSH l a b c d e", ":5"), ("SET s v", "+OK")]);
@@ -357,7 +357,7 @@ const fn side(left: bool) -> &'static str {
     if left { "LEFT" } else { "RIGHT" }
 }
 
-/// The command of a step, and what it does to the model.
+/// Applies a step to the model and returns the equivalent command.
 fn apply(step: &Step, model: &mut VecDeque<u8>) -> String {
     let at = |len: usize, i: i64| if i < 0 { i + len as i64 } else { i };
     match step {
@@ -447,7 +447,7 @@ fn apply(step: &Step, model: &mut VecDeque<u8>) -> String {
 }
 
 proptest! {
-    /// Whatever the size of the nodes, a list behaves as a deque, and its log makes the same list again.
+    /// For any node size, a list behaves like a deque, and replaying its log rebuilds the same list.
     #[test]
     fn a_list_is_a_deque(steps in steps(), max_listpack_size in prop_oneof![Just(-2), 1..6i32]) {
         let mut f = Fixture::new();

@@ -1,4 +1,4 @@
-//! SDIFFCARD and SUNIONCARD: <https://redis.io/commands/sunioncard>. They came with Redis 8.10.
+//! SDIFFCARD and SUNIONCARD: <https://redis.io/commands/sunioncard>. Added in Redis 8.10.
 
 use std::collections::HashSet;
 
@@ -63,13 +63,13 @@ pub(crate) const SUNIONCARD: Command = Command {
 pub(super) struct Counting {
     /// Number of keys; the first is argument 2.
     pub keys: usize,
-    /// Where counting stops.
+    /// The count at which to stop.
     pub limit: usize,
     approximate: bool,
 }
 
 impl Counting {
-    /// Reads the arguments of a command that counts; `may_approximate`: APPROX is a word of it.
+    /// Parses the arguments of a cardinality command. APPROX is accepted only if `may_approximate` is set.
     pub(super) fn parse(args: Args<'_>, may_approximate: bool) -> Result<Self, CmdError> {
         let positive = |n: i64| usize::try_from(n).ok().filter(|n| *n > 0);
         let keys = args
@@ -127,9 +127,9 @@ fn sunioncard(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     ctx.done_int(count.min(counting.limit) as i64)
 }
 
-/// Members of any set, counted until there are `limit`.
+/// Counts the members of the union, up to `limit`.
 fn count(sets: &[&Set], limit: usize) -> usize {
-    // The members of the largest set need not be remembered: the others are asked of it.
+    // There is no need to track the members of the largest set, because other members can be looked up in it directly.
     let Some((largest, others)) = largest_first(sets) else {
         return 0;
     };
@@ -152,7 +152,7 @@ fn largest_first<'s>(sets: &[&'s Set]) -> Option<(&'s Set, Vec<&'s Set>)> {
     Some((largest, sets.split_off(1)))
 }
 
-/// About as many as there are members, in bounded memory.
+/// Estimates the cardinality of the union in bounded memory.
 fn estimate(sets: &[&Set], sparse_max_bytes: usize) -> Result<usize, CmdError> {
     let failed = |error: hll::HllError| CmdError::msg(format!("ERR {error}"));
     let mut sketch = hll::new_sparse();

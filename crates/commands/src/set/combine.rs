@@ -1,4 +1,4 @@
-//! What SINTER, SUNION, SDIFF and their STORE forms share: several sets borrowed at once, and the result's way to a key.
+//! Helpers for SINTER, SUNION, SDIFF and their STORE forms: borrowing several sets together, and storing the result.
 //!
 //! Must not know: how sets are combined.
 
@@ -13,7 +13,7 @@ use holdfast_storage::value::Value;
 use crate::ctx::{CmdResult, Ctx};
 use crate::items;
 
-/// The sets of these keys in their order, None where there is no key. The type of each is looked at.
+/// Borrows the sets at `keys` in order, with `None` for a missing key. Checks the type of every key.
 pub(super) fn lend<'d, 'q>(
     data: &'d mut Data<'_, '_>,
     keys: impl Iterator<Item = &'q [u8]> + Clone,
@@ -25,7 +25,7 @@ pub(super) fn lend<'d, 'q>(
     data.get_all(keys).into_iter().map(of).collect()
 }
 
-/// Keeps one reference to each set: a key that a command names several times is not looked through several times.
+/// Removes duplicate references, so a key that is named several times is scanned only once.
 pub(super) fn distinct(sets: &mut Vec<&Set>) {
     if sets.len() > 2 {
         let mut seen = HashSet::with_capacity(sets.len());
@@ -33,7 +33,7 @@ pub(super) fn distinct(sets: &mut Vec<&Set>) {
     }
 }
 
-/// The sets that exist, one reference to each.
+/// Returns the sets that exist, without duplicates.
 pub(super) fn present(sets: Vec<Option<&Set>>) -> Vec<&Set> {
     let mut sets = sets.into_iter().flatten().collect();
     distinct(&mut sets);
@@ -53,7 +53,7 @@ pub(super) fn write(reply: &mut Reply, set: &Set) {
     set.iter().for_each(|member| items::bulk(reply, member));
 }
 
-/// Puts the result under `key`, whatever was there; an empty one deletes it. Answers the number of members.
+/// Overwrites `key` with the result, or deletes the key if the result is empty. Replies with the number of members.
 pub(super) fn store(ctx: &mut Ctx<'_, '_>, key: &[u8], result: Set, event: &'static str) -> CmdResult {
     let len = result.len();
     if len == 0 {

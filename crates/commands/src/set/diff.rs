@@ -71,14 +71,15 @@ fn sdiffstore(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     combine::store(ctx, args.get(1), result, "sdiffstore")
 }
 
-/// The first set, and those that are taken from it, largest first.
+/// The first set and the sets to subtract from it, which are ordered largest first.
 pub(super) struct Operands<'d> {
     first: &'d Set,
     others: Vec<&'d Set>,
 }
 
 impl<'d> Operands<'d> {
-    /// None: nothing is left for sure, as the first set is not there or is taken from itself.
+    /// Collects the operands. Returns `None` if the difference must be empty, because the first set is missing or is
+    /// subtracted from itself.
     pub(super) fn of(sets: Vec<Option<&'d Set>>) -> Option<Self> {
         let mut sets = sets.into_iter();
         let first = sets.next().flatten()?;
@@ -91,14 +92,14 @@ impl<'d> Operands<'d> {
         Some(Self { first, others })
     }
 
-    /// What is left, in the order of the first set.
+    /// Iterates over the difference, in the order of the first set.
     pub(super) fn members(&self) -> impl Iterator<Item = Item<'d>> {
         let gone = |member: &Item<'_>| self.others.iter().any(|set| set.contains_item(member));
         self.first.iter().filter(move |member| !gone(member))
     }
 
-    /// What is left as Redis stores it. If the first set is so large that asking all others for each of its members
-    /// takes longer, it is copied and their members are taken out, and the copy keeps the encoding that it had.
+    /// Builds the difference with the encoding that Redis would use. For a large first set, looking up each member in
+    /// all other sets is slower than copying it and removing their members. In that case the copy keeps its encoding.
     fn gather(&self, limits: &SetLimits) -> Set {
         let sets = 1 + self.others.len();
         let asking = self.first.len() * sets / 2;

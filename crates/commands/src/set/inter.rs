@@ -1,4 +1,5 @@
-//! SINTER, SINTERSTORE and SINTERCARD: <https://redis.io/commands/sinter>. The smallest set is walked, the others are asked.
+//! SINTER, SINTERSTORE and SINTERCARD: <https://redis.io/commands/sinter>. They iterate over the smallest set and look
+//! up each member in the others.
 
 use super::card::Counting;
 use super::combine;
@@ -99,7 +100,7 @@ fn sintercard(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     ctx.done_int(count as i64)
 }
 
-/// The members that all the sets have, in the order of the smallest.
+/// Iterates over the intersection, in the order of the smallest set.
 fn members<'d>(sets: Vec<Option<&'d Set>>) -> impl Iterator<Item = Item<'d>> {
     let mut sets: Vec<&Set> = sets.into_iter().collect::<Option<_>>().unwrap_or_default();
     combine::distinct(&mut sets);
@@ -112,8 +113,8 @@ fn members<'d>(sets: Vec<Option<&'d Set>>) -> impl Iterator<Item = Item<'d>> {
         .filter(move |member| sets.iter().all(|set| set.contains_item(member)))
 }
 
-/// The intersection as Redis 7.2 stores it: begun as an intset if the smallest set is one, else as a listpack; one of
-/// integers only becomes an intset at the end if it is not too long for that.
+/// Builds the intersection with the encoding that Redis 7.2 would use. It starts as an intset if the smallest set is
+/// one, and otherwise as a listpack. An all-integer result is converted to an intset at the end if it is small enough.
 fn gather(sets: Vec<Option<&Set>>, limits: &SetLimits) -> Set {
     let smallest = sets.iter().flatten().min_by_key(|set| set.len());
     let mut result = Set::new();

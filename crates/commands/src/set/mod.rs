@@ -18,7 +18,7 @@ mod union;
 
 use crate::ctx::Command;
 
-/// The family.
+/// All set commands.
 pub const COMMANDS: &[&Command] = &[
     &add::SADD,
     &card::SDIFFCARD,

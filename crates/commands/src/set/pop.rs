@@ -1,4 +1,5 @@
-//! SPOP: <https://redis.io/commands/spop>. The log gets what was popped: SREM, or DEL if nothing is left.
+//! SPOP: <https://redis.io/commands/spop>. It is logged as SREM of the popped members, or as DEL if the set becomes
+//! empty.
 
 use holdfast_resp::Reply;
 use holdfast_storage::effects::{Class, Event};
@@ -36,11 +37,11 @@ pub(crate) const SPOP: Command = Command {
 };
 
 const POPPED: Event = Event(Class::Set, "spop");
-/// Members in one SREM of the log, as Redis has it.
-const BATCH: usize = 1024;
-/// If this many times what stays is popped, what stays is drawn instead. Redis has the same number, and it shows: the
-/// members that stay are a new set then, whose encoding fits them.
-const STAYING_FACTOR: usize = 5;
+/// Maximum number of members per logged SREM, as in Redis.
+const MAX_MEMBERS_PER_SREM: usize = 1024;
+/// Ratio of popped to remaining members at which SPOP samples the members to keep instead. Redis uses the same ratio.
+/// The effect is visible, because the remaining members form a new set with an encoding that fits them.
+const POPPED_TO_KEPT_RATIO: usize = 5;
 
 fn spop(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     match args.len() {
@@ -93,7 +94,7 @@ fn pop_several(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         return Ok(Outcome::Done);
     }
     let mut removed = Removed::new(key, ctx.log);
-    if (len - count).saturating_mul(STAYING_FACTOR) > count {
+    if (len - count).saturating_mul(POPPED_TO_KEPT_RATIO) > count {
         for _ in 0..count {
             if let Some(member) = set.pop_random(&mut rng) {
                 removed.note(Item::Bytes(&member), ctx.reply);
@@ -109,11 +110,11 @@ fn pop_several(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     Ok(Outcome::Done)
 }
 
-/// Takes `count` members out into a set of their own.
+/// Moves `count` random members into a new set.
 fn draw_staying(set: &mut Set, count: usize, limits: &SetLimits, rng: &mut SmallRng) -> Set {
     let mut staying = Set::new();
     if set.as_intset().is_none() {
-        // Not an integer: the new set begins as a listpack.
+        // A non-integer hint makes the new set start as a listpack.
         staying.expect(b"", 1, limits);
     }
     for _ in 0..count {
@@ -124,11 +125,11 @@ fn draw_staying(set: &mut Set, count: usize, limits: &SetLimits, rng: &mut Small
     staying
 }
 
-/// Members on their way to the reply and, in batches, to the log.
+/// A collector that writes popped members to the reply and, in batches, to the log.
 struct Removed<'a> {
     key: &'a [u8],
     log: &'a mut Propagation,
-    /// The members of a batch, one after the other, and where each ends.
+    /// The concatenated members of the current batch, and the end offset of each.
     bytes: Vec<u8>,
     ends: Vec<usize>,
 }
@@ -147,12 +148,12 @@ impl<'a> Removed<'a> {
         items::bulk(reply, member);
         member.write_to(&mut self.bytes);
         self.ends.push(self.bytes.len());
-        if self.ends.len() == BATCH {
+        if self.ends.len() == MAX_MEMBERS_PER_SREM {
             self.end();
         }
     }
 
-    /// Writes what has been noted.
+    /// Logs the current batch.
     fn end(&mut self) {
         if self.ends.is_empty() {
             return;

@@ -1,4 +1,4 @@
-//! Sets against a model, what draws may give, and the encodings of results.
+//! Property tests for sets: comparison with a model, random sampling, and result encodings.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use crate::testing::Fixture;
 
 type Model = BTreeMap<String, BTreeSet<String>>;
 
-/// Members 0.. as integers, from 10 on as words.
+/// Returns member `i`: an integer below 10, otherwise a non-numeric string.
 fn member(i: u8) -> String {
     if i < 10 { i.to_string() } else { format!("m{i}") }
 }
@@ -28,7 +28,7 @@ fn words(range: std::ops::Range<usize>) -> impl Iterator<Item = String> {
     range.map(|i| format!("w{i}"))
 }
 
-/// What a command line answers and does, by the definition of its command; None for draws.
+/// Applies a command to the model and returns the expected reply, or `None` for a random command.
 fn expected(model: &mut Model, words: &[String]) -> Option<Vec<String>> {
     let get = |model: &Model, key: &String| model.get(key).cloned().unwrap_or_default();
     let put = |model: &mut Model, key: &String, set: BTreeSet<String>| {
@@ -137,7 +137,7 @@ fn contents(f: &mut Fixture) -> Model {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(if cfg!(debug_assertions) { 300 } else { 2_000 }))]
 
-    /// Replies and contents are those of the model, and a replica that gets the log has the same sets.
+    /// Replies and contents match the model, and a replica that applies the log ends up with the same sets.
     #[test]
     fn sets_of_a_model(lines in prop::collection::vec(line(), 1..60), limits in limits()) {
         let (mut f, mut replica, mut model) = (Fixture::new(), Fixture::new(), Model::new());
@@ -163,7 +163,7 @@ proptest! {
     }
 }
 
-/// SPOP and SRANDMEMBER: what comes must have been there, as often as asked, and SPOP's is gone.
+/// Checks that SPOP and SRANDMEMBER return the requested number of existing members, and that SPOP removes them.
 fn draw(
     f: &mut Fixture,
     words: &[String],
@@ -332,7 +332,7 @@ fn sscan_of_a_table_sees_what_stays() {
         seen.extend(words[1..].iter().map(|w| (*w).to_owned()));
         words[0].clone_into(&mut cursor);
         calls += 1;
-        // Members come and go while the scan is under way.
+        // Add and remove members during the scan.
         f.run(&format!("SADD s new{calls}"));
         f.run(&format!("SREM s w2{calls}"));
         if cursor == "0" {

@@ -43,7 +43,7 @@ fn sscan(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         return Ok(Outcome::Done);
     };
     let options = ScanOptions::parse(args.cursor(3), false)?;
-    // The next cursor stands in front of the members, so these are kept aside.
+    // Buffer the members, because the next cursor comes before them in the reply.
     let (mut members, mut found) = (Reply::new(Vec::new(), ctx.reply.proto()), 0);
     let next = set.scan(cursor, options.count, |member| {
         if member.with_bytes(|member| options.matches(member)) {

@@ -40,7 +40,7 @@ fn smove(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     };
     let there = source.contains(member);
     source.unchanged();
-    // The type of the target counts even if there is nothing to move.
+    // Check the destination's type even if there is nothing to move.
     if let Some(target) = ctx.data.edit::<Set>(to)? {
         target.unchanged();
     }

@@ -58,7 +58,7 @@ fn sunion(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     }
     let mut union = Set::new();
     if sets.iter().any(|set| set.as_intset().is_none()) {
-        // Nobody will see its encoding, so let it be the one that finds members fastest.
+        // The encoding is never visible, so use the one with the fastest lookups.
         union.expect(b"", usize::MAX, limits);
     }
     for set in sets {

@@ -63,7 +63,7 @@ pub(crate) const ZINCRBY: Command = Command {
     run: zincrby,
 };
 
-/// The words before the scores.
+/// The ZADD options, which precede the scores.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Options {
     pub nx: bool,
@@ -75,7 +75,7 @@ pub(crate) struct Options {
 }
 
 impl Options {
-    /// The score that a member gets, if any. `old`: the one it has.
+    /// Returns the member's new score, or `None` if the options prevent the update. `old` is its current score.
     fn decide(self, old: Option<f64>, given: f64) -> Result<Option<f64>, CmdError> {
         let Some(old) = old else {
             return Ok((!self.xx).then_some(given));
@@ -96,7 +96,7 @@ fn zadd(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     add(ctx, args, Options::default())
 }
 
-/// The words of ZADD are understood here too, as in Redis, although nobody documents them.
+/// Handles ZINCRBY. As in Redis, it also parses the ZADD options, although this is undocumented.
 fn zincrby(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let options = Options {
         incr: true,
@@ -105,7 +105,7 @@ fn zincrby(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     add(ctx, args, options)
 }
 
-/// Adds the pairs of score and member that follow the words.
+/// Adds the score-member pairs that follow the options.
 fn add(ctx: &mut Ctx<'_, '_>, args: Args<'_>, mut options: Options) -> CmdResult {
     let mut rest = args.cursor(2);
     loop {
@@ -155,7 +155,7 @@ fn add(ctx: &mut Ctx<'_, '_>, args: Args<'_>, mut options: Options) -> CmdResult
 /// Scores and members; one pair needs no allocation.
 pub(crate) type Pairs<'a> = SmallVec<[(f64, &'a [u8]); 1]>;
 
-/// Adds members with scores that are no NaN, and answers.
+/// Adds the members and writes the reply. The scores must not be NaN.
 pub(crate) fn apply(
     ctx: &mut Ctx<'_, '_>,
     key: &[u8],
@@ -181,7 +181,7 @@ pub(crate) fn apply(
         let decided = match options.decide(old, given) {
             Ok(decided) => decided,
             Err(error) => {
-                // Only INCR can fail, and it has one pair: nothing was changed.
+                // Only INCR can fail, and it takes a single pair, so nothing has changed yet.
                 set.unchanged();
                 return Err(error);
             }
@@ -211,7 +211,7 @@ pub(crate) fn apply(
     Ok(Outcome::Done)
 }
 
-/// The set, or a new one unless `only_existing`.
+/// Opens the set for editing. Creates a missing set unless `only_existing` is set.
 fn open<'d>(
     data: &'d mut Data<'_, '_>,
     key: &'d [u8],

@@ -1,13 +1,13 @@
-//! The ends of ranges as they are written: `(1.5`, `-inf`, `[member`, `+`.
+//! Parses range bounds such as `(1.5`, `-inf`, `[member` and `+`.
 //!
-//! Must not know: which command asks.
+//! Must not know: which command calls it.
 
 use holdfast_storage::numeric;
 use holdfast_storage::types::zset::{LexBound, ScoreRange};
 
 use crate::error::CmdError;
 
-/// A range of scores from its two ends; `(` in front of one leaves the score itself out.
+/// Parses a score range. A `(` prefix makes a bound exclusive.
 pub(super) fn scores(min: &[u8], max: &[u8]) -> Result<ScoreRange, CmdError> {
     let (min, min_excl) = score(min)?;
     let (max, max_excl) = score(max)?;
@@ -30,7 +30,7 @@ fn score(text: &[u8]) -> Result<(f64, bool), CmdError> {
     }
 }
 
-/// A range of members from its two ends.
+/// Parses a lexicographical range.
 pub(super) fn members<'a>(min: &'a [u8], max: &'a [u8]) -> Result<(LexBound<'a>, LexBound<'a>), CmdError> {
     Ok((member(min)?, member(max)?))
 }
@@ -45,7 +45,8 @@ fn member(text: &[u8]) -> Result<LexBound<'_>, CmdError> {
     }
 }
 
-/// Ranks from `start` to `stop`, both inside, negative ones counted from the end of `len` members; cut to what exists.
+/// Returns the ranks from `start` to `stop` inclusive, clamped to a set of `len` members. Negative ranks count from the
+/// end.
 pub(super) fn ranks(start: i64, stop: i64, len: usize) -> std::ops::Range<usize> {
     let len = i64::try_from(len).unwrap_or(i64::MAX);
     let absolute = |rank: i64| if rank < 0 { rank.saturating_add(len) } else { rank };

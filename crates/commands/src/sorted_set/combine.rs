@@ -268,7 +268,8 @@ fn show(ctx: &mut Ctx<'_, '_>, args: Args<'_>, operation: Operation, name: &str)
 fn keep(ctx: &mut Ctx<'_, '_>, args: Args<'_>, operation: Operation, name: &'static str) -> CmdResult {
     let mut request = Request::parse(ctx, args, 2, operation, Wish::Store, name)?;
     let mut members = sorted(request.result(ctx));
-    // A listpack keeps no sign of 0. A result that cannot be one is none from the start, as in Redis.
+    // A listpack loses the sign of -0. As in Redis, a result that cannot fit in a listpack must not start as one, so
+    // insert a long member first.
     let longest = ctx.limits.zset.max_listpack_value;
     if let Some(long) = members.iter().position(|(member, _)| member.len() > longest) {
         members.swap(0, long);
@@ -292,7 +293,7 @@ enum Operation {
     Diff,
 }
 
-/// What the result is for: decides which words may follow.
+/// The use of the result, which determines the allowed options.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Wish {
     Show,
@@ -309,7 +310,7 @@ struct Request<'a> {
 }
 
 impl<'a> Request<'a> {
-    /// Reads `numkeys key [key ...]` from argument `at` on, and the words behind.
+    /// Parses `numkeys key [key ...]` starting at argument `at`, and the options that follow.
     fn parse(
         ctx: &mut Ctx<'_, '_>,
         args: Args<'a>,

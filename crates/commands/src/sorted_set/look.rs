@@ -1,4 +1,4 @@
-//! ZCARD, ZSCORE, ZMSCORE, ZRANK, ZREVRANK, ZCOUNT and ZLEXCOUNT: questions with a short answer.
+//! ZCARD, ZSCORE, ZMSCORE, ZRANK, ZREVRANK, ZCOUNT and ZLEXCOUNT: queries with short replies.
 
 use holdfast_storage::types::zset::Zset;
 

@@ -19,7 +19,7 @@ mod tests_effects;
 
 use crate::ctx::Command;
 
-/// The family.
+/// All sorted set commands.
 pub const COMMANDS: &[&Command] = &[
     &add::ZADD,
     &add::ZINCRBY,

@@ -133,7 +133,7 @@ pub(crate) const BZMPOP: Command = Command {
     run: bzmpop,
 };
 
-/// From which end members are popped.
+/// The end from which members are popped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum End {
     Min,
@@ -151,7 +151,7 @@ impl End {
         )
     }
 
-    /// The command that pops from here.
+    /// Returns the name of the command that pops from this end.
     fn command(self) -> &'static [u8] {
         match self {
             Self::Min => b"ZPOPMIN",
@@ -170,7 +170,7 @@ impl End {
     }
 }
 
-/// What stands around the popped members.
+/// The reply format for popped members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Shape {
     /// Members and scores in one array.
@@ -251,7 +251,7 @@ fn bzmpop(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     Ok(wait(ctx, request.keys, timeout_ms))
 }
 
-/// Waits for the keys, or tells that nothing is there where waiting is not possible.
+/// Blocks on the keys, or replies with a null array if blocking is not allowed.
 fn wait(ctx: &mut Ctx<'_, '_>, keys: Range<usize>, timeout_ms: Option<u64>) -> Outcome {
     if ctx.may_block {
         return Outcome::Block(Wait {
@@ -300,7 +300,7 @@ impl Request {
         })
     }
 
-    /// Pops from the first key that has members. False: none has.
+    /// Pops from the first non-empty set. Returns `false` if all are empty.
     fn pop(&self, ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> Result<bool, CmdError> {
         for i in self.keys.clone() {
             let key = args.get(i);
@@ -316,8 +316,8 @@ impl Request {
     }
 }
 
-/// Pops up to `count` members of one key and writes them. 0: there are none, or none are asked for, and nothing was
-/// written.
+/// Pops up to `count` members from one key and replies with them. Returns 0 without replying if there are no members or
+/// `count` is 0.
 fn pop_from(
     ctx: &mut Ctx<'_, '_>,
     key: &[u8],

@@ -283,7 +283,7 @@ fn zrangestore(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
             };
             let members = range.map(|(member, score)| (member.to_cow(), score));
             match query.bounds {
-                // How many there will be is known, and so the encoding, as in Redis.
+                // The size is known in advance, so choose the encoding up front, as Redis does.
                 Bounds::Rank(..) => Zset::from_unsorted(members, &limits),
                 Bounds::Score(_) | Bounds::Lex(..) => {
                     members.fold(Zset::new(), |mut result, (member, score)| {
@@ -297,7 +297,7 @@ fn zrangestore(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     store(ctx, args.get(1), result, "zrangestore")
 }
 
-/// By what a range is given.
+/// The kind of range: by rank, by score or lexicographical.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Order {
     Rank,
@@ -313,19 +313,19 @@ enum Bounds<'a> {
     Lex(LexBound<'a>, LexBound<'a>),
 }
 
-/// A range and how it is to be shown.
+/// A range and its output options.
 #[derive(Clone, Copy, Debug)]
 struct Query<'a> {
     bounds: Bounds<'a>,
     rev: bool,
     with_scores: bool,
-    /// Offset, and number of members; a negative number stands for all.
+    /// The LIMIT offset and count. A negative count means all members.
     limit: Option<(i64, i64)>,
 }
 
 impl<'a> Query<'a> {
-    /// Reads the ends from argument `min` on, and the words behind them. What is given as `order` and `rev` cannot be
-    /// said by a word; WITHSCORES can be if `show`.
+    /// Parses the bounds starting at argument `min`, and the options that follow. If `order` or `rev` is given, the
+    /// corresponding option is rejected. WITHSCORES is accepted only if `show` is set.
     fn parse(
         args: Args<'a>,
         min: usize,
@@ -382,7 +382,7 @@ impl<'a> Query<'a> {
         })
     }
 
-    /// The ascending ranks of what is asked for.
+    /// Returns the ascending ranks that the query selects.
     fn ranks(&self, set: &Zset) -> Range<usize> {
         match self.bounds {
             Bounds::Rank(start, stop) => {
@@ -398,7 +398,7 @@ impl<'a> Query<'a> {
         }
     }
 
-    /// Cuts ranks to LIMIT, which counts from the end that is shown first.
+    /// Applies LIMIT to a rank range, counting in reply order.
     fn cut(&self, range: Range<usize>) -> Range<usize> {
         let Some((offset, count)) = self.limit else {
             return range;

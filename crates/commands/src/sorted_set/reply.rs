@@ -1,4 +1,4 @@
-//! How members and scores are written.
+//! Writes members and scores to a reply.
 //!
 //! Must not know: keys, arguments.
 
@@ -6,7 +6,7 @@ use holdfast_resp::{Proto, Reply};
 use holdfast_storage::encoding::listpack::Item;
 use holdfast_storage::numeric;
 
-/// A member.
+/// Writes a member.
 pub(crate) fn member(reply: &mut Reply, member: Item<'_>) {
     match member {
         Item::Int(i) => reply.bulk_int(i),
@@ -23,7 +23,7 @@ pub(super) fn begin(reply: &mut Reply, len: usize, scores: bool) {
     }
 }
 
-/// One element of the array that [`begin`] began.
+/// Writes one element of an array started by [`begin`].
 pub(super) fn element(reply: &mut Reply, name: Item<'_>, score: f64, scores: bool) {
     if scores && reply.proto() == Proto::Resp3 {
         reply.array(2);
@@ -34,11 +34,11 @@ pub(super) fn element(reply: &mut Reply, name: Item<'_>, score: f64, scores: boo
     }
 }
 
-/// A score as ZSCAN shows it, as text in either protocol. In a listpack whole numbers are kept as integers, so they
-/// are shown with all their digits.
+/// Writes a score for ZSCAN, which uses text in both protocols. A listpack stores whole numbers as integers, so these
+/// are written with all their digits.
 pub(super) fn score_text(reply: &mut Reply, score: f64, in_listpack: bool) {
-    const LARGEST: f64 = (i64::MAX / 2) as f64;
-    if in_listpack && score.fract() == 0.0 && score.abs() <= LARGEST {
+    const MAX_INTEGER_SCORE: f64 = (i64::MAX / 2) as f64;
+    if in_listpack && score.fract() == 0.0 && score.abs() <= MAX_INTEGER_SCORE {
         reply.bulk_int(score as i64);
     } else {
         reply.bulk(&numeric::format_f64_17g(score));

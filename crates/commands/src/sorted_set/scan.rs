@@ -42,7 +42,7 @@ fn zscan(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         return Ok(Outcome::Done);
     };
     let options = ScanOptions::parse(args.cursor(3), false)?;
-    // The next cursor stands in front of the members, so these are kept aside.
+    // Buffer the members, because the next cursor comes before them in the reply.
     let mut found = Vec::new();
     let mut seen = 0;
     loop {

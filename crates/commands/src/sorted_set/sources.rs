@@ -1,4 +1,4 @@
-//! The inputs of ZUNION, ZINTER and ZDIFF, sets and sorted sets alike, and what comes out of them.
+//! Reads and combines the inputs of ZUNION, ZINTER and ZDIFF, which may be sets or sorted sets.
 //!
 //! Must not know: replies, destinations.
 
@@ -9,17 +9,17 @@ use holdfast_storage::value::ValueRef;
 
 use crate::error::CmdError;
 
-/// What becomes of the scores of a member that several inputs have.
+/// The rule for combining the scores of a member that appears in several inputs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Aggregate {
-    /// They are added.
+    /// The sum of the scores.
     #[default]
     Sum,
-    /// The lowest.
+    /// The lowest score.
     Min,
-    /// Scores do not matter: the weights are added.
+    /// The sum of the weights, ignoring the scores.
     Count,
-    /// The highest.
+    /// The highest score.
     Max,
 }
 
@@ -34,7 +34,7 @@ impl Aggregate {
     }
 }
 
-/// Infinity times 0, and the sum of both infinities, is 0.
+/// Maps NaN to 0. NaN results from infinity times 0, or from adding opposite infinities.
 fn number(score: f64) -> f64 {
     if score.is_nan() { 0.0 } else { score }
 }
@@ -44,7 +44,7 @@ fn number(score: f64) -> f64 {
 pub(super) struct Source<'a> {
     key: &'a [u8],
     len: usize,
-    /// By which its scores are multiplied. The members of a set have the score 1.
+    /// Multiplier for this input's scores. Members of a plain set have the score 1.
     pub weight: f64,
     /// Every member counts as if its score were 1.
     pub counts: bool,
@@ -77,7 +77,7 @@ impl<'a> Source<'a> {
         })
     }
 
-    /// Lends every member with its weighted score.
+    /// Calls `each` with every member and its weighted score.
     fn each(&self, data: &mut Data<'_, '_>, mut each: impl FnMut(&[u8], f64)) {
         let weight = self.weight;
         match data.peek(self.key) {
@@ -100,12 +100,13 @@ impl<'a> Source<'a> {
         }
     }
 
-    /// The weighted score of a member whose score is `score`.
+    /// Applies this input's weight to `score`.
     fn weighted(&self, score: f64) -> f64 {
         self.counted(score) * self.weight
     }
 
-    /// Keeps what `decide`, told the weighted score that each member has here, does not refuse.
+    /// Keeps the members for which `decide` returns `true`. `decide` receives the member's weighted score in this
+    /// input, if any.
     fn retain(
         &self,
         data: &mut Data<'_, '_>,
@@ -145,7 +146,7 @@ impl<'a> Source<'a> {
     }
 }
 
-/// Members of any input. The smallest comes first, which decides how sums are rounded.
+/// Returns the union of the inputs. They are processed smallest first, which determines how sums are rounded.
 pub(super) fn union(data: &mut Data<'_, '_>, sources: &mut [Source<'_>], aggregate: Aggregate) -> Members {
     sources.sort_by_key(|source| source.len);
     if let [only] = sources {
@@ -164,13 +165,13 @@ pub(super) fn union(data: &mut Data<'_, '_>, sources: &mut [Source<'_>], aggrega
     union.into_iter().collect()
 }
 
-/// Members of all inputs.
+/// Returns the intersection of the inputs.
 pub(super) fn inter(data: &mut Data<'_, '_>, sources: &mut [Source<'_>], aggregate: Aggregate) -> Members {
     sources.sort_by_key(|source| source.len);
     let Some((smallest, others)) = sources.split_first().filter(|(smallest, _)| smallest.len > 0) else {
         return Members::new();
     };
-    // The scores in further sources of the same key are known: they need not be looked up for each source.
+    // Sources that repeat the smallest source's key have the same scores, so they need no lookups.
     let (same, others): (Vec<&Source<'_>>, Vec<&Source<'_>>) =
         others.iter().partition(|source| source.key == smallest.key);
     let plain = Source {
@@ -196,7 +197,7 @@ pub(super) fn inter(data: &mut Data<'_, '_>, sources: &mut [Source<'_>], aggrega
     members
 }
 
-/// Members of the first input that no other has.
+/// Returns the members of the first input that are in no other input.
 pub(super) fn diff(data: &mut Data<'_, '_>, sources: &[Source<'_>]) -> Members {
     let Some((first, others)) = sources.split_first() else {
         return Members::new();

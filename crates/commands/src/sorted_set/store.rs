@@ -1,4 +1,4 @@
-//! What the commands with a destination do with their result.
+//! Stores the result of a command that has a destination key.
 
 use holdfast_storage::data::Expiry;
 use holdfast_storage::effects::{Class, Event};
@@ -7,7 +7,7 @@ use holdfast_storage::value::Value;
 
 use crate::ctx::{CmdResult, Ctx};
 
-/// Stores a result, or deletes the destination if it is empty; answers with its length.
+/// Stores the result, or deletes the destination if the result is empty. Replies with the result's length.
 pub(crate) fn store(ctx: &mut Ctx<'_, '_>, key: &[u8], result: Zset, event: &'static str) -> CmdResult {
     let len = result.len();
     if len == 0 {

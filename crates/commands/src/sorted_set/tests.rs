@@ -1,4 +1,4 @@
-//! Replies and errors of the family, recorded from redis-server 7.0.15.
+//! Tests of sorted set replies and errors, recorded from redis-server 7.0.15.
 
 use holdfast_storage::effects::{Class, Event};
 use holdfast_storage::types::set::{Set, SetLimits};
@@ -609,7 +609,7 @@ fn a_stored_range_keeps_the_sign_of_zero_where_redis_does() {
     ]);
 }
 
-/// Redis 8.8.
+/// AGGREGATE COUNT was added in Redis 8.8.
 #[test]
 fn counting_the_sets_that_have_a_member() {
     let mut f = Fixture::new();

@@ -1,8 +1,8 @@
-//! What the family propagates and tells, waiting, randomness, and sets beyond the listpack.
+//! Tests of sorted set propagation, events, blocking, randomness, and sets too large for a listpack.
 
 use crate::testing::Fixture;
 
-/// Line, log, events, changes.
+/// A command line with its expected log, events and number of changes.
 type Effect<'a> = (&'a str, &'a str, &'a str, u64);
 
 fn check_effects(f: &mut Fixture, table: &[Effect<'_>]) {
@@ -90,7 +90,7 @@ fn draws() {
     assert_eq!(f.run("ZRANDMEMBER z -9000000000"), "-ERR value is out of range");
 }
 
-/// Facts that the random comparison with redis-server found.
+/// Edge cases found by randomized comparison with redis-server.
 #[test]
 fn oddities() {
     let mut f = Fixture::new();

@@ -1,4 +1,4 @@
-//! XACK, XACKDEL, XNACK: what was delivered is done, or is given back. <https://redis.io/commands/xack>
+//! XACK, XACKDEL, XNACK: acknowledge or release delivered entries. <https://redis.io/commands/xack>
 
 use holdfast_storage::types::stream::{Deleted, MAX_DELIVERIES, Stream};
 
@@ -152,7 +152,7 @@ fn xackdel(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     Ok(Outcome::Done)
 }
 
-/// What giving an entry back does to the number of its deliveries.
+/// The effect of XNACK on an entry's delivery count.
 #[derive(Clone, Copy, Debug)]
 enum Mode {
     Silent,

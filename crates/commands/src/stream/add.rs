@@ -89,19 +89,19 @@ pub(crate) const XADD: Command = Command {
     run: xadd,
 };
 
-/// The id that the entry is to have.
+/// The requested ID of the new entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Wanted {
     /// `*`
     Any,
     /// `ms-*`
     Ms(u64),
-    /// An id.
+    /// An explicit ID.
     Id(StreamId),
 }
 
 impl Wanted {
-    /// The id, if there is one after the stream's last.
+    /// Resolves the ID, given the stream's `last` ID. Returns `None` if no later ID can be generated.
     fn after(self, last: StreamId, now_ms: i64) -> Option<StreamId> {
         match self {
             Self::Any => {
@@ -119,13 +119,13 @@ impl Wanted {
     }
 }
 
-/// The arguments in front of the fields.
+/// The arguments before the fields.
 struct Parsed<'a> {
     create: bool,
     trim: TrimArgs,
     message: Option<Message<'a>>,
     wanted: Wanted,
-    /// Index of the id.
+    /// Argument index of the ID.
     at: usize,
 }
 
@@ -141,7 +141,7 @@ impl<'a> Parsed<'a> {
         let mut rest = args.cursor(2);
         loop {
             parsed.at = rest.at();
-            // Every option is at least four bytes long, and every id of use begins with a digit.
+            // Every option is at least four bytes long, and in practice every ID starts with a digit.
             match rest.peek() {
                 None => break,
                 Some(b"*") => break,
@@ -267,8 +267,7 @@ fn append<'f>(
 /// The producer of a message, and the name that it gave the message.
 type MessageName<'a> = (&'a [u8], &'a [u8]);
 
-/// Logs the command with the id and the name of the message that were chosen, and with the number of entries that were
-/// left.
+/// Logs the command with the resolved ID and message name, and with the number of entries left after trimming.
 fn log(
     log: &mut Propagation,
     args: Args<'_>,

@@ -70,7 +70,7 @@ pub(crate) const XAUTOCLAIM: Command = Command {
     run: xautoclaim,
 };
 
-/// An error unless the key holds a stream with this group.
+/// Returns an error unless the key holds a stream with this group.
 pub(super) fn require_group(ctx: &mut Ctx<'_, '_>, place: Place<'_>) -> Result<(), CmdError> {
     let stream = ctx.data.read::<Stream>(place.key)?;
     match stream.and_then(|stream| stream.group(place.group)) {
@@ -83,7 +83,7 @@ fn option(text: &[u8], error: &'static str) -> Result<i64, CmdError> {
     args::int(text).map_err(|_| CmdError::msg(error))
 }
 
-/// Who claims, and how; and what has become of it.
+/// A claim in progress: the consumer, the options and the results so far.
 struct Claim<'a> {
     place: Place<'a>,
     name: &'a [u8],
@@ -93,7 +93,7 @@ struct Claim<'a> {
     now_ms: i64,
     min_idle_ms: i64,
     delivered_ms: i64,
-    /// The number of deliveries that is set; None: one more, or with JUSTID as many as before.
+    /// The delivery count to set. `None` increments the count, or leaves it unchanged with JUSTID.
     deliveries: Option<u64>,
     just_id: bool,
     claimed: Vec<StreamId>,
@@ -101,7 +101,7 @@ struct Claim<'a> {
 }
 
 impl<'a> Claim<'a> {
-    /// Finds or makes the consumer.
+    /// Finds or creates the consumer.
     fn begin(stream: &mut Stream, place: Place<'a>, name: &'a [u8], now_ms: i64) -> Option<Self> {
         let group = stream.group_mut(place.group)?;
         let found = group.find_consumer(name);
@@ -122,14 +122,14 @@ impl<'a> Claim<'a> {
         })
     }
 
-    /// Whether a pending entry has been idle for long enough.
+    /// Returns `true` if a pending entry has been idle long enough to be claimed.
     fn may_take(&self, pending: &Pending) -> bool {
         self.min_idle_ms <= 0
             || pending.owner.is_none()
             || self.now_ms.saturating_sub(pending.delivered_ms) >= self.min_idle_ms
     }
 
-    /// Takes an entry that the stream has.
+    /// Claims an entry that exists in the stream.
     fn take(
         &mut self,
         ctx_log: &mut crate::ctx::Propagation,
@@ -162,7 +162,7 @@ impl<'a> Claim<'a> {
         );
     }
 
-    /// Drops a pending entry that the stream does not have any more.
+    /// Drops a pending entry that no longer exists in the stream.
     fn forget(
         &mut self,
         ctx_log: &mut crate::ctx::Propagation,
@@ -188,7 +188,7 @@ impl<'a> Claim<'a> {
         self.changes += 1;
     }
 
-    /// Writes what was claimed.
+    /// Writes the claimed entries to the reply.
     fn write(&self, out: &mut holdfast_resp::Reply, stream: &Stream) {
         out.array(self.claimed.len());
         for &claimed in &self.claimed {
@@ -200,7 +200,7 @@ impl<'a> Claim<'a> {
     }
 }
 
-/// Ends the change and logs what no claim has told.
+/// Finishes the edit and logs any changes that the logged claims do not cover.
 fn finish(
     log: &mut crate::ctx::Propagation,
     mut stream: holdfast_storage::data::Edit<'_, Stream>,
@@ -270,7 +270,7 @@ fn xclaim(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let (place, name) = place_of(args);
     require_group(ctx, place)?;
     let min_idle_ms = option(args.get(4), "ERR Invalid min-idle-time argument for XCLAIM")?;
-    // The first word that is no id begins the options.
+    // The options start at the first argument that is not an ID.
     let ids: Ids = args
         .from(5)
         .map_while(|argument| id::strict(argument, 0).ok())
@@ -324,10 +324,10 @@ fn xclaim(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     Ok(Outcome::Done)
 }
 
-/// Entries that XAUTOCLAIM claims without COUNT, and how many it looks at for each.
+/// The default COUNT of XAUTOCLAIM, and the number of entries scanned per requested entry.
 const DEFAULT_COUNT: i64 = 100;
-const ATTEMPTS: i64 = 10;
-/// Most that COUNT may be: Redis's bound on a table of as many ids.
+const ATTEMPTS_PER_ENTRY: i64 = 10;
+/// Maximum COUNT, matching Redis's size limit for an array of IDs.
 const MAX_COUNT: i64 = i64::MAX / 16;
 
 fn xautoclaim(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
@@ -359,7 +359,7 @@ fn xautoclaim(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     };
     claim.min_idle_ms = min_idle_ms;
     claim.just_id = just_id;
-    let (mut attempts, mut left) = (count.saturating_mul(ATTEMPTS), count);
+    let (mut attempts, mut left) = (count.saturating_mul(ATTEMPTS_PER_ENTRY), count);
     let (mut at, mut gone) = (Some(start), Vec::new());
     let cursor = loop {
         let next = stream.group(place.group).and_then(|group| {

@@ -63,7 +63,7 @@ pub(crate) const XDELEX: Command = Command {
 /// Ids of one command.
 pub(super) type Ids = SmallVec<[StreamId; 8]>;
 
-/// Every argument as an id.
+/// Parses every argument as an ID.
 pub(super) fn ids<'a>(arguments: impl Iterator<Item = &'a [u8]>) -> Result<Ids, CmdError> {
     arguments.map(|argument| id::strict(argument, 0)).collect()
 }
@@ -107,7 +107,7 @@ pub(super) fn counted_ids(rest: &mut Cursor<'_>) -> Result<Ids, CmdError> {
     ids(rest.by_ref().take(count))
 }
 
-/// The number that tells what became of an entry.
+/// Returns the reply code for the result of deleting an entry.
 pub(super) fn outcome(deleted: Deleted) -> i64 {
     match deleted {
         Deleted::Missing => -1,
@@ -116,7 +116,7 @@ pub(super) fn outcome(deleted: Deleted) -> i64 {
     }
 }
 
-/// Answers -1 for each id of a stream that is not there.
+/// Replies -1 for each ID, for use when the stream does not exist.
 pub(super) fn all_missing(ctx: &mut Ctx<'_, '_>, count: usize) -> CmdResult {
     ctx.reply.array(count);
     (0..count).for_each(|_| ctx.reply.int(outcome(Deleted::Missing)));
@@ -161,7 +161,7 @@ fn xdelex(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     Ok(Outcome::Done)
 }
 
-/// Ends a change that `removals` describes.
+/// Finishes the edit and logs `removals`.
 pub(super) fn finish(log: &mut Propagation, stream: Edit<'_, Stream>, key: &[u8], removals: &Removals) {
     if removals.deleted() > 0 {
         stream.finish(events::XDEL, removals.count());

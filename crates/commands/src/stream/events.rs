@@ -1,4 +1,4 @@
-//! The keyspace events of streams, and the errors that several of their commands answer.
+//! Keyspace events and error replies shared by the stream commands.
 //!
 //! Must not know: arguments.
 
@@ -17,7 +17,7 @@ pub(super) const GROUP_DESTROY: Event = Event(Class::Stream, "xgroup-destroy");
 pub(super) const CREATE_CONSUMER: Event = Event(Class::Stream, "xgroup-createconsumer");
 pub(super) const DEL_CONSUMER: Event = Event(Class::Stream, "xgroup-delconsumer");
 
-/// There is no such key, or it has no such group.
+/// Returns the error for a missing key or group.
 pub(super) fn no_key_or_group(key: &[u8], group: &[u8]) -> CmdError {
     id::quoting(&[
         b"NOGROUP No such key '",
@@ -28,7 +28,7 @@ pub(super) fn no_key_or_group(key: &[u8], group: &[u8]) -> CmdError {
     ])
 }
 
-/// The stream has no such group.
+/// Returns the error for a missing group.
 pub(super) fn no_group(key: &[u8], group: &[u8]) -> CmdError {
     id::quoting(&[
         b"NOGROUP No such consumer group '",

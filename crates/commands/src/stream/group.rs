@@ -150,12 +150,12 @@ pub(crate) const XGROUP_SETID: Command = Command {
     run: set_id,
 };
 
-/// Reached only with a word that is no subcommand, or with none.
+/// Reports a missing or unknown subcommand.
 fn xgroup(_: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     Err(unknown_subcommand(args, "xgroup", "XGROUP"))
 }
 
-/// What a container answers to a word that it does not know, or to none.
+/// Returns the error for a missing or unknown subcommand.
 pub(super) fn unknown_subcommand(args: Args<'_>, name: &'static str, upper: &str) -> CmdError {
     match args.opt(1) {
         None => CmdError::Arity(name),
@@ -166,7 +166,7 @@ pub(super) fn unknown_subcommand(args: Args<'_>, name: &'static str, upper: &str
     }
 }
 
-/// Options that do not fit a subcommand.
+/// Returns the error for options that a subcommand does not accept.
 pub(super) fn misfit(args: Args<'_>, container: &str) -> CmdError {
     let word = args.get(1);
     let word = String::from_utf8_lossy(&word[..word.len().min(128)]);
@@ -175,7 +175,7 @@ pub(super) fn misfit(args: Args<'_>, container: &str) -> CmdError {
     ))
 }
 
-/// What is behind the id.
+/// The options after the ID.
 #[derive(Default)]
 struct Options {
     make_stream: bool,
@@ -206,13 +206,13 @@ impl Options {
         Ok(options)
     }
 
-    /// How many entries of the stream the group has read: no more than were ever added.
+    /// Returns ENTRIESREAD, capped at the number of entries ever added to the stream.
     fn entries_read(&self, stream: &Stream) -> Option<u64> {
         self.entries_read.map(|read| read.min(stream.entries_added()))
     }
 }
 
-/// The id that a group is to stand at; `$`: the stream's last.
+/// Parses a group's last-delivered ID. `$` means the stream's last ID.
 fn position(argument: &[u8], last: StreamId) -> Result<StreamId, CmdError> {
     if argument == b"$" {
         Ok(last)
@@ -228,7 +228,7 @@ fn key_required() -> CmdError {
     )
 }
 
-/// The stream of a subcommand that needs one, and the group of that name if `group` says that it must be there.
+/// Opens the subcommand's stream, which must exist. If `must_have_group` is set, the named group must exist too.
 fn stream_of<'d>(
     ctx: &'d mut Ctx<'_, '_>,
     args: Args<'d>,
@@ -263,7 +263,7 @@ fn create(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         return Err(CmdError::msg("BUSYGROUP Consumer Group name already exists"));
     }
     if stream.is_new() {
-        // The key is told of before its group.
+        // The event for the new key comes before the event for the group.
         stream.finish(events::GROUP_CREATE, 1);
     } else {
         stream.note(events::GROUP_CREATE);
@@ -276,7 +276,7 @@ fn set_id(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let options = Options::parse(args, false)?;
     let mut stream = stream_of(ctx, args, true)?;
     let at = match args.get(4) {
-        // The ends of a range are positions, too, unlike in XGROUP CREATE.
+        // Unlike XGROUP CREATE, SETID also accepts `-` and `+`.
         end @ (b"-" | b"+") => id::interval(end, End::Start),
         id => position(id, stream.last_id()),
     };
@@ -303,7 +303,7 @@ fn destroy(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         stream.unchanged();
         return ctx.done_int(0);
     }
-    // Who waits as a member of the group is to learn that it is gone.
+    // Wake the clients blocked on the group so that they see it is gone.
     stream.wake();
     stream.note(events::GROUP_DESTROY);
     stream.finish_quietly(1);

@@ -1,5 +1,4 @@
-//! Stream ids in arguments and replies. A number may be written as C's `strtoull` reads it (`+7`, ` 08`), as Redis
-//! lets it.
+//! Parses and formats stream IDs. As in Redis, numbers may use the forms that C's `strtoull` accepts (`+7`, ` 08`).
 //!
 //! Must not know: streams.
 
@@ -15,12 +14,12 @@ use crate::error::CmdError;
 /// The text of an id, as in replies and in the log.
 pub(super) type IdText = SmallVec<[u8; 64]>;
 
-/// An argument that is no id.
+/// Returns the error for an invalid ID.
 pub(super) fn invalid() -> CmdError {
     CmdError::msg("ERR Invalid stream ID specified as stream command argument")
 }
 
-/// The text of an id.
+/// Formats an ID.
 pub(super) fn text(id: StreamId) -> IdText {
     let mut text = IdText::new();
     let mut number = itoa::Buffer::new();
@@ -35,7 +34,7 @@ pub(super) fn write(reply: &mut Reply, id: StreamId) {
     reply.bulk(&text(id));
 }
 
-/// `ms` or `ms-seq`; `missing_seq` stands for a sequence number that is left out.
+/// Parses `ms` or `ms-seq`. An omitted sequence number defaults to `missing_seq`.
 pub(super) fn strict(argument: &[u8], missing_seq: u64) -> Result<StreamId, CmdError> {
     match parse(argument, missing_seq)? {
         Given::Id(id) => Ok(id),
@@ -43,28 +42,28 @@ pub(super) fn strict(argument: &[u8], missing_seq: u64) -> Result<StreamId, CmdE
     }
 }
 
-/// What XADD takes besides `*`.
+/// An XADD ID argument other than `*`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Given {
-    /// An id.
+    /// An explicit ID.
     Id(StreamId),
-    /// `ms-*`: the sequence number is to be chosen.
+    /// `ms-*`: the server chooses the sequence number.
     Ms(u64),
 }
 
-/// An id, or one whose sequence number is `*`.
+/// Parses an ID whose sequence number may be `*`.
 pub(super) fn given(argument: &[u8]) -> Result<Given, CmdError> {
     parse(argument, 0)
 }
 
-/// Longest text of an id that is looked at.
-const LONGEST: usize = 127;
+/// Maximum length of an ID argument, in bytes.
+const MAX_ID_BYTES: usize = 127;
 
 fn parse(argument: &[u8], missing_seq: u64) -> Result<Given, CmdError> {
-    if argument.len() > LONGEST {
+    if argument.len() > MAX_ID_BYTES {
         return Err(invalid());
     }
-    // C's strings end at a zero byte.
+    // Stop at a zero byte, as a C string does.
     let argument = argument.split(|byte| *byte == 0).next().unwrap_or(argument);
     let mut halves = argument.splitn(2, |byte| *byte == b'-');
     let ms = halves.next().and_then(number).ok_or_else(invalid)?;
@@ -75,7 +74,7 @@ fn parse(argument: &[u8], missing_seq: u64) -> Result<Given, CmdError> {
     }
 }
 
-/// A number as `strtoull` reads it, where it is not written as a negative one plainly is.
+/// Parses a number like `strtoull`, but rejects negative integers in canonical form.
 fn number(text: &[u8]) -> Option<u64> {
     if let Some(number) = numeric::parse_i64(text) {
         return u64::try_from(number).ok();
@@ -96,13 +95,13 @@ fn number(text: &[u8]) -> Option<u64> {
 /// One end of an interval.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum End {
-    /// The lower one.
+    /// The lower bound.
     Start,
-    /// The upper one.
+    /// The upper bound.
     End,
 }
 
-/// An end of an interval: an id, `-`, `+`, or an id that is itself left out (`(id`).
+/// Parses an interval bound: an ID, `-`, `+`, or an exclusive ID (`(id`).
 pub(super) fn interval(argument: &[u8], end: End) -> Result<StreamId, CmdError> {
     let missing_seq = match end {
         End::Start => 0,
@@ -124,7 +123,7 @@ pub(super) fn interval(argument: &[u8], end: End) -> Result<StreamId, CmdError> 
     }
 }
 
-/// An error text that quotes arguments, cut as C's strings are at a zero byte.
+/// Builds an error that quotes arguments. Each part is truncated at a zero byte, like a C string.
 pub(super) fn quoting(parts: &[&[u8]]) -> CmdError {
     let mut text = Vec::new();
     for part in parts {

@@ -1,4 +1,4 @@
-//! Messages that producers may send twice: the options IDMP and IDMPAUTO of XADD, XCFGSET and XIDMPRECORD.
+//! Deduplication of messages that producers resend: XADD's IDMP and IDMPAUTO options, XCFGSET and XIDMPRECORD.
 //! <https://redis.io/docs/latest/develop/data-types/streams/idempotency>
 
 use std::borrow::Cow;
@@ -58,18 +58,18 @@ pub(crate) const XIDMPRECORD: Command = Command {
     run: xidmprecord,
 };
 
-/// Who sends a message, and what it calls it.
+/// The producer and name of a message.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Message<'a> {
     producer: &'a [u8],
-    /// None: the fields tell (IDMPAUTO).
+    /// The message name, or `None` to derive it from the fields (IDMPAUTO).
     name: Option<&'a [u8]>,
     /// Index of the option.
     at: usize,
 }
 
 impl<'a> Message<'a> {
-    /// Takes IDMP or IDMPAUTO with its words; false if the next argument is neither.
+    /// Consumes IDMP or IDMPAUTO and its arguments. Returns `false` if the next argument is neither.
     pub(super) fn take(into: &mut Option<Self>, rest: &mut Cursor<'a>) -> Result<bool, CmdError> {
         let at = rest.at();
         let named = rest.accept("IDMP");
@@ -84,19 +84,19 @@ impl<'a> Message<'a> {
         }
     }
 
-    /// Whether argument `at` belongs to the option.
+    /// Returns `true` if argument `at` belongs to the option.
     pub(super) fn covers(&self, at: usize) -> bool {
         let words = if self.name.is_some() { 3 } else { 2 };
         (self.at..self.at + words).contains(&at)
     }
 
-    /// Whether the option begins at argument `at`.
+    /// Returns `true` if the option starts at argument `at`.
     pub(super) fn begins(&self, at: usize) -> bool {
         self.at == at
     }
 
-    /// Producer and name. `any_id`: the client leaves the id to the server, without which a message that comes again
-    /// could not be told from another one; or a log names the id.
+    /// Returns the producer and the message name. Fails unless `any_id` is set, meaning that the server generates the
+    /// entry ID or the ID comes from a log. Otherwise a resent message could not be distinguished from a new one.
     pub(super) fn identify<'f>(
         &self,
         any_id: bool,
@@ -113,7 +113,7 @@ impl<'a> Message<'a> {
     }
 }
 
-/// The name of a message whose sender gave it none: equal fields and values in equal order give equal names.
+/// Derives a message name from the content. Identical fields and values in the same order give the same name.
 fn fingerprint<'f>(fields: impl Iterator<Item = (&'f [u8], &'f [u8])>) -> Vec<u8> {
     let mut hash = Sha1::new();
     for part in fields.flat_map(|(field, value)| [field, value]) {

@@ -101,7 +101,7 @@ pub(crate) const XINFO_STREAM: Command = Command {
     run: stream,
 };
 
-/// Reached only with a word that is no subcommand, or with none.
+/// Reports a missing or unknown subcommand.
 fn xinfo(_: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     Err(unknown_subcommand(args, "xinfo", "XINFO"))
 }
@@ -115,7 +115,7 @@ fn name_int(reply: &mut Reply, name: &str, n: i64) {
     reply.int(n);
 }
 
-/// Milliseconds since then.
+/// Returns the time elapsed since `then_ms`, in ms.
 fn since(now_ms: i64, then_ms: i64) -> i64 {
     now_ms.saturating_sub(then_ms).max(0)
 }
@@ -137,7 +137,7 @@ fn consumers(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     Ok(Outcome::Done)
 }
 
-/// Where a group stands and how far it is behind.
+/// Writes a group's position and lag.
 fn progress(reply: &mut Reply, stream: &Stream, group: &ConsumerGroup) {
     reply.bulk(b"last-delivered-id");
     id::write(reply, group.last_id);
@@ -167,16 +167,16 @@ fn groups(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     Ok(Outcome::Done)
 }
 
-/// Entries and pending entries that FULL shows without COUNT.
-const SHOWN: usize = 10;
+/// Default number of entries and pending entries shown by XINFO STREAM FULL.
+const DEFAULT_FULL_COUNT: usize = 10;
 
 fn stream(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let stream = ctx.data.read::<Stream>(args.get(2))?.ok_or(CmdError::NoSuchKey)?;
     let full = match args.len() {
         3 => None,
-        4 if args.is(3, "FULL") => Some(SHOWN),
+        4 if args.is(3, "FULL") => Some(DEFAULT_FULL_COUNT),
         6 if args.is(3, "FULL") && args.is(4, "COUNT") => {
-            Some(usize::try_from(args.int(5)?).unwrap_or(SHOWN))
+            Some(usize::try_from(args.int(5)?).unwrap_or(DEFAULT_FULL_COUNT))
         }
         _ => return Err(misfit(args, "XINFO")),
     };

@@ -1,5 +1,5 @@
-//! What reading and claiming for a group become in the log: commands that say which entry is pending for whom since
-//! when, whatever the reader's clock and state.
+//! Logs group reads and claims. The logged commands state each pending entry's consumer and delivery time, so replay
+//! does not depend on the reader's clock or state.
 //!
 //! Must not know: arguments, replies.
 
@@ -18,19 +18,19 @@ pub(super) struct Place<'a> {
     pub(super) group: &'a [u8],
 }
 
-/// A pending entry as it is now.
+/// The current state of a pending entry.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Delivery<'a> {
     pub(super) consumer: &'a [u8],
     pub(super) id: StreamId,
     pub(super) delivered_ms: i64,
     pub(super) deliveries: u64,
-    /// The last id that the group was given.
+    /// The group's last-delivered ID.
     pub(super) last_id: StreamId,
 }
 
-/// What deleting entries has changed in a stream and in its groups. The log gets it as XACK and XDEL, because servers
-/// before Redis 8.2 know neither XDELEX nor XACKDEL.
+/// The changes made to a stream and its groups by deleting entries. They are logged as XACK and XDEL, because servers
+/// older than Redis 8.2 support neither XDELEX nor XACKDEL.
 #[derive(Debug, Default)]
 pub(super) struct Removals {
     acknowledged: BTreeMap<Box<[u8]>, Ids>,
@@ -38,7 +38,7 @@ pub(super) struct Removals {
 }
 
 impl Removals {
-    /// The entry is not pending in the group any more.
+    /// Records that the entry is no longer pending in `group`.
     pub(super) fn acknowledge(&mut self, group: &[u8], id: StreamId) {
         match self.acknowledged.get_mut(group) {
             Some(ids) => ids.push(id),
@@ -48,17 +48,17 @@ impl Removals {
         }
     }
 
-    /// The stream does not have the entry any more.
+    /// Records that the entry was deleted from the stream.
     pub(super) fn delete(&mut self, id: StreamId) {
         self.deleted.push(id);
     }
 
-    /// Number of entries that were deleted.
+    /// Returns the number of deleted entries.
     pub(super) fn deleted(&self) -> u64 {
         self.deleted.len() as u64
     }
 
-    /// Number of all changes.
+    /// Returns the total number of changes.
     pub(super) fn count(&self) -> u64 {
         let acknowledged: usize = self.acknowledged.values().map(|ids| ids.len()).sum();
         self.deleted() + acknowledged as u64
@@ -82,7 +82,8 @@ fn log_ids(log: &mut Propagation, words: &[&[u8]], ids: &[StreamId]) {
 }
 
 impl Place<'_> {
-    /// The entry is pending for the consumer; whoever applies this drops it if the stream has no such entry.
+    /// Logs that the entry is pending for the consumer. On replay, the pending entry is dropped if the stream does not
+    /// contain it.
     pub(super) fn log_delivery(self, log: &mut Propagation, delivery: Delivery<'_>) {
         let (mut time, mut count) = (itoa::Buffer::new(), itoa::Buffer::new());
         log.rewrite(&[
@@ -103,7 +104,7 @@ impl Place<'_> {
         ]);
     }
 
-    /// The group stands at an id.
+    /// Logs the group's last-delivered ID.
     pub(super) fn log_position(self, log: &mut Propagation, last_id: StreamId, entries_read: Option<u64>) {
         let mut number = itoa::Buffer::new();
         let read = match entries_read {
@@ -121,7 +122,7 @@ impl Place<'_> {
         ]);
     }
 
-    /// The group has a new consumer.
+    /// Logs the creation of a consumer.
     pub(super) fn log_consumer(self, log: &mut Propagation, consumer: &[u8]) {
         log.rewrite(&[b"XGROUP", b"CREATECONSUMER", self.key, self.group, consumer]);
     }

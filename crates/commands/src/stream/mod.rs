@@ -25,7 +25,7 @@ mod tests;
 
 use crate::ctx::Command;
 
-/// The family.
+/// All stream commands.
 pub const COMMANDS: &[&Command] = &[
     &ack::XACK,
     &ack::XACKDEL,

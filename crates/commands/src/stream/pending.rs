@@ -43,7 +43,7 @@ pub(crate) const XPENDING: Command = Command {
     run: xpending,
 };
 
-/// Which pending entries are to be listed.
+/// A filter for the pending entries to list.
 struct Filter<'a> {
     min_idle_ms: i64,
     from: StreamId,
@@ -53,7 +53,7 @@ struct Filter<'a> {
 }
 
 impl<'a> Filter<'a> {
-    /// None: the summary is wanted.
+    /// Parses the filter. Returns `None` for the summary form.
     fn parse(args: Args<'a>) -> Result<Option<Self>, CmdError> {
         let argc = args.len();
         if argc == 3 {
@@ -150,7 +150,7 @@ fn list(reply: &mut holdfast_resp::Reply, group: &ConsumerGroup, filter: &Filter
                     reply.bulk(group.consumer(owner).name());
                     reply.int(idle);
                 }
-                // It was given back, and may be claimed at once.
+                // The entry was released and can be claimed immediately.
                 None => {
                     reply.bulk(b"");
                     reply.int(-1);

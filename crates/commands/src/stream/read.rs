@@ -48,17 +48,17 @@ pub(crate) const XREAD: Command = Command {
     run: xread,
 };
 
-/// Where a stream is read from.
+/// The position from which a stream is read.
 #[derive(Clone, Copy, Debug)]
 enum From {
-    /// Behind this id.
+    /// After this ID.
     After(StreamId),
     /// The last entry (`+`).
     Last,
 }
 
 impl From {
-    /// Appends bytes that tell this place apart from others.
+    /// Appends bytes that uniquely identify this position.
     fn mark(self, out: &mut Vec<u8>) {
         match self {
             Self::After(id) => {
@@ -69,7 +69,7 @@ impl From {
         }
     }
 
-    /// The first id to be read, if there is something to read.
+    /// Returns the first ID to read, or `None` if there is nothing to read.
     fn start(self, stream: &Stream) -> Option<StreamId> {
         let last = stream.last_entry_id();
         match self {
@@ -86,7 +86,7 @@ fn xread(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let mut resolved = Vec::new();
     for key in parsed.keys.clone() {
         let argument = args.get(parsed.id_of(key));
-        // Looked up whatever the id is: a key of another type is an error.
+        // Look up the key regardless of the ID, because a wrong type is an error.
         let stream = ctx.data.read::<Stream>(args.get(key))?;
         places.push(match argument {
             b"$" => {
@@ -135,7 +135,7 @@ fn xread(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     Ok(Outcome::Done)
 }
 
-/// Writes entries of one stream, at most `count` (0: all) and as many as the budget lets, but one in any case.
+/// Writes up to `count` entries of one stream (0 means all), within the budget. The first entry is always written.
 fn write_entries<'a>(
     out: &mut holdfast_resp::Reply,
     entries: impl Iterator<Item = Entry<'a>>,
@@ -156,7 +156,7 @@ fn write_entries<'a>(
     out.finish_array(header, written);
 }
 
-/// The key in front of its entries.
+/// Writes the key that precedes a stream's entries.
 pub(super) fn begin_stream(reply: &mut holdfast_resp::Reply, key: &[u8]) {
     if reply.proto() == holdfast_resp::Proto::Resp2 {
         reply.array(2);
@@ -164,7 +164,7 @@ pub(super) fn begin_stream(reply: &mut holdfast_resp::Reply, key: &[u8]) {
     reply.bulk(key);
 }
 
-/// All streams are written.
+/// Completes the reply after all streams have been written.
 pub(super) fn finish_streams(
     reply: &mut holdfast_resp::Reply,
     header: holdfast_resp::Deferred,
@@ -177,7 +177,7 @@ pub(super) fn finish_streams(
     }
 }
 
-/// There is nothing to read: waits, or says so.
+/// Blocks or replies with a null array when there is nothing to read.
 pub(super) fn nothing(
     ctx: &mut Ctx<'_, '_>,
     parsed: &ReadArgs<'_>,

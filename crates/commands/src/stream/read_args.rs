@@ -9,28 +9,28 @@ use holdfast_resp::Reply;
 use crate::args::{self, Args};
 use crate::error::CmdError;
 
-/// Which of the two commands.
+/// The command being parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Which {
     Read,
     ReadGroup,
 }
 
-/// What was asked for.
+/// The parsed arguments of XREAD or XREADGROUP.
 #[derive(Debug)]
 pub(super) struct ReadArgs<'a> {
     /// Group and consumer.
     pub(super) group: Option<(&'a [u8], &'a [u8])>,
-    /// Entries of each stream; 0: all.
+    /// Maximum number of entries per stream. 0 means no limit.
     pub(super) count: usize,
-    /// Entries of all streams together, at most.
+    /// Maximum number of entries across all streams.
     pub(super) max_count: Option<usize>,
-    /// Bytes of the reply behind which no further entry is begun.
+    /// Reply size in bytes at which no more entries are added.
     pub(super) max_size: Option<usize>,
-    /// Milliseconds; Some(None): for ever; None: no waiting.
+    /// The BLOCK timeout in ms. `Some(None)` waits forever, and `None` does not block.
     pub(super) block: Option<Option<u64>>,
     pub(super) no_ack: bool,
-    /// Milliseconds after which others' pending entries are claimed.
+    /// Idle time in ms after which other consumers' pending entries are claimed.
     pub(super) claim_ms: Option<i64>,
     /// Indices of the keys; the ids follow.
     pub(super) keys: Range<usize>,
@@ -106,7 +106,7 @@ impl<'a> ReadArgs<'a> {
         Ok(parsed)
     }
 
-    /// Index of the id that belongs to key `key`.
+    /// Returns the argument index of the ID for the key at index `key`.
     pub(super) fn id_of(&self, key: usize) -> usize {
         key + self.keys.len()
     }
@@ -119,12 +119,12 @@ fn positive(number: i64) -> Result<usize, CmdError> {
         .ok_or(CmdError::NotPositive)
 }
 
-/// What may still be written of a reply: entries, and bytes. At least one entry always may.
+/// The remaining entry and byte allowance of a reply. At least one entry is always allowed.
 #[derive(Debug)]
 pub(super) struct Budget {
     left: usize,
     max_size: usize,
-    /// Where the reply begins.
+    /// Buffer offset at which the reply starts.
     begin: usize,
     written: usize,
 }
@@ -139,19 +139,19 @@ impl Budget {
         }
     }
 
-    /// Whether no further entry may be written.
+    /// Returns `true` if no more entries may be written.
     pub(super) fn is_spent(&self, reply: &Reply) -> bool {
         self.left == 0 || (self.written > 0 && reply.len().saturating_sub(self.begin) >= self.max_size)
     }
 
-    /// An entry was written.
+    /// Records that an entry was written.
     pub(super) fn spend(&mut self) {
         self.left = self.left.saturating_sub(1);
         self.written += 1;
     }
 }
 
-/// A timeout in milliseconds; None: for ever.
+/// Parses a timeout in ms. `None` means wait forever.
 fn timeout(text: &[u8], now_ms: i64) -> Result<Option<u64>, CmdError> {
     let ms = args::int(text).map_err(|_| CmdError::msg("ERR timeout is not an integer or out of range"))?;
     let ms = u64::try_from(ms).map_err(|_| CmdError::TimeoutNegative)?;

@@ -57,12 +57,12 @@ pub(crate) const XREADGROUP: Command = Command {
     run: xreadgroup,
 };
 
-/// What is read of a stream.
+/// The entries to read from a stream.
 #[derive(Clone, Copy, Debug)]
 enum From {
-    /// What nobody of the group was given (`>`).
+    /// Entries not yet delivered to any consumer in the group (`>`).
     New,
-    /// What is pending for the consumer behind this id.
+    /// The consumer's pending entries after this ID.
     Pending(StreamId),
 }
 
@@ -76,7 +76,7 @@ fn xreadgroup(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let header = ctx.reply.defer();
     let mut budget = Budget::new(&parsed, ctx.reply);
     let mut served = 0;
-    // An entry that is delivered from now on is old enough after this time.
+    // An entry delivered from now on cannot become claimable sooner than this.
     let mut retry_ms = parsed.claim_ms.map(i64::unsigned_abs);
     for (key, from) in parsed.keys.clone().zip(places) {
         let place = Place {
@@ -165,7 +165,7 @@ struct Reader<'a, 'd> {
     place: Place<'a>,
     name: &'a [u8],
     consumer: ConsumerId,
-    /// The consumer is new, and nothing in the log has told it yet.
+    /// True if the consumer is new and its creation has not been logged yet.
     untold: bool,
     now_ms: i64,
     changes: u64,
@@ -174,8 +174,8 @@ struct Reader<'a, 'd> {
 }
 
 impl<'a, 'd> Reader<'a, 'd> {
-    /// Finds or makes the consumer, whether there is something to read or not. Gives the stream back if it has no
-    /// such group.
+    /// Finds or creates the consumer, even if there is nothing to read. Returns the stream as `Err` if the group does
+    /// not exist.
     fn begin(
         mut stream: Edit<'d, Stream>,
         place: Place<'a>,
@@ -217,8 +217,8 @@ impl<'a, 'd> Reader<'a, 'd> {
         }
     }
 
-    /// Writes what is pending for the consumer, and counts that as one more delivery. Others are not told: the next
-    /// change of such an entry tells its number of deliveries.
+    /// Writes the consumer's pending entries and increments their delivery counts. This is not propagated. The next
+    /// change to an entry logs its count.
     fn history(&mut self, out: &mut Reply, after: StreamId, count: usize, budget: &mut Budget) {
         let most = if count == 0 { usize::MAX } else { count };
         let ids: Vec<StreamId> = match (self.stream.group(self.place.group), after.next()) {
@@ -252,7 +252,7 @@ impl<'a, 'd> Reader<'a, 'd> {
         out.finish_array(header, written);
     }
 
-    /// Writes what can be claimed and what is new; false: nothing, and nothing is written.
+    /// Writes claimable and new entries. Returns `false` without writing if there are none.
     fn serve(
         &mut self,
         out: &mut Reply,
@@ -288,14 +288,15 @@ impl<'a, 'd> Reader<'a, 'd> {
         true
     }
 
-    /// The first id that nobody of the group was given, if there are entries from there on.
+    /// Returns the first ID not yet delivered to the group, or `None` if there are no new entries.
     fn new_entries(&self) -> Option<StreamId> {
         let group = self.stream.group(self.place.group)?;
         let is_there = !self.stream.is_empty() && self.stream.last_entry_id() > group.last_id;
         is_there.then(|| group.last_id.next()).flatten()
     }
 
-    /// `with_delivery`: beside claimed entries new ones say that they were delivered 0 ms ago, 0 times.
+    /// Writes new entries. If `with_delivery` is set, they use the format of claimed entries, with an idle time and
+    /// delivery count of 0.
     fn write_new(
         &self,
         out: &mut Reply,
@@ -324,7 +325,7 @@ impl<'a, 'd> Reader<'a, 'd> {
         ids
     }
 
-    /// Records that the consumer was given new entries.
+    /// Records the delivery of new entries to the consumer.
     fn deliver(&mut self, log: &mut Propagation, ids: &[StreamId], no_ack: bool) {
         let Some(&last) = ids.last() else { return };
         let Some(group) = self.stream.group(self.place.group) else {
@@ -363,8 +364,8 @@ impl<'a, 'd> Reader<'a, 'd> {
         self.changes += ids.len() as u64;
     }
 
-    /// Pending entries that have been idle for so long, the longest first. Those that were given back come before all
-    /// others, in the order in which they were given back. Notes when the next entry will have been idle for so long.
+    /// Returns the pending entries idle for at least `claim_ms`, longest idle first. Released entries come before all
+    /// others, in order of release. Also records when the next entry becomes claimable.
     fn claimable(&mut self, claim_ms: i64, most: usize) -> Vec<StreamId> {
         let Some(group) = self.stream.group(self.place.group) else {
             return Vec::new();
@@ -384,7 +385,7 @@ impl<'a, 'd> Reader<'a, 'd> {
         idle.into_iter().map(|(_, entry)| entry).collect()
     }
 
-    /// Writes pending entries with the time since their last delivery and the number of deliveries, and takes them.
+    /// Claims pending entries and writes each with its idle time and delivery count.
     fn write_claimed(
         &mut self,
         out: &mut Reply,

@@ -1,4 +1,4 @@
-//! Entries written to a reply.
+//! Writes stream entries to a reply.
 //!
 //! Must not know: keys, arguments.
 
@@ -8,14 +8,14 @@ use holdfast_storage::types::stream::{Entry, Fields};
 use super::id;
 use crate::items;
 
-/// An id and the list of fields and values.
+/// Writes an entry's ID and its list of fields and values.
 pub(super) fn entry(reply: &mut Reply, entry: Entry<'_>) {
     reply.array(2);
     id::write(reply, entry.id);
     fields(reply, entry.fields);
 }
 
-/// Fields and values, in turn.
+/// Writes alternating fields and values.
 pub(super) fn fields(reply: &mut Reply, fields: Fields<'_>) {
     reply.array(2 * fields.len());
     for (field, value) in fields {
@@ -24,7 +24,7 @@ pub(super) fn fields(reply: &mut Reply, fields: Fields<'_>) {
     }
 }
 
-/// Writes entries, at most `count` (0: all), and tells how many.
+/// Writes up to `count` entries (0 means all) and returns the number written.
 pub(super) fn entries<'a>(
     reply: &mut Reply,
     entries: impl Iterator<Item = Entry<'a>>,

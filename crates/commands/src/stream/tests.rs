@@ -1,8 +1,8 @@
-//! What the transcripts cannot show: effects, and what only servers newer than the oracle have.
+//! Stream tests that transcripts cannot cover: effects, and features newer than the oracle.
 
 use crate::testing::Fixture;
 
-/// 1-0 to 4-0; the group g has given 1-0 and 2-0 to c, and 3-0 to d.
+/// Creates a stream with entries 1-0 to 4-0. Group g has delivered 1-0 and 2-0 to consumer c, and 3-0 to consumer d.
 fn read_by_a_group() -> Fixture {
     let mut f = Fixture::new();
     for i in 1..=4 {
@@ -121,7 +121,7 @@ fn what_groups_are_given_is_logged_as_claims() {
     ]);
 }
 
-/// Whoever applies the log comes to the same.
+/// Replaying the log produces the same group state.
 #[test]
 fn the_log_leads_to_the_same_groups() {
     let (mut f, mut copy) = (Fixture::new(), Fixture::new());
@@ -209,7 +209,7 @@ fn xackdel_touches_what_its_group_acknowledges() {
         f.run(line);
     }
     f.check(&[
-        // Not pending in h: g keeps what it has.
+        // The entries are not pending in group h, so they stay pending in group g.
         ("XACKDEL s h DELREF IDS 2 1-2 1-3", "*2 :-1 :-1"),
         ("XPENDING s g", "*4 :2 $3 1-1 $3 1-2 *1 *2 $1 c $1 2"),
         ("XLEN s", ":3"),
@@ -310,7 +310,7 @@ fn entries_are_given_back() {
             "XPENDING s g - + 10",
             "*4 *4 $3 1-0 $0  :-1 :9223372036854775807 *4 $3 2-0 $0  :-1 :0 *4 $3 3-0 $1 d :10 :1 *4 $3 4-0 $0  :-1 :7",
         ),
-        // Nobody's entries may be taken however short the time.
+        // Unowned entries can be claimed regardless of their idle time.
         ("XAUTOCLAIM s g e 999999 0 JUSTID", "*3 $3 0-0 *3 $3 1-0 $3 2-0 $3 4-0 *0"),
         ("XNACK s g OTHER IDS 1 1-0", "-ERR syntax error"),
         ("XNACK s x FAIL IDS 1 1-0", "-NOGROUP No such key 's' or consumer group 'x'"),

@@ -1,6 +1,6 @@
-//! The options of XADD and XTRIM that say what is trimmed.
+//! The trimming options of XADD and XTRIM.
 //!
-//! Must not know: what is trimmed by them.
+//! Must not know: the data that they trim.
 
 use holdfast_storage::types::stream::{Bound, References, Stream, StreamLimits, Trim};
 
@@ -8,19 +8,19 @@ use super::id;
 use crate::args::Cursor;
 use crate::error::CmdError;
 
-/// Most entries that an approximate trimming without LIMIT removes, and what stands for that if the configured node
-/// size gives no number.
-const DEFAULT_LIMIT_MOST: u64 = 1_000_000;
+/// The cap on entries removed by an approximate trim without LIMIT, and the fallback limit if the configured node size
+/// is 0.
+const MAX_DEFAULT_LIMIT: u64 = 1_000_000;
 const DEFAULT_LIMIT: u64 = 10_000;
 
-/// Options as they were written.
+/// The trimming options as given in the command.
 #[derive(Debug, Default)]
 pub(super) struct TrimArgs {
     bound: Option<Bound>,
     approximate: bool,
     limit: Option<u64>,
     references: Option<References>,
-    /// Where the words stand that the log gets in another form.
+    /// Indices of the arguments that are rewritten for the log.
     places: Places,
 }
 
@@ -35,7 +35,7 @@ struct Places {
 }
 
 impl TrimArgs {
-    /// Takes an option of these; false if the next argument is none.
+    /// Consumes a trimming option. Returns `false` if the next argument is not one.
     pub(super) fn take(&mut self, rest: &mut Cursor<'_>) -> Result<bool, CmdError> {
         let has_more = rest.left() > 1;
         for (word, references) in [
@@ -45,7 +45,7 @@ impl TrimArgs {
         ] {
             if rest.accept(word) {
                 self.places.references = Some(rest.at() - 1);
-                // One of them, once.
+                // Only one of these options is allowed, and only once.
                 return match self.references.replace(references) {
                     None => Ok(true),
                     Some(_) => Err(CmdError::Syntax),
@@ -76,7 +76,7 @@ impl TrimArgs {
         Ok(true)
     }
 
-    /// What stands between MAXLEN or MINID and its threshold.
+    /// Consumes the optional `=` or `~` between MAXLEN or MINID and its threshold.
     fn threshold(&mut self, rest: &mut Cursor<'_>) -> Result<(), CmdError> {
         if self.bound.is_some() {
             return Err(CmdError::msg(
@@ -102,8 +102,8 @@ impl TrimArgs {
         Ok(())
     }
 
-    /// Checks that the options fit together. `must_trim`: there has to be a strategy. `obeys`: the command comes from a log,
-    /// whose writer trimmed exactly what it says.
+    /// Checks that the options are compatible. `must_trim` requires a trimming strategy. `obeys` means that the command
+    /// comes from a log, which records exact trims.
     pub(super) fn check(&self, must_trim: bool, obeys: bool) -> Result<(), CmdError> {
         if self.limit.is_some_and(|limit| limit > 0) && self.bound.is_none() {
             return Err(CmdError::msg(
@@ -123,11 +123,11 @@ impl TrimArgs {
         Ok(())
     }
 
-    /// What is to be trimmed, if anything is.
+    /// Returns the trim to perform, if any.
     pub(super) fn trim(&self, limits: &StreamLimits, obeys: bool) -> Option<Trim> {
         let by_default = match limits.node_max_entries.saturating_mul(100) {
             0 => DEFAULT_LIMIT,
-            limit => limit.min(DEFAULT_LIMIT_MOST),
+            limit => limit.min(MAX_DEFAULT_LIMIT),
         };
         let limit = match self.limit {
             _ if obeys || !self.approximate => None,
@@ -143,8 +143,8 @@ impl TrimArgs {
         })
     }
 
-    /// What this argument becomes in the log: of an approximate trimming, what was trimmed exactly. None: it is left out,
-    /// because it changes nothing, and servers before Redis 8.2 do not know it.
+    /// Returns the argument's form in the log, where an approximate trim becomes the equivalent exact one. Returns
+    /// `None` to omit an argument that has no effect and that servers older than Redis 8.2 may not support.
     pub(super) fn logged<'a>(&self, at: usize, argument: &'a [u8], exact: &'a [u8]) -> Option<&'a [u8]> {
         if self.has_idle_reference() && self.places.references == Some(at) {
             return None;
@@ -169,7 +169,7 @@ impl TrimArgs {
         }
     }
 
-    /// The threshold that trims a stream to what it is now.
+    /// Returns the exact threshold that reproduces the stream's current contents.
     pub(super) fn exact_threshold(&self, stream: &Stream) -> id::IdText {
         match self.bound {
             Some(Bound::MinId(_)) if stream.is_empty() => {
@@ -180,12 +180,12 @@ impl TrimArgs {
         }
     }
 
-    /// Whether the log must say something else than the client did.
+    /// Returns `true` if the command must be rewritten for the log.
     pub(super) fn is_logged_otherwise(&self) -> bool {
         (self.bound.is_some() && self.approximate) || self.has_idle_reference()
     }
 
-    /// Whether a word about references was given that changes nothing: the default, or without a trimming.
+    /// Returns `true` if a reference option has no effect, because it is the default or no trim was requested.
     fn has_idle_reference(&self) -> bool {
         self.references
             .is_some_and(|references| references == References::Keep || self.bound.is_none())

@@ -1,5 +1,5 @@
-//! Conditions on the string that a key holds: IFEQ, IFNE, IFDEQ and IFDNE of SET and DELEX, and the digest that the last
-//! two compare (XXH3, 64 bits, as DIGEST shows it).
+//! The value conditions of SET and DELEX: IFEQ, IFNE, IFDEQ and IFDNE. The last two compare the 64-bit XXH3 digest that
+//! DIGEST returns.
 
 use holdfast_storage::data::StrRef;
 use twox_hash::XxHash3_64;
@@ -7,21 +7,21 @@ use twox_hash::XxHash3_64;
 use crate::args::Cursor;
 use crate::error::CmdError;
 
-/// What must be true of the string at a key.
+/// A condition on the string stored at a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Condition<'a> {
-    /// IFEQ: it is this text.
+    /// IFEQ: the value equals this text.
     Equal(&'a [u8]),
-    /// IFNE: it is another, or there is none.
+    /// IFNE: the value differs, or the key is missing.
     NotEqual(&'a [u8]),
-    /// IFDEQ: it has this digest.
+    /// IFDEQ: the value has this digest.
     DigestEqual(u64),
-    /// IFDNE: it has another, or there is none.
+    /// IFDNE: the digest differs, or the key is missing.
     DigestNotEqual(u64),
 }
 
 impl<'a> Condition<'a> {
-    /// Takes one of the four words and what follows it, if they come next.
+    /// Consumes a condition keyword and its operand, if they come next.
     pub(crate) fn take(rest: &mut Cursor<'a>) -> Result<Option<Self>, CmdError> {
         if rest.left() < 2 {
             return Ok(None);
@@ -39,7 +39,7 @@ impl<'a> Condition<'a> {
         }))
     }
 
-    /// Whether it is true of what is stored.
+    /// Returns `true` if the stored value meets the condition.
     pub(crate) fn holds(self, stored: Option<StrRef<'_>>) -> bool {
         let equals = |text: &[u8]| stored.is_some_and(|stored| stored.with(|stored| stored == text));
         let has = |wanted: u64| stored.is_some_and(|stored| stored.with(digest) == wanted);
@@ -52,12 +52,12 @@ impl<'a> Condition<'a> {
     }
 }
 
-/// The digest of a text.
+/// Returns the digest of `text`.
 pub(crate) fn digest(text: &[u8]) -> u64 {
     XxHash3_64::oneshot(text)
 }
 
-/// A digest as DIGEST writes it: 16 hexadecimal digits, here in any case.
+/// Parses a digest in the format of DIGEST: 16 hexadecimal digits, ignoring case.
 fn parse(text: &[u8]) -> Result<u64, CmdError> {
     let digits = std::str::from_utf8(text)
         .ok()

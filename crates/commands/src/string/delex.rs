@@ -93,7 +93,7 @@ fn delifeq(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 fn delete_if(ctx: &mut Ctx<'_, '_>, key: &[u8], condition: Option<Condition<'_>>) -> CmdResult {
     let met = match condition {
         None => ctx.data.exists(key),
-        // What is not there is not deleted, whatever it is compared with.
+        // A missing key is never deleted, regardless of the condition.
         Some(condition) => match ctx.data.string_for_write(key)? {
             None => false,
             stored => condition.holds(stored),

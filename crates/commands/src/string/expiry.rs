@@ -1,9 +1,9 @@
-//! The words EX, PX, EXAT and PXAT of SET and GETEX, and the numbers behind them.
+//! Parses the EX, PX, EXAT and PXAT options of SET and GETEX.
 
 use crate::args::{self, Cursor};
 use crate::error::CmdError;
 
-/// What the number of an expiry means.
+/// The unit and base of an expiry argument.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Unit {
     /// EX: seconds from now.
@@ -24,7 +24,7 @@ impl Unit {
         ("PXAT", Self::UnixMilliseconds),
     ];
 
-    /// `value` of this unit as a Unix time in milliseconds; an error if it is not positive or does not fit.
+    /// Converts `value` to a Unix time in ms. Returns an error if it is not positive or overflows.
     pub(crate) fn resolve(self, value: i64, now_ms: i64, command: &'static str) -> Result<i64, CmdError> {
         let (scale, base_ms) = match self {
             Self::Seconds => (1000, now_ms),
@@ -40,17 +40,18 @@ impl Unit {
     }
 }
 
-/// An expiry as it was written. The number is looked at last: any other error of the command wins.
+/// An unparsed expiry option. Its number is validated last, so any other error takes precedence.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ExpiryArg<'a>(Option<(Unit, &'a [u8])>);
 
 impl<'a> ExpiryArg<'a> {
-    /// True if none was written.
+    /// Returns `true` if no expiry was given.
     pub(crate) fn is_none(self) -> bool {
         self.0.is_none()
     }
 
-    /// Takes one of the four words and its number if they come next. The same word may come again, another may not.
+    /// Consumes an expiry option and its number, if they come next. An option may be repeated, but not combined with a
+    /// different one.
     pub(crate) fn take(&mut self, rest: &mut Cursor<'a>) -> bool {
         let mut probe = rest.clone();
         let Some((_, unit)) = Unit::WORDS.into_iter().find(|(word, _)| probe.accept(word)) else {
@@ -67,7 +68,7 @@ impl<'a> ExpiryArg<'a> {
         true
     }
 
-    /// As a Unix time in milliseconds.
+    /// Returns the expiry as a Unix time in ms.
     pub(crate) fn resolve(self, now_ms: i64, command: &'static str) -> Result<Option<i64>, CmdError> {
         match self.0 {
             None => Ok(None),

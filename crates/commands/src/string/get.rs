@@ -28,7 +28,7 @@ fn get(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     Ok(Outcome::Done)
 }
 
-/// Answers with the string at a key, or null; tells whether it is there.
+/// Replies with the string at `key`, or null. Returns `true` if the key exists.
 #[inline]
 pub(crate) fn reply_string(ctx: &mut Ctx<'_, '_>, key: &[u8]) -> Result<bool, WrongType> {
     match ctx.data.string(key)? {

@@ -1,4 +1,4 @@
-//! INCREX: <https://redis.io/commands/increx>. It came with Redis 8.8.
+//! INCREX: <https://redis.io/commands/increx>. Added in Redis 8.8.
 
 use std::cmp::Ordering;
 
@@ -59,7 +59,7 @@ pub(crate) const INCREX: Command = Command {
     run: increx,
 };
 
-/// The words behind the key.
+/// The options after the key.
 #[derive(Debug, Default)]
 struct Options<'a> {
     by_int: Option<&'a [u8]>,
@@ -101,17 +101,17 @@ impl<'a> Options<'a> {
         Ok(o)
     }
 
-    /// The expiry asked for, in Unix ms. It is checked also if a bound forbids the change.
+    /// Returns the requested expiry in Unix ms. It is validated even if a bound prevents the change.
     fn expire_at_ms(&self, ctx: &Ctx<'_, '_>) -> Result<Option<i64>, CmdError> {
         self.expiry.resolve(ctx.data.now_ms, "increx")
     }
 }
 
-/// What an increment comes to.
+/// The result of an increment.
 enum Step<N> {
-    /// Beyond the bounds: the number stays as it is.
+    /// The result would be out of bounds, so the value is unchanged.
     Refused(N),
-    /// The new number, and by how much it differs from the old one.
+    /// The new value and its difference from the old one.
     To(N, N),
 }
 
@@ -185,7 +185,7 @@ fn integers(ctx: &mut Ctx<'_, '_>, key: &[u8], options: &Options<'_>) -> Result<
         return Ok(Step::Refused(old));
     }
     let delta = i64::try_from(within - i128::from(old)).map_err(|_| CmdError::Overflow)?;
-    // The bounds are 64-bit integers, and so is what lies between them.
+    // The bounds fit in 64 bits, so any value between them does too.
     let new = i64::try_from(within).map_err(|_| CmdError::Overflow)?;
     Ok(Step::To(new, delta))
 }
@@ -227,7 +227,7 @@ fn floats(
     }
 }
 
-/// Stores the new number with the expiry asked for; the log gets the result, not the request.
+/// Stores the new value with the requested expiry. Logs the result rather than the request.
 fn write(
     ctx: &mut Ctx<'_, '_>,
     key: &[u8],

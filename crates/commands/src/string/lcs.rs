@@ -47,7 +47,7 @@ pub(crate) const LCS: Command = Command {
 
 fn lcs(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let texts = ctx.data.strings(args.from(1).take(2));
-    // Another type is no WRONGTYPE here.
+    // LCS reports a wrong type with its own error instead of WRONGTYPE.
     let texts = texts.map_err(|_| CmdError::msg("ERR The specified keys must contain string values"))?;
     let mut texts = texts
         .into_iter()
@@ -104,7 +104,7 @@ impl Options {
     }
 }
 
-/// `len` equal bytes, at `a` and `b` of the two strings.
+/// A run of `len` equal bytes, at offsets `a` and `b` in the two strings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Match {
     a: usize,
@@ -112,7 +112,7 @@ struct Match {
     len: usize,
 }
 
-/// What the way back needs of the table above: where `common` grows within a row, one bit a cell.
+/// The part of the LCS table needed for backtracking: one bit per cell, set where `common` increases within a row.
 struct Table<'t> {
     a: &'t [u8],
     b: &'t [u8],
@@ -121,8 +121,8 @@ struct Table<'t> {
 }
 
 impl<'t> Table<'t> {
-    /// Computes the rows, 64 cells at a time, and keeps them if they are wanted. Refuses what would take Redis more than
-    /// `max_bytes` of memory; here it takes a 32nd of it.
+    /// Computes the rows, 64 cells at a time, and stores them if `keep` is set. Rejects inputs for which Redis would
+    /// need more than `max_bytes` of memory. This implementation needs 1/32 as much.
     ///
     /// Source: H. Hyyrö, "Bit-parallel LCS-length computation revisited" (2004).
     fn fill(a: &'t [u8], b: &'t [u8], keep: bool, max_bytes: usize) -> Result<Self, CmdError> {
@@ -134,7 +134,7 @@ impl<'t> Table<'t> {
         }
         let places = places(a, b);
         let mut grows = Bits::with_capacity(if keep { a.len() * b.len() } else { 0 });
-        // A clear bit where the row grows; the rows begin with one of zeros.
+        // A bit is clear where the row increases. The first table row is all zeros, so all bits start set.
         let mut flat = vec![u64::MAX; b.len().div_ceil(64)];
         let last_bits = b.len() - b.len().saturating_sub(1) / 64 * 64;
         let last = flat.len().saturating_sub(1);
@@ -157,13 +157,13 @@ impl<'t> Table<'t> {
         Ok(Self { a, b, grows, total })
     }
 
-    /// Tells whether the way back from two different bytes leaves out that of `a`: what the cell has more than the one to
-    /// its left can only come from above.
+    /// Returns `true` if backtracking from a mismatch moves up, skipping the byte of `a`. If the cell is larger than
+    /// its left neighbour, its value must come from above.
     fn is_up(&self, i: usize, j: usize) -> bool {
         self.grows.get(i * self.b.len() + j)
     }
 
-    /// The stretches of one longest common subsequence, the last one first.
+    /// Returns the contiguous runs of one longest common subsequence, in reverse order.
     fn walk_back(&self) -> Vec<Match> {
         let mut matches: Vec<Match> = Vec::new();
         let (mut i, mut j) = (self.a.len(), self.b.len());
@@ -194,7 +194,7 @@ impl<'t> Table<'t> {
     }
 }
 
-/// For each byte of `a` a bit for each place where `b` has it; nothing for other bytes.
+/// Returns, for each byte value in `a`, a bitmap of its positions in `b`. Other byte values get an empty bitmap.
 fn places(a: &[u8], b: &[u8]) -> Vec<Vec<u64>> {
     let mut places = vec![Vec::new(); 256];
     for x in a {
@@ -208,7 +208,7 @@ fn places(a: &[u8], b: &[u8]) -> Vec<Vec<u64>> {
     places
 }
 
-/// Bits one after the other.
+/// A packed bit vector.
 #[derive(Debug)]
 struct Bits {
     words: Vec<u64>,

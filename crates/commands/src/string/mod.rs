@@ -18,7 +18,7 @@ mod several;
 
 use crate::ctx::Command;
 
-/// The family.
+/// All string commands.
 pub const COMMANDS: &[&Command] = &[
     &append::APPEND,
     &append::STRLEN,

@@ -1,4 +1,4 @@
-//! MSETEX: <https://redis.io/commands/msetex>. It came with Redis 8.4 and Valkey 9.1.
+//! MSETEX: <https://redis.io/commands/msetex>. Added in Redis 8.4 and Valkey 9.1.
 
 use holdfast_storage::data::Expiry;
 use holdfast_storage::effects::Event;
@@ -96,7 +96,7 @@ fn msetex(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     ctx.done_int(1)
 }
 
-/// Logs what the pairs of arguments 2 to `end` have become, in commands that servers before Redis 8.4 know, too.
+/// Logs the key-value pairs in arguments 2 to `end`, using commands that servers older than Redis 8.4 support.
 fn log(ctx: &mut Ctx<'_, '_>, args: Args<'_>, end: usize, how: Expiry) {
     let mut at = itoa::Buffer::new();
     let words: &[&[u8]] = match how {

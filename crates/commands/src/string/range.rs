@@ -84,9 +84,9 @@ fn part(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     Ok(Outcome::Done)
 }
 
-/// The bytes from `start` to `end`, both included and negative ones counted from the end.
+/// Returns the bytes from `start` to `end` inclusive. Negative indices count from the end.
 fn slice(text: &[u8], start: i64, end: i64) -> &[u8] {
-    // Two negative indexes in the wrong order mean nothing even if both lie before the beginning.
+    // Two negative indices in reverse order select nothing, even if both are before the start of the string.
     if start < 0 && end < 0 && start > end {
         return b"";
     }

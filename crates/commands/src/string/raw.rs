@@ -8,15 +8,15 @@ use holdfast_storage::effects::Event;
 use crate::error::CmdError;
 use crate::limits::Limits;
 
-/// The sum of two lengths in bytes, or an error if `proto-max-bulk-len` forbids a string as long as that.
+/// Returns the sum of two lengths in bytes, or an error if it exceeds `proto-max-bulk-len`.
 pub(crate) fn check_len(limits: &Limits, a: usize, b: usize) -> Result<usize, CmdError> {
     a.checked_add(b)
         .filter(|sum| *sum <= limits.max_string)
         .ok_or(CmdError::StringTooLong)
 }
 
-/// Changes the string at a key, which comes into being if it does not exist, and records the change. `touches`: bytes beyond
-/// which nothing that was there changes.
+/// Modifies the string at `key`, creating it if needed, and records the change. Existing bytes outside `touches` must
+/// not change.
 pub(crate) fn change<R>(
     data: &mut Data<'_, '_>,
     key: &[u8],
@@ -27,10 +27,10 @@ pub(crate) fn change<R>(
     change_if(data, key, event, touches, |text| (true, change(text)))
 }
 
-/// Of a change that may touch every byte.
+/// The `touches` range of a change that may affect any byte.
 pub(crate) const ANYWHERE: Range<usize> = 0..usize::MAX;
 
-/// The same, recorded only if `change` says so. Only then does a key come into being, too.
+/// Modifies the string at `key`. The change is recorded, and a missing key is created, only if `change` returns `true`.
 pub(crate) fn change_if<R>(
     data: &mut Data<'_, '_>,
     key: &[u8],
@@ -49,7 +49,8 @@ pub(crate) fn change_if<R>(
     Ok(result)
 }
 
-/// Changes the string at a key, if it exists, without telling anybody by an event. Recorded only if `change` says so.
+/// Modifies the string at `key`, if it exists, without a keyspace event. The change is recorded only if `change`
+/// returns `true`.
 pub(crate) fn change_quietly<R>(
     data: &mut Data<'_, '_>,
     key: &[u8],
@@ -59,12 +60,12 @@ pub(crate) fn change_quietly<R>(
     Ok(old.map(|old| old.finish_if(None, change)))
 }
 
-/// Lengthens `text` with zeros to at least `len` bytes; tells whether it was shorter.
+/// Pads `text` with zeros to at least `len` bytes. Returns `true` if it grew.
 pub(crate) fn grow(text: &mut Vec<u8>, len: usize) -> bool {
     let shorter = text.len() < len;
     if shorter && len / 2 > text.len() {
-        // Much of it is new: zeroed memory from the system costs nothing until somebody writes to it, while the shard is
-        // locked here.
+        // Most of the string is new, so allocate zeroed memory, which costs nothing until it is written. This matters
+        // because the shard is locked.
         let mut longer = vec![0; len];
         longer[..text.len()].copy_from_slice(text);
         *text = longer;

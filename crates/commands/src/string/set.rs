@@ -71,7 +71,7 @@ fn set(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     ctx.done_ok()
 }
 
-/// Stores argument `i` as a string: by reference if it is long and came in memory of its own.
+/// Stores argument `i` as a string. A long argument with its own allocation is stored by reference.
 #[inline]
 pub(crate) fn store(ctx: &mut Ctx<'_, '_>, key: &[u8], args: Args<'_>, i: usize, how: Expiry, event: Event) {
     if args.is_shared(i) {
@@ -81,7 +81,7 @@ pub(crate) fn store(ctx: &mut Ctx<'_, '_>, key: &[u8], args: Args<'_>, i: usize,
     }
 }
 
-/// Stores argument `i` as a string until a Unix time in milliseconds, which the log gets instead of a time from now.
+/// Stores argument `i` as a string that expires at Unix time `at_ms`. Logs the absolute time instead of a relative one.
 pub(crate) fn store_until(ctx: &mut Ctx<'_, '_>, key: &[u8], args: Args<'_>, i: usize, at_ms: i64) {
     store(ctx, key, args, i, Expiry::At(at_ms), Event::SET);
     ctx.data.effects.event(ctx.data.db, Event::EXPIRE, key);
@@ -90,7 +90,7 @@ pub(crate) fn store_until(ctx: &mut Ctx<'_, '_>, key: &[u8], args: Args<'_>, i: 
     ctx.log.rewrite(&[b"SET", key, args.get(i), b"PXAT", at]);
 }
 
-/// The words behind the value.
+/// The options after the value.
 #[derive(Debug, Default)]
 struct Options<'a> {
     nx: bool,
@@ -98,7 +98,7 @@ struct Options<'a> {
     get: bool,
     keep: bool,
     expiry: ExpiryArg<'a>,
-    /// IFEQ and its kin: instead of NX and XX.
+    /// A value condition such as IFEQ. It cannot be combined with NX or XX.
     condition: Option<Condition<'a>>,
 }
 
@@ -151,7 +151,7 @@ fn set_with_options(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
             let how = if options.keep { Expiry::Keep } else { Expiry::Clear };
             store(ctx, key, args, 2, how, Event::SET);
             if options.condition.is_some() {
-                // The condition was about this moment, and it was met.
+                // The condition has already been met, so log an unconditional SET.
                 let argv: [&[u8]; 4] = [b"SET", key, args.get(2), b"KEEPTTL"];
                 ctx.log.rewrite(if options.keep { &argv } else { &argv[..3] });
             } else if options.get {
@@ -201,7 +201,7 @@ mod tests {
         );
     }
 
-    /// Redis 8.4; IFEQ also Valkey 8.1.
+    /// These options were added in Redis 8.4. Valkey 8.1 also has IFEQ.
     #[test]
     fn conditions_on_the_value() {
         let mut f = Fixture::new();

@@ -1,4 +1,4 @@
-//! SETNX, SETEX and PSETEX: what SET can do with options, under older names: <https://redis.io/commands/setnx>.
+//! SETNX, SETEX and PSETEX, the older equivalents of SET with options: <https://redis.io/commands/setnx>.
 
 use holdfast_storage::data::Expiry;
 use holdfast_storage::effects::Event;

@@ -1,4 +1,4 @@
-//! Entries of the log.
+//! Protobuf encoding of log entries.
 
 use super::{
     Malformed, decode_endpoint, decode_fence, decode_former, decode_newcomer, decode_slots, encode_endpoint,
@@ -13,7 +13,7 @@ fn texts(ids: &[NodeId]) -> Vec<String> {
     ids.iter().map(ToString::to_string).collect()
 }
 
-/// The message of an entry.
+/// Encodes an entry as a protobuf message.
 pub(crate) fn encode_entry(entry: &Entry) -> proto::Entry {
     let kind = match entry {
         Entry::Barrier => Kind::Barrier(message::Barrier {}),
@@ -132,7 +132,7 @@ pub(crate) fn encode_entry(entry: &Entry) -> proto::Entry {
     proto::Entry { kind: Some(kind) }
 }
 
-/// The entry of a message. One of a kind that this version does not know is malformed.
+/// Decodes an entry from a protobuf message. An entry kind unknown to this version counts as malformed.
 pub(crate) fn decode_entry(entry: &proto::Entry) -> Result<Entry, Malformed> {
     Ok(
         match entry.kind.as_ref().ok_or(Malformed("unknown kind of entry"))? {

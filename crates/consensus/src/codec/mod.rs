@@ -1,5 +1,6 @@
-//! Entries, state and what a node keeps, to protobuf and back. Whatever comes from the network or a disk is checked
-//! here, so the rest sees valid identifiers and ranges only. Must not know: where the bytes come from or go.
+//! Converts entries, cluster state and node metadata to and from protobuf. All input from the network or disk is
+//! validated here, so other modules see only valid identifiers and ranges. Must not know: where the bytes come from or
+//! go.
 
 mod entry;
 mod state;
@@ -14,7 +15,7 @@ use crate::proto;
 use crate::slots::{SLOTS, SlotSet};
 use crate::state::{Endpoint, Fence, Former, Newcomer};
 
-/// Bytes that are not what they should be.
+/// Error for input that cannot be decoded or fails validation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("malformed message of the cluster: {0}")]
 pub struct Malformed(pub &'static str);
@@ -39,7 +40,7 @@ fn node_ids(texts: &[String]) -> Result<Vec<NodeId>, Malformed> {
     texts.iter().map(|text| node_id(text)).collect()
 }
 
-/// An optional identifier: empty text is none.
+/// Parses an optional identifier. An empty string yields `None`.
 fn optional<T>(text: &str, parse: impl Fn(&str) -> Result<T, Malformed>) -> Result<Option<T>, Malformed> {
     if text.is_empty() {
         Ok(None)

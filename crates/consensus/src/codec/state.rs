@@ -1,4 +1,4 @@
-//! The whole state, for snapshots.
+//! Protobuf encoding of the whole cluster state, for snapshots.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use super::{
 use crate::proto::{self, Pair, state as message};
 use crate::state::{ClusterState, Migration, Node, OpenSlot, Phase, Shard, Window};
 
-/// The message of a state.
+/// Encodes the state as a protobuf message.
 pub(crate) fn encode_state(state: &ClusterState) -> proto::State {
     let mut slots = state.slots_by_shard();
     let pairs = |map: &BTreeMap<bytes::Bytes, bytes::Bytes>| {
@@ -91,7 +91,7 @@ pub(crate) fn encode_state(state: &ClusterState) -> proto::State {
     }
 }
 
-/// The state of a message.
+/// Decodes the state from a protobuf message.
 pub(crate) fn decode_state(state: &proto::State) -> Result<ClusterState, Malformed> {
     let mut decoded = ClusterState::empty(cluster_id(&state.cluster)?);
     decoded.index = state.index;

@@ -1,4 +1,4 @@
-//! Messages from and to other nodes. Must not know: how they travel.
+//! Handles messages to and from other nodes. Must not know: the transport.
 
 use raft::eraftpb::{Message, MessageType};
 
@@ -8,10 +8,10 @@ use crate::ids::{NodeId, RaftId};
 use crate::proto::{self, envelope::Payload};
 use crate::state::{Endpoint, MAX_NODES};
 
-/// Messages that may wait for the disk; beyond, what would be written is taken for lost.
+/// Maximum number of messages waiting for a disk write. Beyond this, incoming messages that need a write are dropped.
 const MAX_AWAITING: usize = 4096;
-/// Addresses of voters that other nodes have named and that were not tried yet.
-const MAX_NAMED: usize = 16;
+/// Maximum number of untried voter addresses reported by other nodes.
+const MAX_VOTER_HINTS: usize = 16;
 
 impl Engine {
     pub(super) fn receive(&mut self, envelope: proto::Envelope) {
@@ -36,7 +36,7 @@ impl Engine {
             other => other,
         };
         if cluster != self.meta.cluster {
-            // The cluster that this node asked to join speaks to its new member: the answer was lost.
+            // If the cluster that this node asked to join already treats it as a member, the join reply was lost.
             let raft = matches!(payload, Payload::Raft(_));
             match &self.meta.joining {
                 Some(wanted) if raft && wanted.raft_id == envelope.to && wanted.is(cluster) => {
@@ -51,11 +51,11 @@ impl Engine {
             }
         }
         if from == self.meta.raft_id {
-            // It was sent to the address of another member, which is this node's now.
+            // The message was meant for another member, whose address this node now has.
             return Ok(());
         }
         let room = self.members.contains_key(&from) || self.learned.len() < 2 * MAX_NODES;
-        // A relayed message does not show where its sender is reached.
+        // A relayed message does not reveal its sender's address.
         if !self.relays.is_handling() {
             self.correct_address(from, &endpoint);
             if room && self.learned.get(&from) != Some(&endpoint) {
@@ -63,8 +63,8 @@ impl Engine {
             }
         }
         if envelope.to != self.meta.raft_id && envelope.to != 0 {
-            // This address was another member's when the sender heard of it. It is answered with the next status, not at once:
-            // nodes that announce wrong addresses would send each other messages without end.
+            // The sender still associates this address with another member. Respond with the next status rather than
+            // immediately, or nodes that announce wrong addresses would exchange messages in an endless loop.
             if room {
                 self.mistaken.insert(from);
             }
@@ -92,7 +92,7 @@ impl Engine {
                 Ok(())
             }
             Payload::VoterAt(peer) => {
-                if self.named.len() < MAX_NAMED {
+                if self.named.len() < MAX_VOTER_HINTS {
                     let endpoint = codec::decode_endpoint(peer.endpoint.as_ref())?;
                     self.named.insert(peer.raft_id, endpoint);
                 }
@@ -120,7 +120,7 @@ impl Engine {
                 self.asked_to_give_way(from, &message);
                 Ok(())
             }
-            // What is published goes past the engine.
+            // Pub/sub messages bypass the engine.
             Payload::Publish(_)
             | Payload::Meet(_)
             | Payload::Met(_)
@@ -129,7 +129,7 @@ impl Engine {
         }
     }
 
-    /// Asks the primary of this node's shard to give way to it.
+    /// Sends a manual failover request to this node's primary.
     pub(super) fn ask_to_give_way(&mut self, shard_epoch: u64, offset: u64) {
         let shard = self.state.shard_of(self.meta.node);
         let primary = shard.and_then(|shard| self.state.nodes.get(&shard.primary));
@@ -141,7 +141,7 @@ impl Engine {
         }
     }
 
-    /// Asks a replica of this node's shard to take over.
+    /// Asks one of this node's replicas to take over.
     pub(super) fn offer(&mut self, to: NodeId) {
         let shard = self.state.shard_of(self.meta.node);
         let shard = shard.filter(|shard| shard.primary == self.meta.node && shard.replicas.contains(&to));
@@ -154,8 +154,8 @@ impl Engine {
         }
     }
 
-    /// One of this node's replicas asks, or its primary does. What is about another epoch of the shard, or comes from
-    /// elsewhere, is old.
+    /// Handles a manual failover message from this node's primary or one of its replicas. Ignores the message as stale
+    /// if it comes from any other node or names a different epoch of the node group.
     fn asked_to_give_way(&mut self, from: RaftId, message: &proto::HandOver) {
         let (Some(to), Some(shard)) = (
             self.members.get(&from).copied(),
@@ -191,7 +191,7 @@ impl Engine {
         );
         match kind {
             MessageType::MsgHeartbeat if message.commit > self.raft.raft.raft_log.last_index() => {
-                // The leader takes what this node had for kept; it lost it. Raft would stop the process.
+                // This node has lost entries that the leader believes it has stored. Raft would abort the process.
                 return Err(Malformed("a commit index beyond the log"));
             }
             MessageType::MsgAppendResponse
@@ -199,11 +199,12 @@ impl Engine {
             {
                 return Err(Malformed("an answer beyond the log"));
             }
-            // It comes again; what waits for the disk must have an end.
+            // Drop the message to bound the queue waiting for the disk. It will be resent.
             MessageType::MsgAppend | MessageType::MsgSnapshot if self.awaiting.len() >= MAX_AWAITING => {
                 return Ok(());
             }
-            // Raft looks through what is not applied yet for changes of members, and that is in the snapshot alone.
+            // Raft would scan the unapplied entries for membership changes, but those entries exist only in the
+            // snapshot.
             MessageType::MsgTimeoutNow if self.installed.is_some() => return Ok(()),
             MessageType::MsgSnapshot => {
                 let state = decode_snapshot_state(&message.get_snapshot().data)?;
@@ -216,7 +217,7 @@ impl Engine {
                 }
             }
             MessageType::MsgRequestVoteResponse if !rejected => {
-                // An older version does not tell, and has this node's times.
+                // Older versions do not send this value; assume that they use this node's timing.
                 let fence = envelope.fence_ms.max(self.timing.fence_ms);
                 let left = fence.saturating_sub(envelope.silence_ms);
                 self.fences.retain(|_, (of_term, _)| *of_term == term);
@@ -224,7 +225,7 @@ impl Engine {
             }
             _ => {}
         }
-        // It fails for answers of members that are gone.
+        // This fails for responses from removed members.
         let _ = self.raft.step(message);
         let raft = &self.raft.raft;
         if leads && raft.term == term && raft.leader_id == envelope.from {
@@ -246,7 +247,7 @@ impl Engine {
         Ok(())
     }
 
-    /// Sends to a member, not by way of another one.
+    /// Sends a message directly to a member, without a relay.
     pub(super) fn send_directly(&mut self, to: RaftId, payload: Payload) {
         if let Some(endpoint) = self.endpoint_of(to) {
             self.send_to(to, &endpoint, payload);
@@ -258,7 +259,7 @@ impl Engine {
             let id = self.members.get(&raft_id)?;
             Some(self.state.nodes.get(id)?.endpoint.clone())
         };
-        // A node that has told of itself before it knew its address has given a port alone.
+        // A node that announced itself before it knew its address sent only a port.
         let learned = self
             .learned
             .get(&raft_id)
@@ -280,7 +281,7 @@ impl Engine {
         });
     }
 
-    /// A message with what each one tells of its sender.
+    /// Wraps a payload in an envelope with the sender information that every message carries.
     pub(super) fn envelope(&self, to: RaftId, payload: Payload) -> proto::Envelope {
         let leads = self.leadership.is_some();
         proto::Envelope {
@@ -312,7 +313,8 @@ impl Engine {
         if to == self.meta.raft_id {
             return;
         }
-        // Learners hear of the leader by the answers to their statuses. One that lags gets what it lacks after a heartbeat.
+        // Learners stay in contact with the leader through status replies. A lagging learner is sent its missing
+        // entries after a heartbeat.
         if message.get_msg_type() == MessageType::MsgHeartbeat && self.leadership.is_some() {
             let round = self.ticks / timing::HEARTBEAT_TICKS as u64;
             let learner = self.raft.raft.prs().conf().learners().contains(&to);
@@ -327,7 +329,7 @@ impl Engine {
         }
     }
 
-    /// Tells the leader of this node, or whoever may know the leader.
+    /// Sends this node's status to the leader, or to nodes that may know the leader.
     pub(super) fn send_status(&mut self) {
         let shard = self.state.shard_of(self.meta.node);
         let shard_epoch = shard.map_or(0, |shard| shard.epoch);
@@ -338,8 +340,8 @@ impl Engine {
             applied: self.state.index,
             shard_epoch,
             offset: self.report.offset,
-            // What it agrees to would be lost: it must not be relied on.
-            // Nor before this life's number is on disk, which the next one must not have again.
+            // A node with a stuck disk is not ready, because anything it accepts would be lost. Nor is it ready until
+            // its incarnation number is on disk, because the next start must not reuse that number.
             ready: self.report.ready
                 && self.persisted_number > 0
                 && !self.stuck(self.timing.replace_voter_ms),
@@ -361,17 +363,18 @@ impl Engine {
             let turn = self.turn(self.state.nodes.len());
             let voters = self.state.voters().map(|node| node.raft_id);
             let mut others: Vec<RaftId> = voters.chain(self.hint.take()).collect();
-            // All voters that this node knows may have left since: one member more, each in turn.
+            // Every voter this node knows may have left, so also try one other member, round-robin.
             let next = self.state.nodes.values().nth(turn);
             others.extend(next.map(|node| node.raft_id));
-            // Members may have each other's addresses since they started again: whichever is reached there answers. One of them may
-            // have the former address of this node.
+            // Members may have swapped addresses on restart, so the node now at each address will reply. One of them
+            // may have this node's former address.
             let mine = self.state.nodes.get(&self.meta.node);
             let former = next.into_iter().chain(mine);
             let mut former: Vec<_> = former.map(|node| (node.raft_id, node.endpoint.clone())).collect();
             former.extend(std::mem::take(&mut self.named));
             if self.state.nodes.is_empty() {
-                // It joined and has heard nothing yet. It may have been made to leave since, and only these can say so.
+                // This node has joined but has received nothing yet. It may have been removed since, and only these
+                // peers can tell it so.
                 others.extend(self.learned.keys());
             }
             others.retain(|raft_id| *raft_id != self.meta.raft_id);
@@ -389,13 +392,14 @@ impl Engine {
         }
     }
 
-    /// Goes through `0..count` with the heartbeats.
+    /// Returns an index that cycles through `0..count`, advancing once per heartbeat.
     fn turn(&self, count: usize) -> usize {
         self.ticks as usize / timing::HEARTBEAT_TICKS % count.max(1)
     }
 
-    /// Answers a status that this node got though it does not lead: the sender does not know the leader, and may not even be a
-    /// member any more. While nobody leads, it is told where another voter is: the two may not know each other's new addresses.
+    /// Replies to a status received while this node is not the leader. The sender does not know the leader and may no
+    /// longer be a member. If there is no leader, replies with another voter's address, because the two may not know
+    /// each other's new addresses.
     fn point_to_leader(&mut self, to: RaftId) {
         if !self.in_contact() {
             let heard: Vec<RaftId> = self
@@ -441,8 +445,8 @@ impl Engine {
             self.relays.note_answer(self.clock.patient);
             self.agreed = grant.applied;
         }
-        // An older term's leader may still speak to a node that has not heard of the new one. Its word holds: the new
-        // leader has waited for that.
+        // The leader of an older term may still reply to a node that has not heard from the new leader. Its grant is
+        // valid, because the new leader waits for such leases to expire.
         let newer = grant.term > self.contact.term;
         let stamp = if newer { 0 } else { self.contact.stamp };
         if newer || self.contact.leader == from {
@@ -464,7 +468,7 @@ impl Engine {
                 nodes.collect()
             };
             let (down, readable) = (known(&grant.down), known(&grant.readable));
-            // A newcomer may not know all members yet: it is told again until it does.
+            // A new node may not know all members yet. The leader resends the lists until it does.
             if down.len() == grant.down.len() && readable.len() == grant.readable.len() {
                 self.health = grant.health;
             }

@@ -1,21 +1,26 @@
-//! For how long leases may hold that leaders before this one have granted. They are as long as that leader's times say, and those
-//! may differ from node to node: a rolling restart changes them one by one. So a leader tells it with each message, a voter
-//! keeps it before it answers, and a new leader waits for what its voters know of. Must not know: who has a lease.
+//! Tracks the fence time: how long leases granted by previous leaders may remain valid.
+//!
+//! Lease length depends on the granting leader's timing settings, which can differ between nodes during a rolling
+//! restart. The leader therefore includes its fence time in every message, voters persist it before replying, and a new
+//! leader waits out the fence times that its voters report. Must not know: which nodes hold leases.
 
 use super::Engine;
 
-/// What this node has heard of lately. The longest time that may still count is in `Meta::fence_ms`.
+/// Recently announced fence times. The longest one that may still apply is in `Meta::fence_ms`.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Fence {
-    /// The write that made it longer: no leader is answered before it is on disk.
+    /// Sequence number of the write that raised the fence time. This node replies to no leader until that write is on
+    /// disk.
     written: u64,
-    /// The longest that was told since then, on the patient clock. What was told before is covered by what is kept.
+    /// Start of the period that `longest_ms` covers, on the patient clock. The persisted fence time covers earlier
+    /// announcements.
     since: u64,
     longest_ms: u64,
 }
 
 impl Engine {
-    /// This node's own leases count, too. To be called before what a node keeps is written at its start.
+    /// Raises the fence time to cover the leases that this node itself grants. Call this at startup, before the node
+    /// metadata is written.
     pub(super) fn begin_fence(&mut self) {
         if self.meta.fence_ms < self.timing.fence_ms {
             self.meta.fence_ms = self.timing.fence_ms;
@@ -23,8 +28,8 @@ impl Engine {
         }
     }
 
-    /// A leader tells for how long after this message leases of its may hold (0: an older version does not). Whether it may be
-    /// answered: if this node restarts after that, it still has to know.
+    /// Records a leader's fence time: how long its leases may remain valid after this message (0 from older versions).
+    /// Returns `true` if this node may reply, which requires the value to be on disk so that it survives a restart.
     pub(super) fn note_fence(&mut self, told_ms: u64) -> bool {
         let told_ms = told_ms.max(self.timing.fence_ms);
         let now = self.clock.patient;
@@ -33,7 +38,7 @@ impl Engine {
             self.persist_meta(false);
             self.fence.written = self.persist_number;
         } else if now.saturating_sub(self.fence.since) >= self.meta.fence_ms {
-            // Whatever was granted before `since` is over.
+            // All leases granted before `since` have expired.
             let longest_ms = self.fence.longest_ms.max(told_ms);
             if longest_ms < self.meta.fence_ms {
                 self.meta.fence_ms = longest_ms;

@@ -1,4 +1,4 @@
-//! What goes into an engine and what comes out of it. Must not know: who performs it.
+//! The engine's inputs and outputs. Must not know: which component performs the I/O.
 
 use std::collections::BTreeSet;
 
@@ -7,29 +7,29 @@ use crate::ids::{NodeId, RaftId, ShardId};
 use crate::proto;
 use crate::state::{Applied, Change, Endpoint, Entry, Rejected, View};
 
-/// A node's configuration, as far as the control plane needs it.
+/// The part of a node's configuration that the control plane needs.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Where this node is reached.
+    /// This node's addresses.
     pub endpoint: Endpoint,
     /// The time from the death of a primary until its slots are writable (see [`super::Timing`]).
     pub failover_ms: u64,
-    /// Most voters of the Raft group; odd.
+    /// Maximum number of Raft voters. Must be odd.
     pub max_voters: usize,
-    /// Where other nodes may be found.
+    /// Addresses for discovering other nodes.
     pub seeds: Seeds,
     /// Seed of this node's random choices.
     pub random: u64,
-    /// Entries after which the log is compacted by a snapshot.
+    /// Number of log entries between compacting snapshots.
     pub snapshot_every: u64,
 }
 
-/// Where a node without a cluster looks for one.
+/// Addresses that a node contacts to find a cluster to join.
 #[derive(Clone, Debug, Default)]
 pub struct Seeds {
-    /// `cluster-seeds`: addresses of buses. Who finds itself behind the first one founds the cluster.
+    /// Bus addresses from `cluster-seeds`. The node that is the first seed creates the cluster.
     pub at: Vec<Address>,
-    /// Nodes that may be there; None: anybody.
+    /// The nodes expected at these addresses, or `None` to accept any node.
     pub known: Option<BTreeSet<NodeId>>,
 }
 
@@ -49,7 +49,7 @@ pub struct Address {
 }
 
 impl From<&Endpoint> for Address {
-    /// Where a node's bus is; without a host if the node has not told one.
+    /// Returns a node's bus address. The host is empty if the node has not announced one.
     fn from(endpoint: &Endpoint) -> Self {
         let host = if endpoint.ip.is_empty() {
             &endpoint.hostname
@@ -63,78 +63,79 @@ impl From<&Endpoint> for Address {
     }
 }
 
-/// What the data plane tells of itself, for the choice of a replica.
+/// The data plane's status, used to choose a replica for promotion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Report {
-    /// Offset of the replication log that this node has.
+    /// This node's replication offset.
     pub offset: u64,
-    /// Its data are whole: loaded, and not in the middle of a full synchronization. A primary that is not ready gets no
-    /// lease, a replica that is not ready is not promoted.
+    /// True if the data set is complete: loaded, and not in the middle of a full synchronization. A primary must be
+    /// ready to get a lease, and a replica must be ready to be promoted.
     pub ready: bool,
     /// replica-priority; 0 (or cluster-replica-no-failover) means never promote it.
     pub priority: u32,
 }
 
-/// Names a proposal of the local node, in its answer.
+/// Identifier that matches a local proposal to its answer.
 pub type Token = u64;
 
-/// What happens to an engine.
+/// An event for the engine to process.
 #[derive(Debug)]
 pub enum Input {
     /// A tick has passed ([`super::Timing::tick_ms`]).
     Tick,
-    /// A message came from the bus. The sender's right to speak was checked.
+    /// A message arrived on the bus. The sender has already been authorized.
     Message(Box<proto::Envelope>),
     /// The local node wants to change the state.
     Propose {
-        /// Given back in the answer.
+        /// Token returned in the answer.
         token: Token,
         /// The change.
         entry: Entry,
     },
-    /// The [`Persist`] of this number, and all before it, are on disk.
+    /// Every [`Persist`] up to and including this sequence number is on disk.
     Persisted(u64),
     /// The data plane's report.
     Report(Report),
-    /// The files are read.
+    /// The data files have been loaded.
     Loaded {
-        /// They had the data that this node had when it last ran: it is not empty, though it has restarted.
+        /// True if the files held the data from this node's previous run, so the restart did not leave it empty.
         kept: bool,
     },
     /// CLUSTER MEET.
     Meet(Address),
-    /// Other seeds than those of the configuration.
+    /// Replaces the configured seeds.
     Seeds(Seeds),
-    /// CLUSTER RESET: leave whatever cluster this node belongs to and be alone. The ids are fresh; a soft reset passes
-    /// no node id.
+    /// CLUSTER RESET: leave the current cluster and form a single-node cluster. The IDs are newly generated; a soft
+    /// reset passes no node ID.
     Reset {
-        /// The new name of the node.
+        /// The new node ID.
         node: Option<NodeId>,
-        /// The name of its shard.
+        /// The new node group ID.
         shard: ShardId,
     },
     /// This node's addresses changed.
     Endpoint(Endpoint),
-    /// This node, a replica, asks its primary to give way to it.
+    /// This replica asks its primary for a manual failover.
     HandOver {
-        /// The shard's epoch.
+        /// The node group's epoch.
         epoch: u64,
-        /// Offset of the replication log that this node has.
+        /// This node's replication offset.
         offset: u64,
     },
-    /// This node, a primary that is about to end, asks a replica to take over.
+    /// This primary is shutting down and asks a replica to take over.
     Offer {
         /// The replica.
         to: NodeId,
     },
-    /// This node is about to end: if it leads, another one shall. To be passed again until that is so.
+    /// This node is shutting down and should transfer leadership if it is the leader. Repeat this input until it has
+    /// done so.
     Resign,
 }
 
 /// A message to send. It may be lost.
 #[derive(Debug, Clone)]
 pub struct Outgoing {
-    /// Where to.
+    /// The destination address.
     pub to: Address,
     /// The receiver, if it is known.
     pub node: Option<NodeId>,
@@ -142,125 +143,126 @@ pub struct Outgoing {
     pub envelope: proto::Envelope,
 }
 
-/// Something to write, in the order of the numbers. [`Input::Persisted`] tells when it is done.
+/// A write request. Requests must be written in sequence order, and [`Input::Persisted`] reports their completion.
 #[derive(Debug, Clone, Default)]
 pub struct Persist {
-    /// Its number.
+    /// The sequence number.
     pub number: u64,
-    /// Whether it must survive a power failure before it is told as done.
+    /// True if the write must be durable against power failure before it is reported as complete.
     pub sync: bool,
-    /// Everything before is void: the node begins a new log.
+    /// True to discard everything written so far and start a new log.
     pub reset: bool,
-    /// What a node keeps besides the log.
+    /// Node metadata stored alongside the log.
     pub meta: Option<proto::NodeMeta>,
     /// Term, vote, commit index.
     pub hard_state: Option<proto::HardState>,
-    /// A snapshot in place of the older one. If it came from the leader, the log is void.
+    /// A snapshot that replaces the previous one. A snapshot from the leader also invalidates the log.
     pub snapshot: Option<proto::Snapshot>,
-    /// The log is void; it goes on after the snapshot.
+    /// True to discard the log entries and continue after the snapshot.
     pub clear_log: bool,
     /// Entries before this index may be dropped.
     pub compact_to: u64,
-    /// Entries, contiguous; whatever is at or after the first of them is replaced.
+    /// Contiguous entries. They replace any existing entries from the first one's index onward.
     pub entries: Vec<proto::LogEntry>,
 }
 
-/// Why a proposal has no effect that is known.
+/// The reason a proposal failed or has an unknown outcome.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// It does not hold; nothing changed.
+    /// The proposal is invalid. Nothing changed.
     #[error(transparent)]
     Rejected(#[from] Rejected),
-    /// Too many proposals wait already; it was not sent.
+    /// Too many proposals are pending. This one was not sent.
     #[error("too many proposals are waiting")]
     Busy,
-    /// No majority answered in time: it may still come into effect, or not.
+    /// No majority answered in time. The proposal may still take effect.
     #[error("the cluster's majority did not answer")]
     Unknown,
 }
 
-/// What the local node should know.
+/// A notification for the local node.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Event {
     /// Entries were applied.
     Changed {
-        /// The place in the log.
+        /// The log index.
         index: u64,
-        /// What changed.
+        /// The resulting changes.
         changes: Vec<Change>,
     },
-    /// The whole state is another: a snapshot came, or the node joined or left a cluster.
+    /// The whole state was replaced, because a snapshot arrived or the node joined or left a cluster.
     Replaced,
     /// The answer to a proposal.
     Answer {
         /// The proposal.
         token: Token,
-        /// What became of it.
+        /// The outcome.
         result: Result<Applied, ProposeError>,
     },
-    /// Another node leads, or none is known.
+    /// The leader changed. `None` means that no leader is known.
     Leader(Option<NodeId>),
-    /// The node that was to be met belongs to the same cluster, or is this one.
+    /// The target of a meet request is in the same cluster, or is this node itself.
     Met {
-        /// The address that was asked for.
+        /// The requested address.
         with: Address,
     },
-    /// A node refused to unite two clusters, or to let this one join, for good.
+    /// A node permanently refused to merge two clusters or to let this node join.
     JoinRefused {
-        /// The other side.
+        /// The peer's address.
         with: Address,
-        /// Why.
+        /// The reason for the refusal.
         reason: String,
     },
-    /// The cluster that this node wants to join has answered once, and does not any more. It may have taken this node in, so
-    /// this node goes on asking; only a reset ends that.
+    /// The cluster that this node is joining replied once and then went silent. It may already have admitted this node,
+    /// so this node keeps retrying unless it is reset.
     JoinUnanswered {
-        /// Whom it has asked last.
+        /// The address tried last.
         with: Address,
     },
-    /// A message that cannot be: from a foreign cluster, or garbage.
+    /// A message was rejected because it is malformed or comes from another cluster.
     Refused(Malformed),
-    /// The log has an entry that this version cannot read: the engine does nothing any more. The node must be upgraded.
+    /// The engine has halted on a log entry that this version cannot read. The node must be upgraded.
     Halted(Malformed),
-    /// The leader takes these nodes for dead.
+    /// The nodes that the leader considers dead.
     Down(Vec<NodeId>),
-    /// The leader says that these replicas have the data of their shards. All others have none yet.
+    /// The replicas that hold their node group's data, according to the leader. Other replicas have no data yet.
     Readable(Vec<NodeId>),
-    /// The primary of this node's shard is about to end, and asks this node, a replica, to take over.
+    /// This replica's primary is shutting down and asks it to take over.
     Offer {
-        /// The shard's epoch, which is still the same.
+        /// The node group's current epoch.
         epoch: u64,
     },
-    /// A replica of this node's shard asks this node, its primary, to give way to it.
+    /// One of this primary's replicas requests a manual failover.
     HandOver {
         /// The replica.
         to: NodeId,
-        /// The shard's epoch, which is still the same.
+        /// The node group's current epoch.
         epoch: u64,
-        /// Offset of the replication log that the replica has.
+        /// The replica's replication offset.
         offset: u64,
     },
 }
 
-/// What an engine wants done.
+/// Actions that the engine asks its caller to perform.
 #[derive(Debug, Default)]
 pub struct Output {
     /// Messages to send.
     pub messages: Vec<Outgoing>,
-    /// Things to write.
+    /// Disk writes to perform.
     pub persist: Vec<Persist>,
-    /// Things to know.
+    /// Events to deliver.
     pub events: Vec<Event>,
     /// A new view.
     pub view: Option<View>,
-    /// The lease as a primary changed: it ends when the clock that is passed in says this (0: there is none).
+    /// The new expiry time of this primary's lease, if it changed, in milliseconds on the caller's clock. 0 means no
+    /// lease.
     pub lease_until_ms: Option<u64>,
 }
 
-/// What was on disk.
+/// State loaded from disk.
 #[derive(Clone, Debug, Default)]
 pub struct Restored {
-    /// What a node keeps besides the log; none means that the node starts for the first time.
+    /// Node metadata stored alongside the log, or `None` on the first start.
     pub meta: Option<proto::NodeMeta>,
     /// Term, vote, commit index.
     pub hard_state: Option<proto::HardState>,
@@ -270,18 +272,18 @@ pub struct Restored {
     pub entries: Vec<proto::LogEntry>,
 }
 
-/// Names for a node that starts for the first time, all drawn at random.
+/// Randomly generated IDs for a node's first start.
 #[derive(Clone, Copy, Debug)]
 pub struct Founding {
-    /// The node.
+    /// The node ID.
     pub node: NodeId,
-    /// Its shard.
+    /// The node group ID.
     pub shard: ShardId,
-    /// Wall-clock time in milliseconds; the older of two nodes takes the younger one.
+    /// Wall-clock creation time, in milliseconds. When two nodes meet, the younger joins the older.
     pub created_ms: u64,
 }
 
-/// How the control plane stands, for INFO and CLUSTER INFO.
+/// Control plane status, for INFO and CLUSTER INFO.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
     /// leader, follower, candidate or learner.
@@ -290,22 +292,22 @@ pub struct Status {
     pub term: u64,
     /// The leader, if one is known.
     pub leader: Option<NodeId>,
-    /// Last entry of the log.
+    /// Index of the last log entry.
     pub last_index: u64,
-    /// The term of that entry.
+    /// Term of the last log entry.
     pub last_term: u64,
-    /// Last entry that is committed.
+    /// Index of the last committed entry.
     pub commit_index: u64,
-    /// Last entry that is applied.
+    /// Index of the last applied entry.
     pub applied_index: u64,
-    /// Voters.
+    /// Number of voters.
     pub voters: usize,
-    /// This node's member of the group.
+    /// This node's Raft member ID.
     pub raft_id: RaftId,
-    /// Whether a leader was heard of within the time of an election.
+    /// True if this node has heard from a leader within the election timeout.
     pub in_contact: bool,
-    /// Bus messages that were refused.
+    /// Number of rejected bus messages.
     pub refused: u64,
-    /// Proposals that wait for their answer.
+    /// Number of proposals awaiting an answer.
     pub pending: usize,
 }

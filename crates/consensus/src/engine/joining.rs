@@ -1,6 +1,6 @@
-//! Two nodes meet and become one cluster. Both compare what they say of themselves, by one total order, so that both
-//! decide alike which of them joins the other; a cluster of several nodes never joins. A node that joins stands still
-//! until it is answered: what it brings must not change on the way. Must not know: how long a network takes.
+//! Merges two nodes that meet into one cluster. Both compare their greetings using the same total order, so they agree
+//! on which one joins the other. A multi-node cluster never joins another. The joining node freezes its state until it
+//! gets a reply, because that state must not change while the request is in flight. Must not know: network latency.
 
 use std::cmp::Reverse;
 
@@ -15,49 +15,51 @@ use crate::state::{Applied, ClusterState, Endpoint, Entry, Newcomer, Rejected};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// How the reason of a [`Event::JoinRefused`] begins if the other side did not say anything.
+/// Prefix of the reason in [`Event::JoinRefused`] when the peer never replied.
 pub const NO_ANSWER: &str = "no answer";
-/// Why this node does not join one that it has found where another was.
-const STRANGER: &str = "the node there is none of those in nodes.conf; if it was one, it has lost that file, or does not find it";
-/// Ticks between two greetings, or two requests to join.
+/// The reason given for not joining an unknown node found at a known node's address.
+const UNKNOWN_NODE_REASON: &str = "the node there is none of those in nodes.conf; if it was one, it has lost that file, or does not find it";
+/// Retry interval for greetings and join requests, in ticks.
 const RETRY_TICKS: u64 = 16;
-/// Greetings that are sent before a meeting is given up.
-const GREETINGS: u64 = 20;
-/// Requests to one node that nobody answers before another one is asked.
-const PATIENCE: u64 = 3;
-/// Nodes of the cluster to be joined that are remembered.
-const MAX_DOORS: usize = 8;
-/// Meetings at one time.
+/// Maximum number of greetings sent before a meet attempt is abandoned.
+const MAX_GREETINGS: u64 = 20;
+/// Number of unanswered join requests to one node before trying the next.
+const JOIN_ATTEMPTS_PER_NODE: u64 = 3;
+/// Maximum number of endpoints remembered for the cluster being joined.
+const MAX_JOIN_ENDPOINTS: usize = 8;
+/// Maximum number of concurrent meet attempts.
 const MAX_MEETINGS: usize = 2000;
 
-/// The cluster that this node has asked to take it in. It is kept on disk: that cluster may have done so.
+/// The cluster that this node has asked to join. It is persisted because that cluster may already have admitted this
+/// node.
 #[derive(Clone, Debug)]
 pub(super) struct Wanted {
-    /// The member that this node will be.
+    /// The Raft ID that this node will have after joining.
     pub(super) raft_id: RaftId,
-    /// None: an older version did not note it.
+    /// The cluster ID, or `None` if an older version did not record it.
     pub(super) cluster: Option<ClusterId>,
-    /// Where nodes of it are reached; the first one is asked next. Never empty.
+    /// Endpoints of the cluster's nodes. The first is tried next. Never empty.
     pub(super) doors: Vec<Endpoint>,
-    /// The node that was the whole cluster when this one asked. If it has another cluster now, the wanted one is no more.
+    /// The cluster's only node at the time of the request, if it had just one. If that node is now in another cluster,
+    /// the target cluster no longer exists.
     pub(super) founder: Option<NodeId>,
-    /// It has answered, and may have taken this node in since. Before that, this node is free to give up.
+    /// True once the cluster has replied and so may have admitted this node. Until then, this node can safely give up.
     pub(super) has_answered: bool,
 }
 
 impl Wanted {
-    /// Whether this may be the cluster.
+    /// Returns `true` if `cluster` may be the cluster being joined.
     pub(super) fn is(&self, cluster: ClusterId) -> bool {
         self.cluster.is_none_or(|wanted| wanted == cluster)
     }
 
-    /// Notes nodes of the cluster, to be asked when the first one is silent, in place of those that are known. Whether they
-    /// are others.
+    /// Replaces the fallback endpoints, which are tried when the first one does not reply. Returns `true` if they
+    /// changed.
     fn note_all(&mut self, doors: impl Iterator<Item = Endpoint>) -> bool {
         let before = self.doors.split_off(self.doors.len().min(1));
         for door in doors {
             let is_new = !Address::from(&door).host.is_empty() && !self.doors.contains(&door);
-            if is_new && self.doors.len() < MAX_DOORS {
+            if is_new && self.doors.len() < MAX_JOIN_ENDPOINTS {
                 self.doors.push(door);
             }
         }
@@ -65,14 +67,14 @@ impl Wanted {
     }
 }
 
-/// A request to join another cluster that is on its way.
+/// An in-flight request to join another cluster.
 #[derive(Debug, Default)]
 pub(super) struct Joining {
-    /// The request is not sent before this is on disk.
+    /// Sequence number of the write that must be on disk before the request is sent.
     persist: u64,
-    /// It is sent as soon as that is so.
+    /// True if the request should be sent as soon as the `persist` write completes.
     is_due: bool,
-    /// What the other cluster wants to see in the request, so that it knows that its answers arrive; 0: nothing yet.
+    /// Value to echo in the request, proving to the other cluster that its replies arrive. 0 until one is received.
     challenge: u64,
     /// Requests since the last answer.
     unanswered: u64,
@@ -101,7 +103,7 @@ impl Engine {
             .meeting
             .iter_mut()
             .map(|(address, m)| (address.clone(), m))
-            .partition(|(_, m)| m.greetings >= GREETINGS);
+            .partition(|(_, m)| m.greetings >= MAX_GREETINGS);
         let over: Vec<Address> = over.into_iter().map(|(address, _)| address).collect();
         let going: Vec<Address> = going
             .into_iter()
@@ -117,8 +119,8 @@ impl Engine {
         for address in going {
             self.greet(address, false, true);
         }
-        // Seeds are asked by who has no slots, as another cluster may have them, and by who has lost its leader: addresses may
-        // have changed.
+        // Contact the seeds if this cluster has no slots, because another cluster may have them. Also contact them
+        // after losing the leader, because addresses may have changed.
         if self.is_empty() || self.joining.is_some() || !self.in_contact() {
             for seed in self.config.seeds.at.clone() {
                 self.greet(seed, true, true);
@@ -126,7 +128,8 @@ impl Engine {
         }
     }
 
-    /// Whether nobody is about to join this node, who would be left alone if it joined another one.
+    /// Returns `true` if no node is about to join this one. Such a node would be stranded if this one joined another
+    /// cluster.
     fn is_settled(&self) -> bool {
         self.proposals.len() == 0 && self.raft.raft.raft_log.last_index() == self.state.index
     }
@@ -164,7 +167,7 @@ impl Engine {
         }
     }
 
-    /// Another node says what it is; `asks` if it wants to hear the same of this one.
+    /// Handles another node's greeting. `asks` is true if that node expects a greeting in return.
     pub(super) fn greeted(
         &mut self,
         envelope: &proto::Envelope,
@@ -179,14 +182,14 @@ impl Engine {
             host: theirs.host.clone(),
             port,
         };
-        // Whom this node greeted answers with the address that it was greeted at.
+        // A reply echoes the address that this node sent its greeting to.
         let address = if asks {
             Address::from(endpoint)
         } else {
             greeted.clone()
         };
         if node == self.meta.node {
-            // This node met itself. If it did so by the first seed, it is the one that founds the cluster.
+            // This node greeted itself. If it did so at the first seed address, it creates the cluster.
             self.founder |= theirs.seed && self.config.seeds.at.first() == Some(&greeted);
             if self.meeting.remove(&greeted).is_some() {
                 self.refused_by(greeted, "this is the node itself");
@@ -220,23 +223,25 @@ impl Engine {
             let known = &self.config.seeds.known;
             if known.as_ref().is_some_and(|known| !known.contains(&node)) {
                 if !self.meeting.contains_key(&address) {
-                    self.refused_by(address, STRANGER);
+                    self.refused_by(address, UNKNOWN_NODE_REASON);
                 }
                 return Ok(());
             }
             let formed = theirs.nodes > 1 || theirs.slots > 0;
-            // Two may have founded one each, as neither saw the other. One order decides which of the two ends.
+            // Two nodes that could not see each other may each have created a cluster. A total order decides which
+            // cluster dissolves.
             let is_first =
                 theirs.slots > 0 || (theirs.nodes > 1 && theirs.led && cluster > self.meta.cluster);
             if mine.nodes > 1 && mine.slots == 0 && is_first {
-                // These may also be nodes that have lost their files, and have found each other before the cluster that they were of.
+                // This also covers nodes that lost their files and found each other before finding their original
+                // cluster.
                 self.forgotten(self.state.index);
                 self.founder = false;
                 self.start_joining(cluster, founder, endpoint.clone());
                 return Ok(());
             }
             let alone = mine.nodes == 1 && mine.slots == 0;
-            // A founder that finds a formed cluster has lost its files: it is no founder any more.
+            // A founder that discovers an existing cluster must have lost its files, so it stops acting as the founder.
             let free = !self.founder || formed;
             if alone && free && self.is_settled() && (formed || theirs.founder) {
                 self.founder = false;
@@ -263,8 +268,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Another node has reached this one at an address. It is this node's, if nothing else says what is: the address that
-    /// the other one was given if that is one, otherwise where its message came to.
+    /// Adopts the address at which a peer reached this node, unless this node's IP is already configured or known. Uses
+    /// the host that the peer was given if it is an IP address, and otherwise the address on which the message arrived.
     fn reached_at(&mut self, given: &str, at: &str) {
         let Some(known) = self.state.nodes.get(&self.meta.node) else {
             return;
@@ -303,19 +308,19 @@ impl Engine {
         });
     }
 
-    /// A node says what it is while this one asks a cluster to take it in.
+    /// Handles a greeting received while this node is joining a cluster.
     fn noted_while_joining(&mut self, node: NodeId, cluster: ClusterId, endpoint: &Endpoint) {
         let Some(wanted) = &mut self.meta.joining else {
             return;
         };
         if wanted.is(cluster) {
-            // It is there now, whoever else is.
+            // The sender is known to be reachable now, unlike the other fallbacks.
             let known = std::mem::take(&mut wanted.doors);
             let (first, others) = known.split_at(known.len().min(1));
             let doors = [first, std::slice::from_ref(endpoint), others].concat();
             wanted.note_all(doors.into_iter());
         } else if wanted.founder == Some(node) {
-            // It is free to join where that node is now.
+            // This node is now free to join the founder's new cluster.
             (self.joining, self.meta.joining) = (None, None);
             self.persist_meta(false);
         }
@@ -337,7 +342,7 @@ impl Engine {
         self.persist_joining();
     }
 
-    /// Writes down what is wanted: no request leaves before that is on disk.
+    /// Persists the join target. No request is sent until it is on disk.
     fn persist_joining(&mut self) {
         self.persist_meta(false);
         if let Some(joining) = &mut self.joining {
@@ -345,14 +350,14 @@ impl Engine {
         }
     }
 
-    /// Something is on disk: perhaps what a request to join waits for.
+    /// Sends the join request if it was waiting for a disk write. Called when a write completes.
     pub(super) fn request_join_if_due(&mut self) {
         if self.joining.as_ref().is_some_and(|joining| joining.is_due) {
             self.request_join();
         }
     }
 
-    /// Asks to join, once that is on disk and everything of this node's own log is applied.
+    /// Sends the join request, provided the join target is on disk and this node has applied its entire log.
     fn request_join(&mut self) {
         let still = self.raft.raft.raft_log.last_index() == self.state.index;
         let (Some(joining), Some(wanted)) = (&mut self.joining, &mut self.meta.joining) else {
@@ -363,7 +368,7 @@ impl Engine {
             return;
         }
         joining.is_due = false;
-        if joining.unanswered > 0 && joining.unanswered.is_multiple_of(PATIENCE) {
+        if joining.unanswered > 0 && joining.unanswered.is_multiple_of(JOIN_ATTEMPTS_PER_NODE) {
             wanted.doors.rotate_left(1);
         }
         joining.unanswered += 1;
@@ -372,7 +377,7 @@ impl Engine {
         let Some(at) = wanted.doors.first().cloned() else {
             return;
         };
-        if joining.unanswered.is_multiple_of(GREETINGS) {
+        if joining.unanswered.is_multiple_of(MAX_GREETINGS) {
             if !wanted.has_answered {
                 self.give_up_joining(&format!("{NO_ANSWER} to the request to join"));
                 return;
@@ -403,9 +408,11 @@ impl Engine {
         self.send_to(0, &at, Payload::Join(request));
     }
 
-    /// A member is heard from elsewhere than the state says: it has another address since its restart, and does not know it
-    /// itself where no `cluster-announce-ip` says so. The leader tells all of the others' addresses, and one member the
-    /// leader's own: it may have several, and members that see different ones would never agree.
+    /// Corrects a member's recorded address when its messages arrive from a different one. A node can restart with a
+    /// new address and, without `cluster-announce-ip`, cannot know that address itself.
+    ///
+    /// The leader corrects the addresses of the other members. Only one member corrects the leader's, because the
+    /// leader may have several addresses and members that see different ones would never agree.
     pub(super) fn correct_address(&mut self, from: RaftId, endpoint: &Endpoint) {
         let Some(node) = self.members.get(&from).and_then(|id| self.state.nodes.get(id)) else {
             return;
@@ -428,7 +435,7 @@ impl Engine {
         }
     }
 
-    /// A node wants to join this cluster.
+    /// Handles a node's request to join this cluster.
     pub(super) fn join_requested(&mut self, mut request: proto::JoinRequest) -> Result<(), Malformed> {
         let newcomer = codec::decode_newcomer(request.newcomer.as_ref().ok_or(Malformed("newcomer"))?)?;
         codec::decode_endpoint(request.reply_to.as_ref())?;
@@ -436,7 +443,7 @@ impl Engine {
             return Ok(());
         }
         if !request.cluster.is_empty() && codec::cluster_id(&request.cluster)? != self.meta.cluster {
-            // This node has joined another one since.
+            // This node has since joined a different cluster.
             let (reply_to, greeting) = (
                 codec::decode_endpoint(request.reply_to.as_ref())?,
                 self.greeting(false),
@@ -453,7 +460,7 @@ impl Engine {
         }
         let known = self.state.nodes.get(&newcomer.id);
         let is_known = known.is_some_and(|node| node.raft_id == newcomer.raft_id);
-        // A node that this one does not reach would be a member that nobody can talk to.
+        // Verify that the new node is reachable, to avoid admitting a member that cannot be contacted.
         let challenge = mix(mix(self.config.random, self.meta.boot), newcomer.raft_id).max(1);
         if !is_known && request.challenge != challenge {
             let reply = proto::JoinReply {
@@ -504,7 +511,7 @@ impl Engine {
         self.send_to(raft_id, &reply_to, Payload::Joined(reply));
     }
 
-    /// Members that a newcomer can turn to.
+    /// Returns the members that a joining node can contact.
     fn peers_to_ask(&self) -> Vec<proto::Peer> {
         let peer = |raft_id: RaftId, endpoint: &Endpoint| proto::Peer {
             raft_id,
@@ -516,7 +523,7 @@ impl Engine {
         peers
     }
 
-    /// The cluster that this node asked has answered, by the node at `from`.
+    /// Handles the reply to this node's join request, sent by the node at `from`.
     pub(super) fn join_answered(
         &mut self,
         cluster: ClusterId,
@@ -530,14 +537,15 @@ impl Engine {
         };
         joining.unanswered = 0;
         if reply.challenge != 0 {
-            // Later answers are for the next request in turn: nothing may go round as fast as the network does.
+            // Only the first challenge triggers an immediate request. Later ones wait for the next retry, to avoid a
+            // tight message loop.
             joining.is_due |= joining.challenge == 0;
             joining.challenge = reply.challenge;
             let peers = reply.peers.iter().map(|peer| peer.endpoint.as_ref());
             let peers = peers.filter_map(|peer| codec::decode_endpoint(peer).ok());
             let is_news = wanted.note_all(std::iter::once(from.clone()).chain(peers));
             if is_news || !wanted.has_answered {
-                // The next request may be granted, and the answer be lost.
+                // The next request may succeed even if its reply is lost.
                 wanted.has_answered = true;
                 self.persist_joining();
             }
@@ -552,7 +560,8 @@ impl Engine {
         Ok(())
     }
 
-    /// This node stays what it was. Whoever wanted to meet somebody by it is told, by whatever address.
+    /// Abandons the join, leaving this node unchanged. Reports the refusal to every pending meet attempt, regardless of
+    /// its address.
     fn give_up_joining(&mut self, reason: &str) {
         self.joining = None;
         let Some(wanted) = self.meta.joining.take() else {
@@ -571,7 +580,7 @@ impl Engine {
         self.refused_by(at, reason);
     }
 
-    /// This node is a member of another cluster from now on, with an empty log that its leader will fill.
+    /// Makes this node a member of another cluster, with an empty log for that cluster's leader to fill.
     pub(super) fn join_cluster(
         &mut self,
         cluster: ClusterId,
@@ -592,11 +601,11 @@ impl Engine {
             super::Log::new(Default::default(), Default::default()),
             ClusterState::empty(cluster),
         );
-        // The old view stays, without a lease, until the new cluster's state has come.
+        // Keep the old view, without a lease, until the new cluster's state arrives.
         self.view_stale = false;
     }
 
-    /// The cluster has forgotten this node: it is alone again.
+    /// Reverts to a single-node cluster after this node has been removed from its cluster.
     pub(super) fn forgotten(&mut self, index: u64) {
         let shard = ShardId::from_bytes(random_bytes(self.config.random, 1000 + index));
         self.reset_alone(None, shard);
@@ -610,7 +619,7 @@ impl Engine {
         meta.raft_id = random_id(draw, 4);
         meta.shard = shard;
         meta.floor = 0;
-        // An address that is not valid was refused when it came.
+        // An invalid address would have been rejected when it was set.
         let Ok((log, state)) = founded(&meta, &self.config.endpoint) else {
             return;
         };

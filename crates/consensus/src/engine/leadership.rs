@@ -1,9 +1,11 @@
-//! What a leader knows and decides: who is alive, who may serve, who takes the place of a dead primary. All of it is
-//! evidence that it gathers in its term; nothing of it is replicated. Must not know: messages, Raft's log.
+//! The leader's decisions: which nodes are alive, which may serve, and which replica replaces a dead primary. They are
+//! based on evidence gathered during the current term, none of which is replicated. Must not know: messages, Raft's
+//! log.
 //!
-//! A primary that has restarted may have lost its data, and no leader need have seen that it was away. So its data count for
-//! the shard's in the life in which it was promoted, by the state, or in which it had a lease, by its own word. In another
-//! life a replica in sync takes over; it begins anew only where no such replica may have more than it has.
+//! A primary may restart and lose its data without any leader noticing the outage. Its data is therefore authoritative
+//! only in an incarnation ("life") in which it was promoted, according to the state, or held a lease, according to its
+//! own status. In any other incarnation an in-sync replica takes over. The primary resumes only if no in-sync replica
+//! can have more data.
 
 use std::collections::BTreeMap;
 
@@ -13,71 +15,71 @@ use crate::ids::{NodeId, RaftId, ShardId};
 use crate::proto;
 use crate::state::{ClusterState, Entry, FailoverKind, Fence, Node, Shard};
 
-/// What the leader knows of a node, by its last status.
+/// The leader's information about a node, taken from the node's latest status.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Evidence {
-    /// When its last status came, on the patient clock.
+    /// Arrival time of the node's latest status, on the patient clock.
     heard: u64,
-    /// When it had last heard this leader, as far as it has told, on the patient clock.
+    /// Latest time at which the node reports having heard from this leader, on the patient clock.
     reached: u64,
     sent: u64,
     boot: u64,
     pub applied: u64,
-    /// The epoch of its shard, as it knows it.
+    /// The node group's epoch, as the node sees it.
     epoch: u64,
     offset: u64,
     ready: bool,
     priority: u32,
-    /// The epoch as the primary of which it had a lease in this life.
+    /// The epoch for which the node has held a primary's lease in its current incarnation.
     admitted: u64,
     kept: bool,
     loaded: bool,
-    /// When it last got a lease, and in which of its lives.
+    /// Time of the node's latest lease grant, and the incarnation it was granted to.
     granted: Option<(u64, u64)>,
 }
 
 impl Evidence {
-    /// Whether the node had heard nothing of this leader for the length of a lease when its last status came: then it gets no lease,
-    /// whatever is sent to it.
+    /// Returns `true` if, as of its latest status, the node had received nothing from this leader for a full lease
+    /// period. Grants would not reach such a node, so it gets no lease.
     fn is_deaf(&self, timing: &Timing) -> bool {
         self.heard.saturating_sub(self.reached) >= timing.lease_ms
     }
 
-    /// Whether the data of this node, the primary, are the shard's: it has not restarted since it was promoted, or has had a
-    /// lease since it restarted.
+    /// Returns `true` if this primary's data is authoritative for the node group: it has not restarted since its
+    /// promotion, or it has held a lease since restarting.
     fn has_data_of(&self, shard: &Shard) -> bool {
         self.admitted == shard.epoch || (shard.life != 0 && shard.life == self.boot)
     }
 }
 
-/// One term of a leader.
+/// A leader's state for one term.
 #[derive(Debug)]
 pub(crate) struct Leadership {
     pub term: u64,
-    /// The first entry of this term: what was before is known once it is applied.
+    /// Index of the first entry of this term. Once it is applied, all earlier entries are known.
     pub start_index: u64,
     since: u64,
-    /// By then every lease that a leader before granted is over, on the patient clock.
+    /// Time by which all leases from previous leaders have expired, on the patient clock.
     fence_until: u64,
     evidence: BTreeMap<RaftId, Evidence>,
-    /// The newest stamp of ours that each voter has answered, on the eager clock.
+    /// The latest leader timestamp that each voter has acknowledged, on the eager clock.
     acked: BTreeMap<RaftId, u64>,
-    /// Failovers that were proposed, by the shard's epoch then: its primary gets no lease any more.
+    /// Node groups with a proposed failover, and their epoch at that time. Their primaries get no further leases.
     failing: BTreeMap<ShardId, u64>,
-    /// Grows with each change of `down` and `readable`.
+    /// Version number, incremented whenever `down` or `readable` changes.
     pub health: u64,
     pub down: Vec<RaftId>,
-    /// Replicas that have the data of their shards, perhaps old ones.
+    /// Replicas that hold their node group's data, which may be stale.
     pub readable: Vec<RaftId>,
-    /// Members that were sent a snapshot: its index, and when that was noticed.
+    /// For each member that was sent a snapshot: the snapshot's index, and the time the transfer was first noticed.
     snapshots: BTreeMap<RaftId, (u64, u64)>,
-    /// The highest index that was told as one up to which all losers have stopped.
+    /// The highest safe index announced so far. Nodes have stopped serving all slots that they lost up to this index.
     told_safe: u64,
 }
 
 impl Leadership {
-    /// A term begins. `fence_ms` is for how long leases may hold that any voter of the majority that voted knows of: a leader
-    /// before could grant none without an answer of one of them.
+    /// Starts a term. `fence_ms` is the longest remaining lease time known to any voter in the electing majority. This
+    /// covers all earlier leases, because a previous leader needed a reply from one of those voters to grant one.
     pub(crate) fn new(term: u64, start_index: u64, now: u64, fence_ms: u64) -> Self {
         Self {
             term,
@@ -87,7 +89,7 @@ impl Leadership {
             evidence: BTreeMap::new(),
             acked: BTreeMap::new(),
             failing: BTreeMap::new(),
-            // No number of an earlier term: a member that has the same one is told nothing.
+            // Never reuse a version from an earlier term, because a member with a matching version gets no update.
             health: (term << 32) + 1,
             down: Vec::new(),
             readable: Vec::new(),
@@ -96,32 +98,32 @@ impl Leadership {
         }
     }
 
-    /// A voter has answered what was sent at `stamp`.
+    /// Records that a voter acknowledged the message sent at `stamp`.
     pub(crate) fn acknowledged(&mut self, voter: RaftId, stamp: u64) {
         let newest = self.acked.entry(voter).or_default();
         *newest = stamp.max(*newest);
     }
 
-    /// A member has told that it heard this leader at this time, on the patient clock.
+    /// Records that a member heard from this leader at time `at`, on the patient clock.
     pub(crate) fn reached(&mut self, member: RaftId, at: u64) {
         if let Some(evidence) = self.evidence.get_mut(&member) {
             evidence.reached = evidence.reached.max(at);
         }
     }
 
-    /// Whether this voter will elect no other leader yet; `now` on the eager clock.
+    /// Returns `true` if the voter cannot yet vote for another leader. `now` is on the eager clock.
     pub(crate) fn is_held_by(&self, voter: RaftId, now: u64, timing: &Timing) -> bool {
         let stamp = self.acked.get(&voter).copied().unwrap_or(0);
         stamp > 0 && stamp + timing.leader_lease_ms > now
     }
 
-    /// Notes a status; false if it is older than the last one.
+    /// Records a status. Returns `false` if it is older than the previous one.
     pub(crate) fn heard(&mut self, from: RaftId, now: u64, status: &proto::Status, timing: &Timing) -> bool {
         let evidence = self.evidence.entry(from).or_default();
         if (status.boot, status.sent) < (evidence.boot, evidence.sent) {
             return false;
         }
-        // A node that was silent until now may not have had the time to hear this leader.
+        // A node that has just come back may not have had time to hear from this leader.
         let is_back = status.boot > evidence.boot || now.saturating_sub(evidence.heard) >= timing.lease_ms;
         *evidence = Evidence {
             heard: now,
@@ -141,8 +143,8 @@ impl Leadership {
         true
     }
 
-    /// Whether the node that sent this status may serve as a primary; notes the lease if so. The caller has checked that
-    /// this leader's own lease holds.
+    /// Records a lease and returns `true` if the sender of this status may serve as a primary. The caller must have
+    /// checked that the leader's own lease is valid.
     pub(crate) fn grant(
         &mut self,
         node: &Node,
@@ -157,7 +159,7 @@ impl Leadership {
             return false;
         };
         let fits = shard.primary == node.id && shard.epoch == status.shard_epoch && status.ready;
-        // What it lost it must know of, or it would serve that, too.
+        // The node must know about all the slots it has lost, or it would keep serving them.
         let knows = status.applied >= must_know;
         if !fits || !knows || self.failing.get(&shard.id) == Some(&shard.epoch) {
             return false;
@@ -174,8 +176,9 @@ impl Leadership {
         true
     }
 
-    /// Whether a primary that has restarted is the best that the shard has: no replica in sync can take over, and none that
-    /// may have more can come back. Who has `kept` its data waits for nobody that is silent.
+    /// Returns `true` if a restarted primary is the node group's best option: no in-sync replica can take over, and
+    /// none that may have more data can come back. A primary that `kept` its data does not wait for unresponsive
+    /// replicas.
     fn may_begin_anew(
         &self,
         state: &ClusterState,
@@ -198,14 +201,14 @@ impl Leadership {
         shard.in_sync.iter().all(has_less) && self.choose(state, shard, !kept, now, timing).is_none()
     }
 
-    /// Whether this member, the primary, has the shard's data in this life.
+    /// Returns `true` if the primary holds the node group's data in incarnation `life`.
     pub(crate) fn has_data_in(&self, shard: &Shard, primary: RaftId, life: u64) -> bool {
         let evidence = self.evidence.get(&primary);
         evidence.is_some_and(|e| e.boot == life && e.has_data_of(shard))
     }
 
-    /// The life in which this node is to take over a shard, if it may: the one that the leader chose it for, or one in which it is
-    /// whole. 0: none.
+    /// Returns the incarnation in which the node may be promoted, or 0 if it may not. This is the incarnation that the
+    /// leader chose, or one in which the node's data is complete.
     pub(crate) fn life_to_promote(&self, raft_id: RaftId, kind: FailoverKind, chosen: u64) -> u64 {
         let Some(evidence) = self.evidence.get(&raft_id) else {
             return 0;
@@ -218,13 +221,13 @@ impl Leadership {
         if may { evidence.boot } else { 0 }
     }
 
-    /// Whether a member had not applied this entry when it was heard last.
+    /// Returns `true` if the member had not applied entry `index` as of its latest status.
     pub(crate) fn lags(&self, member: RaftId, index: u64) -> bool {
         let evidence = self.evidence.get(&member);
         evidence.is_some_and(|evidence| evidence.applied < index)
     }
 
-    /// Whether no lease of this node holds any more.
+    /// Returns `true` if all of the node's leases have expired.
     fn lease_over(&self, raft_id: RaftId, now: u64, timing: &Timing) -> bool {
         let evidence = self.evidence.get(&raft_id);
         now >= self.fence_until
@@ -234,7 +237,7 @@ impl Leadership {
             }
     }
 
-    /// The highest index up to which every loser of slots has stopped serving them.
+    /// Returns the highest index up to which every node that lost slots has stopped serving them.
     pub(crate) fn safe_index<'a>(
         &self,
         state: &ClusterState,
@@ -255,8 +258,8 @@ impl Leadership {
         open.map_or(state.index, |index| index.saturating_sub(1))
     }
 
-    /// Losers up to this index have stopped. Who has waited for that and is not known to have been told yet, with the life
-    /// in which it was heard of last.
+    /// Returns the nodes that gained slots up to `safe_index` and may not yet know that the previous owners have
+    /// stopped serving them. Each node is paired with its last known incarnation.
     pub(crate) fn gainers_up_to<'a>(
         &mut self,
         safe_index: u64,
@@ -272,7 +275,7 @@ impl Leadership {
         .collect()
     }
 
-    /// Whether a node was granted a lease that may still hold.
+    /// Returns `true` if the node was granted a lease that may still be valid.
     pub(crate) fn may_serve(&self, raft_id: RaftId, now: u64, timing: &Timing) -> bool {
         let granted = self.evidence.get(&raft_id).and_then(|evidence| evidence.granted);
         granted.is_some_and(|(at, _)| now < at + timing.lease_ms)
@@ -283,15 +286,15 @@ impl Leadership {
         now.saturating_sub(heard.max(self.since))
     }
 
-    /// Whether a node was heard of in time. One that was not yet heard of in this term is not alive, nor dead before
-    /// [`Leadership::presumed_dead`].
+    /// Returns `true` if the node has reported recently enough. A node that has not reported in this term is not alive,
+    /// but counts as dead only once [`Leadership::presumed_dead`] says so.
     pub(crate) fn alive(&self, raft_id: RaftId, now: u64, timing: &Timing) -> bool {
         let evidence = self.evidence.get(&raft_id);
         evidence.is_some_and(|e| !e.is_deaf(timing)) && self.silent(raft_id, now) < timing.lease_over_ms
     }
 
-    /// Whether a node is dead as far as this leader can tell: silent or deaf for the time of a lease in this term, or never
-    /// heard of in it until every lease of a leader before is over.
+    /// Returns `true` if this leader considers the node dead. Either the node has sent or received nothing for a lease
+    /// period in this term, or it has not reported in this term and all leases from previous leaders have expired.
     pub(crate) fn presumed_dead(&self, raft_id: RaftId, now: u64, timing: &Timing) -> bool {
         match self.evidence.get(&raft_id) {
             Some(evidence) => evidence.is_deaf(timing) || self.silent(raft_id, now) >= timing.lease_over_ms,
@@ -299,12 +302,12 @@ impl Leadership {
         }
     }
 
-    /// Whether a voter is silent for so long that another takes its vote.
+    /// Returns `true` if a voter has been silent long enough to be replaced.
     pub(crate) fn lost(&self, raft_id: RaftId, now: u64, timing: &Timing) -> bool {
         self.silent(raft_id, now) >= timing.replace_voter_ms
     }
 
-    /// Looks which nodes are dead and which replicas have data; true if that changed.
+    /// Recomputes which nodes are dead and which replicas have data. Returns `true` if either list changed.
     pub(crate) fn look(&mut self, state: &ClusterState, now: u64, timing: &Timing) -> bool {
         let down: Vec<RaftId> = state
             .nodes
@@ -321,8 +324,8 @@ impl Leadership {
         changed
     }
 
-    /// Replicas that have the data of their shards: synchronized, or read from their files since they were in sync. One that has
-    /// said nothing in this term is taken at the word of the state.
+    /// Returns the replicas that hold their node group's data: synchronized replicas, and in-sync replicas that
+    /// reloaded the data from their files. For a replica that has not reported in this term, the in-sync set decides.
     fn readable(&self, state: &ClusterState) -> Vec<RaftId> {
         let shards = state.shards.values();
         let replicas = shards.flat_map(|shard| shard.replicas.iter().map(move |id| (shard, id)));
@@ -338,8 +341,10 @@ impl Leadership {
         readable.collect()
     }
 
-    /// The failovers that are due: a primary is dead, or has lost what it had in memory, or says that it is not fit to
-    /// serve; its lease is over, and an in-sync replica lives. Each is noted, so that its primary gets no lease any more.
+    /// Returns the failovers that are due, and records them so that the affected primaries get no further leases.
+    ///
+    /// A failover is due when a primary is dead, has lost its in-memory data, or reports that it cannot serve. Its
+    /// lease must also have expired, and an in-sync replica must be alive.
     pub(crate) fn failovers(&mut self, state: &ClusterState, now: u64, timing: &Timing) -> Vec<Entry> {
         let mut entries = Vec::new();
         for shard in state.shards.values() {
@@ -377,8 +382,8 @@ impl Leadership {
         entries
     }
 
-    /// Which of these members, to whom a snapshot of this index is on its way, have said nothing of it for so long that it is
-    /// taken for lost.
+    /// Returns the members whose in-flight snapshot has timed out and is presumed lost. `sent` yields each recipient
+    /// with its snapshot's index.
     pub(crate) fn lost_snapshots(
         &mut self,
         sent: impl Iterator<Item = (RaftId, u64)>,
@@ -401,14 +406,14 @@ impl Leadership {
         lost
     }
 
-    /// A failover that was proposed did not come into the log.
+    /// Records that a proposed failover did not make it into the log.
     pub(crate) fn failover_failed(&mut self, shard: ShardId) {
         self.failing.remove(&shard);
     }
 
-    /// The best replica in sync, and its life: alive, whole, allowed; then the one that has most, then the one that the
-    /// operator prefers (a lower priority number), then the smaller name. Where the primary `is_empty`, what a replica has
-    /// kept in its files will do.
+    /// Returns the best in-sync replica and its incarnation. Candidates must be alive, have complete data, and be
+    /// eligible for promotion. They are ranked by highest offset, then lowest priority number, then lowest node ID. If
+    /// the primary `is_empty`, data that a replica reloaded from its files also qualifies.
     fn choose(
         &self,
         state: &ClusterState,

@@ -1,5 +1,5 @@
-//! What this node does while it leads: answers statuses, replaces dead primaries and lost voters, puts proposals into the
-//! log. Must not know: how evidence is judged (see `leadership`).
+//! The leader's duties: answering statuses, replacing dead primaries and lost voters, and appending proposals to the
+//! log. Must not know: how evidence is evaluated (see `leadership`).
 
 use std::collections::BTreeSet;
 
@@ -15,32 +15,32 @@ use crate::ids::{NodeId, RaftId};
 use crate::proto::envelope::Payload;
 use crate::state::{Entry, Node};
 
-/// Changes of members that wait for the one before.
+/// Maximum number of queued membership changes.
 const MAX_WAITING: usize = 256;
-/// Entries that a node may lack to be a good voter.
-const CAUGHT_UP: u64 = 200;
+/// Maximum number of entries by which a node may lag and still be fit to vote.
+const MAX_VOTER_LAG_ENTRIES: u64 = 200;
 
 impl Engine {
-    /// Whether this node leads and knows everything that leaders before it have committed.
+    /// Returns `true` if this node is the leader and has applied everything that previous leaders committed.
     pub(super) fn established(&self) -> bool {
         self.leadership
             .as_ref()
             .is_some_and(|leadership| self.state.index >= leadership.start_index)
     }
 
-    /// Whether no other node can lead now.
+    /// Returns `true` if no other node can currently be the leader.
     fn leads_alone(&self) -> bool {
         let prs = self.raft.raft.prs();
         self.leadership.as_ref().is_some_and(|leadership| {
             let held = |voter: &RaftId| {
                 *voter == self.meta.raft_id || leadership.is_held_by(*voter, self.clock.eager, &self.timing)
             };
-            // Of both configurations, if there are two.
+            // A joint configuration needs a quorum in both voter sets.
             prs.has_quorum(&prs.conf().voters().ids().iter().filter(held).collect())
         })
     }
 
-    /// A leader that cannot write its log learns nothing of what the others agree on: one of them has to lead.
+    /// Transfers leadership if this leader cannot write its log, because it then cannot apply what the others commit.
     pub(super) fn hand_over_if_stuck(&mut self) {
         if self.leadership.is_none()
             || !self.ticks.is_multiple_of(timing::ELECTION_TICKS as u64)
@@ -51,8 +51,8 @@ impl Engine {
         self.hand_over_leadership();
     }
 
-    /// This node is about to end. Whoever takes over its slots hears from it, while it leads, that they are free; then
-    /// another one leads.
+    /// Transfers leadership before shutdown. If another node is taking over this node's slots, first waits until that
+    /// node has been told it may serve them.
     pub(super) fn resign(&mut self) {
         let shard = self.state.shard_of(self.meta.node);
         let primary = shard.and_then(|shard| self.state.nodes.get(&shard.primary));
@@ -76,7 +76,8 @@ impl Engine {
         }
     }
 
-    /// A message may be lost, but Raft sends nothing to a member that it has sent a snapshot until it hears of it.
+    /// Resends snapshots that appear to be lost. After sending a snapshot, Raft sends that member nothing more until it
+    /// learns the outcome.
     fn send_lost_snapshots_again(&mut self) {
         let Some(leadership) = &mut self.leadership else {
             return;
@@ -92,7 +93,7 @@ impl Engine {
 
     pub(super) fn lead(&mut self) {
         if self.ticks.is_multiple_of(20) {
-            // Also of a leader that has nothing agreed yet: it may be a lost snapshot that keeps it from that.
+            // Do this even if the leader has committed nothing yet, because a lost snapshot may be the cause.
             self.send_lost_snapshots_again();
         }
         if !self.established() || !self.leads_alone() {
@@ -120,7 +121,8 @@ impl Engine {
                 self.given_up(&entry);
             }
         }
-        // While voters are missing the cluster stands fewer failures than it could: a new one may have its founder alone.
+        // Check more often while voters are missing, because fault tolerance is reduced. In a new cluster the founder
+        // may be the only voter.
         let complete =
             self.state.voters().count() >= voters::wanted(&self.state, self.config.max_voters, None);
         if self.ticks.is_multiple_of(if complete { 20 } else { 2 }) {
@@ -186,7 +188,7 @@ impl Engine {
         let mut gainers = leadership.gainers_up_to(safe_index, losses);
         gainers.remove(&from);
         for (gainer, boot) in gainers {
-            // It has been answered already, and would find out with its next status only.
+            // That node's status was already answered, so it would otherwise not find out until its next one.
             self.tell_safe(gainer, boot, &grant);
         }
         if from == self.meta.raft_id {
@@ -196,7 +198,7 @@ impl Engine {
         }
     }
 
-    /// Tells a node that has gained slots that whoever had them has stopped.
+    /// Tells a node that gained slots that the previous owner has stopped serving them.
     fn tell_safe(&mut self, gainer: RaftId, boot: u64, grant: &proto::Grant) {
         if gainer == self.meta.raft_id {
             self.view_stale |= self.serving.safe_up_to(grant.safe_index);
@@ -235,7 +237,7 @@ impl Engine {
             .prs()
             .get(node.raft_id)
             .map_or(0, |progress| progress.matched);
-        let caught_up = matched + CAUGHT_UP >= raft.raft_log.committed;
+        let caught_up = matched + MAX_VOTER_LAG_ENTRIES >= raft.raft_log.committed;
         if caught_up && leadership.alive(node.raft_id, now, &self.timing) {
             Health::Fit
         } else {
@@ -270,14 +272,15 @@ impl Engine {
         self.propose_change(&proposal, member_changes(&self.state, &entry));
     }
 
-    /// A proposal, of this or another node, for the log. It may be lost; its origin asks again.
+    /// Appends a local or forwarded proposal to the log. The proposal may be dropped, in which case the proposer
+    /// retries.
     pub(super) fn lead_proposal(&mut self, mut proposal: proto::Proposal) {
         if !self.established() || self.joining.is_some() {
             return;
         }
         let window = self.state.windows.get(&proposal.origin);
         if window.is_some_and(|window| window.has(proposal.number)) {
-            // Its origin finds the answer in the log, when it can write its own again.
+            // The proposer will find the result in the log once it can write to its own log again.
             return;
         }
         let Some(Ok(mut entry)) = proposal.entry.as_ref().map(codec::decode_entry) else {
@@ -296,13 +299,14 @@ impl Engine {
             }
             self.propose_members();
         } else {
-            // It fails when too much is waiting already.
+            // This fails if too much is already pending.
             let _ = self.raft.propose(Vec::new(), proposal.encode_to_vec());
         }
     }
 
-    /// Writes into an entry what only the leader knows: the life in which a replica takes over; and takes out what a primary
-    /// says of its replicas that has lost its data. Whether it changed the entry.
+    /// Amends an entry using information that only the leader has. Sets the incarnation of the replica being promoted,
+    /// and strips in-sync changes proposed by a primary that has lost its data. Returns `true` if the entry was
+    /// changed.
     fn judge(&self, entry: &mut Entry, origin: RaftId, number: u64) -> bool {
         let Some(leadership) = &self.leadership else {
             return false;
@@ -320,7 +324,7 @@ impl Engine {
                     primary.raft_id == origin && leadership.has_data_in(shard, origin, life_of(number))
                 });
                 if !knows {
-                    // It is answered all the same.
+                    // Keep the emptied entry so that the proposal still gets an answer.
                     add.clear();
                     remove.clear();
                 }
@@ -330,13 +334,13 @@ impl Engine {
         }
     }
 
-    /// Whether a change of members is on its way: the next one waits for it.
+    /// Returns `true` if a membership change is in progress, so the next one must wait.
     fn members_busy(&self) -> bool {
         let raft = &self.raft.raft;
         raft.has_pending_conf() || !raft.prs().conf().to_conf_state().voters_outgoing.is_empty()
     }
 
-    /// Puts the next change of members into the log.
+    /// Appends the next queued membership change to the log.
     pub(super) fn propose_members(&mut self) {
         while !self.members_busy()
             && self.established()
@@ -367,7 +371,7 @@ impl Engine {
                 continue;
             }
             if change.changes.is_empty() || !valid {
-                // It goes through the log to be answered there.
+                // Append it anyway, because proposals are answered when they are applied.
                 let _ = self.raft.propose(Vec::new(), proposal.encode_to_vec());
             } else {
                 self.propose_change(&proposal, change);
@@ -388,7 +392,7 @@ impl Engine {
             .copied()
     }
 
-    /// A voter is about to leave: first another votes in its place, and another leads.
+    /// Prepares for a voter's removal by moving its vote, and its leadership if any, to another node.
     fn retire(&mut self, node: NodeId) {
         let me = self.meta.node;
         if node != me {

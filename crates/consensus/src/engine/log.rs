@@ -1,5 +1,5 @@
-//! The part of the log that Raft reads: all entries since the last compaction, in memory. What is on disk is the same or
-//! less; the engine says what to write. Must not know: what the entries mean.
+//! The in-memory log that Raft reads: all entries since the last compaction. The on-disk log may lag it; the engine
+//! decides what to write. Must not know: what the entries mean.
 
 use std::collections::VecDeque;
 
@@ -21,7 +21,7 @@ pub(crate) struct Log {
 }
 
 impl Log {
-    /// A log that begins after a snapshot, or is empty.
+    /// Creates a log with no entries, starting after the snapshot if there is one.
     pub(crate) fn new(snapshot: Snapshot, hard_state: HardState) -> Self {
         let metadata = snapshot.get_metadata();
         let (first, term_before) = (metadata.index + 1, metadata.term);
@@ -51,7 +51,8 @@ impl Log {
         self.bytes
     }
 
-    /// Appends; entries at and after the first of these are replaced. Entries before the log's begin are dropped.
+    /// Appends entries, replacing any existing ones from the first new index onward. Ignores entries before the start
+    /// of the log.
     pub(crate) fn append(&mut self, entries: &[Entry]) {
         for entry in entries {
             if entry.index < self.first {
@@ -67,14 +68,14 @@ impl Log {
         }
     }
 
-    /// Takes a snapshot from the leader in place of everything.
+    /// Replaces the whole log with a snapshot from the leader.
     pub(crate) fn restore(&mut self, snapshot: Snapshot) {
         let hard_state = std::mem::take(&mut self.hard_state);
         *self = Self::new(snapshot, hard_state);
         self.hard_state.commit = self.hard_state.commit.max(self.first - 1);
     }
 
-    /// Takes a snapshot of our own, and drops what is before `keep_from`, which is not behind it.
+    /// Stores a local snapshot and drops the entries before `keep_from`, which must not be past the snapshot.
     pub(crate) fn compact(&mut self, snapshot: Snapshot, keep_from: u64) {
         self.snapshot = snapshot;
         while self.first < keep_from {
@@ -87,7 +88,7 @@ impl Log {
         }
     }
 
-    /// A copy of an entry.
+    /// Returns a copy of an entry.
     pub(crate) fn entry(&self, index: u64) -> Option<Entry> {
         let at = usize::try_from(index.checked_sub(self.first)?).ok()?;
         self.entries.get(at).cloned()

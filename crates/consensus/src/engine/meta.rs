@@ -1,4 +1,4 @@
-//! What a node keeps besides the log, and how it is written down. Must not know: when.
+//! Node metadata stored alongside the log, and its encoding. Must not know: when it is written.
 
 use super::io::Persist;
 use super::joining::Wanted;
@@ -7,22 +7,22 @@ use crate::codec::{self, Malformed};
 use crate::ids::{ClusterId, NodeId, RaftId, ShardId};
 use crate::proto;
 
-/// What a node keeps besides the log.
+/// Node metadata stored alongside the log.
 #[derive(Clone, Debug)]
 pub(super) struct Meta {
     pub(super) node: NodeId,
     pub(super) cluster: ClusterId,
     pub(super) raft_id: RaftId,
-    /// Counts the node's starts.
+    /// The incarnation number: how many times the node has started.
     pub(super) boot: u64,
     pub(super) created_ms: u64,
-    /// The name of the node's first shard in this cluster.
+    /// ID of the node's first node group in this cluster.
     pub(super) shard: ShardId,
-    /// What this node has asked another cluster for.
+    /// This node's pending request to join another cluster.
     pub(super) joining: Option<Wanted>,
     /// The log index at which this node became a member.
     pub(super) floor: u64,
-    /// For how long after the last message of any leader leases of its may hold: see `fence`.
+    /// Time for which a leader's leases may remain valid after its last message, in milliseconds. See `fence`.
     pub(super) fence_ms: u64,
 }
 

@@ -1,17 +1,17 @@
-//! The engine of the control plane: Raft, leases, failover, membership. What happens goes in as an [`Input`] with the time;
-//! what shall be done comes out as an [`Output`]. It sends, writes and waits for nothing itself, so whole clusters run in
-//! one thread, under a clock and a network of a test's making.
+//! The control plane engine: Raft, leases, failover and membership. It takes an [`Input`] and the current time, and
+//! returns the actions to perform as an [`Output`]. It does no I/O and never blocks, so tests can run whole clusters in
+//! one thread with a simulated clock and network.
 //!
 //! ```text
-//! io.rs          inputs and outputs                       timing.rs      times and clocks
-//! mod.rs         the engine: inputs to what they concern  log.rs wire.rs Raft's log and messages
-//! pump.rs        what Raft wants written, sent, applied   serving.rs     may this node serve its slots?
-//! bus.rs         messages from and to other nodes         leadership.rs  who is alive, who takes over
-//! leading.rs     what a leader does                       voters.rs      who should vote
-//! proposals.rs   changes on their way into the log        joining.rs     two nodes meet
-//! start.rs       how a node begins                        recovery.rs    the way out of a lost majority
-//! meta.rs        what a node keeps besides the log        fence.rs       how long leases of others may hold
-//! relay.rs       the way by a third member
+//! io.rs          inputs and outputs                       timing.rs      timeouts and clocks
+//! mod.rs         the engine and input dispatch            log.rs wire.rs Raft's log and messages
+//! pump.rs        persists, sends, applies Raft's output   serving.rs     may this node serve its slots?
+//! bus.rs         messages to and from other nodes         leadership.rs  liveness and failover decisions
+//! leading.rs     the leader's duties                      voters.rs      voter selection
+//! proposals.rs   pending proposals                        joining.rs     meeting and joining
+//! start.rs       node startup                             recovery.rs    recovery from a lost majority
+//! meta.rs        persistent node metadata                 fence.rs       expiry of earlier leaders' leases
+//! relay.rs       relaying through a third member
 //! ```
 //!
 //! Must not know: sockets, files, threads, wall clocks.
@@ -64,17 +64,17 @@ use serving::Serving;
 use start::{decode_snapshot_state, founded, members_of, raft_node, restore};
 use timing::Clock;
 
-/// The last this node heard of a leader.
+/// This node's most recent contact with a leader.
 #[derive(Clone, Copy, Debug, Default)]
 struct Contact {
     term: u64,
     leader: RaftId,
     stamp: u64,
-    /// On the patient clock.
+    /// Time of the contact, on the patient clock.
     heard: u64,
 }
 
-/// Messages that must not be sent before something is on disk.
+/// Messages that must not be sent until a disk write completes.
 struct Awaiting {
     number: u64,
     ready: u64,
@@ -88,53 +88,54 @@ pub struct Engine {
     clock: Clock,
     meta: Meta,
     state: Arc<ClusterState>,
-    /// The nodes by their members of the Raft group.
+    /// Node IDs by Raft member ID.
     members: BTreeMap<RaftId, NodeId>,
     raft: RawNode<Log>,
     elections: u64,
     ticks: u64,
     contact: Contact,
     fence: Fence,
-    /// For how long leases may hold that voters know of who elected this node, with the term.
+    /// For each voter that voted for this node: the term, and how long leases known to that voter may remain valid.
     fences: BTreeMap<RaftId, (u64, u64)>,
-    /// A leader that another node named.
+    /// The leader according to another node.
     hint: Option<RaftId>,
     relays: Relays,
-    /// What the leader had applied when it last answered a status.
+    /// The leader's applied index as of its latest status reply.
     agreed: u64,
     leadership: Option<Leadership>,
     serving: Serving,
     report: Report,
-    /// Whether its data are those that it had when it last ran; none while its files are being read.
+    /// True if this node still has the data from its previous run. `None` while its files are loading.
     kept: Option<bool>,
     proposals: Proposals,
     joining: Option<Joining>,
     meeting: BTreeMap<Address, joining::Meeting>,
     founder: bool,
-    /// Where members were heard from last.
+    /// The address from which each member's latest message came.
     learned: BTreeMap<RaftId, Endpoint>,
-    /// Members that took this node for another one, as it has the former address of that one.
+    /// Members that mistook this node for the previous owner of its address.
     mistaken: BTreeSet<RaftId>,
-    /// Where other nodes have heard from voters, to be tried once.
+    /// Voter addresses reported by other nodes. Each is tried once.
     named: BTreeMap<RaftId, Endpoint>,
     awaiting: VecDeque<Awaiting>,
-    /// Changes of members that wait for the one before.
+    /// Membership changes waiting for the previous one to finish.
     waiting: VecDeque<(proto::Proposal, Entry)>,
     persist_number: u64,
     persisted_number: u64,
-    /// The commit index on disk is an older one.
+    /// True if the commit index on disk is out of date.
     commit_unwritten: bool,
-    /// Since when the disk has done nothing of what it was asked for, on the patient clock; none if nothing is asked for.
+    /// Time since which pending disk writes have made no progress, on the patient clock. `None` if no writes are
+    /// pending.
     unwritten_since: Option<u64>,
-    /// A snapshot of the leader that is not on disk yet.
+    /// Index of a snapshot from the leader that is not yet on disk.
     installed: Option<u64>,
-    /// It met an entry that it cannot read: it does nothing any more, rather than have another state than the others.
+    /// True after encountering an unreadable entry. The engine halts rather than diverge from the other nodes.
     halted: bool,
-    /// Where in the log this node ceased to be a member.
+    /// The log index at which this node was removed from the cluster.
     gone: Option<u64>,
     health: u64,
     down: Vec<NodeId>,
-    /// Replicas that have data, by the leader's word; None: no leader has said so yet.
+    /// Replicas that have data according to the leader, or `None` if no leader has reported this yet.
     readable: Option<Vec<NodeId>>,
     refused: u64,
     view_stale: bool,
@@ -145,11 +146,11 @@ pub struct Engine {
 }
 
 impl Engine {
-    /// An engine from what is on disk; `founding` names a node that starts for the first time. The output is to be
-    /// performed like that of a step.
+    /// Creates an engine from the state on disk. `founding` supplies the IDs on a node's first start. The caller must
+    /// handle the returned output like that of any step.
     ///
     /// # Errors
-    /// What is on disk cannot be read.
+    /// Returns an error if the stored state cannot be decoded.
     pub fn start(
         config: Config,
         restored: Restored,
@@ -247,7 +248,8 @@ impl Engine {
         Ok((engine, out))
     }
 
-    /// Forgets where members were heard from in an earlier life of this node, if the state knows their addresses: that is newer.
+    /// Forgets member addresses learned before this node restarted if the cluster state also has an address, because
+    /// that one is newer.
     fn forget_old_addresses(&mut self) {
         let (members, nodes) = (&self.members, &self.state.nodes);
         self.learned.retain(|raft_id, _| {
@@ -256,7 +258,7 @@ impl Engine {
         });
     }
 
-    /// Takes one input at a time of the monotonic clock, in milliseconds.
+    /// Processes one input. `now_ms` is the monotonic time in milliseconds.
     pub fn step(&mut self, now_ms: u64, input: Input) -> Output {
         if self.halted {
             return Output::default();
@@ -295,7 +297,8 @@ impl Engine {
     fn tick(&mut self) {
         self.ticks += 1;
         self.relays.tick(self.clock.patient, self.timing.tick_ms);
-        // Who waits for a snapshot to be on disk does not ask for votes: Raft would look for entries that are in it.
+        // Do not start an election until the snapshot is on disk, because Raft would look for entries that exist only
+        // in the snapshot.
         if self.installed.is_none() {
             self.raft.tick();
         }
@@ -314,7 +317,7 @@ impl Engine {
         }
     }
 
-    /// The state changed elsewhere than where this node is reached: tell the others.
+    /// Proposes an update if this node's endpoint differs from the one in the cluster state.
     fn announce_endpoint(&mut self) {
         let Some(known) = self
             .state
@@ -326,7 +329,7 @@ impl Engine {
         };
         let mut endpoint = self.config.endpoint.clone();
         if endpoint.ip.is_empty() {
-            // Others have told it by where its messages came from.
+            // Keep the IP that peers inferred from the source address of this node's messages.
             endpoint.ip.clone_from(&known.ip);
         }
         if known != endpoint && self.joining.is_none() {
@@ -336,7 +339,7 @@ impl Engine {
         }
     }
 
-    /// What is to be told at the end of each step.
+    /// Collects the output at the end of a step.
     fn finish(&mut self) -> Output {
         if self.status_due {
             self.status_due = false;
@@ -369,32 +372,32 @@ impl Engine {
         std::mem::take(&mut self.out)
     }
 
-    /// This node's name.
+    /// Returns this node's ID.
     pub fn node_id(&self) -> NodeId {
         self.meta.node
     }
 
-    /// The cluster's name.
+    /// Returns the cluster's ID.
     pub fn cluster_id(&self) -> ClusterId {
         self.meta.cluster
     }
 
-    /// Whether this node has asked another cluster to take it in, and stands still until that is decided.
+    /// Returns `true` if this node has asked to join another cluster. Its state is frozen until the request is decided.
     pub fn is_joining(&self) -> bool {
         self.joining.is_some()
     }
 
-    /// What this node has applied.
+    /// Returns the cluster state as applied on this node.
     pub fn state(&self) -> &Arc<ClusterState> {
         &self.state
     }
 
-    /// The times that this engine keeps.
+    /// Returns the engine's timing parameters.
     pub fn timing(&self) -> &Timing {
         &self.timing
     }
 
-    /// Whether this node serves a slot as its primary at this time.
+    /// Returns `true` if this node serves the slot as its primary at `now_ms`.
     pub fn serves(&self, now_ms: u64, slot: u16) -> bool {
         let mine = self
             .state
@@ -403,7 +406,7 @@ impl Engine {
         mine && self.lease_holds(now_ms) && !self.serving.holds(slot)
     }
 
-    /// Why this node serves or does not, for the reports of tests.
+    /// Explains why this node is or is not serving, for test reports.
     pub fn explain(&self, now_ms: u64) -> String {
         format!(
             "now {} {:?} joining {:?} {:?} leading {:?}",
@@ -419,7 +422,7 @@ impl Engine {
         self.serving.lease_until(self.meta.node, &self.state) > self.clock.eager_at(now_ms)
     }
 
-    /// The leader, if one is known and was heard of within the time of an election.
+    /// Returns the leader, if one is known and has been in contact within the election timeout.
     pub fn leader(&self) -> Option<NodeId> {
         if self.leadership.is_some() {
             return Some(self.meta.node);
@@ -432,24 +435,26 @@ impl Engine {
         }
     }
 
-    /// Whether the disk of the log has done nothing for so long, though it was asked to: it is full or fails.
+    /// Returns `true` if pending log writes have made no progress for `millis` milliseconds, which indicates a full or
+    /// failing disk.
     fn stuck(&self, millis: u64) -> bool {
         self.unwritten_since
             .is_some_and(|since| self.clock.patient.saturating_sub(since) >= millis)
     }
 
-    /// Whether others may have agreed on something that this node has not applied: it has heard of that, or hears no leader.
+    /// Returns `true` if there may be committed entries that this node has not applied: the leader reported some, or no
+    /// leader is in contact.
     pub fn is_behind(&self) -> bool {
         self.leadership.is_none() && (self.agreed > self.state.index || !self.in_contact())
     }
 
     fn in_contact(&self) -> bool {
-        let limit = self.timing.tick_ms * (timing::ELECTION_TICKS + timing::ELECTION_SPREAD) as u64;
+        let limit = self.timing.tick_ms * (timing::ELECTION_TICKS + timing::ELECTION_JITTER_TICKS) as u64;
         self.leadership.is_some()
             || (self.contact.term > 0 && self.clock.patient.saturating_sub(self.contact.heard) < limit)
     }
 
-    /// How the control plane stands.
+    /// Returns the control plane's status.
     pub fn status(&self) -> Status {
         let raft = &self.raft.raft;
         Status {
@@ -487,7 +492,7 @@ impl Engine {
     }
 }
 
-/// Mixes numbers to one that looks random (the finalizer of SplitMix64).
+/// Mixes two numbers into a pseudo-random one, using the SplitMix64 finalizer.
 fn mix(a: u64, b: u64) -> u64 {
     let mut z = a ^ b.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     z = (z ^ z >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -1,5 +1,5 @@
-//! Changes of the state on their way from this node into the log: numbered, sent to the leader until they are applied here,
-//! and answered by what that gave. Must not know: what they change.
+//! This node's pending proposals. Each is numbered, resent to the leader until it is applied locally, and answered with
+//! the result of applying it. Must not know: what they change.
 
 use std::collections::BTreeMap;
 
@@ -9,19 +9,19 @@ use crate::ids::RaftId;
 use crate::proto::{self, envelope::Payload};
 use crate::state::{Applied, ClusterState, Entry, FailoverKind, Rejected};
 
-/// Proposals that wait, at most.
+/// Maximum number of pending proposals.
 const MAX_PENDING: usize = 4096;
-/// Proposals that may be on their way at once: well within what [`crate::state::Window`] remembers.
-const IN_FLIGHT: u64 = 32;
+/// Maximum number of proposals in flight. This is well below the number that [`crate::state::Window`] remembers.
+const MAX_IN_FLIGHT: u64 = 32;
 /// Ticks after which a proposal is sent again.
 const RESEND_TICKS: u64 = 8;
 
-/// Who waits for the answer.
+/// The recipient of a proposal's answer.
 #[derive(Clone, Debug)]
 pub(super) enum Purpose {
     Local(Token),
     Internal,
-    /// A node that wants to join, by the member that it will be.
+    /// A joining node, identified by its future Raft ID.
     Join(Box<proto::JoinRequest>),
 }
 
@@ -39,13 +39,14 @@ pub(super) struct Proposals {
     pending: BTreeMap<u64, Pending>,
 }
 
-/// The life (count of starts) of its origin in which a proposal was numbered.
+/// Extracts the proposer's incarnation (start count) from a proposal number.
 pub(super) fn life_of(number: u64) -> u64 {
     number >> 32
 }
 
 impl Proposals {
-    /// Numbers go on over restarts: the start counts in their upper half.
+    /// Creates an empty queue. The upper half of each proposal number is the start count, so numbers keep increasing
+    /// across restarts.
     pub(super) fn new(boot: u64) -> Self {
         Self {
             next: boot << 32,
@@ -62,7 +63,7 @@ impl Proposals {
         self.pending.len()
     }
 
-    /// A proposal of the local node, or of the engine itself; false if too many wait.
+    /// Queues a proposal from the local node or from the engine itself. Returns `false` if the queue is full.
     pub(super) fn add(&mut self, token: Option<Token>, entry: Entry, tick: u64) -> bool {
         self.add_for(token.map_or(Purpose::Internal, Purpose::Local), entry, tick)
     }
@@ -84,7 +85,7 @@ impl Proposals {
         true
     }
 
-    /// Whether the same waits already.
+    /// Returns `true` if an identical entry is already pending.
     pub(super) fn holds(&self, entry: &Entry) -> bool {
         self.pending.values().any(|pending| pending.entry == *entry)
     }
@@ -95,7 +96,8 @@ impl Proposals {
             .any(|pending| matches!(&pending.entry, Entry::NodeJoin(newcomer) if newcomer.raft_id == raft_id))
     }
 
-    /// A snapshot came in place of entries: what of ours was in them is applied, with what result is not known.
+    /// Resolves the pending proposals covered by a newly installed snapshot. They were applied, but their results are
+    /// unknown.
     pub(super) fn skipped(&mut self, state: &ClusterState, me: RaftId, out: &mut Output) {
         let Some(window) = state.windows.get(&me).copied() else {
             return;
@@ -120,7 +122,8 @@ impl Proposals {
         }
     }
 
-    /// This node leads no more, and the next leader judges by what it sees itself.
+    /// Drops pending automatic failovers when this node loses leadership. The next leader decides from its own
+    /// evidence.
     pub(super) fn drop_failovers(&mut self) {
         let is_automatic = |entry: &Entry| {
             matches!(
@@ -134,7 +137,7 @@ impl Proposals {
         self.pending.retain(|_, pending| !is_automatic(&pending.entry));
     }
 
-    /// Nothing of what waits will be answered.
+    /// Drops all pending proposals and reports their outcome as unknown.
     pub(super) fn abandon(&mut self, out: &mut Output) {
         for pending in std::mem::take(&mut self.pending).into_values() {
             if let Purpose::Local(token) = pending.purpose {
@@ -146,17 +149,17 @@ impl Proposals {
         }
     }
 
-    /// Whether some that were not sent yet may be: others have been answered.
+    /// Returns `true` if queued proposals can be sent because earlier ones were answered.
     pub(super) fn have_room(&self) -> bool {
         let first = self.pending.keys().next().copied().unwrap_or(0);
-        let mut window = self.pending.range(first..first + IN_FLIGHT);
+        let mut window = self.pending.range(first..first + MAX_IN_FLIGHT);
         window.any(|(_, pending)| pending.sent.is_none())
     }
 
     fn due(&mut self, tick: u64) -> Vec<(u64, Entry)> {
         let first = self.pending.keys().next().copied().unwrap_or(0);
         let mut due = Vec::new();
-        for (number, pending) in self.pending.range_mut(first..first + IN_FLIGHT) {
+        for (number, pending) in self.pending.range_mut(first..first + MAX_IN_FLIGHT) {
             if pending.sent.is_none_or(|sent| tick >= sent + RESEND_TICKS) {
                 pending.sent = Some(tick);
                 due.push((*number, pending.entry.clone()));
@@ -206,7 +209,8 @@ impl Engine {
     pub(super) fn flush_proposals(&mut self) {
         let leader = self.contact.leader;
         let leads = self.established();
-        // Numbers begin with this life's. Before that is on disk the next life may have it again, and take the answers.
+        // Proposal numbers include the incarnation number. Until that is on disk, the next start could reuse it and
+        // mistake these answers for its own.
         let are_new = self.persisted_number > 0;
         if !are_new || self.joining.is_some() || !(leads || (leader != 0 && self.in_contact())) {
             return;
@@ -230,7 +234,7 @@ impl Engine {
         }
     }
 
-    /// One of our proposals was applied here.
+    /// Delivers the result of one of this node's proposals after it has been applied locally.
     pub(super) fn answer(&mut self, number: u64, result: Result<Applied, Rejected>) {
         let Some(pending) = self.proposals.pending.remove(&number) else {
             return;
@@ -250,7 +254,7 @@ impl Engine {
         }
     }
 
-    /// An entry will not come into effect by this node's proposal.
+    /// Cleans up after a proposal from this node that will not take effect.
     pub(super) fn given_up(&mut self, entry: &Entry) {
         if let (
             Entry::Failover {

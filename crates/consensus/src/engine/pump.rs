@@ -1,4 +1,5 @@
-//! Takes out of Raft what it wants written, sent and applied. Must not know: what entries mean beyond their application.
+//! Drains Raft's output: data to persist, messages to send and entries to apply. Must not know: what entries mean,
+//! beyond how to apply them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,13 +18,13 @@ use crate::codec::{self, Malformed};
 use crate::proto;
 use crate::state::{Applied, Change, ClusterState, Entry, MemberChange, Rejected};
 
-/// Entries that a compaction leaves before its snapshot, for those who are a little behind.
-const KEEP: u64 = 256;
-/// Bytes of the log in memory that bring a compaction before its time.
+/// Number of entries before the snapshot that compaction retains for slightly lagging members.
+const RETAINED_ENTRIES: u64 = 256;
+/// Size of the in-memory log that triggers an early compaction, in bytes.
 const MAX_LOG_BYTES: usize = 32 << 20;
 
 impl Engine {
-    /// After a start or a reset: a node that is the only voter need not wait to be elected.
+    /// Starts Raft after startup or a reset. A sole voter elects itself immediately.
     pub(super) fn begin_raft(&mut self) {
         self.contact = Contact {
             heard: self.clock.patient,
@@ -31,18 +32,18 @@ impl Engine {
         };
         let voters = self.raft.raft.prs().conf().to_conf_state().voters;
         if voters == [self.meta.raft_id] {
-            // It fails only for a node that is no voter.
+            // This fails only if the node is not a voter.
             let _ = self.raft.campaign();
         }
         self.tame_election();
     }
 
-    /// Draws the time until this voter asks for votes from our own random numbers; `raft` draws from the thread's.
+    /// Sets the election timeout from the engine's own random seed, because `raft` would use the thread's RNG.
     pub(super) fn tame_election(&mut self) {
         let raft = &mut self.raft.raft;
         self.elections = mix(raft.term, raft.state as u64);
         let draw = mix(mix(self.config.random, raft.id), self.elections);
-        let spread = draw as usize % timing::ELECTION_SPREAD;
+        let spread = draw as usize % timing::ELECTION_JITTER_TICKS;
         raft.set_randomized_election_timeout(timing::ELECTION_TICKS + spread);
     }
 
@@ -96,7 +97,7 @@ impl Engine {
         }
 
         if writes || !self.awaiting.is_empty() {
-            // A heartbeat's answer promises nothing that is on disk.
+            // A heartbeat response does not depend on anything being on disk.
             let (now, after): (Vec<_>, Vec<_>) = after
                 .into_iter()
                 .partition(|message| message.get_msg_type() == MessageType::MsgHeartbeatResponse);
@@ -121,8 +122,8 @@ impl Engine {
         }
     }
 
-    /// How far the log is agreed on is written with what comes next, or after a while: whoever restarts without it hears it
-    /// from the leader.
+    /// Persists the commit index if no other write has included it. Writing it lazily is safe because a restarted node
+    /// learns it from the leader.
     pub(super) fn write_commit(&mut self) {
         if std::mem::take(&mut self.commit_unwritten) {
             let hard_state = Some(wire::encode_hard_state(&self.raft.store().hard_state));
@@ -148,7 +149,7 @@ impl Engine {
         }
         if let Some(ready) = done {
             self.raft.on_persist_ready(ready);
-            // A snapshot is applied when it comes; Raft takes that for done only when it is on disk.
+            // A snapshot is applied on arrival, but Raft can count it as applied only once it is on disk.
             let raft = &self.raft.raft.raft_log;
             if let Some(index) = self.installed
                 && index <= raft.persisted
@@ -161,7 +162,7 @@ impl Engine {
         }
     }
 
-    /// Notices that this node began or ceased to lead.
+    /// Handles this node gaining or losing leadership.
     fn note_role(&mut self) {
         let raft = &self.raft.raft;
         let term = raft.term;
@@ -208,7 +209,7 @@ impl Engine {
         }
     }
 
-    /// Takes over the state of a snapshot that the leader sent. It was checked when it came.
+    /// Installs the state from a leader's snapshot, which was validated on arrival.
     fn install(&mut self, snapshot: &Snapshot) {
         match decode_snapshot_state(&snapshot.data) {
             Ok(mut state) => {
@@ -222,7 +223,7 @@ impl Engine {
                 self.view_stale = true;
                 self.status_due = true;
                 self.out.events.push(Event::Replaced);
-                // What the leader has said of nodes holds in the new state, too.
+                // The node health reported by the leader also applies to the new state.
                 self.out.events.push(Event::Down(self.down.clone()));
                 let readable = self.readable.clone().map(Event::Readable);
                 self.out.events.extend(readable);
@@ -250,7 +251,7 @@ impl Engine {
         if data.is_empty() {
             state.index = entry.index;
             if members {
-                // Raft leaves a joint configuration by itself.
+                // Raft leaves a joint configuration automatically.
                 self.change_members(&ConfChangeV2::default());
             }
             return;
@@ -292,7 +293,7 @@ impl Engine {
                 }
                 Change::Left(_, raft_id) => drop(self.members.remove(raft_id)),
                 Change::Role(id) => {
-                    // What the server has said of its data was about another shard.
+                    // The server's last report described the data of its previous node group.
                     self.report.ready &= *id != self.meta.node;
                     self.status_due = true;
                 }
@@ -318,18 +319,18 @@ impl Engine {
     }
 
     fn change_members(&mut self, change: &ConfChangeV2) {
-        // It fails for a change that does not fit the configuration; entries that do not are rejected before.
+        // This fails if the change does not fit the configuration, but such entries are rejected earlier.
         let _ = self.raft.apply_conf_change(change);
     }
 
-    /// Takes a snapshot of our own when the log has grown.
+    /// Takes a local snapshot once the log has grown large enough.
     fn compact(&mut self) {
         let log = self.raft.store();
         let applied = self.state.index;
         let begun = log.snapshot.get_metadata().index;
-        let due = applied.saturating_sub(begun) >= self.config.snapshot_every.max(KEEP)
+        let due = applied.saturating_sub(begun) >= self.config.snapshot_every.max(RETAINED_ENTRIES)
             || (log.bytes() > MAX_LOG_BYTES && applied > begun);
-        // A new member takes only a snapshot that knows it.
+        // A new member accepts a snapshot only if it is listed in it.
         let may_lack_members = self.leadership.is_some() && applied > begun;
         if !(due || may_lack_members) || log.len() == 0 {
             return;
@@ -345,7 +346,7 @@ impl Engine {
         metadata.term = term;
         metadata.set_conf_state(conf);
         snapshot.set_data(codec::encode_state(&self.state).encode_to_vec().into());
-        let keep_from = applied.saturating_sub(KEEP).max(1);
+        let keep_from = applied.saturating_sub(RETAINED_ENTRIES).max(1);
         let persist = Persist {
             snapshot: Some(wire::encode_snapshot(&snapshot)),
             compact_to: keep_from,
@@ -365,8 +366,8 @@ pub(super) fn decode_proposal(data: &[u8]) -> Result<(u64, u64, Entry), Malforme
     Ok((proposal.origin, proposal.number, codec::decode_entry(entry)?))
 }
 
-/// How an entry changes the members of the Raft group. Made from the state and the entry alone, so that it is the same
-/// where it is proposed and wherever it is applied.
+/// Returns the Raft membership change for an entry. It depends only on the state and the entry, so the proposer and
+/// every node that applies it get the same result.
 pub(super) fn member_changes(state: &ClusterState, entry: &Entry) -> ConfChangeV2 {
     let mut wanted: BTreeMap<u64, ConfChangeType> = BTreeMap::new();
     match entry.member_change() {

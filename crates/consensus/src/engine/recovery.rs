@@ -1,5 +1,6 @@
-//! The way out when a majority of voters is lost for good: one node's log becomes the truth, and that node the only voter. An
-//! operator decides it, on the node that has most; entries that only lost voters had are gone. Must not know: files.
+//! Recovery from the permanent loss of a majority of voters. One node becomes the only voter, and its log becomes
+//! authoritative. An operator runs this on the most up-to-date node. Entries held only by the lost voters are gone.
+//! Must not know: files.
 
 use prost::Message as _;
 use raft::eraftpb::EntryType;
@@ -12,14 +13,14 @@ use crate::ids::NodeId;
 use crate::proto;
 use crate::state::{ClusterState, Entry};
 
-/// What is on disk, made into that of a group with this node as its only voter. All other members stay, as learners: they
-/// follow it when they hear of it, and those that come back vote again in time.
+/// Rewrites the stored state so that this node is the only voter. All other members remain as learners and follow this
+/// node once they hear from it. Members that come back eventually become voters again.
 ///
 /// # Errors
-/// What is on disk cannot be read, or the node is a member of nothing.
+/// Returns an error if the stored state cannot be decoded or the node is not a member of any cluster.
 pub fn recover_alone(restored: Restored) -> Result<Restored, Malformed> {
     let (meta, log, mut state) = replayed(&restored)?;
-    // The new truth is one entry longer than the old one, so that whoever comes back takes the whole of it.
+    // Make the recovered log one entry longer than the old one, so that returning nodes receive the full state.
     let index = state.index + 1;
     state
         .apply(
@@ -41,7 +42,7 @@ pub fn recover_alone(restored: Restored) -> Result<Restored, Malformed> {
         ..proto::Members::default()
     };
     let mut hard_state = wire::encode_hard_state(&log.hard_state);
-    // A voter that comes back with the older configuration must not win with a log of a higher term.
+    // A voter that returns with the old configuration must not win an election by having a higher log term.
     hard_state.term += 1000;
     hard_state.vote = meta.raft_id;
     hard_state.commit = index;
@@ -59,23 +60,23 @@ pub fn recover_alone(restored: Restored) -> Result<Restored, Malformed> {
     })
 }
 
-/// What is on disk, for an operator who has to choose a node.
+/// A summary of a node's stored state, to help an operator choose the node to recover from.
 #[derive(Clone, Debug)]
 pub struct Kept {
     /// The node.
     pub node: NodeId,
-    /// The term of its last entry, by which, and then by the index, logs are compared.
+    /// Term of the last entry. Logs are compared by this term first, then by index.
     pub last_term: u64,
     /// The index of its last entry.
     pub last_index: u64,
-    /// The state with all entries applied, those included that may not be agreed on.
+    /// The state with all entries applied, including possibly uncommitted ones.
     pub state: ClusterState,
 }
 
-/// Reads what is on disk.
+/// Summarizes the stored state.
 ///
 /// # Errors
-/// It cannot be read, or no node has started there.
+/// Returns an error if the state cannot be decoded or no node has ever started from it.
 pub fn describe(restored: &Restored) -> Result<Kept, Malformed> {
     let (meta, log, state) = replayed(restored)?;
     let last_index = log.last();
@@ -88,7 +89,7 @@ pub fn describe(restored: &Restored) -> Result<Kept, Malformed> {
     })
 }
 
-/// The log, and the state with all its entries.
+/// Returns the metadata, the log, and the state after applying every entry.
 fn replayed(restored: &Restored) -> Result<(Meta, Log, ClusterState), Malformed> {
     let meta = decode_meta(
         restored
@@ -105,7 +106,7 @@ fn replayed(restored: &Restored) -> Result<(Meta, Log, ClusterState), Malformed>
         state.index = index;
         if !data.is_empty() {
             let (origin, number, change) = decode_proposal(data)?;
-            // One that is rejected is rejected everywhere.
+            // An entry rejected here is rejected on every node.
             let _ = state.apply_proposal(index, origin, number, &change);
         }
     }

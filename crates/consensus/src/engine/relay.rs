@@ -1,5 +1,5 @@
-//! The way by a third member, for the time in which the direct way between the leader and a member is broken. So one broken link
-//! costs no primary its lease and no member its log.
+//! Relays messages through a third member while the direct link between the leader and a member is down. A single
+//! broken link therefore neither costs a primary its lease nor cuts a member off from the log.
 //!
 //! ```text
 //! member ---- status ---X   leader     no answer
@@ -7,11 +7,12 @@
 //! member <- relay(grant) -- voter <- relay(grant) -- leader
 //! ```
 //!
-//! A member that the leader does not answer sends each status to one of the other voters, too, in turn. This voter passes it on. The
-//! leader answers by the way that the status came, and for a while both send whatever else they have for each other both ways.
+//! A member that gets no reply from the leader also sends each status to one of the other voters, round-robin. That
+//! voter forwards it, and the leader replies along the same route. For a while afterwards, the two send all their other
+//! messages to each other over both routes.
 //!
-//! Nothing depends on the way of a message, because messages on the direct way may also be lost, late, doubled and out of order: a
-//! lease counts from when its status was sent.
+//! Correctness does not depend on the route, because direct messages can also be lost, delayed, duplicated or
+//! reordered. A lease is measured from the time its status was sent.
 //!
 //! Must not know: what the messages mean.
 
@@ -22,44 +23,46 @@ use crate::codec::Malformed;
 use crate::ids::RaftId;
 use crate::proto::{self, envelope::Payload};
 
-/// Ticks since the last direct answer of the leader after which the way by others is used: two statuses are not answered.
+/// Ticks without a direct reply from the leader before relaying starts. This corresponds to two unanswered statuses.
 const UNANSWERED_TICKS: u64 = 2 * timing::HEARTBEAT_TICKS as u64 + 1;
-/// Ticks for which a way is used after the last message that came by it.
-const WAY_TICKS: u64 = 12;
+/// Ticks for which a relay route stays in use after the last message received over it.
+const ROUTE_TTL_TICKS: u64 = 12;
 
-/// What one node knows of the ways by others.
+/// A node's relay routes.
 #[derive(Debug, Default)]
 pub(super) struct Relays {
     /// When the leader last answered a status directly, on the patient clock.
     answered: u64,
-    /// Members whose messages come by way of another: this other one, and when the last of them came, on the patient clock.
+    /// For each member whose messages are relayed: the relaying member, and the latest arrival time on the patient
+    /// clock.
     ways: BTreeMap<RaftId, (RaftId, u64)>,
-    /// The sender of the relayed message that is being handled, and the member that passed it on.
+    /// The original sender and the forwarder of the relayed message currently being handled.
     handled: Option<(RaftId, RaftId)>,
 }
 
 impl Relays {
-    /// Whether the message that is being handled came by way of another member.
+    /// Returns `true` if the message currently being handled was relayed.
     pub(super) fn is_handling(&self) -> bool {
         self.handled.is_some()
     }
 
-    /// The leader has answered a status of this node.
+    /// Records that the leader answered one of this node's statuses.
     pub(super) fn note_answer(&mut self, now: u64) {
         if !self.is_handling() {
             self.answered = now;
         }
     }
 
-    /// Forgets the ways by which nothing comes any more.
+    /// Removes idle relay routes.
     pub(super) fn tick(&mut self, now: u64, tick_ms: u64) {
         self.ways
-            .retain(|_, (_, at)| now.saturating_sub(*at) < WAY_TICKS * tick_ms);
+            .retain(|_, (_, at)| now.saturating_sub(*at) < ROUTE_TTL_TICKS * tick_ms);
     }
 }
 
 impl Engine {
-    /// Sends to a member: directly, by the way that its own messages come, or both. One whose address is not known gets nothing.
+    /// Sends a message to a member directly, through the relay that its own messages use, or both. Drops the message if
+    /// the address is unknown.
     pub(super) fn send(&mut self, to: RaftId, payload: Payload) {
         let answers = self.relays.handled.filter(|(sender, _)| *sender == to);
         let way = self.relays.ways.get(&to).map(|(via, _)| *via);
@@ -72,7 +75,7 @@ impl Engine {
         }
     }
 
-    /// Takes a message that came by way of another member, or passes it on.
+    /// Handles a relayed message, or forwards it if it is for another member.
     pub(super) fn relayed(&mut self, via: RaftId, relay: proto::Relay) -> Result<(), Malformed> {
         let envelope = relay.envelope.ok_or(Malformed("an empty relay"))?;
         if self.relays.is_handling() {
@@ -80,7 +83,7 @@ impl Engine {
         }
         let from = envelope.from;
         if envelope.to != self.meta.raft_id {
-            // Only what its sender gave to this node is passed on, so that nothing goes in circles.
+            // Forward only messages received directly from their sender, to prevent loops.
             if from == via {
                 self.send_directly(envelope.to, wrapped(*envelope));
             }
@@ -95,7 +98,7 @@ impl Engine {
         taken
     }
 
-    /// Passes a status on to the leader, which its sender does not reach.
+    /// Forwards a status to the leader on behalf of a sender that cannot reach it.
     pub(super) fn pass_on(&mut self, mut envelope: proto::Envelope, status: proto::Status) {
         let leader = self.contact.leader;
         let knows = self.leadership.is_none() && self.in_contact() && leader != 0 && leader != envelope.from;
@@ -106,7 +109,7 @@ impl Engine {
         }
     }
 
-    /// Sends a status by way of another voter, if the leader does not answer this node.
+    /// Sends a status through another voter if the leader is not answering this node.
     pub(super) fn send_status_by_others(&mut self, status: proto::Status) {
         let unanswered = self.clock.patient.saturating_sub(self.relays.answered);
         if unanswered < UNANSWERED_TICKS * self.timing.tick_ms {

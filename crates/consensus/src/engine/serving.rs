@@ -1,9 +1,10 @@
-//! May this node serve its slots? As the primary of its shard, under a lease of the leader, and only slots that whoever
-//! had them before serves no more. Must not know: who leads, and how it is decided.
+//! Decides whether this node may serve its slots. It must be its node group's primary and hold a lease from the leader,
+//! and each slot's previous owner must have stopped serving it. Must not know: which node is the leader, or how that is
+//! decided.
 //!
-//! Handing over a slot safely: an entry that takes slots from a node (or its role) is a *loss* of that node, and a *gain*
-//! of another. The leader tells with every grant up to which index all losers have stopped: they have applied the entry,
-//! or their lease is over. Gains beyond that index are held back.
+//! An entry that moves slots or the primary role is a *loss* for one node and a *gain* for another. Every grant from
+//! the leader carries a safe index. For all losses up to that index, the previous owner has stopped serving: it has
+//! applied the entry or its lease has expired. Slots gained after that index are *held*, meaning not served yet.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -15,31 +16,32 @@ use crate::state::{Change, ClusterState};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Loss {
     pub index: u64,
-    /// `None` if it is not known, since the entry was not applied here but came with a snapshot.
+    /// The previous owner, or `None` if it is unknown because the entry arrived as part of a snapshot.
     pub loser: Option<RaftId>,
-    /// Who waits for the loser to stop, if that is known.
+    /// The new owner, if known. It waits for the previous owner to stop serving.
     pub gainer: Option<RaftId>,
 }
 
-/// What one node knows of its right to serve.
+/// The state that determines whether this node may serve.
 #[derive(Debug)]
 pub(crate) struct Serving {
     lease_until: u64,
     lease_epoch: u64,
     pub safe_index: u64,
     gains: Vec<(u64, SlotSet)>,
-    /// Losses whose losers may still serve, as far as this node was told.
+    /// Losses whose previous owner may still be serving, as far as this node knows.
     pub losses: VecDeque<Loss>,
-    /// The last loss of each node, and the index before which losses are not known one by one.
+    /// Index of each node's latest loss. Losses before `base` are not tracked individually.
     lost_at: BTreeMap<NodeId, u64>,
     base: u64,
 }
 
-/// Losses that are remembered one by one; beyond, the oldest are held as one of an unknown loser.
+/// Maximum number of individually tracked losses. Beyond this, the oldest are merged into one loss with an unknown
+/// previous owner.
 const MAX_LOSSES: usize = 10_000;
 
 impl Serving {
-    /// After a start or a snapshot: nothing may be served before the leader has answered.
+    /// Creates the state used after startup or a snapshot. No slot may be served until the leader replies.
     pub(crate) fn new(state: &ClusterState) -> Self {
         let mut serving = Self {
             lease_until: 0,
@@ -54,8 +56,8 @@ impl Serving {
         serving
     }
 
-    /// The state came whole, so that who lost what in it is not known: whoever is to serve has to know all of it, and what
-    /// was gained in it is held back, unless the leader has told already that it is safe.
+    /// Resets tracking after the whole state was replaced, which hides the individual losses. A node must have applied
+    /// all of this state before it may serve. Gained slots are held unless the leader has already declared them safe.
     pub(crate) fn restored(&mut self, state: &ClusterState) {
         let index = state.index;
         self.base = index;
@@ -72,7 +74,8 @@ impl Serving {
         }
     }
 
-    /// Notes what an applied entry took and gave. `state` is the one after it. Whether the held slots changed.
+    /// Records the losses and gains of an applied entry. `state` is the state after the entry. Returns `true` if the
+    /// set of held slots changed.
     pub(crate) fn note(&mut self, me: NodeId, index: u64, changes: &[Change], state: &ClusterState) -> bool {
         let mut held = false;
         for change in changes {
@@ -112,7 +115,7 @@ impl Serving {
         held
     }
 
-    /// Holds slots back, unless the leader has told already that they are safe.
+    /// Holds newly gained slots, unless the leader has already declared them safe.
     fn gained(&mut self, index: u64, slots: SlotSet) -> bool {
         let held = index > self.safe_index;
         if held {
@@ -143,12 +146,13 @@ impl Serving {
         }
     }
 
-    /// What a node must have applied to know all that it lost.
+    /// Returns the index that a node must have applied to know about all its losses.
     pub(crate) fn must_know(&self, node: NodeId) -> u64 {
         self.lost_at.get(&node).copied().unwrap_or(0).max(self.base)
     }
 
-    /// The leader has told that losers up to this index have stopped. Whether the held slots changed.
+    /// Records the leader's safe index, up to which all previous owners have stopped serving. Returns `true` if the set
+    /// of held slots changed.
     pub(crate) fn safe_up_to(&mut self, index: u64) -> bool {
         if index <= self.safe_index {
             return false;
@@ -160,7 +164,7 @@ impl Serving {
         before != self.gains.len()
     }
 
-    /// The leader has answered a status: serve until then, as the primary of this epoch.
+    /// Records a lease from the leader to serve as the primary for `epoch`, expiring at `until`.
     pub(crate) fn granted(&mut self, until: u64, epoch: u64) {
         if epoch != self.lease_epoch {
             self.lease_epoch = epoch;
@@ -169,24 +173,25 @@ impl Serving {
         self.lease_until = self.lease_until.max(until);
     }
 
-    /// Whether this node had a lease in this life as the primary of this epoch.
+    /// Returns `true` if this node has held a primary's lease for `epoch` since it started.
     pub(crate) fn had_lease(&self, epoch: u64) -> bool {
         epoch != 0 && epoch == self.lease_epoch
     }
 
-    /// The slots that must not be served yet.
+    /// Returns the slots that must not be served yet.
     pub(crate) fn held(&self) -> SlotSet {
         let mut held = SlotSet::new();
         self.gains.iter().for_each(|(_, slots)| held.extend_from(slots));
         held
     }
 
-    /// Whether a slot must not be served yet.
+    /// Returns `true` if the slot must not be served yet.
     pub(crate) fn holds(&self, slot: u16) -> bool {
         self.gains.iter().any(|(_, slots)| slots.contains(slot))
     }
 
-    /// Until when this node, the primary of its shard in `state`, may serve; 0 if it may not.
+    /// Returns the time until which this node may serve as its node group's primary in `state`, or 0 if it may not
+    /// serve.
     pub(crate) fn lease_until(&self, me: NodeId, state: &ClusterState) -> u64 {
         match state.shard_of(me) {
             Some(shard) if shard.primary == me && shard.epoch == self.lease_epoch => self.lease_until,

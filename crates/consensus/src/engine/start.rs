@@ -1,4 +1,4 @@
-//! How a node begins: from nothing, from what is on disk, as a member with an empty log. Must not know: what happens then.
+//! Node startup: from scratch, from disk, or as a member with an empty log. Must not know: what happens after startup.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::state::{ClusterState, Endpoint, Newcomer};
 
 use super::io::Restored;
 
-/// The log and the state of a node alone.
+/// Creates the log and state of a single-node cluster.
 pub(super) fn founded(meta: &Meta, endpoint: &Endpoint) -> Result<(Log, ClusterState), Malformed> {
     let founder = Newcomer {
         id: meta.node,
@@ -41,7 +41,7 @@ pub(super) fn founded(meta: &Meta, endpoint: &Endpoint) -> Result<(Log, ClusterS
     Ok((Log::new(wire::decode_snapshot(message)?, hard_state), state))
 }
 
-/// The log and the state of the last start.
+/// Restores the log and state from the previous run.
 pub(super) fn restore(restored: &Restored, meta: &Meta) -> Result<(Log, ClusterState), Malformed> {
     let hard_state = restored
         .hard_state
@@ -49,7 +49,7 @@ pub(super) fn restore(restored: &Restored, meta: &Meta) -> Result<(Log, ClusterS
         .map(wire::decode_hard_state)
         .unwrap_or_default();
     let Some(snapshot) = restored.snapshot.clone() else {
-        // It was about to join and got nothing yet.
+        // The node was joining a cluster and had not received anything yet.
         if hard_state.commit > 0 {
             return Err(Malformed("a commit index without a log"));
         }
@@ -77,7 +77,7 @@ pub(super) fn restore(restored: &Restored, meta: &Meta) -> Result<(Log, ClusterS
         return Err(Malformed("a gap in the log"));
     }
     log.append(&entries);
-    // The commit index is written without waiting for the disk, the log is not: it may be ahead by nothing.
+    // Unlike the log, the commit index is written without waiting for the disk. It must never be ahead of the log.
     log.hard_state.commit = log.hard_state.commit.clamp(state.index, log.last());
     Ok((log, state))
 }
@@ -93,7 +93,7 @@ pub(super) fn raft_node(meta: &Meta, log: Log, applied: u64) -> RawNode<Log> {
         election_tick: timing::ELECTION_TICKS,
         heartbeat_tick: timing::HEARTBEAT_TICKS,
         min_election_tick: timing::ELECTION_TICKS,
-        max_election_tick: timing::ELECTION_TICKS + timing::ELECTION_SPREAD,
+        max_election_tick: timing::ELECTION_TICKS + timing::ELECTION_JITTER_TICKS,
         applied,
         max_size_per_msg: 1 << 20,
         max_inflight_msgs: 64,

@@ -1,19 +1,20 @@
-//! The times of the control plane, all derived from one: how soon after the death of a primary its slots are writable
-//! again. Must not know: clocks.
+//! The control plane's timing parameters. All derive from the failover time: how soon a dead primary's slots become
+//! writable again. Must not know: clocks.
 
-/// Shortest time of a failover that may be asked for, in milliseconds: below it a tick is too short to be kept.
+/// Minimum configurable failover time, in milliseconds. Below this, ticks are too short to deliver on time.
 pub const MIN_FAILOVER_MS: u64 = 200;
 
-/// Ticks between heartbeats of the leader, and between two statuses of a node.
+/// Interval between leader heartbeats, and between a node's status messages, in ticks.
 pub(crate) const HEARTBEAT_TICKS: usize = 2;
-/// Ticks without a leader after which a voter may vote for another, and a leader without its voters steps down.
+/// Election timeout, in ticks. After this long without contact, a voter may vote for a new leader, and a leader without
+/// a quorum steps down.
 pub(crate) const ELECTION_TICKS: usize = 10;
-/// The randomized part of the time until a voter asks for votes.
-pub(crate) const ELECTION_SPREAD: usize = 8;
-/// Heartbeats of the leader that a learner gets: one in so many. Its statuses and their answers tell it the rest.
+/// Range of the random jitter added to the election timeout, in ticks.
+pub(crate) const ELECTION_JITTER_TICKS: usize = 8;
+/// Number of heartbeat rounds per heartbeat sent to a learner. Status replies keep the learner informed in between.
 pub(crate) const LEARNER_HEARTBEATS: u64 = 10;
 
-/// Times in milliseconds.
+/// Timing parameters, in milliseconds.
 ///
 /// ```text
 /// primary dies   |---- lease runs out ----|- proposal, commit -| writable           0.5 failover_ms
@@ -21,29 +22,30 @@ pub(crate) const LEARNER_HEARTBEATS: u64 = 10;
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
-    /// One tick of the engine. It must be ticked this often.
+    /// Interval at which the engine must be ticked.
     pub tick_ms: u64,
-    /// A primary serves for so long after it sent the status that its leader answered.
+    /// Length of a primary's lease, measured from when it sent the status that the leader answered.
     pub lease_ms: u64,
-    /// A leader grants leases for so long after it sent what a majority of voters has answered.
+    /// Period during which a leader may grant leases, measured from when it sent a message that a majority of voters
+    /// acknowledged.
     pub leader_lease_ms: u64,
-    /// What the leader waits until a lease is over by any clock that runs up to a tenth slower than its own, also if its own
-    /// has jumped ahead meanwhile: the patient clock takes a tick of that.
+    /// Time the leader waits before treating a lease as expired. It allows for the holder's clock running up to 10%
+    /// slower, and for a forward jump of the leader's clock, which adds one tick to the patient clock.
     pub lease_over_ms: u64,
-    /// A lease that a leader has granted is over so long after its last message to a majority of voters.
+    /// Time from a leader's last message to a majority of voters until all leases it granted have expired.
     pub fence_ms: u64,
-    /// A voter that is silent for so long is replaced.
+    /// Timeout after which a silent voter is replaced.
     pub replace_voter_ms: u64,
-    /// A snapshot of which its receiver says nothing for so long is sent again.
+    /// Timeout after which an unacknowledged snapshot is resent.
     pub snapshot_ms: u64,
-    /// A leader whose disk has written nothing for so long hands over.
+    /// Timeout after which a leader with a stalled disk transfers leadership.
     pub stuck_ms: u64,
-    /// A proposal whose fate is not known after so long is answered so.
+    /// Timeout after which a proposal's outcome is reported as unknown.
     pub proposal_ms: u64,
 }
 
 impl Timing {
-    /// The times for a failover within `failover_ms` (at least [`MIN_FAILOVER_MS`]).
+    /// Derives the parameters for a failover within `failover_ms` (at least [`MIN_FAILOVER_MS`]).
     pub fn new(failover_ms: u64) -> Self {
         let whole = failover_ms.max(MIN_FAILOVER_MS);
         let lease_ms = whole * 9 / 20;
@@ -63,23 +65,24 @@ impl Timing {
     }
 }
 
-/// Time as a node's engine counts it, in milliseconds. Both follow the monotonic clock that is passed in; where that clock
-/// jumps, each errs to its safe side.
+/// The engine's two clocks, in milliseconds. Both track the caller's monotonic clock. When that clock jumps, each errs
+/// in the direction that is safe for its purpose.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Clock {
     raw: u64,
-    /// Never slower than time: for what this node itself may do until. It goes on by a tick for each tick, also when
-    /// the clock stands still or jumps back.
+    /// A clock that never runs slower than real time, used to expire this node's own rights, such as leases. It
+    /// advances on every tick, even if the caller's clock stalls or jumps back.
     pub eager: u64,
-    /// Never faster than time: for what this node waits for. It goes on by a few ticks for each tick at most, also
-    /// when the clock jumps ahead.
+    /// A clock that never runs faster than real time, used for waiting periods. It advances by at most a few tick
+    /// intervals per tick, even if the caller's clock jumps forward.
     pub patient: u64,
     eager_tick: u64,
     patient_tick: u64,
 }
 
-/// What the patient clock may go on for one tick, in ticks: a machine under load ticks late.
-const PATIENCE: u64 = 2;
+/// Maximum advance of the patient clock per tick, in tick intervals. It exceeds one because a loaded machine ticks
+/// late.
+const MAX_PATIENT_ADVANCE_TICKS: u64 = 2;
 
 impl Clock {
     pub(crate) fn new(now_ms: u64) -> Self {
@@ -89,12 +92,13 @@ impl Clock {
         }
     }
 
-    /// Follows the clock that is passed in; `ticked` if a tick has come.
+    /// Advances both clocks from the caller's clock. `ticked` is true if the input is a tick.
     pub(crate) fn advance(&mut self, now_ms: u64, ticked: bool, timing: &Timing) {
         let passed = now_ms.saturating_sub(self.raw);
         self.raw = now_ms;
         self.eager += passed;
-        self.patient = (self.patient + passed).min(self.patient_tick + PATIENCE * timing.tick_ms);
+        self.patient =
+            (self.patient + passed).min(self.patient_tick + MAX_PATIENT_ADVANCE_TICKS * timing.tick_ms);
         if ticked {
             self.eager = self.eager.max(self.eager_tick + timing.tick_ms * 9 / 10);
             self.eager_tick = self.eager;
@@ -102,12 +106,12 @@ impl Clock {
         }
     }
 
-    /// What the eager clock will say when the clock that is passed in says `now_ms`.
+    /// Converts a time on the caller's clock to the eager clock.
     pub(crate) fn eager_at(&self, now_ms: u64) -> u64 {
         self.eager + now_ms.saturating_sub(self.raw)
     }
 
-    /// What the clock that is passed in says when the eager one says `eager`.
+    /// Converts a time on the eager clock to the caller's clock.
     pub(crate) fn raw_at(&self, eager: u64) -> u64 {
         (self.raw + eager).saturating_sub(self.eager)
     }

@@ -1,22 +1,23 @@
-//! Who should vote: at most so many, an odd number, alive, spread over the shards; the leader always. Pure.
+//! Voter selection, as pure functions. Picks an odd number of live nodes, up to a limit, spread across node groups and
+//! always including the leader.
 
 use std::collections::BTreeSet;
 
 use crate::ids::NodeId;
 use crate::state::ClusterState;
 
-/// What is known of a node for the choice, the best first.
+/// A node's suitability as a voter, ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Health {
-    /// It answers and has the log.
+    /// The node is responsive and its log is up to date.
     Fit,
-    /// It may come back.
+    /// The node is not fit now but may recover.
     Doubtful,
-    /// It is gone for long, or about to leave.
+    /// The node has been down for a long time or is about to leave.
     Lost,
 }
 
-/// The voters that should be, if they are not those that are. `leader` stays a voter.
+/// Returns the desired voters, or `None` if no change is needed. `leader` always remains a voter.
 pub(crate) fn choose(
     state: &ClusterState,
     leader: NodeId,
@@ -39,8 +40,8 @@ pub(crate) fn choose(
     let crowd = |chosen: &BTreeSet<NodeId>, id: &NodeId| {
         chosen.iter().filter(|other| shard(other) == shard(id)).count()
     };
-    // Present voters stay while they are not lost; then the fit ones of the shards that have the fewest voters; then,
-    // to keep the number, those that are lost.
+    // Prefer current voters that are not lost, then fit nodes from the node groups with the fewest voters. Keep lost
+    // voters only to make up the number.
     let ranks: [Box<dyn Fn(NodeId) -> bool>; 3] = [
         Box::new(|id| current.contains(&id) && fate(id) != Health::Lost),
         Box::new(|id| fate(id) == Health::Fit),
@@ -58,7 +59,7 @@ pub(crate) fn choose(
         }
     }
     while chosen.len() > 1 && chosen.len().is_multiple_of(2) {
-        // Who is least use: gone before alive, new before old.
+        // Drop the least useful voter: lost before alive, new before existing.
         let least = chosen
             .iter()
             .filter(|id| **id != leader)
@@ -70,7 +71,8 @@ pub(crate) fn choose(
         };
     }
     if chosen == current && leaving.is_none() && current.iter().all(|id| health(*id) == Health::Fit) {
-        // Shards change after their nodes were chosen. One at a time, and only for the better: so it ends.
+        // Rebalance, because node groups can change after the voters were chosen. Swap one voter at a time, and only if
+        // that improves the spread, so the process terminates.
         let crowded = chosen
             .iter()
             .filter(|id| **id != leader)
@@ -91,7 +93,7 @@ pub(crate) fn choose(
     (chosen != current).then(|| chosen.into_iter().collect())
 }
 
-/// How many nodes should vote.
+/// Returns the target number of voters.
 pub(crate) fn wanted(state: &ClusterState, max: usize, leaving: Option<NodeId>) -> usize {
     let eligible = state.nodes.len() - usize::from(leaving.is_some_and(|id| state.nodes.contains_key(&id)));
     odd(max.min(eligible)).max(1)
@@ -155,7 +157,7 @@ mod tests {
         );
     }
 
-    /// Each node was a shard of its own when it came.
+    /// Each node was in its own node group when it joined.
     #[test]
     fn voters_are_spread_again_when_nodes_become_replicas() {
         let mut state = cluster(9, &[(2, 1), (3, 1), (5, 4), (6, 4), (8, 7), (9, 7)]);

@@ -1,6 +1,6 @@
-//! Raft's messages and ours: field by field, both ways. The types of the crate `raft` are filled here from our own
-//! messages, so its protobuf never reads what came from the network or a disk (ADR 0018). What would make `raft` stop the
-//! process is refused here. Must not know: who sent it.
+//! Converts between the `raft` crate's messages and ours, field by field. This way the protobuf decoder of `raft` never
+//! parses input from the network or disk (ADR 0018). Input that would make `raft` abort the process is rejected here.
+//! Must not know: the sender.
 
 use raft::eraftpb::{
     ConfState, Entry, EntryType, HardState, Message, MessageType, Snapshot, SnapshotMetadata,
@@ -9,9 +9,9 @@ use raft::eraftpb::{
 use crate::codec::Malformed;
 use crate::proto;
 
-/// Entries of one message.
+/// Maximum number of entries in one message.
 const MAX_ENTRIES: usize = 100_000;
-/// Terms and indexes that no cluster will ever reach: the sums that `raft` makes of them must not overflow.
+/// Upper bound for terms and indexes. No cluster will ever reach it, and it keeps additions in `raft` from overflowing.
 const MAX_NUMBER: u64 = 1 << 60;
 
 pub(crate) fn encode_message(message: Message) -> Option<proto::RaftMessage> {
@@ -160,7 +160,7 @@ pub(crate) fn decode_hard_state(m: &proto::HardState) -> HardState {
     }
 }
 
-/// The numbers of messages on the wire: those that Raft's members send each other.
+/// Wire codes for the message types that Raft members exchange.
 const KINDS: [(u32, MessageType); 10] = [
     (3, MessageType::MsgAppend),
     (4, MessageType::MsgAppendResponse),

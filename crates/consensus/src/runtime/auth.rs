@@ -1,10 +1,10 @@
-//! Who may speak on the bus: whoever shows a certificate of the cluster's authority, or knows its secret. Must not know:
-//! what is said.
+//! Bus authentication. A peer must present a certificate from the cluster's CA or prove that it knows the shared
+//! secret. Must not know: the content of messages.
 //!
-//! With a secret, each stream begins with a proof: the receiver gives a challenge, which the sender answers by the challenge's
-//! HMAC-SHA256 under the secret. An answer is good once, at that node, for some seconds of its own clock. It keeps strangers
-//! out, also those who read what others say; against somebody who can change packets on the way, or takes a node's address,
-//! use TLS.
+//! With a secret, each stream starts with a challenge from the receiver. The sender responds with the challenge's
+//! HMAC-SHA256, keyed with the secret. A response is valid only once, only on that node, and only for a few seconds on
+//! that node's clock. This keeps out unauthenticated peers, including eavesdroppers. Use TLS against an attacker that
+//! can modify packets or take over a node's address.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,32 +20,32 @@ use tonic::transport::{Certificate, Identity, ServerTlsConfig};
 use super::StartError;
 use super::connect::Connector;
 
-/// Certificates of the bus; text is PEM.
+/// TLS certificates for the bus, in PEM format.
 #[derive(Clone)]
 pub struct Tls {
     /// The authority that signed all nodes' certificates.
     pub authority: Vec<u8>,
     /// This node's certificate.
     pub certificate: Vec<u8>,
-    /// Its key.
+    /// This node's private key.
     pub key: Vec<u8>,
-    /// How it connects to the others, and whom it trusts then.
+    /// TLS configuration for outbound connections, including which certificates to trust.
     pub client: Arc<ClientConfig>,
 }
 
-/// Who may speak on the bus.
+/// The authentication required on the bus.
 #[derive(Clone)]
 pub enum Security {
-    /// Anybody who reaches the interface.
+    /// No authentication: any host that can reach the interface is accepted.
     Open,
-    /// Who knows the secret.
+    /// Peers must know the shared secret.
     Secret(Vec<u8>),
-    /// Who has a certificate of the authority; and who does not know the secret, if there is one, may not either.
+    /// Peers must present a certificate from the CA, and must also know the secret if one is set.
     Mutual(Tls, Option<Vec<u8>>),
 }
 
 impl Security {
-    /// Whether anybody may speak.
+    /// Returns `true` if the bus requires no authentication.
     pub fn is_open(&self) -> bool {
         matches!(self, Security::Open)
     }
@@ -67,7 +67,7 @@ impl Security {
             ("certificate", &tls.certificate),
             ("key", &tls.key),
         ] {
-            // Other text may stand before it.
+            // Other text may precede the PEM header.
             let begin = b"-----BEGIN";
             if !pem.windows(begin.len()).any(|part| part == begin) {
                 return Err(StartError::Tls(format!("the {what} is no PEM text")));
@@ -78,23 +78,25 @@ impl Security {
         let server = ServerTlsConfig::new()
             .identity(identity)
             .client_ca_root(authority)
-            .timeout(HANDSHAKE);
+            .timeout(HANDSHAKE_TIMEOUT);
         Ok(Some((server, Connector::new(&tls.client))))
     }
 }
 
-/// How long a handshake of TLS may take: who says nothing more would hold a connection for ever, or a peer's messages back.
-pub(super) const HANDSHAKE: Duration = Duration::from_secs(2);
+/// TLS handshake timeout. Without it, a stalled handshake would hold a connection forever or block the messages to a
+/// peer.
+pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 const PROOF: &str = "holdfast-proof";
-/// Seconds within which a challenge is to be answered.
-const PATIENCE: u64 = 10;
+/// Time allowed for answering a challenge, in seconds.
+const CHALLENGE_TIMEOUT_SECS: u64 = 10;
 
-/// Checks the proofs of peers.
+/// Verifier of peers' challenge responses.
 pub(super) struct Guard {
     security: Security,
-    /// Nobody else has it. It tells which challenges are this guard's, so that strangers cannot make it remember any.
+    /// Private key for signing challenges. It lets the guard recognize its own challenges without storing anything for
+    /// unauthenticated peers.
     key: [u8; 32],
-    /// Challenges that were answered well, by their time.
+    /// Challenges that have been answered correctly, ordered by issue time.
     used: Mutex<BTreeSet<(u64, String)>>,
 }
 
@@ -107,13 +109,13 @@ impl Guard {
         }
     }
 
-    /// What a peer has to answer; `now` in seconds of a clock that never goes back.
+    /// Creates a challenge for a peer to answer. `now` is monotonic time in seconds.
     pub(super) fn challenge(&self, now: u64) -> String {
         let text = format!("{now}.{:032x}", rand::random::<u128>());
         format!("{text}.{}", sign(&self.key, &text))
     }
 
-    /// Whether a stream that begins with this may go on.
+    /// Returns `true` if a stream with this metadata is authorized.
     pub(super) fn admits(&self, metadata: &MetadataMap, now: u64) -> bool {
         let Some(secret) = self.security.secret() else {
             return true;
@@ -131,16 +133,16 @@ impl Guard {
         let time = text
             .split_once('.')
             .and_then(|(time, _)| time.parse::<u64>().ok());
-        let Some(time) = time.filter(|time| now.saturating_sub(*time) <= PATIENCE) else {
+        let Some(time) = time.filter(|time| now.saturating_sub(*time) <= CHALLENGE_TIMEOUT_SECS) else {
             return false;
         };
         let mut used = self.used.lock();
-        *used = used.split_off(&(now.saturating_sub(PATIENCE), String::new()));
+        *used = used.split_off(&(now.saturating_sub(CHALLENGE_TIMEOUT_SECS), String::new()));
         used.insert((time, text.to_owned()))
     }
 }
 
-/// Answers the challenge of the node that a stream is to go to.
+/// Adds the response to a peer's challenge to the metadata of an outbound stream.
 pub(super) fn answer(security: &Security, metadata: &mut MetadataMap, challenge: &str) {
     let Some(secret) = security.secret() else { return };
     if let Ok(value) = format!("{challenge}.{}", sign(secret, challenge)).parse() {

@@ -1,5 +1,5 @@
-//! The bus: a stream of messages to each peer, and streams from them. A message that a peer does not take in time is lost;
-//! the engine sends again what matters. Must not know: what messages mean.
+//! The cluster bus: one outbound message stream per peer, plus inbound streams. Messages that a peer does not accept in
+//! time are dropped, and the engine resends those that matter. Must not know: what messages mean.
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpListener};
@@ -30,26 +30,27 @@ use crate::proto::envelope::Payload;
 use crate::proto::{Challenge, ChallengeRequest, Envelope, Publish, SendEnd};
 use crate::state::{Node, View};
 
-/// Bytes of one message; a snapshot is one. A connection that has not shown yet that it is a peer's may send far less: see `room`.
-pub(super) const MAX_MESSAGE: usize = 256 << 20;
-/// Messages that wait for one peer.
+/// Maximum message size, in bytes. A snapshot is sent as one message. Unauthenticated connections have a much lower
+/// limit: see `room`.
+pub(super) const MAX_MESSAGE_BYTES: usize = 256 << 20;
+/// Maximum number of queued messages per peer.
 pub(super) const MAX_QUEUE: usize = 1024;
-/// Streams that peers may have open, each of them.
+/// Maximum number of open streams per peer.
 const MAX_STREAMS: u32 = 16;
-pub(super) const CONNECT: Duration = Duration::from_secs(1);
-const ALIVE: Duration = Duration::from_secs(1);
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 const BACK_OFF: Duration = Duration::from_millis(50);
 const MAX_BACK_OFF: Duration = Duration::from_millis(500);
-/// A connection that nobody uses is closed after this.
-const IDLE: Duration = Duration::from_secs(60);
+/// Timeout after which an idle connection is closed.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What the bus is made of.
+/// The resources needed to start the bus.
 pub(super) struct Parts {
     pub listeners: Vec<TcpListener>,
     pub security: Security,
     pub tls: Option<(ServerTlsConfig, Connector)>,
     pub inputs: mpsc::Sender<Command>,
-    /// Takes what was published on other nodes.
+    /// Queue for pub/sub messages received from other nodes.
     pub published: mpsc::Sender<Publish>,
 }
 
@@ -58,7 +59,7 @@ pub(super) struct Sender {
     security: Security,
     tls: Option<Connector>,
     shared: Arc<Shared>,
-    /// Where its connections are noted.
+    /// The registry that tracks this sender's connections.
     peers: Arc<Peers>,
     queues: BTreeMap<Address, mpsc::Sender<Envelope>>,
 }
@@ -79,7 +80,7 @@ impl Sender {
         }
     }
 
-    /// The queue of what is to be sent to an address: at most [`MAX_QUEUE`] messages.
+    /// Returns the send queue for an address. It holds at most [`MAX_QUEUE`] messages.
     pub(super) fn queue(&mut self, to: &Address) -> mpsc::Sender<Envelope> {
         if self.queues.get(to).is_none_or(mpsc::Sender::is_closed) {
             self.queues.retain(|_, queue| !queue.is_closed());
@@ -135,7 +136,7 @@ impl Peer {
     async fn run(self, mut messages: mpsc::Receiver<Envelope>) {
         let mut back_off = BACK_OFF;
         loop {
-            let Ok(Some(first)) = tokio::time::timeout(IDLE, messages.recv()).await else {
+            let Ok(Some(first)) = tokio::time::timeout(IDLE_TIMEOUT, messages.recv()).await else {
                 self.peers.forget_address(&self.address);
                 return;
             };
@@ -158,7 +159,7 @@ impl Peer {
                 }
                 self.peers.open.lock().remove(&self.address);
             }
-            // What waited is old by the time that the peer is back.
+            // Drop the queued messages, which will be stale by the time the peer is back.
             tokio::time::sleep(back_off).await;
             back_off = (back_off * 2).min(MAX_BACK_OFF);
             while messages.try_recv().is_ok() {
@@ -171,8 +172,8 @@ impl Peer {
         format!("peer {}:{}", self.address.host, self.address.port)
     }
 
-    /// The end of a stream, which peers end without a word unless they refuse it or die. That they can be reached does not
-    /// end it.
+    /// Reports a stream that ended with an error, which means that the peer refused it or died. Merely reaching the
+    /// peer again does not clear this notice.
     fn ended(&self, result: &Result<Response<SendEnd>, Status>) {
         let Err(status) = result else { return };
         let notice = self.notice();
@@ -195,34 +196,36 @@ impl Peer {
         } else {
             host.clone()
         };
-        // What speaks TLS is below HTTP here.
+        // The scheme is always `http` because the connector handles TLS underneath.
         let uri: Uri = format!("http://{host}:{}", self.address.port)
             .parse()
             .unwrap_or_default();
         let endpoint = Channel::builder(uri)
             .tcp_nodelay(true)
-            .http2_keep_alive_interval(ALIVE)
-            .keep_alive_timeout(ALIVE)
+            .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
+            .keep_alive_timeout(KEEPALIVE_INTERVAL)
             .keep_alive_while_idle(true);
         let channel = match &self.tls {
             Some(tls) => endpoint.connect_with_connector(tls.clone()).await?,
-            None => endpoint.connect_timeout(CONNECT).connect().await?,
+            None => endpoint.connect_timeout(CONNECT_TIMEOUT).connect().await?,
         };
-        Ok(BusClient::new(channel).max_encoding_message_size(MAX_MESSAGE))
+        Ok(BusClient::new(channel).max_encoding_message_size(MAX_MESSAGE_BYTES))
     }
 
-    /// Shows that this node knows the secret, if the bus has one.
+    /// Proves that this node knows the secret, if the bus has one.
     async fn prove(&self, client: &mut BusClient<Channel>, metadata: &mut MetadataMap) -> Result<(), Status> {
         if self.security.secret().is_some() {
             let asked = client.ask(ChallengeRequest {});
             let late = |_| Status::deadline_exceeded("no answer");
-            let challenge = tokio::time::timeout(CONNECT, asked).await.map_err(late)??;
+            let challenge = tokio::time::timeout(CONNECT_TIMEOUT, asked)
+                .await
+                .map_err(late)??;
             answer(&self.security, metadata, &challenge.get_ref().text);
         }
         Ok(())
     }
 
-    /// Sends until the stream breaks, or nobody sent for long (then true).
+    /// Sends messages until the stream breaks or the idle timeout expires. Returns `true` on idle timeout.
     async fn stream(
         &self,
         mut client: BusClient<Channel>,
@@ -262,7 +265,7 @@ impl Peer {
                     self.ended(&result);
                     return false;
                 }
-                () = tokio::time::sleep(IDLE) => return true,
+                () = tokio::time::sleep(IDLE_TIMEOUT) => return true,
             }
         }
     }
@@ -276,10 +279,10 @@ struct Receiver {
     shared: Arc<Shared>,
 }
 
-/// A stream from a peer, which is no link any more when this is gone, however it ended.
+/// Guard for an inbound stream. Dropping it unregisters the link, regardless of how the stream ended.
 struct Inbound {
     shared: Arc<Shared>,
-    /// Unix milliseconds.
+    /// Start time of the stream, in Unix milliseconds.
     since: u64,
     node: Option<NodeId>,
 }
@@ -288,7 +291,7 @@ impl Drop for Inbound {
     fn drop(&mut self) {
         if let Some(node) = self.node {
             self.shared.peers.note(node, |seen| {
-                // It may have come back by another one.
+                // The peer may already have reconnected on another stream.
                 seen.inbound = seen.inbound.filter(|since| *since != self.since);
             });
         }
@@ -368,14 +371,15 @@ impl Bus for Receiver {
     }
 }
 
-/// Whether a published message is for this node. Another one may have had its address, and gets the message elsewhere.
+/// Returns `true` if a pub/sub message is addressed to this node. It may instead be for the previous owner of this
+/// address, which receives it elsewhere.
 fn is_for(view: &View, cluster: &str, to: RaftId) -> bool {
     let is_me = |node: &Node| node.raft_id == to;
     codec::cluster_id(cluster).is_ok_and(|cluster| cluster == view.state.cluster)
         && view.state.nodes.get(&view.me).is_some_and(is_me)
 }
 
-/// A node that does not know its own address is reached where its messages come from.
+/// Fills in the connection's source IP for a sender that does not know its own address.
 fn fill_address(envelope: &mut Envelope, ip: &str) {
     let fill = |endpoint: &mut Option<crate::proto::Endpoint>| {
         if let Some(endpoint) = endpoint
@@ -393,7 +397,7 @@ fn fill_address(envelope: &mut Envelope, ip: &str) {
     }
 }
 
-/// Starts to listen, inside a runtime.
+/// Starts listening. Must be called inside a tokio runtime.
 pub(super) fn start(parts: Parts, shared: Arc<Shared>) -> std::io::Result<Sender> {
     let guard = Arc::new(Guard::new(parts.security.clone()));
     let (server_tls, client_tls) = match parts.tls {
@@ -408,11 +412,11 @@ pub(super) fn start(parts: Parts, shared: Arc<Shared>) -> std::io::Result<Sender
             inputs: parts.inputs.clone(),
             shared: Arc::clone(&shared),
         };
-        let service = BusServer::new(receiver).max_decoding_message_size(MAX_MESSAGE);
+        let service = BusServer::new(receiver).max_decoding_message_size(MAX_MESSAGE_BYTES);
         let mut server = Server::builder()
             .max_concurrent_streams(MAX_STREAMS)
-            .http2_keepalive_interval(Some(ALIVE))
-            .http2_keepalive_timeout(Some(ALIVE));
+            .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
+            .http2_keepalive_timeout(Some(KEEPALIVE_INTERVAL));
         if let Some(tls) = &server_tls {
             server = server.tls_config(tls.clone()).map_err(std::io::Error::other)?;
         }

@@ -1,6 +1,6 @@
-//! The clock of leases: monotonic, and it counts the time that a machine sleeps. Must not know: time of day.
+//! The lease clock. It is monotonic and keeps counting while the machine is suspended. Must not know: time of day.
 
-/// Milliseconds since the machine started, sleep included.
+/// Returns the milliseconds since boot, including time spent suspended.
 pub fn monotonic_ms() -> u64 {
     #[cfg(target_os = "linux")]
     let clock = nix::time::ClockId::CLOCK_BOOTTIME;

@@ -1,5 +1,5 @@
-//! TLS to a peer: whoever has a certificate of the authority is one, whatever name is in it, as nodes know each other by addresses
-//! that change. `tonic`'s own wants a name. Must not know: what is said.
+//! Outbound TLS connections to peers. Any certificate from the CA is accepted regardless of its name, because node
+//! addresses change. `tonic`'s built-in connector requires a name. Must not know: the content of messages.
 
 use std::future::Future;
 use std::io;
@@ -17,10 +17,10 @@ use tokio_rustls::rustls::pki_types::ServerName;
 use tonic::codegen::Service;
 use tonic::transport::Uri;
 
-use super::auth::HANDSHAKE;
-use super::bus::CONNECT;
+use super::auth::HANDSHAKE_TIMEOUT;
+use super::bus::CONNECT_TIMEOUT;
 
-/// Opens connections.
+/// Connector for outbound TLS connections.
 #[derive(Clone)]
 pub(super) struct Connector {
     tcp: HttpConnector,
@@ -28,12 +28,12 @@ pub(super) struct Connector {
 }
 
 impl Connector {
-    /// `config` decides who is trusted.
+    /// Creates a connector. `config` determines which certificates are trusted.
     pub(super) fn new(config: &ClientConfig) -> Self {
         let mut config = config.clone();
         config.alpn_protocols = vec![b"h2".to_vec()];
         let mut tcp = HttpConnector::new();
-        tcp.set_connect_timeout(Some(CONNECT));
+        tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
         tcp.set_nodelay(true);
         Self {
             tcp,
@@ -58,7 +58,7 @@ impl Service<Uri> for Connector {
             let name = ServerName::try_from(host).map_err(io::Error::other)?;
             let stream = tcp.await.map_err(io::Error::other)?.into_inner();
             let late = |_| io::Error::new(io::ErrorKind::TimedOut, "TLS handshake timeout");
-            let stream = tokio::time::timeout(HANDSHAKE, tls.connect(name, stream))
+            let stream = tokio::time::timeout(HANDSHAKE_TIMEOUT, tls.connect(name, stream))
                 .await
                 .map_err(late)??;
             Ok(TokioIo::new(stream))

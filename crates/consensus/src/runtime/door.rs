@@ -1,5 +1,5 @@
-//! The door of the bus: a connection that does not begin as a peer's does is closed before gRPC sees a byte, and the log says
-//! so. Must not know: who may speak (see `auth`).
+//! The accept loop of the bus. A connection whose first bytes do not match the bus protocol is logged and closed before
+//! it reaches gRPC. Must not know: how peers authenticate (see `auth`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,16 +12,16 @@ use super::handle::Shared;
 use super::peers::Peers;
 use super::room::{Guarded, Room};
 
-/// What a peer's first bytes are without TLS: HTTP/2 with prior knowledge.
+/// The first bytes that a peer sends without TLS: the HTTP/2 prior-knowledge preface.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// The first byte of a TLS connection: a record of the handshake.
-const HANDSHAKE: u8 = 0x16;
-/// A beginning that is not complete is looked at again after this.
-const LOOK_AGAIN: Duration = Duration::from_millis(10);
-/// A listener that fails is left alone for so long.
-const PAUSE: Duration = Duration::from_millis(100);
+/// The first byte of a TLS connection: the handshake record type.
+const TLS_HANDSHAKE_RECORD: u8 = 0x16;
+/// Polling interval while the preface is incomplete.
+const PREFACE_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// Delay before retrying a failed accept.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// The connections of a listener that begin as peers' do.
+/// Accepts connections and yields those whose first bytes match the bus protocol.
 pub(super) fn guard(
     listener: TcpListener,
     by_tls: bool,
@@ -36,8 +36,8 @@ pub(super) fn guard(
                 () = inside.closed() => return,
             };
             let Ok((stream, from)) = next else {
-                // Out of descriptors, perhaps: not for long.
-                tokio::time::sleep(PAUSE).await;
+                // Probably a temporary condition, such as running out of file descriptors.
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             };
             let stay = room.enter(from.ip());
@@ -49,7 +49,7 @@ pub(super) fn guard(
                 };
                 match begins {
                     Some(true) => {
-                        // Without it small messages wait for acknowledgements.
+                        // Without TCP_NODELAY, small messages wait for ACKs.
                         let _ = stream.set_nodelay(true);
                         let _ = inside
                             .send(Ok(Guarded::new(stream, stay, Arc::clone(&shared.peers))))
@@ -65,7 +65,7 @@ pub(super) fn guard(
                             );
                         }
                     }
-                    // It left, or said nothing: a port scan, a check of health.
+                    // The client disconnected or sent nothing, as in a port scan or health check.
                     None => Peers::count(&shared.peers.refused),
                 }
             });
@@ -82,12 +82,12 @@ async fn begins_well(stream: &TcpStream, by_tls: bool) -> std::io::Result<bool> 
             return Err(std::io::ErrorKind::UnexpectedEof.into());
         }
         if by_tls {
-            return Ok(first[0] == HANDSHAKE);
+            return Ok(first[0] == TLS_HANDSHAKE_RECORD);
         }
         if read == PREFACE.len() || first[..read] != PREFACE[..read] {
             return Ok(first[..read] == PREFACE[..read]);
         }
-        // gRPC would wait for the rest without an end.
-        tokio::time::sleep(LOOK_AGAIN).await;
+        // Wait for the rest here, because gRPC would wait indefinitely.
+        tokio::time::sleep(PREFACE_POLL_INTERVAL).await;
     }
 }

@@ -1,5 +1,5 @@
-//! The thread of the engine: gives it what happens, one thing at a time, and performs what comes out. Must not know: what
-//! any of it means.
+//! The engine's thread. It feeds inputs to the engine one at a time and performs the resulting actions. Must not know:
+//! what they mean.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::ids::{NodeId, ShardId};
 use crate::proto;
 use crate::state::{Applied, Endpoint, Entry};
 
-/// What the driver is asked for.
+/// A request to the driver.
 pub(super) enum Command {
     Message(Box<proto::Envelope>),
     Propose(Entry, oneshot::Sender<Result<Applied, ProposeError>>),
@@ -34,7 +34,7 @@ pub(super) enum Command {
     Resign,
 }
 
-/// A MEET that waits for its end.
+/// A pending CLUSTER MEET.
 pub(super) struct Meeting {
     address: Address,
     answer: oneshot::Sender<Result<(), MeetError>>,
@@ -52,10 +52,10 @@ pub(super) struct Driver {
     pub meetings: Vec<Meeting>,
 }
 
-/// Meetings that may wait.
+/// Maximum number of pending meet requests.
 const MAX_MEETINGS: usize = 1000;
 
-/// Runs until it is told to stop, or nobody can tell it so any more.
+/// Runs the driver until `stop` fires or its sender is dropped.
 pub(super) fn run(
     mut driver: Driver,
     parts: bus::Parts,
@@ -91,7 +91,7 @@ impl Driver {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let input = tokio::select! {
-                // Also when the handle is gone.
+                // This also fires when the handle is dropped.
                 _ = &mut stop => return,
                 _ = ticks.tick() => {
                     let status = self.engine.status();
@@ -117,7 +117,7 @@ impl Driver {
         }
     }
 
-    /// The engine's input for a command.
+    /// Converts a command to an engine input.
     fn input_of(&mut self, command: Command) -> Input {
         match command {
             Command::Message(envelope) => Input::Message(envelope),
@@ -139,7 +139,7 @@ impl Driver {
                 Input::Meet(address)
             }
             Command::Reset(node, shard, answer) => {
-                // The answer leaves when the output is performed: nothing is awaited between.
+                // The output is performed right after this reply, with no await in between.
                 let _ = answer.send(());
                 Input::Reset { node, shard }
             }
@@ -155,11 +155,12 @@ impl Driver {
 
     fn perform(&mut self, bus: &mut bus::Sender, output: Output) {
         for persist in output.persist {
-            // It fails when the thread of the log has ended, which ends this one, too.
+            // This fails only if the log thread has exited, which also stops this thread.
             let _ = self.writer.send(persist);
         }
         if let Some(until) = output.lease_until_ms {
-            // Who loses a role loses the lease before the view shows it; who gains one gains the lease after.
+            // On demotion, revoke the lease before publishing the view. On promotion, set the lease after publishing
+            // it.
             self.shared.lease_until.fetch_min(until, Ordering::SeqCst);
         }
         if let Some(view) = output.view {
@@ -212,7 +213,7 @@ impl Driver {
                 }
             }
             Event::Replaced => {
-                // This node has joined: whatever was asked to meet is met or moot.
+                // This node has joined a cluster, so every pending meet request is either complete or obsolete.
                 for meeting in std::mem::take(&mut self.meetings) {
                     let _ = meeting.answer.send(Ok(()));
                 }
@@ -232,7 +233,7 @@ impl Driver {
         }
     }
 
-    /// Tells the log who is not heard any more, and who is again.
+    /// Logs the nodes that have gone down or come back.
     fn note_down(&self, nodes: &[NodeId]) {
         let before = std::mem::replace(&mut *self.shared.peers.down.lock(), nodes.to_vec());
         for node in nodes.iter().filter(|node| !before.contains(node)) {

@@ -1,4 +1,4 @@
-//! What the server holds of its control plane. Must not know: how it works.
+//! The server's handle to the control plane. Must not know: how the control plane works.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -15,16 +15,16 @@ use crate::engine::{Address, ProposeError, Report, Seeds, Status};
 use crate::ids::{NodeId, ShardId};
 use crate::state::{Applied, Endpoint, Entry, ViewCell};
 
-/// What the driver shows to other threads.
+/// State that the driver shares with other threads.
 pub(super) struct Shared {
     pub view: Arc<ViewCell>,
     pub lease_until: AtomicU64,
-    /// When a leader was last in contact, by the clock of leases.
+    /// Time of the last contact with a leader, on the lease clock.
     pub contact_at: AtomicU64,
-    /// The view may be older than what others have agreed on.
+    /// True if the view may lag the committed state.
     pub is_behind: AtomicBool,
     pub status: Mutex<Status>,
-    /// The last try to write the log has failed.
+    /// True if the last attempt to write the log failed.
     pub log_fails: AtomicBool,
     pub node: Mutex<NodeId>,
     pub peers: Arc<Peers>,
@@ -32,42 +32,42 @@ pub(super) struct Shared {
     pub boundless: bool,
 }
 
-/// Why two nodes did not meet.
+/// The reason a meet request failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MeetError {
     /// The other side refused, or did not answer.
     #[error("{0}")]
     Refused(String),
-    /// The control plane has stopped, or too much waits.
+    /// The control plane has stopped, or too many requests are pending.
     #[error("the cluster's control plane does not take it")]
     Stopped,
 }
 
-/// What is known of another node by its connections and the leader's word.
+/// Information about another node, from its bus connections and the leader's reports.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Peer {
-    /// Unix milliseconds of its last message; 0: none.
+    /// Time of the peer's last message, in Unix milliseconds, or 0 if there was none.
     pub heard_ms: u64,
-    /// The leader takes it for dead.
+    /// True if the leader considers the peer dead.
     pub down: bool,
-    /// Whether it has the data of its shard, if it is a replica and a leader has said so.
+    /// True if the peer is a replica that holds its node group's data. `None` until a leader has reported this.
     pub readable: Option<bool>,
-    /// Offset of its replication log, as it told this node last (nodes tell the leader only).
+    /// The replication offset that the peer last reported to this node. Nodes report it only to the leader.
     pub offset: u64,
-    /// Unix milliseconds since which this node's connection to it stands.
+    /// Time at which the outbound connection was established, in Unix milliseconds.
     pub outbound_ms: Option<u64>,
-    /// Unix milliseconds since which its connection to this node was first used.
+    /// Time at which the inbound connection was first used, in Unix milliseconds.
     pub inbound_ms: Option<u64>,
-    /// Messages that wait to be sent.
+    /// Number of messages queued for the peer.
     pub queued: usize,
 }
 
-/// What the server holds of its control plane.
+/// The server's handle to the control plane.
 pub struct ClusterHandle {
     inputs: mpsc::Sender<Command>,
     shared: Arc<Shared>,
     publisher: Publisher,
-    /// Dropping it stops the driver, and that the thread of the log.
+    /// Stop signal. Dropping it stops the driver, which in turn stops the log thread.
     stop: Mutex<Option<oneshot::Sender<()>>>,
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
@@ -97,30 +97,31 @@ impl ClusterHandle {
         }
     }
 
-    /// Where the current view is found.
+    /// Returns the cell that holds the current view.
     pub fn view(&self) -> &Arc<ViewCell> {
         &self.shared.view
     }
 
-    /// Whether this node holds its lease as a primary. The view says for which slots ([`crate::state::View::may_serve`]).
+    /// Returns `true` if this node holds a valid lease as a primary. The view determines which slots it covers
+    /// ([`crate::state::View::may_serve`]).
     pub fn lease_holds(&self) -> bool {
         self.shared.lease_until.load(Ordering::SeqCst) > monotonic_ms()
     }
 
-    /// For how long no leader has been in contact, in milliseconds.
+    /// Returns the time since the last contact with a leader, in milliseconds.
     pub fn silent_ms(&self) -> u64 {
         monotonic_ms().saturating_sub(self.shared.contact_at.load(Ordering::Relaxed))
     }
 
-    /// Whether others may have agreed on something that the view does not show yet.
+    /// Returns `true` if there may be committed changes that the view does not show yet.
     pub fn is_behind(&self) -> bool {
         self.shared.is_behind.load(Ordering::Relaxed)
     }
 
-    /// Has a change agreed on; done when it is applied here.
+    /// Proposes a change and waits until it is applied on this node.
     ///
     /// # Errors
-    /// See [`ProposeError`]; `Unknown` also when the control plane stops meanwhile.
+    /// See [`ProposeError`]. Also returns `Unknown` if the control plane stops in the meantime.
     pub async fn propose(&self, entry: Entry) -> Result<Applied, ProposeError> {
         let (answer, answered) = oneshot::channel();
         if self.inputs.send(Command::Propose(entry, answer)).await.is_err() {
@@ -129,10 +130,10 @@ impl ClusterHandle {
         answered.await.unwrap_or(Err(ProposeError::Unknown))
     }
 
-    /// Meets the node at this bus address: done when both belong to one cluster, or one of them refused.
+    /// Meets the node at a bus address. Completes when both nodes are in the same cluster or one of them refuses.
     ///
     /// # Errors
-    /// Why they did not meet.
+    /// Returns an error if the meet is refused or unanswered, or if the control plane cannot accept the request.
     pub async fn meet(&self, address: Address) -> Result<(), MeetError> {
         let (answer, answered) = oneshot::channel();
         self.inputs
@@ -142,8 +143,8 @@ impl ClusterHandle {
         answered.await.unwrap_or(Err(MeetError::Stopped))
     }
 
-    /// Leaves the cluster and begins one of its own; with another name if one is passed. The others are not told: a node
-    /// should be forgotten by them ([`Entry::NodeLeave`]) first.
+    /// Leaves the cluster and forms a single-node cluster, with a new node ID if one is given. The other nodes are not
+    /// notified, so remove this node with [`Entry::NodeLeave`] first.
     pub async fn reset(&self, node: Option<NodeId>, shard: ShardId) {
         let (answer, answered) = oneshot::channel();
         if self
@@ -156,65 +157,66 @@ impl ClusterHandle {
         }
     }
 
-    /// Tells how the data plane stands. To be called several times in the time of a failover, and at once when the data
-    /// become whole or cease to be.
+    /// Reports the data plane's status. Call this several times per failover time, and immediately whenever the data
+    /// set becomes complete or incomplete.
     pub fn report(&self, report: Report) {
-        // One that is lost is followed by the next.
+        // If this report is dropped, the next one makes up for it.
         let _ = self.inputs.try_send(Command::Report(report));
     }
 
-    /// Tells that the node has read its files, and whether they `kept` the data that it had when it last ran. A primary that
-    /// has restarted and kept nothing serves only when no replica that was in sync may have more. To be called once, before
-    /// the first report that says that the data are whole.
+    /// Reports that the node has loaded its files, and whether they `kept` the data from its previous run. A primary
+    /// that restarts without data serves only if no in-sync replica can have more. Call this once, before the first
+    /// report with `ready` set.
     pub fn loaded(&self, kept: bool) {
-        // Lost when too much waits; then it is taken for one that kept nothing, or may have kept something: others wait.
+        // This is dropped if the queue is full. The node then gets no credit for keeping data, but others still wait
+        // for it in case it did.
         let _ = self.inputs.try_send(Command::Loaded(kept));
     }
 
-    /// This node is reached elsewhere from now on.
+    /// Updates this node's addresses.
     pub fn set_endpoint(&self, endpoint: Endpoint) {
         let _ = self.inputs.try_send(Command::Endpoint(endpoint));
     }
 
-    /// Sends a message for subscribers to the other nodes (of the shard, if `sharded`). It may be lost, as in Redis: if a node
-    /// is not reached, or takes too long.
+    /// Sends a pub/sub message to all other nodes, or only to this node group if `sharded`. As in Redis, the message
+    /// may be lost if a node is unreachable or too slow.
     pub fn publish(&self, channel: &[u8], message: &[u8], sharded: bool) {
         self.publisher.publish(channel, message, sharded);
     }
 
-    /// Whether publishers should wait: the other nodes have not taken what was published before.
+    /// Returns `true` if publishers should be throttled because other nodes have not yet accepted earlier messages.
     pub fn is_crowded(&self) -> bool {
         self.publisher.is_crowded()
     }
 
-    /// Asks the primary of this node's shard to give way to it, which has this offset of the replication log. It may be
-    /// lost: to be called again and again until the view shows it.
+    /// Asks this node's primary for a manual failover. `offset` is this node's replication offset. The request may be
+    /// lost, so repeat it until the view shows the failover.
     pub fn hand_over(&self, epoch: u64, offset: u64) {
         let _ = self.inputs.try_send(Command::HandOver(epoch, offset));
     }
 
-    /// Looks for a cluster at these seeds from now on, if this node has none. It may be lost.
+    /// Sets the seeds used to find a cluster if this node has none. The request may be dropped.
     pub fn seek(&self, seeds: Seeds) {
         let _ = self.inputs.try_send(Command::Seeds(seeds));
     }
 
-    /// Asks a replica of this node, the primary of its shard, to take over. It may be lost.
+    /// Asks one of this primary's replicas to take over. The request may be lost.
     pub fn offer(&self, to: NodeId) {
         let _ = self.inputs.try_send(Command::Offer(to));
     }
 
-    /// This node is about to end: if it leads, another one shall. To be called again and again until
-    /// [`ClusterHandle::status`] shows it.
+    /// Transfers leadership before shutdown, if this node is the leader. Call this repeatedly until
+    /// [`ClusterHandle::status`] shows the transfer.
     pub fn resign(&self) {
         let _ = self.inputs.try_send(Command::Resign);
     }
 
-    /// How the group that decides stands.
+    /// Returns the status of the Raft group.
     pub fn status(&self) -> Status {
         self.shared.status.lock().clone()
     }
 
-    /// What is known of another node.
+    /// Returns information about another node.
     pub fn peer(&self, node: NodeId) -> Peer {
         let seen = self
             .shared
@@ -236,18 +238,18 @@ impl ClusterHandle {
         }
     }
 
-    /// Whether the log cannot be written: this node takes part in no decision meanwhile.
+    /// Returns `true` while the log cannot be written. This node takes no part in consensus during that time.
     pub fn log_fails(&self) -> bool {
         self.shared.log_fails.load(Ordering::Relaxed)
     }
 
-    /// Messages sent, received and dropped on the bus, and streams that were refused, since the start.
+    /// Returns the bus counters since startup: messages sent, received and dropped, and streams refused.
     pub fn traffic(&self) -> [u64; 4] {
         let peers = &self.shared.peers;
         [&peers.sent, &peers.received, &peers.dropped, &peers.refused].map(|c| c.load(Ordering::Relaxed))
     }
 
-    /// Whether anybody who reaches the bus may speak on it.
+    /// Returns `true` if the bus requires no authentication.
     pub fn is_open(&self) -> bool {
         self.shared.boundless
     }
@@ -256,7 +258,7 @@ impl ClusterHandle {
     pub fn stop(&self) {
         drop(self.stop.lock().take());
         for thread in std::mem::take(&mut *self.threads.lock()) {
-            // A thread that panicked has told so.
+            // A panic in the thread has already been reported.
             let _ = thread.join();
         }
     }

@@ -1,27 +1,27 @@
-//! Performs what the engine decides: a thread that ticks it, a thread that writes its log, the bus over gRPC. The server
-//! holds a [`ClusterHandle`].
+//! Carries out the engine's decisions, using a thread that ticks the engine, a thread that writes its log, and a gRPC
+//! bus. The server holds a [`ClusterHandle`].
 //!
 //! ```text
-//! mod.rs      options, start               driver.rs  the thread of the engine
-//! handle.rs   what the server holds        writer.rs  the thread of the log
-//! bus.rs      connections, in and out      auth.rs    who may speak on the bus
-//! door.rs     strangers are sent away      notices.rs what operators are told, not too often
-//! room.rs     limits until a peer is known publish.rs messages for subscribers elsewhere
+//! mod.rs      options, startup               driver.rs  the engine thread
+//! handle.rs   the server's handle            writer.rs  the log thread
+//! bus.rs      connections, in and out        auth.rs    bus authentication
+//! door.rs     connection admission           notices.rs rate limiting of log messages
+//! room.rs     limits before authentication   publish.rs pub/sub between nodes
 //! ```
 //!
-//! What the server owes it:
+//! The server must:
 //!
-//! - [`ClusterHandle::report`] every `failover_ms / 20`, and at once when the data become whole or cease to be. A node that
-//!   does not report `ready` gets no lease and is not promoted.
-//! - A command for a slot runs as the primary's only if [`crate::state::View::may_serve`] says so and
-//!   [`ClusterHandle::lease_holds`]; both are asked under the slot's lock, before the reply is made.
-//! - The primary tells who is in sync by [`crate::state::Entry::InSync`]: a replica that lags is taken out before replies go
-//!   on. Only an in-sync replica is promoted without an operator.
-//! - Before [`crate::state::Entry::MigrationCommit`], the source stops writes to the slots; it goes on if the entry is
-//!   rejected, and stays stopped while the answer is `Unknown`.
-//! - An observer that takes [`Event::Replaced`] and [`Event::Changed`] for a reason to look at the whole view.
+//! - Call [`ClusterHandle::report`] every `failover_ms / 20`, and immediately whenever the data set becomes complete or
+//!   incomplete. A node that does not report `ready` gets no lease and is not promoted.
+//! - Run a command as a slot's primary only if both [`crate::state::View::may_serve`] and
+//!   [`ClusterHandle::lease_holds`] return `true`. Check both under the slot's lock, before producing the reply.
+//! - Maintain the in-sync set with [`crate::state::Entry::InSync`] when it is a primary. A lagging replica must be
+//!   removed before replies resume. Only in-sync replicas are promoted automatically.
+//! - Stop writes to the migrating slots on the source before [`crate::state::Entry::MigrationCommit`]. Resume them if
+//!   the entry is rejected, but not while the answer is `Unknown`.
+//! - Provide an observer that re-examines the whole view on [`Event::Replaced`] and [`Event::Changed`].
 //!
-//! Must not know: what is decided, and why.
+//! Must not know: what is decided, or why.
 
 mod auth;
 mod bus;
@@ -53,17 +53,17 @@ use crate::engine::{Config, Engine, Event, Founding};
 use crate::state::ViewCell;
 use crate::storage::{DiskStore, Store, StoreError};
 
-/// What a node's control plane needs to run.
+/// Options for starting a node's control plane.
 pub struct Options {
     /// The engine's configuration.
     pub engine: Config,
-    /// Names for the node, should it start for the first time.
+    /// IDs to use if this is the node's first start.
     pub founding: Founding,
-    /// The file of the log.
+    /// Path of the log file.
     pub path: PathBuf,
-    /// Where the bus listens. Without [`Security`] this should be one interface, not all.
+    /// Listening sockets for the bus. Without [`Security`], bind to one interface rather than all.
     pub listen: Vec<TcpListener>,
-    /// Who may speak on the bus.
+    /// The authentication required on the bus.
     pub security: Security,
     /// Called for each event, on the engine's thread: it must not block.
     pub observer: Box<dyn FnMut(&Event) + Send>,
@@ -77,35 +77,36 @@ pub enum StartError {
     /// The log cannot be read.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The log is not one of this version.
+    /// The log's format is not valid for this version.
     #[error(transparent)]
     Malformed(#[from] crate::codec::Malformed),
-    /// The bus cannot listen, or a thread cannot begin.
+    /// The bus cannot listen, or a thread cannot be spawned.
     #[error("the cluster bus: {0}")]
     Io(#[from] std::io::Error),
-    /// Certificates or keys are not what they should be.
+    /// A certificate or key is invalid.
     #[error("the cluster bus: {0}")]
     Tls(String),
 }
 
-/// For so long a file is waited for that another process has: it may be on its way to its end, and have told its clients.
-const HANDED_ON: Duration = Duration::from_secs(2);
-const LOOK_AGAIN: Duration = Duration::from_millis(10);
+/// Maximum wait for another process to release the log file. That process may have notified its clients of shutdown but
+/// not yet exited.
+const FILE_LOCK_TIMEOUT: Duration = Duration::from_secs(2);
+const FILE_LOCK_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 fn open_store(path: &Path) -> Result<DiskStore, StoreError> {
-    let until = Instant::now() + HANDED_ON;
+    let until = Instant::now() + FILE_LOCK_TIMEOUT;
     loop {
         match DiskStore::open(path) {
-            Err(StoreError::InUse) if Instant::now() < until => std::thread::sleep(LOOK_AGAIN),
+            Err(StoreError::InUse) if Instant::now() < until => std::thread::sleep(FILE_LOCK_POLL_INTERVAL),
             opened => return opened,
         }
     }
 }
 
-/// Inputs that may wait for the engine.
+/// Capacity of the engine's input queue.
 const MAX_INPUTS: usize = 8192;
 
-/// Starts a node's control plane. It runs until the handle's `stop`, or until the handle is gone.
+/// Starts a node's control plane. It runs until the handle is stopped or dropped.
 ///
 /// # Errors
 /// See [`StartError`].
@@ -161,7 +162,7 @@ pub fn start(options: Options) -> Result<ClusterHandle, StartError> {
     let thread = holdfast_threads::spawn("cluster", move || {
         driver::run(driver, bus, output, stopped, ready)
     })?;
-    // A listener that cannot be used shows here, not at the first message.
+    // Report an unusable listener now rather than at the first message.
     match readied.blocking_recv() {
         Ok(Ok(())) => Ok(ClusterHandle::new(
             inputs,

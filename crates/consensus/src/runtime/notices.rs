@@ -1,50 +1,50 @@
-//! What an operator should know, told once and not again for a while, however often it happens: strangers on the bus decide
-//! how often that is. Must not know: what is told.
+//! Rate limiting for log messages, because unauthenticated peers can trigger them at any rate. Must not know: the
+//! content of the messages.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// How long the same is not told again.
-const QUIET: Duration = Duration::from_secs(60);
-/// Things that are remembered; others are not told while there are so many.
-const MAX_KNOWN: usize = 256;
+/// Minimum interval between repeats of the same notice.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
+/// Maximum number of tracked notices. New ones are suppressed while the table is full.
+const MAX_TRACKED_NOTICES: usize = 256;
 
-/// When what was told last.
+/// The time at which each notice was last logged.
 #[derive(Debug, Default)]
 pub(super) struct Notices {
     told: Mutex<BTreeMap<String, Instant>>,
 }
 
 impl Notices {
-    /// Whether this is to be told now.
+    /// Returns `true` if this notice should be logged now.
     pub(super) fn due(&self, what: &str) -> bool {
         self.due_at(what, Instant::now())
     }
 
     fn due_at(&self, what: &str, now: Instant) -> bool {
         let mut told = self.told.lock();
-        told.retain(|_, at| now.saturating_duration_since(*at) < QUIET);
-        let due = told.len() < MAX_KNOWN && !told.contains_key(what);
+        told.retain(|_, at| now.saturating_duration_since(*at) < REPEAT_INTERVAL);
+        let due = told.len() < MAX_TRACKED_NOTICES && !told.contains_key(what);
         if due {
             told.insert(what.to_owned(), now);
         }
         due
     }
 
-    /// It is over: should it happen again, it is news.
+    /// Marks a problem as resolved, so that its next occurrence is logged immediately.
     pub(super) fn over(&self, what: &str) {
         self.told.lock().remove(what);
     }
 }
 
-/// An error with its reasons, in one line.
+/// Formats an error and its causes on one line.
 pub(super) fn chain(error: &dyn std::error::Error) -> String {
     with_sources(error.to_string(), error)
 }
 
-/// The same of what a stream ended with, without what only a debugger wants to see.
+/// Formats a gRPC status and its causes on one line, without debugging details.
 pub(super) fn chain_of_status(status: &tonic::Status) -> String {
     with_sources(status.message().to_owned(), status)
 }
@@ -72,10 +72,10 @@ mod tests {
         assert!(notices.due_at("b", start));
         notices.over("b");
         assert!(notices.due_at("b", start));
-        assert!(notices.due_at("a", start + QUIET));
-        for n in 0..2 * MAX_KNOWN {
-            notices.due_at(&n.to_string(), start + QUIET);
+        assert!(notices.due_at("a", start + REPEAT_INTERVAL));
+        for n in 0..2 * MAX_TRACKED_NOTICES {
+            notices.due_at(&n.to_string(), start + REPEAT_INTERVAL);
         }
-        assert_eq!(notices.told.lock().len(), MAX_KNOWN);
+        assert_eq!(notices.told.lock().len(), MAX_TRACKED_NOTICES);
     }
 }

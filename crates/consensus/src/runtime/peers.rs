@@ -1,4 +1,4 @@
-//! What is known of the connections of the bus, for CLUSTER LINKS and INFO. Must not know: what went over them.
+//! Bus connection state, for CLUSTER LINKS and INFO. Must not know: the content of messages.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,49 +8,49 @@ use parking_lot::Mutex;
 use crate::engine::Address;
 use crate::ids::NodeId;
 
-/// One peer, as the connections with it show it.
+/// Connection state for one peer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Seen {
-    /// Unix milliseconds of its last message.
+    /// Time of the peer's last message, in Unix milliseconds.
     pub heard_ms: u64,
-    /// Offset of the replication log that it told last.
+    /// The replication offset that the peer last reported.
     pub offset: u64,
-    /// Where it was sent something last.
+    /// The address last used to send to the peer.
     pub address: Option<Address>,
-    /// Unix milliseconds since which it speaks to this node.
+    /// Start time of the peer's inbound stream, in Unix milliseconds.
     pub inbound: Option<u64>,
-    /// Messages that waited when one was added.
+    /// Length of the send queue when a message was last added.
     pub queued: usize,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Peers {
     pub seen: Mutex<BTreeMap<NodeId, Seen>>,
-    /// Nodes that the leader takes for dead.
+    /// Nodes that the leader considers dead.
     pub down: Mutex<Vec<NodeId>>,
-    /// Replicas that have data, by the leader's word; None: no leader has said so yet.
+    /// Replicas that have data according to the leader, or `None` if no leader has reported this yet.
     pub readable: Mutex<Option<Vec<NodeId>>>,
-    /// Connections that stand, by address, since Unix milliseconds.
+    /// Start time of each open connection, in Unix milliseconds, by address.
     pub open: Mutex<BTreeMap<Address, u64>>,
-    /// Why an address was not reached, or its connection ended, and when that was, in Unix milliseconds.
+    /// The last connection failure for each address: its time in Unix milliseconds, and its cause.
     pub troubles: Mutex<BTreeMap<Address, (u64, String)>>,
     pub sent: AtomicU64,
     pub received: AtomicU64,
-    /// Messages that were dropped since a peer did not take them.
+    /// Number of messages dropped because a peer did not accept them.
     pub dropped: AtomicU64,
-    /// Streams that were refused.
+    /// Number of refused streams.
     pub refused: AtomicU64,
 }
 
-/// Trouble that is older is over if the connection stands.
+/// Age after which a failure is ignored if the connection is open, in milliseconds.
 const RECENT_MS: u64 = 2_000;
-/// Peers that are remembered.
-const MAX_SEEN: usize = 4000;
+/// Maximum number of tracked peers.
+const MAX_TRACKED_PEERS: usize = 4000;
 
 impl Peers {
     pub(super) fn note(&self, node: NodeId, change: impl FnOnce(&mut Seen)) {
         let mut seen = self.seen.lock();
-        if seen.len() < MAX_SEEN || seen.contains_key(&node) {
+        if seen.len() < MAX_TRACKED_PEERS || seen.contains_key(&node) {
             change(seen.entry(node).or_default());
         }
     }
@@ -59,21 +59,21 @@ impl Peers {
         self.troubles.lock().insert(address.clone(), (unix_ms(), text));
     }
 
-    /// Nobody sends to an address any more.
+    /// Forgets an address that is no longer in use.
     pub(super) fn forget_address(&self, address: &Address) {
         self.open.lock().remove(address);
         self.troubles.lock().remove(address);
     }
 
-    /// Unix milliseconds since which there is a connection to this address.
+    /// Returns the time at which the connection to this address was opened, in Unix milliseconds.
     pub(super) fn open_since(&self, address: &Address) -> Option<u64> {
         self.open.lock().get(address).copied()
     }
 
-    /// What may have kept an address from answering.
+    /// Returns the likely reason why an address did not reply.
     pub(super) fn why_silent(&self, address: &Address) -> Option<String> {
         let trouble = self.troubles.lock().get(address).cloned();
-        // A connection that is refused is made again and again, and stands for a moment each time.
+        // A rejected connection is retried continually and is briefly open each time.
         let is_old = |at: u64| unix_ms().saturating_sub(at) > RECENT_MS;
         match (trouble, self.open.lock().contains_key(address)) {
             (Some((at, text)), open) if !open || !is_old(at) => Some(text),

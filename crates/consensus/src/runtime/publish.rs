@@ -1,7 +1,6 @@
-//! Messages that were published here, on their way to subscribers on other nodes, and those that come from there. Both ways
-//! have a thread of their own, and the way out has its own connections: no flood of them keeps what the engine has to say or to
-//! hear waiting. Who publishes faster than the others take it should wait; a node that takes nothing is not waited for. Must not
-//! know: who listens.
+//! Forwards pub/sub messages to and from other nodes. Each direction has its own thread, and outbound messages use
+//! separate connections, so a flood cannot delay the engine's traffic. Publishers should be throttled when they outpace
+//! the other nodes, but not for a node that accepts nothing at all. Must not know: the subscribers.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,7 +12,7 @@ use holdfast_threads::memory;
 use tokio::sync::mpsc;
 
 use super::auth::Security;
-use super::bus::{MAX_MESSAGE, MAX_QUEUE, Sender};
+use super::bus::{MAX_MESSAGE_BYTES, MAX_QUEUE, Sender};
 use super::connect::Connector;
 use super::handle::Shared;
 use super::peers::Peers;
@@ -23,27 +22,30 @@ use crate::proto::envelope::Payload;
 use crate::proto::{Envelope, Publish};
 use crate::state::{Node, View};
 
-/// Takes what was published on another node: channel, message, and whether the channel is a shard's.
+/// Callback for a message published on another node. Its arguments are the channel, the message, and whether the
+/// channel is sharded.
 pub type Published = Arc<dyn Fn(&[u8], &[u8], bool) + Send + Sync>;
 
-/// Messages that may wait here; a transaction or a script may publish many that nobody can hold back.
+/// Maximum number of queued outbound messages. It is large because a transaction or script can publish many without
+/// being throttled.
 const MAX_WAITING: usize = 1 << 17;
-/// The same in bytes.
+/// Maximum total size of queued outbound messages, in bytes.
 const MAX_WAITING_BYTES: usize = 256 << 20;
-/// From this part of both on publishers should wait.
-const CROWDED: usize = 4;
-/// Bytes that may wait for one node, taking each message for as long as the next one.
+/// Divisor applied to both queue limits to get the thresholds for throttling publishers.
+const THROTTLE_DIVISOR: usize = 4;
+/// Maximum bytes queued for one node, estimated as the queue length times the size of the next message.
 const MAX_PEER_BYTES: usize = 64 << 20;
-/// A longer message than this reaches the subscribers of its own node alone: the bus would take it for an attack, and end the
-/// stream with all that waits in it. No subscriber gets one with the output limits that servers start with.
-const MAX_LEN: usize = MAX_MESSAGE - (1 << 16);
-/// How long a node is waited for that is not known to be dead.
-const PATIENCE: Duration = Duration::from_secs(5);
-const PAUSE: Duration = Duration::from_millis(1);
-/// Messages from other nodes that may wait here; further ones wait where they come from.
-const MAX_ARRIVED: usize = 16;
+/// Maximum size of a forwarded message, in bytes. Larger messages reach only local subscribers, because the bus would
+/// treat them as an attack and close the stream, losing everything queued on it. With the default output limits, no
+/// subscriber could receive one anyway.
+const MAX_LEN: usize = MAX_MESSAGE_BYTES - (1 << 16);
+/// Maximum wait for a slow node that is not known to be dead.
+const SLOW_PEER_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// Capacity of the inbound message queue. When it is full, further messages wait on the sending node.
+const MAX_INBOUND_MESSAGES: usize = 16;
 
-/// What publishers hold.
+/// Handle for publishing messages to other nodes.
 pub(super) struct Publisher {
     queue: mpsc::Sender<Publish>,
     bytes: Arc<AtomicUsize>,
@@ -51,7 +53,7 @@ pub(super) struct Publisher {
 }
 
 impl Publisher {
-    /// Sends it to the others, if there are any; lost if too much waits or it is too long.
+    /// Sends a message to the other nodes, if any. Drops it if it is too large or the queue is full.
     pub(super) fn publish(&self, channel: &[u8], message: &[u8], sharded: bool) {
         if self.shared.view.get().state.nodes.len() < 2 {
             return;
@@ -73,8 +75,8 @@ impl Publisher {
     }
 
     pub(super) fn is_crowded(&self) -> bool {
-        self.queue.capacity() < MAX_WAITING - MAX_WAITING / CROWDED
-            || self.bytes.load(Ordering::Relaxed) > MAX_WAITING_BYTES / CROWDED
+        self.queue.capacity() < MAX_WAITING - MAX_WAITING / THROTTLE_DIVISOR
+            || self.bytes.load(Ordering::Relaxed) > MAX_WAITING_BYTES / THROTTLE_DIVISOR
     }
 }
 
@@ -86,7 +88,7 @@ fn publication(channel: &[u8], message: &[u8], sharded: bool) -> Publish {
     }
 }
 
-/// Starts the thread. It ends when the publisher is gone.
+/// Starts the sending thread, which exits when the publisher is dropped.
 pub(super) fn start(
     security: Security,
     tls: Option<Connector>,
@@ -96,7 +98,7 @@ pub(super) fn start(
     let bytes = Arc::new(AtomicUsize::new(0));
     let runtime = holdfast_threads::runtime().enable_all().build()?;
     let delivery = Delivery {
-        // Its connections are not those that CLUSTER LINKS shows.
+        // These connections do not appear in CLUSTER LINKS.
         sender: Sender::new(security, tls, Arc::clone(&shared), Arc::default()),
         shared: Arc::clone(&shared),
         slow: BTreeSet::new(),
@@ -108,10 +110,10 @@ pub(super) fn start(
     Ok(Publisher { queue, bytes, shared })
 }
 
-/// Starts the thread that gives what comes from other nodes to those who listen here: that takes as long as they are many. It
-/// ends when the queue is gone.
+/// Starts the thread that delivers messages from other nodes to local subscribers, which takes time proportional to
+/// their number. The thread exits when the queue is dropped.
 pub(super) fn receive(published: Published) -> std::io::Result<mpsc::Sender<Publish>> {
-    let (queue, mut arrived) = mpsc::channel::<Publish>(MAX_ARRIVED);
+    let (queue, mut arrived) = mpsc::channel::<Publish>(MAX_INBOUND_MESSAGES);
     holdfast_threads::spawn("cluster-heard", move || {
         while let Some(message) = arrived.blocking_recv() {
             published(&message.channel, &message.message, message.sharded);
@@ -125,7 +127,7 @@ pub(super) fn receive(published: Published) -> std::io::Result<mpsc::Sender<Publ
 struct Delivery {
     sender: Sender,
     shared: Arc<Shared>,
-    /// Those that were waited for in vain, and have not taken anything since.
+    /// Peers that timed out and have not accepted a message since.
     slow: BTreeSet<Address>,
 }
 
@@ -165,7 +167,7 @@ impl Delivery {
         }
     }
 
-    /// Whether a node has room for a message of this length, or has soon.
+    /// Waits for space for a `len`-byte message in a node's queue. Returns `false` if none becomes available in time.
     async fn has_room(
         &mut self,
         queue: &mpsc::Sender<Envelope>,
@@ -180,11 +182,11 @@ impl Delivery {
         let begin = Instant::now();
         while is_full() {
             let is_down = self.shared.peers.down.lock().contains(&node);
-            if is_down || self.slow.contains(to) || begin.elapsed() > PATIENCE {
+            if is_down || self.slow.contains(to) || begin.elapsed() > SLOW_PEER_TIMEOUT {
                 self.slow.insert(to.clone());
                 return false;
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         if !self.slow.is_empty() {
             self.slow.remove(to);
@@ -193,7 +195,7 @@ impl Delivery {
     }
 }
 
-/// The other nodes; of this node's shard alone, if `sharded`.
+/// Returns all other nodes, or only those in this node group if `sharded`.
 fn receivers(view: &View, sharded: bool) -> impl Iterator<Item = &Node> {
     let mine = view.state.nodes.get(&view.me).map(|node| node.shard);
     let others = view.state.nodes.values().filter(|node| node.id != view.me);

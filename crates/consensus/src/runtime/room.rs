@@ -1,15 +1,15 @@
-//! Connections to the bus that no peer has proved to be its own yet: how many there may be, for how long, and how much they
-//! may send.
+//! The waiting room for unauthenticated bus connections. It limits their number, their lifetime and how much they may
+//! send.
 //!
 //! ```text
-//! accepted ──> room ──> a call that passes the guard (see `auth`) ──> a peer's connection, without these limits
-//!               └─────> sent away: too late, or the room was full
+//! accepted ──> room ──> a call passes the guard (see `auth`) ──> authenticated, limits lifted
+//!               └─────> closed: timed out, or evicted from a full room
 //! ```
 //!
-//! A full room refuses nobody. Of the address with the most connections in it, the one that has waited longest is sent away.
-//! So silent connections, however many, do not keep out a peer, which needs some milliseconds.
+//! A full waiting room never refuses a new connection. It evicts the oldest connection from the address that has the
+//! most. Idle connections therefore cannot lock out a real peer, which authenticates within milliseconds.
 //!
-//! Must not know: what a proof is.
+//! Must not know: how authentication works.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -27,21 +27,22 @@ use tonic::transport::server::{Connected, TlsConnectInfo};
 
 use super::peers::Peers;
 
-/// Connections that may be in the room.
-const PLACES: usize = 256;
-/// Time in which a connection has to leave the room as a peer's.
-const PATIENCE: Duration = Duration::from_secs(5);
-/// Bytes that a connection may send meanwhile: a TLS handshake with certificates, a question and an answer are much less.
-const MOST_BYTES: usize = 64 << 10;
+/// Maximum number of unauthenticated connections.
+const MAX_UNAUTHENTICATED: usize = 256;
+/// Time allowed for a connection to authenticate.
+const AUTH_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum bytes a connection may send before it authenticates. A TLS handshake with certificates plus the challenge
+/// and response need far less.
+const MAX_PRE_AUTH_BYTES: usize = 64 << 10;
 
-/// See the module's documentation.
+/// The waiting room: all connections that have not authenticated yet.
 #[derive(Default)]
 pub(super) struct Room {
-    /// In the order in which they came.
+    /// The connections, in order of arrival.
     places: Mutex<Vec<Arc<Place>>>,
 }
 
-/// Where a connection stands.
+/// A connection's authentication state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Standing {
     #[default]
@@ -50,9 +51,9 @@ enum Standing {
     SentAway,
 }
 
-/// A connection's place in the room.
+/// A connection's entry in the waiting room.
 struct Place {
-    /// Address that the connection comes from; of IPv6 the network.
+    /// The connection's source address, or its network prefix for IPv6.
     origin: IpAddr,
     state: Mutex<(Standing, Option<Waker>)>,
 }
@@ -66,7 +67,7 @@ impl Place {
         }
     }
 
-    /// Ready when the connection is not in the room any more.
+    /// Returns `Ready` once the connection has been authenticated or evicted.
     fn poll_standing(&self, cx: &Context<'_>) -> Poll<Standing> {
         let mut state = self.state.lock();
         if state.0 == Standing::InRoom {
@@ -78,14 +79,14 @@ impl Place {
 }
 
 impl Room {
-    /// Admits a connection. If the room is full, another connection is closed.
+    /// Admits a connection. If the waiting room is full, another connection is closed.
     pub(super) fn enter(self: &Arc<Self>, from: IpAddr) -> Stay {
         let place = Arc::new(Place {
             origin: origin(from),
             state: Mutex::default(),
         });
         let mut places = self.places.lock();
-        if places.len() >= PLACES {
+        if places.len() >= MAX_UNAUTHENTICATED {
             let sent_away = longest_of_busiest(&places);
             places.remove(sent_away).set(Standing::SentAway);
         }
@@ -94,7 +95,7 @@ impl Room {
         Stay {
             room: Arc::clone(self),
             place,
-            until: Instant::now() + PATIENCE,
+            until: Instant::now() + AUTH_TIMEOUT,
         }
     }
 
@@ -103,7 +104,7 @@ impl Room {
     }
 }
 
-/// Index of the connection that has waited longest, of the address with the most connections.
+/// Returns the index of the oldest connection from the address with the most connections.
 fn longest_of_busiest(places: &[Arc<Place>]) -> usize {
     let mut counts = BTreeMap::<IpAddr, usize>::new();
     for place in places {
@@ -114,7 +115,7 @@ fn longest_of_busiest(places: &[Arc<Place>]) -> usize {
     places.iter().position(is_busiest).unwrap_or_default()
 }
 
-/// A host has as many addresses of IPv6 as it likes, but one network.
+/// Reduces an IPv6 address to its network prefix, because one host can use any number of addresses in its network.
 fn origin(ip: IpAddr) -> IpAddr {
     match ip.to_canonical() {
         IpAddr::V6(ip) => Ipv6Addr::from_bits(ip.to_bits() & !u128::from(u64::MAX)).into(),
@@ -122,7 +123,7 @@ fn origin(ip: IpAddr) -> IpAddr {
     }
 }
 
-/// A connection's stay in the room: over when this is gone, at the latest.
+/// Guard for a connection's entry in the waiting room. Dropping it removes the entry.
 pub(super) struct Stay {
     room: Arc<Room>,
     place: Arc<Place>,
@@ -130,7 +131,7 @@ pub(super) struct Stay {
 }
 
 impl Stay {
-    /// Returns when the connection has to go.
+    /// Waits until the connection times out or is evicted.
     pub(super) async fn over(&self) {
         let sent_away = std::future::poll_fn(|cx| self.place.poll_standing(cx));
         let _late_or_sent_away = tokio::time::timeout_at(self.until, sent_away).await;
@@ -143,7 +144,7 @@ impl Drop for Stay {
     }
 }
 
-/// What a call knows of its connection.
+/// Connection information available to a gRPC call.
 #[derive(Clone)]
 pub(super) struct Caller {
     pub(super) from: Option<SocketAddr>,
@@ -153,7 +154,7 @@ pub(super) struct Caller {
 }
 
 impl Caller {
-    /// The caller of a request that came over a [`Guarded`] connection, with TLS or without.
+    /// Returns the caller of a request received on a [`Guarded`] connection, with or without TLS.
     pub(super) fn of<T>(request: &tonic::Request<T>) -> Option<&Self> {
         let extensions = request.extensions();
         let with_tls = || {
@@ -164,20 +165,20 @@ impl Caller {
         extensions.get::<Self>().or_else(with_tls)
     }
 
-    /// Notes that the connection is a peer's.
+    /// Marks the connection as authenticated.
     pub(super) fn is_peer(&self) {
         self.place.set(Standing::Peer);
         self.room.leave(&self.place);
     }
 }
 
-/// A connection that ends if it stays in the room for too long, and is not read any further when it has sent too much there.
+/// A connection subject to the pre-authentication limits. It is closed on timeout, and reading stops at the byte limit.
 pub(super) struct Guarded {
     stream: TcpStream,
     stay: Stay,
     patience: Pin<Box<Sleep>>,
     is_peer: bool,
-    /// Bytes that may still be read in the room.
+    /// Bytes that may still be read before authentication.
     left: usize,
     peers: Arc<Peers>,
 }
@@ -189,12 +190,12 @@ impl Guarded {
             patience: Box::pin(tokio::time::sleep_until(stay.until)),
             stay,
             is_peer: false,
-            left: MOST_BYTES,
+            left: MAX_PRE_AUTH_BYTES,
             peers,
         }
     }
 
-    /// Ready: whether the connection is a peer's. If not, it has to end.
+    /// Returns `Ready(true)` once the connection is authenticated, or `Ready(false)` if it must be closed.
     fn poll_is_peer(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
         if self.is_peer {
             return Poll::Ready(true);
@@ -285,19 +286,19 @@ mod tests {
         let ip = |text: &str| text.parse::<IpAddr>().unwrap();
         let peer = room.enter(ip("10.0.0.1"));
         let many = |count: usize| -> Vec<Stay> {
-            // One host, with another address of its network for each connection.
+            // One host that uses a different address in its network for each connection.
             let each = |i| room.enter(ip(&format!("2001:db8::{i:x}")));
             (0..count).map(each).collect()
         };
-        let silent = many(PLACES - 1);
+        let silent = many(MAX_UNAUTHENTICATED - 1);
         assert!(is_in(&peer) && silent.iter().all(is_in));
         let newcomer = room.enter(ip("10.0.0.2"));
         assert!(is_in(&newcomer) && is_in(&peer));
         assert!(!is_in(&silent[0]) && silent[1..].iter().all(is_in));
-        let more = many(PLACES);
+        let more = many(MAX_UNAUTHENTICATED);
         assert!(is_in(&newcomer) && is_in(&peer));
         assert!(!silent.iter().any(is_in));
-        assert_eq!(room.places.lock().len(), PLACES);
+        assert_eq!(room.places.lock().len(), MAX_UNAUTHENTICATED);
         drop((silent, more, newcomer));
         assert_eq!(room.places.lock().len(), 1);
     }
@@ -309,13 +310,13 @@ mod tests {
         let sender = std::thread::spawn(move || {
             use std::io::Write;
             let mut stream = std::net::TcpStream::connect(address).unwrap();
-            stream.write_all(&vec![1; 4 * MOST_BYTES]).unwrap();
+            stream.write_all(&vec![1; 4 * MAX_PRE_AUTH_BYTES]).unwrap();
         });
         let (stream, from) = listener.accept().await.unwrap();
         let room = Arc::new(Room::default());
         let mut guarded = Guarded::new(stream, room.enter(from.ip()), Arc::default());
         let mut total = 0;
-        let mut bytes = vec![0; MOST_BYTES];
+        let mut bytes = vec![0; MAX_PRE_AUTH_BYTES];
         let mut read = |guarded: &mut Guarded, cx: &mut Context<'_>, most: usize| {
             while total < most {
                 let mut buf = ReadBuf::new(&mut bytes);
@@ -324,15 +325,16 @@ mod tests {
             }
             Poll::Ready(total)
         };
-        let first = std::future::poll_fn(|cx| read(&mut guarded, cx, MOST_BYTES)).await;
-        assert_eq!(first, MOST_BYTES);
-        let waits =
-            std::future::poll_fn(|cx| Poll::Ready(read(&mut guarded, cx, MOST_BYTES + 1).is_pending()));
+        let first = std::future::poll_fn(|cx| read(&mut guarded, cx, MAX_PRE_AUTH_BYTES)).await;
+        assert_eq!(first, MAX_PRE_AUTH_BYTES);
+        let waits = std::future::poll_fn(|cx| {
+            Poll::Ready(read(&mut guarded, cx, MAX_PRE_AUTH_BYTES + 1).is_pending())
+        });
         assert!(waits.await);
         guarded.connect_info().is_peer();
         assert!(room.places.lock().is_empty());
-        let all = std::future::poll_fn(|cx| read(&mut guarded, cx, 4 * MOST_BYTES)).await;
-        assert_eq!(all, 4 * MOST_BYTES);
+        let all = std::future::poll_fn(|cx| read(&mut guarded, cx, 4 * MAX_PRE_AUTH_BYTES)).await;
+        assert_eq!(all, 4 * MAX_PRE_AUTH_BYTES);
         sender.join().unwrap();
     }
 }

@@ -1,5 +1,5 @@
-//! The thread that writes the log: what has gathered while the disk was busy goes in one transaction. Must not know: what
-//! it writes.
+//! The log writer thread. Writes that accumulate while the disk is busy are committed in one transaction. Must not
+//! know: what it writes.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, mpsc};
@@ -13,15 +13,15 @@ use super::handle::Shared;
 use crate::engine::Persist;
 use crate::storage::Store;
 
-/// Writes of one transaction.
+/// Maximum number of writes per transaction.
 const MAX_BATCH: usize = 1024;
-/// How long a disk that fails is left alone.
-const RETRY: Duration = Duration::from_secs(1);
-/// Tries after which an operator is told again.
-const TELL_EVERY: u32 = 60;
+/// Delay before retrying a failed write.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Number of retries between repeats of the error message.
+const RETRIES_PER_LOG_LINE: u32 = 60;
 
-/// Starts the thread. It ends when the sender is gone. Numbers of what is on disk go to `written`: at most one for each
-/// write that was asked for.
+/// Starts the thread, which exits when the sender is dropped. It sends the sequence numbers of completed writes to
+/// `written`, at most one per request.
 pub(super) fn start(
     store: Box<dyn Store>,
     written: UnboundedSender<u64>,
@@ -46,10 +46,11 @@ fn run(
             batch.push(next);
         }
         let number = batch.last().map_or(0, |last| last.number);
-        // Nothing is told as done until it is: a node whose disk is full neither votes nor acknowledges meanwhile.
+        // Report a write only once it succeeds. Until then, a node with a full disk neither votes nor acknowledges
+        // entries.
         let mut tries = 0u32;
         while let Err(error) = store.write(&batch) {
-            if tries.is_multiple_of(TELL_EVERY) {
+            if tries.is_multiple_of(RETRIES_PER_LOG_LINE) {
                 tracing::error!(
                     "{error}: this node takes part in no decision of the cluster until its log can be written, and \
                      serves no slots after a while; it is tried again every second"
@@ -60,7 +61,7 @@ fn run(
             if written.is_closed() {
                 return;
             }
-            std::thread::sleep(RETRY);
+            std::thread::sleep(RETRY_DELAY);
         }
         if tries > 0 {
             shared.log_fails.store(false, Ordering::Relaxed);

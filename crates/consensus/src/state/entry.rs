@@ -1,5 +1,5 @@
-//! What the log holds: the changes of the cluster's state. An entry says what shall be; whether it may be is decided
-//! where it is applied, on every node alike. Must not know: bytes (see `codec`), Raft.
+//! Log entries, which describe changes to the cluster state. An entry only requests a change; every node validates it
+//! identically when applying it. Must not know: the encoding (see `codec`), Raft.
 
 use std::collections::BTreeMap;
 
@@ -10,36 +10,37 @@ use super::node::Endpoint;
 use crate::ids::{MigrationId, NodeId, RaftId, ShardId};
 use crate::slots::SlotSet;
 
-/// A node that joins, with what it brings.
+/// A joining node and the slots that it brings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Newcomer {
-    /// Its name.
+    /// The node's ID.
     pub id: NodeId,
-    /// Its member of the Raft group, drawn for this cluster.
+    /// The node's Raft ID, generated for this cluster.
     pub raft_id: RaftId,
-    /// Where it is reached.
+    /// The node's addresses.
     pub endpoint: Endpoint,
-    /// The name of the shard that it is the primary of.
+    /// ID of the node group whose primary this node is.
     pub shard: ShardId,
-    /// The slots that it served alone before.
+    /// The slots that the node served before joining.
     pub slots: SlotSet,
 }
 
-/// Who asked for a failover, which decides what it must fulfil.
+/// The trigger of a failover, which determines its preconditions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FailoverKind {
-    /// The leader, since the primary is dead: only to an in-sync replica.
+    /// Started by the leader because the primary is dead. Requires an in-sync replica.
     Automatic,
-    /// CLUSTER FAILOVER: both agreed, the replica has everything: only to an in-sync replica.
+    /// CLUSTER FAILOVER: both nodes cooperate, and the replica has all the data. Requires an in-sync replica.
     Manual,
     /// CLUSTER FAILOVER FORCE or TAKEOVER: an operator accepts that writes are lost.
     Forced,
 }
 
-/// The shard that a change was decided for, as it was then. The change is rejected if the shard had a failover since.
+/// A fencing token: a node group and its epoch when a change was decided. The change is rejected if the group has
+/// failed over since.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fence {
-    /// The shard.
+    /// The node group.
     pub shard: ShardId,
     /// Its epoch when the change was decided.
     pub epoch: u64,
@@ -48,172 +49,173 @@ pub struct Fence {
 /// A change of the cluster's state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Entry {
-    /// Nothing: a barrier that tells the proposer that it has all that was before.
+    /// A no-op. Once it is applied, the proposer knows that it has applied all earlier entries.
     Barrier,
-    /// A node joins as the primary of a shard of its own (CLUSTER MEET). The Raft group gets a learner.
+    /// Adds a node as the primary of a new node group (CLUSTER MEET). It joins the Raft group as a learner.
     NodeJoin(Newcomer),
-    /// A node that serves nothing leaves (CLUSTER FORGET).
+    /// Removes a node that serves no slots (CLUSTER FORGET).
     NodeLeave {
         /// The node.
         node: NodeId,
     },
-    /// A node is reached elsewhere from now on.
+    /// Changes a node's addresses.
     NodeInfo {
         /// The node.
         node: NodeId,
-        /// Where it is reached.
+        /// The new addresses.
         endpoint: Endpoint,
     },
-    /// These nodes vote from now on, all others learn.
+    /// Sets the voters. All other nodes become learners.
     SetVoters {
-        /// The voters; at least one, an odd number is the proposer's business.
+        /// At least one voter. The proposer is responsible for choosing an odd number.
         voters: Vec<NodeId>,
     },
-    /// Slots that nobody owns get an owner (CLUSTER ADDSLOTS).
+    /// Assigns unowned slots to a node (CLUSTER ADDSLOTS).
     AssignSlots {
         /// A primary.
         node: NodeId,
         /// The slots.
         slots: SlotSet,
     },
-    /// Slots get another owner, whoever had them, and keys stay where they are: a shard that has some without owning the slot is marked
-    /// as importing (CLUSTER DELSLOTS and ADDSLOTS in one transaction).
+    /// Reassigns slots regardless of their current owner, without moving keys (CLUSTER DELSLOTS and ADDSLOTS in one
+    /// transaction). A node group left with keys in a slot that it does not own is marked as importing.
     TakeSlots {
         /// A primary.
         node: NodeId,
         /// The slots.
         slots: SlotSet,
     },
-    /// Slots lose their owner (CLUSTER DELSLOTS).
+    /// Unassigns slots (CLUSTER DELSLOTS).
     RemoveSlots {
         /// The slots; each must have an owner.
         slots: SlotSet,
-        /// If set, each must belong to the shard of this node (CLUSTER FLUSHSLOTS names all of these).
+        /// If set, every slot must belong to this node's group. CLUSTER FLUSHSLOTS lists all of that group's slots.
         node: Option<NodeId>,
     },
-    /// Slots go to another owner at once, whoever had them (CLUSTER SETSLOT NODE). Marks on them are taken away.
+    /// Reassigns slots immediately, regardless of their current owner, and clears their marks (CLUSTER SETSLOT NODE).
     MoveSlots {
         /// A primary.
         to: NodeId,
         /// The slots.
         slots: SlotSet,
-        /// Shards that must not have had a failover since this was decided.
+        /// Node groups that must not have failed over since this change was decided.
         fences: Vec<Fence>,
     },
-    /// The owner marks a slot as leaving (CLUSTER SETSLOT MIGRATING), or takes the mark away.
+    /// Sets or clears a slot's migrating mark on its owner (CLUSTER SETSLOT MIGRATING).
     MarkMigrating {
         /// The slot.
         slot: u16,
-        /// A primary of another shard.
+        /// The primary of another node group.
         to: Option<NodeId>,
     },
-    /// A shard marks a slot as coming (CLUSTER SETSLOT IMPORTING), or takes the mark away.
+    /// Sets or clears a slot's importing mark (CLUSTER SETSLOT IMPORTING).
     MarkImporting {
         /// The slot.
         slot: u16,
         /// A primary that does not own the slot.
         importer: Option<NodeId>,
     },
-    /// A cluster without slots gets its primaries, all slots divided among them, and their replicas, all at once
-    /// (`cluster-initial-primaries`).
+    /// Atomically sets up a cluster that has no assigned slots: divides all slots among the primaries and attaches
+    /// their replicas (`cluster-initial-primaries`).
     Layout {
-        /// Each primary with its replicas: nodes that are alone in their shards.
+        /// Each primary with its replicas. Every listed node must currently be alone in its node group.
         shards: Vec<(NodeId, Vec<NodeId>)>,
     },
-    /// A node tells what it was in a Redis Cluster, while no slot has an owner. When all of that cluster's nodes have, roles
-    /// and slots are as they were.
+    /// Reports a node's former role in a Redis Cluster. Valid only while no slot is assigned. Roles and slots are
+    /// restored once all of that cluster's nodes have reported.
     Former {
         /// The node.
         node: NodeId,
-        /// What it was.
+        /// The node's former role and slots.
         former: Former,
         /// All nodes that it knew.
         others: Vec<NodeId>,
     },
-    /// Nobody waits any more for this node of the former cluster (CLUSTER FORGET).
+    /// Stops waiting for a node of the former cluster (CLUSTER FORGET).
     GiveUp {
-        /// A node that has not told what it was.
+        /// A node that has not reported its former role.
         node: NodeId,
     },
-    /// A node becomes a replica (CLUSTER REPLICATE); the replicas that it had come along.
+    /// Makes a node a replica (CLUSTER REPLICATE). Its own replicas move with it.
     SetReplica {
         /// A node without slots, or a replica.
         node: NodeId,
         /// A primary.
         primary: NodeId,
     },
-    /// A replica becomes the primary of an empty shard of its own (CLUSTER RESET, REPLICATE NO ONE).
+    /// Makes a replica the primary of a new, empty node group (CLUSTER RESET, REPLICATE NO ONE).
     Detach {
         /// The replica.
         node: NodeId,
-        /// The name of its new shard.
+        /// ID of the new node group.
         shard: ShardId,
     },
-    /// The primary of a shard tells which replicas have every acknowledged write.
+    /// Updates the set of replicas that have every acknowledged write. Proposed by their primary.
     InSync {
-        /// The shard as its primary knows it.
+        /// The node group and its epoch, as seen by the primary.
         fence: Fence,
         /// Replicas that have caught up.
         add: Vec<NodeId>,
         /// Replicas that no longer keep up.
         remove: Vec<NodeId>,
     },
-    /// A replica becomes the primary, and the primary a replica.
+    /// Promotes a replica and demotes its primary.
     Failover {
-        /// The shard as the proposer knows it.
+        /// The node group and its epoch, as seen by the proposer.
         fence: Fence,
         /// The replica.
         to: NodeId,
-        /// Who asked.
+        /// The trigger of the failover.
         kind: FailoverKind,
-        /// The life (count of starts) in which the replica has the data. The leader writes it in when it puts the entry
-        /// into the log; 0: not known.
+        /// The incarnation (start count) in which the replica has the data, or 0 if unknown. The leader fills this in
+        /// when it appends the entry.
         life: u64,
     },
-    /// Slots begin to travel (CLUSTER MIGRATESLOTS, CLUSTER MIGRATION IMPORT).
+    /// Starts a slot migration (CLUSTER MIGRATESLOTS, CLUSTER MIGRATION IMPORT).
     MigrationBegin {
-        /// A fresh name.
+        /// A new, unused ID.
         id: MigrationId,
         /// The owner of all the slots.
         from: Fence,
-        /// The shard that gets them.
+        /// The target node group.
         to: Fence,
         /// The slots.
         slots: SlotSet,
     },
-    /// The slots have arrived and change their owner.
+    /// Completes a migration by transferring ownership of the slots.
     MigrationCommit {
         /// The migration.
         id: MigrationId,
     },
-    /// The slots stay (CLUSTER CANCELSLOTMIGRATIONS, or a failure).
+    /// Cancels a migration, leaving the slots with the source (CLUSTER CANCELSLOTMIGRATIONS, or a failure).
     MigrationCancel {
         /// The migration.
         id: MigrationId,
-        /// Why, for operators.
+        /// The reason, shown to operators.
         reason: String,
     },
-    /// A user of the whole cluster is set, or deleted (ACL SETUSER, DELUSER).
+    /// Sets or deletes a cluster-wide user (ACL SETUSER, DELUSER).
     Acl {
         /// The user's name.
         user: Bytes,
-        /// The whole of the rules, in the text of ACL SAVE, passwords as hashes. An empty text deletes the user wherever
-        /// one is, and is remembered for nodes whose files have one; `None` forgets what the cluster says of the name.
+        /// The complete rules in ACL SAVE format, with hashed passwords. An empty value deletes the user on all nodes
+        /// and stays as a tombstone for nodes whose files still define it. `None` removes the cluster's record of the
+        /// user.
         rules: Option<Bytes>,
     },
-    /// A library of functions is loaded, or deleted (FUNCTION LOAD, DELETE).
+    /// Loads or deletes a function library (FUNCTION LOAD, DELETE).
     Function {
         /// The library's name.
         library: Bytes,
         /// Its code; `None` deletes.
         code: Option<Bytes>,
     },
-    /// All libraries are replaced by these (FUNCTION FLUSH, RESTORE).
+    /// Replaces all libraries (FUNCTION FLUSH, RESTORE).
     ReplaceFunctions {
-        /// Name and code.
+        /// Library code by name.
         libraries: BTreeMap<Bytes, Bytes>,
     },
-    /// A directive of CONFIG SET that holds on all nodes, or no longer does.
+    /// Sets or clears a cluster-wide CONFIG SET directive.
     Setting {
         /// The directive's name.
         name: String,
@@ -222,7 +224,7 @@ pub enum Entry {
     },
 }
 
-/// A change of the members of the Raft group.
+/// A Raft membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemberChange<'a> {
     /// See [`Entry::NodeJoin`].
@@ -234,12 +236,12 @@ pub enum MemberChange<'a> {
 }
 
 impl Entry {
-    /// Whether it changes the members of the Raft group and so must travel as a change of its configuration.
+    /// Returns `true` if the entry changes Raft membership and so must be proposed as a configuration change.
     pub fn changes_members(&self) -> bool {
         self.member_change().is_some()
     }
 
-    /// What it changes of the members of the Raft group, if it does.
+    /// Returns the entry's Raft membership change, if any.
     pub fn member_change(&self) -> Option<MemberChange<'_>> {
         match self {
             Entry::NodeJoin(newcomer) => Some(MemberChange::Join(newcomer)),

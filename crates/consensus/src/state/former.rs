@@ -1,41 +1,40 @@
-//! What nodes were in a Redis Cluster before: what a cluster begins with whose nodes have taken the place of that one's.
-//! Must not know: files.
+//! The roles and slots that nodes had in a Redis Cluster. A converted cluster starts from these. Must not know: files.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::ids::NodeId;
 use crate::slots::SlotSet;
 
-/// What a node was.
+/// A node's role and slots in the former Redis Cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Former {
     /// The config epoch of the slots: of two nodes that claim a slot, the one with the higher epoch had it last.
     pub epoch: u64,
-    /// The slots that it served, or its primary did as far as it knows.
+    /// The slots that the node served or, for a replica, its primary's last known slots.
     pub slots: SlotSet,
-    /// The primary that it followed.
+    /// The primary that the node replicated from.
     pub primary: Option<NodeId>,
-    /// Keys that it has now.
+    /// Number of keys that the node has now.
     pub keys: u64,
-    /// Slots that were on their way from it to others.
+    /// Slots that the node was migrating, with their targets.
     pub leaving: BTreeMap<u16, NodeId>,
-    /// Slots that were on their way to it.
+    /// Slots that the node was importing.
     pub arriving: BTreeSet<u16>,
 }
 
-/// What is known of the former cluster, until roles and slots are as they were there. Empty afterwards.
+/// Reports collected about the former cluster. Cleared once its roles and slots are restored.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct FormerCluster {
-    /// Nodes that have told what they were.
+    /// The reports received so far, by node.
     pub told: BTreeMap<NodeId, Former>,
-    /// Nodes that those have known, and that have not told yet.
+    /// Nodes that are mentioned in a report but have not reported yet.
     pub awaited: BTreeSet<NodeId>,
-    /// Nodes that nobody waits for (CLUSTER FORGET).
+    /// Nodes that the cluster no longer waits for (CLUSTER FORGET).
     pub given_up: BTreeSet<NodeId>,
 }
 
 impl FormerCluster {
-    /// Nobody has told anything, or all is as it was.
+    /// Returns `true` if no node has reported yet or the conversion is complete.
     pub fn is_empty(&self) -> bool {
         self.told.is_empty() && self.awaited.is_empty()
     }

@@ -1,14 +1,14 @@
-//! What must hold of a state after every entry: asked by tests and by the simulation.
+//! State invariants that must hold after every entry. Checked by tests and the simulation.
 
 use std::collections::BTreeSet;
 
 use super::ClusterState;
 
 impl ClusterState {
-    /// The first invariant that does not hold, in words.
+    /// Checks the state's invariants.
     ///
     /// # Errors
-    /// What is wrong.
+    /// Returns a description of the first violated invariant.
     pub fn check(&self) -> Result<(), String> {
         let ensure = |holds: bool, what: &str| if holds { Ok(()) } else { Err(what.to_owned()) };
         let mut members = BTreeSet::new();

@@ -1,47 +1,47 @@
-//! Slots on their way from one shard to another: the atomic way (one entry changes the owner) and the marks of the old
-//! way (CLUSTER SETSLOT MIGRATING / IMPORTING). Must not know: how keys travel.
+//! State of slot migrations between node groups: atomic migrations, where one entry changes the owner, and the legacy
+//! CLUSTER SETSLOT MIGRATING / IMPORTING marks. Must not know: how keys are transferred.
 
 use crate::ids::{MigrationId, ShardId};
 use crate::slots::SlotSet;
 
-/// Finished migrations that are remembered for CLUSTER GETSLOTMIGRATIONS.
+/// Number of finished migrations kept for CLUSTER GETSLOTMIGRATIONS.
 pub const REMEMBERED_MIGRATIONS: usize = 64;
-/// Migrations that may run at one time.
+/// Maximum number of concurrent migrations.
 pub const MAX_MIGRATIONS: usize = 1024;
 
-/// How a migration stands.
+/// The phase of a migration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// The source sends; it owns the slots.
+    /// The source is sending keys and still owns the slots.
     Running,
     /// The target owns the slots.
     Committed,
-    /// Given up, with the reason; the source kept the slots.
+    /// Cancelled for the given reason. The source kept the slots.
     Cancelled(String),
 }
 
 /// An atomic migration of slots.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Migration {
-    /// Its name.
+    /// The migration's ID.
     pub id: MigrationId,
-    /// The shard that owned the slots.
+    /// The source node group.
     pub from: ShardId,
-    /// The shard that gets them.
+    /// The target node group.
     pub to: ShardId,
     /// The slots.
     pub slots: SlotSet,
-    /// How it stands.
+    /// The current phase.
     pub phase: Phase,
-    /// Log index of the entry that began it.
+    /// Log index of the entry that started the migration.
     pub begun: u64,
 }
 
-/// The marks of CLUSTER SETSLOT on one slot. They belong to shards, so they outlive a failover.
+/// The CLUSTER SETSLOT marks on one slot. They refer to node groups, so they survive a failover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct OpenSlot {
-    /// SETSLOT MIGRATING: the owner answers ASK to this shard for keys that it no longer has.
+    /// SETSLOT MIGRATING: the node group to which the owner redirects with ASK for keys that it no longer has.
     pub migrating_to: Option<ShardId>,
-    /// SETSLOT IMPORTING: this shard serves the slot to clients that say ASKING.
+    /// SETSLOT IMPORTING: the node group that serves the slot to clients that send ASKING.
     pub importing: Option<ShardId>,
 }

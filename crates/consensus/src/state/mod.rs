@@ -1,14 +1,14 @@
-//! The state of the cluster that all nodes agree on, and the entries that change it.
+//! The replicated cluster state and the entries that change it.
 //!
 //! ```text
-//! node.rs shard.rs migration.rs   what there is            outcome.rs  what an entry changed, why it was rejected
-//! entry.rs                        what may be changed      apply/      validation and change, one file a family
-//! view.rs                         one node's reading       invariants.rs  what holds after every entry
-//! former.rs                       what there was before, in a Redis Cluster
+//! node.rs shard.rs migration.rs   the data model        outcome.rs     changes and rejection reasons
+//! entry.rs                        log entries           apply/         validates and applies entries, by topic
+//! view.rs                         one node's view       invariants.rs  invariants after every entry
+//! former.rs                       roles and slots from a former Redis Cluster
 //! ```
 //!
-//! Pure and deterministic: the same entries give the same state on every node. Must not know: clocks, randomness, Raft,
-//! sockets, who is alive.
+//! Pure and deterministic: the same entries produce the same state on every node. Must not know: clocks, randomness,
+//! Raft, sockets, node liveness.
 
 mod apply;
 mod entry;
@@ -40,15 +40,15 @@ pub use view::{Route, View, ViewCell, ViewReader};
 use crate::ids::{ClusterId, MigrationId, NodeId, RaftId, ShardId};
 use crate::slots::{SLOTS, SlotSet};
 
-/// Members of a cluster.
+/// Maximum number of nodes in a cluster.
 pub const MAX_NODES: usize = 2000;
-/// Bytes of one user's rules, one library or one setting.
+/// Maximum size of one user's rules, one library or one setting, in bytes.
 pub const MAX_BLOB: usize = 16 << 20;
-/// Users, libraries or settings that the cluster keeps, each.
+/// Maximum number of users, of libraries, and of settings. Each kind is counted separately.
 pub const MAX_BLOBS: usize = 10_000;
 
-/// Which of a node's proposals were applied: the highest number, and a bit for each of the 64 up to it. A proposal that
-/// is sent again because its answer was lost must not be applied twice.
+/// A sliding window of one node's applied proposals: the highest number, and a bitmap of the last 64. It prevents a
+/// proposal from being applied twice when it is resent after a lost answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Window {
     /// The highest number.
@@ -57,47 +57,48 @@ pub struct Window {
     pub bits: u64,
 }
 
-/// What all nodes agree on.
+/// The state replicated on all nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterState {
-    /// The cluster's name.
+    /// The cluster's ID.
     pub cluster: ClusterId,
-    /// The last entry that was applied.
+    /// Index of the last applied entry.
     pub index: u64,
-    /// The counter that epochs of shards are drawn from (cluster_current_epoch).
+    /// The counter that generates node group epochs (cluster_current_epoch).
     pub epoch: u64,
-    /// Its members.
+    /// The cluster's members.
     pub nodes: BTreeMap<NodeId, Node>,
-    /// Its shards, those without slots included.
+    /// All node groups, including those without slots.
     pub shards: BTreeMap<ShardId, Shard>,
-    /// Marks of CLUSTER SETSLOT.
+    /// CLUSTER SETSLOT marks, by slot.
     pub open_slots: BTreeMap<u16, OpenSlot>,
-    /// Atomic migrations that run.
+    /// Running atomic migrations.
     pub migrations: BTreeMap<MigrationId, Migration>,
-    /// The last ones that are over, oldest first.
+    /// Recently finished migrations, oldest first.
     pub finished_migrations: VecDeque<Migration>,
-    /// Users of the whole cluster: name and rules, which this crate does not read. Empty rules: the user was deleted.
+    /// Rules of cluster-wide users, by name. This crate does not parse them. Empty rules mark a deleted user.
     pub acl: BTreeMap<Bytes, Bytes>,
-    /// Libraries of functions: name and code.
+    /// Function library code, by name.
     pub functions: BTreeMap<Bytes, Bytes>,
-    /// The last entry that was about libraries; 0: none was, and nodes keep those of their files.
+    /// Index of the last entry that concerned libraries. If 0, there was none, and nodes keep the libraries from their
+    /// own files.
     pub functions_index: u64,
-    /// Directives that hold on all nodes.
+    /// Cluster-wide configuration directives.
     pub settings: BTreeMap<String, Bytes>,
-    /// What the nodes were in a Redis Cluster, until they are so again.
+    /// The nodes' roles in a former Redis Cluster, kept until they are restored.
     pub former: FormerCluster,
-    /// What was applied of each node's proposals.
+    /// The window of applied proposals for each node.
     pub windows: BTreeMap<RaftId, Window>,
-    /// The owner of each slot: a shard's number, 0 for nobody.
+    /// The owner of each slot, as a node group number. 0 means unassigned.
     owners: Box<[u16]>,
-    /// The shard of each number.
+    /// Node group IDs by number.
     numbers: BTreeMap<u16, ShardId>,
-    /// The node of each member of the Raft group.
+    /// Node IDs by Raft ID.
     rafts: BTreeMap<RaftId, NodeId>,
 }
 
 impl ClusterState {
-    /// A cluster without nodes.
+    /// Creates a cluster without nodes.
     pub fn empty(cluster: ClusterId) -> Self {
         Self {
             cluster,
@@ -120,10 +121,10 @@ impl ClusterState {
         }
     }
 
-    /// A cluster of one node, its only voter: what a node that never met another is.
+    /// Creates a cluster whose only node and voter is `founder`. Every node has this state until it meets another.
     ///
     /// # Errors
-    /// The newcomer's address or slots are not valid.
+    /// Returns an error if the founder's address or slots are invalid.
     pub fn founded(cluster: ClusterId, founder: Newcomer) -> Result<Self, Rejected> {
         let mut state = Self::empty(cluster);
         let id = founder.id;
@@ -132,13 +133,13 @@ impl ClusterState {
         Ok(state)
     }
 
-    /// Puts in a node.
+    /// Inserts a node.
     pub(crate) fn put_node(&mut self, node: Node) {
         self.rafts.insert(node.raft_id, node.id);
         self.nodes.insert(node.id, node);
     }
 
-    /// Puts a shard with its slots into a state that is read back from a snapshot.
+    /// Inserts a node group and its slots while restoring a snapshot.
     pub(crate) fn put_shard(&mut self, shard: Shard, slots: &SlotSet) {
         for slot in slots.iter() {
             self.owners[usize::from(slot)] = shard.number;
@@ -147,18 +148,18 @@ impl ClusterState {
         self.shards.insert(shard.id, shard);
     }
 
-    /// The shard that owns a slot.
+    /// Returns the node group that owns a slot.
     pub fn owner(&self, slot: u16) -> Option<&Shard> {
         let number = *self.owners.get(usize::from(slot))?;
         self.shard_numbered(number)
     }
 
-    /// The shard of a number of the table of owners.
+    /// Returns the node group for a number from the slot owner table.
     pub fn shard_numbered(&self, number: u16) -> Option<&Shard> {
         self.numbers.get(&number).and_then(|id| self.shards.get(id))
     }
 
-    /// The slots of a shard.
+    /// Returns a node group's slots.
     pub fn slots_of(&self, shard: ShardId) -> SlotSet {
         let Some(number) = self.shards.get(&shard).map(|shard| shard.number) else {
             return SlotSet::new();
@@ -168,7 +169,7 @@ impl ClusterState {
             .collect()
     }
 
-    /// The slots of every shard, in one pass over the table.
+    /// Returns the slots of every node group, in one pass over the table.
     pub fn slots_by_shard(&self) -> BTreeMap<ShardId, SlotSet> {
         let mut all: BTreeMap<ShardId, SlotSet> = BTreeMap::new();
         let mut slots = 0..SLOTS;
@@ -185,39 +186,39 @@ impl ClusterState {
         all
     }
 
-    /// Slots that have an owner (cluster_slots_assigned).
+    /// Returns the number of assigned slots (cluster_slots_assigned).
     pub fn assigned(&self) -> usize {
         self.owners.iter().filter(|number| **number != 0).count()
     }
 
-    /// Whether the shard owns a slot.
+    /// Returns `true` if the node group owns any slots.
     pub fn has_slots(&self, shard: ShardId) -> bool {
         self.shards
             .get(&shard)
             .is_some_and(|shard| self.owners.contains(&shard.number))
     }
 
-    /// The shard that a node belongs to.
+    /// Returns the node group that a node belongs to.
     pub fn shard_of(&self, node: NodeId) -> Option<&Shard> {
         self.shards.get(&self.nodes.get(&node)?.shard)
     }
 
-    /// Whether the node is the primary of its shard.
+    /// Returns `true` if the node is the primary of its node group.
     pub fn is_primary(&self, node: NodeId) -> bool {
         self.shard_of(node).is_some_and(|shard| shard.primary == node)
     }
 
-    /// The node of a member of the Raft group.
+    /// Returns the node with this Raft ID.
     pub fn node_of_raft(&self, raft_id: RaftId) -> Option<&Node> {
         self.nodes.get(self.rafts.get(&raft_id)?)
     }
 
-    /// The nodes that vote.
+    /// Iterates over the voters.
     pub fn voters(&self) -> impl Iterator<Item = &Node> {
         self.nodes.values().filter(|node| node.voter)
     }
 
-    /// The table of owners: a shard's number for each slot, 0 for nobody.
+    /// Returns the slot owner table: a node group number for each slot, or 0 if unassigned.
     pub fn owners(&self) -> &[u16] {
         &self.owners
     }

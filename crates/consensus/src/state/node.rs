@@ -1,28 +1,28 @@
-//! What the cluster knows of a node. Must not know: whether the node is alive (that is the leader's evidence, no
-//! replicated fact).
+//! Replicated information about a node. Must not know: whether the node is alive (the leader tracks that without
+//! replicating it).
 
 use crate::ids::{NodeId, RaftId, ShardId};
 
-/// Where a node is reached. It follows the node's configuration (cluster-announce-*) and changes with it.
+/// A node's addresses. They track the node's configuration (cluster-announce-*).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
 pub struct Endpoint {
-    /// Address in text, IPv4 or IPv6; empty while the node does not know its own.
+    /// IPv4 or IPv6 address as text. Empty while the node does not know its own address.
     pub ip: String,
-    /// Port of clients without TLS; 0 if there is none.
+    /// Plaintext client port, or 0 if there is none.
     pub port: u16,
-    /// Port of clients with TLS; 0 if there is none.
+    /// TLS client port, or 0 if there is none.
     pub tls_port: u16,
-    /// Port of the bus.
+    /// Cluster bus port.
     pub bus_port: u16,
     /// cluster-announce-hostname; empty if not set.
     pub hostname: String,
 }
 
-/// Longest text of an address (a host name of DNS has at most 253 octets).
+/// Maximum length of an address, in bytes. A DNS host name has at most 253 octets.
 pub const MAX_ADDRESS: usize = 255;
 
 impl Endpoint {
-    /// Whether its texts may be shown to clients in the space-separated lines of CLUSTER NODES.
+    /// Returns `true` if the IP and host name are safe to include in the space-separated lines of CLUSTER NODES.
     pub fn is_valid(&self) -> bool {
         [&self.ip, &self.hostname].iter().all(|text| {
             text.len() <= MAX_ADDRESS
@@ -36,14 +36,14 @@ impl Endpoint {
 /// A member of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
-    /// Its name.
+    /// The node's ID.
     pub id: NodeId,
-    /// Its member of the Raft group.
+    /// The node's Raft member ID.
     pub raft_id: RaftId,
-    /// Where it is reached.
+    /// The node's addresses.
     pub endpoint: Endpoint,
-    /// The shard that it belongs to, as primary or replica.
+    /// The node group that the node belongs to, as primary or replica.
     pub shard: ShardId,
-    /// Whether it votes in the Raft group; otherwise it learns.
+    /// True if the node is a Raft voter, false if it is a learner.
     pub voter: bool,
 }

@@ -1,106 +1,107 @@
-//! What applying an entry gives: what changed, or why it was rejected. Must not know: how it is told to clients.
+//! The result of applying an entry: its changes, or the reason it was rejected. Must not know: how results are reported
+//! to clients.
 
 use bytes::Bytes;
 
 use crate::ids::{MigrationId, NodeId, RaftId, ShardId};
 use crate::slots::SlotSet;
 
-/// What an entry changed, for those who react to it.
+/// A change made by an entry, reported to observers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     /// A node joined.
     Joined(NodeId),
-    /// A node left; its member of the Raft group is gone.
+    /// A node left the cluster and the Raft group.
     Left(NodeId, RaftId),
-    /// A node is reached elsewhere.
+    /// A node's addresses changed.
     Moved(NodeId),
-    /// Others vote from now on.
+    /// The set of voters changed.
     Voters,
-    /// Slots changed their owner; `None` is nobody.
+    /// Slots changed owner. `None` means unassigned.
     Slots {
         /// The slots.
         slots: SlotSet,
-        /// The shard that had them.
+        /// The previous owner.
         from: Option<ShardId>,
-        /// The shard that has them.
+        /// The new owner.
         to: Option<ShardId>,
     },
-    /// Marks of CLUSTER SETSLOT changed.
+    /// CLUSTER SETSLOT marks changed.
     Marks,
-    /// A shard has another primary.
+    /// A node group has a new primary.
     Promoted {
-        /// The shard.
+        /// The node group.
         shard: ShardId,
-        /// The deposed primary.
+        /// The old primary.
         from: NodeId,
-        /// The new one.
+        /// The new primary.
         to: NodeId,
     },
-    /// A node changed between shards or roles other than by a failover.
+    /// A node's group or role changed without a failover.
     Role(NodeId),
-    /// A shard's in-sync set changed.
+    /// A node group's in-sync set changed.
     InSync(ShardId),
     /// A migration changed its phase.
     Migration(MigrationId),
     /// A user changed.
     Acl(Bytes),
-    /// Libraries of functions changed.
+    /// Function libraries changed.
     Functions,
     /// A setting changed.
     Setting(String),
-    /// More is known of what the nodes were before.
+    /// The information about the former Redis Cluster changed.
     Former,
 }
 
-/// What an entry changed. Empty if it said what was already so.
+/// The changes made by an entry. Empty if the entry was a no-op.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Applied {
-    /// Its place in the log.
+    /// The entry's log index.
     pub index: u64,
-    /// The changes, in their order.
+    /// The changes, in order.
     pub changes: Vec<Change>,
 }
 
-/// Why an entry was rejected. The state is then as before.
+/// The reason an entry was rejected. A rejected entry leaves the state unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Rejected {
     /// No such node.
     #[error("Unknown node {0}")]
     UnknownNode(NodeId),
-    /// No such shard.
+    /// No such node group.
     #[error("Unknown shard {0}")]
     UnknownShard(ShardId),
-    /// No such migration, or it is over.
+    /// The migration does not exist or has finished.
     #[error("No such migration is running: {0}")]
     UnknownMigration(MigrationId),
-    /// A name that another has already.
+    /// The ID is already in use.
     #[error("The name is taken: {0}")]
     Taken(String),
-    /// A text that is too long or has characters that addresses do not have.
+    /// The address is too long or contains invalid characters.
     #[error("Invalid address")]
     InvalidAddress,
-    /// Too many of something.
+    /// A limit was exceeded.
     #[error("Limit reached: {0}")]
     Limit(&'static str),
-    /// No slot was named.
+    /// No slots were given.
     #[error("No slots")]
     NoSlots,
-    /// Slots have owners: there is nothing to lay out.
+    /// Slots are already assigned, so an initial layout is not possible.
     #[error("The cluster has slots already")]
     LaidOut,
-    /// The nodes served slots in another cluster, and are about to do so again.
+    /// The nodes served slots in a Redis Cluster, and that layout is about to be restored.
     #[error("The nodes had slots in a Redis Cluster, and wait for the others of it")]
     HadSlots,
-    /// A slot that has an owner already.
+    /// The slot already has an owner.
     #[error("Slot {0} is already busy")]
     SlotBusy(u16),
-    /// A slot without an owner.
+    /// The slot has no owner.
     #[error("Slot {0} is already unassigned")]
     SlotUnassigned(u16),
-    /// A slot of another owner than was said.
+    /// The slot is not owned by the given node.
     #[error("Slot {0} is not owned by the node")]
     NotOwner(u16),
-    /// A slot that travels atomically.
+    /// The slot is part of a running atomic migration.
     #[error("Slot {0} is being migrated")]
     SlotMigrating(u16),
     /// Source and target are the same.
@@ -118,26 +119,26 @@ pub enum Rejected {
     /// The node has replicas.
     #[error("Node {0} has replicas")]
     HasReplicas(NodeId),
-    /// The shard had a failover since the change was decided.
+    /// The node group has failed over since the change was decided.
     #[error("Stale epoch {given} of shard {shard}, it is {current}")]
     StaleEpoch {
-        /// The shard.
+        /// The node group.
         shard: ShardId,
-        /// What the entry said.
+        /// The epoch in the entry.
         given: u64,
-        /// What it is.
+        /// The current epoch.
         current: u64,
     },
     /// A replica that may lack acknowledged writes.
     #[error("Replica {0} is not in sync")]
     NotInSync(NodeId),
-    /// The Raft group would have no voter, or one voter twice.
+    /// The voter list would be empty or contain a duplicate.
     #[error("Invalid set of voters")]
     InvalidVoters,
     /// The last node cannot leave.
     #[error("The last node of a cluster cannot leave it")]
     LastNode,
-    /// The same proposal was applied before.
+    /// The proposal was already applied.
     #[error("The proposal was applied before")]
     Duplicate,
 }

@@ -1,4 +1,4 @@
-//! Names and random entries for tests.
+//! IDs and random entries for tests.
 
 use proptest::prelude::*;
 
@@ -27,7 +27,7 @@ pub(crate) fn newcomer(n: u8, slots: &[(u16, u16)]) -> Newcomer {
     }
 }
 
-/// A cluster of node 1 alone.
+/// Creates a cluster that contains only node 1.
 pub(crate) fn founded() -> ClusterState {
     ClusterState::founded(ClusterId::from_bytes([9; 20]), newcomer(1, &[])).unwrap()
 }

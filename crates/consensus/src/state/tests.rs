@@ -1,4 +1,4 @@
-//! The state's rules by example, and its invariants under any entries.
+//! Example-based tests of the state's rules, and property tests of its invariants.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use super::testing::{any_entry, founded, newcomer, node, shard};
 use super::*;
 
-/// Three primaries, 1 to 3, with slots, and a replica of the first, 4.
+/// Creates a cluster in which nodes 1 to 3 are primaries with slots and node 4 is a replica of node 1.
 fn cluster() -> ClusterState {
     let mut state = ClusterState::founded(ClusterId::from_bytes([9; 20]), newcomer(1, &[(0, 5000)])).unwrap();
     for entry in [
@@ -129,7 +129,7 @@ fn only_an_in_sync_replica_is_promoted() {
         state.shards[&shard(1)].in_sync.is_empty(),
         "the deposed primary must catch up first"
     );
-    // What the deposed primary or the other side still decides, comes too late.
+    // Late proposals from the old primary or the other side are rejected.
     let slots = SlotSet::from_iter([1]);
     let late = [
         Entry::Failover {
@@ -341,7 +341,8 @@ fn a_view_tells_where_a_slot_is() {
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(300))]
-    /// Whatever is proposed: the invariants hold, a rejected entry changes nothing, and every node gets the same.
+    /// For any sequence of entries, the invariants hold, rejected entries change nothing, and all nodes reach the same
+    /// state.
     #[test]
     fn any_entries_keep_the_invariants(entries in proptest::collection::vec(any_entry(), 1..60)) {
         let mut state = founded();

@@ -1,5 +1,5 @@
-//! One node's reading of the state, made for the data path: who serves a slot, and may I? A view never changes; a new
-//! one takes its place. Must not know: how it is decided who serves.
+//! One node's view of the state. The data path uses it to find a slot's owner and to check whether this node may serve
+//! the slot. A view is immutable and is replaced as a whole. Must not know: how ownership is decided.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,45 +10,45 @@ use super::{ClusterState, Node, Shard};
 use crate::ids::NodeId;
 use crate::slots::{SLOTS, SlotSet};
 
-/// Where a command for a slot goes.
+/// The routing decision for a slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Route<'a> {
-    /// This node's shard owns the slot.
+    /// This node's group owns the slot.
     Mine {
-        /// If set, keys that are missing are asked for at this node (ASK).
+        /// The target of ASK redirects for missing keys, if the slot is migrating.
         migrating_to: Option<&'a Node>,
     },
-    /// Another shard owns the slot (MOVED to its primary).
+    /// Another node group owns the slot (MOVED to its primary).
     Elsewhere {
-        /// The primary of the owner.
+        /// The owning group's primary.
         primary: &'a Node,
-        /// Whether this node's shard serves the slot to clients that said ASKING.
+        /// True if this node's group serves the slot to clients that sent ASKING.
         importing: bool,
     },
-    /// Nobody owns the slot (CLUSTERDOWN).
+    /// The slot is unassigned (CLUSTERDOWN).
     Unassigned {
-        /// Whether this node's shard serves the slot to clients that said ASKING.
+        /// True if this node's group serves the slot to clients that sent ASKING.
         importing: bool,
     },
 }
 
-/// One node's reading of the state.
+/// One node's view of the cluster state.
 #[derive(Clone, Debug)]
 pub struct View {
-    /// The node that reads.
+    /// The local node's ID.
     pub me: NodeId,
-    /// What all agree on. A node that is about to join, or was made to leave, is not in it.
+    /// The replicated state. It does not include a node that is still joining or has been removed.
     pub state: Arc<ClusterState>,
-    /// Slots that this node's shard owns but must not serve yet, as whoever had them may still serve them.
+    /// Slots that this node's group owns but must not serve yet, because the previous owner may still be serving them.
     pub held: SlotSet,
-    /// Whether anything is in `held`.
+    /// True if `held` is not empty.
     pub holds: bool,
     my_number: u16,
     primary: bool,
 }
 
 impl View {
-    /// The reading of node `me`. `held` are the slots that it owns but must not serve yet.
+    /// Creates the view for node `me`. `held` contains the slots that it owns but must not serve yet.
     pub fn new(me: NodeId, state: Arc<ClusterState>, held: SlotSet) -> Self {
         let shard = state.shard_of(me);
         let my_number = shard.map_or(0, |shard| shard.number);
@@ -64,17 +64,17 @@ impl View {
         }
     }
 
-    /// Whether this node is the primary of its shard.
+    /// Returns `true` if this node is the primary of its node group.
     pub fn is_primary(&self) -> bool {
         self.primary
     }
 
-    /// This node's shard; `None` if it belongs to no cluster's state yet.
+    /// Returns this node's group, or `None` if this node is not in the cluster state yet.
     pub fn my_shard(&self) -> Option<&Shard> {
         self.state.shard_of(self.me)
     }
 
-    /// Where a command for this slot (below [`SLOTS`]) goes.
+    /// Returns the route for a slot, which must be below [`SLOTS`].
     pub fn route(&self, slot: u16) -> Route<'_> {
         let owner = self.state.owners()[usize::from(slot % SLOTS)];
         let marks = if self.state.open_slots.is_empty() {
@@ -107,7 +107,8 @@ impl View {
         }
     }
 
-    /// Whether this node, as the primary, may serve this slot as far as the state goes; its lease is asked besides.
+    /// Returns `true` if the state allows this node to serve the slot as its primary. The caller must check the lease
+    /// separately.
     pub fn may_serve(&self, slot: u16) -> bool {
         self.primary
             && self.my_number != 0
@@ -116,7 +117,8 @@ impl View {
     }
 }
 
-/// The place of the current view. Readers keep their own reference and look at one number to see whether it is current.
+/// A shared cell holding the current view. Readers cache their own reference and check a generation counter to detect
+/// changes.
 #[derive(Debug)]
 pub struct ViewCell {
     generation: AtomicU64,
@@ -124,7 +126,7 @@ pub struct ViewCell {
 }
 
 impl ViewCell {
-    /// A place with its first view.
+    /// Creates a cell with an initial view.
     pub fn new(view: View) -> Arc<Self> {
         Arc::new(Self {
             generation: AtomicU64::new(1),
@@ -132,18 +134,18 @@ impl ViewCell {
         })
     }
 
-    /// Puts a view in the place of the current one.
+    /// Replaces the current view.
     pub fn set(&self, view: View) {
         *self.current.lock() = Arc::new(view);
         self.generation.fetch_add(1, Ordering::Release);
     }
 
-    /// The current view.
+    /// Returns the current view.
     pub fn get(&self) -> Arc<View> {
         Arc::clone(&self.current.lock())
     }
 
-    /// A reader for one thread.
+    /// Creates a reader for one thread.
     pub fn reader(self: &Arc<Self>) -> ViewReader {
         let generation = self.generation.load(Ordering::Acquire);
         ViewReader {
@@ -154,7 +156,7 @@ impl ViewCell {
     }
 }
 
-/// One thread's reader of the current view: a load and a comparison while nothing changed.
+/// A per-thread reader of the current view. A read costs one load and one comparison unless the view has changed.
 #[derive(Debug)]
 pub struct ViewReader {
     cell: Arc<ViewCell>,
@@ -163,7 +165,7 @@ pub struct ViewReader {
 }
 
 impl ViewReader {
-    /// The current view.
+    /// Returns the current view.
     pub fn view(&mut self) -> &Arc<View> {
         let generation = self.cell.generation.load(Ordering::Acquire);
         if generation != self.generation {
@@ -173,12 +175,12 @@ impl ViewReader {
         &self.view
     }
 
-    /// The view that was looked at last.
+    /// Returns the cached view without refreshing it.
     pub fn seen(&self) -> &Arc<View> {
         &self.view
     }
 
-    /// Whether the view that was looked at last is still the current one.
+    /// Returns `true` if the cached view is still current.
     pub fn is_current(&self) -> bool {
         self.cell.generation.load(Ordering::Acquire) == self.generation
     }

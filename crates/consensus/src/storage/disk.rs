@@ -1,4 +1,4 @@
-//! The store on disk: a redb database, one transaction for a batch, each record under a CRC. Must not know: Raft.
+//! The on-disk store: a redb database with one transaction per batch and a CRC on each record. Must not know: Raft.
 //!
 //! ```text
 //! table log    index            -> crc32c, proto::LogEntry
@@ -26,21 +26,22 @@ const SNAPSHOT: &str = "snapshot";
 
 static CHECKSUM: Crc<u32> = Crc::<u32>::new(&CRC_32_ISCSI);
 
-/// Bytes of the database that are held in memory: the log is read at the start only.
-const CACHE: usize = 4 << 20;
+/// Database cache size, in bytes. It is small because the log is read only at startup.
+const CACHE_BYTES: usize = 4 << 20;
 
-/// A store on disk. Another process that opens the same file is refused.
+/// An on-disk store. Only one process can have the file open at a time.
 pub struct DiskStore {
     path: PathBuf,
-    /// None after an error: the next write opens the file anew.
+    /// The open database, or `None` after an error. The next write reopens the file.
     database: Option<Database>,
 }
 
 impl DiskStore {
-    /// Opens the file, or creates it. Checks every page of it: damage must not show only when the node writes.
+    /// Opens or creates the file. Verifies every page, so that corruption is found now rather than on a later write.
     ///
     /// # Errors
-    /// It cannot be opened, is no such database, is damaged, or another process has it.
+    /// Returns an error if the file cannot be opened, has the wrong format, is corrupt, or is in use by another
+    /// process.
     pub fn open(path: &Path) -> Result<Self, StoreError> {
         let mut store = Self {
             path: path.to_owned(),
@@ -56,10 +57,10 @@ impl DiskStore {
         Ok(store)
     }
 
-    /// Opens the file of a node that has run.
+    /// Opens the file of a node that has run before.
     ///
     /// # Errors
-    /// As [`DiskStore::open`]. The file is left alone if nothing is in it.
+    /// Fails like [`DiskStore::open`], and also if the file is empty. An empty file is not modified.
     pub fn open_used(path: &Path) -> Result<Self, StoreError> {
         match contents(path).map_err(failed)? {
             Contents::Nothing => Err(StoreError::Damaged("the file is empty".to_owned())),
@@ -81,10 +82,10 @@ impl DiskStore {
         result
     }
 
-    /// Puts this in place of everything in the file.
+    /// Replaces the entire contents of the store.
     ///
     /// # Errors
-    /// It cannot be written.
+    /// Returns an error if the write fails.
     pub fn replace(&mut self, with: Restored) -> Result<(), StoreError> {
         let persist = Persist {
             sync: true,
@@ -108,7 +109,7 @@ impl DiskStore {
                     Contents::Database => {}
                 }
                 let database = Database::builder()
-                    .set_cache_size(CACHE)
+                    .set_cache_size(CACHE_BYTES)
                     .create(&self.path)
                     .map_err(|error| match error {
                         DatabaseError::DatabaseAlreadyOpen => StoreError::InUse,
@@ -168,9 +169,9 @@ impl Store for DiskStore {
     }
 }
 
-/// What a file has in it, by its first bytes.
+/// The kind of content in a file, judged by its first bytes.
 enum Contents {
-    /// Nothing, or zeros: it does not exist, its making was cut short, or a crash of the machine has emptied it.
+    /// No data, or only zeros: the file is missing, its creation was interrupted, or a machine crash emptied it.
     Nothing,
     /// A redb database.
     Database,
@@ -178,7 +179,7 @@ enum Contents {
     Foreign,
 }
 
-/// Looks at the first bytes of a file (redb's docs/design.md: the magic number, which is written last).
+/// Classifies a file by its magic number, which redb writes last (see redb's docs/design.md).
 fn contents(path: &Path) -> std::io::Result<Contents> {
     const MAGIC: &[u8; 9] = b"redb\x1A\x0A\xA9\x0D\x0A";
     let mut begin = Vec::new();
@@ -246,7 +247,7 @@ fn perform(
     Ok(())
 }
 
-/// Why a database cannot be opened.
+/// Converts an error from opening the database into a store error.
 fn unread(error: DatabaseError) -> StoreError {
     match error {
         DatabaseError::Storage(StorageError::Io(error)) if error.kind() != ErrorKind::InvalidData => {
@@ -343,7 +344,7 @@ mod tests {
 
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(24))]
-        /// What comes back after any writes is what the store in memory has, also after the file was opened anew.
+        /// After any sequence of writes, the disk store matches the in-memory store, even after the file is reopened.
         #[test]
         fn it_keeps_what_the_store_in_memory_keeps(batches in prop::collection::vec(prop::collection::vec(any_persist(), 1..3), 1..6)) {
             let folder = tempfile::tempdir().unwrap();
@@ -397,8 +398,8 @@ mod tests {
         }
     }
 
-    /// Whatever has happened to a file, the store has an error for it, or one of the last two states that were written: redb keeps
-    /// both, and takes the older one if the header's part for the newer one is damaged.
+    /// A corrupted file yields either an error or one of the last two states written. redb keeps both, and falls back
+    /// to the older one if the newer one's part of the header is corrupt.
     #[test]
     fn a_damaged_file_is_an_error() {
         use rand::rngs::SmallRng;

@@ -1,16 +1,17 @@
-//! Reading of files that may be damaged: redb checks some of its format by assertions, and a failed one must not end the
-//! process. Must not know: what is read.
+//! Catches panics while reading possibly corrupt files. redb validates parts of its format with assertions, and a
+//! failed one must not terminate the process. Must not know: what is read.
 
 use std::cell::Cell;
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::Once;
 
 thread_local! {
-    /// Panics of this thread are errors that a caller reports.
+    /// True while panics on this thread are converted to errors for the caller to report.
     static IS_GUARDED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Runs `work`. A panic inside is an error with its message, and is not printed. What `work` has changed must not be used then.
+/// Runs `work`, returning any panic message as an error instead of printing it. After a panic, the caller must not use
+/// anything that `work` modified.
 pub(super) fn catch<T>(work: impl FnOnce() -> T) -> Result<T, String> {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {

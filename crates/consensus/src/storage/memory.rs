@@ -1,9 +1,9 @@
-//! A store in memory, for tests and simulation: what was written without a sync may be lost. Must not know: files.
+//! An in-memory store for tests and simulation, in which unsynced writes can be lost. Must not know: files.
 
 use super::{Store, StoreError};
 use crate::engine::{Persist, Restored};
 
-/// A disk as a power failure sees it.
+/// A simulated disk that models power failure.
 #[derive(Debug, Default)]
 pub struct MemoryStore {
     durable: Restored,
@@ -16,7 +16,7 @@ impl MemoryStore {
         self.unsynced.push(persist);
     }
 
-    /// Makes durable what was written up to this number.
+    /// Makes all writes up to this sequence number durable.
     pub fn sync(&mut self, number: u64) {
         while self.unsynced.first().is_some_and(|first| first.number <= number) {
             let first = self.unsynced.remove(0);
@@ -24,20 +24,20 @@ impl MemoryStore {
         }
     }
 
-    /// A power failure: of what was not synced, the first `kept` writes happen to have reached the disk.
+    /// Simulates a power failure that only the first `kept` unsynced writes survive.
     pub fn lose(&mut self, kept: usize) {
         for persist in std::mem::take(&mut self.unsynced).into_iter().take(kept) {
             perform(&mut self.durable, persist);
         }
     }
 
-    /// Puts this in place of everything.
+    /// Replaces the entire contents of the store.
     pub fn replace(&mut self, with: Restored) {
         self.durable = with;
         self.unsynced.clear();
     }
 
-    /// Writes that were not synced.
+    /// Returns the number of unsynced writes.
     pub fn unsynced(&self) -> usize {
         self.unsynced.len()
     }

@@ -1,4 +1,4 @@
-//! Where a node keeps its log: what the engine wants written, in its order. Must not know: what entries mean.
+//! Storage for a node's log. It performs the engine's writes in order. Must not know: what entries mean.
 
 mod disk;
 mod guard;
@@ -12,31 +12,31 @@ use crate::engine::{Persist, Restored};
 /// Why a store cannot be read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// The disk, or the database on it.
+    /// A disk or database error.
     #[error("the cluster's log: {0}")]
     Database(String),
-    /// Another process has it.
+    /// The file is in use by another process.
     #[error("the cluster's log is used by another process")]
     InUse,
-    /// It was not written by this program.
+    /// The file was not written by this program.
     #[error("the cluster's log is no such log")]
     Foreign,
-    /// The file, or a record in it, is not what was written.
+    /// The file or one of its records is corrupt.
     #[error("the cluster's log is damaged: {0}")]
     Damaged(String),
 }
 
-/// A place for the log. One writer.
+/// Single-writer storage for the log.
 pub trait Store: Send {
-    /// What is there.
+    /// Loads the stored state.
     ///
     /// # Errors
-    /// It cannot be read, or is damaged.
+    /// Returns an error if the store is unreadable or corrupt.
     fn load(&mut self) -> Result<Restored, StoreError>;
 
-    /// Writes these, in their order. When it returns, all of them are as safe as the strictest asked for.
+    /// Writes a batch in order. If any write requests a sync, the whole batch is durable on return.
     ///
     /// # Errors
-    /// Nothing of them may be told as done; the node must stop.
+    /// After an error, none of the writes may be reported as complete, and the node must not proceed.
     fn write(&mut self, batch: &[Persist]) -> Result<(), StoreError>;
 }

@@ -1,4 +1,4 @@
-//! What the fuzz targets run, and the short form of them in CI.
+//! Fuzz target bodies, shared with the short CI version.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::OnceLock;
@@ -12,8 +12,8 @@ use holdfast_consensus::storage::{MemoryStore, Store};
 use holdfast_consensus::{NodeId, ShardId, SlotSet};
 use prost::Message;
 
-/// What goes out in one step for each message that came in. A leader speaks to each of its members, a few times.
-const MOST_MESSAGES: usize = 64;
+/// Maximum number of messages sent in one step per message received. A leader may send a few to each member.
+const MAX_MESSAGES_PER_STEP: usize = 64;
 
 fn config(node: u8) -> Config {
     Config {
@@ -39,7 +39,7 @@ fn founding(node: u8) -> Founding {
     }
 }
 
-/// Nodes whose messages arrive at once, and are kept.
+/// Test nodes whose messages are delivered immediately and recorded.
 struct Nodes {
     engines: Vec<(Engine, MemoryStore)>,
     on_their_way: VecDeque<(usize, Envelope)>,
@@ -104,7 +104,7 @@ impl Nodes {
     }
 }
 
-/// A cluster that has formed, changed its slots and roles, and lost its leader.
+/// Builds a cluster that has formed, changed its slots and roles, and lost its leader.
 fn lived(count: u8) -> Nodes {
     let mut nodes = Nodes::new(count);
     nodes.run(4);
@@ -138,11 +138,11 @@ fn lived(count: u8) -> Nodes {
     nodes
 }
 
-/// What the bodies start from.
+/// Seed data for the fuzz targets.
 pub struct Samples {
-    /// What each node of clusters of two and of three nodes has on its disk.
+    /// The disk contents of each node in a two-node and a three-node cluster.
     disks: Vec<(u8, Restored)>,
-    /// Messages of every kind that went between them.
+    /// Samples of every kind of message that the nodes exchanged.
     pub messages: Vec<Vec<u8>>,
 }
 
@@ -177,13 +177,13 @@ pub fn samples() -> &'static Samples {
     })
 }
 
-/// Gives an engine a few ticks and whatever it wants to be done, and looks at how much it says.
+/// Runs an engine for a few ticks, completing its writes and checking how many messages it sends.
 fn go_on(engine: &mut Engine, output: Output, now_ms: &mut u64) {
     let mut outputs = VecDeque::from([output]);
     let mut ticks = 0;
     while let Some(output) = outputs.pop_front() {
         assert!(
-            output.messages.len() <= MOST_MESSAGES,
+            output.messages.len() <= MAX_MESSAGES_PER_STEP,
             "{}",
             output.messages.len()
         );
@@ -198,9 +198,9 @@ fn go_on(engine: &mut Engine, output: Output, now_ms: &mut u64) {
     }
 }
 
-/// Messages of the bus. The first byte chooses the node that gets them, and whether what says who speaks to whom is put right,
-/// so that the door does not turn them all away; then come messages with their lengths. The node refuses them or goes on, its
-/// state is valid, and it says no more than it must.
+/// Fuzzes bus messages. The first byte selects the receiving node, and whether to fix up the sender and receiver fields
+/// so that messages pass the admission checks. Length-prefixed messages follow. The node may reject or accept them, but
+/// must keep a valid state and must not send excessive messages.
 pub fn bus(data: &[u8]) {
     let Some((choice, mut rest)) = data.split_first() else {
         return;
@@ -231,8 +231,8 @@ pub fn bus(data: &[u8]) {
     }
 }
 
-/// What is on a disk, as records that follow each other: a node's own, the hard state, a snapshot, entries. A node starts
-/// with it, or it is refused; so it is for an operator who wants to know or to recover.
+/// Fuzzes disk contents, given as consecutive records: node metadata, hard state, snapshot, entries. Startup,
+/// inspection and recovery must each either succeed or reject the input.
 pub fn log(data: &[u8]) {
     let mut rest = data;
     let restored = Restored {
@@ -257,7 +257,7 @@ pub fn log(data: &[u8]) {
     }
 }
 
-/// The bytes of [`log`] for what is on the disks.
+/// Encodes the sample disks as inputs for [`log`].
 pub fn logs() -> Vec<Vec<u8>> {
     let encode = |(_, disk): &(u8, Restored)| {
         let mut bytes = Vec::new();

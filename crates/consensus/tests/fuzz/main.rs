@@ -1,6 +1,6 @@
-//! The short form of the fuzz targets: the same bodies over a few thousand mutated inputs, the same in each run.
+//! A short, deterministic version of the fuzz targets, which runs their bodies on a few thousand mutated inputs.
 //!
-//! With `HOLDFAST_WRITE_SEEDS=DIR` the inputs from which mutation starts are written into DIR/TARGET, for cargo-fuzz.
+//! Set `HOLDFAST_WRITE_SEEDS=DIR` to write the seed inputs to DIR/TARGET for cargo-fuzz.
 
 mod bodies;
 
@@ -18,7 +18,7 @@ fn write_seeds(target: &str, seeds: &[Vec<u8>]) {
     }
 }
 
-/// Changes `data` in one place. Numbers at the ends of their ranges are what breaks arithmetic.
+/// Applies one random mutation to `data`. Mutations include boundary values, which tend to break arithmetic.
 fn mutate(data: &mut Vec<u8>, rng: &mut SmallRng) {
     let at = rng.random_range(0..=data.len());
     let until = rng.random_range(at..=data.len().min(at + 40));
@@ -68,7 +68,7 @@ fn mutated_messages_of_the_bus_are_taken_or_refused() {
     run("cluster_bus", 2_000, &seeds, bodies::bus);
 }
 
-/// Fields of a message of Raft at the ends of their ranges, which mutated bytes seldom hit.
+/// Sets Raft message fields to boundary values, which byte mutation rarely produces.
 #[test]
 fn extreme_numbers_in_messages_of_raft_are_taken_or_refused() {
     use holdfast_consensus::proto::{Envelope, envelope::Payload};

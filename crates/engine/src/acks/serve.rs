@@ -10,7 +10,8 @@ use crate::Engine;
 use crate::blocking::{self, Waiter};
 
 impl Acks {
-    /// Has the waiter answered as soon as its need is met. The wait must not end before this returns, unless it ends here.
+    /// Registers a waiter, which is answered as soon as its condition is met. No other code may end the wait until this
+    /// call returns.
     pub fn enter(&self, engine: &Engine, need: &Need, waiter: &Arc<Waiter>) {
         let place = (need.offset, waiter.client.id);
         self.waiters
@@ -18,30 +19,30 @@ impl Acks {
             .entry(need.kind())
             .or_default()
             .insert(place, Arc::clone(waiter));
-        // An acknowledgement between the client's look and this is not announced again.
+        // Check again, because an acknowledgement that arrived since the client's own check would otherwise be missed.
         self.serve_if_met(engine, need, waiter);
     }
 
-    /// A replica has acknowledged. `id`: its client's.
+    /// Records a replica's acknowledgement. `id` is the replica's client id.
     pub fn acknowledged(&self, engine: &Engine, id: u64, acked: Acked) {
         self.replicas.lock().insert(id, acked);
         self.serve(engine);
     }
 
-    /// The in-sync replicas, or what they have, may have changed. `server` is a node of a cluster.
+    /// Updates the count and offsets of the in-sync replicas. `server` must be a cluster node.
     pub fn set_in_sync(&self, engine: &Engine, in_sync: InSync) {
         if self.in_sync.lock().replace(in_sync) != Some(in_sync) {
             self.serve(engine);
         }
     }
 
-    /// The append-only file has been synced up to an offset.
+    /// Records that the append-only file is synced up to `offset`.
     pub fn synced(&self, engine: &Engine, offset: u64) {
         self.local.fetch_max(offset, Ordering::Release);
         self.serve(engine);
     }
 
-    /// There is no append-only file any more: who waits for it waits in vain.
+    /// Records that the append-only file was disabled, and sends an error to clients waiting for it.
     pub fn no_local(&self, engine: &Engine) {
         self.local.store(0, Ordering::Release);
         let waiters = self.waiters.lock();
@@ -62,7 +63,7 @@ impl Acks {
     fn serve(&self, engine: &Engine) {
         let kinds: Vec<Kind> = self.waiters.lock().keys().copied().collect();
         for kind in kinds {
-            // An answered waiter has left the table.
+            // Answering a waiter removes it from the table.
             while let Some(waiter) = self.first(kind)
                 && let Some(need) = &waiter.need
                 && self.serve_if_met(engine, need, &waiter)
@@ -70,14 +71,14 @@ impl Acks {
         }
     }
 
-    /// The waiter with the lowest offset of its kind.
+    /// Returns the waiter of this kind with the lowest offset.
     fn first(&self, kind: Kind) -> Option<Arc<Waiter>> {
         let waiters = self.waiters.lock();
         let (_, waiter) = waiters.get(&kind)?.first_key_value()?;
         Some(Arc::clone(waiter))
     }
 
-    /// Answers a waiter if its need is met. Returns `false` if it is not.
+    /// Answers a waiter if its condition is met. Returns `false` otherwise.
     fn serve_if_met(&self, engine: &Engine, need: &Need, waiter: &Arc<Waiter>) -> bool {
         let count = self.count(need);
         let is_met = need.is_met(count);

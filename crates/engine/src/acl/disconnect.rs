@@ -8,7 +8,7 @@ use holdfast_storage::keyspace::Locked;
 use crate::client::{Client, flag};
 use crate::{Engine, blocking};
 
-/// Ends the connections of a removed user. True if `me` is one of them: its reply still leaves.
+/// Closes the connections of a removed user. Returns `true` if `me` is one of them; its reply is still sent.
 pub fn end_connections_of(
     engine: &Engine,
     account: &Arc<Account>,
@@ -18,7 +18,8 @@ pub fn end_connections_of(
     end_where(engine, account, me, locked, |_| true)
 }
 
-/// Ends the connections of a user that listen to channels which the user may not listen to any more. True as above.
+/// Closes a user's connections that subscribe to channels the user may no longer access. Returns `true` if `me` is one
+/// of them.
 pub fn end_listeners_of(
     engine: &Engine,
     account: &Arc<Account>,

@@ -9,15 +9,15 @@ use holdfast_storage::keyspace::Locked;
 use super::{declared, defaults, end_connections_of, end_listeners_of};
 use crate::Engine;
 
-/// A larger ACL file is none.
-const MOST_FILE_BYTES: u64 = 16 << 20;
+/// Maximum size of an ACL file, in bytes.
+const MAX_FILE_BYTES: u64 = 16 << 20;
 
 const NO_FILE: &str = "This Redis instance is not configured to use an ACL file. You may want to specify users via the ACL SETUSER command and then issue a CONFIG REWRITE (assuming you have a Redis configuration file set) in order to store users in the Redis configuration.";
 
-/// Takes the users from the configuration file or the ACL file.
+/// Loads the users from the configuration file or the ACL file.
 ///
 /// # Errors
-/// The text is for the operator: both are given, or one of them is wrong.
+/// Returns a message for the operator if both sources are configured or one is invalid.
 pub fn load_at_start(engine: &Engine) -> Result<(), String> {
     let lines: Vec<_> = engine.config.lines(Param::User).collect();
     let has_file = engine.config.aclfile().is_some();
@@ -35,7 +35,7 @@ pub fn load_at_start(engine: &Engine) -> Result<(), String> {
     }
     let defaults = defaults(&engine.config);
     for words in lines {
-        // A declaration makes the user anew, `default` included.
+        // A declaration replaces the user entirely, even `default`.
         let user = declared(words, &defaults)?;
         engine
             .acl
@@ -46,11 +46,11 @@ pub fn load_at_start(engine: &Engine) -> Result<(), String> {
     Ok(())
 }
 
-/// Reads the ACL file anew. The users in it take the place of all others; connections of users that are gone are ended,
-/// and those that listen to what they may not any more. True if `me` is one of them.
+/// Reloads the ACL file, replacing all users. Closes connections whose user was removed or whose subscriptions are no
+/// longer allowed. Returns `true` if `me` is one of them.
 ///
 /// # Errors
-/// The text of the reply without its code word; no user has changed.
+/// Returns the error message without its error code. No user has changed in that case.
 pub fn load(engine: &Engine, me: Option<(u64, Option<&mut Locked<'_>>)>) -> Result<bool, String> {
     let users = read_users(engine)?;
     let defaults = defaults(&engine.config);
@@ -66,10 +66,10 @@ pub fn load(engine: &Engine, me: Option<(u64, Option<&mut Locked<'_>>)>) -> Resu
     Ok(ends_me)
 }
 
-/// The users of the ACL file.
+/// Reads the users from the ACL file.
 ///
 /// # Errors
-/// The text of a reply without its code word.
+/// Returns the error message without its error code.
 pub fn read_users(engine: &Engine) -> Result<Vec<Declared>, String> {
     let path = engine.config.aclfile().ok_or(NO_FILE)?;
     let _reading = engine.acl.file.lock();
@@ -78,16 +78,16 @@ pub fn read_users(engine: &Engine) -> Result<Vec<Declared>, String> {
     parse_file(&shown, &text, &defaults(&engine.config))
 }
 
-/// Writes the ACL file: a new file takes the old one's place at once, after it reached the disk.
+/// Writes the ACL file. The new file is synced to disk and then atomically replaces the old one.
 ///
 /// # Errors
-/// The text of the reply without its code word.
+/// Returns the error message without its error code.
 pub fn save(engine: &Engine) -> Result<(), String> {
     let path = engine.config.aclfile().ok_or(NO_FILE)?;
     let _writing = engine.acl.file.lock();
     let accounts = engine.acl.users.all();
     let text = print_file(accounts.iter().map(|a| (a.name(), a.user().text())));
-    if text.len() as u64 > MOST_FILE_BYTES {
+    if text.len() as u64 > MAX_FILE_BYTES {
         return Err("The users need more than 16 megabytes, and no start reads a larger file".to_owned());
     }
     replace_file(&path, &text).map_err(|error| {
@@ -105,10 +105,10 @@ fn read(path: &Path) -> Result<Vec<u8>, String> {
     };
     let mut text = Vec::new();
     let file = std::fs::File::open(path).map_err(words)?;
-    file.take(MOST_FILE_BYTES + 1)
+    file.take(MAX_FILE_BYTES + 1)
         .read_to_end(&mut text)
         .map_err(words)?;
-    if text.len() as u64 > MOST_FILE_BYTES {
+    if text.len() as u64 > MAX_FILE_BYTES {
         return Err("larger than 16 megabytes".to_owned());
     }
     Ok(text)

@@ -9,21 +9,21 @@ use crate::registry::Entry;
 use crate::session::Session;
 use crate::worker::Worker;
 
-/// On whose word a command runs; errors and the log tell these apart.
+/// The source of a command. Error messages and the ACL log distinguish between these.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// A client's, which may be inside MULTI.
+    /// Sent by a client, possibly inside MULTI.
     Client,
-    /// A queue's, in EXEC: the rules may have changed since it was queued.
+    /// Run from the queue by EXEC. The rules may have changed since it was queued.
     Exec,
-    /// A script's.
+    /// Called by a script.
     Script,
 }
 
-/// Checks a command of a session whose user has not every right ([`Session::is_unrestricted`]).
+/// Checks whether a restricted user may run a command (see [`Session::is_unrestricted`]).
 ///
 /// # Errors
-/// The error reply, code word included. It has been counted and logged.
+/// Returns the error reply, including the error code. The denial has already been counted and logged.
 pub fn permit(
     session: &mut Session,
     w: &mut Worker,
@@ -34,7 +34,7 @@ pub fn permit(
     let user = session.login.user();
     let queued = origin == Origin::Client && session.multi.is_some();
     let Err(denied) = user.check(entry.id, entry.spec, frame, session.db) else {
-        // Within a transaction this is the reply of EXEC.
+        // In a transaction, the SORT error below is reported in the EXEC reply instead.
         if queued || !matches!(entry.spec.name, "sort" | "sort_ro") {
             return Ok(());
         }
@@ -61,7 +61,7 @@ pub fn permit(
     Err(text(denied, entry, origin))
 }
 
-/// Whether the session's user may run a command, without noting anything (`redis.acl_check_cmd`).
+/// Returns `true` if the session's user may run a command. Logs and counts nothing (for `redis.acl_check_cmd`).
 pub fn allows(session: &mut Session, entry: &Entry, frame: &Frame<'_>) -> bool {
     let db = session.db;
     session.is_unrestricted()
@@ -72,10 +72,10 @@ pub fn allows(session: &mut Session, entry: &Entry, frame: &Frame<'_>) -> bool {
             .is_ok()
 }
 
-/// Checks the command of a client that waits, which may have lost rights meanwhile.
+/// Rechecks the command of a blocked client, which may have lost permissions while waiting.
 ///
 /// # Errors
-/// As [`permit`].
+/// Returns the error reply, like [`permit`].
 pub fn permit_waiter(
     w: &mut Worker,
     client: &Client,
@@ -98,7 +98,7 @@ pub fn permit_waiter(
         })
 }
 
-/// Notes a name and password that were wrong; `command` is AUTH or HELLO as the client wrote it.
+/// Records a failed authentication. `command` is AUTH or HELLO as the client spelled it.
 pub fn note_wrong_password(session: &Session, w: &mut Worker, command: &[u8], username: &[u8]) {
     w.counters.auth_failures += 1;
     let context = match session.multi {

@@ -20,9 +20,9 @@ type Checked = Result<(), Denial>;
 
 const OOM: &str = "OOM command not allowed when used memory > 'maxmemory'.";
 
-/// Who was held back for a moment and let go is not held back for a moment again within so many ms: the rest of what he
-/// has sent belongs to it.
-const PASS_MS: i64 = 1;
+/// Time after a brief throttling delay during which a client is not delayed again, in ms. One delay thus covers the
+/// rest of its pipeline.
+const THROTTLE_GRACE_MS: i64 = 1;
 
 /// Checks the number of arguments.
 #[inline]
@@ -235,7 +235,7 @@ pub(super) fn no_busy_script(session: &Session, entry: &Entry) -> Checked {
 /// Delays the command during CLIENT PAUSE, a failover, a shutdown, or while writers are throttled.
 #[inline]
 pub(super) fn not_paused(session: &mut Session, w: &Worker, entry: &Entry) -> Checked {
-    let has_waited = w.steady_ms <= session.let_go_ms + PASS_MS;
+    let has_waited = w.steady_ms <= session.let_go_ms + THROTTLE_GRACE_MS;
     if !session.is_replica && session.engine.pauses(entry, session.multi.as_ref(), has_waited) {
         session.is_held = true;
         return Err(Denial::Wait);
@@ -342,7 +342,7 @@ fn publishes(entry: &Entry) -> bool {
     matches!(entry.spec.name, "publish" | "spublish")
 }
 
-/// What Redis refuses to replicas, and to monitors, which it counts among them.
+/// Returns `true` for commands that Redis refuses from replicas and from monitors, which it treats as replicas.
 fn uses_keyspace(entry: &Entry) -> bool {
     entry
         .spec
@@ -375,7 +375,8 @@ fn protected_text(entry: &Entry) -> String {
     )
 }
 
-/// Blocking commands that scripts may call as of Redis 7.2 answer at once; those that wait for others cannot.
+/// Returns `true` for commands that wait for acknowledgements. Scripts may call other blocking commands as of Redis
+/// 7.2, because those can reply immediately.
 fn refuses_scripts(entry: &Entry) -> bool {
     matches!(entry.spec.name, "wait" | "waitaof")
 }

@@ -1,5 +1,5 @@
-//! A replay into data whose shards the caller holds, all of them, from its beginning to its end: nobody sees a state in between,
-//! and nothing of others comes in between.
+//! Replays a log while the caller holds all shards throughout. Other clients can neither see intermediate states nor
+//! interleave their commands.
 //!
 //! Must not know: files.
 
@@ -8,16 +8,16 @@ use std::mem;
 use holdfast_resp::{Frame, Proto};
 use holdfast_storage::keyspace::Locked;
 
-use super::{Applier, ApplyError, BATCH, Source, failed, find, wrong_arity};
+use super::{Applier, ApplyError, BATCH_COMMANDS, Source, failed, find, wrong_arity};
 use crate::execute;
 use crate::registry::{Entry, Run};
 
 impl Applier {
-    /// As [`Self::command`], for a replay whose caller holds every shard. Clients that wait for keys are served by
-    /// [`Self::take_ready`]'s caller, when nothing is held any more.
+    /// Applies a command like [`Self::command`], but with all shards held by the caller. After unlocking, the caller
+    /// serves blocked clients using [`Self::take_ready`].
     ///
     /// # Errors
-    /// As [`Self::command`].
+    /// Returns the same errors as [`Self::command`].
     pub fn command_held(&mut self, frame: Frame<'_>, locked: &mut Locked<'_>) -> Result<(), ApplyError> {
         debug_assert!(self.w.source == Source::Replay);
         if self.in_batch == 0 {
@@ -30,7 +30,7 @@ impl Applier {
             Err(error) => self.leave_out(error, &[]),
         };
         execute::after_unlock(&mut self.w);
-        if self.in_batch >= BATCH {
+        if self.in_batch >= BATCH_COMMANDS {
             self.flush();
         }
         result
@@ -50,7 +50,7 @@ impl Applier {
                 },
                 None => Err(failed("exec", "ERR EXEC without MULTI")),
             },
-            // They touch no shard, or are kept for later.
+            // These commands either touch no shard or are queued.
             ("multi" | "discard" | "select" | "ping" | "replconf", _) => self.dispatch(entry, frame, &[]),
             _ if !entry.may_be_logged() => self.skip(entry, &[]),
             _ if self.queue.is_some() => self.enqueue(entry, frame, &[]),
@@ -60,7 +60,7 @@ impl Applier {
         }
     }
 
-    /// Keys that came into being while clients wait for them.
+    /// Takes the newly created keys that clients are blocked on.
     pub fn take_ready(&mut self) -> Vec<(u32, Box<[u8]>)> {
         mem::take(&mut self.w.effects.ready)
     }

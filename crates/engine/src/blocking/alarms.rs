@@ -1,6 +1,7 @@
-//! Waits that time alone can end: XREADGROUP with CLAIM gets a pending entry when that is old enough.
+//! Timed retries for blocked commands that can succeed without a key changing. XREADGROUP with CLAIM gets a pending
+//! entry once that entry is old enough.
 //!
-//! The periodic job runs their commands again, so a reply comes up to one tick of `hz` late, as in Redis 8.8.
+//! A periodic job reruns these commands, so a reply can be up to one `hz` tick late, as in Redis 8.8.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,14 +11,14 @@ use parking_lot::Mutex;
 
 use super::{Fate, Waiter};
 
-/// The waits that have to be tried, by the steady clock in ms and by ticket.
+/// Waiters scheduled for a retry, keyed by steady clock time in ms and by ticket.
 #[derive(Debug, Default)]
 pub(super) struct Alarms(Mutex<BTreeMap<(i64, u64), Arc<Waiter>>>);
 
 impl Alarms {
-    /// Has a wait tried again after some ms, unless it is over.
+    /// Schedules a retry in `after_ms`, unless the wait has ended.
     pub(super) fn set(&self, waiter: &Arc<Waiter>, steady_ms: i64, after_ms: u64) {
-        // An alarm that is set while the fate is open is cleared when the wait ends.
+        // Setting the alarm while `fate` is open guarantees that it is cleared when the wait ends.
         let fate = waiter.fate.lock();
         if *fate == Fate::Open {
             let at_ms = steady_ms.saturating_add_unsigned(after_ms);
@@ -28,7 +29,7 @@ impl Alarms {
         }
     }
 
-    /// Forgets a wait that has ended.
+    /// Removes the alarm of a wait that has ended.
     pub(super) fn clear(&self, waiter: &Waiter) {
         let at_ms = waiter.alarm_ms.load(Ordering::Relaxed);
         if at_ms != 0 {

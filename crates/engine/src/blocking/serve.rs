@@ -1,16 +1,17 @@
-//! Serving the clients that wait for a key.
+//! Serves clients that are blocked on a key.
 //!
-//! When a command creates an awaited key, the thread that ran it serves the key's waiters before its next command, the
-//! longest-waiting first: it runs the waiter's command and puts the reply into the waiter's mailbox. So a pushed element goes
-//! to a client that has waited, and never back to the next command of the client that pushed it.
+//! When a command creates an awaited key, its thread serves the key's waiters before its next command, longest-waiting
+//! first. It runs each waiter's command and puts the reply in the waiter's mailbox. So a pushed element goes to a
+//! blocked client, never to the pushing client's next command.
 //!
 //! ```text
 //! queue of the key     class 4: tickets 3 5 9     class 9: tickets 4 8
 //! turns                3 (class 4), 4 (class 9)   the first client of each class, by ticket
 //! ```
 //!
-//! The client with the lowest ticket is tried. If the key does not serve it, its whole class is left alone, because the key
-//! serves none of the class. So the work depends on the number of clients that are served, not on the number that wait.
+//! The client with the lowest ticket is tried first. If the key cannot serve it, the key cannot serve any client of its
+//! class, so the whole class is skipped. The work therefore depends on the number of clients served, not the number
+//! waiting.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -33,12 +34,12 @@ use crate::worker::Worker;
 /// The next client of each class, by ticket.
 type Turns = BTreeMap<u64, (Place, Arc<Waiter>)>;
 
-/// What became of a client's turn.
+/// The outcome of trying to serve a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Turn {
-    /// The client has got its reply, or had it already.
+    /// The client has been answered, now or earlier.
     Over,
-    /// The key does not serve the client, and no other client of its class. Some: it may do so after so many ms.
+    /// The key cannot serve any client of this class. `Some` holds the delay in ms after which a retry may succeed.
     InVain(Option<u64>),
 }
 
@@ -51,8 +52,8 @@ pub fn serve_ready(w: &mut Worker) {
     execute::after_unlock(w);
 }
 
-/// Serves the clients that wait for one key. Keys that their commands create are added to `ready`. Returns after how many ms
-/// another try may succeed although the key does not change.
+/// Serves the clients blocked on one key. Keys that their commands create are added to `ready`. Returns the delay in ms
+/// after which a retry may succeed even if the key does not change.
 pub(super) fn serve_key(w: &mut Worker, key: &Key, ready: &mut VecDeque<Key>) -> Option<u64> {
     let mut retry_ms = None;
     let engine = Arc::clone(&w.engine);
@@ -76,7 +77,7 @@ pub(super) fn serve_key(w: &mut Worker, key: &Key, ready: &mut VecDeque<Key>) ->
     retry_ms
 }
 
-/// The first client of each class that waits for a key, whose shard is locked.
+/// Returns the first waiter of each class for a key. The key's shard must be locked.
 fn first_turns(locked: &Locked<'_>, key: &Key) -> Turns {
     let shard = locked.keyspace().shard_of(key_slot(&key.1));
     let queue = locked.look(shard).queue(key.0, &key.1).into_iter();
@@ -86,7 +87,7 @@ fn first_turns(locked: &Locked<'_>, key: &Key) -> Turns {
         .collect()
 }
 
-/// The next client of a class that waits for a key, whose shard is locked.
+/// Returns the next waiter of a class for a key. The key's shard must be locked.
 fn turn(locked: &Locked<'_>, (db, key): &Key, from: Place) -> Option<(u64, (Place, Arc<Waiter>))> {
     let shard = locked.keyspace().shard_of(key_slot(key));
     let (place, waiting) = locked.look(shard).queue(*db, key)?.next(from)?;
@@ -98,12 +99,12 @@ fn turn(locked: &Locked<'_>, (db, key): &Key, from: Place) -> Option<(u64, (Plac
 fn serve(w: &mut Worker, key: &Key, waiter: &Arc<Waiter>, locked: &mut Locked<'_>) -> Turn {
     let engine = Arc::clone(&w.engine);
     let fate = waiter.fate.lock();
-    // A client that is being ended (CLIENT KILL, output limits) would take the element with it.
+    // Skip a client that is being closed (CLIENT KILL, output limits), because the element would be lost.
     if *fate == Fate::Sealed || waiter.client.is_killed() {
         return Turn::Over;
     }
-    // Neither a key's end nor a value of another type under the name ends the wait, but for a member of a group, which is
-    // told that the group has gone.
+    // A deleted key or a value of another type does not end the wait. The exception is a group consumer, which is told
+    // that its group is gone.
     let kind = kind_at(locked, key);
     if !needs_key(waiter.entry) && (kind.is_none() || kind != awaited_kind(waiter.entry)) {
         return Turn::InVain(None);
@@ -141,7 +142,7 @@ fn serve(w: &mut Worker, key: &Key, waiter: &Arc<Waiter>, locked: &mut Locked<'_
         no_touch: waiter.client.has_flag(flag::NO_TOUCH),
         known: None,
     };
-    // The waiter's reply is built aside, so that the reply of the command that woke it stays in one piece.
+    // Build the waiter's reply in a separate buffer, so that the reply of the command that woke it stays intact.
     let outer = std::mem::replace(&mut w.reply, Reply::new(Vec::new(), waiter.proto));
     let tracker = std::mem::replace(&mut w.tracker, waiter.client.tracker());
     let pusher = w.client.replace(Arc::clone(&waiter.client));
@@ -166,9 +167,9 @@ fn serve(w: &mut Worker, key: &Key, waiter: &Arc<Waiter>, locked: &mut Locked<'_
 }
 
 impl Waiter {
-    /// The command with this key in the place of each of its keys: a client that waits for several is served from the
-    /// first one that was written to, whatever has come to the others meanwhile. None: it has but one key, or one for
-    /// each of which there is another argument (XREAD).
+    /// Returns the command with every key replaced by `key`. This way a client blocked on several keys is served from
+    /// the one written first, even if others have received data since. Returns `None` if the command has only one key,
+    /// or has an extra argument per key (XREAD).
     fn only(&self, key: &[u8]) -> Option<OwnedFrame> {
         if self.key_arguments.len() < 2 || self.entry.spec.group == Group::Stream {
             return None;
@@ -185,7 +186,7 @@ impl Waiter {
     }
 }
 
-/// Type of the value at a key; its shard is locked.
+/// Returns the type of a key's value. The key's shard must be locked.
 fn kind_at(locked: &mut Locked<'_>, (db, key): &Key) -> Option<Kind> {
     let keyspace = locked.keyspace();
     let h = keyspace.hash(key);
@@ -193,10 +194,10 @@ fn kind_at(locked: &mut Locked<'_>, (db, key): &Key) -> Option<Kind> {
     table.find(h.hash, key).map(|pos| table.get(pos).kind())
 }
 
-/// Pause before the next try where the command has not said when it may succeed, in ms.
+/// Retry delay when the command does not report when it may succeed, in ms.
 const RETRY_MS: u64 = 1000;
 
-/// Tries the waits whose time has come. No lock may be held.
+/// Retries the waiters that are due. No lock may be held.
 pub fn cron(w: &mut Worker) {
     let engine = Arc::clone(&w.engine);
     let due = engine.blocking.alarms.take_due(w.steady_ms);

@@ -10,7 +10,7 @@ use crate::Engine;
 use crate::client::{Client, flag};
 
 impl Blocking {
-    /// Has a client wait for acknowledgements (WAIT, WAITAOF).
+    /// Blocks a client until acknowledgements arrive (WAIT, WAITAOF).
     pub fn enter_for_acks(
         &self,
         engine: &Engine,
@@ -32,20 +32,19 @@ impl Blocking {
         self.clients.fetch_add(1, Ordering::Relaxed);
         client.set_flag(flag::BLOCKED, true);
         engine.acks.enter(engine, &need, &waiter);
-        // Last: from now on others may end the wait.
+        // Do this last, because it lets other threads end the wait.
         *client.waits.lock() = Arc::downgrade(&waiter);
         waiter
     }
 }
 
-/// Ends a wait from outside (timeout, CLIENT UNBLOCK, the connection's end). Returns `false` if it is over already. No lock may
-/// be held.
+/// Cancels a wait (timeout, CLIENT UNBLOCK, disconnect). Returns `false` if it has already ended. No lock may be held.
 pub fn cancel(engine: &Engine, waiter: &Arc<Waiter>) -> bool {
     unblock(engine, None, waiter, &[])
 }
 
-/// Ends a wait with a reply from outside (CLIENT UNBLOCK, CLIENT KILL). Returns `false` if it is over already; the reply is
-/// dropped then. `locked`: all shards, if the caller holds them; none may be locked otherwise.
+/// Ends a wait with the given reply (CLIENT UNBLOCK, CLIENT KILL). Returns `false` and drops the reply if the wait has
+/// already ended. `locked` holds all shards; if it is `None`, the caller must hold no shards.
 pub fn unblock(engine: &Engine, locked: Option<&mut Locked<'_>>, waiter: &Arc<Waiter>, reply: &[u8]) -> bool {
     let fate = waiter.fate.lock();
     let is_open = *fate == Fate::Open;

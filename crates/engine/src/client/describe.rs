@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::{Client, flag};
 use crate::registry::Registry;
 
-/// A client's line, without its end.
+/// Returns a client's CLIENT LIST line without the trailing newline.
 pub fn client_line(client: &Client, steady_ms: i64) -> String {
     let mut text = String::new();
     write_client_line(&mut text, client, steady_ms);
@@ -14,7 +14,7 @@ pub fn client_line(client: &Client, steady_ms: i64) -> String {
     text
 }
 
-/// Appends a client's line. Connections share their worker's buffers, so those of an idle one are 0.
+/// Appends a client's line. Connections share their worker's buffers, so an idle connection reports buffer sizes of 0.
 pub fn write_client_line(text: &mut String, client: &Client, steady_ms: i64) {
     let seconds = |since_ms: i64| (steady_ms - since_ms).max(0) / 1000;
     let output = client.output.load(Relaxed) + client.mail_len();
@@ -54,7 +54,7 @@ pub fn write_client_line(text: &mut String, client: &Client, steady_ms: i64) {
     debug_assert!(written.is_ok(), "writing to a String does not fail");
 }
 
-/// The letters of a client's flags, `N` if there are none.
+/// Returns a client's flag letters, or `N` if it has no flags.
 pub fn flags_text(client: &Client) -> String {
     let mut bits = client.flags.load(Relaxed);
     if client.is_dirty() {

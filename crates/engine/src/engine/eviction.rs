@@ -1,6 +1,6 @@
-//! `maxmemory`: whether there is room, and making some.
+//! Checks `maxmemory` and evicts keys to stay within it.
 //!
-//! Must not know: which key goes; see [`holdfast_storage::evict`].
+//! Must not know: which key is evicted; see [`holdfast_storage::evict`].
 
 use std::sync::atomic::Ordering;
 use std::time::Instant;
@@ -9,13 +9,13 @@ use holdfast_config::Param;
 use holdfast_storage::evict::Policy;
 
 use super::Engine;
-use super::output::CROWDED;
+use super::output::TOTAL_OUTPUT_HIGH_BYTES;
 use crate::observe::latency::Event;
 use crate::worker::Worker;
 use crate::{execute, memory};
 
 impl Engine {
-    /// True if more memory is in use than `maxmemory`, without what does not count for it.
+    /// Returns `true` if memory use exceeds `maxmemory`, excluding memory that does not count toward it.
     #[inline]
     pub fn is_over(&self, maxmemory: u64) -> bool {
         memory::used() > maxmemory && self.is_over_without_transients(maxmemory)
@@ -23,25 +23,27 @@ impl Engine {
 
     fn is_over_without_transients(&self, maxmemory: u64) -> bool {
         let soon_free = self.soon_free();
-        // Looked at before and after, as other threads allocate and free replies meanwhile: in doubt nothing is evicted.
+        // Sample before and after, because other threads allocate and free replies concurrently. Using the larger value
+        // errs toward not evicting.
         let unsent = memory::unsent();
         let used = memory::used();
         let unsent = unsent.max(memory::unsent());
         used.saturating_sub(soon_free + excused(unsent, maxmemory)) > maxmemory
     }
 
-    /// Bytes that the log keeps for slow replicas, and that wait for the thread `reclaim`.
+    /// Returns the bytes that the log retains for slow replicas, plus those waiting for the `reclaim` thread.
     fn soon_free(&self) -> u64 {
         self.log.extent().held + self.reclaim.pending_bytes()
     }
 
-    /// Bytes that do not count for `maxmemory`, because they will be free without any eviction ([ADR 0030]):
+    /// Returns the bytes that do not count toward `maxmemory`, because they will be freed without eviction ([ADR
+    /// 0030]):
     ///
-    /// - what the log keeps beyond `repl-backlog-size` for replicas that have yet to read it. Each eviction would write more to
-    ///   the log, and so on until no key is left;
-    /// - values that wait for the thread `reclaim`;
-    /// - replies that clients have yet to read, up to `maxmemory` and [`CROWDED`]. More than that counts, so many clients that
-    ///   do not read cannot multiply the memory in use.
+    /// - Log data beyond `repl-backlog-size` that replicas have yet to read. If it counted, each eviction would grow
+    ///   the log and cause another, until no key was left.
+    /// - Values waiting for the `reclaim` thread.
+    /// - Replies that clients have yet to read, capped at both `maxmemory` and [`TOTAL_OUTPUT_HIGH_BYTES`]. Any excess does count, so
+    ///   that a large number of non-reading clients cannot multiply memory use.
     ///
     /// [ADR 0030]: ../../../../docs/adr/0030-memory-that-counts.md
     pub fn not_counted(&self) -> u64 {
@@ -49,12 +51,12 @@ impl Engine {
         self.soon_free() + excused(memory::unsent(), maxmemory)
     }
 
-    /// True on a replica whose primary decides what goes.
+    /// Returns `true` on a replica that leaves eviction to its primary.
     pub fn leaves_eviction(&self) -> bool {
         self.role.is_replica() && self.config.flag(Param::ReplicaIgnoreMaxmemory)
     }
 
-    /// Evicts until there is room. False if there is not. No lock may be held.
+    /// Evicts keys until memory use is within the limit. Returns `false` if that is impossible. No lock may be held.
     pub fn make_room(&self, w: &mut Worker) -> bool {
         memory::publish();
         if !self.is_over(w.maxmemory) {
@@ -64,7 +66,7 @@ impl Engine {
             return true;
         }
         if w.import_mode || self.stands_still_at(w.steady_ms) {
-            // The data stands still; what would use more memory is held back, or let in as before.
+            // No keys may be evicted now. Commands that need more memory are either paused or admitted as before.
             return true;
         }
         if w.policy == Policy::NoEviction {
@@ -85,7 +87,7 @@ impl Engine {
             }
             if round.is_multiple_of(16) && limit_us.is_some_and(|us| began.elapsed().as_micros() as u64 > us)
             {
-                // Over the time: the command may go on, the next one will evict further.
+                // Out of time. Let this command run; the next one will continue evicting.
                 self.stats.note_exceeded(true, w.steady_ms);
                 done = true;
                 break;
@@ -113,17 +115,18 @@ impl Engine {
                 return true;
             }
         }
-        // All candidates were gone already: others evict as well.
+        // All candidates were already gone, because other threads are evicting too.
         true
     }
 }
 
-/// The part of unread replies that does not count for `maxmemory`.
+/// Returns the bytes of unsent replies that do not count toward `maxmemory`.
 fn excused(unsent: u64, maxmemory: u64) -> u64 {
-    unsent.min(maxmemory).min(CROWDED as u64)
+    unsent.min(maxmemory).min(TOTAL_OUTPUT_HIGH_BYTES as u64)
 }
 
-/// `maxmemory-eviction-tenacity` as a time limit: 500 us up to 10, then growing by 15 % a step, none at 100.
+/// Converts `maxmemory-eviction-tenacity` to a time limit. It rises linearly to 500 us at 10, then by 15% per step. At
+/// 100 there is no limit.
 fn eviction_limit_us(tenacity: i64) -> Option<u64> {
     match tenacity {
         ..=10 => Some(50 * tenacity.max(0) as u64),

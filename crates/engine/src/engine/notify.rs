@@ -1,6 +1,6 @@
 //! Keyspace events: `notify-keyspace-events`, <https://redis.io/docs/latest/develop/pubsub/keyspace-notifications>.
 //!
-//! Must not know: what commands do; who subscribes.
+//! Must not know: what commands do; which clients subscribe.
 
 use holdfast_config::Param;
 use holdfast_storage::effects::{Class, KeyEvent};
@@ -8,7 +8,7 @@ use holdfast_storage::effects::{Class, KeyEvent};
 use super::Engine;
 
 impl Engine {
-    /// Classes of events that `notify-keyspace-events` asks for.
+    /// Returns the event classes enabled by `notify-keyspace-events`.
     pub(super) fn event_mask(&self) -> u16 {
         self.notify_flags().map_or(0, |n| n.classes)
     }

@@ -9,12 +9,12 @@ use holdfast_config::{self as config, OutputLimit, Param};
 use super::Engine;
 use crate::client::{Client, ClientClass, flag};
 
-/// Bytes of all clients' output together from which on each client gets only a small share.
-pub const CROWDED: usize = 512 << 20;
+/// Total output of all clients, in bytes, above which each client gets only a small share.
+pub const TOTAL_OUTPUT_HIGH_BYTES: usize = 512 << 20;
 
 impl Engine {
     fn output_limit(&self, client: &Client) -> OutputLimit {
-        // What a monitor is sent does not depend on what it asks for: it is limited as a subscriber is.
+        // Monitors receive unsolicited output, so they use the pub/sub limit.
         if client.has_flag(flag::MONITOR) {
             return self.config.client_output_limit(config::ClientClass::Pubsub);
         }
@@ -25,19 +25,19 @@ impl Engine {
             ClientClass::Pubsub => config::ClientClass::Pubsub,
         });
         if class == ClientClass::Replica && limit.hard_bytes > 0 {
-            // What is kept for everybody is no replica's excess.
+            // The backlog is retained anyway, so a replica's limit is never less than the backlog size.
             let kept = self.config.int(Param::ReplBacklogSize).unsigned_abs();
             limit.hard_bytes = limit.hard_bytes.max(kept);
         }
         limit
     }
 
-    /// Tells a client's mailbox the hard limit of its class.
+    /// Applies the hard limit of a client's class to its mailbox.
     pub fn apply_output_limit(&self, client: &Client) {
         client.set_mail_limit(self.output_limit(client).hard_bytes as usize);
     }
 
-    /// Bytes that one reply to a client may have: the hard limit of its class, if there is one.
+    /// Returns the maximum size of one reply in bytes: the hard limit of the client's class, if any.
     pub fn reply_limit(&self, client: &Client) -> usize {
         match self.output_limit(client).hard_bytes {
             0 => usize::MAX,
@@ -51,7 +51,7 @@ impl Engine {
         limit > 0 && bytes > limit
     }
 
-    /// True if a client's output has been over the soft limit of its class for its time.
+    /// Returns `true` if a client's output has exceeded its soft limit for longer than allowed.
     pub fn over_soft_limit(&self, client: &Client, steady_ms: i64) -> bool {
         let limit = self.output_limit(client);
         let bytes = client.output.load(Ordering::Relaxed) + client.mail_len();
@@ -67,7 +67,7 @@ impl Engine {
         steady_ms - since > limit.soft_seconds as i64 * 1000
     }
 
-    /// True while the output of all clients together is so large that each gets only a small share.
+    /// Returns `true` while total client output is so large that each client gets only a small share.
     pub fn is_output_crowded(&self) -> bool {
         self.output_crowded.load(Ordering::Relaxed)
     }

@@ -1,5 +1,5 @@
-//! Who has to wait at the door: CLIENT PAUSE (<https://redis.io/commands/client-pause>), writes that are held back for a
-//! while, and the throttle.
+//! Decides which commands must wait before admission, due to CLIENT PAUSE (<https://redis.io/commands/client-pause>),
+//! an internal write pause, or the throttle.
 //!
 //! Must not know: how a connection waits.
 
@@ -11,29 +11,29 @@ use super::Engine;
 use crate::registry::Entry;
 use crate::session::Multi;
 
-/// Which commands CLIENT PAUSE holds back.
+/// The commands that CLIENT PAUSE applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PauseMode {
-    /// Those that may change data.
+    /// Commands that may change data.
     Write,
-    /// Every one.
+    /// All commands.
     All,
 }
 
-/// Why writes are held back, beside CLIENT PAUSE.
+/// A reason for pausing writes, other than CLIENT PAUSE.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Hold {
     /// FAILOVER.
     Failover = 1,
-    /// The server waits for its replicas before it ends.
+    /// The server is waiting for its replicas before shutdown.
     End = 2,
-    /// This primary gives way to a replica, as the cluster wants it.
+    /// This primary is handing over to a replica in a manual cluster failover.
     HandOver = 4,
 }
 
 impl Engine {
-    /// Holds commands back until a time of the steady clock in ms. A running pause is only made longer and stricter.
+    /// Pauses commands until a steady clock time, in ms. An active pause can only become longer or stricter.
     pub fn pause(&self, until_ms: i64, mode: PauseMode) {
         if !self.is_paused_by_client() {
             self.pause_all.store(false, Ordering::Relaxed);
@@ -50,7 +50,7 @@ impl Engine {
         self.wake_all();
     }
 
-    /// Holds writes back, or lets them go on. CLIENT UNPAUSE has nothing to say to that.
+    /// Pauses or resumes writes for the given reason. CLIENT UNPAUSE does not affect this.
     pub fn hold_writes(&self, why: Hold, on: bool) {
         if on {
             self.holds.fetch_or(why as u8, Ordering::AcqRel);
@@ -80,14 +80,15 @@ impl Engine {
         until > 0 && self.steady_ms() < until
     }
 
-    /// The same at a time of the steady clock that is known already, in ms.
+    /// Returns `true` if a pause is active at the given steady clock time, in ms.
     #[inline]
     pub fn is_paused_at(&self, steady_ms: i64) -> bool {
         steady_ms < self.pause_until_ms.load(Ordering::Acquire) || self.holds_writes()
     }
 
-    /// Whether the server may remove nothing by itself, be its time over or the memory full: clients are paused, or this node of a
-    /// cluster does not know whether it still is a primary. If it is none, it could not go on from where its successor took over.
+    /// Returns `true` if the server must not expire or evict keys. That is the case while clients are paused, or while
+    /// a cluster node is unsure that it is still a primary. A deposed primary that removed keys could not resume
+    /// replication from the point where its successor took over.
     pub fn stands_still_at(&self, steady_ms: i64) -> bool {
         let has_no_lease = || {
             let cluster = self.routing.get();
@@ -96,17 +97,17 @@ impl Engine {
         self.is_paused_at(steady_ms) || has_no_lease()
     }
 
-    /// True while commands may have to wait at the door.
+    /// Returns `true` while commands may have to wait for a pause or the throttle.
     pub fn is_holding(&self) -> bool {
         self.is_paused() || self.throttle.is_on()
     }
 
-    /// Milliseconds until the pause ends; 0 if there is none.
+    /// Returns the time until the pause ends in ms, or 0 if there is no pause.
     pub fn pause_left_ms(&self) -> u64 {
-        /// Who is held back like this is woken at its end; he looks by himself, too.
-        const LOOK_MS: u64 = 100;
+        /// Polling interval during an internal write pause, in ms. Clients are also woken when the pause ends.
+        const POLL_INTERVAL_MS: u64 = 100;
         if self.holds_writes() {
-            return LOOK_MS;
+            return POLL_INTERVAL_MS;
         }
         match self.pause_until_ms.load(Ordering::Acquire) {
             0 => 0,
@@ -114,7 +115,7 @@ impl Engine {
         }
     }
 
-    /// True if the command has to wait now. `waited`: its client has waited for a moment just before.
+    /// Returns `true` if the command must wait. `waited` is set if its client has just been delayed briefly.
     #[inline]
     pub fn pauses(&self, entry: &Entry, multi: Option<&Multi>, waited: bool) -> bool {
         let paused = self.holds_writes()
@@ -131,7 +132,7 @@ impl Engine {
         if self.pause_all.load(Ordering::Relaxed) && self.is_paused_by_client() {
             return !matches!(entry.spec.name, "client|unpause" | "client|pause");
         }
-        // Who only queues takes no part of what is scarce.
+        // Queuing a command in MULTI is not throttled, because it does not use the scarce resource.
         (writes(entry) && (paused || multi.is_none()))
             || (entry.spec.name == "exec" && multi.is_some_and(|m| m.queue.iter().any(|(e, _)| writes(e))))
     }

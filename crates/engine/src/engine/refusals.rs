@@ -1,6 +1,6 @@
-//! Why commands are refused because of the state of the server: it loads, it cannot persist, it follows another one.
+//! Refuses commands based on server state: while loading, when persistence fails, or on a replica.
 //!
-//! Must not know: replies' encoding; what a user may do.
+//! Must not know: reply encoding; what a user may do.
 
 use std::borrow::Cow;
 use std::sync::atomic::Ordering;
@@ -15,7 +15,7 @@ use crate::session::Multi;
 
 /// Why commands are refused: bits of [`Server::refusals`].
 mod refuse {
-    /// The data are being loaded.
+    /// The data is being loaded.
     pub const LOADING: u8 = 1;
     /// The last save failed.
     pub const UNSAVED: u8 = 2;
@@ -23,7 +23,7 @@ mod refuse {
     pub const TOO_FEW_REPLICAS: u8 = 4;
     /// Fewer replicas in sync than `min-in-sync-replicas`.
     pub const TOO_FEW_IN_SYNC: u8 = 32;
-    /// This server follows another one.
+    /// This server is a replica.
     pub const REPLICA: u8 = 16;
     /// The append-only file cannot be written.
     pub const AOF: u8 = 8;
@@ -35,9 +35,10 @@ mod refuse {
 const TOO_FEW_REPLICAS: &str = "NOREPLICAS Not enough good replicas to write.";
 /// The reply to writes while there are fewer replicas in sync than `min-in-sync-replicas`.
 const TOO_FEW_IN_SYNC: &str = "NOREPLICAS Not enough replicas in sync to write (min-in-sync-replicas).";
-/// The reply to writes of a replica's clients, and of those of a primary that Sentinel has replaced: they look for the new one.
+/// The reply to writes on a replica, or on a primary that Sentinel has replaced. It makes clients look for the new
+/// primary.
 pub const READONLY: &str = "READONLY You can't write against a read only replica.";
-/// The reply of a replica that has lost its primary and must not answer from what it has.
+/// The reply from a replica that has lost its primary and must not serve stale data.
 pub const STALE: &str = "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.";
 
 impl Engine {
@@ -66,12 +67,12 @@ impl Engine {
         }
     }
 
-    /// The data are being loaded.
+    /// Returns `true` while the data is being loaded.
     pub fn is_loading(&self) -> bool {
         self.refusals.load(Ordering::Relaxed) & refuse::LOADING != 0
     }
 
-    /// Begins or ends the time in which only commands flagged so are taken.
+    /// Sets the loading state, in which only commands flagged as allowed during loading are accepted.
     pub fn set_loading(&self, on: bool) {
         if on {
             self.refusals.fetch_or(refuse::LOADING, Ordering::Relaxed);
@@ -83,12 +84,12 @@ impl Engine {
         }
     }
 
-    /// Begins or ends the time in which writes are refused as there are too few good replicas.
+    /// Sets whether writes are refused because there are too few good replicas.
     pub fn set_too_few_replicas(&self, on: bool) {
         self.set_refusal(refuse::TOO_FEW_REPLICAS, on);
     }
 
-    /// Begins or ends the time in which writes are refused because there are too few replicas in sync.
+    /// Sets whether writes are refused because there are too few in-sync replicas.
     pub fn set_too_few_in_sync(&self, on: bool) {
         let is_on = self.refusals.load(Ordering::Relaxed) & refuse::TOO_FEW_IN_SYNC != 0;
         if is_on != on {
@@ -96,7 +97,7 @@ impl Engine {
         }
     }
 
-    /// The reply to writes if there are too few replicas.
+    /// Returns the error reply for writes if there are too few replicas.
     pub fn too_few_replicas(&self) -> Option<&'static str> {
         let bits = self.refusals.load(Ordering::Relaxed);
         if bits & refuse::TOO_FEW_REPLICAS != 0 {
@@ -108,19 +109,19 @@ impl Engine {
         }
     }
 
-    /// This server follows another one from now on, or does not any more.
+    /// Records whether this server is now a replica.
     pub fn note_role(&self, is_replica: bool) {
         crate::logging::show_role(is_replica);
         self.note_appointed();
         self.set_refusal(refuse::REPLICA, is_replica);
     }
 
-    /// Sentinels say that another server is the primary: writes are refused while they do.
+    /// Refuses writes for as long as sentinels report another server as the primary.
     pub fn note_deposed(&self) {
         self.refusals.fetch_or(refuse::DEPOSED, Ordering::Relaxed);
     }
 
-    /// This server has been given a role, or the one that it has once more: what sentinels said before does not count.
+    /// Discards earlier sentinel reports, because this server's role has been assigned or confirmed.
     pub fn note_appointed(&self) {
         self.role.deposed.forget();
         self.refusals.fetch_and(!refuse::DEPOSED, Ordering::Relaxed);
@@ -138,7 +139,7 @@ impl Engine {
         refuses
     }
 
-    /// Why a command is refused because of the state of the data, if it is.
+    /// Returns the error reply if the server's state forbids this command.
     #[inline]
     pub fn refusal(&self, entry: &Entry, multi: Option<&Multi>) -> Option<Cow<'static, str>> {
         match self.refusals.load(Ordering::Relaxed) {
@@ -178,8 +179,8 @@ impl Engine {
             .then_some(Cow::Borrowed("LOADING Redis is loading the dataset in memory"))
     }
 
-    /// Why nothing may be written by clients, if so: for commands that are seen one by one only as they run, as those of
-    /// scripts.
+    /// Returns the error reply if client writes are currently refused. Used for commands that can only be checked as
+    /// they run, such as those in scripts.
     pub fn write_refusal(&self) -> Option<Cow<'static, str>> {
         match self.is_deposed() {
             true => Some(Cow::Borrowed(READONLY)),
@@ -187,7 +188,7 @@ impl Engine {
         }
     }
 
-    /// Why nothing may be written that could not be kept.
+    /// Returns the error reply if writes are refused because they could not be persisted.
     fn refusal_of_disk(&self) -> Option<Cow<'static, str>> {
         let bits = self.refusals.load(Ordering::Relaxed);
         let unsaved = bits & refuse::UNSAVED != 0
@@ -208,12 +209,12 @@ impl Engine {
         ))
     }
 
-    /// Why this server, as a replica, refuses a command.
+    /// Returns the error reply if this replica refuses the command.
     fn refusal_of_replica(&self, entry: &Entry, multi: Option<&Multi>) -> Option<&'static str> {
         let queued = |wanted: &dyn Fn(&Entry) -> bool| {
             entry.spec.name == "exec" && multi.is_some_and(|m| m.queue.iter().any(|(e, _)| wanted(e)))
         };
-        // In a cluster functions are all nodes', and are agreed on.
+        // In a cluster, functions are shared by all nodes and changes are committed through Raft.
         let agreed_on = |e: &Entry| self.routing.get().is_some() && e.spec.name.starts_with("function|");
         let writes = |e: &Entry| e.is(Flags::WRITE) && !agreed_on(e);
         if self.config.flag(Param::ReplicaReadOnly) && (writes(entry) || queued(&writes)) {
@@ -232,7 +233,7 @@ impl Engine {
         self.role.is_replica() && self.config.flag(Param::ReplicaReadOnly)
     }
 
-    /// True for a replica without a link that must not answer from what it has (`replica-serve-stale-data no`).
+    /// Returns `true` on a disconnected replica that must not serve stale data (`replica-serve-stale-data no`).
     pub fn is_stale(&self) -> bool {
         self.role.is_replica()
             && !self.config.flag(Param::ReplicaServeStaleData)

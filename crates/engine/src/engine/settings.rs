@@ -1,4 +1,4 @@
-//! What the configuration means to commands and to the threads that run them.
+//! Derives the settings for commands and workers from the configuration.
 //!
 //! Must not know: how settings are read and written.
 
@@ -18,13 +18,13 @@ use super::Engine;
 use crate::worker::{Source, Worker};
 
 impl Engine {
-    /// Changes whenever settings change.
+    /// Returns a number that changes whenever the settings do.
     #[inline]
     pub fn settings_version(&self) -> u64 {
         self.config.version().wrapping_add(self.observe.version())
     }
 
-    /// Sizes for handlers, as configured.
+    /// Returns the configured size limits for handlers.
     pub fn limits(&self) -> Limits {
         let c = &self.config;
         let size = |p| c.int(p).max(0) as usize;
@@ -60,7 +60,7 @@ impl Engine {
         }
     }
 
-    /// How accesses are noted, as configured.
+    /// Returns the configured policy for recording key accesses.
     pub fn access_policy(&self) -> AccessPolicy {
         AccessPolicy {
             lfu: self.policy().is_lfu(),
@@ -71,7 +71,7 @@ impl Engine {
         }
     }
 
-    /// Whether the checksums of files are looked at.
+    /// Returns `true` if file checksums are verified.
     pub fn checks_files(&self) -> bool {
         self.config.flag(Param::Rdbchecksum) && !self.skip_checksum.load(Ordering::Relaxed)
     }
@@ -95,7 +95,7 @@ impl Engine {
         w.policy = self.policy();
         w.effects.event_mask = self.event_mask();
         if w.source != Source::Clients {
-            // What has been acknowledged elsewhere, or before, is not refused.
+            // Writes from a log have already been acknowledged, so they must not be refused.
             w.maxmemory = 0;
             w.limits.cluster = false;
             w.limits.max_string = usize::MAX >> 1;
@@ -106,7 +106,7 @@ impl Engine {
         w.meter.configure(&self.config, &self.observe);
     }
 
-    /// `maxmemory-policy`.
+    /// Returns the configured `maxmemory-policy`.
     pub fn policy(&self) -> Policy {
         match MaxmemoryPolicy::from_code(self.config.int(Param::MaxmemoryPolicy)) {
             MaxmemoryPolicy::Noeviction => Policy::NoEviction,

@@ -1,22 +1,22 @@
-//! Whether to wait for the clients that were answered last before the next sync is begun: most clients write again as soon as
-//! they have their answer, and a sync for all of them costs what one for a few does. The rule of a group commit's delay
-//! (PostgreSQL's `commit_delay`, <https://www.postgresql.org/docs/current/wal-configuration.html>), with a look at whether it
-//! pays.
+//! Decides whether to delay the next sync until the clients that were just answered write again. Most clients write as
+//! soon as they get a reply, and a sync for all of them costs no more than one for a few. This is a group commit delay
+//! (PostgreSQL's `commit_delay`, <https://www.postgresql.org/docs/current/wal-configuration.html>) that backs off when
+//! it does not help.
 //!
 //! Must not know: threads, files.
 
 use std::time::{Duration, Instant};
 
-/// Fewer clients are not worth waiting for.
-const FEWEST: u32 = 4;
-/// Of so many clients one need not be back.
-const PART: u32 = 8;
-/// Waits in vain, one after the other, before there are none for a while.
-const PATIENCE: u32 = 3;
-/// So many rounds that is.
-const REST: u32 = 200;
+/// Minimum number of released clients that is worth waiting for.
+const MIN_CLIENTS: u32 = 4;
+/// Divisor for stragglers: the wait ends once at most one client in this number is missing.
+const STRAGGLER_DIVISOR: u32 = 8;
+/// Number of consecutive unproductive waits after which waiting is suspended.
+const MAX_UNPRODUCTIVE_WAITS: u32 = 3;
+/// Number of rounds for which waiting is suspended.
+const BACKOFF_ROUNDS: u32 = 200;
 
-/// Clients that were let go together.
+/// A group of clients that were released together.
 #[derive(Debug, Default)]
 pub(super) struct Round {
     number: u32,
@@ -29,20 +29,20 @@ pub(super) struct Round {
 }
 
 impl Round {
-    /// A client asks that was let go in this round, or in another.
+    /// Records that a client is waiting again. It counts only if it was released in this round.
     pub(super) fn came(&mut self, let_go_in: u32) {
         self.back += u32::from(let_go_in == self.number);
     }
 
-    /// So many clients are let go: a new round, and its number, which is not 0.
+    /// Starts a round in which `answered` clients are released. Returns the round number, which is never 0.
     pub(super) fn begin(&mut self, answered: usize, now: Instant) -> u32 {
         if self.waited {
             let pays = self.back >= self.answered / 2;
             self.vain = if pays { 0 } else { self.vain + 1 };
         }
         self.rest = self.rest.saturating_sub(1);
-        if self.vain == PATIENCE {
-            (self.vain, self.rest) = (0, REST);
+        if self.vain == MAX_UNPRODUCTIVE_WAITS {
+            (self.vain, self.rest) = (0, BACKOFF_ROUNDS);
         }
         self.number = self.number.wrapping_add(1).max(1);
         self.answered = u32::try_from(answered).unwrap_or(u32::MAX);
@@ -50,12 +50,13 @@ impl Round {
         self.number
     }
 
-    /// Whether to wait for those who are not back yet, `longest` after they were let go at most.
+    /// Returns `true` if the thread should keep waiting for clients to return, for at most `longest` after their
+    /// release.
     pub(super) fn waits(&mut self, now: Instant, longest: Duration) -> bool {
         let missing = self.answered.saturating_sub(self.back);
         let waits = self.rest == 0
-            && self.answered >= FEWEST
-            && missing > self.answered / PART
+            && self.answered >= MIN_CLIENTS
+            && missing > self.answered / STRAGGLER_DIVISOR
             && self
                 .since
                 .is_some_and(|since| now.saturating_duration_since(since) < longest);
@@ -70,7 +71,7 @@ mod tests {
 
     const LONGEST: Duration = Duration::from_micros(100);
 
-    /// One round of so many clients, of which `back` come back.
+    /// Runs one round with `answered` clients, of which `back` return.
     fn round(round: &mut Round, answered: usize, back: u32, now: Instant) -> bool {
         let number = round.begin(answered, now);
         let waits = round.waits(now, LONGEST);
@@ -91,19 +92,19 @@ mod tests {
         assert!(!r.waits(now, LONGEST), "two do not count");
         r.begin(16, now);
         assert!(!r.waits(now + LONGEST, LONGEST), "they take too long");
-        r.begin(FEWEST as usize - 1, now);
+        r.begin(MIN_CLIENTS as usize - 1, now);
         assert!(!r.waits(now, LONGEST), "few are not waited for");
     }
 
     #[test]
     fn waits_in_vain_end_for_a_while() {
         let (mut r, now) = (Round::default(), Instant::now());
-        for _ in 0..PATIENCE {
+        for _ in 0..MAX_UNPRODUCTIVE_WAITS {
             assert!(round(&mut r, 10, 4, now));
         }
         let without = (0..1000).take_while(|_| !round(&mut r, 10, 4, now)).count();
-        assert_eq!(without, REST as usize);
-        // One that pays is forgiven the others.
+        assert_eq!(without, BACKOFF_ROUNDS as usize);
+        // A productive wait resets the count of unproductive ones.
         for _ in 0..10 {
             assert!(round(&mut r, 10, 5, now));
             assert!(round(&mut r, 10, 4, now));

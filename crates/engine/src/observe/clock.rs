@@ -1,31 +1,31 @@
-//! The clock that times commands: the processor's own counter where it runs evenly, else the kernel's.
+//! The clock that times commands: the CPU's counter if its rate is constant, otherwise the kernel's clock.
 //!
-//! One reading takes 18 ns on the machine of docs/benchmarks.md, where the kernel's clock takes 34 ns. A command begins
-//! where the one before it ended, so each costs one reading, and none has to be left out.
+//! A reading takes 18 ns on the machine in docs/benchmarks.md, versus 34 ns for the kernel's clock. Each command starts
+//! when the previous one ends, so it costs one reading and every command can be timed.
 
-/// See the module's documentation. Cheap to copy: each worker has its own.
+/// A fast clock for timing commands. It is cheap to clone, and each worker has its own.
 #[derive(Clone, Debug)]
 pub struct Clock {
     source: quanta::Clock,
-    /// Nanoseconds of 2^32 ticks.
+    /// Nanoseconds per 2^32 ticks.
     scale: u64,
 }
 
 impl Clock {
-    /// The machine's clock. The first call measures the counter's speed, which takes some milliseconds at most.
+    /// Creates the clock. The first call calibrates the counter, which takes a few milliseconds at most.
     pub fn new() -> Self {
         let source = quanta::Clock::new();
         let scale = source.delta_as_nanos(0, 1 << 32);
         Self { source, scale }
     }
 
-    /// Ticks since some moment in the past.
+    /// Returns the ticks since an arbitrary point in the past.
     #[inline]
     pub fn ticks(&self) -> u64 {
         self.source.raw()
     }
 
-    /// Nanoseconds between two readings; 0 if the second was taken on a processor that is behind the first's.
+    /// Returns the nanoseconds between two readings, or 0 if the second came from a CPU whose counter lags.
     #[inline]
     pub fn nanos(&self, from: u64, to: u64) -> u64 {
         ((u128::from(to.saturating_sub(from)) * u128::from(self.scale)) >> 32) as u64

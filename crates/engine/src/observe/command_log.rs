@@ -1,6 +1,6 @@
-//! The logs of commands that were slow, or large, or had a large reply: SLOWLOG and COMMANDLOG.
+//! SLOWLOG and COMMANDLOG: logs of slow commands, large requests and large replies.
 //!
-//! Each log keeps its newest entries, cut to a size that does not depend on the command's.
+//! Each log keeps its newest entries, truncated to a fixed maximum size.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,32 +10,32 @@ use parking_lot::Mutex;
 
 use super::redact::Secrets;
 
-/// Arguments of a command that are kept; the last one tells how many more there were.
-const MOST_ARGUMENTS: usize = 32;
-/// Bytes of an argument that are kept; more are counted in a remark behind them.
-const MOST_BYTES: usize = 128;
+/// Maximum number of arguments kept per command. If there are more, the last one says how many were omitted.
+const MAX_ARGUMENTS: usize = 32;
+/// Maximum number of bytes kept per argument. A suffix says how many were omitted.
+const MAX_ARGUMENT_BYTES: usize = 128;
 
-/// What a log is about.
+/// The kind of command log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogKind {
-    /// Commands that took long; the value is their time in us.
+    /// Slow commands. The value is the duration in us.
     Slow,
-    /// Commands that were long; the value is their bytes.
+    /// Large requests. The value is the request size in bytes.
     LargeRequest,
-    /// Commands with a long reply; the value is its bytes.
+    /// Large replies. The value is the reply size in bytes.
     LargeReply,
 }
 
-/// One command.
+/// A logged command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogEntry {
-    /// Numbers begin at 0 with the start of the server and never come again.
+    /// Entry id. Ids start at 0 at server startup and are never reused.
     pub id: u64,
     /// Unix time in seconds.
     pub time: i64,
-    /// What [`LogKind`] says.
+    /// Duration or size, depending on the [`LogKind`].
     pub value: u64,
-    /// Name and arguments, cut.
+    /// Command name and arguments, truncated.
     pub args: Vec<Box<[u8]>>,
     /// The client's address.
     pub addr: String,
@@ -43,7 +43,7 @@ pub struct LogEntry {
     pub name: String,
 }
 
-/// Who sent a command, for the logs.
+/// The client that sent a logged command.
 #[derive(Clone, Debug, Default)]
 pub struct Sender {
     /// The client's address.
@@ -60,7 +60,7 @@ pub struct CommandLog {
 }
 
 impl CommandLog {
-    /// Adds a command and drops the oldest beyond `most`.
+    /// Adds a command, keeping only the newest `most` entries.
     pub fn push(
         &self,
         frame: &Frame<'_>,
@@ -83,12 +83,12 @@ impl CommandLog {
         entries.truncate(most);
     }
 
-    /// The newest entries, the newest first.
+    /// Returns up to `count` entries, newest first.
     pub fn newest(&self, count: usize) -> Vec<LogEntry> {
         self.entries.lock().iter().take(count).cloned().collect()
     }
 
-    /// Number of entries.
+    /// Returns the number of entries.
     pub fn len(&self) -> usize {
         self.entries.lock().len()
     }
@@ -98,7 +98,7 @@ impl CommandLog {
         self.len() == 0
     }
 
-    /// Forgets all entries; numbers go on.
+    /// Removes all entries. Ids are not reset.
     pub fn clear(&self) {
         self.entries.lock().clear();
     }
@@ -113,7 +113,7 @@ pub struct CommandLogs {
 }
 
 impl CommandLogs {
-    /// The log of a kind.
+    /// Returns the log of the given kind.
     pub fn of(&self, kind: LogKind) -> &CommandLog {
         match kind {
             LogKind::Slow => &self.slow,
@@ -124,8 +124,8 @@ impl CommandLogs {
 }
 
 fn cut(frame: &Frame<'_>, secrets: Secrets) -> Vec<Box<[u8]>> {
-    let kept = if frame.len() > MOST_ARGUMENTS {
-        MOST_ARGUMENTS - 1
+    let kept = if frame.len() > MAX_ARGUMENTS {
+        MAX_ARGUMENTS - 1
     } else {
         frame.len()
     };
@@ -138,11 +138,11 @@ fn cut(frame: &Frame<'_>, secrets: Secrets) -> Vec<Box<[u8]>> {
 }
 
 fn shorten(arg: &[u8]) -> Box<[u8]> {
-    if arg.len() <= MOST_BYTES {
+    if arg.len() <= MAX_ARGUMENT_BYTES {
         return arg.into();
     }
-    let more = format!("... ({} more bytes)", arg.len() - MOST_BYTES);
-    [&arg[..MOST_BYTES], more.as_bytes()].concat().into()
+    let more = format!("... ({} more bytes)", arg.len() - MAX_ARGUMENT_BYTES);
+    [&arg[..MAX_ARGUMENT_BYTES], more.as_bytes()].concat().into()
 }
 
 #[cfg(test)]

@@ -1,22 +1,22 @@
-//! How the times of a command are distributed: counts in buckets whose width grows with the time.
+//! Latency histograms for commands. Bucket width grows with the duration.
 //!
 //! ```text
 //! time       0 .. 127 ns   128 .. 255   256 .. 511   512 .. 1023  ...
 //! width           1 ns         2 ns         4 ns         8 ns     64 buckets for each doubling: 1.6 % at most
 //! ```
 //!
-//! One thread counts, any thread reads: plain loads and stores do, where the usual crate (`hdrhistogram`) would take a
-//! lock for each command.
+//! One thread writes and any thread may read, so plain loads and stores are enough. The usual crate (`hdrhistogram`)
+//! would need a lock for each command.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Bits of a time that a bucket tells apart.
+/// Bucket precision, in bits.
 const BITS: u32 = 6;
-/// Times from here on (137 s) are counted in the last bucket.
+/// Range of the histogram, in bits. Durations of 2^37 ns (137 s) or more go in the last bucket.
 const END_BITS: u32 = 37;
 const BUCKETS: usize = ((END_BITS - BITS) as usize + 1) << BITS;
 
-/// See the module's documentation.
+/// One thread's latency histogram for a command.
 #[derive(Debug)]
 pub struct Histogram([AtomicU64; BUCKETS]);
 
@@ -27,14 +27,14 @@ impl Default for Histogram {
 }
 
 impl Histogram {
-    /// Counts one time. Only the thread that owns the histogram may.
+    /// Records one duration. Only the owning thread may call this.
     #[inline]
     pub fn record(&self, nanos: u64) {
         let count = &self.0[bucket_of(nanos)];
         count.store(count.load(Ordering::Relaxed).wrapping_add(1), Ordering::Relaxed);
     }
 
-    /// Forgets everything.
+    /// Resets all counts.
     pub fn clear(&self) {
         self.0.iter().for_each(|count| count.store(0, Ordering::Relaxed));
     }
@@ -57,7 +57,7 @@ impl Default for Distribution {
 }
 
 impl Distribution {
-    /// Adds what a thread has counted.
+    /// Adds one thread's histogram.
     pub fn add(&mut self, histogram: &Histogram) {
         for (sum, count) in self.counts.iter_mut().zip(&histogram.0) {
             let count = count.load(Ordering::Relaxed);
@@ -66,13 +66,13 @@ impl Distribution {
         }
     }
 
-    /// How many times were counted.
+    /// Returns the number of samples.
     pub fn total(&self) -> u64 {
         self.total
     }
 
-    /// The time in ns below or at which `percent` of all times are: the longest that its bucket stands for, and for 0
-    /// the shortest.
+    /// Returns the given percentile in ns. The result is the upper bound of its bucket, or the lower bound for
+    /// percentile 0.
     pub fn percentile(&self, percent: f64) -> u64 {
         let rank = ((percent.clamp(0.0, 100.0) / 100.0 * self.total as f64).ceil() as u64).max(1);
         let mut seen = 0;
@@ -89,8 +89,8 @@ impl Distribution {
         0
     }
 
-    /// Pairs of a bound in us and the number of times up to it. Bounds double; those at which nothing is added are left
-    /// out. Their names (33 for 32.768 us) are those of Redis, whose buckets are named after their last time.
+    /// Returns pairs of a bound in us and the cumulative sample count. Bounds double, and bounds that add no samples
+    /// are omitted. The labels (33 for 32.768 us) match Redis, which labels each bucket with its highest value.
     pub fn doubling(&self) -> Vec<(u64, u64)> {
         let mut pairs = Vec::new();
         let (mut seen, mut index) = (0, 0);
@@ -119,7 +119,7 @@ fn bucket_of(nanos: u64) -> usize {
     ((shift as usize) << BITS) + (nanos >> shift) as usize
 }
 
-/// The shortest time of a bucket.
+/// Returns the lower bound of a bucket, in ns.
 fn first_of(bucket: usize) -> u64 {
     let shift = (bucket >> BITS).saturating_sub(1);
     ((bucket - (shift << BITS)) as u64) << shift

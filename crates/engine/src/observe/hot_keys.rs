@@ -1,50 +1,50 @@
-//! HOTKEYS: which keys take the most time and the most bytes, while somebody has asked for it.
+//! HOTKEYS: on-demand tracking of the keys that cost the most time and bytes.
 //!
-//! Of each metric at most [`KEPT`] times as many keys are kept as were asked for: when there are more, those that have cost
-//! the least are dropped, and a key that comes anew begins with what the dearest of them had cost (as in the
-//! space-saving sketch), so that a hot key is never missed for having come late. Costs are therefore upper bounds.
+//! For each metric, the table is trimmed to [`TRACKED_PER_REQUESTED_KEY`] times the requested number of keys by dropping the cheapest. As in
+//! the space-saving sketch, a new key starts at the highest dropped cost, so a hot key is not missed just because it
+//! appeared late. Costs are therefore upper bounds.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// Keys kept for each one that was asked for.
-const KEPT: usize = 20;
-/// The most keys that can be asked for.
-pub const MOST: u64 = 64;
+/// Number of keys tracked per requested key.
+const TRACKED_PER_REQUESTED_KEY: usize = 20;
+/// Maximum number of keys that can be requested.
+pub const MAX_REQUESTED_KEYS: u64 = 64;
 
-/// What HOTKEYS START asked for.
+/// The options of HOTKEYS START.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Request {
-    /// Time of commands is a metric.
+    /// Whether to track execution time.
     pub cpu: bool,
-    /// Bytes of commands and replies are a metric.
+    /// Whether to track request and reply bytes.
     pub net: bool,
-    /// Keys of each metric.
+    /// Number of keys to report per metric.
     pub count: u64,
-    /// For how long.
+    /// How long to track.
     pub duration: Option<Duration>,
-    /// One in so many commands is looked at.
+    /// Sampling ratio: one in `sample` commands is counted.
     pub sample: u64,
-    /// Slots to look at, in order; empty: all.
+    /// Sorted slots to track. Empty means all slots.
     pub slots: Vec<u16>,
 }
 
-/// What a command has cost.
+/// The cost of one command.
 #[derive(Clone, Copy, Debug)]
 pub struct Cost {
-    /// In ns.
+    /// Execution time in ns.
     pub nanos: u64,
     /// Bytes of the command and of its reply.
     pub bytes: u64,
 }
 
-/// The dearest keys of one metric.
+/// The most expensive keys for one metric.
 #[derive(Debug, Default)]
 struct Top {
     costs: HashMap<Box<[u8]>, u64>,
-    /// What a key that is not among them may have cost at most.
+    /// Upper bound on the cost of any key not in the table.
     floor: u64,
 }
 
@@ -60,7 +60,7 @@ impl Top {
             let mut costs: Vec<u64> = self.costs.values().copied().collect();
             let (_, least, _) = costs.select_nth_unstable_by(kept - 1, |a, b| b.cmp(a));
             let least = *least;
-            // Of equals some go too, or a table of equals would not become smaller.
+            // Drop some tied keys too, or a table of equal costs would never shrink.
             let mut room = kept;
             let mut floor = 0;
             self.costs.retain(|_, cost| {
@@ -88,14 +88,14 @@ impl Top {
     }
 }
 
-/// One tracking, running or over.
+/// A tracking session, running or finished.
 #[derive(Debug)]
 struct Tracking {
     request: Request,
     began: Instant,
     began_ms: i64,
     ended: Option<Duration>,
-    /// CPU time of the process at the begin, and at the end: user and system, in ms.
+    /// User and system CPU time of the process at the start, in ms. `cpu_ended` holds the values at the end.
     cpu_at: (u64, u64),
     cpu_ended: Option<(u64, u64)>,
     seen: u64,
@@ -106,10 +106,10 @@ struct Tracking {
     net: Top,
 }
 
-/// Costs of commands together.
+/// The total cost of a set of commands.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Totals {
-    /// In ns.
+    /// Execution time in ns.
     pub nanos: u64,
     /// Bytes of commands and replies.
     pub bytes: u64,
@@ -122,37 +122,38 @@ impl Totals {
     }
 }
 
-/// What HOTKEYS GET tells.
+/// The result of HOTKEYS GET.
 #[derive(Clone, Debug)]
 pub struct Report {
-    /// It is still going on.
+    /// True if tracking is still running.
     pub active: bool,
-    /// What was asked for.
+    /// The options that tracking was started with.
     pub request: Request,
-    /// Of all commands.
+    /// Totals for all commands.
     pub all: Totals,
-    /// Of those on selected slots.
+    /// Totals for commands on the selected slots.
     pub selected: Totals,
-    /// Of those that were looked at.
+    /// Totals for sampled commands.
     pub sampled: Totals,
-    /// Unix ms.
+    /// Start of tracking, as Unix time in ms.
     pub began_ms: i64,
-    /// How long it has gone on, or went on.
+    /// Time spent tracking.
     pub duration: Duration,
-    /// CPU time of the process meanwhile: user and system, in ms.
+    /// User and system CPU time of the process during tracking, in ms.
     pub cpu_ms: (u64, u64),
-    /// Keys and their time in ns, the dearest first.
+    /// Keys and their time in ns, most expensive first.
     pub by_cpu: Vec<(Box<[u8]>, u64)>,
     /// Keys and their bytes.
     pub by_net: Vec<(Box<[u8]>, u64)>,
 }
 
-/// The one tracking that there can be.
+/// The server's tracking session. There is at most one.
 #[derive(Debug, Default)]
 pub struct HotKeys(Mutex<Option<Tracking>>);
 
 impl HotKeys {
-    /// Begins. False: one is going on. `cpu`: CPU time of the process, user and system, in ms.
+    /// Starts tracking. Returns `false` if it is already running. `cpu` is the process's user and system CPU time in
+    /// ms.
     pub fn start(&self, request: Request, now_ms: i64, cpu: (u64, u64)) -> bool {
         let mut tracking = self.0.lock();
         if tracking.as_mut().is_some_and(|t| t.is_active(cpu)) {
@@ -175,7 +176,7 @@ impl HotKeys {
         true
     }
 
-    /// Ends, and keeps what was found. False: none was going on.
+    /// Stops tracking and keeps the results. Returns `false` if it was not running.
     pub fn stop(&self, cpu: (u64, u64)) -> bool {
         let mut tracking = self.0.lock();
         match tracking.as_mut().filter(|t| t.ended.is_none()) {
@@ -190,7 +191,7 @@ impl HotKeys {
         }
     }
 
-    /// Forgets what was found. False: it is still going on.
+    /// Discards the results. Returns `false` if tracking is still running.
     pub fn reset(&self, cpu: (u64, u64)) -> bool {
         let mut tracking = self.0.lock();
         if tracking.as_mut().is_some_and(|t| t.is_active(cpu)) {
@@ -200,7 +201,7 @@ impl HotKeys {
         true
     }
 
-    /// What was found. None: there is nothing.
+    /// Returns the results, or `None` if there is no session.
     pub fn report(&self, cpu: (u64, u64)) -> Option<Report> {
         let mut tracking = self.0.lock();
         let t = tracking.as_mut()?;
@@ -220,13 +221,13 @@ impl HotKeys {
         })
     }
 
-    /// True while commands have to be told.
+    /// Returns `true` while commands must be reported to the tracker.
     pub fn is_running(&self) -> bool {
         self.0.lock().as_ref().is_some_and(|t| t.ended.is_none())
     }
 
-    /// Adds a command. `keys`: its keys with their slots; its cost is shared among them. `cpu` as for [`Self::start`].
-    /// False: the time was over.
+    /// Records a command, splitting its cost among `keys` (pairs of key and slot). For `cpu`, see [`Self::start`].
+    /// Returns `false` if tracking has ended.
     pub fn add(&self, cost: Cost, keys: &[(&[u8], u16)], cpu: impl FnOnce() -> (u64, u64)) -> bool {
         let mut tracking = self.0.lock();
         let Some(t) = tracking.as_mut().filter(|t| t.ended.is_none()) else {
@@ -259,7 +260,7 @@ impl Tracking {
             return;
         }
         self.sampled.add(cost);
-        let kept = self.request.count as usize * KEPT;
+        let kept = self.request.count as usize * TRACKED_PER_REQUESTED_KEY;
         let share = keys.len() as u64;
         for (key, _) in keys {
             if self.request.cpu {
@@ -271,7 +272,7 @@ impl Tracking {
         }
     }
 
-    /// Ends it where its time is over.
+    /// Stops tracking if its duration has elapsed. Returns `true` if it is still running.
     fn is_active(&mut self, cpu: (u64, u64)) -> bool {
         if self.ended.is_none()
             && let Some(duration) = self.request.duration
@@ -328,7 +329,7 @@ mod tests {
         assert_eq!((report.by_cpu.len(), report.cpu_ms), (2, (7, 3)));
         assert_eq!(report.all.bytes, 10_000 + 1_000 + 1_000_000);
         let kept = hot.0.lock().as_ref().map(|t| t.cpu.costs.len()).unwrap();
-        assert!(kept <= 2 * 2 * KEPT, "{kept} keys are kept");
+        assert!(kept <= 2 * 2 * TRACKED_PER_REQUESTED_KEY, "{kept} keys are kept");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! LATENCY's events: what took at least `latency-monitor-threshold` ms, by kind of event.
+//! LATENCY events: operations that took at least `latency-monitor-threshold` ms, grouped by kind.
 //!
 //! Source: <https://redis.io/docs/latest/operate/oss_and_stack/management/optimization/latency-monitor/>.
 
@@ -6,25 +6,25 @@ use std::collections::{BTreeMap, VecDeque};
 
 use parking_lot::Mutex;
 
-/// Samples that are kept of each event.
-const MOST_SAMPLES: usize = 160;
+/// Maximum number of samples kept per event.
+const MAX_SAMPLES: usize = 160;
 
-/// What can take long here.
+/// A kind of operation whose latency is monitored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Event {
     /// A command.
     Command,
     /// A command that is flagged `fast`.
     FastCommand,
-    /// The command of a client that had waited for a key.
+    /// The command of a client that was blocked on a key.
     CommandUnblocking,
-    /// A round of the search for expired keys.
+    /// An active expiry cycle.
     ExpireCycle,
     /// The removal of one expired key.
     ExpireDel,
-    /// Making room.
+    /// An eviction cycle.
     EvictionCycle,
-    /// The removal of one key to make room.
+    /// The eviction of one key.
     EvictionDel,
 }
 
@@ -39,7 +39,7 @@ impl Event {
         Self::EvictionDel,
     ];
 
-    /// Its name as clients know it.
+    /// Returns the event name shown to clients.
     pub fn name(self) -> &'static str {
         match self {
             Self::Command => "command",
@@ -52,7 +52,7 @@ impl Event {
         }
     }
 
-    /// The event of this name.
+    /// Returns the event with this name.
     pub fn find(name: &[u8]) -> Option<Self> {
         Self::ALL
             .into_iter()
@@ -60,21 +60,21 @@ impl Event {
     }
 }
 
-/// The longest of the events of one second.
+/// The highest latency of an event within one second.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sample {
     /// Unix time in seconds.
     pub time: i64,
-    /// In ms.
+    /// Latency in ms.
     pub latency: u64,
 }
 
 /// The samples of an event, the oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Series {
-    /// At most 160.
+    /// Up to 160 samples.
     pub samples: VecDeque<Sample>,
-    /// The longest that was ever seen, in ms.
+    /// The highest latency ever recorded, in ms.
     pub worst: u64,
 }
 
@@ -83,7 +83,7 @@ pub struct Series {
 pub struct LatencyMonitor(Mutex<BTreeMap<Event, Series>>);
 
 impl LatencyMonitor {
-    /// Notes that something took `latency` ms at `time` (Unix seconds).
+    /// Records that an event took `latency` ms at `time` (Unix seconds).
     pub fn add(&self, event: Event, time: i64, latency: u64) {
         let mut events = self.0.lock();
         let series = events.entry(event).or_default();
@@ -92,18 +92,18 @@ impl LatencyMonitor {
             last.latency = last.latency.max(latency);
             return;
         }
-        if series.samples.len() == MOST_SAMPLES {
+        if series.samples.len() == MAX_SAMPLES {
             series.samples.pop_front();
         }
         series.samples.push_back(Sample { time, latency });
     }
 
-    /// The samples of an event; none of it: it has not occurred.
+    /// Returns the samples of an event, or `None` if it has not occurred.
     pub fn series(&self, event: Event) -> Option<Series> {
         self.0.lock().get(&event).cloned()
     }
 
-    /// Every event that has occurred.
+    /// Returns all recorded events with their samples.
     pub fn all(&self) -> Vec<(Event, Series)> {
         let events = self.0.lock();
         events
@@ -112,12 +112,12 @@ impl LatencyMonitor {
             .collect()
     }
 
-    /// Forgets an event. False: it had not occurred.
+    /// Clears an event. Returns `false` if it had no samples.
     pub fn forget(&self, event: Event) -> bool {
         self.0.lock().remove(&event).is_some()
     }
 
-    /// Forgets every event, and tells how many there were.
+    /// Clears all events and returns how many there were.
     pub fn forget_all(&self) -> usize {
         std::mem::take(&mut *self.0.lock()).len()
     }

@@ -1,14 +1,14 @@
-//! What is noted of each command as it ends: its time and outcome for INFO, and more where somebody wants to know it
-//! (SLOWLOG and COMMANDLOG, LATENCY, MONITOR, HOTKEYS, CLUSTER SLOT-STATS).
+//! Records each command when it finishes: duration and outcome for INFO, and more if needed for SLOWLOG, COMMANDLOG,
+//! LATENCY, MONITOR, HOTKEYS or CLUSTER SLOT-STATS.
 //!
 //! ```text
-//! Meter::begin -> the command -> end ---- counters, histogram            every command
-//!                                  `---- notice, tell ...                a command over a threshold, or while
-//!                                                                       somebody looks at all of them
+//! Meter::begin -> the command -> end ---- counters, histogram   every command
+//!                                  `---- notice, tell ...       a command over a threshold, or while
+//!                                                               all commands are being observed
 //! ```
 //!
-//! A command's time begins where the one before it ended, so that one reading of the clock each is enough; what belongs
-//! to no command (decoding, waiting for locks, eviction) is left out by [`Meter::skip`].
+//! A command's timing starts when the previous command ends, so one clock reading per command is enough.
+//! [`Meter::skip`] excludes time that belongs to no command (decoding, waiting for locks, eviction).
 
 pub mod clock;
 pub mod command_log;
@@ -39,7 +39,7 @@ use crate::registry::Entry;
 pub use self::record::{begin, end, locked, runs_others, suspend, tell_before};
 pub use self::redact::REDACTED;
 
-/// What all threads share.
+/// Observability state shared by all threads.
 #[derive(Debug)]
 pub struct Observe {
     /// SLOWLOG and COMMANDLOG.
@@ -50,13 +50,13 @@ pub struct Observe {
     pub monitors: Monitors,
     /// HOTKEYS.
     pub hot_keys: HotKeys,
-    /// Costs of slots.
+    /// Per-slot statistics.
     pub slot_stats: SlotStats,
     version: AtomicU64,
 }
 
 impl Observe {
-    /// For a server of `rows` threads.
+    /// Creates the state for a server with `rows` threads.
     pub fn new(rows: usize) -> Self {
         Self {
             logs: CommandLogs::default(),
@@ -68,18 +68,18 @@ impl Observe {
         }
     }
 
-    /// Changes whenever workers have to look anew who wants to know what.
+    /// Returns a counter that changes whenever workers must reload the observation settings.
     #[inline]
     pub fn version(&self) -> u64 {
         self.version.load(Ordering::Acquire)
     }
 
-    /// Makes the workers look anew, each before its next commands.
+    /// Makes each worker reload the observation settings before its next commands.
     pub fn changed(&self) {
         self.version.fetch_add(1, Ordering::Release);
     }
 
-    /// Begins an event that is no command. None: nobody wants to know how long it takes.
+    /// Starts timing an event other than a command. Returns `None` if latency monitoring is off.
     pub fn begin_event(&self, config: &Config) -> Option<BeganEvent> {
         let least_ms = u64::try_from(config.int(Param::LatencyMonitorThreshold)).ok()?;
         (least_ms > 0).then(|| BeganEvent {
@@ -88,7 +88,7 @@ impl Observe {
         })
     }
 
-    /// Notes that it has ended, if it took long enough.
+    /// Records the event if its duration reached the threshold.
     pub fn end_event(&self, event: Event, began: Option<BeganEvent>, now_ms: i64) {
         let Some(BeganEvent { at, least_ms }) = began else {
             return;
@@ -100,41 +100,41 @@ impl Observe {
     }
 }
 
-/// The begin of an event.
+/// The start time and threshold of an event.
 #[derive(Clone, Copy, Debug)]
 pub struct BeganEvent {
     at: Instant,
     least_ms: u64,
 }
 
-/// A worker's clock, and from what on a command is worth a note.
+/// A worker's clock, and the thresholds for reporting a command.
 #[derive(Debug)]
 pub struct Meter {
     clock: Clock,
     /// Ticks at the end of the last command.
     mark: u64,
-    /// Ticks at the begin of the batch; 0: nothing has run in it.
+    /// Ticks at the start of the batch, or 0 if nothing has run in it yet.
     batch: u64,
-    /// From these on, [`notice`] is called: times in ns, sizes in bytes.
+    /// Thresholds for calling [`notice`]: durations in ns, sizes in bytes.
     notice_ns: u64,
     notice_request: usize,
     notice_reply: usize,
-    /// Histograms are kept (`latency-tracking`).
+    /// Whether histograms are recorded (`latency-tracking`).
     tracking: bool,
-    /// Somebody wants to know of every command.
+    /// True if every command must be reported.
     watched: bool,
-    /// Costs of slots are counted.
+    /// Whether per-slot statistics are recorded.
     slots: bool,
-    /// The commands that run now are those of a script.
+    /// True while running commands called by a script.
     pub in_script: bool,
-    /// The command that runs now is one that had to wait.
+    /// True if the current command was blocked and is being rerun.
     pub resumed: bool,
 }
 
-/// A command that takes longer, in ns, makes the worker's time old for the next command.
-const CLOCK_LASTS_NS: u64 = 1_000_000;
+/// Command duration after which the worker's cached time is stale, in ns.
+const CLOCK_STALE_AFTER_NS: u64 = 1_000_000;
 
-/// The begin of a command.
+/// State captured at the start of a command.
 #[derive(Clone, Copy, Debug)]
 pub struct Began {
     ticks: u64,
@@ -142,16 +142,16 @@ pub struct Began {
     reply: usize,
 }
 
-/// What has come of a command.
+/// The outcome of a command.
 #[derive(Clone, Copy, Debug)]
 pub struct Ended<'a> {
-    /// Which it was.
+    /// The command.
     pub entry: &'static Entry,
-    /// With its arguments.
+    /// The command's arguments.
     pub args: Args<'a>,
-    /// On which database it ran.
+    /// The database that the command ran on.
     pub db: u32,
-    /// It answered with an error.
+    /// True if the reply was an error.
     pub failed: bool,
 }
 
@@ -184,7 +184,10 @@ impl Meter {
         let latency = threshold(Param::LatencyMonitorThreshold).filter(|ms| *ms > 0);
         let latency = latency.map(|ms| ms.saturating_mul(1_000_000));
         let bytes = |param| threshold(param).map_or(usize::MAX, |bytes| bytes as usize);
-        self.notice_ns = slow.into_iter().chain(latency).fold(CLOCK_LASTS_NS, u64::min);
+        self.notice_ns = slow
+            .into_iter()
+            .chain(latency)
+            .fold(CLOCK_STALE_AFTER_NS, u64::min);
         self.notice_request = bytes(Param::CommandlogRequestLargerThan);
         self.notice_reply = bytes(Param::CommandlogReplyLargerThan);
         self.tracking = c.flag(Param::LatencyTracking);
@@ -193,7 +196,7 @@ impl Meter {
         self.watched = self.slots || observe.monitors.any() || observe.hot_keys.is_running();
     }
 
-    /// What has passed until now is no command's time.
+    /// Excludes the time elapsed so far from the next command's duration.
     #[inline]
     pub fn skip(&mut self) {
         self.mark = self.clock.ticks();
@@ -202,11 +205,11 @@ impl Meter {
         }
     }
 
-    /// As [`Self::skip`]. Returns `true` if so much time has passed that the worker's time is old.
+    /// Calls [`Self::skip`] and returns `true` if the skipped time makes the worker's cached time stale.
     fn skip_long(&mut self) -> bool {
         let before = self.mark;
         self.skip();
-        self.clock.nanos(before, self.mark) >= CLOCK_LASTS_NS
+        self.clock.nanos(before, self.mark) >= CLOCK_STALE_AFTER_NS
     }
 
     /// Begins a batch of commands.
@@ -214,13 +217,13 @@ impl Meter {
         self.batch = 0;
     }
 
-    /// The time since the batch's first command began, in ns; none if there was none.
+    /// Returns the time since the batch's first command started, in ns, or `None` if no command ran.
     pub fn end_batch(&mut self) -> Option<u64> {
         (self.batch != 0).then(|| self.clock.nanos(self.batch, self.clock.ticks()))
     }
 }
 
-/// CPU time of the process so far: user and system, in ms.
+/// Returns the process's user and system CPU time so far, in ms.
 pub fn cpu_ms() -> (u64, u64) {
     let ms = |time: TimeVal| (time.tv_sec() as u64) * 1000 + (time.tv_usec() as u64) / 1000;
     getrusage(UsageWho::RUSAGE_SELF).map_or((0, 0), |usage| (ms(usage.user_time()), ms(usage.system_time())))

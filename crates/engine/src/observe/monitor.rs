@@ -1,8 +1,8 @@
-//! MONITOR: every command, as it is executed, to the clients that asked for it.
+//! MONITOR: streams every executed command to the monitoring clients.
 //!
-//! The order of all commands is that of this list's lock. A data command reports while its shards are locked, so commands
-//! on one key are seen in the order in which they ran; those of different workers on different keys run at the same time
-//! and are seen in one order of many that are true.
+//! The monitor list's lock determines the order of the output. A data command is reported while its shards are locked,
+//! so commands on the same key appear in execution order. Commands on different keys may run concurrently on different
+//! workers, and appear in one of several valid orders.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,16 +24,16 @@ pub enum Source<'a> {
     Script,
 }
 
-/// The clients that watch.
+/// The clients in MONITOR mode.
 #[derive(Debug, Default)]
 pub struct Monitors {
-    /// By id.
+    /// The clients, keyed by id.
     clients: Mutex<BTreeMap<u64, Arc<Client>>>,
     count: AtomicUsize,
 }
 
 impl Monitors {
-    /// True while somebody watches.
+    /// Returns `true` if any client is monitoring.
     #[inline]
     pub fn any(&self) -> bool {
         self.count.load(Ordering::Relaxed) > 0
@@ -53,7 +53,7 @@ impl Monitors {
         self.count.store(clients.len(), Ordering::Relaxed);
     }
 
-    /// Tells everyone of a command.
+    /// Sends a command to all monitors.
     pub fn tell(&self, source: Source<'_>, db: u32, frame: &Frame<'_>, secrets: Secrets) {
         let mut text = Vec::new();
         for i in 0..frame.len() {
@@ -63,7 +63,7 @@ impl Monitors {
         }
         text.extend_from_slice(b"\r\n");
         let clients = self.clients.lock();
-        // Under the lock, so that times never go back.
+        // Read the time under the lock, so that timestamps are in order.
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let head = format!(
             "+{}.{:06} [{db} {}]",
@@ -89,7 +89,7 @@ fn origin(source: Source<'_>) -> String {
     }
 }
 
-/// Bytes as C writes them in a string.
+/// Appends bytes with C string escapes.
 fn escape(bytes: &[u8], out: &mut Vec<u8>) {
     for &byte in bytes {
         match byte {

@@ -12,12 +12,12 @@ use super::hot_keys::Cost;
 use super::latency::Event;
 use super::monitor::Source;
 use super::redact::Secrets;
-use super::{Began, CLOCK_LASTS_NS, Ended, cpu_ms};
+use super::{Began, CLOCK_STALE_AFTER_NS, Ended, cpu_ms};
 use crate::registry::Entry;
 use crate::worker::Worker;
 
-/// The worker has its locks. The time that it has waited for them is no command's time; if that was long, the clocks are
-/// read again.
+/// Excludes the wait for locks from the command's duration, and rereads the clocks if the wait was long. Called once
+/// the worker holds its locks.
 #[inline]
 pub fn locked(w: &mut Worker) {
     if w.meter.skip_long() {
@@ -25,7 +25,7 @@ pub fn locked(w: &mut Worker) {
     }
 }
 
-/// Begins a command.
+/// Starts timing a command.
 #[inline]
 pub fn begin(w: &Worker) -> Began {
     Began {
@@ -34,7 +34,7 @@ pub fn begin(w: &Worker) -> Began {
     }
 }
 
-/// Notes that a command has ended. Its reply is the last in the buffer.
+/// Records a finished command. Its reply is the last one in the buffer.
 #[inline]
 pub fn end(w: &mut Worker, began: Began, ended: &Ended<'_>) {
     let now = w.meter.clock.ticks();
@@ -52,29 +52,29 @@ pub fn end(w: &mut Worker, began: Began, ended: &Ended<'_>) {
     }
 }
 
-/// Notes that a command has to wait: it has not ended, but who watches sees it now.
+/// Reports a command that is about to block. Monitors see it now, although it has not finished.
 pub fn suspend(w: &mut Worker, ended: &Ended<'_>) {
     if w.meter.watched && !w.meter.resumed {
         tell(w, ended);
     }
 }
 
-/// Commands that run others are told before those; all others when they have run, as in Redis.
+/// Shows a command to monitors before the commands that it runs. Other commands are shown after they run, as in Redis.
 pub fn tell_before(w: &mut Worker, ended: &Ended<'_>) {
     if w.meter.watched && runs_others(ended.entry) {
         show(w, ended);
     }
 }
 
-/// EVAL and its like. EXEC is shown behind the commands that it ran.
+/// Returns `true` for EVAL and similar commands. EXEC is excluded, because it is shown after the commands it ran.
 pub fn runs_others(entry: &Entry) -> bool {
     entry.is(Flags::SKIP_MONITOR) && entry.spec.name != "exec"
 }
 
 #[cold]
 fn notice(w: &mut Worker, ended: &Ended<'_>, nanos: u64, reply: usize) {
-    // All commands of a transaction and of a script run at the time at which it began.
-    if nanos >= CLOCK_LASTS_NS && !w.meter.in_script && w.transaction.is_none() {
+    // Time is frozen for the duration of a transaction or script.
+    if nanos >= CLOCK_STALE_AFTER_NS && !w.meter.in_script && w.transaction.is_none() {
         w.read_clocks();
     }
     if w.meter.watched {
@@ -134,14 +134,15 @@ fn notice(w: &mut Worker, ended: &Ended<'_>, nanos: u64, reply: usize) {
     }
 }
 
-/// Adds a command to what its keys and their slot have cost. Those that run others are left out: the others are added.
+/// Adds a command's cost to its keys and their slot. EXEC and scripts are skipped, because their inner commands are
+/// counted.
 fn count_cost(w: &Worker, ended: &Ended<'_>, nanos: u64, reply: usize) {
     if ended.entry.spec.name == "exec" || runs_others(ended.entry) {
         return;
     }
     let frame = ended.args.frame();
     let mut found = KeyRefs::new();
-    // What does not fit has been answered with an error; its keys cost nothing.
+    // Malformed arguments have already produced an error. Their keys are not charged.
     let _misfit = find_keys(ended.entry.spec, &frame, &mut found);
     let keys: SmallVec<[(&[u8], u16); 8]> = found
         .iter()
@@ -162,7 +163,7 @@ fn count_cost(w: &Worker, ended: &Ended<'_>, nanos: u64, reply: usize) {
     }
 }
 
-/// A script's commands are sent by nobody, as in Redis.
+/// Returns the sender of the current command. Commands from scripts have a placeholder sender, as in Redis.
 fn sender(w: &Worker) -> Sender {
     match &w.client {
         Some(client) if !w.meter.in_script => Sender {
@@ -182,7 +183,7 @@ fn tell(w: &Worker, ended: &Ended<'_>) {
     }
 }
 
-/// Commands of administrators are not for everyone's eyes.
+/// Sends a command to the monitors. Admin commands are hidden.
 fn show(w: &Worker, ended: &Ended<'_>) {
     let monitors = &w.engine.observe.monitors;
     if !monitors.any() || ended.entry.is(Flags::ADMIN) {
@@ -196,7 +197,7 @@ fn show(w: &Worker, ended: &Ended<'_>) {
     monitors.tell(source, ended.db, &frame, Secrets::of(ended.entry, &frame));
 }
 
-/// Bytes of a command as it was sent.
+/// Returns the size of a command on the wire, in bytes.
 fn request_bytes(frame: &Frame<'_>) -> usize {
     let digits = |n: usize| n.checked_ilog10().unwrap_or(0) as usize + 1;
     let header = |n: usize| digits(n) + 3;

@@ -1,28 +1,28 @@
-//! Which arguments nobody may read in a log or in MONITOR: passwords.
+//! Redacts passwords from command arguments in logs and MONITOR output.
 
 use holdfast_config::{Kind, Param};
 use holdfast_resp::Frame;
 
 use crate::registry::Entry;
 
-/// What is shown in place of a secret.
+/// The placeholder for a secret.
 pub const REDACTED: &[u8] = b"(redacted)";
 
-/// Tells of each argument of a command whether it is secret.
+/// The secret arguments of a command.
 #[derive(Clone, Copy, Debug)]
 pub enum Secrets {
-    /// None is.
+    /// No argument is secret.
     None,
-    /// All from this one on.
+    /// All arguments starting at this index.
     From(usize),
-    /// Those of an option of HELLO or MIGRATE: first and behind the last.
+    /// The arguments of a HELLO or MIGRATE option, as start and exclusive end.
     Span(usize, usize),
-    /// Values of directives that are secret, in CONFIG SET.
+    /// The values of secret directives in CONFIG SET.
     Directives,
 }
 
 impl Secrets {
-    /// Looks at a command.
+    /// Determines which arguments of a command are secret.
     pub fn of(entry: &Entry, frame: &Frame<'_>) -> Self {
         match entry.spec.name {
             "auth" => Self::From(1),
@@ -38,7 +38,7 @@ impl Secrets {
         }
     }
 
-    /// Argument `index` as others may see it.
+    /// Returns argument `index`, redacted if it is secret.
     pub fn show<'a>(&self, frame: &Frame<'a>, index: usize) -> &'a [u8] {
         let is_secret = match *self {
             Self::None => false,
@@ -50,7 +50,7 @@ impl Secrets {
     }
 }
 
-/// The words that follow AUTH among options, each of which takes some words.
+/// Finds the arguments of the AUTH option. `options` lists each option with its argument count.
 fn option(frame: &Frame<'_>, first: usize, options: &[(&str, usize)]) -> Secrets {
     let mut at = first;
     while let Some(word) = frame.get(at) {

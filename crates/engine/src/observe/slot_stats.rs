@@ -1,21 +1,21 @@
-//! What each slot of the cluster costs: time and bytes, counted while `cluster-slot-stats-enabled` says so.
+//! Time and byte counters per cluster slot, recorded while `cluster-slot-stats-enabled` is set.
 //!
-//! Each thread counts in rows of its own, made with its first command; readers add them up.
+//! Each thread has its own counters, allocated on its first command. Readers sum them.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Slots of a cluster.
+/// Number of slots in a cluster.
 const SLOTS: usize = 16384;
 
-/// What one slot has cost.
+/// The accumulated cost of one slot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SlotCost {
-    /// Time of its commands, in us.
+    /// Command execution time, in us.
     pub cpu_usec: u64,
-    /// Bytes of its commands.
+    /// Request bytes.
     pub network_bytes_in: u64,
-    /// Bytes of their replies.
+    /// Reply bytes.
     pub network_bytes_out: u64,
 }
 
@@ -33,14 +33,14 @@ pub struct SlotStats {
 }
 
 impl SlotStats {
-    /// Counters of `rows` threads, none of which has counted yet.
+    /// Creates empty counters for `rows` threads.
     pub fn new(rows: usize) -> Self {
         Self {
             rows: (0..rows).map(|_| OnceLock::new()).collect(),
         }
     }
 
-    /// Adds a command. Only the thread of this row may.
+    /// Records a command. Only the thread that owns `row` may call this.
     pub fn add(&self, row: usize, slot: u16, nanos: u64, bytes_in: usize, bytes_out: usize) {
         let cells = self.rows[row].get_or_init(|| (0..SLOTS).map(|_| Cell::default()).collect());
         let cell = &cells[usize::from(slot)];
@@ -56,7 +56,7 @@ impl SlotStats {
         }
     }
 
-    /// The cost of a slot so far. Its number of keys is the keyspace's to tell.
+    /// Returns the cost of a slot so far. The slot's key count comes from the keyspace instead.
     pub fn of(&self, slot: u16) -> SlotCost {
         let mut sum = SlotCost::default();
         let mut nanos = 0;
@@ -70,7 +70,7 @@ impl SlotStats {
         sum
     }
 
-    /// Begins anew: CONFIG RESETSTAT, or the slot has gone to another node.
+    /// Resets the counters of these slots, on CONFIG RESETSTAT or when they move to another node.
     pub fn reset(&self, slots: impl IntoIterator<Item = u16> + Clone) {
         for cells in self.rows.iter().filter_map(OnceLock::get) {
             for slot in slots.clone() {
@@ -82,7 +82,7 @@ impl SlotStats {
         }
     }
 
-    /// Begins anew with every slot.
+    /// Resets the counters of all slots.
     pub fn reset_all(&self) {
         self.reset(0..SLOTS as u16);
     }

@@ -1,11 +1,11 @@
-//! A primary that Sentinel has replaced refuses writes, before Sentinel makes it a replica.
+//! Makes a primary refuse writes after Sentinel has replaced it but before Sentinel turns it into a replica.
 //!
-//! After a failover Sentinel leaves the old primary as it is for eight seconds, if it is alive. What clients write there is lost. But
-//! sentinels publish the primary's address on every server each two seconds, with a configuration epoch that grows with each
-//! failover. So this server learns that another one has taken its place.
+//! After a failover, Sentinel leaves a live old primary untouched for eight seconds, and writes sent to it are lost.
+//! However, sentinels publish the primary's address on every server every two seconds, with a configuration epoch that
+//! increases with each failover. This server uses those messages to learn that it has been replaced.
 //!
-//! A message counts only if its sender may also make this server a replica (REPLICAOF). So a forged message gives nobody a power that
-//! the sender does not have. It must also name the same primary that a sentinel has called this server before.
+//! A message counts only if its sender is allowed to run REPLICAOF, so forging one grants no extra power. It must also
+//! use a primary name under which a sentinel has previously announced this server.
 //!
 //! Must not know: commands, how writes are refused.
 
@@ -16,25 +16,25 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use holdfast_resp::parse_i64;
 use parking_lot::Mutex;
 
-/// Time in ms for which a message refuses writes: five intervals of the sentinels' messages. Without a further message this server
-/// takes writes again, because no sentinel is there to make it a replica.
-const REFUSED_MS: i64 = 10_000;
-/// Names of primaries that are remembered: sentinels of different operators may watch one server.
+/// How long writes are refused after a message, in ms (five Sentinel hello intervals). If no further message arrives,
+/// this server accepts writes again, because no sentinel is left to make it a replica.
+const WRITE_REFUSAL_MS: i64 = 10_000;
+/// Maximum number of primary names remembered. Sentinels run by different operators may monitor the same server.
 const MAX_NAMES: usize = 16;
 
-/// What a sentinel says of a primary.
+/// The primary's details from a Sentinel hello message.
 #[derive(Debug, PartialEq, Eq)]
 struct Hello<'m> {
     /// The name that the sentinels have for the primary.
     name: &'m [u8],
     address: SocketAddr,
-    /// Grows with each failover.
+    /// The configuration epoch, which increases with each failover.
     epoch: i64,
 }
 
 impl<'m> Hello<'m> {
-    /// Reads `ip,port,runid,current_epoch,name,ip,port,epoch`: first the sentinel, then the primary. `None` if the message is
-    /// another one, or names the primary by a host name.
+    /// Parses `ip,port,runid,current_epoch,name,ip,port,epoch`, which describes the sentinel and then the primary.
+    /// Returns `None` if the format differs or the primary is given as a host name.
     fn parse(message: &'m [u8]) -> Option<Self> {
         let mut fields = message.split(|byte| *byte == b',').skip(4);
         let (name, ip) = (fields.next()?, fields.next()?);
@@ -50,18 +50,18 @@ impl<'m> Hello<'m> {
     }
 }
 
-/// What sentinels have said of this server.
+/// This server's status according to Sentinel hello messages.
 #[derive(Debug, Default)]
 pub struct Deposed {
-    /// The newest configuration epoch in which this server was the primary of a name.
+    /// For each primary name, the latest configuration epoch in which this server was that primary.
     primary_in: Mutex<BTreeMap<Box<[u8]>, i64>>,
     /// Unix ms until which writes are refused.
     until_ms: AtomicI64,
 }
 
 impl Deposed {
-    /// Takes a message that was published on `own`, the address at which the sentinel reaches this server, a primary. Returns the
-    /// address of the new primary if the message is the first that names one.
+    /// Processes a hello message received by this primary. `own` is the address at which the sentinel reaches this
+    /// server. Returns the new primary's address if this is the first message to announce one.
     pub fn hear(&self, own: SocketAddr, message: &[u8], now_ms: i64) -> Option<SocketAddr> {
         let hello = Hello::parse(message)?;
         let own = SocketAddr::new(own.ip().to_canonical(), own.port());
@@ -83,16 +83,16 @@ impl Deposed {
         {
             return None;
         }
-        let until = self.until_ms.swap(now_ms + REFUSED_MS, Ordering::Relaxed);
+        let until = self.until_ms.swap(now_ms + WRITE_REFUSAL_MS, Ordering::Relaxed);
         (until <= now_ms).then_some(hello.address)
     }
 
-    /// Whether writes are refused.
+    /// Returns `true` if writes are currently refused.
     pub fn refuses(&self, now_ms: i64) -> bool {
         now_ms < self.until_ms.load(Ordering::Relaxed)
     }
 
-    /// An operator or a sentinel has given this server a role: what was said before does not count.
+    /// Forgets earlier messages, because an operator or a sentinel has assigned this server a role.
     pub fn forget(&self) {
         self.primary_in.lock().clear();
         self.until_ms.store(0, Ordering::Relaxed);
@@ -139,7 +139,7 @@ mod tests {
             "it is known"
         );
         assert!(deposed.refuses(12_999) && !deposed.refuses(13_000));
-        // A sentinel that has not heard of the failover yet changes nothing, one that knows of a newer one does.
+        // A sentinel that is unaware of the failover has no effect, but one that reports a newer failover does.
         hear(&deposed, "m", OWN, 5, 3000);
         assert!(deposed.refuses(3000));
         hear(&deposed, "m", OWN, 7, 3000);

@@ -1,6 +1,6 @@
-//! The routing of a session's commands: collects their keys, looks at the data where that matters, and asks
-//! [`super::route`]. First without locks, before anything else is known of the command; then, where the answer may have
-//! changed meanwhile, once more with its keys locked, so that the decision and the command are one.
+//! Routes a session's commands: collects their keys, checks whether the keys exist where that matters, and calls
+//! [`super::route`]. Routing first runs without locks, before any other check. If the result may have changed since, it
+//! runs again with the keys locked, so that the decision and the command are atomic.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use crate::registry::{Entry, KeyPlan};
 use crate::session::Session;
 use crate::worker::Worker;
 
-/// Who runs the commands that are decided about.
+/// The origin of the commands being routed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum By {
     Client,
@@ -28,14 +28,14 @@ enum By {
     Script,
 }
 
-/// The reply to a write that had begun under the lease and ended after it. Not one that clients send again by themselves:
-/// if no other node takes over, the write counts.
+/// Error reply for a write during which the lease expired. It is not an error that clients retry automatically, because
+/// the write stays in effect if no other node takes over.
 pub const LATE: &str =
     "ERR The lease of this node ended while the command ran. Whether it counts is not known";
 
-/// Notes, as soon as a script or a transaction has its locks, whether its scripts may come to their end whatever begins
-/// meanwhile: half of one would be worse. Slots are handed over, and a new view is in force, only after these locks are
-/// released; whether the lease has lasted is looked at then ([`late`]).
+/// Records whether scripts may run to completion regardless of cluster changes that start later, because a
+/// half-executed script would be worse. Called as soon as a script or transaction holds its locks. Slot handoffs and
+/// new views take effect only after these locks are released. The lease is checked again at the end ([`late`]).
 pub fn let_in(w: &mut Worker) {
     let engine = &w.engine;
     if let (Some(router), Some(cluster)) = (&mut w.router, engine.routing.get()) {
@@ -44,8 +44,8 @@ pub fn let_in(w: &mut Worker) {
     }
 }
 
-/// What a command may be answered that ran with its keys locked, which they still are: None if its reply stands. A thread
-/// that was stopped in the middle may wake up when another node serves the slot already.
+/// Returns the error to send if the lease expired while the command ran, or `None` if its reply is valid. The keys must
+/// still be locked. A thread that was suspended mid-command may resume after another node has taken over the slot.
 pub fn late(w: &Worker, writes: bool) -> Option<&'static str> {
     let router = w.router.as_ref()?;
     if router.holds_lease(&w.engine) {
@@ -58,8 +58,8 @@ pub fn late(w: &Worker, writes: bool) -> Option<&'static str> {
     (!reads).then_some("CLUSTERDOWN The cluster is down")
 }
 
-/// Whether the slot is another node's, as far as this one knows, and travels here. Its former owner may have heard before
-/// this one that it has arrived.
+/// Returns `true` if, in this node's view, the slot belongs to another node and is migrating here. The previous owner
+/// may learn that the migration is complete before this node does.
 pub fn is_coming(w: &mut Worker, slot: u16) -> bool {
     let engine = &w.engine;
     let (Some(router), Some(cluster)) = (&mut w.router, engine.routing.get()) else {
@@ -71,13 +71,13 @@ pub fn is_coming(w: &mut Worker, slot: u16) -> bool {
     view.is_primary() && (is_marked() || migrates())
 }
 
-/// Returns `true` if this node may not know the owner of a slot yet, because its state is older than what others have agreed on.
+/// Returns `true` if this node may not know a slot's owner yet, because its state lags the committed cluster state.
 pub fn is_behind(w: &Worker) -> bool {
     let cluster = w.engine.routing.get();
     cluster.is_some_and(|cluster| cluster.plane().is_behind())
 }
 
-/// What is known of keys beside the view.
+/// Keyspace access for routing decisions that need more than the view.
 struct Look<'l, 'k> {
     keyspace: &'l Keyspace,
     locked: Option<&'l Locked<'k>>,
@@ -86,9 +86,9 @@ struct Look<'l, 'k> {
 }
 
 impl Look<'_, '_> {
-    /// Whether the key is there, or MIGRATE is sending it: as long as it does, this node answers for the key, even if it has been
-    /// deleted here, as the target may have it still. A shard that a script keeps locked is taken to have it: who asks will
-    /// look again when he has the lock himself.
+    /// Returns `true` if the key exists or MIGRATE is sending it. During MIGRATE this node stays responsible for the
+    /// key even if it was deleted here, because the target may still have it. If a script holds the shard's lock, the
+    /// key is assumed to exist; the caller checks again once it has the lock.
     fn exists(&self, key: &[u8], hash: KeyHash) -> bool {
         let shard = self.keyspace.shard_of(hash.slot);
         let live = |locked: &Locked<'_>| {
@@ -99,7 +99,7 @@ impl Look<'_, '_> {
         };
         match self.locked {
             Some(locked) if locked.holds(shard) => live(locked),
-            // A channel's name, which is no key; or who asks gets the lock later, and looks again.
+            // Either this is a channel name rather than a key, or the caller takes the lock later and checks again.
             Some(_) => true,
             None => self
                 .keyspace
@@ -119,11 +119,11 @@ impl Session {
     }
 }
 
-/// May the command run here? `hash`: of its only key, if it has been computed; it is filled in if not. Asked in cluster
-/// mode only.
+/// Checks whether the command may run on this node. `hash` caches the hash of a single-key command's key and is filled
+/// in if empty. Called only in cluster mode.
 ///
 /// # Errors
-/// Where the client has to go, or why nobody serves it.
+/// Returns the redirect for the client, or the reason no node can serve the command.
 pub fn command(
     session: &Session,
     w: &mut Worker,
@@ -148,7 +148,7 @@ pub fn command(
     decide(session, w, None, commands, *hash, By::Client).map(drop)
 }
 
-/// A command without keys that changes all slots waits while some are handed over.
+/// Makes a keyless command that modifies all slots wait during a slot handoff.
 fn unkeyed(w: &Worker, entry: &Entry) -> Result<(), Redirect> {
     match &w.router {
         Some(router) if router.handoff.holds_unkeyed(entry) => Err(Redirect::Wait),
@@ -156,10 +156,10 @@ fn unkeyed(w: &Worker, entry: &Entry) -> Result<(), Redirect> {
     }
 }
 
-/// The same once more with the command's keys locked.
+/// Repeats the routing check with the command's keys locked.
 ///
 /// # Errors
-/// As [`command`].
+/// Returns the same errors as [`command`].
 pub fn locked_command(
     session: &Session,
     w: &mut Worker,
@@ -172,10 +172,10 @@ pub fn locked_command(
     decide(session, w, Some(locked), commands, None, By::Client).map(drop)
 }
 
-/// May all queued commands of the session run here?
+/// Checks whether all of the session's queued commands may run on this node.
 ///
 /// # Errors
-/// As [`command`].
+/// Returns the same errors as [`command`].
 pub fn transaction(session: &Session, w: &mut Worker, locked: Option<&Locked<'_>>) -> Result<(), Redirect> {
     let Some(multi) = &session.multi else {
         return Ok(());
@@ -186,10 +186,10 @@ pub fn transaction(session: &Session, w: &mut Worker, locked: Option<&Locked<'_>
     queue(session, w, &multi.queue, locked)
 }
 
-/// May these commands of a transaction run here?
+/// Checks whether the given commands of a transaction may run on this node.
 ///
 /// # Errors
-/// As [`command`].
+/// Returns the same errors as [`command`].
 pub fn queue(
     session: &Session,
     w: &mut Worker,
@@ -209,10 +209,11 @@ pub fn queue(
     decide(session, w, locked, commands, None, By::Transaction).map(drop)
 }
 
-/// May a script run this command? `slot`: of the keys that it has used so far, if all must be in one.
+/// Checks whether a script may run this command. If the script is limited to one slot, `slot` tracks the slot of the
+/// keys used so far.
 ///
 /// # Errors
-/// The text of the script's error.
+/// Returns the error message for the script.
 pub fn from_script(
     session: &Session,
     w: &mut Worker,
@@ -260,7 +261,7 @@ fn decide<'f>(
         is_let_in,
     } = router;
     if let Some(importing) = &session.importing {
-        // Whether it may go on is certain under the locks only.
+        // The import check is reliable only with the locks held.
         *open = true;
         return import(engine, importing, commands).map(|()| None);
     }
@@ -273,7 +274,7 @@ fn decide<'f>(
         writes |= entry.spec.flags.any(Flags::WRITE.or(Flags::MAY_REPLICATE));
         routing.command(entry, by == By::Transaction);
         let mut keys = KeyRefs::new();
-        // Arguments that do not fit are answered by the handler.
+        // The handler reports malformed arguments.
         let _misfit = find_keys(entry.spec, &frame, &mut keys);
         for key in keys {
             let key: &'f [u8] = frame.arg(key.index as usize);
@@ -285,7 +286,8 @@ fn decide<'f>(
     let mut rules = cluster.rules(&engine.config, &view);
     rules.down &= !goes_on;
     routing.decide(session.asker(), &rules)?;
-    // Past the door when writes were held back there; or promoted, and about to take up its role.
+    // Either the command passed the admission checks before writes were paused, or this node was promoted and has not
+    // switched roles yet.
     let is_changing =
         || (locked.is_some() && cluster.is_sealed()) || (view.is_primary() && engine.role.is_replica());
     if writes && is_changing() {
@@ -297,7 +299,8 @@ fn decide<'f>(
     }
 }
 
-/// May the session of a migration run these commands? Only for its slots, and while it has not come to its end.
+/// Checks whether an import session may run these commands: the keys must be in its slots, and the import must still be
+/// active.
 fn import<'f>(
     engine: &Engine,
     importing: &Importing,

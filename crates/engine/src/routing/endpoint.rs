@@ -1,4 +1,4 @@
-//! Where clients are sent: which of a node's addresses and ports they are told. Must not know: slots.
+//! Chooses which of a node's addresses and ports to advertise to clients. Must not know: slots.
 
 use std::net::IpAddr;
 
@@ -6,8 +6,8 @@ use holdfast_config::{Config, EndpointType, Param};
 use holdfast_consensus::state::{Endpoint, Node};
 use holdfast_resp::Reply;
 
-/// What this node's configuration says of its addresses. Where neither `cluster-announce-ip` nor `bind` names the one
-/// that others see it at, it is left empty: whoever meets it finds out.
+/// Returns this node's addresses from its configuration. If neither `cluster-announce-ip` nor `bind` gives its
+/// externally visible IP, the IP is left empty and the peer that meets this node discovers it.
 pub fn own(config: &Config) -> Endpoint {
     let port = |announced: Param, real: Param| match config.int(announced) {
         0 => config.int(real) as u16,
@@ -31,8 +31,8 @@ pub fn own(config: &Config) -> Endpoint {
     }
 }
 
-/// The first of these addresses that others can connect to; one of this machine alone only if there is no other. Empty
-/// where the server listens on all that there are.
+/// Returns the first bind address that other hosts can reach, falling back to a loopback address. Returns an empty
+/// string if the server listens on all interfaces.
 fn bound(bind: &[(String, bool)]) -> String {
     let addresses = || bind.iter().filter_map(|(host, _)| host.parse::<IpAddr>().ok());
     if addresses().any(|ip| ip.is_unspecified()) || bind.iter().any(|(host, _)| host == "*" || host == "::*")
@@ -46,12 +46,12 @@ fn bound(bind: &[(String, bool)]) -> String {
         .unwrap_or_default()
 }
 
-/// `cluster-preferred-endpoint-type`.
+/// Returns the value of `cluster-preferred-endpoint-type`.
 pub fn preferred(config: &Config) -> EndpointType {
     EndpointType::from_code(config.int(Param::ClusterPreferredEndpointType))
 }
 
-/// The port for clients that speak TLS, or do not; where there is none of that kind, the other.
+/// Returns the TLS or plaintext port as requested, falling back to the other if it is not set.
 pub fn port(endpoint: &Endpoint, tls: bool) -> u16 {
     let (first, second) = if tls {
         (endpoint.tls_port, endpoint.port)
@@ -61,7 +61,8 @@ pub fn port(endpoint: &Endpoint, tls: bool) -> u16 {
     if first == 0 { second } else { first }
 }
 
-/// The host of MOVED and ASK. An empty one means: the address at which the client has reached this node.
+/// Returns the host for MOVED and ASK. An empty host tells the client to reuse the address at which it reached this
+/// node.
 pub fn host(endpoint: &Endpoint, preferred: EndpointType) -> &str {
     match preferred {
         EndpointType::Ip => &endpoint.ip,
@@ -71,7 +72,7 @@ pub fn host(endpoint: &Endpoint, preferred: EndpointType) -> &str {
     }
 }
 
-/// `host:port` of MOVED and ASK.
+/// Returns `host:port` for MOVED and ASK.
 pub fn address(node: &Node, preferred: EndpointType, tls: bool) -> String {
     format!(
         "{}:{}",
@@ -80,7 +81,7 @@ pub fn address(node: &Node, preferred: EndpointType, tls: bool) -> String {
     )
 }
 
-/// A node in the reply to CLUSTER SLOTS: endpoint, port, name, and the addresses that are not the endpoint.
+/// Writes one node of a CLUSTER SLOTS reply: preferred endpoint, port, node id and the remaining addresses.
 pub fn show(reply: &mut Reply, node: &Node, preferred: EndpointType, tls: bool) {
     let endpoint = &node.endpoint;
     reply.array(4);

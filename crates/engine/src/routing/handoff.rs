@@ -1,9 +1,10 @@
-//! The moment in which slots are handed over: their writers wait, so that the new owner gets everything. Reads go on.
+//! Slot handoff: pauses writes to the slots so that the new owner receives every change. Reads continue.
 //!
-//! Who writes has looked here before it got its locks, perhaps too early; so it looks once more with the locks in hand, and
-//! whoever begins a handoff takes every lock for a moment. After that nothing is written.
+//! A writer's first check happens before it takes its locks and may miss the start of a handoff, so it checks again
+//! with the locks held. The thread that starts a handoff briefly takes every shard lock. After that, nothing can write
+//! to the slots.
 //!
-//! Must not know: who hands over, and to whom.
+//! Must not know: the source and target of the handoff.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,7 +16,7 @@ use parking_lot::RwLock;
 
 use crate::registry::{Entry, KeyPlan};
 
-/// See the module's documentation.
+/// The slots whose writes are paused for a handoff.
 #[derive(Debug, Default)]
 pub struct Handoff {
     on: AtomicBool,
@@ -23,7 +24,7 @@ pub struct Handoff {
     slots: RwLock<Vec<SlotSet>>,
 }
 
-/// Writers of some slots wait for as long as this lives.
+/// A guard that pauses writes to a set of slots until it is dropped.
 #[derive(Debug)]
 pub struct Hold {
     handoff: Arc<Handoff>,
@@ -31,29 +32,29 @@ pub struct Hold {
 }
 
 impl Handoff {
-    /// Whether slots are being handed over. Certain while a shard is locked.
+    /// Returns `true` if a handoff is in progress. The result is reliable while the caller holds a shard lock.
     #[inline]
     pub fn is_on(&self) -> bool {
         self.on.load(Ordering::Acquire)
     }
 
-    /// Whether writers of this slot have to wait.
+    /// Returns `true` if writes to this slot are paused.
     pub fn holds(&self, slot: u16) -> bool {
         self.is_on() && self.slots.read().iter().any(|slots| slots.contains(slot))
     }
 
-    /// Whether a command without keys has to wait, as it changes all slots.
+    /// Returns `true` if a keyless command must wait because it modifies all slots.
     pub fn holds_unkeyed(&self, entry: &Entry) -> bool {
         self.is_on() && entry.keys == KeyPlan::All && entry.is(Flags::WRITE)
     }
 
-    /// Has writers of these slots wait: when this returns, none of them is writing. No lock may be held.
+    /// Pauses writes to the slots. No write to them is in progress when this returns. The caller must hold no locks.
     pub fn hold(self: &Arc<Self>, keyspace: &Keyspace, slots: SlotSet) -> Hold {
         let mut all = self.slots.write();
         all.push(slots.clone());
         self.on.store(true, Ordering::Release);
         drop(all);
-        // Whoever looked before has finished, or looks again.
+        // After this loop, any writer that checked earlier has either finished or will check again.
         for shard in 0..keyspace.shard_count() {
             drop(keyspace.lock_one(shard as u16));
         }
@@ -65,7 +66,7 @@ impl Handoff {
 }
 
 impl Drop for Hold {
-    /// Lets them go on, here or where they are sent.
+    /// Releases the paused writers, which then run here or are redirected.
     fn drop(&mut self) {
         let mut all = self.handoff.slots.write();
         if let Some(own) = all.iter().position(|slots| *slots == self.slots) {

@@ -1,10 +1,10 @@
-//! The target's side: a session whose commands may change slots that come to this node, and no others. It is an
-//! ordinary session otherwise, so that what it does goes to this node's log, its replicas and its files.
+//! The target side of slot migration: a session that may modify only the slots being imported. It is otherwise an
+//! ordinary session, so its writes reach this node's log, replicas and files.
 //!
-//! A session belongs to one try of one migration. It ends when the migration is over, when a newer try begins, when one of
-//! its commands has failed, and when somebody empties the data: the source then begins anew.
+//! A session belongs to one attempt of one migration. It ends when the migration finishes, a newer attempt starts, one
+//! of its commands fails, or the data is flushed. The source then restarts an unfinished migration.
 //!
-//! Must not know: who sends, and how the commands came about.
+//! Must not know: the sender, how the commands were produced.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,15 +12,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use holdfast_consensus::{MigrationId, SlotSet};
 use holdfast_resp::DecodeLimits;
 
-/// What a session brings.
+/// The state of an import session.
 #[derive(Debug)]
 pub struct Importing {
     /// The migration.
     pub id: MigrationId,
     slots: Arc<SlotSet>,
-    /// Raised when this session has to end.
+    /// Set when this session must end.
     over: Arc<AtomicBool>,
-    /// Why what it has brought is of no use.
+    /// The error that invalidated the imported data, if any.
     failed: Option<String>,
     /// The number of flushes on this node when the session started.
     pub flushes: u64,
@@ -43,8 +43,8 @@ impl Importing {
         self.failed.as_deref()
     }
 
-    /// How long a command of the session may be: as long as the source's. It has been let in there, and a stream comes in one,
-    /// however large it is.
+    /// Returns the decode limits for an import session, with no limit on command size. The source has already accepted
+    /// each command, and a stream arrives as a single command however large it is.
     pub fn decode_limits(of_clients: DecodeLimits) -> DecodeLimits {
         DecodeLimits {
             max_bulk_len: usize::MAX,
@@ -53,27 +53,27 @@ impl Importing {
         }
     }
 
-    /// The slots.
+    /// Returns the slots being imported.
     pub fn slots(&self) -> &Arc<SlotSet> {
         &self.slots
     }
 
-    /// Raised when this session has to end.
+    /// Returns the flag that is set when this session must end.
     pub fn over(&self) -> &Arc<AtomicBool> {
         &self.over
     }
 
-    /// Whether a command may change this slot. Certain while its shard is locked.
+    /// Returns `true` if the session may modify this slot. The result is reliable while the slot's shard is locked.
     pub fn may_change(&self, slot: u16) -> bool {
         self.slots.contains(slot) && !self.over.load(Ordering::Acquire)
     }
 
-    /// Whether a command has failed: nothing more of the session is done.
+    /// Returns `true` if a command has failed, after which the session executes nothing more.
     pub fn has_failed(&self) -> bool {
         self.failed.is_some()
     }
 
-    /// A command has failed, with this reply.
+    /// Records that a command failed with this reply.
     pub fn fail(&mut self, reply: &[u8]) {
         let line = reply.split(|byte| *byte == b'\r').next().unwrap_or_default();
         self.failed

@@ -24,7 +24,7 @@ use handoff::Handoff;
 use plane::ControlPlane;
 use route::Rules;
 
-/// The port of the bus is the clients' port and this, where nothing else is said.
+/// Offset added to the client port to get the default bus port.
 pub const BUS_OFFSET: u16 = 10_000;
 
 /// The cluster state that decides whether this node may run a command.
@@ -33,15 +33,16 @@ pub struct SlotRouting {
     plane: Box<dyn ControlPlane>,
     /// Every slot has an owner.
     covered: AtomicBool,
-    /// One of them has for `cluster-node-timeout`: nobody has taken its place.
+    /// True if a slot owner has been dead for `cluster-node-timeout` without being replaced.
     deserted: AtomicBool,
-    /// Since when this primary has no lease, in ms of the clock of leases; 0: it has one, or nobody has asked since.
+    /// The time since which this primary has had no lease, in ms on the lease clock. 0 if it has a lease or the loss
+    /// has not been noticed yet.
     down_since_ms: AtomicI64,
-    /// Clients that wait for keys were not served, as nothing could be written for a moment.
+    /// True if clients blocked on keys were skipped because writes were briefly impossible.
     pub passed_over: AtomicBool,
-    /// The pause of writers at the end, as the source.
+    /// The write pause on the source at the end of a migration.
     pub handoff: Arc<Handoff>,
-    /// Slots that come to this node's shard.
+    /// Slots migrating to this node group.
     coming: RwLock<Arc<SlotSet>>,
     has_coming: AtomicBool,
     sealed: AtomicBool,
@@ -63,7 +64,7 @@ impl SlotRouting {
         }
     }
 
-    /// Where changes are agreed on.
+    /// Returns the control plane, which commits cluster changes.
     pub fn plane(&self) -> &dyn ControlPlane {
         &*self.plane
     }
@@ -73,19 +74,19 @@ impl SlotRouting {
         self.plane.view().get()
     }
 
-    /// Whether the cluster serves, as far as this node can tell (cluster_state).
+    /// Returns `true` if the cluster is up as far as this node can tell (cluster_state).
     pub fn is_ok(&self, config: &Config, view: &View) -> bool {
         self.is_up(config, view) && (self.is_covered() || !config.flag(Param::ClusterRequireFullCoverage))
     }
 
-    /// Whether every slot has an owner that is alive, or was not long ago.
+    /// Returns `true` if every slot has an owner that is alive or was alive recently.
     #[inline]
     fn is_covered(&self) -> bool {
         self.covered.load(Ordering::Relaxed) && !self.deserted.load(Ordering::Relaxed)
     }
 
-    /// Whether this node, in the role that this view gives it, is not cut off: a primary serves under its lease; a
-    /// replica serves those who read from it (READONLY) until nobody has led for `cluster-node-timeout`.
+    /// Returns `true` if this node is not cut off from the cluster, given its role in `view`. A primary needs a valid
+    /// lease. A replica serves READONLY clients until there has been no leader for `cluster-node-timeout`.
     #[inline]
     pub fn is_up(&self, config: &Config, view: &View) -> bool {
         if view.is_primary() {
@@ -94,7 +95,7 @@ impl SlotRouting {
         self.plane.silent_ms() <= config.int(Param::ClusterNodeTimeout) as u64
     }
 
-    /// What routing goes by.
+    /// Returns the current routing rules.
     #[inline]
     pub fn rules(&self, config: &Config, view: &View) -> Rules {
         let down = !self.is_ok(config, view);
@@ -107,8 +108,8 @@ impl SlotRouting {
         }
     }
 
-    /// Whether a command that finds no lease waits for one: the leader may have changed, or this node may be the primary since
-    /// a moment ago. It does so for no longer than a failover takes.
+    /// Returns `true` if a command should wait for a missing lease, because the leader may have changed or this node
+    /// may just have been promoted. The wait is limited to the failover time.
     fn note_lease(&self, config: &Config, view: &View, down: bool) -> bool {
         if !down || self.is_up(config, view) {
             if self.down_since_ms.load(Ordering::Relaxed) != 0 {
@@ -136,14 +137,15 @@ impl SlotRouting {
         self.covered.store(covered, Ordering::Relaxed);
     }
 
-    /// The slots that come to this node's shard; None: there are none.
+    /// Returns the slots migrating to this node group, or `None` if there are none.
     pub fn coming(&self) -> Option<Arc<SlotSet>> {
         self.has_coming
             .load(Ordering::Acquire)
             .then(|| Arc::clone(&self.coming.read()))
     }
 
-    /// Whether nothing may be written any more, though this node is the primary. It is set while every shard is locked.
+    /// Returns `true` if all writes are forbidden even though this node is the primary. The flag is set with every
+    /// shard locked.
     #[inline]
     pub fn is_sealed(&self) -> bool {
         self.sealed.load(Ordering::Acquire)
@@ -166,10 +168,10 @@ impl SlotRouting {
     }
 }
 
-/// The time from a primary's death until its slots are writable.
+/// Returns the time from a primary's failure until its slots are writable again.
 pub fn failover_time(config: &Config) -> Duration {
     let wanted = config.int(Param::ClusterFailoverTime);
-    // A node timeout that was set lower for Redis means what it meant there.
+    // A node timeout that was lowered for Redis speeds up failover here too.
     let ms = wanted.min(config.int(Param::ClusterNodeTimeout)) as u64;
     Duration::from_millis(ms.max(engine::MIN_FAILOVER_MS))
 }

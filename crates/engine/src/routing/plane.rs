@@ -1,5 +1,5 @@
-//! What the server needs of the cluster's control plane: the current view, changes that are answered once they are
-//! agreed on, and who is heard of. Must not know: clients, commands, replies.
+//! The server's interface to the cluster control plane: the current view, proposals that complete when committed, and
+//! peer liveness. Must not know: clients, commands, replies.
 
 use std::fmt::Debug;
 use std::future::Future;
@@ -11,57 +11,58 @@ use holdfast_consensus::NodeId;
 use holdfast_consensus::engine::Seeds;
 use holdfast_consensus::state::{Applied, Endpoint, Entry, Rejected, ViewCell};
 
-/// The answer to a change, once it is known.
+/// The future result of a proposed change.
 pub type Pending<T> = Pin<Box<dyn Future<Output = Result<T, PlaneError>> + Send>>;
 
 /// Why a change was not made, or may not have been.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PlaneError {
-    /// All nodes agree that it must not be.
+    /// The cluster rejected the change.
     #[error("ERR {0}")]
     Rejected(#[from] Rejected),
-    /// It was not agreed on: nothing has changed.
+    /// The change was not committed and had no effect.
     #[error("CLUSTERDOWN {0}")]
     Unavailable(String),
-    /// Whether it was agreed on is not known.
+    /// The change may or may not have been committed.
     #[error("ERR the change may or may not have been made: {0}")]
     Unknown(String),
-    /// Anything else, as a text for the operator.
+    /// Any other failure, with a message for the operator.
     #[error("ERR {0}")]
     Failed(String),
 }
 
-/// What this node knows of another one, from its own evidence.
+/// The status of a peer as observed by this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct PeerStatus {
-    /// Unix ms of the last sign of life; 0: none.
+    /// When the peer was last known to be alive, in Unix ms, or 0 if never.
     pub heard_ms: i64,
-    /// It counts as dead.
+    /// True if the peer is considered dead.
     pub failed: bool,
-    /// No leader is in contact that could tell, and this voter has been silent for longer than a failover takes.
+    /// True if the peer is a voter that has been silent for longer than the failover time, and no leader is reachable
+    /// to confirm its status.
     pub suspected: bool,
-    /// It is a replica that does not have the data of its shard yet: nothing is to be read from it.
+    /// True if the peer is a replica that does not have its node group's data yet and must not be read from.
     pub lacks_data: bool,
-    /// There is a connection to it.
+    /// True if there is a connection to the peer.
     pub linked: bool,
-    /// Offset of its replication log, as it was told last.
+    /// The peer's last reported replication offset.
     pub offset: u64,
 }
 
-/// A connection of the bus.
+/// A cluster bus connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Link {
-    /// To whom.
+    /// The peer.
     pub node: NodeId,
-    /// It was opened by the other side.
+    /// True if the peer opened the connection.
     pub inbound: bool,
-    /// Unix ms of its begin.
+    /// Creation time, in Unix ms.
     pub created_ms: i64,
-    /// Messages that wait to be sent.
+    /// Number of messages queued for sending.
     pub queued: usize,
 }
 
-/// How the group that decides stands.
+/// The status of the Raft group.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct GroupStatus {
     /// `leader`, `follower`, `candidate` or `learner`.
@@ -70,11 +71,12 @@ pub struct GroupStatus {
     pub leader: Option<NodeId>,
     /// Raft's term.
     pub term: u64,
-    /// Index of the last entry that is agreed on.
+    /// Index of the last committed entry.
     pub committed: u64,
-    /// Term and index of the last entry of this node's log. After a lost majority, the node with the highest ones has most.
+    /// Term and index of the last entry in this node's log. After the majority is lost, the node with the highest pair
+    /// is the most up to date.
     pub last: (u64, u64),
-    /// Its share of the log cannot be written: the disk is full or broken.
+    /// True if this node cannot write its Raft log because the disk is full or faulty.
     pub log_fails: bool,
     /// Messages sent on the bus.
     pub sent: u64,
@@ -82,70 +84,70 @@ pub struct GroupStatus {
     pub received: u64,
 }
 
-/// See the module's documentation.
+/// The server's interface to the cluster control plane.
 pub trait ControlPlane: Send + Sync + Debug {
-    /// Where the current view is found.
+    /// Returns the cell that holds the current view.
     fn view(&self) -> &Arc<ViewCell>;
 
-    /// Has a change agreed on. Done when it is applied here.
+    /// Proposes a change. Completes when it has been committed and applied on this node.
     fn propose(&self, entry: Entry) -> Pending<Applied>;
 
-    /// Makes the node at this address a member of this cluster, or this node one of its. `bus_port`: 0 for the usual one.
+    /// Adds the node at this address to this cluster, or joins that node's cluster. A `bus_port` of 0 selects the
+    /// default.
     fn meet(&self, ip: IpAddr, port: u16, bus_port: u16) -> Pending<()>;
 
-    /// Looks for a cluster there from now on, if this node has none. It may be lost.
+    /// Sets the seeds at which to look for a cluster if this node has not joined one. The request may be dropped.
     fn seek(&self, seeds: Seeds);
 
-    /// Leaves the cluster and begins one of its own, with another name if `hard`.
+    /// Leaves the cluster and starts a new single-node cluster, with a new node id if `hard` is set.
     fn reset(&self, hard: bool) -> Pending<()>;
 
-    /// Whether this node may serve the slots of its shard as its primary, at this moment.
+    /// Returns `true` if this node may currently serve its node group's slots as the primary.
     fn lease_holds(&self) -> bool;
 
-    /// For how long those who decide have not been heard of, in ms.
+    /// Returns the time since the last contact with the Raft group, in ms.
     fn silent_ms(&self) -> u64;
 
-    /// Whether others may have agreed on something that the view does not show yet.
+    /// Returns `true` if there may be committed changes that the view does not show yet.
     fn is_behind(&self) -> bool;
 
-    /// What is known of another node.
+    /// Returns the status of another node.
     fn peer(&self, node: NodeId) -> PeerStatus;
 
-    /// The connections of the bus.
+    /// Returns the cluster bus connections.
     fn links(&self) -> Vec<Link>;
 
-    /// How the group that decides stands.
+    /// Returns the status of the Raft group.
     fn group(&self) -> GroupStatus;
 
-    /// Is told how the data stand: the offset of the log, whether they are whole, and the priority among replicas (0:
-    /// never promoted by itself).
+    /// Reports the data status: the log offset, whether the dataset is complete, and the replica priority (0 means
+    /// never promote automatically).
     fn report(&self, offset: u64, ready: bool, priority: u32);
 
-    /// Is told that the files are read, and whether they `kept` what this node had when it last ran. To be called before
-    /// the report that the data are whole.
+    /// Reports that the data files are loaded. `kept` is true if they preserved the data from this node's previous run.
+    /// Must be called before reporting the dataset as complete.
     fn loaded(&self, kept: bool);
 
-    /// Asks the primary of this node's shard to give way to it, which has this offset of the log. To be called again and
-    /// again.
+    /// Asks this node's primary for a manual failover. `offset` is this node's log offset. Must be called repeatedly.
     fn hand_over(&self, epoch: u64, offset: u64);
 
-    /// Sends a message to those who listen on other nodes: all, or those of this node's shard if it is `sharded`. It may be
-    /// lost.
+    /// Sends a message to subscribers on all other nodes, or only within this node group if `sharded` is set. Delivery
+    /// is not guaranteed.
     fn publish(&self, channel: &[u8], message: &[u8], sharded: bool);
 
-    /// Whether publishers should wait, as the other nodes have not taken yet what was published before.
+    /// Returns `true` if publishers should wait because other nodes have not yet consumed earlier messages.
     fn is_crowded(&self) -> bool;
 
-    /// Asks a replica of this node, a primary that is about to end, to take over. To be called again and again.
+    /// Asks a replica to take over because this primary is shutting down. Must be called repeatedly.
     fn offer(&self, to: NodeId);
 
-    /// This node is about to end: if it leads those who decide, another one shall. To be called again until
-    /// [`ControlPlane::group`] shows it.
+    /// Transfers Raft leadership before shutdown, if this node is the leader. Must be called repeatedly until
+    /// [`ControlPlane::group`] shows the change.
     fn resign(&self);
 
-    /// This node is reached elsewhere; all will be told.
+    /// Changes this node's address and announces it to all nodes.
     fn set_endpoint(&self, endpoint: Endpoint);
 
-    /// The server ends.
+    /// Stops the control plane at shutdown.
     fn stop(&self);
 }

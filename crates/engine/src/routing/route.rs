@@ -1,15 +1,15 @@
-//! May this node run a command, and if not, who? By the slots of its keys, as the Redis Cluster specification says
-//! (<https://redis.io/docs/latest/operate/oss_and_stack/reference/cluster-spec/>); the order of the checks and the texts
-//! are those of 7.0.15.
+//! Decides from the slots of a command's keys whether this node may run it, and if not, which node may. Follows the
+//! Redis Cluster specification (<https://redis.io/docs/latest/operate/oss_and_stack/reference/cluster-spec/>). The
+//! order of the checks and the error messages match 7.0.15.
 //!
 //! ```text
-//! add(key)*   one slot for all, and its owner             -> CROSSSLOT, CLUSTERDOWN Hash slot not served
+//! add(key)*   all keys in one slot, which has an owner    -> CROSSSLOT, CLUSTERDOWN Hash slot not served
 //! decide      the cluster's state                         -> CLUSTERDOWN The cluster is down
-//!             the slot is open: which keys are there      -> ASK, TRYAGAIN
-//!             mine, or a replica reads for its primary    -> here; otherwise MOVED
+//!             the slot is migrating: which keys exist     -> ASK, TRYAGAIN
+//!             own slot, or a read on the owner's replica  -> run here; otherwise MOVED
 //! ```
 //!
-//! Pure: it sees a view and is told which keys exist. Must not know: sessions, locks.
+//! Pure: its inputs are a view and which keys exist. Must not know: sessions, locks.
 
 use holdfast_commands::spec::Flags;
 use holdfast_config::EndpointType;
@@ -23,27 +23,27 @@ use crate::registry::Entry;
 pub enum Redirect {
     /// Its keys are in several slots.
     CrossSlot,
-    /// The slot travels, and only some of the keys are here.
+    /// The slot is migrating, and only some of the keys are on this node.
     Unstable,
-    /// The cluster does not serve.
+    /// The cluster is down.
     Down,
     /// The cluster serves reads only.
     DownForWrites,
-    /// Nobody has the slot.
+    /// The slot is unassigned.
     Unbound,
-    /// Another node has the slot: the slot and its address.
+    /// Another node owns the slot. Holds the slot and the owner's address.
     Moved(u16, String),
-    /// The key is where the slot travels to: the slot and its address.
+    /// The key belongs on the migration target. Holds the slot and the target's address.
     Ask(u16, String),
-    /// It runs here in a moment: this node is about to get its lease, or whoever had the slot is about to stop serving it.
-    /// The client waits and is told nothing.
+    /// The command can run here shortly: this node is about to get its lease, or the previous owner is about to stop
+    /// serving the slot. The client waits without receiving an error.
     Wait,
-    /// A migration brings something else than its slots, or is over.
+    /// An import session touched a slot outside its migration, or the migration has ended.
     NotImported(u16),
 }
 
 impl Redirect {
-    /// The error that the client gets.
+    /// Returns the error reply for the client.
     pub fn text(&self) -> String {
         match self {
             Self::CrossSlot => "CROSSSLOT Keys in request don't hash to the same slot".into(),
@@ -53,13 +53,13 @@ impl Redirect {
             Self::Unbound => "CLUSTERDOWN Hash slot not served".into(),
             Self::Moved(slot, address) => format!("MOVED {slot} {address}"),
             Self::Ask(slot, address) => format!("ASK {slot} {address}"),
-            // Where nobody can wait.
+            // Used only where the command cannot wait.
             Self::Wait => "TRYAGAIN The slot is changing hands".into(),
             Self::NotImported(slot) => format!("ERR no migration brings slot {slot}"),
         }
     }
 
-    /// The error that a script gets for a command of its own.
+    /// Returns the error for a command called from a script.
     pub fn script_text(&self) -> &'static str {
         match self {
             Self::Down | Self::Wait => "ERR Script attempted to execute a command while the cluster is down",
@@ -76,23 +76,23 @@ impl Redirect {
     }
 }
 
-/// What the connection has said, and what it is.
+/// The connection state that affects routing.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Asker {
-    /// ASKING stood before this command.
+    /// True if ASKING preceded this command.
     pub asking: bool,
     /// READONLY is in force.
     pub readonly: bool,
-    /// It speaks TLS.
+    /// True if the connection uses TLS.
     pub tls: bool,
 }
 
-/// What is served while not everything is well, and how nodes are named.
+/// Rules for serving commands while the cluster is down, and for naming nodes in redirects.
 #[derive(Clone, Copy, Debug)]
 pub struct Rules {
     /// Not all slots are served, or this node is cut off.
     pub down: bool,
-    /// This will not be so for long: who finds it so waits.
+    /// True if the outage is expected to be brief, so commands wait instead of failing.
     pub wait: bool,
     /// `cluster-allow-reads-when-down`
     pub reads_when_down: bool,
@@ -102,7 +102,7 @@ pub struct Rules {
     pub endpoint: EndpointType,
 }
 
-/// What a command, or all commands of a transaction, ask for.
+/// The routing state of one command, or of all commands in a transaction.
 #[derive(Debug)]
 pub struct Routing<'v, 'k> {
     view: &'v View,
@@ -115,12 +115,12 @@ pub struct Routing<'v, 'k> {
     implies_asking: bool,
     migrate: bool,
     pubsub: bool,
-    /// What looks like a key is a cursor, which is nowhere.
+    /// True if the key argument is really a CLUSTERSCAN cursor, not a stored key.
     cursor: bool,
 }
 
 impl<'v, 'k> Routing<'v, 'k> {
-    /// Nothing yet.
+    /// Creates a routing state with no commands or keys.
     pub fn new(view: &'v View) -> Self {
         Self {
             view,
@@ -137,12 +137,13 @@ impl<'v, 'k> Routing<'v, 'k> {
         }
     }
 
-    /// The slot of the keys so far.
+    /// Returns the slot of the keys added so far.
     pub fn slot(&self) -> Option<u16> {
         self.slot.map(|(slot, _)| slot)
     }
 
-    /// A command whose keys come next. Channels count as such only where they stand alone, as in Redis.
+    /// Adds a command, whose keys are added next. As in Redis, channels are routed as channels only outside a
+    /// transaction.
     pub fn command(&mut self, entry: &Entry, in_transaction: bool) {
         self.writes |= entry.is(Flags::WRITE);
         self.implies_asking |= entry.is(Flags::ASKING);
@@ -151,10 +152,10 @@ impl<'v, 'k> Routing<'v, 'k> {
         self.pubsub |= !in_transaction && is_sharded_pubsub(entry);
     }
 
-    /// A key of the command with its slot, and a way to find out whether it is there, which is asked only if it matters.
+    /// Adds a key and its slot. `exists` is called only if the key's existence affects routing.
     ///
     /// # Errors
-    /// It does not fit those before, or nobody has its slot.
+    /// Returns an error if the slot differs from that of earlier keys or is unassigned.
     pub fn add(&mut self, key: &'k [u8], slot: u16, exists: impl FnOnce() -> bool) -> Result<(), Redirect> {
         let route = match self.slot {
             None => {
@@ -165,7 +166,7 @@ impl<'v, 'k> Routing<'v, 'k> {
             Some((first, _)) if first != slot => return Err(Redirect::CrossSlot),
             Some((_, route)) => route,
         };
-        // A slot that nobody has is served by none, not even by a node that imports it, as in Redis.
+        // As in Redis, an unassigned slot is not served, even by a node that is importing it.
         if matches!(route, Route::Unassigned { .. }) {
             return Err(Redirect::Unbound);
         }
@@ -180,15 +181,15 @@ impl<'v, 'k> Routing<'v, 'k> {
         Ok(())
     }
 
-    /// Whether what was found may be another once the keys are locked.
+    /// Returns `true` if the decision depends on which keys exist, and so may change once they are locked.
     pub fn depends_on_keys(&self) -> bool {
         self.slot.is_some_and(|(_, route)| is_open(route)) && !self.pubsub && !self.cursor
     }
 
-    /// The decision.
+    /// Decides whether the command may run on this node.
     ///
     /// # Errors
-    /// Where the client has to go, or why nobody serves it.
+    /// Returns the redirect for the client, or the reason no node can serve the command.
     pub fn decide(&self, asker: Asker, rules: &Rules) -> Result<(), Redirect> {
         let Some((slot, route)) = self.slot else {
             return Ok(());
@@ -232,12 +233,12 @@ impl<'v, 'k> Routing<'v, 'k> {
         match route {
             Route::Mine { .. } if self.view.is_primary() => {
                 if self.view.holds && self.view.held.contains(slot) {
-                    // Whoever had the slot may still serve it for a moment.
+                    // The previous owner may still be serving the slot for a moment.
                     return Err(Redirect::Wait);
                 }
                 Ok(())
             }
-            // A replica of the owner.
+            // This node is a replica of the owner.
             Route::Mine { .. } => {
                 if self.pubsub || (asker.readonly && !self.writes) {
                     return Ok(());
@@ -264,7 +265,7 @@ fn is_open(route: Route<'_>) -> bool {
     }
 }
 
-/// Commands about channels of shards: their names have slots as keys do.
+/// Returns `true` for sharded Pub/Sub commands, whose channel names hash to slots like keys.
 pub fn is_sharded_pubsub(entry: &Entry) -> bool {
     matches!(entry.spec.name, "ssubscribe" | "sunsubscribe" | "spublish")
 }

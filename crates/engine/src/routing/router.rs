@@ -7,19 +7,19 @@ use holdfast_consensus::state::ViewReader;
 use super::handoff::Handoff;
 use crate::Engine;
 
-/// A thread's way to the current view.
+/// A thread's handle to the current cluster view.
 #[derive(Debug)]
 pub struct Router {
     pub(super) reader: ViewReader,
     pub(super) handoff: Arc<Handoff>,
-    /// The last decision depended on which keys there are.
+    /// True if the last routing decision depended on which keys exist.
     pub(super) open: bool,
-    /// See [`let_in`].
+    /// True if the current script may run to completion. See [`let_in`].
     pub(super) is_let_in: bool,
 }
 
 impl Router {
-    /// For a thread of a server in cluster mode.
+    /// Creates a router for one thread. Returns `None` outside cluster mode.
     pub fn of(engine: &Engine) -> Option<Self> {
         let cluster = engine.routing.get()?;
         Some(Self {
@@ -30,13 +30,13 @@ impl Router {
         })
     }
 
-    /// Whether the view is still the one that the last decision was made by.
+    /// Returns `true` if the view has not changed since the last routing decision.
     pub fn is_current(&self) -> bool {
         self.reader.is_current()
     }
 
-    /// Whether the last decision must be made again now that the keys are locked: it depended on which keys there are, the
-    /// view is another, or the lease is over, as this thread may have waited for long.
+    /// Returns `true` if routing must be repeated now that the keys are locked: the decision depended on which keys
+    /// exist, the view has changed, or the lease has expired (this thread may have waited a long time).
     #[inline]
     pub fn must_look_again(&self, engine: &Engine) -> bool {
         let is_sealed = || {
@@ -50,7 +50,7 @@ impl Router {
             || !self.holds_lease(engine)
     }
 
-    /// Whether the lease under which the last decision was made still holds. Replicas need none.
+    /// Returns `true` if the lease under which the last decision was made is still valid. Replicas need no lease.
     #[inline]
     pub(super) fn holds_lease(&self, engine: &Engine) -> bool {
         !self.reader.seen().is_primary()

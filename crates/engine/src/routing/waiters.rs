@@ -11,8 +11,8 @@ use crate::Engine;
 use crate::blocking::Waiter;
 use crate::client::flag;
 
-/// What a client that waits for keys is told in place of its command's reply: another node has them now, or nobody
-/// serves them. None: it may be served here.
+/// Returns the error for a blocked client whose keys have moved or are no longer served, or `None` if it can be served
+/// here.
 pub fn elsewhere(engine: &Engine, waiter: &Waiter) -> Option<String> {
     let cluster = engine.routing.get()?;
     let view = cluster.view();
@@ -20,8 +20,9 @@ pub fn elsewhere(engine: &Engine, waiter: &Waiter) -> Option<String> {
     redirection(engine, &view, is_ok, waiter)
 }
 
-/// Whether a client goes on waiting though there is something for it: its command writes, and its slot is being handed over.
-/// What it took would be logged behind what the new owner gets. Its key's shard is locked. [`cron`] has it served later.
+/// Returns `true` if a client must stay blocked even though its key is ready, because its command writes and the slot
+/// is being handed off. The write would be logged too late to reach the new owner. The key's shard must be locked.
+/// [`cron`] serves the client later.
 pub fn holds_back(engine: &Engine, waiter: &Waiter) -> bool {
     let (Some(cluster), Some(key)) = (engine.routing.get(), waiter.first_key()) else {
         return false;
@@ -61,7 +62,7 @@ pub fn redirection(engine: &Engine, view: &View, is_ok: bool, waiter: &Waiter) -
     }
 }
 
-/// The channels among these that are another shard's.
+/// Returns the given channels that belong to another node group.
 pub fn foreign_channels<'c>(
     engine: &Engine,
     channels: impl Iterator<Item = &'c Box<[u8]>>,
@@ -76,7 +77,7 @@ pub fn foreign_channels<'c>(
         .collect()
 }
 
-/// Whether this node's shard has the slot.
+/// Returns `true` if this node group owns the slot.
 pub fn has(view: &View, slot: u16) -> bool {
     matches!(view.route(slot), Route::Mine { .. })
 }

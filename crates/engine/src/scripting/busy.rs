@@ -1,5 +1,5 @@
-//! Runs that take long. Most runs are over before they are ever noted here: the first note is made after about a
-//! millisecond of Lua, by the run's own hook.
+//! Tracks long-running scripts. A script's hook registers it after about a millisecond of Lua, so most scripts finish
+//! without being registered.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering};
@@ -7,84 +7,85 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// Scripts and functions are ended by different commands.
+/// Script or function. Each kind has its own kill command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// EVAL and its kin.
+    /// EVAL and its variants.
     Script = 0,
     /// FCALL.
     Function = 1,
 }
 
-/// One run that has been noted.
+/// A registered long-running script or function.
 #[derive(Debug)]
 pub struct Running {
-    /// Of what.
+    /// Whether this is a script or a function.
     pub kind: Kind,
-    /// Digest or name.
+    /// The script's digest or the function's name.
     pub name: String,
     /// The command that runs it.
     pub command: Vec<Box<[u8]>>,
-    /// Since about when.
+    /// Approximate start time.
     pub began: Instant,
-    /// Row of its thread.
+    /// Row of the thread that runs the script.
     row: usize,
-    /// It has written: it cannot be ended without leaving half of its work.
+    /// True once the script has written. Killing it then would leave its work half done.
     pub wrote: AtomicBool,
     killed: AtomicBool,
     slow: AtomicBool,
 }
 
 impl Running {
-    /// True if somebody wants it to end.
+    /// Returns `true` if a kill has been requested.
     pub fn is_killed(&self) -> bool {
         self.killed.load(Ordering::Acquire)
     }
 
-    /// True once it has been over `busy-reply-threshold`.
+    /// Returns `true` once the script has exceeded `busy-reply-threshold`.
     pub fn is_slow(&self) -> bool {
         self.slow.load(Ordering::Relaxed)
     }
 }
 
-/// Why a run was not ended.
+/// Why a script could not be killed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unkillable {
-    /// There is none.
+    /// No script is running.
     None,
-    /// There is one, of the other kind.
+    /// The running script is of the other kind.
     Other(Kind),
-    /// It has written.
+    /// The script has already written.
     Wrote,
 }
 
-/// See the module's documentation.
+/// The registry of long-running scripts.
 #[derive(Debug)]
 pub struct Busy {
     running: Mutex<Vec<Arc<Running>>>,
     slow_scripts: AtomicUsize,
     slow_functions: AtomicUsize,
-    /// Set while some run is over its time: waits for locks end then.
+    /// Set while any script is over its time limit. This interrupts waits for locks.
     pub flag: AtomicBool,
-    /// Threads that serve nobody because their run, or another command, has not come to its end.
+    /// Per-thread flag, set while a long script or command keeps the thread from serving clients.
     stalled: Box<[AtomicBool]>,
-    /// Runs that are over their time and have not reached their hook, so that they are not among `running`.
+    /// Number of silent scripts: those over their time limit that have not reached their hook, and so are not in
+    /// `running`.
     silent: AtomicUsize,
-    /// Of which kind they are, for each thread: [`Kind`] plus 1, or 0.
+    /// The kind of each thread's silent script: [`Kind`] plus 1, or 0 for none.
     silent_on: Box<[AtomicU8]>,
-    /// The next run that reaches its hook is to end: it was one of these when SCRIPT KILL came.
+    /// Set if SCRIPT KILL arrived during a silent script. The next script to reach its hook is killed.
     kills_silent: AtomicBool,
 }
 
-/// What others are told while a script is over its time.
+/// Error reply to other clients while a script is over its time limit.
 pub const BUSY_SCRIPT: &str =
     "BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.";
-/// The same for a function.
+/// Error reply to other clients while a function is over its time limit.
 pub const BUSY_FUNCTION: &str =
     "BUSY Redis is busy running a script. You can only call FUNCTION KILL or SHUTDOWN NOSAVE.";
 
 impl Busy {
-    /// For this many threads.
+    /// Creates the registry for `rows` threads.
     pub fn new(rows: usize) -> Self {
         Self {
             running: Mutex::default(),
@@ -98,13 +99,13 @@ impl Busy {
         }
     }
 
-    /// What commands are answered; None: they may run.
+    /// Returns the BUSY error to reply with, or `None` if commands may run.
     #[inline]
     pub fn text(&self) -> Option<&'static str> {
         self.flag.load(Ordering::Relaxed).then(|| self.text_now())
     }
 
-    /// The same, when it is known that something is over its time, or was until now.
+    /// Returns the BUSY error when the caller knows that a script is, or just was, over its time limit.
     pub fn text_now(&self) -> &'static str {
         if self.slow_scripts.load(Ordering::Relaxed) > 0 {
             BUSY_SCRIPT
@@ -113,12 +114,12 @@ impl Busy {
         }
     }
 
-    /// True if this thread has been in one run for a while.
+    /// Returns `true` if this thread has been running one script for a while.
     pub fn is_stalled(&self, row: usize) -> bool {
         self.stalled.get(row).is_some_and(|s| s.load(Ordering::Relaxed))
     }
 
-    /// Notes a run on the thread with this row.
+    /// Registers a script running on thread `row`.
     pub fn enter(
         &self,
         kind: Kind,
@@ -142,7 +143,7 @@ impl Busy {
         running
     }
 
-    /// It is over.
+    /// Unregisters a finished script.
     pub fn leave(&self, running: &Arc<Running>) {
         self.note_stalled(running.row, false);
         self.running.lock().retain(|r| !Arc::ptr_eq(r, running));
@@ -151,12 +152,12 @@ impl Busy {
         }
     }
 
-    /// The run on a thread, if it has been noted.
+    /// Returns the script registered for a thread, if any.
     pub fn on_thread(&self, row: usize) -> Option<Arc<Running>> {
         self.running.lock().iter().find(|r| r.row == row).cloned()
     }
 
-    /// Notes that a thread has been in a run for too long which has not reached its hook.
+    /// Records that a thread's script has exceeded its time limit without reaching its hook.
     pub fn note_silent(&self, row: usize, kind: Kind) {
         if self.silent_on[row].swap(kind as u8 + 1, Ordering::AcqRel) == 0 {
             self.silent.fetch_add(1, Ordering::AcqRel);
@@ -164,7 +165,7 @@ impl Busy {
         }
     }
 
-    /// A thread has come back from its run.
+    /// Clears a thread's silent state after its script returns.
     #[inline]
     pub fn end_silent(&self, row: usize) {
         if self.silent.load(Ordering::Relaxed) == 0 {
@@ -194,7 +195,7 @@ impl Busy {
         }
     }
 
-    /// Notes that a run is over its time, if it is for the first time.
+    /// Marks a script as slow the first time it exceeds the threshold.
     pub fn note_slow(&self, running: &Running, threshold_ms: u64) {
         let took = running.began.elapsed();
         if took < Duration::from_millis(threshold_ms) || running.slow.swap(true, Ordering::Relaxed) {
@@ -208,10 +209,10 @@ impl Busy {
         );
     }
 
-    /// Asks the oldest run of this kind to end.
+    /// Requests a kill of the oldest running script of this kind.
     ///
     /// # Errors
-    /// As [`Unkillable`] says.
+    /// See [`Unkillable`].
     pub fn kill(&self, kind: Kind) -> Result<(), Unkillable> {
         let running = self.running.lock();
         let Some(run) = running.iter().find(|r| r.kind == kind) else {
@@ -231,7 +232,7 @@ impl Busy {
         Ok(())
     }
 
-    /// The oldest run of a kind.
+    /// Returns the oldest running script of this kind.
     pub fn oldest(&self, kind: Kind) -> Option<Arc<Running>> {
         self.running.lock().iter().find(|r| r.kind == kind).cloned()
     }
@@ -243,7 +244,7 @@ impl Busy {
         }
     }
 
-    /// Notes whether a thread serves nobody for a while: new connections are given to others.
+    /// Records whether a thread is stalled. New connections go to other threads while it is.
     pub fn note_stalled(&self, row: usize, on: bool) {
         if let Some(stalled) = self.stalled.get(row) {
             stalled.store(on, Ordering::Relaxed);
@@ -251,7 +252,7 @@ impl Busy {
     }
 }
 
-/// The command that ends runs of a kind.
+/// Returns the kill command for this kind of script.
 pub fn kill_command(kind: Kind) -> &'static str {
     match kind {
         Kind::Script => "SCRIPT KILL",

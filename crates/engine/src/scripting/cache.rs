@@ -1,5 +1,5 @@
-//! Sources of scripts by their digest. What SCRIPT LOAD has brought stays; of what EVAL has brought, the most recently
-//! used are kept, as Redis does since 7.4.
+//! The script cache, keyed by digest. Scripts from SCRIPT LOAD are never evicted. Scripts from EVAL are evicted in LRU
+//! order, as in Redis 7.4 and later.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,21 +14,21 @@ use super::{Learned, key_use};
 /// A SHA1.
 pub type Sha = [u8; 20];
 
-/// Scripts that are kept although only EVAL has brought them.
-const KEEP_EVALS: usize = 500;
+/// Maximum number of cached scripts that were added only by EVAL.
+const MAX_EVAL_SCRIPTS: usize = 500;
 
 /// One script.
 #[derive(Debug)]
 pub struct Script {
     /// Digest of the source.
     pub sha: Sha,
-    /// The same as 40 hex digits.
+    /// The digest as 40 hex digits.
     pub hex: String,
-    /// As it was sent.
+    /// The source as the client sent it.
     pub source: Box<[u8]>,
-    /// What its first line says.
+    /// The flags from the header line.
     pub flags: ScriptFlags,
-    /// Whether it keeps to its keys.
+    /// Whether the script uses only its declared keys.
     pub learned: Learned,
     used_ms: AtomicI64,
     stays: AtomicBool,
@@ -36,10 +36,10 @@ pub struct Script {
 }
 
 impl Script {
-    /// A script that nobody else knows yet.
+    /// Creates a script that is not in the cache yet.
     ///
     /// # Errors
-    /// Its first line is wrong.
+    /// Returns an error if the header line is invalid.
     pub fn new(source: &[u8]) -> Result<Self, HeaderError> {
         Self::with_sha(source, sha_of(source))
     }
@@ -58,47 +58,48 @@ impl Script {
         })
     }
 
-    /// The code without the first line, if that is for the server.
+    /// Returns the code without its header line.
     pub fn body(&self) -> &[u8] {
         script_header(&self.source).map_or(&self.source, |h| h.body)
     }
 
-    /// False once it has been flushed or has made place for others.
+    /// Returns `false` once the script has been flushed or evicted.
     pub fn is_alive(&self) -> bool {
         self.alive.load(Ordering::Acquire)
     }
 
-    /// Notes a use at a time of the steady clock in ms.
+    /// Records a use at the given steady clock time, in ms.
     pub fn used(&self, steady_ms: i64) {
         self.used_ms.store(steady_ms, Ordering::Relaxed);
     }
 }
 
-/// SHA1 of a source.
+/// Returns the SHA1 digest of a source.
 pub fn sha_of(source: &[u8]) -> Sha {
     Sha1::digest(source).into()
 }
 
-/// A digest from 40 hex digits in any case.
+/// Parses a digest from 40 hex digits, ignoring case.
 pub fn parse_sha(text: &[u8]) -> Option<Sha> {
     let mut sha = Sha::default();
     hex::decode_to_slice(text, &mut sha).ok()?;
     Some(sha)
 }
 
-/// See the module's documentation.
+/// The script sources shared by all threads, keyed by digest.
 #[derive(Debug, Default)]
 pub struct ScriptCache {
     scripts: Mutex<HashMap<Sha, Arc<Script>>>,
 }
 
 impl ScriptCache {
-    /// A script that is there.
+    /// Returns the cached script with this digest.
     pub fn get(&self, sha: &Sha) -> Option<Arc<Script>> {
         self.scripts.lock().get(sha).cloned()
     }
 
-    /// Keeps a script; the one that is there already, if it is. `stays`: it makes no place for others.
+    /// Caches a script and returns the cached copy, which may already have existed. If `stays` is set, it is never
+    /// evicted.
     pub fn insert(&self, script: Arc<Script>, stays: bool, steady_ms: i64) -> Arc<Script> {
         let mut scripts = self.scripts.lock();
         let script = Arc::clone(scripts.entry(script.sha).or_insert(script));
@@ -107,8 +108,8 @@ impl ScriptCache {
             script.stays.store(true, Ordering::Relaxed);
         }
         let evals = || scripts.values().filter(|s| !s.stays.load(Ordering::Relaxed));
-        // One more than are kept at most: each insertion looks.
-        if scripts.len() > KEEP_EVALS && evals().count() > KEEP_EVALS {
+        // Every insertion checks the limit, so at most one script needs evicting.
+        if scripts.len() > MAX_EVAL_SCRIPTS && evals().count() > MAX_EVAL_SCRIPTS {
             let oldest = evals()
                 .filter(|s| s.sha != script.sha)
                 .min_by_key(|s| s.used_ms.load(Ordering::Relaxed))
@@ -120,14 +121,14 @@ impl ScriptCache {
         script
     }
 
-    /// Forgets every script.
+    /// Removes all scripts.
     pub fn flush(&self) {
         for (_, script) in self.scripts.lock().drain() {
             script.alive.store(false, Ordering::Release);
         }
     }
 
-    /// Number of scripts, and bytes of their sources.
+    /// Returns the number of scripts and the total size of their sources in bytes.
     pub fn size(&self) -> (usize, usize) {
         let scripts = self.scripts.lock();
         (scripts.len(), scripts.values().map(|s| s.source.len()).sum())
@@ -162,7 +163,7 @@ mod tests {
         let cache = ScriptCache::default();
         let loaded = cache.insert(script("return 'loaded'"), true, 0);
         let first = cache.insert(script("return 'first'"), false, 1);
-        for i in 0..KEEP_EVALS as i64 - 1 {
+        for i in 0..MAX_EVAL_SCRIPTS as i64 - 1 {
             cache.insert(script(&format!("return {i}")), false, 2 + i);
         }
         assert!(first.is_alive());
@@ -170,7 +171,7 @@ mod tests {
         let second = cache.get(&sha_of(b"return 0")).unwrap();
         cache.insert(script("return 'one more'"), false, 1 << 20);
         assert!(first.is_alive() && loaded.is_alive() && !second.is_alive());
-        assert_eq!(cache.size().0, KEEP_EVALS + 1);
+        assert_eq!(cache.size().0, MAX_EVAL_SCRIPTS + 1);
         cache.flush();
         assert!(!first.is_alive() && !loaded.is_alive());
         assert_eq!(cache.size(), (0, 0));

@@ -1,5 +1,5 @@
-//! What a running script asks for, answered by the server: the same way for its commands as for anybody's, with the
-//! script's own checks in front.
+//! The server's side of a running script's requests. Script commands pass script-specific checks, then take the same
+//! path as any other command.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
@@ -23,7 +23,7 @@ use crate::session::Session;
 use crate::worker::Worker;
 use crate::{acl, memory};
 
-/// One run on locked shards.
+/// The host for one script run on locked shards.
 pub(super) struct ScriptHost<'a, 'k> {
     pub(super) session: &'a mut Session,
     pub(super) w: &'a mut Worker,
@@ -31,41 +31,41 @@ pub(super) struct ScriptHost<'a, 'k> {
     pub(super) rules: Rules<'a>,
     pub(super) seen: Seen,
     pub(super) state: ScriptState,
-    /// Noted once the run has lasted a while.
+    /// Set once the script has been registered as long-running.
     pub(super) running: Option<Arc<Running>>,
 }
 
-/// What the run may do.
+/// The restrictions on a script run.
 pub(super) struct Rules<'a> {
     pub(super) kind: Kind,
     pub(super) name: &'a str,
     /// The command that runs the script.
     pub(super) command: Frame<'a>,
-    /// Shards of the keys that it has declared.
+    /// Shards of the script's declared keys.
     pub(super) declared: &'a ShardSet,
     pub(super) beyond: Beyond<'a, 'a>,
-    /// Bytes that the Lua state may use until the run has written.
+    /// Memory limit of the Lua state until the first write, in bytes.
     pub(super) memory_limit: usize,
 }
 
-/// What becomes of a run that needs a shard which is not locked.
+/// How to handle a script that needs a shard that is not locked.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Beyond<'e, 'k> {
-    /// All are locked.
+    /// All shards are already locked.
     Nothing,
-    /// It starts over with all shards while it has no effect yet. Later it takes the others, with the right to do so; a script of
-    /// which its source tells that it keeps to its keys, or that does not write, has none and needs none.
+    /// If the script has had no effects yet, restart it with all shards. Otherwise lock the remaining shards using the
+    /// extender. Read-only scripts, and scripts proven to use only their declared keys, need no extender and have none.
     StartOver(Option<&'e Extender<'k>>),
 }
 
-/// What the run has done.
+/// The observed behavior of a script run.
 #[derive(Debug, Default)]
 pub(super) struct Seen {
-    /// Somebody was told something: a message, a line of the log.
+    /// True if the script published a message or wrote a log line.
     pub(super) told: bool,
-    /// It touched a shard that it has not declared.
+    /// True if the script touched an undeclared shard.
     pub(super) strayed: bool,
-    /// It was aborted and has to run again.
+    /// True if the script was aborted and must run again.
     pub(super) starts_over: bool,
 }
 
@@ -136,8 +136,8 @@ impl ScriptHost<'_, '_> {
         admit(Moment::Locked(self.locked), requester, self.w, entry, frame)
     }
 
-    /// Notes a write before it happens. A run that somebody wants to end is not let begin to write: it could then not be
-    /// ended any more.
+    /// Records a write before it happens. A script with a pending kill may not start writing, because it could then no
+    /// longer be killed.
     fn note_write(&mut self, entry: &Entry) -> Result<(), Refusal> {
         if !entry.is(Flags::WRITE) {
             return Ok(());
@@ -152,7 +152,8 @@ impl ScriptHost<'_, '_> {
         Ok(())
     }
 
-    /// Makes sure that the shards of a command's keys are locked. The hash of its only key.
+    /// Ensures that the shards of a command's keys are locked. For a single-key command, returns the key's index and
+    /// hash.
     fn reach(&mut self, entry: &Entry, frame: &Frame<'_>) -> Result<Option<(u8, KeyHash)>, Refusal> {
         let keyspace = self.locked.keyspace();
         match entry.keys {
@@ -203,13 +204,13 @@ impl ScriptHost<'_, '_> {
         self.take_all()
     }
 
-    /// Gets all shards for a script that had promised to need a few only.
+    /// Acquires all shards for a script that has gone beyond its declared ones.
     #[cold]
     fn take_all(&mut self) -> Result<(), Refusal> {
         let Beyond::StartOver(extender) = self.rules.beyond else {
             return Ok(());
         };
-        // What a script that does not write has told may be told twice.
+        // A read-only script may restart even if that repeats its messages or log lines.
         if !self.state.wrote && (!self.seen.told || !self.state.may_write) {
             self.seen.starts_over = true;
             return Err(Refusal::Stop);
@@ -247,7 +248,7 @@ impl Host for ScriptHost<'_, '_> {
     }
 
     fn memory_limit(&self) -> Option<usize> {
-        // An error for want of memory would leave half of what it writes.
+        // Raise the limit after a write, because an out-of-memory error would leave the writes half done.
         let is_limited = self.state.wrote && self.rules.memory_limit != 0;
         is_limited.then(|| self.rules.memory_limit.max(memory_after_write()))
     }
@@ -282,7 +283,11 @@ impl Host for ScriptHost<'_, '_> {
         }
         let threshold = engine.config.int(Param::BusyReplyThreshold).max(0) as u64;
         engine.scripts.busy.note_slow(running, threshold);
-        let has_had_time = || engine.shutdown_elapsed().is_none_or(|time| time > LAST_RUN);
+        let has_had_time = || {
+            engine
+                .shutdown_elapsed()
+                .is_none_or(|time| time > SHUTDOWN_GRACE_PERIOD)
+        };
         if engine.shutdown.is_cancelled() {
             if wrote && !running.is_slow() && !has_had_time() {
                 return Tick::Continue;
@@ -295,7 +300,7 @@ impl Host for ScriptHost<'_, '_> {
             }
             return Tick::Stop;
         }
-        // The save before the end waits for the keys of this run. With a log that is not needed: see `watchdog`.
+        // The shutdown save would wait for this script's keys. With an AOF, that save is not needed; see `watchdog`.
         let keeps_from_saving = !wrote || !engine.gate.waits_for(crate::gate::Source::AppendOnlyFile);
         if engine.shutdown_elapsed().is_some() && keeps_from_saving && has_had_time() {
             tracing::warn!("A script is ended, as the server is to end. What it has written so far is kept.");
@@ -313,11 +318,11 @@ impl Drop for ScriptHost<'_, '_> {
     }
 }
 
-/// Time that a script gets when the server is to end.
-const LAST_RUN: Duration = Duration::from_secs(5);
+/// Grace period for a running script during shutdown.
+const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(5);
 
-/// Bytes that the Lua state of a run may use once the run has written: half of the memory there is. Beyond that the system would
-/// soon end the server.
+/// Returns the Lua memory limit after a script's first write, in bytes: half of the available memory. Beyond that, the
+/// operating system would soon kill the server.
 fn memory_after_write() -> usize {
     static HALF: OnceLock<usize> = OnceLock::new();
     *HALF.get_or_init(|| (memory::available_at_most() / 2) as usize)
@@ -333,7 +338,8 @@ fn log_line(level: LogLevel, text: &[u8]) {
     }
 }
 
-/// The host of a library that is being loaded: it may write to the log, on the thread that was asked to load it.
+/// The host used while loading a library. The library may write to the server log, but only on the thread that received
+/// the load command.
 pub(super) struct LoadingHost {
     pub(super) quiet: bool,
 }

@@ -1,4 +1,4 @@
-//! Which arguments of a command are keys, told by its name alone.
+//! Determines a command's key positions from its name alone.
 
 use holdfast_commands::spec::{Begin, Find, Flags};
 use holdfast_resp::OwnedFrame;
@@ -7,7 +7,7 @@ use holdfast_scripting::{KeyArgs, uses_only_its_keys};
 use super::Learned;
 use crate::registry::{KeyPlan, Registry, Run, wants_all};
 
-/// What the source of a script tells about its keys.
+/// Analyzes a script's source to see whether it uses only its declared keys.
 pub(super) fn learn(source: &[u8]) -> Learned {
     if uses_only_its_keys(source, &keys_of) {
         Learned::certain()
@@ -16,7 +16,8 @@ pub(super) fn learn(source: &[u8]) -> Learned {
     }
 }
 
-/// None: it needs more than its name to tell, or the command needs all shards.
+/// Returns a command's key positions, or `None` if the name alone does not determine them or the command needs all
+/// shards.
 pub fn keys_of(name: &[u8]) -> Option<Vec<KeyArgs>> {
     let call = OwnedFrame::from_args([name]);
     let entry = Registry::get().resolve(&call.frame()?).ok()?;

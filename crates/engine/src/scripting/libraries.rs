@@ -1,5 +1,5 @@
-//! Libraries of functions: one set for all threads. A change makes a new set; each thread notices by its version and
-//! loads the libraries into its own Lua state.
+//! Function libraries, kept in one set shared by all threads. Each change creates a new set. Threads detect the new
+//! version and load the libraries into their own Lua states.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -13,42 +13,42 @@ use super::Learned;
 /// One function.
 #[derive(Debug)]
 pub struct Function {
-    /// Its name.
+    /// The function name.
     pub name: Vec<u8>,
-    /// What it is for.
+    /// The description given at registration.
     pub description: Option<Vec<u8>>,
-    /// What it says about itself.
+    /// The flags that the function declares.
     pub flags: ScriptFlags,
-    /// Whether it keeps to its keys.
+    /// Whether the function uses only its declared keys.
     pub learned: Learned,
 }
 
 /// One library.
 #[derive(Debug)]
 pub struct Library {
-    /// Its name.
+    /// The function name.
     pub name: Vec<u8>,
-    /// As it was loaded, with the first line.
+    /// The source as loaded, including the header line.
     pub code: Vec<u8>,
-    /// Its functions, in order of their registration.
+    /// The functions, in registration order.
     pub functions: Vec<Arc<Function>>,
 }
 
-/// All libraries at one time.
+/// A snapshot of all libraries.
 #[derive(Clone, Debug, Default)]
 pub struct LibrarySet {
-    /// Different for every set that ever was.
+    /// A unique version number for this set.
     pub version: u64,
     libraries: BTreeMap<Vec<u8>, Arc<Library>>,
     functions: HashMap<Vec<u8>, Arc<Function>>,
 }
 
-/// Why a library was not added; the text is Redis's, without code word.
+/// Why a library could not be added. The messages match Redis's, without the error code.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AddError {
-    /// There is one of this name.
+    /// A library with this name already exists.
     Library(Vec<u8>),
-    /// A library has a function of this name.
+    /// A function with this name already exists.
     Function(Vec<u8>),
 }
 
@@ -62,30 +62,30 @@ impl std::fmt::Display for AddError {
 }
 
 impl LibrarySet {
-    /// The libraries in order of their names.
+    /// Returns the libraries, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<Library>> {
         self.libraries.values()
     }
 
-    /// Number of libraries and of functions.
+    /// Returns the numbers of libraries and functions.
     pub fn counts(&self) -> (usize, usize) {
         (self.libraries.len(), self.functions.len())
     }
 
-    /// A library.
+    /// Returns the library with this name.
     pub fn library(&self, name: &[u8]) -> Option<&Arc<Library>> {
         self.libraries.get(name)
     }
 
-    /// A function, its name in any case.
+    /// Returns the function with this name, ignoring case.
     pub fn function(&self, name: &[u8]) -> Option<&Arc<Function>> {
         self.functions.get(&name.to_ascii_lowercase())
     }
 
-    /// Adds a library; `replace`: in place of the one that has its name.
+    /// Adds a library. If `replace` is set, it replaces any library of the same name.
     ///
     /// # Errors
-    /// As [`AddError`] says; the set is then of no use.
+    /// See [`AddError`]. The set must be discarded after an error.
     pub fn add(&mut self, library: Library, replace: bool) -> Result<(), AddError> {
         if self.libraries.contains_key(&library.name) {
             if !replace {
@@ -103,7 +103,7 @@ impl LibrarySet {
         Ok(())
     }
 
-    /// A function of the library that another library has.
+    /// Returns the name of a function in `library` that another library already defines.
     pub fn collision(&self, library: &Library) -> Option<Vec<u8>> {
         let own = self.libraries.get(&library.name);
         let is_own = |function: &Arc<Function>| {
@@ -114,7 +114,7 @@ impl LibrarySet {
         taken.map(|function| function.name.clone())
     }
 
-    /// Removes a library. False: there is none.
+    /// Removes a library. Returns `false` if it does not exist.
     pub fn remove(&mut self, name: &[u8]) -> bool {
         let Some(library) = self.libraries.remove(name) else {
             return false;
@@ -125,35 +125,36 @@ impl LibrarySet {
         true
     }
 
-    /// Removes all.
+    /// Removes all libraries.
     pub fn clear(&mut self) {
         self.libraries.clear();
         self.functions.clear();
     }
 }
 
-/// See the module's documentation.
+/// The current library set, shared by all threads.
 #[derive(Debug, Default)]
 pub struct Libraries {
     current: Mutex<Arc<LibrarySet>>,
     version: AtomicU64,
 }
 
-/// Versions are never used twice in a process, so that threads of several servers (in tests) tell them apart.
-static NEXT: AtomicU64 = AtomicU64::new(1);
+/// The next version number. Versions are unique within the process, so that threads can tell apart the sets of
+/// different servers (in tests).
+static NEXT_VERSION: AtomicU64 = AtomicU64::new(1);
 
 impl Libraries {
-    /// The libraries as they are now.
+    /// Returns the current library set.
     pub fn get(&self) -> Arc<LibrarySet> {
         Arc::clone(&self.current.lock())
     }
 
-    /// Version of what [`Libraries::get`] would give.
+    /// Returns the version of the set that [`Libraries::get`] would return.
     pub fn version(&self) -> u64 {
         self.version.load(Ordering::Acquire)
     }
 
-    /// Begins a change: nobody else changes anything until it is over.
+    /// Starts a change. Other changes are blocked until it ends.
     pub fn change(&self) -> Change<'_> {
         let current = self.current.lock();
         Change {
@@ -164,19 +165,19 @@ impl Libraries {
     }
 }
 
-/// A change that is being made. Dropped: nothing happens.
+/// A pending change to the libraries. Dropping it discards the change.
 #[derive(Debug)]
 pub struct Change<'l> {
-    /// What will be there.
+    /// The set that will be installed on commit.
     pub set: LibrarySet,
     current: MutexGuard<'l, Arc<LibrarySet>>,
     version: &'l AtomicU64,
 }
 
 impl Change<'_> {
-    /// Makes it so; `log` writes it to the replication log while nobody else can change anything.
+    /// Installs the new set. `log` writes the change to the replication log while other changes are still blocked.
     pub fn commit(mut self, log: impl FnOnce()) {
-        self.set.version = NEXT.fetch_add(1, Ordering::Relaxed);
+        self.set.version = NEXT_VERSION.fetch_add(1, Ordering::Relaxed);
         let version = self.set.version;
         *self.current = Arc::new(self.set);
         self.version.store(version, Ordering::Release);

@@ -1,4 +1,4 @@
-//! This thread's Lua state and what it has compiled. Sources are shared, compiled code cannot be: it belongs to a state.
+//! The per-thread Lua state and its compiled scripts. Sources are shared, but compiled code belongs to a single state.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -13,31 +13,31 @@ use super::cache::{Script, Sha};
 use super::libraries::LibrarySet;
 use crate::REDIS_VERSION;
 
-/// Compiled scripts that one thread keeps; when there are more, it begins anew.
-const KEEP: usize = 1024;
-/// A reply to a script's command that is larger is not kept.
-const KEEP_REPLY: usize = 256 << 10;
+/// Maximum number of compiled scripts per thread. The cache is cleared when it is full.
+const MAX_COMPILED_SCRIPTS: usize = 1024;
+/// Size above which the reply buffer for script commands is freed after use, in bytes.
+const MAX_KEPT_REPLY_BYTES: usize = 256 << 10;
 
-/// See the module's documentation.
+/// A thread's Lua state and compiled scripts.
 #[derive(Debug)]
 pub struct Local {
     /// The Lua state.
     pub vm: Vm,
-    /// The libraries whose functions it has.
+    /// The libraries loaded into this state.
     pub libraries: Arc<LibrarySet>,
-    /// Where replies to scripts' commands are built.
+    /// Buffer for the replies to script commands.
     pub reply: Reply,
     by_source: HashMap<u64, Loaded, foldhash::fast::FixedState>,
     by_sha: HashMap<Sha, Loaded, foldhash::fast::FixedState>,
     hasher: foldhash::fast::RandomState,
 }
 
-/// A script with its code for this thread.
+/// A script with its compiled code for this thread.
 #[derive(Clone, Debug)]
 pub struct Loaded {
     /// The script.
     pub script: Arc<Script>,
-    /// Its code.
+    /// The compiled code.
     pub code: Compiled,
 }
 
@@ -62,11 +62,11 @@ impl Local {
         })
     }
 
-    /// Takes this thread's state out, or makes one. It is given back with [`Local::give_back`]; one that is lost because a
-    /// command panicked is made anew.
+    /// Takes this thread's state, creating one if needed. Return it with [`Local::give_back`]. A state lost to a panic
+    /// is recreated.
     ///
     /// # Errors
-    /// Lua could not be started; the text is a reply.
+    /// Returns an error reply if Lua cannot be started.
     pub fn take(scripts: &Scripts) -> Result<Box<Self>, String> {
         match LOCAL.with_borrow_mut(Option::take) {
             Some(local) => Ok(local),
@@ -74,34 +74,34 @@ impl Local {
         }
     }
 
-    /// The end of what [`Local::take`] began.
+    /// Puts back the state obtained from [`Local::take`].
     pub fn give_back(mut self: Box<Self>) {
-        if self.reply.len() > KEEP_REPLY {
+        if self.reply.len() > MAX_KEPT_REPLY_BYTES {
             drop(self.reply.take());
         }
         self.reply.clear();
         LOCAL.with_borrow_mut(|l| *l = Some(self));
     }
 
-    /// Hash of a source, to find it without its digest.
+    /// Hashes a source, so that it can be looked up without computing its digest.
     pub fn hash(&self, source: &[u8]) -> u64 {
         self.hasher.hash_one(source)
     }
 
-    /// A script that has run on this thread before.
+    /// Looks up a script compiled on this thread by its source.
     pub fn by_source(&self, hash: u64, source: &[u8]) -> Option<&Loaded> {
         let loaded = self.by_source.get(&hash)?;
         (*loaded.script.source == *source && loaded.script.is_alive()).then_some(loaded)
     }
 
-    /// The same by its digest.
+    /// Looks up a script compiled on this thread by its digest.
     pub fn by_sha(&self, sha: &Sha) -> Option<&Loaded> {
         self.by_sha.get(sha).filter(|l| l.script.is_alive())
     }
 
-    /// Keeps a script's code.
+    /// Caches a script's compiled code.
     pub fn keep(&mut self, loaded: &Loaded) {
-        if self.by_sha.len() >= KEEP {
+        if self.by_sha.len() >= MAX_COMPILED_SCRIPTS {
             self.by_sha.clear();
             self.by_source.clear();
         }
@@ -111,7 +111,7 @@ impl Local {
     }
 }
 
-/// `REDIS_VERSION` as one number, a byte for each part.
+/// Returns `REDIS_VERSION` as a number, with one byte per component.
 fn version_num() -> u32 {
     REDIS_VERSION
         .split('.')

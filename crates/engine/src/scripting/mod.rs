@@ -1,16 +1,16 @@
-//! Scripts and functions: what all threads share, and how a run is driven.
+//! Scripts and functions: shared state and execution.
 //!
 //! ```text
 //! commands/scripting    EVAL, FCALL, SCRIPT, FUNCTION: arguments and replies
-//!   -> run              which shards a run locks, and whether it must start over with all of them
-//!   -> host             what a running script asks for: commands, the log, the clock
-//!   -> key_use          which arguments of a command are keys, for scripts whose source tells that they keep to theirs
-//!   -> local            this thread's Lua state, with what it has compiled
-//! cache, libraries      sources, by digest and by name: one for all threads
-//! busy                  runs that take long: who may end them, who is refused meanwhile
+//!   -> run              which shards a run locks, and whether it must restart with all of them
+//!   -> host             requests from a running script: commands, the log, the clock
+//!   -> key_use          key positions of commands, to prove that a script uses only declared keys
+//!   -> local            this thread's Lua state and compiled scripts
+//! cache, libraries      sources by digest and by name, shared by all threads
+//! busy                  long-running scripts: kill requests and BUSY replies
 //! ```
 //!
-//! docs/adr/0010-scripting.md has the reasons.
+//! See docs/adr/0010-scripting.md for the rationale.
 
 pub mod busy;
 pub mod cache;
@@ -28,21 +28,21 @@ use busy::Busy;
 use cache::ScriptCache;
 use libraries::Libraries;
 
-/// What all threads share.
+/// Scripting state shared by all threads.
 #[derive(Debug)]
 pub struct Scripts {
     /// Sources of EVAL and SCRIPT LOAD.
     pub cache: ScriptCache,
-    /// Libraries of functions.
+    /// Function libraries.
     pub libraries: Libraries,
-    /// Runs that take long.
+    /// Long-running scripts.
     pub busy: Busy,
-    /// What scripts have set in `cjson`.
+    /// The `cjson` settings, shared by all scripts.
     pub cjson: Arc<CjsonSettings>,
 }
 
 impl Scripts {
-    /// For a server with this many rows of counters, one for each thread.
+    /// Creates the state for a server with `rows` threads.
     pub fn new(rows: usize) -> Self {
         Self {
             cache: ScriptCache::default(),
@@ -53,7 +53,7 @@ impl Scripts {
     }
 }
 
-/// Whether a script keeps to the keys that it declares. While it does, it locks their shards alone.
+/// Whether a script uses only its declared keys. As long as it does, only their shards are locked.
 #[derive(Debug, Default)]
 pub struct Learned(std::sync::atomic::AtomicU8);
 
@@ -63,12 +63,12 @@ const UNDECLARED: u8 = 2;
 const CERTAIN: u8 = 3;
 
 impl Learned {
-    /// For a script of which its source tells that it keeps to its keys.
+    /// Returns the state for a script whose source proves that it uses only its declared keys.
     pub fn certain() -> Self {
         Self(CERTAIN.into())
     }
 
-    /// True if its shards are enough, as far as is known.
+    /// Returns `true` if the declared shards are sufficient, as far as is known.
     pub fn is_declared(&self) -> bool {
         matches!(
             self.0.load(std::sync::atomic::Ordering::Relaxed),
@@ -76,7 +76,7 @@ impl Learned {
         )
     }
 
-    /// True if its source tells that its shards are enough, whatever its arguments are.
+    /// Returns `true` if the source proves that the declared shards are sufficient for any arguments.
     pub fn is_certain(&self) -> bool {
         self.0.load(std::sync::atomic::Ordering::Relaxed) == CERTAIN
     }
@@ -86,7 +86,7 @@ impl Learned {
         self.0.load(std::sync::atomic::Ordering::Relaxed) == UNKNOWN
     }
 
-    /// Notes how a run went. What has once touched something else stays undeclared.
+    /// Records the outcome of a run. A script that has touched an undeclared key is marked undeclared permanently.
     pub fn note(&self, kept_to_its_keys: bool) {
         use std::sync::atomic::Ordering::Relaxed;
         if kept_to_its_keys {

@@ -1,15 +1,16 @@
-//! One run of a script or function: which shards it locks, what becomes of its effects, its reply.
+//! Runs a script or function: chooses the shards to lock, propagates its effects and writes its reply.
 //!
 //! ```text
-//! certain     the shards of its keys: its source tells that it uses no others (key_use)
-//! unknown     all shards; kept to its keys -> declared, else undeclared
-//! declared    the shards of its keys, beside commands and certain scripts, but one such script at a time (Extender).
-//!             Touches another: nothing written yet -> aborted, undeclared, again with all shards
-//!                              else                -> takes all the others (Locked::extend_to_all)
+//! certain     the shards of its keys: the source proves that it uses no others (key_use)
+//! unknown     all shards; becomes declared if it used only its keys, otherwise undeclared
+//! declared    the shards of its keys; concurrent with commands and `certain` scripts,
+//!             but only one such script at a time (Extender). If it touches another shard:
+//!               before any write -> aborted, marked undeclared, rerun with all shards
+//!               after a write    -> locks all other shards (Locked::extend_to_all)
 //! undeclared  all shards
 //! ```
 //!
-//! A run that has written is never ended from outside, unless the server ends.
+//! A script that has written is never killed, except at shutdown.
 
 use std::sync::Arc;
 
@@ -29,17 +30,17 @@ use crate::session::{Flow, ServerError, ServerRequest, ServerResult};
 use crate::worker::Transaction;
 use crate::{Engine, execute};
 
-/// What is to run.
+/// A script or function to run.
 pub struct Job<'j> {
     /// Script or function.
     pub kind: Kind,
     /// Digest or name, for errors.
     pub name: &'j str,
-    /// What it says about itself.
+    /// The flags that the script declares.
     pub flags: ScriptFlags,
-    /// Called by a command that must not write.
+    /// True if the calling command is read-only.
     pub read_only: bool,
-    /// Whether it keeps to its keys.
+    /// Whether the script uses only its declared keys.
     pub learned: &'j Learned,
     /// The command that runs it.
     pub command: Frame<'j>,
@@ -47,16 +48,16 @@ pub struct Job<'j> {
     pub keys: usize,
 }
 
-/// Index of the first key in EVAL, FCALL and their kin.
+/// Index of the first key in EVAL, FCALL and their variants.
 const FIRST_KEY: usize = 3;
 
 impl<'j> Job<'j> {
-    /// The arguments that are keys.
+    /// Returns the key arguments.
     pub fn keys(&self) -> impl Iterator<Item = &'j [u8]> + use<'j> {
         self.command.iter().skip(FIRST_KEY).take(self.keys)
     }
 
-    /// The others.
+    /// Returns the arguments after the keys.
     pub fn argv(&self) -> impl Iterator<Item = &'j [u8]> + use<'j> {
         self.command.iter().skip(FIRST_KEY + self.keys)
     }
@@ -73,7 +74,7 @@ impl<'j> Job<'j> {
 /// Runs a job and writes its reply. `invoke` runs it in the Lua state.
 ///
 /// # Errors
-/// It failed, or could not run.
+/// Returns an error if the script fails or is not allowed to run.
 pub fn run(
     call: &mut ServerRequest<'_, '_>,
     local: &mut Local,
@@ -143,7 +144,8 @@ pub fn run(
             let few = job.learned.is_declared();
             let set = if few { &declared } else { &ShardSet::All };
             let busy = &engine.scripts.busy;
-            // Before the first shard: a run that has written must be able to take all of them.
+            // Acquire the extender before any shard, because a script that has written must be able to lock all of
+            // them.
             let mut extender = None;
             if few && state.may_write && !job.learned.is_certain() {
                 extender = engine.keyspace.extender_unless(&busy.flag);
@@ -171,7 +173,7 @@ pub fn run(
                 Err(denial) => return Err(refused(denial)),
             }
             check::let_in(call.w);
-            // The script has one time. It may have waited for its keys.
+            // Time is frozen during the script. Read the clocks now, because it may have waited for its keys.
             call.w.read_clocks();
             call.w.transaction = Some(Transaction::default());
             let (result, seen, wrote) = once(call, &mut locked, beyond);
@@ -243,7 +245,7 @@ fn answer(
     }
 }
 
-/// Brings this thread's functions up to the libraries that there are.
+/// Reloads this thread's functions if the libraries have changed.
 pub fn refresh(engine: &Engine, local: &mut Local) {
     if local.vm.functions_version == engine.scripts.libraries.version() {
         return;
@@ -267,7 +269,7 @@ pub fn refresh(engine: &Engine, local: &mut Local) {
 /// Runs a library's code on this thread.
 ///
 /// # Errors
-/// As [`LoadError`] says.
+/// See [`LoadError`].
 pub fn load(engine: &Engine, local: &Local, code: &[u8], quiet: bool) -> Result<Vec<Registered>, LoadError> {
     let limit = engine.config.int(Param::LuaMemoryLimit).max(0) as usize;
     let header = library_header(code).map_err(|e| LoadError::Compile(e.to_string()))?;
@@ -276,10 +278,10 @@ pub fn load(engine: &Engine, local: &Local, code: &[u8], quiet: bool) -> Result<
         .load_library(header.body, limit, &mut LoadingHost { quiet })
 }
 
-/// Runs a library's code to see which functions it has.
+/// Runs a library's code to discover its functions.
 ///
 /// # Errors
-/// It is no library.
+/// Returns an error if the code is not a valid library.
 pub fn read_library(engine: &Engine, code: &[u8]) -> Result<Library, ServerError> {
     let name = library_header(code)
         .map_err(|e| ServerError(format!("ERR {e}")))?

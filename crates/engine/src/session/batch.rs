@@ -1,6 +1,6 @@
-//! Commands that came together: their keys are asked for from memory before the first of them runs.
+//! Executes pipelined commands, prefetching their keys before the first one runs.
 //!
-//! Must not know: what may run.
+//! Must not know: which commands are allowed to run.
 
 use holdfast_resp::{DecodeScratch, Frame};
 use smallvec::SmallVec;
@@ -9,13 +9,12 @@ use super::{Flow, Plan, Session};
 use crate::registry::{Entry, KeyPlan, Registry};
 use crate::worker::Worker;
 
-/// Commands that are looked at before the first of them runs.
+/// Maximum number of commands examined before the first one runs.
 pub(super) const LOOK_AHEAD: usize = 32;
 
 impl Session {
-    /// Executes commands that lie ready in `input`. Their keys are hashed and asked for from memory before the first of
-    /// them runs, so that waiting for one does not stop the others: with 100,000 keys the look-ups took 42 % of the time of
-    /// a SET at pipeline 64 without this.
+    /// Executes the complete commands in `input`. All keys are hashed and prefetched first, so that their cache misses
+    /// overlap. Without this, lookups took 42% of the time of a SET with 100,000 keys and a pipeline depth of 64.
     pub(super) fn execute_batch(
         &mut self,
         input: &mut &[u8],
@@ -27,7 +26,7 @@ impl Session {
         let whole = *input;
         let keyspace = &self.engine.keyspace;
         let mut plans: SmallVec<[Plan; LOOK_AHEAD]> = SmallVec::new();
-        // Not for a single command, which would only wait here, nor again for a key that is named in a row.
+        // Do not prefetch for a single command, which would just stall here, or when the same key repeats.
         let mut asked = None;
         for i in 0..count {
             let frame = scratch.frame(whole, i).0;
@@ -67,8 +66,8 @@ impl Session {
         Flow::Continue
     }
 
-    /// Asks for the elements that commands in a row look up in the same collection: a look-up in a big hash is two waits
-    /// for memory, one after the other.
+    /// Prefetches the elements that consecutive commands look up in the same collection. A lookup in a large hash costs
+    /// two dependent cache misses.
     fn prefetch_elements<'f>(&self, plans: &[Plan], frame: impl Fn(usize) -> Frame<'f> + Copy) {
         let mut at = 0;
         while let Some(plan) = plans.get(at) {

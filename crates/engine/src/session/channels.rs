@@ -1,6 +1,6 @@
 //! The channels and patterns that a connection is subscribed to.
 //!
-//! Must not know: who publishes; the commands' replies, but for what a client is told without having asked.
+//! Must not know: publishers; command replies, except for unsolicited messages to the client.
 
 use std::sync::atomic::Ordering;
 
@@ -11,12 +11,12 @@ use crate::client::flag;
 use crate::routing::waiters;
 
 impl Session {
-    /// Number of channels, patterns and shards' channels.
+    /// Returns the total number of subscribed channels, patterns and shard channels.
     pub fn subscriptions(&self) -> usize {
         self.channels.len() + self.patterns.len() + self.shard_channels.len()
     }
 
-    /// Publishes the number of subscriptions.
+    /// Makes the subscription counts visible to other threads.
     pub fn note_subscriptions(&self) {
         self.client.channels.store(self.channels.len(), Ordering::Relaxed);
         self.client.patterns.store(self.patterns.len(), Ordering::Relaxed);
@@ -27,7 +27,7 @@ impl Session {
         self.engine.apply_output_limit(&self.client);
     }
 
-    /// Leaves all channels and patterns without telling the client.
+    /// Unsubscribes from all channels and patterns without notifying the client.
     pub fn unsubscribe_all(&mut self) {
         for channel in std::mem::take(&mut self.channels) {
             self.client.note_interest(&channel, false);
@@ -44,7 +44,7 @@ impl Session {
         self.note_subscriptions();
     }
 
-    /// Leaves the shards' channels that are another node's now; what the client is told of that.
+    /// Unsubscribes from shard channels that have moved to another node. Returns the notifications for the client.
     pub fn leave_foreign_channels(&mut self) -> Vec<u8> {
         let mut reply = Reply::new(Vec::new(), self.proto);
         for channel in waiters::foreign_channels(&self.engine, self.shard_channels.iter()) {

@@ -1,4 +1,4 @@
-//! Whether a command may run now: what is looked at before it does, and what the client is told if it may not.
+//! Admission checks: whether a command may run now, and the error to send if not.
 //!
 //! Must not know: how a command runs.
 
@@ -11,13 +11,14 @@ use crate::registry::{Entry, LookupError};
 use crate::routing::{check, route};
 use crate::worker::Worker;
 
-/// Time in ms for which a command waits at most before it is sent to another node, if this node may be about to become the owner of
-/// the slot: the slot travels here, or this node has not applied yet what the others have agreed on. The former owner may know
-/// already, and would send the client back. Clients follow few redirections (go-redis three, most five).
-const ARRIVAL_MS: i64 = 250;
+/// Maximum time that a command waits before being redirected if this node may be about to own its slot, in ms. This
+/// applies while the slot is migrating here, or while this node has not yet applied all committed changes. The former
+/// owner may already know of the move and would redirect the client back. Clients follow only a few redirections
+/// (go-redis three, most others five).
+const SLOT_ARRIVAL_TIMEOUT_MS: i64 = 250;
 
-/// Bytes of a client's words that an error repeats.
-const SHOWN: usize = 128;
+/// Maximum length of client arguments echoed in an error, in bytes.
+const MAX_ECHOED_BYTES: usize = 128;
 
 impl Session {
     pub(super) fn check_and_run(&mut self, frame: Frame<'_>, plan: &mut Plan, w: &mut Worker) -> Flow {
@@ -26,7 +27,7 @@ impl Session {
             Ok(entry) => entry,
             Err(LookupError::Unknown) if is_http(frame.name()) => {
                 self.engine.warn_of_attack(&self.client);
-                // Whatever the request has provoked is of no use to a browser: nothing is sent back.
+                // Discard any replies that the request produced. A browser has no use for them.
                 w.reply.clear();
                 return Flow::Close;
             }
@@ -65,7 +66,7 @@ impl Session {
         }
     }
 
-    /// Answers with an error; inside MULTI, EXEC will refuse.
+    /// Replies with an error. Inside MULTI, this makes EXEC abort.
     pub fn reject(&mut self, w: &mut Worker, text: impl AsRef<[u8]>) -> Flow {
         w.reply.error_bytes(text.as_ref());
         w.count_error(text.as_ref());
@@ -75,7 +76,7 @@ impl Session {
         Flow::Continue
     }
 
-    /// Answers a known command with an error. An EXEC that may not run ends its transaction.
+    /// Rejects a known command with an error. A rejected EXEC discards its transaction.
     pub(super) fn refuse(&mut self, entry: &Entry, w: &mut Worker, text: &str) -> Flow {
         w.engine.stats.command(w.id, entry.id).reject();
         if entry.spec.name != "exec" {
@@ -86,7 +87,8 @@ impl Session {
         self.reject(w, format!("EXECABORT Transaction discarded because of: {text}"))
     }
 
-    /// Sends the client elsewhere, or has it wait. An EXEC that is sent elsewhere ends its transaction: all of it runs there.
+    /// Redirects the client or makes it wait. A redirected EXEC discards its transaction, which must run entirely on
+    /// the other node.
     fn redirect(
         &mut self,
         entry: &Entry,
@@ -111,35 +113,37 @@ impl Session {
         self.reject(w, redirect.text())
     }
 
-    /// Whether a command waits for its slot. When one has waited in vain, what else came with it is sent away at once.
+    /// Returns `true` if a command should wait for its slot. Once one command has timed out, the rest of its pipeline
+    /// is redirected immediately.
     fn awaits_arrival(&mut self, steady_ms: i64) -> bool {
         self.arrival = match self.arrival {
             Arrival::NotAwaited => Arrival::AwaitedSince(steady_ms),
-            Arrival::AwaitedSince(since) if steady_ms - since >= ARRIVAL_MS => Arrival::InVain,
+            Arrival::AwaitedSince(since) if steady_ms - since >= SLOT_ARRIVAL_TIMEOUT_MS => Arrival::InVain,
             as_it_is => as_it_is,
         };
         matches!(self.arrival, Arrival::AwaitedSince(_))
     }
 }
 
-/// A request line of HTTP: somebody makes a browser talk to this port.
+/// Returns `true` if the command name looks like HTTP, which suggests that a browser was directed to this port.
 fn is_http(name: &[u8]) -> bool {
     name.eq_ignore_ascii_case(b"POST") || name.eq_ignore_ascii_case(b"Host:")
 }
 
-/// Redis's text: the name and the first arguments, 128 bytes at most of each part, none of them beyond a NUL.
+/// Builds Redis's unknown-command error. The name and the argument list are each limited to 128 bytes, and each string
+/// is cut at its first NUL.
 fn unknown_command(frame: &Frame<'_>) -> Vec<u8> {
     let mut text = b"ERR unknown command '".to_vec();
-    text.extend_from_slice(shown(frame.name(), SHOWN));
+    text.extend_from_slice(shown(frame.name(), MAX_ECHOED_BYTES));
     text.extend_from_slice(b"', with args beginning with: ");
     let before = text.len();
     for arg in frame.iter().skip(1) {
         let args = text.len() - before;
-        if args >= SHOWN {
+        if args >= MAX_ECHOED_BYTES {
             break;
         }
         text.push(b'\'');
-        text.extend_from_slice(shown(arg, SHOWN - args));
+        text.extend_from_slice(shown(arg, MAX_ECHOED_BYTES - args));
         text.extend_from_slice(b"' ");
     }
     text
@@ -147,7 +151,7 @@ fn unknown_command(frame: &Frame<'_>) -> Vec<u8> {
 
 fn unknown_subcommand(container: &str, sub: &[u8]) -> Vec<u8> {
     let mut text = b"ERR unknown subcommand '".to_vec();
-    text.extend_from_slice(shown(sub, SHOWN));
+    text.extend_from_slice(shown(sub, MAX_ECHOED_BYTES));
     text.extend_from_slice(format!("'. Try {} HELP.", container.to_uppercase()).as_bytes());
     text
 }

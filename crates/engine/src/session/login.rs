@@ -1,4 +1,4 @@
-//! As whom a connection acts.
+//! The user that a connection is logged in as.
 //!
 //! Must not know: passwords; what a user may do.
 
@@ -9,22 +9,22 @@ use holdfast_acl::{Account, Login};
 use super::Session;
 
 impl Session {
-    /// True while the connection has to say who it is.
+    /// Returns `true` if the connection still has to authenticate.
     #[inline]
     pub fn must_log_in(&self) -> bool {
         !self.authenticated && !self.engine.acl.users.default_is_open()
     }
 
-    /// True if nothing is forbidden to the user. If not, every command goes through [`crate::acl::permit`] before it runs.
+    /// Returns `true` if the user has all permissions. Otherwise every command must pass [`crate::acl::permit`].
     #[inline]
     pub fn is_unrestricted(&self) -> bool {
         self.login.account().is_unrestricted()
     }
 
-    /// Goes on as this user. False: it has been removed meanwhile.
+    /// Switches to this user. Returns `false` if the user has been removed in the meantime.
     pub fn log_in(&mut self, account: Arc<Account>) -> bool {
         self.client.set_account(Arc::clone(&account));
-        // Whoever removes the user marks it before looking for its clients: one of the two sees the other.
+        // Removal marks the user before scanning for its clients, so either that scan or this check catches the race.
         if account.is_gone() {
             self.client.set_account(Arc::clone(self.login.account()));
             return false;
@@ -34,7 +34,7 @@ impl Session {
         true
     }
 
-    /// Goes back to being nobody in particular.
+    /// Reverts to the default user.
     pub fn log_out(&mut self) {
         let default = Arc::clone(self.engine.acl.users.default_account());
         self.client.set_account(Arc::clone(&default));

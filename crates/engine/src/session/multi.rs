@@ -14,9 +14,9 @@ use crate::worker::Worker;
 /// Queued commands of MULTI.
 #[derive(Debug, Default)]
 pub struct Multi {
-    /// What has been queued.
+    /// The queued commands.
     pub queue: Vec<(&'static Entry, OwnedFrame)>,
-    /// A command could not be queued: EXEC will refuse.
+    /// True if a command could not be queued, so EXEC will abort.
     pub aborted: bool,
     /// Memory of the queue in bytes.
     pub memory: usize,
@@ -26,7 +26,7 @@ impl Session {
     pub(super) fn enqueue(&mut self, entry: &'static Entry, frame: Frame<'_>, w: &mut Worker) -> Flow {
         if let Some(multi) = &mut self.multi {
             if multi.aborted {
-                // EXEC will refuse: nothing more needs to be kept, and a queue cannot grow without end that way.
+                // EXEC will abort, so do not store the command. This also keeps the queue bounded.
                 w.reply.simple("QUEUED");
                 return Flow::Continue;
             }

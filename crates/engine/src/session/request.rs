@@ -35,15 +35,15 @@ pub struct ServerRequest<'a, 'k> {
     pub locked: Option<&'a mut Locked<'k>>,
 }
 
-/// Its result.
+/// The result of a server command handler.
 pub type ServerResult = Result<Flow, ServerError>;
 
-/// An error reply, code word included.
+/// An error reply, including its error code.
 #[derive(Debug)]
 pub struct ServerError(pub String);
 
 impl ServerError {
-    /// A text with the code word in front.
+    /// Creates an error from a message that starts with the error code.
     pub fn new(text: impl Display) -> Self {
         Self(text.to_string())
     }

@@ -100,12 +100,12 @@ impl Session {
         }
         let flow = self.check_and_run(frame, &mut plan, w);
         if asked && self.multi.is_none() && !matches!(flow, Flow::Paused(_)) {
-            // ASKING was about this command, or about the whole transaction.
+            // ASKING applied only to this command or transaction.
             self.asking &= plan.found.is_ok_and(|e| e.spec.name == "asking");
         }
         self.note_seen(w);
         if self.tracks && !is_client && self.multi.is_none() && !matches!(flow, Flow::Paused(_)) {
-            // CLIENT CACHING was about this command, or about the whole transaction.
+            // CLIENT CACHING applied only to this command or transaction.
             self.client.set_flag(flag::TRACKING_CACHING, false);
         }
         if self.replies != Replies::On && !matches!(flow, Flow::Paused(_)) {
@@ -119,9 +119,9 @@ impl Session {
         flow
     }
 
-    /// Notes how far the log goes that has what the last command wrote or saw. Lower than before is right, too: the log of a
-    /// primary that is followed may begin anew, and this server may be one again. A command that waits for keys is served by
-    /// others, who log what it writes: it has seen everything, too.
+    /// Records the log offset that covers the last command's writes or reads. The offset may decrease, because the log
+    /// can be reset while this server is a replica, and it may later be promoted again. A blocked command counts as
+    /// having seen the whole log, because another thread runs it and logs its writes.
     fn note_seen(&mut self, w: &Worker) {
         self.seen_to = if w.written_to == 0 {
             WHOLE_LOG
@@ -130,8 +130,8 @@ impl Session {
         };
     }
 
-    /// Executes a command of a migration. Only what the source waits for is answered; after an error nothing more is done, and
-    /// the source is told when it asks.
+    /// Executes a command from a slot migration. Replies only to commands that the source waits for. After an error,
+    /// further commands are ignored, and the source learns of it when it next asks.
     fn import(&mut self, frame: Frame<'_>, plan: &mut Plan, w: &mut Worker) -> Flow {
         let asks = plan
             .found
@@ -223,7 +223,7 @@ impl Session {
                 }
                 let mark = w.reply.mark();
                 let wait = execute::run_locked(w, &caller, entry, handler, args, &mut locked);
-                // Who waits is answered later, under the lease that there is then.
+                // A blocked client is answered later, and the lease is checked then.
                 if wait.is_none() && w.router.is_some() && !entry.spec.keys.is_empty() {
                     admission::confirm_reply(w, entry, &frame, mark, entry.is(Flags::WRITE));
                 }
@@ -261,7 +261,7 @@ impl Session {
         }
     }
 
-    /// Runs one of the server's own commands. `locked`: all shards, inside EXEC.
+    /// Runs one of the server's own commands. Inside EXEC, `locked` holds all shards.
     pub fn run_server(
         &mut self,
         entry: &'static Entry,
@@ -308,7 +308,7 @@ impl Session {
         flow
     }
 
-    /// After the locks are released: events, garbage, blocked clients.
+    /// Handles events, garbage and blocked clients after the locks are released.
     pub fn react(&mut self, w: &mut Worker) {
         execute::react(w);
     }

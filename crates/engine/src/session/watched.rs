@@ -13,11 +13,11 @@ use crate::execute;
 use crate::worker::Worker;
 
 impl Session {
-    /// Begins to watch keys of the selected database. Takes its locks by itself. A key whose time is over goes away
-    /// before: that it does so later would look like a change.
+    /// Starts watching keys in the selected database, taking the necessary locks. Expired keys are removed first,
+    /// because a later removal would look like a change.
     ///
     /// # Errors
-    /// A script is over its time and keeps a key locked; the text is a reply.
+    /// Returns an error reply if a script over its time limit holds a key's lock.
     pub fn watch(&mut self, w: &mut Worker, keys: &[&[u8]]) -> Result<(), &'static str> {
         let dirty = Arc::clone(
             self.watching
@@ -45,7 +45,7 @@ impl Session {
         Ok(())
     }
 
-    /// True if a watched key has changed, or its time has come since. The keys' shards are locked.
+    /// Returns `true` if a key has changed or expired since it was watched. The keys' shards must be locked.
     pub fn watched_changed(&self, locked: &mut Locked<'_>, now_ms: i64) -> bool {
         if self
             .watching
@@ -62,7 +62,7 @@ impl Session {
             let at = table
                 .find(hash.hash, key)
                 .and_then(|pos| table.get(pos).expire_at_ms());
-            // What was over already when it was watched has not changed.
+            // A key that had already expired when it was watched does not count as changed.
             at.is_some_and(|at| at <= now_ms && at > *since_ms)
         })
     }
@@ -83,7 +83,8 @@ impl Session {
                 }
             }
             if !left.is_empty() {
-                // A script is over its time. This thread must not wait for it: it may be the one that serves SCRIPT KILL.
+                // A script is over its time limit. This thread must not wait for it, because it may have to serve
+                // SCRIPT KILL.
                 let engine = Arc::clone(&self.engine);
                 let unwatch = move || {
                     for (db, key, shard) in left {

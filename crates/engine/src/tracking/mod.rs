@@ -1,16 +1,16 @@
-//! Client-side caching: who has been told which keys, and who is told that they have changed.
-//! <https://redis.io/docs/latest/develop/reference/client-side-caching/>
+//! Client-side caching: tracks which clients have read which keys, and sends invalidations. See
+//! <https://redis.io/docs/latest/develop/reference/client-side-caching/>.
 //!
 //! ```text
 //! read by a tracking client, its shards still locked  -> table: key -> ids of clients
 //! effects.touched, after unlocking                    -> table's ids, prefixes' clients -> mailboxes
 //! ```
 //!
-//! No message is lost. A key is remembered under its shard's lock, so a change either comes before the read or finds it
-//! remembered. The reply to a read is in the connection's reply buffer before the shard is unlocked, and mail is put
-//! behind what stands there: an invalidation never overtakes the reply that it revokes.
+//! No invalidation is lost. A key is recorded under its shard's lock, so a change either precedes the read or finds the
+//! key tracked. The read's reply is in the connection's buffer before the shard is unlocked, and mailbox messages are
+//! appended after it. So an invalidation never overtakes the reply that it invalidates.
 //!
-//! Keys are known by name, whatever their database, as in Redis. Must not know: data, sessions, sockets.
+//! As in Redis, keys are tracked by name, regardless of database. Must not know: data, sessions, sockets.
 
 mod prefixes;
 mod table;
@@ -28,38 +28,38 @@ use table::Table;
 
 pub use prefixes::Collision;
 
-/// The channel in which clients of RESP2 get what others track for them.
+/// The channel on which RESP2 clients receive redirected invalidations.
 const CHANNEL: &[u8] = b"__redis__:invalidate";
 
-/// What CLIENT TRACKING on asks for.
+/// The options of CLIENT TRACKING ON.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Options {
-    /// By prefix, whatever the client reads.
+    /// Whether to track by prefix, regardless of the client's reads.
     pub bcast: bool,
-    /// Only what follows CLIENT CACHING yes.
+    /// Whether to track only the command after CLIENT CACHING yes.
     pub optin: bool,
-    /// All but what follows CLIENT CACHING no.
+    /// Whether to track all commands except the one after CLIENT CACHING no.
     pub optout: bool,
-    /// Not what the client changes itself.
+    /// Whether to skip invalidations for the client's own changes.
     pub noloop: bool,
-    /// Id of the client that gets the messages, 0: itself.
+    /// Id of the client that receives the invalidations, or 0 for no redirect.
     pub redirect: u64,
 }
 
-/// Figures of INFO.
+/// Tracking statistics for INFO.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Figures {
-    /// Clients that track.
+    /// Number of clients with tracking enabled.
     pub clients: usize,
-    /// Keys that are remembered.
+    /// Number of tracked keys.
     pub keys: usize,
-    /// Pairs of such a key and a client.
+    /// Number of (key, client) pairs.
     pub items: usize,
-    /// Different prefixes.
+    /// Number of distinct prefixes.
     pub prefixes: usize,
 }
 
-/// See the module's documentation.
+/// The tracked keys and prefixes of all clients.
 #[derive(Debug, Default)]
 pub struct Tracking {
     clients: AtomicUsize,
@@ -91,15 +91,15 @@ impl Tracking {
         }
     }
 
-    /// True if some client tracks: all that commands ask while none does. To be asked while the shards of the command
-    /// are locked: who began to track before it read is seen then.
+    /// Returns `true` if any client has tracking enabled. If none has, this check is the only cost to commands. Call it
+    /// with the command's shards locked, so that it sees any client that enabled tracking before reading those keys.
     #[inline]
     pub fn is_used(&self) -> bool {
         self.clients.load(Ordering::Relaxed) > 0
     }
 
-    /// Begins to track for a client, or changes how. `prefixes`: what the client is told of in `bcast` mode, beside
-    /// those that it is told of already.
+    /// Enables tracking for a client, or changes its options. In `bcast` mode, `prefixes` are added to the client's
+    /// existing ones.
     pub fn enable(&self, client: &Arc<Client>, options: Options, prefixes: &[&[u8]]) {
         if !client.has_flag(flag::TRACKING) {
             self.clients.fetch_add(1, Ordering::Relaxed);
@@ -127,7 +127,7 @@ impl Tracking {
         }
     }
 
-    /// Ends it. What is remembered for the client is forgotten when the keys change.
+    /// Disables tracking for a client. Its table entries are removed when their keys change.
     pub fn disable(&self, client: &Client) {
         if !client.has_flag(flag::TRACKING) {
             return;
@@ -143,20 +143,20 @@ impl Tracking {
         self.key_interest.unregister();
     }
 
-    /// The prefixes of a client, in order.
+    /// Returns a client's prefixes, sorted.
     pub fn prefixes_of(&self, client: &Client) -> BTreeSet<Box<[u8]>> {
         self.prefixes.of(client)
     }
 
-    /// Two prefixes of which one begins with the other would tell a client twice.
+    /// Checks that no prefix starts with another, which would cause duplicate invalidations.
     ///
     /// # Errors
-    /// Such a pair among `new` and those that the client has.
+    /// Returns an overlapping pair from `new` and the client's existing prefixes.
     pub fn check_prefixes(&self, client: &Client, new: &[&[u8]]) -> Result<(), Collision> {
         self.prefixes.check(client, new)
     }
 
-    /// Notes that a client has been told the values of keys. Their shards are locked.
+    /// Records that a client has read these keys. Their shards must be locked.
     pub fn remember<'k>(
         &self,
         clients: &Clients,
@@ -164,18 +164,18 @@ impl Tracking {
         keys: impl Iterator<Item = &'k [u8]>,
         max_keys: usize,
     ) {
-        /// Keys that one command may have to forget in the place of the new ones; the rest is left to the cron job.
-        const STEP: usize = 16;
+        /// Maximum number of tracked keys that one command evicts to make space. The cron job handles the rest.
+        const MAX_EVICTIONS_PER_COMMAND: usize = 16;
         for key in keys {
             self.table.remember(key, client.id, clients);
         }
         if self.table.is_over(max_keys) {
-            self.limit(clients, max_keys, STEP);
+            self.limit(clients, max_keys, MAX_EVICTIONS_PER_COMMAND);
         }
     }
 
-    /// Forgets keys until at most `max_keys` (0: any number) are remembered, `steps` at most, and tells those who were
-    /// told their values.
+    /// Evicts up to `steps` tracked keys to get down to `max_keys` (0 means no limit), and sends invalidations to their
+    /// readers.
     pub fn limit(&self, clients: &Clients, max_keys: usize, steps: usize) {
         for _ in 0..steps {
             if !self.table.is_over(max_keys) {
@@ -187,8 +187,8 @@ impl Tracking {
         }
     }
 
-    /// Tells all who were told the values of these keys, or want to know of any change of them, that client `by` (0:
-    /// none) has changed them.
+    /// Sends invalidations for these keys to their readers and to clients with a matching prefix. `by` is the id of the
+    /// client that changed them, or 0 for none.
     pub fn invalidate(&self, clients: &Clients, keys: &[(u32, Box<[u8]>)], by: u64) {
         for (_, key) in keys {
             if let Some(ids) = self.table.forget(key) {
@@ -202,7 +202,7 @@ impl Tracking {
         });
     }
 
-    /// Tells all that whatever they know is gone.
+    /// Clears the table and tells all tracking clients to invalidate everything.
     pub fn forget_all(&self, clients: &Clients) {
         self.table.clear();
         for client in clients.all() {
@@ -212,7 +212,7 @@ impl Tracking {
         }
     }
 
-    /// What INFO shows.
+    /// Returns the statistics for INFO.
     pub fn figures(&self) -> Figures {
         let (keys, items) = self.table.figures();
         Figures {
@@ -224,7 +224,8 @@ impl Tracking {
     }
 }
 
-/// `by`: who changed the key; None: nobody, it has only been forgotten.
+/// Sends an invalidation to a key's readers. `by` is the client that changed the key, or `None` if it was only evicted
+/// from the table.
 fn tell_readers(clients: &Clients, key: &[u8], ids: &[u64], by: Option<u64>) {
     for client in ids.iter().filter_map(|&id| clients.get(id)) {
         let own = client.has_flag(flag::TRACKING_NOLOOP) && by == Some(client.id);
@@ -234,7 +235,7 @@ fn tell_readers(clients: &Clients, key: &[u8], ids: &[u64], by: Option<u64>) {
     }
 }
 
-/// Puts one message into the mailbox of a client that tracks, or of the one that it names. `keys`: None: all.
+/// Sends an invalidation to a tracking client or its redirect target. If `keys` is `None`, all keys are invalidated.
 fn send(clients: &Clients, client: &Client, keys: Option<&[&[u8]]>) {
     let id = client.redirect.load(Ordering::Relaxed);
     if id == 0 {
@@ -246,7 +247,7 @@ fn send(clients: &Clients, client: &Client, keys: Option<&[&[u8]]>) {
     match clients.get(id).filter(|target| !target.is_killed()) {
         Some(target) if is_resp3(&target) => target.send(&message(Proto::Resp3, keys)),
         Some(target) if target.has_flag(flag::PUBSUB) => target.send(&message(Proto::Resp2, keys)),
-        // Its protocol has no way to say it.
+        // A RESP2 client outside pub/sub mode cannot receive the message.
         Some(_) => {}
         None => {
             client.set_flag(flag::TRACKING_BROKEN, true);
@@ -265,7 +266,7 @@ fn is_resp3(client: &Client) -> bool {
     client.resp.load(Ordering::Relaxed) == 3
 }
 
-/// A push, or for RESP2 a message of publish/subscribe.
+/// Encodes an invalidation as a RESP3 push or a RESP2 pub/sub message.
 fn message(proto: Proto, keys: Option<&[&[u8]]>) -> Vec<u8> {
     let mut reply = Reply::new(Vec::new(), proto);
     match proto {

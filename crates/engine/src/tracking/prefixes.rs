@@ -1,4 +1,4 @@
-//! Clients that are told of every change of the keys that begin with a prefix (`BCAST`).
+//! Tracking by prefix (`BCAST`): clients are notified of every change to a key that starts with one of their prefixes.
 //!
 //! Must not know: messages.
 
@@ -11,14 +11,14 @@ use parking_lot::RwLock;
 
 use crate::client::Client;
 
-/// Two prefixes of which one begins with the other.
+/// Two overlapping prefixes: one starts with the other.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Collision {
-    /// The one that is asked for.
+    /// The requested prefix.
     pub new: Box<[u8]>,
-    /// The other.
+    /// The prefix that `new` overlaps.
     pub other: Box<[u8]>,
-    /// The client has the other already; if not, it is asked for as well.
+    /// True if the client already has `other`, false if it is part of the same request.
     pub existing: bool,
 }
 
@@ -26,11 +26,11 @@ pub struct Collision {
 struct Index {
     clients: BTreeMap<Box<[u8]>, BTreeMap<u64, Arc<Client>>>,
     by_client: BTreeMap<u64, BTreeSet<Box<[u8]>>>,
-    /// How many prefixes there are of each length: a key is looked up once for each.
+    /// Number of prefixes of each length. A key is looked up once per distinct length.
     lengths: BTreeMap<usize, usize>,
 }
 
-/// See the module's documentation.
+/// The tracked prefixes and their clients.
 #[derive(Debug, Default)]
 pub struct Prefixes {
     index: RwLock<Index>,
@@ -38,7 +38,7 @@ pub struct Prefixes {
 }
 
 impl Prefixes {
-    /// Tells the client of keys with this prefix.
+    /// Registers a prefix for a client.
     pub fn add(&self, client: &Arc<Client>, prefix: &[u8]) {
         let mut index = self.index.write();
         if !index
@@ -59,7 +59,7 @@ impl Prefixes {
         self.count.store(index.clients.len(), Ordering::Relaxed);
     }
 
-    /// Tells the client no more.
+    /// Removes all of a client's prefixes.
     pub fn remove_client(&self, client: &Client) {
         let mut index = self.index.write();
         for prefix in index.by_client.remove(&client.id).unwrap_or_default() {
@@ -82,7 +82,7 @@ impl Prefixes {
         self.count.store(index.clients.len(), Ordering::Relaxed);
     }
 
-    /// The client's prefixes.
+    /// Returns the client's prefixes.
     pub fn of(&self, client: &Client) -> BTreeSet<Box<[u8]>> {
         self.index
             .read()
@@ -92,13 +92,13 @@ impl Prefixes {
             .unwrap_or_default()
     }
 
-    /// Number of different prefixes.
+    /// Returns the number of distinct prefixes.
     pub fn count(&self) -> usize {
         self.count.load(Ordering::Relaxed)
     }
 
-    /// See [`super::Tracking::check_prefixes`]. Names the pair that Redis names: the first of the new ones that collides,
-    /// with one of the client's own rather than with one that comes later.
+    /// Implements [`super::Tracking::check_prefixes`]. Like Redis, reports the first new prefix that collides, and
+    /// prefers a collision with an existing prefix over one with a later new prefix.
     pub fn check(&self, client: &Client, new: &[&[u8]]) -> Result<(), Collision> {
         let own = self.of(client);
         let own: BTreeSet<&[u8]> = own.iter().map(|p| &**p).collect();
@@ -130,8 +130,8 @@ impl Prefixes {
         })
     }
 
-    /// Calls `tell` for each prefix that some of the keys begin with, in order, and each of its clients, with these
-    /// keys in order.
+    /// Groups the keys by matching prefix, and calls `tell` with each group for each client of that prefix. Prefixes
+    /// and keys are in sorted order.
     pub fn each_group(&self, keys: &[(u32, Box<[u8]>)], mut tell: impl FnMut(&Arc<Client>, &[&[u8]])) {
         if self.count() == 0 {
             return;
@@ -158,8 +158,8 @@ fn overlap(a: &[u8], b: &[u8]) -> bool {
     a.starts_with(b) || b.starts_with(a)
 }
 
-/// True if one of the set begins with `prefix` or the other way round. A client may give a million prefixes: they are
-/// not compared one by one.
+/// Returns `true` if a member of `set` starts with `prefix`, or vice versa. Avoids a linear scan, because a client may
+/// supply a million prefixes.
 fn overlaps_any(set: &BTreeSet<&[u8]>, prefix: &[u8]) -> bool {
     let from = (Bound::Included(prefix), Bound::Unbounded);
     if set
@@ -175,7 +175,8 @@ fn overlaps_any(set: &BTreeSet<&[u8]>, prefix: &[u8]) -> bool {
         match set.range::<[u8], _>(below).next_back() {
             None => return false,
             Some(other) if prefix.starts_with(other) => return true,
-            // What `prefix` begins with is no longer than what the two have in common, or it would be found here.
+            // Any matching member is no longer than the common prefix of these two. A longer one would have been found
+            // instead of `other`.
             Some(other) => {
                 let common = other.iter().zip(upto).take_while(|(a, b)| a == b).count();
                 upto = &upto[..common];

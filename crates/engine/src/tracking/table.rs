@@ -1,10 +1,10 @@
-//! Which clients have been told the value of which key.
+//! The tracking table, which records the clients that have read each key.
 //!
 //! ```text
 //! part (hash of the key) -> lock -> key -> ids of clients, ascending
 //! ```
 //!
-//! Must not know: messages, modes of tracking.
+//! Must not know: messages, tracking modes.
 
 use std::hash::BuildHasher;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -20,24 +20,24 @@ pub type Ids = SmallVec<[u64; 3]>;
 
 type Part = IndexMap<Box<[u8]>, Ids, foldhash::fast::RandomState>;
 
-/// Parts, so that readers seldom meet.
+/// Number of table partitions, to reduce contention between readers.
 const PARTS: usize = 128;
-/// From this number of ids on, and whenever it has doubled, those of clients that are gone are dropped: a key that
-/// never changes would collect them for ever.
-const CROWD: usize = 32;
+/// Number of ids per key at which the ids of departed clients are pruned. Pruning repeats at each doubling. Otherwise a
+/// key that never changes would accumulate ids forever.
+const PRUNE_THRESHOLD_IDS: usize = 32;
 
 #[repr(align(128))]
 #[derive(Debug, Default)]
 struct Padded(Mutex<Part>);
 
-/// See the module's documentation.
+/// A partitioned map from each tracked key to the clients that have read it.
 #[derive(Debug)]
 pub struct Table {
     parts: Box<[Padded]>,
     hasher: foldhash::fast::RandomState,
     keys: AtomicUsize,
     items: AtomicUsize,
-    /// Part that has to give up a key next.
+    /// The partition to evict from next.
     next: AtomicUsize,
 }
 
@@ -58,7 +58,7 @@ impl Table {
         self.parts[self.hasher.hash_one(key) as usize % PARTS].0.lock()
     }
 
-    /// Notes that a client has been told a key's value.
+    /// Records that a client has read a key.
     pub fn remember(&self, key: &[u8], id: u64, clients: &Clients) {
         let mut part = self.part(key);
         let ids = if let Some(at) = part.get_index_of(key) {
@@ -70,7 +70,7 @@ impl Table {
         if let Err(at) = ids.binary_search(&id) {
             ids.insert(at, id);
             let mut grown = 1;
-            if ids.len() >= CROWD && ids.len().is_power_of_two() {
+            if ids.len() >= PRUNE_THRESHOLD_IDS && ids.len().is_power_of_two() {
                 let before = ids.len();
                 ids.retain(|id| clients.get(*id).is_some_and(|c| c.has_flag(flag::TRACKING)));
                 grown -= (before - ids.len()) as isize;
@@ -84,14 +84,14 @@ impl Table {
         self.items.fetch_sub(ids.len(), Ordering::Relaxed);
     }
 
-    /// Forgets a key; who has been told its value.
+    /// Removes a key and returns the ids of its readers.
     pub fn forget(&self, key: &[u8]) -> Option<Ids> {
         let ids = self.part(key).swap_remove(key)?;
         self.removed(&ids);
         Some(ids)
     }
 
-    /// Forgets some key.
+    /// Removes an arbitrary key and returns it with the ids of its readers.
     pub fn forget_any(&self) -> Option<(Box<[u8]>, Ids)> {
         for _ in 0..PARTS {
             let next = self.next.fetch_add(1, Ordering::Relaxed);
@@ -99,7 +99,7 @@ impl Table {
             if part.is_empty() {
                 continue;
             }
-            // Any place will do: keys move about when others are removed.
+            // Any index will do, because removals reorder the keys.
             let at = (next / PARTS) % part.len();
             let (key, ids) = part.swap_remove_index(at)?;
             self.removed(&ids);
@@ -108,7 +108,7 @@ impl Table {
         None
     }
 
-    /// Forgets everything.
+    /// Removes all keys.
     pub fn clear(&self) {
         for part in &self.parts {
             let gone = std::mem::take(&mut *part.0.lock());
@@ -118,12 +118,12 @@ impl Table {
         }
     }
 
-    /// True if there are more than so many keys (0: any number is right).
+    /// Returns `true` if more than `max_keys` keys are tracked. 0 means no limit.
     pub fn is_over(&self, max_keys: usize) -> bool {
         max_keys > 0 && self.keys.load(Ordering::Relaxed) > max_keys
     }
 
-    /// Number of keys, and of pairs of a key and a client.
+    /// Returns the numbers of keys and of (key, client) pairs.
     pub fn figures(&self) -> (usize, usize) {
         (
             self.keys.load(Ordering::Relaxed),

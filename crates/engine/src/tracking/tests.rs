@@ -1,4 +1,4 @@
-//! The table and the prefixes, without commands.
+//! Tests of the tracking table and prefixes, without commands.
 
 use std::sync::Arc;
 

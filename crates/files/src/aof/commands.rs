@@ -1,7 +1,6 @@
-//! A base of commands (`aof-use-rdb-preamble no`): those that would make the data as they were at the cut.
+//! Writes an AOF base file as commands that recreate the data at the snapshot point (`aof-use-rdb-preamble no`).
 //!
-//! Streams are the exception: their groups, owners and counters have no commands that would restore all of them, so they
-//! are written with RESTORE.
+//! Streams are written with RESTORE, because no other commands can fully recreate their groups, owners and counters.
 //!
 //! Must not know: when a base is written.
 
@@ -18,13 +17,13 @@ use crate::behind::Behind;
 use crate::fs::{Fs, replace};
 use crate::rdb::{SaveError, Watcher};
 
-/// Elements of one command, as in Redis.
-const ELEMENTS: usize = 64;
-/// Bytes that are gathered before they are written.
-const GATHERED: usize = 256 << 10;
+/// Maximum number of elements per command, as in Redis.
+const ELEMENTS_PER_COMMAND: usize = 64;
+/// Number of bytes buffered before each write.
+const WRITE_BUFFER_BYTES: usize = 256 << 10;
 
-/// Writes what makes the data of a walk into a new file at `path`, as [`crate::rdb::save`] does. `libraries`: the code of the
-/// functions.
+/// Writes commands that recreate the snapshot to a new file at `path`, in the same way as [`crate::rdb::save`].
+/// `libraries` holds the code of the function libraries.
 ///
 /// # Errors
 /// See [`SaveError`].
@@ -55,7 +54,7 @@ pub fn write_commands(
                 failed = Some(SaveError::Cancelled);
                 return Err(std::io::Error::other("the save ended early"));
             }
-            if commands.out.len() >= GATHERED || progress == Progress::Done {
+            if commands.out.len() >= WRITE_BUFFER_BYTES || progress == Progress::Done {
                 out.write(&commands.out)?;
                 commands.taken += commands.out.len();
                 commands.out.clear();
@@ -72,18 +71,18 @@ pub fn write_commands(
     }
 }
 
-/// Commands that make keys, with the database selected before: a [`Sink`] that gathers them.
+/// A [`Sink`] that buffers the commands to recreate keys, preceded by SELECT where needed.
 #[derive(Debug, Default)]
 pub struct Commands {
     out: Vec<u8>,
     taken: usize,
     db: Option<u32>,
     keys: u64,
-    /// The collection that is being written in elements.
+    /// The collection currently being written element by element.
     open: Option<Open>,
-    /// Words of its next command.
+    /// Arguments of the next command for the open collection.
     words: Vec<Vec<u8>>,
-    /// When its fields expire.
+    /// Expiry times of the open collection's fields.
     times: Vec<(Vec<u8>, i64)>,
 }
 
@@ -95,18 +94,18 @@ struct Open {
 }
 
 impl Commands {
-    /// Bytes that wait to be taken.
+    /// Returns the number of buffered bytes.
     pub fn pending(&self) -> usize {
         self.out.len()
     }
 
-    /// What was gathered since it was taken last. It may end within a command, see [`Self::is_whole`].
+    /// Takes the buffered bytes. They may end in the middle of a command: see [`Self::is_whole`].
     pub fn take(&mut self) -> Vec<u8> {
         self.taken += self.out.len();
         std::mem::take(&mut self.out)
     }
 
-    /// Whether what was gathered ends with a whole command: the bytes of a long string come in pieces.
+    /// Returns `true` if the buffer ends on a command boundary. It may not, because long strings arrive in chunks.
     pub fn is_whole(&self) -> bool {
         self.open.as_ref().is_none_or(|open| open.command != b"SET")
     }
@@ -143,7 +142,7 @@ impl Commands {
             .open
             .as_ref()
             .is_some_and(|open| matches!(open.command, b"HSET" | b"ZADD"));
-        if self.words.len() >= ELEMENTS * (1 + usize::from(pairs)) {
+        if self.words.len() >= ELEMENTS_PER_COMMAND * (1 + usize::from(pairs)) {
             self.send();
         }
     }
@@ -239,7 +238,7 @@ impl Sink for Commands {
         };
         self.open(meta, command);
         if kind == Kind::String {
-            // Its bytes follow as they come.
+            // The value's bytes are appended as they arrive.
             let header = format!("*3\r\n$3\r\nSET\r\n${}\r\n", meta.key.len());
             self.out.extend_from_slice(header.as_bytes());
             self.out.extend_from_slice(meta.key);

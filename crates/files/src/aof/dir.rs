@@ -1,5 +1,5 @@
-//! The directory of the append-only file: which parts there are, and the steps in which that changes. Each step leaves
-//! something that can be loaded, wherever it is cut off, and what it acknowledged is in it.
+//! The AOF directory: its files ("parts") and the operations that change them. An operation interrupted at any point
+//! leaves a loadable AOF that contains every acknowledged write.
 
 use std::io::{self, BufReader, Read};
 use std::path::{Path, PathBuf};
@@ -10,57 +10,57 @@ use super::manifest::{Manifest, ManifestError, Part, PartKind};
 use super::read::{AofError, AofReader, Item};
 use crate::fs::{Fs, WriteFile, replace_plain};
 
-/// Number of increments from which on a start joins them.
-const JOINED_COUNT: usize = 8;
-/// Increments that have more bytes than this together are not joined.
-const JOINED_BYTES: u64 = 1 << 20;
-/// With this the names of files begin that a restart does not load.
-const TEMPORARY: &str = "temp-";
+/// Minimum number of incremental files for a merge at startup.
+const MIN_MERGE_FILES: usize = 8;
+/// Maximum combined size of the incremental files to merge, in bytes.
+const MAX_MERGE_BYTES: u64 = 1 << 20;
+/// Name prefix of temporary files, which are not loaded on restart.
+const TEMP_PREFIX: &str = "temp-";
 
-/// See the module's documentation.
+/// The AOF directory and its manifest.
 #[derive(Debug)]
 pub struct AofDir {
     fs: Arc<dyn Fs>,
-    /// `dir`: where the old single file would be.
+    /// The `dir` directory, where a legacy single-file AOF would be.
     parent: PathBuf,
-    /// `appenddirname` in it.
+    /// The `appenddirname` directory inside `parent`.
     dir: PathBuf,
     /// `appendfilename`.
     filename: String,
     manifest: Manifest,
     /// [`AofDir::start_over`] has been called, and no base has been finished since.
     unsaved: bool,
-    /// The last increment was begun here. Another one is what was found: it is loaded, and never cut off.
+    /// True if this process started the last incremental file. A pre-existing one is only loaded, never truncated.
     begun: bool,
-    /// Files that nothing needs stay (`aof-disable-auto-gc`).
+    /// True to keep obsolete files (`aof-disable-auto-gc`).
     keep_history: bool,
     /// See [`AofDir::unnamed`].
     unnamed: Vec<Unnamed>,
-    /// Increments that were replaced after an error, and whose files may still be there.
+    /// Incremental files that were replaced after an error and may still exist on disk.
     abandoned: Vec<Part>,
 }
 
-/// A part that the manifest does not name.
+/// An AOF file that is not listed in the manifest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unnamed {
-    /// Where it is.
+    /// The file's path.
     pub path: PathBuf,
-    /// The line with which the manifest would name it, if it is an increment that follows the last one.
+    /// The manifest line that would list the file, if it is an incremental file numbered after the last listed one.
     pub line: Option<String>,
 }
 
 /// Why the directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum AofDirError {
-    /// The manifest is wrong.
+    /// The manifest is invalid.
     #[error("{path}: {error}")]
     Manifest {
-        /// Its path.
+        /// The manifest's path.
         path: PathBuf,
-        /// What is wrong.
+        /// The parse error.
         error: ManifestError,
     },
-    /// The manifest names a file that is not there.
+    /// The manifest lists a file that does not exist.
     #[error(
         "the append only file's manifest names {0}, which does not exist; restore it, or remove its line if what it held may be lost"
     )]
@@ -68,9 +68,9 @@ pub enum AofDirError {
     /// An operation on a file failed.
     #[error("{path}: {error}")]
     Io {
-        /// Which file.
+        /// The file's path.
         path: PathBuf,
-        /// What happened.
+        /// The I/O error.
         error: io::Error,
     },
 }
@@ -83,8 +83,8 @@ fn at(path: &Path) -> impl FnOnce(io::Error) -> AofDirError + '_ {
 }
 
 impl AofDir {
-    /// Looks at what is there; changes nothing but that an old single file `dir/appendfilename` becomes the base, as in
-    /// Redis 7. All parts of the manifest exist afterwards.
+    /// Opens the directory and checks that all files in the manifest exist. The only change it makes is to adopt a
+    /// legacy `dir/appendfilename` file as the base, as Redis 7 does.
     pub fn open(
         fs: Arc<dyn Fs>,
         dir: &Path,
@@ -128,8 +128,8 @@ impl AofDir {
         Ok(this)
     }
 
-    /// Parts that the manifest does not name may hold data: the manifest may be missing, cut short, or older than the parts. They
-    /// stay as they are, and their numbers are not used again.
+    /// Finds AOF files that the manifest does not list. They may hold data, because the manifest may be missing,
+    /// truncated or outdated. They are left untouched, and their sequence numbers are not reused.
     fn find_unnamed(&mut self) -> Result<(), AofDirError> {
         let files = match self.fs.list(&self.dir) {
             Ok(files) => files,
@@ -143,7 +143,7 @@ impl AofDir {
                 continue;
             };
             let path = self.dir.join(&part.name);
-            // A crash leaves an increment without content if it comes before the manifest names it.
+            // A crash before the manifest is updated leaves an empty incremental file.
             if self.manifest.names(&part.name) || self.fs.is_blank(&path).unwrap_or(false) {
                 continue;
             }
@@ -157,15 +157,15 @@ impl AofDir {
         Ok(())
     }
 
-    /// Parts that the manifest does not name: they are neither loaded nor overwritten.
+    /// Returns the AOF files that the manifest does not list. They are neither loaded nor overwritten.
     pub fn unnamed(&self) -> &[Unnamed] {
         &self.unnamed
     }
 
-    /// Removes what a server has left that was killed while it wrote a temporary file. No other server may use the directory.
+    /// Removes temporary files left by a killed server. No other server may be using the directory.
     ///
     /// # Errors
-    /// The directory cannot be read, or a file cannot be removed.
+    /// Returns an error if the directory cannot be read or a file cannot be removed.
     pub fn remove_temporary(&self) -> Result<(), AofDirError> {
         let prefixes =
             ["temp-rewriteaof-", "temp-", "temp_"].map(|prefix| format!("{prefix}{}.", self.filename));
@@ -179,8 +179,8 @@ impl AofDir {
         Ok(())
     }
 
-    /// Before version 7 there was one file, in the parent. It is moved here under its name, after the manifest has named
-    /// it, so that the move can be made up for if it is cut off.
+    /// Moves a single-file AOF from before Redis 7 out of the parent directory into this one, keeping its name. The
+    /// manifest is written first, so an interrupted move can be completed later.
     fn adopt_single_file(&mut self, has_manifest: bool) -> Result<(), AofDirError> {
         let (old, new) = (self.parent.join(&self.filename), self.dir.join(&self.filename));
         let cut_off = |base: &Part| base.name == self.filename && self.manifest.increments.is_empty();
@@ -202,7 +202,7 @@ impl AofDir {
         self.fs.sync_dir(&self.parent).map_err(at(&self.parent))
     }
 
-    /// Makes the directory if it is not there.
+    /// Creates the directory if it does not exist.
     pub fn make_dir(&self) -> Result<(), AofDirError> {
         self.fs.create_dir(&self.dir).map_err(at(&self.dir))?;
         self.fs.sync_dir(&self.parent).map_err(at(&self.parent))
@@ -216,42 +216,44 @@ impl AofDir {
         let path = self.manifest_path();
         let temporary = self.dir.join(format!("temp_{}.manifest", self.filename));
         let text = manifest.to_string();
-        // It says no more than the names of files do, and `redis-check-aof` and people read it.
+        // The manifest is not encrypted: it reveals no more than the file names do, and operators and `redis-check-aof`
+        // need to read it.
         replace_plain(&*self.fs, &path, &temporary, |file| {
             file.write_all(text.as_bytes())
         })
         .map_err(at(&path))
     }
 
-    /// The files to load, in order.
+    /// Returns the files to load, in order.
     pub fn parts(&self) -> impl Iterator<Item = (PathBuf, PartKind)> {
         self.manifest
             .parts()
             .map(|part| (self.dir.join(&part.name), part.kind))
     }
 
-    /// Whether there is anything to load.
+    /// Returns `true` if there is nothing to load.
     pub fn is_empty(&self) -> bool {
         self.manifest.parts().next().is_none()
     }
 
-    /// Number of the last increment; 0 if there is none.
+    /// Returns the sequence number of the last incremental file, or 0 if there is none.
     pub fn last_increment(&self) -> u64 {
         self.manifest.increments.last().map_or(0, |part| part.seq)
     }
 
-    /// The last increment's file.
+    /// Returns the path of the last incremental file.
     pub fn last_path(&self) -> Option<PathBuf> {
         let part = self.manifest.increments.last()?;
         Some(self.dir.join(&part.name))
     }
 
-    /// The same, unless it was begun here: another server has written it.
+    /// Returns the path of the last incremental file if an earlier server process wrote it.
     pub fn found_path(&self) -> Option<PathBuf> {
         self.last_path().filter(|_| !self.begun)
     }
 
-    /// Bytes of all parts, on the disk. The last increment is left out: it is being written.
+    /// Returns the on-disk size of all files, in bytes, excluding the last incremental file, which is still being
+    /// written.
     pub fn finished_len(&self) -> Result<u64, AofDirError> {
         let last = self.last_path();
         let mut sum = 0;
@@ -261,46 +263,46 @@ impl AofDir {
         Ok(sum)
     }
 
-    /// Bytes of the base, on the disk; 0 without one.
+    /// Returns the on-disk size of the base file in bytes, or 0 if there is none.
     pub fn base_len(&self) -> Result<u64, AofDirError> {
         let base = self.parts().find(|(_, kind)| *kind == PartKind::Base);
         base.map_or(Ok(0), |(path, _)| self.fs.len(&path).map_err(at(&path)))
     }
 
-    /// The file system and a path of it, for who reads the parts.
+    /// Returns the file system to read the AOF files from.
     pub fn fs(&self) -> &Arc<dyn Fs> {
         &self.fs
     }
 
-    /// What the parts say is not of use any more: until [`AofDir::finish_rewrite`] the files on the disk stay as they
-    /// are, and increments that are begun belong to a base that is still to come.
+    /// Marks the existing files as obsolete. They stay unchanged on disk until [`AofDir::finish_rewrite`], and new
+    /// incremental files belong to the upcoming base.
     pub fn start_over(&mut self) {
         self.unsaved = true;
     }
 
-    /// Whether the files on the disk are those of before [`AofDir::start_over`].
+    /// Returns `true` if the files on disk still predate [`AofDir::start_over`].
     pub fn is_unsaved(&self) -> bool {
         self.unsaved
     }
 
-    /// Keeps the files that nothing needs, or removes them from now on.
+    /// Sets whether obsolete files are kept or removed from now on.
     pub fn set_keep_history(&mut self, keep: bool) {
         self.keep_history = keep;
     }
 
-    /// Begins a new increment; what is written to it is loaded from now on. On an error the manifest is as it was. An
-    /// increment without content is taken again: a server that starts often would leave many.
+    /// Starts a new incremental file, which later restarts will load. On error, the manifest is unchanged. An empty
+    /// last file is reused, so that frequent restarts do not pile up files.
     pub fn begin_increment(&mut self) -> Result<Box<dyn WriteFile>, AofDirError> {
         if !self.begun
             && !self.unsaved
             && let Some((path, _)) = self.parts().last()
         {
-            // Who wrote it may have been killed before he synced it, and only the last part may have a torn end.
+            // The previous writer may have been killed before syncing, and only the last file may have a torn tail.
             self.fs.sync(&path).map_err(at(&path))?;
         }
         if let Some(path) = self.last_path()
             && !self.unsaved
-            // One that is gone, or cannot be read, is no reason not to go on: the next rewrite replaces it.
+            // Continue even if the file is missing or unreadable, because the next rewrite replaces it.
             && (self.fs.is_blank(&path).unwrap_or(false) || self.has_only_notes(&path).unwrap_or(false))
         {
             return self.write_anew(&path);
@@ -308,8 +310,8 @@ impl AofDir {
         self.next_increment()
     }
 
-    /// Joins the last increments if they are many and small: a server that is started often would leave a file for each start.
-    /// All parts must have been loaded, as that cuts off torn ends.
+    /// Merges the trailing incremental files if there are many small ones, since each restart can add one. All files
+    /// must have been loaded first, because loading truncates torn tails.
     pub fn join_increments(&mut self) -> Result<(), AofDirError> {
         if self.begun || self.unsaved {
             return Ok(());
@@ -318,13 +320,13 @@ impl AofDir {
         for part in self.manifest.increments.iter().rev() {
             let path = self.dir.join(&part.name);
             bytes += self.fs.len(&path).map_err(at(&path))?;
-            // Room in the middle of a file would be taken for a hole.
-            if bytes > JOINED_BYTES || ending(&*self.fs, &path).map_err(at(&path))?.is_some() {
+            // Preallocated space in the middle of a file would be mistaken for missing data.
+            if bytes > MAX_MERGE_BYTES || ending(&*self.fs, &path).map_err(at(&path))?.is_some() {
                 break;
             }
             first -= 1;
         }
-        if self.manifest.increments.len() - first < JOINED_COUNT {
+        if self.manifest.increments.len() - first < MIN_MERGE_FILES {
             return Ok(());
         }
         let mut text = Vec::new();
@@ -362,10 +364,11 @@ impl AofDir {
         Ok(())
     }
 
-    /// Whether there is no command: a server that has ended in order leaves a line for its replicas.
+    /// Returns `true` if the file contains no commands. It may still contain the annotation that a clean shutdown
+    /// leaves for replication.
     fn has_only_notes(&self, path: &Path) -> Result<bool, AofError> {
-        const MOST: u64 = 4096;
-        if self.fs.len(path)? > MOST {
+        const MAX_ANNOTATION_BYTES: u64 = 4096;
+        if self.fs.len(path)? > MAX_ANNOTATION_BYTES {
             return Ok(false);
         }
         let mut reader = AofReader::new(BufReader::new(self.fs.open(path)?), 0);
@@ -385,15 +388,15 @@ impl AofDir {
         Ok(file)
     }
 
-    /// The next increment. Its file is not there yet, or holds nothing.
+    /// Returns the next incremental part whose file is missing or empty.
     fn free_increment(&mut self) -> Result<Part, AofDirError> {
         loop {
             let mut part = self.manifest.next_increment(&self.filename);
             let path = self.dir.join(&part.name);
             if !self.fs.exists(&path).map_err(at(&path))? || self.fs.is_blank(&path).map_err(at(&path))? {
                 if self.unsaved {
-                    // Without a base it is of no use after a crash.
-                    part.name = format!("{TEMPORARY}{}", part.name);
+                    // Mark the file as temporary, because it is useless after a crash until its base exists.
+                    part.name = format!("{TEMP_PREFIX}{}", part.name);
                 }
                 return Ok(part);
             }
@@ -408,10 +411,10 @@ impl AofDir {
         let mut manifest = self.manifest.clone();
         manifest.push_increment(part);
         let file = self.fs.create(&path).map_err(at(&path))?;
-        // The name is durable before the manifest names it; `save` syncs the directory once more.
+        // Make the directory entry durable before the manifest refers to it. `save` syncs the directory again.
         self.fs.sync_dir(&self.dir).map_err(at(&self.dir))?;
         if !self.unsaved {
-            // If this fails, the manifest on the disk may name the increment all the same: its file stays, it is empty.
+            // Even if this fails, the manifest on disk may list the new file, so the empty file is kept.
             self.save(&manifest)?;
         }
         self.manifest = manifest;
@@ -419,25 +422,25 @@ impl AofDir {
         Ok(file)
     }
 
-    /// Returns `true` if the last increment is one that [`AofDir::begin_increment`] has returned.
+    /// Returns `true` if the last incremental file came from [`AofDir::begin_increment`].
     pub fn has_begun(&self) -> bool {
         self.begun
     }
 
-    /// Creates the file that is to take the place of the last increment's end after an error of the disk. A restart does not
-    /// look at it before [`AofDir::finish_successor`]. May be called again after an error.
+    /// Creates a successor file to replace the tail of the last incremental file after a disk error. A restart ignores
+    /// it until [`AofDir::finish_successor`] is called. Can be retried after an error.
     pub fn begin_successor(&mut self) -> Result<Box<dyn WriteFile>, AofDirError> {
         let path = self.temporary_increment();
         self.fs.create(&path).map_err(at(&path))
     }
 
-    /// The last increment ends behind its first `good` bytes, and what was written to the successor, which must be synced,
-    /// follows as an increment of its own. An increment of which nothing is good is removed.
+    /// Truncates the last incremental file to `good` bytes, or removes it if `good` is 0, and adds the successor as the
+    /// next incremental file. The successor must already be synced.
     pub fn finish_successor(&mut self, good: u64) -> Result<(), AofDirError> {
         let part = self.free_increment()?;
         let (temporary, path) = (self.temporary_increment(), self.dir.join(&part.name));
         self.fs.rename(&temporary, &path).map_err(at(&path))?;
-        // The manifest on the disk may name it after an error, so its number is not used again.
+        // Never reuse this number, because the manifest on disk may list the file even after an error.
         self.manifest.skip(&part);
         self.abandoned.push(part.clone());
         self.fs.sync_dir(&self.dir).map_err(at(&self.dir))?;
@@ -460,10 +463,10 @@ impl AofDir {
     }
 
     fn temporary_increment(&self) -> PathBuf {
-        self.dir.join(format!("{TEMPORARY}{}.incr", self.filename))
+        self.dir.join(format!("{TEMP_PREFIX}{}.incr", self.filename))
     }
 
-    /// Leaves only the first `good` bytes of the last increment, which was begun here.
+    /// Truncates the last incremental file, which this process must have started, to `good` bytes.
     pub fn cut_off(&self, good: u64) -> Result<(), AofDirError> {
         match self.last_path() {
             Some(path) => self.fs.truncate(&path, good).map_err(at(&path)),
@@ -471,7 +474,7 @@ impl AofDir {
         }
     }
 
-    /// Removes what was begun since [`AofDir::start_over`]: the base did not come.
+    /// Removes the files started since [`AofDir::start_over`], because their base was never completed.
     pub fn give_up(self) {
         if !self.unsaved {
             return;
@@ -479,7 +482,8 @@ impl AofDir {
         self.remove_unnamed(&self.manifest.increments);
     }
 
-    /// Removes parts that a restart would not look for. Those that stay are written anew when their numbers come again.
+    /// Removes any of `parts` that the manifest on disk does not list. A leftover file is overwritten when its number
+    /// is reused.
     fn remove_unnamed(&self, parts: &[Part]) {
         let path = self.manifest_path();
         let mut text = Vec::new();
@@ -498,13 +502,14 @@ impl AofDir {
         }
     }
 
-    /// Where a rewrite writes its base before it is whole.
+    /// Returns the temporary path to which a rewrite writes its base.
     pub fn temporary_base(&self) -> PathBuf {
         self.dir.join(format!("temp-rewriteaof-{}.base", self.filename))
     }
 
-    /// Makes a new base of the file at [`AofDir::temporary_base`], which must be synced: it holds everything before
-    /// increment number `first`. What it replaces is removed; after an error, the new base is. `suffix`: `rdb` or `aof`.
+    /// Installs the file at [`AofDir::temporary_base`] as the new base. It must be synced and contain everything before
+    /// incremental file `first`. Removes the replaced files on success, or the new base on error. `suffix` is `rdb` or
+    /// `aof`.
     pub fn finish_rewrite(&mut self, first: u64, suffix: &str) -> Result<(), AofDirError> {
         let named = self.name_increments().and_then(|()| self.free_base(suffix));
         let base = match named {
@@ -517,20 +522,20 @@ impl AofDir {
         let mut manifest = self.manifest.clone();
         manifest.rebase(base.clone(), first);
         if let Err(error) = self.put_base(&base, &manifest) {
-            // It is as large as the data, and nobody needs it.
+            // Remove the unused base, which is as large as the data set.
             let _best_effort = self.fs.remove(&self.temporary_base());
             self.remove_unnamed(&[base]);
             return Err(error);
         }
         self.manifest = manifest;
         self.unsaved = false;
-        // What it replaces is of no use, but does no harm either: it is tried again after the next rewrite.
+        // Leftover files are harmless, and removal is retried after the next rewrite.
         let _later = self.remove_history();
         Ok(())
     }
 
-    /// The next base. Its file is not there yet. A number is never used twice: after a failure the manifest on the disk may name
-    /// this base.
+    /// Returns the next base part whose file does not exist. Numbers are never reused, because the manifest on disk may
+    /// list this base even after a failure.
     fn free_base(&mut self, suffix: &str) -> Result<Part, AofDirError> {
         loop {
             let base = self.manifest.next_base(&self.filename, suffix);
@@ -541,10 +546,10 @@ impl AofDir {
         }
     }
 
-    /// Increments that were begun before their base was there get their names.
+    /// Gives their final names to the incremental files that were started before their base existed.
     fn name_increments(&mut self) -> Result<(), AofDirError> {
         for part in &mut self.manifest.increments {
-            if let Some(name) = part.name.strip_prefix(TEMPORARY) {
+            if let Some(name) = part.name.strip_prefix(TEMP_PREFIX) {
                 let (from, to) = (self.dir.join(&part.name), self.dir.join(name));
                 self.fs.rename(&from, &to).map_err(at(&to))?;
                 part.name = name.to_owned();
@@ -560,7 +565,7 @@ impl AofDir {
         self.save(manifest)
     }
 
-    /// Removes files that nothing needs. What cannot be removed is tried again after the next rewrite.
+    /// Removes obsolete files. Failed removals are retried after the next rewrite.
     pub fn remove_history(&mut self) -> Result<(), AofDirError> {
         if self.manifest.history.is_empty() || self.keep_history || self.unsaved {
             return Ok(());

@@ -1,21 +1,23 @@
-//! An increment that is being written, and its end after a crash.
+//! Writes an incremental AOF file and finds its end after a crash.
 //!
-//! A file that grows is slow to sync: its new length has to be durable, too. So what is synced at once (`appendfsync always`)
-//! goes over *room* that is there already, which costs half the time on ext4. In the room are annotations, which everybody who
-//! reads the file passes over, Redis as well:
+//! Syncing a growing file is slow, because its new length must be made durable too. Writes that are synced immediately
+//! (`appendfsync always`) therefore overwrite preallocated space, called *room* in the code. This halves the sync time
+//! on ext4. The space is padded with annotations, which all readers skip, including Redis:
 //!
 //! ```text
 //! #INCREMENT:<id> commands #SUM:<bytes>:<crc> commands #SUM:.. commands ##### ##### #ROOM:<start>:<end>:<id>
-//!                          | start                                      | where it goes on             | end
+//!                          | start                                      | write position               | end
 //!                          \---------- group ---------/
 //! ```
 //!
-//! A group is written when the one before it is synced. If the machine stops then, any part of that one group may be there and
-//! any other not: where the sums end, the file does ([`ending`]). Large writes, those that nobody waits for, and files that can
-//! only be written in order (encrypted ones) have no room: they are appended. The id is by chance, so that no client can write
-//! a value that looks like room.
+//! A group is written only after the previous one is synced, so a machine crash can lose arbitrary parts of the last
+//! group only. The valid data ends at the last matching checksum ([`ending`]).
 //!
-//! Must not know: when it is synced, where the commands come from.
+//! Plain appends are used for large writes, writes that no client waits for, and files that must be written
+//! sequentially (encrypted files). The ID is random, so a client cannot forge a value that looks like preallocated
+//! space.
+//!
+//! Must not know: when the file is synced, where the commands come from.
 
 use std::io::{self, Write as _};
 use std::path::Path;
@@ -24,25 +26,26 @@ use holdfast_rdb::crc64::Crc64;
 
 use crate::fs::{Fs, SyncFile, WriteFile};
 
-/// Bytes of room that are made at once.
+/// Number of bytes preallocated at a time.
 const ROOM: u64 = 1 << 20;
-/// There is room for groups that usually have no more bytes than this: the own bytes of larger ones take longer than the length.
-const SMALL: u64 = 8 << 10;
-/// A single group may have so many,
-const MOST: u64 = 64 << 10;
-/// and those of a file that has just been begun are taken for this.
-const UNKNOWN: u64 = SMALL * 5 / 4;
-/// So much of the usual size is the last group: one part in eight.
-const WEIGHT: u64 = 8;
-/// Lines of room have this length, in bytes, and end where it divides the place.
-const LINE: u64 = 64;
-/// The room ends where this divides the length of the file.
+/// Maximum average group size for using preallocation, in bytes. For larger groups, syncing the data costs more than
+/// syncing the file length.
+const MAX_AVERAGE_GROUP_BYTES: u64 = 8 << 10;
+/// Maximum size of a single group, in bytes.
+const MAX_GROUP_BYTES: u64 = 64 << 10;
+/// Average group size assumed for a new file, in bytes.
+const INITIAL_AVERAGE_BYTES: u64 = MAX_AVERAGE_GROUP_BYTES * 5 / 4;
+/// Smoothing divisor for the average group size: the latest group has a weight of 1/8.
+const SMOOTHING_DIVISOR: u64 = 8;
+/// Length of a padding line, in bytes. Lines end at file offsets that are multiples of this.
+const PADDING_LINE_BYTES: u64 = 64;
+/// Alignment of the end of the preallocated space, in bytes.
 const BLOCK: u64 = 4096;
-/// Smallest part of a file of which a disk writes all or nothing.
+/// Size of the unit that a disk writes atomically, in bytes.
 const SECTOR: u64 = 512;
-/// Longest header of a group.
+/// Maximum length of a group header, in bytes.
 const HEADER_MAX: u64 = 64;
-/// So many zeros may be a torn end.
+/// Maximum number of trailing zero bytes treated as a torn tail.
 const ZEROS_MAX: u64 = 256 << 20;
 const NO_SPACE: [io::ErrorKind; 3] = [
     io::ErrorKind::StorageFull,
@@ -53,17 +56,18 @@ const GROUP: &[u8] = b"#SUM:";
 const FIRST_LINE: &str = "#INCREMENT:";
 const LAST_LINE: &str = "#ROOM:";
 
-/// Follows the lines of a file: room stands at its end. A copy that was made while the file was written may have it in the middle,
-/// and lacks what came in its place.
+/// Tracker that checks that padding appears only at the end of a file. A copy made while the file was being written may
+/// have padding in the middle, in place of commands written there later.
 #[derive(Debug, Default)]
 pub(super) struct Lines {
-    /// The file is one of ours.
+    /// True if the file was written by Holdfast.
     is_ours: bool,
     in_room: bool,
 }
 
 impl Lines {
-    /// The next line, without its end, is that of an annotation or a command. False: something is missing before it.
+    /// Checks the next annotation or command line, given without its terminator. Returns `false` if data is missing
+    /// before it.
     pub fn follows(&mut self, line: &[u8], at: u64) -> bool {
         if at == 0 {
             self.is_ours = line.starts_with(FIRST_LINE.as_bytes());
@@ -77,38 +81,38 @@ impl Lines {
             .map(|begin| &line[begin..]);
         match text {
             None => self.in_room = true,
-            // Others may go on behind it.
+            // Other programs may append after the last padding line.
             Some(text) if text.starts_with(&LAST_LINE.as_bytes()[1..]) => self.in_room = false,
             Some(_) => return !self.in_room && !line.starts_with(b"##"),
         }
         true
     }
 
-    /// Whether the last line was one of room.
+    /// Returns `true` if the last line was padding.
     pub fn are_room(&self) -> bool {
         self.in_room
     }
 }
 
-/// See the module's documentation.
+/// A writer for an incremental AOF file.
 #[derive(Debug)]
 pub struct Increment {
     file: Box<dyn WriteFile>,
     id: u64,
-    /// Where writing goes on.
+    /// The write position, in bytes.
     len: u64,
-    /// Length of the file, if there is room.
+    /// The file's length, if it has preallocated space.
     room_to: Option<u64>,
     is_synced: bool,
-    /// The file may have room.
+    /// True unless the file is known not to support preallocation.
     has_places: bool,
-    /// Bytes of a group, on the average of the last ones.
+    /// Moving average of the group size, in bytes.
     usual: u64,
     group: Vec<u8>,
 }
 
 impl Increment {
-    /// Goes on with a file that has just been made.
+    /// Wraps a newly created file.
     pub fn new(file: Box<dyn WriteFile>) -> Self {
         Self {
             file,
@@ -117,25 +121,26 @@ impl Increment {
             room_to: None,
             is_synced: true,
             has_places: true,
-            usual: UNKNOWN,
+            usual: INITIAL_AVERAGE_BYTES,
             group: Vec::new(),
         }
     }
 
-    /// Bytes up to where writing goes on. The file may be longer.
+    /// Returns the write position, in bytes. The file itself may be longer.
     pub fn len(&self) -> u64 {
         self.len
     }
 
-    /// Whether nothing has been written.
+    /// Returns `true` if nothing has been written.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// Writes the first line, unless there is something. Else it comes with the first commands.
+    /// Writes the header line if the file is empty. If this is not called, the header is written with the first
+    /// commands.
     ///
     /// # Errors
-    /// As for [`Self::write`].
+    /// Fails like [`Self::write`].
     pub fn begin(&mut self) -> io::Result<()> {
         if self.is_empty() {
             self.is_synced = false;
@@ -144,23 +149,28 @@ impl Increment {
         Ok(())
     }
 
-    /// Writes whole commands, which may lie in pieces, and hands them over to the system. `waits`: [`Self::sync`] comes next,
-    /// and somebody waits for it.
+    /// Writes complete commands, which may be split across `pieces`, and flushes them to the OS. `waits` means that
+    /// [`Self::sync`] follows and a client is waiting for it.
     ///
     /// # Errors
-    /// The disk failed. What is behind the last sync is of no use.
+    /// Returns an error if the disk fails. Everything written since the last sync is then unusable.
     pub fn write(&mut self, pieces: &[impl AsRef<[u8]>], waits: bool) -> io::Result<()> {
         self.begin()?;
         let bytes = pieces.iter().map(|piece| piece.as_ref().len() as u64).sum();
-        self.usual = self.usual / WEIGHT * (WEIGHT - 1) + bytes / WEIGHT;
-        if waits && self.is_synced && self.usual <= SMALL && bytes <= MOST && self.has_room(bytes)? {
+        self.usual = self.usual / SMOOTHING_DIVISOR * (SMOOTHING_DIVISOR - 1) + bytes / SMOOTHING_DIVISOR;
+        if waits
+            && self.is_synced
+            && self.usual <= MAX_AVERAGE_GROUP_BYTES
+            && bytes <= MAX_GROUP_BYTES
+            && self.has_room(bytes)?
+        {
             self.is_synced = false;
             return self.write_group(pieces, bytes);
         }
         self.leave_room()?;
         self.is_synced = false;
-        if pieces.len() > 1 && bytes <= MOST {
-            // One call of the system costs more than a copy of so few bytes.
+        if pieces.len() > 1 && bytes <= MAX_GROUP_BYTES {
+            // Copying this few bytes is cheaper than an extra system call.
             let mut joined = std::mem::take(&mut self.group);
             joined.clear();
             pieces
@@ -182,31 +192,31 @@ impl Increment {
         Ok(())
     }
 
-    /// Returns once everything that was written would survive a loss of power.
+    /// Makes everything written so far durable against power loss.
     ///
     /// # Errors
-    /// It may not.
+    /// Returns an error if the data may not be durable.
     pub fn sync(&mut self) -> io::Result<()> {
         self.file.sync()?;
         self.is_synced = true;
         Ok(())
     }
 
-    /// As [`WriteFile::handle`].
+    /// Returns a handle for syncing the file. See [`WriteFile::handle`].
     pub fn handle(&self) -> io::Result<Box<dyn SyncFile>> {
         self.file.handle()
     }
 
-    /// The file ends where writing goes on.
+    /// Removes the preallocated space by truncating the file at the write position.
     ///
     /// # Errors
-    /// As for [`Self::write`].
+    /// Fails like [`Self::write`].
     pub fn leave_room(&mut self) -> io::Result<()> {
         if self.room_to.is_none() {
             return Ok(());
         }
         if !self.is_synced {
-            // Without room behind it, a group that is half there could not be told from a whole one.
+            // Once the padding is gone, a partly written group would be indistinguishable from a complete one.
             self.sync()?;
         }
         self.cut()
@@ -218,9 +228,9 @@ impl Increment {
         Ok(())
     }
 
-    /// Whether so many bytes go over what is there; makes room if there is too little.
+    /// Returns `true` if `bytes` bytes fit in the preallocated space, extending it first if necessary.
     fn has_room(&mut self, bytes: u64) -> io::Result<bool> {
-        let to = self.len + HEADER_MAX + bytes + LINE;
+        let to = self.len + HEADER_MAX + bytes + PADDING_LINE_BYTES;
         if self.room_to.is_some_and(|end| to <= end) {
             return Ok(true);
         }
@@ -231,7 +241,7 @@ impl Increment {
         }
     }
 
-    /// Everything before it is synced, and it is, too, before anything goes over it.
+    /// Preallocates space and syncs it before it is used. All earlier data must already be synced.
     fn make_room(&mut self) -> io::Result<bool> {
         let end = (self.len + ROOM).next_multiple_of(BLOCK);
         let made = self.file.write_at(self.len, &room(self.len, end, self.id));
@@ -244,12 +254,12 @@ impl Increment {
                 self.has_places = false;
                 Ok(false)
             }
-            // There may be space for the commands.
+            // The disk may still have enough space for the commands themselves.
             Err(error) if NO_SPACE.contains(&error.kind()) => {
-                // For some hundred groups nobody tries again.
-                self.usual = u64::MAX / WEIGHT;
+                // Inflate the average to suppress preallocation for a few hundred groups.
+                self.usual = u64::MAX / SMOOTHING_DIVISOR;
                 self.cut()?;
-                // Else a part of it may stand behind what is appended next, if the machine stops then.
+                // Without this sync, a machine crash could leave partial padding after the next append.
                 self.file.sync()?;
                 Ok(false)
             }
@@ -278,7 +288,7 @@ fn first_line(id: u64) -> String {
     format!("{FIRST_LINE}{id:016x}\r\n")
 }
 
-/// Of the file and the place as well: what was written elsewhere does not count.
+/// Computes a group's checksum. It covers the file ID and offset too, so data written elsewhere does not match.
 fn sum(id: u64, at: u64, pieces: &[impl AsRef<[u8]>]) -> u64 {
     let mut sum = Crc64::new();
     sum.update(&id.to_le_bytes());
@@ -289,53 +299,53 @@ fn sum(id: u64, at: u64, pieces: &[impl AsRef<[u8]>]) -> u64 {
     sum.get()
 }
 
-/// So many bytes are left of a line's end at this place: without the `#` they would be a line of their own, and no annotation.
+/// Returns how many bytes of a padding line's CRLF would be orphaned at offset `at`. Without a leading `#`, they would
+/// form a line that is not an annotation.
 fn torn_line(at: u64) -> usize {
-    match LINE - at % LINE {
+    match PADDING_LINE_BYTES - at % PADDING_LINE_BYTES {
         left @ 1..=2 => left as usize,
         _ => 0,
     }
 }
 
-/// What stands in the room between two places, the second being the end of the file.
+/// Returns the padding from offset `start` to `end`, which is the end of the file.
 fn room(start: u64, end: u64, id: u64) -> Vec<u8> {
     let mut bytes = vec![b'#'; (end - start) as usize];
-    let first = (LINE - start % LINE) as usize;
-    for line_end in (first..=bytes.len()).step_by(LINE as usize) {
+    let first = (PADDING_LINE_BYTES - start % PADDING_LINE_BYTES) as usize;
+    for line_end in (first..=bytes.len()).step_by(PADDING_LINE_BYTES as usize) {
         if line_end > 2 {
-            // Fewer would be a line of their own, and no annotation: see `torn_line`.
+            // A shorter line would have no `#` and so would not be an annotation: see `torn_line`.
             bytes[line_end - 2..line_end].copy_from_slice(b"\r\n");
         }
     }
-    let last = bytes.len() - LINE as usize;
+    let last = bytes.len() - PADDING_LINE_BYTES as usize;
     let text = format!("{LAST_LINE}{start}:{end}:{id:016x}");
     bytes[last..last + text.len()].copy_from_slice(text.as_bytes());
     bytes
 }
 
-/// How an increment ends that nobody has finished.
+/// The state of the tail of an incremental file that was not closed cleanly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ending {
-    /// Behind this byte there is nothing but room.
+    /// Only preallocated space follows this offset.
     Room(u64),
-    /// Behind this byte there is a group of which only a part is there: the machine has stopped, or the file was copied while it
-    /// was written.
+    /// An incomplete group follows this offset. The machine crashed, or the file was copied while being written.
     Torn(u64),
-    /// At this byte something has changed that had been synced.
+    /// Previously synced data is corrupt at this offset.
     Damaged(u64),
 }
 
-/// Looks how a file ends. None: as it was written, or somebody else has changed it since.
+/// Inspects the tail of a file. Returns `None` if the file ends normally or another program has since modified it.
 ///
 /// # Errors
-/// It cannot be read.
+/// Returns an error if the file cannot be read.
 pub fn ending(fs: &dyn Fs, path: &Path) -> io::Result<Option<Ending>> {
     let len = fs.len(path)?;
-    let Some(last) = len.checked_sub(LINE) else {
+    let Some(last) = len.checked_sub(PADDING_LINE_BYTES) else {
         return Ok(None);
     };
-    let line = fs.read_at(path, last, LINE as usize)?;
-    // An RDB, and what is encrypted, may well end with a zero.
+    let line = fs.read_at(path, last, PADDING_LINE_BYTES as usize)?;
+    // RDB files and encrypted files can legitimately end with a zero byte.
     if line.last() == Some(&0) && matches!(fs.read_at(path, 0, 1)?[..], [b'#' | b'*' | 0]) {
         return Ok(end_of_zeros(fs, path, len)?.map(Ending::Torn));
     }
@@ -347,7 +357,7 @@ pub fn ending(fs: &dyn Fs, path: &Path) -> io::Result<Option<Ending>> {
     if fs.read_at(path, 0, expected.len())? != expected.as_bytes() || bytes.len() as u64 != len - start {
         return Ok(None);
     }
-    let groups = &bytes[..bytes.len() - LINE as usize];
+    let groups = &bytes[..bytes.len() - PADDING_LINE_BYTES as usize];
     let mut good = 0;
     while let Some(group) = group(&groups[good..], id, start + good as u64) {
         good += group;
@@ -357,8 +367,8 @@ pub fn ending(fs: &dyn Fs, path: &Path) -> io::Result<Option<Ending>> {
     if rest == empty {
         return Ok(Some(Ending::Room(at)));
     }
-    // A disk writes whole sectors, and who copies whole blocks: what is missing is as it was up to the end of one. A single byte
-    // says nothing.
+    // Disks write whole sectors and copy tools copy whole blocks, so a missing write leaves the padding intact up to a
+    // sector boundary. A single byte is not enough evidence.
     let sector = match SECTOR - at % SECTOR {
         1 => 1 + SECTOR,
         left => left,
@@ -373,8 +383,8 @@ pub fn ending(fs: &dyn Fs, path: &Path) -> io::Result<Option<Ending>> {
     }))
 }
 
-/// Some file systems keep the length of what was appended last, and not the bytes. Commands end with a line. None: there is more
-/// than anybody leaves unsynced.
+/// Returns the offset at which the trailing zeros start, or `None` if there are too many to be unsynced data. Some file
+/// systems persist the length of the last append but not its bytes. Real commands end with a newline, never a zero.
 fn end_of_zeros(fs: &dyn Fs, path: &Path, len: u64) -> io::Result<Option<u64>> {
     let mut end = len;
     while end > 0 {
@@ -391,7 +401,8 @@ fn end_of_zeros(fs: &dyn Fs, path: &Path, len: u64) -> io::Result<Option<u64>> {
     Ok(Some(0))
 }
 
-/// Where the room of a file of this length begins, and the file's id, if this is its last line.
+/// Parses the last padding line of a file of length `len`. Returns the start of the preallocated space and the file's
+/// ID, or `None` if the line does not match.
 fn last_line(line: &[u8], len: u64) -> Option<(u64, u64)> {
     let text = std::str::from_utf8(line).ok()?.strip_prefix(LAST_LINE)?;
     let mut fields = text.trim_end_matches(['#', '\r', '\n']).split(':');
@@ -399,10 +410,11 @@ fn last_line(line: &[u8], len: u64) -> Option<(u64, u64)> {
     let end: u64 = fields.next()?.parse().ok()?;
     let id = u64::from_str_radix(fields.next()?, 16).ok()?;
     let size = end.checked_sub(start)?;
-    (end == len && (LINE..=ROOM + BLOCK).contains(&size)).then_some((start, id))
+    (end == len && (PADDING_LINE_BYTES..=ROOM + BLOCK).contains(&size)).then_some((start, id))
 }
 
-/// Length of the group that these bytes begin with, with its header. None: there is none, or it is not whole.
+/// Returns the length, including the header, of the group at the start of `bytes`. Returns `None` if there is no
+/// complete group.
 fn group(bytes: &[u8], id: u64, at: u64) -> Option<usize> {
     let header = bytes.strip_prefix(GROUP)?;
     let line = header
@@ -411,7 +423,7 @@ fn group(bytes: &[u8], id: u64, at: u64) -> Option<usize> {
         .position(|byte| *byte == b'\n')?;
     let text = std::str::from_utf8(&header[..line]).ok()?.strip_suffix('\r')?;
     let (len, expected) = text.split_once(':')?;
-    let len: u64 = len.parse().ok().filter(|len| *len <= MOST)?;
+    let len: u64 = len.parse().ok().filter(|len| *len <= MAX_GROUP_BYTES)?;
     let begin = GROUP.len() + line + 1;
     let end = begin + len as usize;
     let content = bytes.get(begin..end)?;

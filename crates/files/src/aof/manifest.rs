@@ -1,4 +1,4 @@
-//! The manifest: which files, in which order, are the append-only file.
+//! The manifest, which lists the files that make up the AOF, in order.
 //!
 //! ```text
 //! file appendonly.aof.2.base.rdb seq 2 type b
@@ -6,18 +6,19 @@
 //! file appendonly.aof.2.incr.aof seq 2 type i
 //! ```
 //!
-//! `b` is the base, `i` an increment, `h` a file that a rewrite has replaced and that is about to be removed.
+//! `b` is the base, `i` an incremental file, and `h` a file that a rewrite has replaced and that is about to be
+//! removed.
 
 use std::fmt;
 
-/// What a file is.
+/// The role of a file in the AOF.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PartKind {
-    /// A snapshot, with which it all begins.
+    /// The initial snapshot.
     Base,
-    /// Commands after it, or after another increment.
+    /// Commands that follow the base or the previous incremental file.
     Increment,
-    /// Not needed any more.
+    /// An obsolete file.
     History,
 }
 
@@ -31,48 +32,48 @@ impl PartKind {
     }
 }
 
-/// One file.
+/// One file of the AOF.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Part {
     /// Name, without a directory.
     pub name: String,
-    /// Number among the files of its kind, from 1.
+    /// Sequence number among files of the same kind, starting at 1.
     pub seq: u64,
-    /// What it is.
+    /// The file's role.
     pub kind: PartKind,
 }
 
-/// The files, in the order in which they are to be loaded; history aside.
+/// The AOF's files in load order, plus a separate list of obsolete files.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Manifest {
     /// The base, if there is one.
     pub base: Option<Part>,
-    /// The increments, with ascending numbers.
+    /// The incremental files, in ascending sequence order.
     pub increments: Vec<Part>,
     /// Files to be removed.
     pub history: Vec<Part>,
-    /// Highest number of a base up to now.
+    /// Highest base sequence number so far.
     base_seq: u64,
-    /// Highest number of an increment up to now.
+    /// Highest incremental file sequence number so far.
     increment_seq: u64,
 }
 
-/// What is wrong with a manifest; the texts are Redis's, which scripts look for.
+/// A manifest parse error. The messages match Redis's, because scripts search for them.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ManifestError {
-    /// A line cannot be understood.
+    /// A line cannot be parsed.
     #[error("Invalid AOF manifest file format (line {0})")]
     Format(usize),
-    /// A name leads out of the directory.
+    /// A file name points outside the directory.
     #[error("File can't be a path, just a filename (line {0})")]
     Path(usize),
-    /// A type that is not known.
+    /// A file type is unknown.
     #[error("Unknown AOF file type (line {0})")]
     Kind(usize),
-    /// Two bases.
+    /// More than one base file is listed.
     #[error("Found duplicate base file information (line {0})")]
     SecondBase(usize),
-    /// An increment with a number that is not higher than the one before.
+    /// An incremental file's sequence number is not higher than the previous one.
     #[error("Found a non-monotonic sequence number (line {0})")]
     Order(usize),
     /// A line of more than [`LINE_MAX`] bytes.
@@ -80,11 +81,11 @@ pub enum ManifestError {
     TooLong(usize),
 }
 
-/// Longest line, in bytes.
+/// Maximum line length, in bytes.
 const LINE_MAX: usize = 1024;
 
 impl Manifest {
-    /// Reads a manifest. A file of comments alone is one without parts.
+    /// Parses a manifest. A file with only comments yields an empty manifest.
     pub fn parse(text: &[u8]) -> Result<Self, ManifestError> {
         let mut manifest = Self::default();
         let text = text.strip_suffix(b"\n").unwrap_or(text);
@@ -123,7 +124,7 @@ impl Manifest {
         Ok(manifest)
     }
 
-    /// The manifest of a file that was the whole of it.
+    /// Creates the manifest for a legacy single-file AOF.
     pub(super) fn of_single_file(name: &str) -> Self {
         Self {
             base: Some(Part {
@@ -136,12 +137,12 @@ impl Manifest {
         }
     }
 
-    /// Whether a line names this file.
+    /// Returns `true` if the manifest lists this file.
     pub(super) fn names(&self, name: &str) -> bool {
         self.parts().chain(&self.history).any(|part| part.name == name)
     }
 
-    /// No part of this kind gets this number again, or a lower one.
+    /// Ensures that future parts of the same kind get higher sequence numbers than `part`.
     pub(super) fn skip(&mut self, part: &Part) {
         let highest = match part.kind {
             PartKind::Base => &mut self.base_seq,
@@ -151,8 +152,8 @@ impl Manifest {
         *highest = part.seq.max(*highest);
     }
 
-    /// Names the next base. The one before, and all increments up to now, become history: the caller adds a new
-    /// increment before.
+    /// Allocates the name of the next base. That base will replace the current one and all incremental files so far, so
+    /// the caller must add a new incremental file first.
     pub fn next_base(&mut self, filename: &str, suffix: &str) -> Part {
         self.base_seq += 1;
         Part {
@@ -162,7 +163,7 @@ impl Manifest {
         }
     }
 
-    /// Adds a new increment and returns its name.
+    /// Adds a new incremental file and returns its name.
     pub fn add_increment(&mut self, filename: &str) -> String {
         let part = self.next_increment(filename);
         let name = part.name.clone();
@@ -170,7 +171,7 @@ impl Manifest {
         name
     }
 
-    /// The increment that [`Self::add_increment`] would add.
+    /// Returns the part that [`Self::add_increment`] would add.
     pub(super) fn next_increment(&self, filename: &str) -> Part {
         let seq = self.increment_seq + 1;
         Part {
@@ -180,13 +181,14 @@ impl Manifest {
         }
     }
 
-    /// Adds an increment behind the others.
+    /// Appends an incremental file to the list.
     pub(super) fn push_increment(&mut self, part: Part) {
         self.skip(&part);
         self.increments.push(part);
     }
 
-    /// A rewrite is complete: `base` holds everything before increment number `first`. What it replaces becomes history.
+    /// Records a completed rewrite, whose `base` holds everything before incremental file `first`. The replaced files
+    /// move to the history.
     pub fn rebase(&mut self, base: Part, first: u64) {
         let old = self.base.replace(base);
         let at = self.increments.partition_point(|part| part.seq < first);
@@ -197,7 +199,7 @@ impl Manifest {
         }));
     }
 
-    /// The files to load, in order.
+    /// Returns the files to load, in order.
     pub fn parts(&self) -> impl Iterator<Item = &Part> {
         self.base.iter().chain(&self.increments)
     }
@@ -213,7 +215,7 @@ impl fmt::Display for Manifest {
 }
 
 impl Part {
-    /// The part that a file with this name is, if it has the name of one.
+    /// Parses a file name into a part. Returns `None` if it does not follow the AOF naming scheme.
     pub(super) fn of_name(filename: &str, name: &str) -> Option<Self> {
         let rest = name.strip_prefix(filename)?.strip_prefix('.')?;
         let (seq, kind) = rest.split_once('.')?;
@@ -230,7 +232,7 @@ impl Part {
     }
 }
 
-/// The line of the manifest, without its end.
+/// Formats the part as a manifest line, without the newline.
 impl fmt::Display for Part {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { name, seq, kind } = self;
@@ -238,7 +240,7 @@ impl fmt::Display for Part {
     }
 }
 
-/// A name as it stands in the manifest: in quotes where it must be.
+/// A file name formatted for the manifest, quoted if necessary.
 struct Quoted<'a>(&'a str);
 
 impl fmt::Display for Quoted<'_> {
@@ -289,7 +291,7 @@ fn parse_line(line: &[u8], number: usize) -> Result<Part, ManifestError> {
                     _ => return Err(ManifestError::Kind(number)),
                 });
             }
-            // A newer server's: Redis passes it over as well.
+            // Ignore fields from newer servers, as Redis does.
             _ => {}
         }
     }
@@ -299,7 +301,8 @@ fn parse_line(line: &[u8], number: usize) -> Result<Part, ManifestError> {
     }
 }
 
-/// Words of a line: separated by blanks, or in quotes as a configuration line has them. None: a quote is not closed.
+/// Splits a line into space-separated arguments, quoted as in the configuration file. Returns `None` on an unclosed
+/// quote.
 fn split_words(line: &[u8]) -> Option<Vec<Vec<u8>>> {
     let mut words = Vec::new();
     let mut rest = line.trim_ascii();

@@ -1,37 +1,37 @@
-//! Commands out of an append-only file, one after the other, and how far the file is whole.
+//! Reads commands from an append-only file and tracks how much of the file is valid.
 //!
-//! A file may end in the middle of a command, or of a transaction: the machine stopped. [`AofReader::good_to`] is the
-//! length to which it may be cut so that everything before it is complete.
+//! After a machine crash, a file may end in the middle of a command or transaction. Truncating it to
+//! [`AofReader::good_to`] leaves only complete ones.
 
 use std::io::{self, BufRead, Read};
 
 use super::increment::Lines;
 use holdfast_resp::{CommandDecoder, DecodeLimits, DecodeScratch, Frame, OwnedFrame};
 
-/// What stands in the file.
+/// An item read from the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Item {
-    /// A command with its arguments; never without a name.
+    /// A command name followed by its arguments. Never empty.
     Command(Vec<Vec<u8>>),
-    /// `#TS:`: the commands behind it were written at this time or later, Unix seconds.
+    /// A `#TS:` annotation, in Unix seconds. The commands after it were written at or after this time.
     Time(i64),
 }
 
-/// Why a file cannot be read on.
+/// The reason reading cannot continue.
 #[derive(Debug, thiserror::Error)]
 pub enum AofError {
-    /// It ends within a command or a transaction; what is before byte `good_to` is whole.
+    /// The file ends inside a command or transaction. It is valid up to offset `good_to`.
     #[error("it ends within a command or a transaction, and is whole up to byte {good_to}")]
     Truncated {
-        /// Length of the whole part, in bytes.
+        /// Length of the valid prefix, in bytes.
         good_to: u64,
     },
-    /// It is no command.
+    /// The data is not a valid command.
     #[error("{what} at byte {at}")]
     Format {
-        /// Where.
+        /// Byte offset of the error.
         at: u64,
-        /// What is wrong.
+        /// Description of the error.
         what: &'static str,
     },
     /// The file could not be read.
@@ -39,16 +39,17 @@ pub enum AofError {
     Io(#[from] io::Error),
 }
 
-/// Longest line of a number or an annotation.
+/// Maximum length of a number or annotation line, in bytes.
 const LINE_MAX: usize = 128;
-/// Most arguments of a command, as in the protocol: what was acknowledged can be read again.
+/// Maximum number of arguments per command. It matches the protocol limit, so every acknowledged command can be read
+/// back.
 const ARGS_MAX: u64 = i32::MAX as u64;
-/// Longest argument: a Redis's `proto-max-bulk-len` may say almost anything. Memory is taken as bytes are there, not as they
-/// are announced.
+/// Maximum argument length, in bytes. It is huge because Redis allows almost any `proto-max-bulk-len`. Memory is
+/// allocated as bytes are read, not from the declared length.
 const ARG_MAX: u64 = 1 << 40;
-/// Commands that are looked at together.
-const BATCH: usize = 256;
-/// A file that this server has written is bound by nothing but the limits above.
+/// Maximum number of commands decoded per batch.
+const MAX_BATCH_COMMANDS: usize = 256;
+/// Decoder limits for files written by this server. Only argument and line lengths are restricted.
 const LIMITS: DecodeLimits = DecodeLimits {
     max_bulk_len: ARG_MAX as usize,
     max_inline_len: LINE_MAX,
@@ -56,7 +57,7 @@ const LIMITS: DecodeLimits = DecodeLimits {
     authenticated: true,
 };
 
-/// See the module's documentation.
+/// A sequential reader of AOF commands and annotations.
 #[derive(Debug)]
 pub struct AofReader<R> {
     file: R,
@@ -73,14 +74,14 @@ pub struct AofReader<R> {
 /// An annotation that this crate does not know.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Note {
-    /// Where its line begins, in bytes.
+    /// Byte offset of the start of the line.
     pub at: u64,
-    /// The line without `#` and its end.
+    /// The line without the leading `#` and the terminator.
     pub text: Vec<u8>,
 }
 
 impl<R: BufRead> AofReader<R> {
-    /// A reader of a file whose next byte is byte `at`: 0, or the end of an RDB preamble.
+    /// Creates a reader for a file positioned at offset `at`, which is 0 or the end of an RDB preamble.
     pub fn new(file: R, at: u64) -> Self {
         Self {
             file,
@@ -94,27 +95,28 @@ impl<R: BufRead> AofReader<R> {
         }
     }
 
-    /// The annotation that was read last, if no command and no time has been read since.
+    /// Returns the last annotation read, unless a command or timestamp has been read since.
     pub fn last_note(&self) -> Option<&Note> {
         self.last_note.as_ref()
     }
 
-    /// The file is whole up to this byte, as far as it has been read.
+    /// Returns the length of the valid prefix read so far, in bytes.
     pub fn good_to(&self) -> u64 {
         self.good_to
     }
 
-    /// Bytes read up to now, for the progress.
+    /// Returns the number of bytes read, for progress reports.
     pub fn position(&self) -> u64 {
         self.at
     }
 
-    /// Lines that [`Self::next_item`] has read; an argument is one, whatever is in it.
+    /// Returns the number of lines that [`Self::next_item`] has read. An argument counts as one line regardless of its
+    /// content.
     pub fn lines(&self) -> u64 {
         self.lines
     }
 
-    /// The next item; None at the end of a whole file.
+    /// Returns the next item, or `None` at the end of a complete file.
     pub fn next_item(&mut self) -> Result<Option<Item>, AofError> {
         loop {
             let start = self.at;
@@ -143,7 +145,7 @@ impl<R: BufRead> AofReader<R> {
             if item.is_some() {
                 return Ok(item);
             }
-            // Notes of others are passed over, as Redis does.
+            // Skip unknown annotations, as Redis does.
             self.last_note = Some(Note {
                 at: start,
                 text: line[1..].to_vec(),
@@ -151,8 +153,9 @@ impl<R: BufRead> AofReader<R> {
         }
     }
 
-    /// Hands over the next commands, one or many, as they lie in the reader's buffer: several times as fast as one by one.
-    /// `apply` says whether to go on; if not, those behind are not taken. False: the file is at its end, and whole.
+    /// Passes the next batch of commands to `apply` straight from the read buffer, which is several times faster than
+    /// reading them one by one. If `apply` returns `false`, the remaining commands are not consumed. Returns `false` at
+    /// the end of a complete file.
     pub fn next_commands(&mut self, mut apply: impl FnMut(Frame<'_>) -> bool) -> Result<bool, AofError> {
         if let Err(error) = self.file.fill_buf().map(<[u8]>::len)
             && error.kind() != io::ErrorKind::Interrupted
@@ -162,10 +165,10 @@ impl<R: BufRead> AofReader<R> {
         let bytes = self.file.fill_buf()?;
         let found = match self.room.are_room() {
             true => 0,
-            false => CommandDecoder::new().batch(bytes, &mut self.scratch, &LIMITS, BATCH),
+            false => CommandDecoder::new().batch(bytes, &mut self.scratch, &LIMITS, MAX_BATCH_COMMANDS),
         };
         if found == 0 {
-            // A note, or what the buffer's end cuts, or what is wrong.
+            // Slow path: an annotation, a command that crosses the end of the buffer, or invalid data.
             return match self.next_item()? {
                 None => Ok(false),
                 Some(Item::Time(_)) => Ok(true),
@@ -217,7 +220,7 @@ impl<R: BufRead> AofReader<R> {
     }
 
     fn argument(&mut self, len: u64) -> Result<Vec<u8>, AofError> {
-        // Grows with what is there, whatever length is claimed.
+        // Grow the buffer as data is read instead of trusting the declared length.
         let mut bytes = Vec::with_capacity(len.min(64 << 10) as usize);
         let got = self.file.by_ref().take(len).read_to_end(&mut bytes);
         let got = self.whole(got)? as u64;
@@ -243,7 +246,7 @@ impl<R: BufRead> AofReader<R> {
         Ok(bytes)
     }
 
-    /// The next line without its end. None: the file is at its end.
+    /// Returns the next line without its terminator, or `None` at the end of the file.
     fn line(&mut self) -> Result<Option<Vec<u8>>, AofError> {
         let start = self.at;
         let mut line = Vec::new();
@@ -269,7 +272,7 @@ impl<R: BufRead> AofReader<R> {
         }
     }
 
-    /// A file may know that its end is cut off: an encrypted one ends within a block.
+    /// Maps an unexpected EOF to a truncation error. An encrypted file reports one when it ends inside a block.
     fn whole<T>(&self, read: io::Result<T>) -> Result<T, AofError> {
         read.map_err(|error| match error.kind() {
             io::ErrorKind::UnexpectedEof => self.truncated(),
@@ -284,7 +287,7 @@ impl<R: BufRead> AofReader<R> {
     }
 }
 
-/// Follows the beginnings and the ends of transactions.
+/// Tracks transaction boundaries (MULTI and EXEC).
 fn note_transaction(in_multi: &mut bool, name: &[u8], start: u64) -> Result<(), AofError> {
     let begins = name.eq_ignore_ascii_case(b"multi");
     let ends = name.eq_ignore_ascii_case(b"exec");

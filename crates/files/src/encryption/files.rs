@@ -1,12 +1,15 @@
-//! A file system whose files are encrypted: what is created is, while there is a key, and what is opened is decrypted if it
-//! is encrypted, and read as it is if it is not. So a plain file is loaded, and the next save encrypts it.
+//! An encrypting file system layer. New files are encrypted whenever a key is configured. On open, encrypted files are
+//! decrypted and plaintext files are read as they are. A plaintext file therefore still loads, and the next save
+//! encrypts it.
 //!
-//! Whoever writes through [`Fs`] need not know of this, but for three things. A file cannot be appended to: a log begins a
-//! new one. A file that holds no data is made by [`Fs::create_plain`], so that it stays readable for everybody. And `flush`
-//! is what hands bytes over to the system: what was written and not flushed dies with the process.
+//! The layer is transparent to users of [`Fs`], with three exceptions:
 //!
-//! A file that was written here can be read and cut here as long as it is there, also when its key is not among the keys any
-//! more: the log that is being written has to be ended when encryption is turned off.
+//! - Existing files cannot be appended to, so a log must start a new file.
+//! - Files that hold no user data are created with [`Fs::create_plain`], so they stay readable without a key.
+//! - Bytes reach the OS only on `flush`. Unflushed bytes are lost if the process dies.
+//!
+//! A file written through this instance can be read and truncated for as long as it exists, even after its key is
+//! removed. This is needed to close the active log when encryption is turned off.
 //!
 //! Must not know: what is in the files.
 
@@ -16,20 +19,23 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 use super::read::read_up_to;
-use super::{DecryptError, DecryptReader, EncryptWriter, End, KeyRing, MAGIC, SEGMENT, is_encrypted};
+use super::{
+    BLOCKS_PER_SEGMENT, DecryptError, DecryptReader, EncryptWriter, End, KeyRing, MAGIC, is_encrypted,
+};
 use crate::fs::{Fs, SyncFile, WriteFile, replace};
 
-/// See the module's documentation.
+/// A file system wrapper that encrypts and decrypts files transparently.
 #[derive(Debug)]
 pub struct EncryptedFs {
     inner: Arc<dyn Fs>,
     keys: RwLock<Option<Arc<KeyRing>>>,
-    /// The key of each encrypted file that was written here and is still there.
+    /// The key of each existing encrypted file that this instance wrote.
     written: Mutex<HashMap<PathBuf, KeyRing>>,
 }
 
 impl EncryptedFs {
-    /// Encrypts the files of `inner` with the first of `keys`; with None, only tells that a file is encrypted.
+    /// Wraps `inner`, encrypting new files with the first of `keys`. With `None`, encrypted files are only detected and
+    /// reported.
     pub fn new(inner: Arc<dyn Fs>, keys: Option<KeyRing>) -> Self {
         Self {
             inner,
@@ -38,22 +44,22 @@ impl EncryptedFs {
         }
     }
 
-    /// The keys from now on. Files that were written here keep theirs.
+    /// Replaces the keys. Files already written by this instance keep their own keys.
     pub fn set_keys(&self, keys: Option<KeyRing>) {
         *self.keys.write().unwrap_or_else(PoisonError::into_inner) = keys.map(Arc::new);
     }
 
-    /// The keys; None: nothing is encrypted.
+    /// Returns the keys, or `None` if encryption is off.
     pub fn keys(&self) -> Option<Arc<KeyRing>> {
         self.keys.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     fn written(&self) -> MutexGuard<'_, HashMap<PathBuf, KeyRing>> {
-        // Each change of it is a single one.
+        // Poisoning is harmless, because every update is a single operation.
         self.written.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The keys that a file can be read with: its own, if it was written here, and those of now.
+    /// Returns the keys for reading a file: the current keys, plus the file's own key if this instance wrote it.
     fn keys_for(&self, path: &Path) -> Option<Arc<KeyRing>> {
         let keys = self.keys();
         match self.written().get(path) {
@@ -62,10 +68,10 @@ impl EncryptedFs {
         }
     }
 
-    /// Id of the key that a file is encrypted with; None: it is not.
+    /// Returns the ID of the key that a file is encrypted with, or `None` if it is not encrypted.
     ///
     /// # Errors
-    /// It cannot be read, or decrypted with these keys.
+    /// Returns an error if the file cannot be read, or cannot be decrypted with the available keys.
     pub fn key_of(&self, path: &Path) -> io::Result<Option<String>> {
         Ok(match self.look(path, End::AnyBlock)? {
             Opened::Encrypted(reader) => Some(reader.key_id().to_owned()),
@@ -85,7 +91,7 @@ impl EncryptedFs {
         if !is_encrypted(beginning) {
             return Ok(Opened::Plain(whole));
         }
-        match DecryptReader::with_segment(whole, self.keys_for(path).as_deref(), end, SEGMENT) {
+        match DecryptReader::with_segment(whole, self.keys_for(path).as_deref(), end, BLOCKS_PER_SEGMENT) {
             Ok(reader) => Ok(Opened::Encrypted(Box::new(reader))),
             Err(DecryptError::Truncated { .. }) => Ok(Opened::CutOff),
             Err(error) => Err(error.into()),
@@ -113,11 +119,11 @@ type Whole = io::Chain<Cursor<Vec<u8>>, Box<dyn Read + Send>>;
 enum Opened {
     Plain(Whole),
     Encrypted(Box<DecryptReader<Whole>>),
-    /// It ends within its header: the machine stopped when it had just been made.
+    /// The file ends inside its header, because the machine crashed just after creating it.
     CutOff,
 }
 
-/// A file of which nothing can be read: not even its header is whole.
+/// A reader for a file with a truncated header. Every read fails.
 struct CutOff;
 
 impl Read for CutOff {
@@ -128,11 +134,11 @@ impl Read for CutOff {
 
 type Shared = Arc<Mutex<EncryptWriter<Box<dyn WriteFile>>>>;
 
-/// A file that is being written. Its handles share it, as a sync covers what has not been flushed yet.
+/// An encrypted file being written. Its sync handles share the writer, because a sync must also cover unflushed data.
 struct EncryptedFile(Shared);
 
 fn lock(file: &Shared) -> MutexGuard<'_, EncryptWriter<Box<dyn WriteFile>>> {
-    // Nothing in there panics half-way.
+    // Poisoning is harmless, because the writer never panics in the middle of an update.
     file.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -194,7 +200,7 @@ impl std::fmt::Debug for EncryptedSync {
 impl SyncFile for EncryptedSync {
     fn sync(&mut self) -> io::Result<()> {
         lock(&self.file).flush()?;
-        // Others write on meanwhile.
+        // Other threads can keep writing during the sync.
         self.handle.sync()
     }
 }
@@ -217,8 +223,8 @@ impl Fs for EncryptedFs {
         Ok(file)
     }
 
-    /// Only a new or empty file, or a plain one while there is no key: an encrypted file's end cannot be found without
-    /// reading it all, and may be torn.
+    /// Opens a file for appending. It must be new or empty, or be plaintext while no key is set. The end of an
+    /// encrypted file may be torn and cannot be found without reading the whole file.
     fn append(&self, path: &Path) -> io::Result<Box<dyn WriteFile>> {
         let keys = self.keys();
         let encrypted = match self.inner.len(path) {
@@ -258,14 +264,15 @@ impl Fs for EncryptedFs {
             Opened::CutOff => Ok(true),
             Opened::Encrypted(mut reader) => match reader.read(&mut [0]) {
                 Ok(read) => Ok(read == 0),
-                // Not even its first block is whole.
+                // Even the first block is incomplete.
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(true),
                 Err(error) => Err(error),
             },
         }
     }
 
-    /// An encrypted file is cut between two blocks, or written anew: a block is never encrypted twice.
+    /// Truncates a file. An encrypted file is cut in place only at a block boundary. Otherwise it is rewritten as a new
+    /// file, because a block must never be encrypted twice.
     fn truncate(&self, path: &Path, len: u64) -> io::Result<()> {
         let mut reader = match self.look(path, End::AnyBlock)? {
             Opened::Plain(_) => return self.inner.truncate(path, len),

@@ -1,4 +1,5 @@
-//! The keys of an `encryption-key-file`: one a line, `id` and 64 hex digits; the first encrypts, all decrypt.
+//! The keys in an `encryption-key-file`. Each line holds an ID and 64 hex digits. The first key encrypts, and any key
+//! can decrypt.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -8,9 +9,9 @@ use rand::TryRngCore;
 use rand::rngs::OsRng;
 use zeroize::Zeroizing;
 
-/// Longest id of a key, in bytes.
+/// Maximum length of a key ID, in bytes.
 const ID_MAX: usize = 64;
-/// Longest key file, in bytes.
+/// Maximum size of a key file, in bytes.
 const FILE_MAX: u64 = 1 << 20;
 
 /// Master keys with their ids. Their memory is cleared when they are dropped.
@@ -19,31 +20,31 @@ pub struct KeyRing {
     keys: Vec<(String, Zeroizing<[u8; 32]>)>,
 }
 
-/// What is wrong with a key file. No message shows a part of a key.
+/// A key file error. Messages never include key material.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyFileError {
-    /// It could not be read.
+    /// The file could not be read.
     #[error("can't read the encryption-key-file {path}: {error}")]
     Read {
-        /// Its name.
+        /// The file's path.
         path: String,
-        /// Why.
+        /// The I/O error.
         error: std::io::Error,
     },
-    /// A line is no key.
+    /// A line is not a valid key.
     #[error("line {line} of the encryption-key-file: {what}")]
     Line {
-        /// Counted from 1.
+        /// The line number, starting at 1.
         line: usize,
-        /// What is expected.
+        /// Description of the expected format.
         what: &'static str,
     },
-    /// A key is not the one that the same id meant before.
+    /// An existing ID now refers to a different key.
     #[error(
         "the encryption-key-file gives the key \"{0}\" another value than before: files that it has encrypted could not be read; give the new key an id of its own"
     )]
     Changed(String),
-    /// There is no key.
+    /// The file contains no keys.
     #[error(
         "the encryption-key-file has no key; a line is an id, a space and 64 hexadecimal digits (openssl rand -hex 32)"
     )]
@@ -60,7 +61,7 @@ impl KeyRing {
         Self::parse(&text)
     }
 
-    /// Reads a key file again, in the place of these keys: an id must mean what it meant.
+    /// Reloads the key file to replace these keys. Existing IDs must still refer to the same keys.
     pub fn reload(&self, path: &Path) -> Result<Self, KeyFileError> {
         let new = Self::load(path)?;
         let changed = |(id, key): &&(String, Zeroizing<[u8; 32]>)| {
@@ -72,10 +73,10 @@ impl KeyRing {
         }
     }
 
-    /// A line of a key file with a new, random key.
+    /// Generates a key file line with a new random key.
     ///
     /// # Errors
-    /// The system gives no random numbers, or the id is none.
+    /// Returns an error if the OS random number generator fails or the ID is invalid.
     pub fn new_line(id: &str) -> io::Result<Zeroizing<String>> {
         let mut key = Zeroizing::new([0; 32]);
         OsRng.try_fill_bytes(&mut *key).map_err(io::Error::other)?;
@@ -89,7 +90,7 @@ impl KeyRing {
         }
     }
 
-    /// Parses the text of a key file: empty lines and lines that begin with `#` are passed over.
+    /// Parses the text of a key file, skipping empty lines and lines that start with `#`.
     pub fn parse(text: &str) -> Result<Self, KeyFileError> {
         let mut keys: Vec<(String, Zeroizing<[u8; 32]>)> = Vec::new();
         for (i, line) in text.lines().enumerate() {
@@ -122,26 +123,26 @@ impl KeyRing {
         Ok(Self { keys })
     }
 
-    /// The key that encrypts, with its id.
+    /// Returns the encryption key and its ID.
     pub(super) fn first(&self) -> (&str, &[u8; 32]) {
         let (id, key) = &self.keys[0];
         (id, key)
     }
 
-    /// The key of this id.
+    /// Returns the key with this ID.
     pub(super) fn find(&self, id: &[u8]) -> Option<(&str, &[u8; 32])> {
         let (id, key) = self.keys.iter().find(|(other, _)| other.as_bytes() == id)?;
         Some((id, key))
     }
 
-    /// The key that encrypts, alone.
+    /// Returns a key ring that contains only the encryption key.
     pub(super) fn only_first(&self) -> Self {
         Self {
             keys: vec![self.keys[0].clone()],
         }
     }
 
-    /// These keys, and those of `others` whose ids they do not have.
+    /// Returns these keys plus any keys from `others` with different IDs.
     pub(super) fn with(&self, others: Option<&Self>) -> Self {
         let mut all = self.clone();
         let others = others.into_iter().flat_map(|others| &others.keys);
@@ -153,19 +154,19 @@ impl KeyRing {
         all
     }
 
-    /// Id of the key that encrypts.
+    /// Returns the ID of the encryption key.
     pub fn first_id(&self) -> &str {
         &self.keys[0].0
     }
 
-    /// Ids of all keys, the one that encrypts first.
+    /// Returns all key IDs, starting with the encryption key's.
     pub fn ids(&self) -> impl Iterator<Item = &str> {
         self.keys.iter().map(|(id, _)| &**id)
     }
 }
 
 fn read(path: &Path) -> io::Result<Zeroizing<String>> {
-    // Room for all of it at once: a buffer that grows leaves copies behind.
+    // Allocate the full size up front, because reallocation would leave copies of the keys in memory.
     let mut text = Zeroizing::new(String::with_capacity(FILE_MAX as usize + 1));
     let read = File::open(path)?.take(FILE_MAX + 1).read_to_string(&mut text)?;
     if read as u64 > FILE_MAX {

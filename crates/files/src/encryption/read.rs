@@ -1,4 +1,4 @@
-//! The reading side.
+//! Reads and decrypts encrypted files.
 
 use std::io::{self, Read};
 
@@ -6,20 +6,20 @@ use aes_gcm::Aes256Gcm;
 use aes_gcm::aead::stream::{DecryptorBE32, NewStream, StreamBE32, StreamPrimitive};
 
 use super::{
-    AES_256_GCM_STREAM, BLOCK, DecryptError, KeyRing, LAST, MAGIC, NONCE_PREFIX, SALT, SEGMENT, Segments,
-    TAG, VERSION, is_encrypted,
+    AES_256_GCM_STREAM, BLOCK, BLOCKS_PER_SEGMENT, DecryptError, KeyRing, LAST_BLOCK_FLAG, MAGIC,
+    NONCE_PREFIX, SALT, Segments, TAG, VERSION, is_encrypted,
 };
 
-/// What a file may end with.
+/// The accepted ways for a file to end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
-    /// The block that says so: anything else is cut off.
+    /// The file must end with a block marked as last. Anything else counts as truncation.
     Marked,
-    /// Any whole block: a log that is being written, or was when the machine stopped.
+    /// The file may end after any complete block, like a log that is still being written or was interrupted by a crash.
     AnyBlock,
 }
 
-/// An error that is given again.
+/// A sticky error, returned again by every later read.
 #[derive(Clone, Copy)]
 enum Failed {
     Truncated,
@@ -27,35 +27,35 @@ enum Failed {
     Trailing,
 }
 
-/// Decrypts a file as it is read. Bytes are given out only after their block has been found to be genuine.
+/// A decrypting reader. It returns bytes only after their block has been authenticated.
 pub struct DecryptReader<R> {
     file: R,
     header: Vec<u8>,
     key_id: String,
     segments: Segments,
-    /// None: the last block has been read.
+    /// The cipher, or `None` once the last block has been read.
     cipher: Option<DecryptorBE32<Aes256Gcm>>,
-    /// Blocks of the current segment, and of a whole one.
+    /// Number of blocks read in the current segment, out of `segment`.
     blocks: u32,
     segment: u32,
     end: End,
-    /// What was wrong: nothing is read behind it.
+    /// The first error, after which nothing more is read.
     failed: Option<Failed>,
     block: Vec<u8>,
     given: usize,
     /// Number of the next block.
     number: u32,
-    /// Where it begins.
+    /// File offset of the next block.
     at: u64,
 }
 
 impl<R: Read> DecryptReader<R> {
     /// Reads the header and finds the key.
     pub fn new(file: R, keys: &KeyRing, end: End) -> Result<Self, DecryptError> {
-        Self::with_segment(file, Some(keys), end, SEGMENT)
+        Self::with_segment(file, Some(keys), end, BLOCKS_PER_SEGMENT)
     }
 
-    /// The same with segments of so many blocks, and perhaps without any key.
+    /// Creates a reader with `segment` blocks per segment and an optional key ring.
     pub(super) fn with_segment(
         mut file: R,
         keys: Option<&KeyRing>,
@@ -103,27 +103,27 @@ impl<R: Read> DecryptReader<R> {
         })
     }
 
-    /// Where the last block ends that has been read: what is before it is genuine.
+    /// Returns the end offset of the last block read. Everything before it has been authenticated.
     pub fn good_to(&self) -> u64 {
         self.at
     }
 
-    /// Whether the block that marks the end has been read.
+    /// Returns `true` if the block marked as last has been read.
     pub fn has_ended(&self) -> bool {
         self.cipher.is_none()
     }
 
-    /// Id of the key that the file is encrypted with.
+    /// Returns the ID of the key that the file is encrypted with.
     pub fn key_id(&self) -> &str {
         &self.key_id
     }
 
-    /// Bytes of the current block that have not been given out.
+    /// Returns the number of unread bytes in the current block.
     pub(super) fn left_of_block(&self) -> usize {
         self.block.len() - self.given
     }
 
-    /// Reads the next block. False: that was the end.
+    /// Reads the next block. Returns `false` at the end of the file.
     fn next_block(&mut self) -> Result<bool, DecryptError> {
         self.block.clear();
         self.given = 0;
@@ -164,7 +164,7 @@ impl<R: Read> DecryptReader<R> {
             return Ok(Err(Failed::Truncated));
         }
         let word = u32::from_le_bytes(word);
-        let (last, len) = (word & LAST != 0, (word & !LAST) as usize);
+        let (last, len) = (word & LAST_BLOCK_FLAG != 0, (word & !LAST_BLOCK_FLAG) as usize);
         if !(TAG..=BLOCK + TAG).contains(&len) {
             return Ok(Err(Failed::Damaged));
         }
@@ -185,8 +185,8 @@ impl<R: Read> DecryptReader<R> {
         Ok(Ok(true))
     }
 
-    /// The file seems to end within a block, of which `got` bytes are there. Whether the block is whole, and a byte of its length has
-    /// changed: a log would be cut off there else, with all that stands behind it.
+    /// Returns `true` if an apparently truncated block, with `got` bytes available, is really complete but has one
+    /// corrupt byte in its length. Without this check a log would be truncated here, losing everything after it.
     fn has_other_length(&self, word: u32, got: usize) -> bool {
         let own = word.to_le_bytes();
         let words = (0..own.len()).flat_map(|place| {
@@ -197,7 +197,7 @@ impl<R: Read> DecryptReader<R> {
             })
         });
         words.into_iter().any(|word| {
-            let (last, len) = (word & LAST != 0, (word & !LAST) as usize);
+            let (last, len) = (word & LAST_BLOCK_FLAG != 0, (word & !LAST_BLOCK_FLAG) as usize);
             if len < TAG || len > got {
                 return false;
             }
@@ -214,9 +214,9 @@ impl<R: Read> DecryptReader<R> {
         })
     }
 
-    /// False: the block is not genuine.
+    /// Decrypts the current block. Returns `false` if authentication fails.
     fn decrypt(&mut self, last: bool) -> bool {
-        // The writer begins a segment with a block that is not the last: an end needs no key of its own.
+        // The writer never starts a segment with the last block, which does not need its own key.
         if self.blocks == self.segment && !last {
             self.cipher = Some(DecryptorBE32::from_aead(
                 self.segments.next(),
@@ -257,7 +257,7 @@ impl<R: Read> Read for DecryptReader<R> {
     }
 }
 
-/// Fills `out`, or less if the file ends.
+/// Reads until `out` is full or the file ends.
 pub(super) fn read_up_to(file: &mut impl Read, out: &mut [u8]) -> io::Result<usize> {
     let mut got = 0;
     while got < out.len() {

@@ -1,4 +1,4 @@
-//! Round trips, and every way in which a file may be wrong.
+//! Tests of round trips and of every kind of file corruption.
 
 use std::io::{Read, Write};
 
@@ -13,7 +13,7 @@ fn ring(text: &str) -> KeyRing {
     KeyRing::parse(text).expect("good keys")
 }
 
-/// A file of these parts, each of which was flushed.
+/// Encrypts `parts` into one file, flushing after each.
 fn encrypt(keys: &KeyRing, parts: &[Vec<u8>]) -> Vec<u8> {
     let mut writer = EncryptWriter::new(Vec::new(), keys, [7; 32]).unwrap();
     for part in parts {
@@ -118,7 +118,7 @@ fn a_log_may_end_at_any_block_but_not_within_one() {
     }
 }
 
-/// What is cut off a log is gone: a length that has changed is no torn end.
+/// A corrupt length must not be treated as a torn tail, because truncating a log loses data permanently.
 #[test]
 fn a_changed_byte_is_never_taken_for_the_end_of_a_log() {
     let keys = ring(ONE);
@@ -154,7 +154,7 @@ fn a_changed_byte_is_never_taken_for_the_end_of_a_log() {
     }
 }
 
-/// Gives room for so many bytes at a time, then an error, then more.
+/// A writer that alternates between accepting a few bytes and failing.
 struct Hiccups(Vec<u8>, usize);
 
 impl Write for Hiccups {

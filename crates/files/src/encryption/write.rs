@@ -1,4 +1,4 @@
-//! The writing side.
+//! Writes encrypted files.
 
 use std::io::{self, Write};
 
@@ -8,45 +8,44 @@ use rand::TryRngCore;
 use rand::rngs::OsRng;
 
 use super::{
-    AES_256_GCM_STREAM, BLOCK, KeyRing, LAST, MAGIC, NONCE_PREFIX, SALT, SEGMENT, Segments, TAG, VERSION,
+    AES_256_GCM_STREAM, BLOCK, BLOCKS_PER_SEGMENT, KeyRing, LAST_BLOCK_FLAG, MAGIC, NONCE_PREFIX, SALT,
+    Segments, TAG, VERSION,
 };
 
-/// Encrypts what is written to it. `flush` makes what is there a block of its own and flushes the file: after that it can be
-/// read up to here. [`EncryptWriter::end`] writes the end; a file without it reads as cut off.
+/// An encrypting writer. `flush` writes the buffered data as a block and flushes the file, making everything so far
+/// readable. [`EncryptWriter::end`] writes the end marker, without which the file reads as truncated.
 ///
-/// After an error of the file it may be used again: a block that was written in part is written on where it stopped.
+/// The writer remains usable after an I/O error, and resumes a partly written block where it stopped.
 pub struct EncryptWriter<W> {
     file: W,
     header: Vec<u8>,
     segments: Segments,
-    /// None: the end has been written.
+    /// The cipher, or `None` once the end marker has been written.
     cipher: Option<EncryptorBE32<Aes256Gcm>>,
-    /// Blocks of the current segment, and of a whole one.
+    /// Number of blocks written in the current segment, out of `segment`.
     blocks: u32,
     segment: u32,
-    /// What is to be encrypted.
+    /// Plaintext waiting to be encrypted.
     block: Vec<u8>,
-    /// What is encrypted and on its way into the file, and how much of it is there.
+    /// Ciphertext queued for the file. Its first `written` bytes are already written.
     sealed: Vec<u8>,
     written: usize,
 }
 
 impl<W: Write> EncryptWriter<W> {
-    /// Begins a file with the ring's first key: writes the header, with a salt from the system.
+    /// Starts a file encrypted with the ring's first key. Writes the header with a random salt from the OS.
     pub fn begin(file: W, keys: &KeyRing) -> io::Result<Self> {
         let mut salt = [0; SALT];
         OsRng.try_fill_bytes(&mut salt).map_err(io::Error::other)?;
         Self::new(file, keys, salt)
     }
 
-    /// The same with a salt of the caller's.
-    ///
-    /// `salt`: 32 random bytes, never used before.
+    /// Starts a file with a caller-supplied `salt`, which must be 32 random bytes that have never been used before.
     pub fn new(file: W, keys: &KeyRing, salt: [u8; SALT]) -> io::Result<Self> {
-        Self::with_segment(file, keys, salt, SEGMENT)
+        Self::with_segment(file, keys, salt, BLOCKS_PER_SEGMENT)
     }
 
-    /// The same with segments of so many blocks.
+    /// Starts a file with `segment` blocks per segment.
     pub(super) fn with_segment(
         mut file: W,
         keys: &KeyRing,
@@ -73,36 +72,36 @@ impl<W: Write> EncryptWriter<W> {
         })
     }
 
-    /// Writes the end and flushes the file: nothing may be written any more. Once more does nothing.
+    /// Writes the end marker and flushes the file. No writes are allowed afterwards. Calling this again has no effect.
     pub fn end(&mut self) -> io::Result<()> {
         self.drain()?;
         if let Some(cipher) = self.cipher.take() {
             cipher
                 .encrypt_last_in_place(&self.header, &mut self.block)
                 .map_err(|_| unencrypted())?;
-            self.seal(LAST);
+            self.seal(LAST_BLOCK_FLAG);
             self.drain()?;
         }
         self.file.flush()
     }
 
-    /// Writes the end and gives the file back, flushed.
+    /// Writes the end marker and returns the flushed file.
     pub fn finish(mut self) -> io::Result<W> {
         self.end()?;
         Ok(self.file)
     }
 
-    /// The file.
+    /// Returns the underlying file.
     pub fn get_ref(&self) -> &W {
         &self.file
     }
 
-    /// The file.
+    /// Returns the underlying file, mutably.
     pub(super) fn get_mut(&mut self) -> &mut W {
         &mut self.file
     }
 
-    /// Encrypts what is there, if anything is.
+    /// Encrypts the buffered plaintext, if any.
     fn encrypt(&mut self) -> io::Result<()> {
         if self.block.is_empty() {
             return Ok(());
@@ -123,7 +122,7 @@ impl<W: Write> EncryptWriter<W> {
         Ok(())
     }
 
-    /// Puts the encrypted block on its way.
+    /// Queues the encrypted block for writing.
     fn seal(&mut self, last: u32) {
         self.sealed
             .extend_from_slice(&(self.block.len() as u32 | last).to_le_bytes());
@@ -131,7 +130,7 @@ impl<W: Write> EncryptWriter<W> {
         self.block.clear();
     }
 
-    /// Writes what is on its way.
+    /// Writes the queued ciphertext to the file.
     fn drain(&mut self) -> io::Result<()> {
         while self.written < self.sealed.len() {
             match self.file.write(&self.sealed[self.written..]) {
@@ -151,13 +150,14 @@ fn ended() -> io::Error {
     io::Error::other("the end of the encrypted file has been written")
 }
 
-/// Cannot happen: a block is short and a segment ends before its nonces do.
+/// Returns the error for a failed encryption. This cannot happen, because blocks are small and a segment ends before
+/// its nonces run out.
 fn unencrypted() -> io::Error {
     io::Error::other("a block could not be encrypted")
 }
 
 impl<W: Write> Write for EncryptWriter<W> {
-    /// Takes nothing if there is an error.
+    /// Consumes no bytes on error.
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.drain()?;
         if self.cipher.is_none() {

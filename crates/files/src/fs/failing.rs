@@ -1,4 +1,4 @@
-//! A file system of which one operation goes wrong: the n-th, in the order in which they are asked for.
+//! A file system that injects a fault at the n-th operation.
 
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
@@ -7,18 +7,18 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use super::{Fs, SyncFile, WriteFile};
 
-/// How an operation goes wrong.
+/// The kind of fault to inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// It answers with this error and does nothing; the ones after it work.
+    /// The operation fails with this error and has no effect. Later operations succeed.
     Error(io::ErrorKind),
-    /// A disk that is full from here on: whatever takes room fails.
+    /// The disk becomes full. From then on, every operation that needs space fails.
     Full,
-    /// The machine stops: a write puts half of its bytes into the file, and nothing works from here on.
+    /// The machine crashes. A write stores half of its bytes, and all later operations fail.
     Stop,
 }
 
-/// See the module's documentation. Clones share the count.
+/// A fault-injecting file system. Clones share the operation counter.
 #[derive(Clone, Debug)]
 pub struct FailingFs<F> {
     inner: F,
@@ -33,7 +33,7 @@ struct Plan {
     healed: AtomicBool,
 }
 
-/// What an operation needs.
+/// Whether an operation needs disk space.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Takes {
     Room,
@@ -41,7 +41,7 @@ enum Takes {
 }
 
 impl Plan {
-    /// Counts an operation. An error: it does nothing. True: it stops in its middle.
+    /// Counts an operation. Returns an error if it must fail without effect, or `true` if it must stop halfway.
     fn count(&self, takes: Takes) -> io::Result<bool> {
         let number = self.count.fetch_add(1, Ordering::Relaxed);
         let at = self.at.load(Ordering::Relaxed);
@@ -58,7 +58,7 @@ impl Plan {
         }
     }
 
-    /// An operation that cannot stop in its middle.
+    /// Counts an atomic operation, which cannot stop halfway.
     fn whole(&self, takes: Takes) -> io::Result<()> {
         if self.count(takes)? {
             return Err(stopped());
@@ -72,7 +72,8 @@ fn stopped() -> io::Error {
 }
 
 impl<F> FailingFs<F> {
-    /// Operation number `at` (from 0) goes wrong; `u64::MAX`: none, to count them.
+    /// Creates a file system that fails at operation `at`, counting from 0. Pass `u64::MAX` to count operations without
+    /// failing.
     pub fn new(inner: F, at: u64, fault: Fault) -> Self {
         Self {
             inner,
@@ -85,17 +86,17 @@ impl<F> FailingFs<F> {
         }
     }
 
-    /// Number of operations that were asked for.
+    /// Returns the number of operations attempted.
     pub fn operations(&self) -> u64 {
         self.plan.count.load(Ordering::Relaxed)
     }
 
-    /// The next operation goes wrong.
+    /// Injects the fault at the next operation.
     pub fn fail_from_now_on(&self) {
         self.plan.at.store(self.operations(), Ordering::Relaxed);
     }
 
-    /// From now on everything works: the disk has room again.
+    /// Clears the fault, as if disk space had been freed.
     pub fn heal(&self) {
         self.plan.healed.store(true, Ordering::Relaxed);
     }

@@ -1,5 +1,5 @@
-//! A file system in memory that knows what a loss of power would leave: contents up to their last sync, names up to
-//! their directory's last sync. Stricter than most real ones, as POSIX allows.
+//! An in-memory file system that models power loss. File contents survive as of their last sync, and names as of their
+//! directory's last sync. This is stricter than most real file systems, but POSIX allows it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::{Fs, SyncFile, WriteFile, directory_of};
 
-/// See the module's documentation. Clones share the files.
+/// An in-memory file system. Clones share the files.
 #[derive(Clone, Debug, Default)]
 pub struct MemoryFs(Arc<Mutex<Disk>>);
 
@@ -18,7 +18,7 @@ struct Disk {
     files: BTreeMap<u64, Content>,
     next: u64,
     names: BTreeMap<PathBuf, u64>,
-    /// The names that would survive.
+    /// The names that would survive a power loss.
     synced_names: BTreeMap<PathBuf, u64>,
     directories: BTreeSet<PathBuf>,
 }
@@ -26,7 +26,7 @@ struct Disk {
 #[derive(Clone, Debug, Default)]
 struct Content {
     bytes: Vec<u8>,
-    /// What would survive.
+    /// The contents that would survive a power loss.
     synced: Vec<u8>,
 }
 
@@ -40,7 +40,7 @@ impl Content {
             Survives::Synced => {}
             Survives::HalfOfTheRest => {
                 bytes.truncate(half);
-                // A file that was cut may have its old length still.
+                // A truncated file may still have its old length.
                 bytes.extend_from_slice(synced.get(bytes.len()..).unwrap_or_default());
                 std::mem::swap(bytes, synced);
             }
@@ -55,30 +55,30 @@ impl Content {
     }
 }
 
-/// What is left of a disk.
+/// The data that survives a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Survives {
-    /// Everything that was written: the process died, the machine did not. It may still lose what was not synced.
+    /// All written data, because only the process died. A later power loss can still drop unsynced data.
     Everything,
-    /// What was synced, and nothing else.
+    /// Only synced data.
     Synced,
-    /// What was synced, and of what has changed since the first half; names as they were last.
+    /// Synced data plus the first half of later changes. All name changes survive.
     HalfOfTheRest,
-    /// What was synced, and of what was written over it since the other half: a disk has no order. Names as they were last.
+    /// Synced data plus the second half of later overwrites, because disks reorder writes. All name changes survive.
     OtherHalf,
 }
 
 impl MemoryFs {
-    /// An empty disk.
+    /// Creates an empty disk.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The disk that is found after a crash.
+    /// Returns a copy of the disk as it would be after a crash.
     pub fn after_crash(&self, survives: Survives) -> Self {
         let mut disk = self.disk().clone();
         match survives {
-            // The machine goes on, with what it has yet to write.
+            // The machine keeps running, and unsynced data stays unsynced.
             Survives::Everything => return Self(Arc::new(Mutex::new(disk))),
             Survives::Synced => disk.names.clone_from(&disk.synced_names),
             Survives::HalfOfTheRest | Survives::OtherHalf => disk.synced_names.clone_from(&disk.names),
@@ -89,7 +89,7 @@ impl MemoryFs {
         Self(Arc::new(Mutex::new(disk)))
     }
 
-    /// Content of a file.
+    /// Returns the contents of a file.
     pub fn content(&self, path: &Path) -> Option<Vec<u8>> {
         let disk = self.disk();
         let number = disk.names.get(path)?;
@@ -97,7 +97,7 @@ impl MemoryFs {
     }
 
     fn disk(&self) -> MutexGuard<'_, Disk> {
-        // A test that failed in the middle leaves the disk as it was: still a disk.
+        // Ignore poisoning, because the disk is still valid after a test panics.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -140,7 +140,7 @@ fn not_found(path: &Path) -> io::Error {
 struct MemoryFile {
     fs: MemoryFs,
     number: u64,
-    /// Where writing goes on; None: at the end.
+    /// The write position, or `None` to append.
     at: Option<usize>,
 }
 
@@ -283,7 +283,7 @@ impl Fs for MemoryFs {
         Ok(())
     }
 
-    /// Nobody can go elsewhere: paths stay as they are given.
+    /// Returns an empty path. The working directory never changes, so paths are used as given.
     fn working_dir(&self) -> io::Result<PathBuf> {
         Ok(PathBuf::new())
     }

@@ -1,4 +1,4 @@
-//! The file system of the machine.
+//! The real file system.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -7,14 +7,14 @@ use std::path::{Path, PathBuf};
 
 use super::{Fs, SyncFile, WriteFile};
 
-/// See the module's documentation.
+/// The operating system's file system.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RealFs;
 
 #[derive(Debug)]
 struct RealFile {
     file: File,
-    /// The system puts whatever is written behind the end.
+    /// True if the file is in append mode, where the OS directs all writes to the end.
     appends: bool,
 }
 
@@ -94,7 +94,7 @@ impl Fs for RealFs {
 
     fn truncate(&self, path: &Path, len: u64) -> io::Result<()> {
         let file = OpenOptions::new().write(true).open(path)?;
-        // The new length must not be on the disk before what it ends behind.
+        // The data must reach the disk before the new length does.
         file.sync_data()?;
         file.set_len(len)?;
         file.sync_all()

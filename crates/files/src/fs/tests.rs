@@ -1,4 +1,4 @@
-//! The implementations agree, and a file is replaced whole or not at all.
+//! Tests that the implementations behave alike and that file replacement is atomic.
 
 use std::io::{self, Read, Write};
 use std::path::Path;
@@ -112,7 +112,7 @@ fn a_replaced_file_is_old_or_new_at_every_point() {
             let disk = MemoryFs::new();
             change(&disk, "oldest").unwrap();
             let failed = change(&FailingFs::new(disk.clone(), at, fault), "newest").is_err();
-            // A full disk stops nothing that takes no room.
+            // A full disk does not affect operations that need no space.
             assert!(failed || fault == Fault::Full, "operation {at}, {fault:?}");
             for survives in [Survives::Everything, Survives::Synced, Survives::HalfOfTheRest] {
                 let found = disk.after_crash(survives).content(path).unwrap();
@@ -121,7 +121,7 @@ fn a_replaced_file_is_old_or_new_at_every_point() {
                     "operation {at}, {fault:?}, {survives:?}"
                 );
             }
-            // The next attempt works, whatever the failed one left.
+            // The next attempt succeeds despite any leftovers from the failed one.
             change(&disk, "latest").unwrap();
             assert_eq!(
                 disk.after_crash(Survives::Synced).content(path).unwrap(),

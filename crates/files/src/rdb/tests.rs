@@ -54,13 +54,13 @@ fn save_to(fs: &dyn Fs, keyspace: &Keyspace) -> Result<u64, SaveError> {
     )
 }
 
-/// The same files, encrypted or not.
+/// Wraps a file system, with or without encryption.
 fn layered(fs: impl Fs + 'static, encrypted: bool) -> EncryptedFs {
     let keys = encrypted.then(|| KeyRing::parse(&format!("one {}", "5a".repeat(32))).expect("a key"));
     EncryptedFs::new(std::sync::Arc::new(fs), keys)
 }
 
-/// Number of keys in the file; None if there is no file.
+/// Returns the number of keys in the file, or `None` if there is no file.
 fn keys_in(fs: &dyn Fs) -> Option<usize> {
     let mut reader = open(fs, &PathBuf::from("dir/dump.rdb"), &Limits::default(), true)
         .expect("a file that can be read")?;
@@ -117,7 +117,7 @@ fn crash_anywhere(encrypted: bool, count: usize) {
                     ),
                 }
             }
-            // The next one works, whatever the failed one left.
+            // The next save succeeds despite any leftovers from the failed one.
             assert!(save_to(&layered(disk, encrypted), &new).is_ok());
         }
     }

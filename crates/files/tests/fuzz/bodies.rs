@@ -1,4 +1,4 @@
-//! What the fuzz targets run, and the short form of them in CI.
+//! Fuzz target bodies, shared with the short CI version.
 
 use std::io::{BufReader, Read, Write};
 use std::path::Path;
@@ -7,7 +7,7 @@ use holdfast_files::aof::{AofError, AofReader, Ending, Increment, Item, Manifest
 use holdfast_files::encryption::{DecryptReader, EncryptWriter, End, KeyRing};
 use holdfast_files::fs::{Fs, MemoryFs};
 
-/// Everything up to the end, or to what is wrong.
+/// Reads all items up to the end or the first error.
 pub fn read_log(data: &[u8], buffer: usize) -> (Vec<Item>, Result<(), AofError>, u64) {
     let mut reader = AofReader::new(BufReader::with_capacity(buffer, data), 0);
     let mut items = Vec::new();
@@ -21,8 +21,8 @@ pub fn read_log(data: &[u8], buffer: usize) -> (Vec<Item>, Result<(), AofError>,
     (items, end, reader.good_to())
 }
 
-/// A part of an append-only file: however it arrives it is the same, and cut at the end of its whole part (what
-/// `check-aof --fix` does) it is good and holds the same commands.
+/// Fuzzes an AOF file. The result must not depend on the read size. Truncating to the valid prefix, as `check-aof
+/// --fix` does, must yield a valid file with the same commands.
 pub fn log(data: &[u8]) {
     let (items, end, good_to) = read_log(data, 64 << 10);
     let (slow_items, slow_end, slow_good_to) = read_log(data, 3);
@@ -36,7 +36,7 @@ pub fn log(data: &[u8]) {
     assert!(items.starts_with(&kept));
 }
 
-/// The end of an increment that nobody has finished: what is said of it lies in the file.
+/// Fuzzes tail detection on an unfinished incremental file. Any reported offset must lie within the file.
 pub fn log_end(data: &[u8]) {
     let (fs, path) = (MemoryFs::new(), Path::new("increment"));
     let written = fs.create(path).and_then(|mut file| file.write_all(data));
@@ -47,7 +47,7 @@ pub fn log_end(data: &[u8]) {
     }
 }
 
-/// An increment with room, as a kill leaves it.
+/// Returns an incremental file with preallocated space, as left by a killed server.
 pub fn unfinished() -> Vec<u8> {
     let (fs, path) = (MemoryFs::new(), Path::new("increment"));
     let mut increment = Increment::new(fs.create(path).expect("memory has room"));
@@ -60,7 +60,7 @@ pub fn unfinished() -> Vec<u8> {
     fs.content(path).expect("it is there")
 }
 
-/// A manifest: what is read is written and read the same, and no name leads elsewhere.
+/// Fuzzes a manifest. A parsed manifest must round-trip, and no name may point outside the directory.
 pub fn manifest(data: &[u8]) {
     let Ok(manifest) = Manifest::parse(data) else {
         return;
@@ -80,17 +80,17 @@ pub fn manifest(data: &[u8]) {
     }
 }
 
-/// What is in the one file that was encrypted with the key of [`keys`].
+/// Returns the plaintext of the sample file, which is encrypted with [`keys`].
 pub fn plain() -> Vec<u8> {
     (0..70_000_u32).map(|i| (i % 251) as u8).collect()
 }
 
-/// Its key.
+/// Returns the sample file's key.
 pub fn keys() -> KeyRing {
     KeyRing::parse("one 000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f").expect("a key")
 }
 
-/// The file: three blocks, the last of which says that it is.
+/// Returns the sample file: three blocks, with the third marked as last.
 pub fn encrypted_file() -> Vec<u8> {
     let plain = plain();
     let mut writer = EncryptWriter::new(Vec::new(), &keys(), [9; 32]).expect("memory has room");
@@ -100,8 +100,8 @@ pub fn encrypted_file() -> Vec<u8> {
     writer.finish().expect("memory has room")
 }
 
-/// An encrypted file that somebody changed: nothing comes out of it but the beginning of what was put in, and all of it only
-/// if nothing was changed.
+/// Fuzzes a tampered encrypted file. Decryption must yield only a prefix of the plaintext, and may complete only if the
+/// file is unchanged.
 pub fn encrypted(data: &[u8]) {
     let (plain, file) = (plain(), encrypted_file());
     for end in [End::Marked, End::AnyBlock] {
@@ -115,7 +115,7 @@ pub fn encrypted(data: &[u8]) {
         if whole && end == End::Marked {
             assert!(data == file);
         }
-        // Behind an error nothing comes.
+        // No data is returned after an error.
         if !whole {
             assert!(reader.read_to_end(&mut out).is_err());
             assert!(plain.starts_with(&out));

@@ -1,7 +1,7 @@
-//! The short form of the fuzz targets: the same bodies over a few thousand mutated inputs, the same in each run. And no more
-//! is allocated than the input justifies.
+//! A short, deterministic version of the fuzz targets, which runs their bodies on a few thousand mutated inputs. It
+//! also checks that allocation is proportional to input size.
 //!
-//! With `HOLDFAST_WRITE_SEEDS=DIR` the inputs from which mutation starts are written into DIR/TARGET, for cargo-fuzz.
+//! Set `HOLDFAST_WRITE_SEEDS=DIR` to write the seed inputs to DIR/TARGET for cargo-fuzz.
 
 mod bodies;
 
@@ -13,8 +13,8 @@ use tikv_jemalloc_ctl::thread;
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// Fails if `read` allocates more, all told, than a constant and some multiple of its input: an argument of one byte is 40
-/// bytes on the heap, which grow.
+/// Fails if `read` allocates more in total than a constant plus a multiple of the input size. The multiple allows for a
+/// one-byte argument taking 40 heap bytes, plus buffer growth.
 fn measured(input: &[u8], read: impl FnOnce()) {
     let allocated = || thread::allocatedp::read().expect("jemalloc counts").get();
     let before = allocated();
@@ -39,7 +39,7 @@ fn write_seeds(target: &str, seeds: &[Vec<u8>]) {
     }
 }
 
-/// Changes `data` in one place, preferring `words`.
+/// Applies one random mutation to `data`, such as inserting one of `words`.
 fn mutate(data: &mut Vec<u8>, words: &[&str], rng: &mut SmallRng) {
     let at = rng.random_range(0..=data.len());
     let until = rng.random_range(at..=data.len().min(at + 40));
@@ -69,7 +69,7 @@ fn run(target: &str, rounds: usize, seeds: &[Vec<u8>], words: &[&str], body: fn(
     }
 }
 
-/// Mutated where something stands: in the groups, and in the last line.
+/// Mutates only the meaningful regions: the groups and the last line.
 #[test]
 fn whatever_an_unfinished_log_ends_with_is_in_it() {
     let seed = bodies::unfinished();
@@ -98,7 +98,7 @@ fn whatever_an_unfinished_log_ends_with_is_in_it() {
         if rng.random_bool(0.3) {
             mutate(&mut last, &words, &mut rng);
         }
-        // The file keeps its length, mostly.
+        // Preserve the file's length where possible.
         let middle = (seed.len() - front.len()).saturating_sub(last.len());
         front.extend_from_slice(&seed[seed.len() - line - middle..seed.len() - line]);
         front.extend_from_slice(&last);
@@ -165,7 +165,7 @@ fn mutated_encrypted_files_give_nothing_that_is_not_genuine() {
     run("encrypted_file", 20, &seeds, &["HOLDFENC", "\0", "one"], |data| {
         bodies::encrypted(data);
     });
-    // Near the beginning, where the header is, each byte on its own.
+    // Corrupt individual bytes in and near the header.
     for at in (0..80).step_by(2) {
         let mut file = seeds[0].clone();
         file[at] ^= 0x10;

@@ -1,4 +1,4 @@
-//! The log itself: the newest bytes in blocks, the offset of their end, and those who read them.
+//! The log buffer: the most recent bytes in blocks, the end offset, and the readers.
 //!
 //! ```text
 //!        first                            end
@@ -8,14 +8,14 @@
 //!                 a reader           another
 //! ```
 //!
-//! Writers append while they hold the shard locks of the keys that changed, so the log's order agrees with the order
-//! of the changes of every key. The lock here is held for one copy, or for none if the command is large.
+//! Writers append while holding the shard locks of the changed keys, so the log order matches the order of changes to
+//! each key. The log's own lock is held for one copy. Large commands are copied outside the lock.
 //!
-//! Everybody reads the same blocks: k slow readers cost what the slowest costs. What no reader has yet to read is kept
-//! as far as `keep` says (`repl-backlog-size`). A reader holds what it has not read; how far it may fall behind is its
-//! owner's business.
+//! All readers share the same blocks, so several slow readers cost no more than the slowest one. Data that no reader
+//! needs is kept up to `keep` bytes (`repl-backlog-size`). A reader pins everything it has not read, and its owner must
+//! limit how far it lags.
 //!
-//! Appending does not wake readers: who appends calls [`ReplicationLog::notify`] when a batch of commands is done.
+//! Appending does not wake readers. The writer calls [`ReplicationLog::notify`] after each batch of commands.
 
 mod reader;
 #[cfg(test)]
@@ -32,7 +32,7 @@ use parking_lot::Mutex;
 
 pub use reader::{Chunk, Gone, LogReader};
 
-/// One append: commands of one database that belong together.
+/// A group of commands for one database, appended together.
 #[derive(Clone, Copy, Debug)]
 pub struct Record<'a> {
     /// Database that the commands are meant for.
@@ -41,41 +41,41 @@ pub struct Record<'a> {
     pub commands: &'a [u8],
 }
 
-/// What is kept and where it lies, as offsets and bytes.
+/// The offsets and size of the retained part of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Extent {
     /// Offset of the oldest byte that is kept.
     pub first: u64,
-    /// Offset behind the newest.
+    /// Offset just past the newest byte.
     pub end: u64,
-    /// How many bytes are kept for those who are not there yet.
+    /// Backlog size: the number of bytes kept for future readers.
     pub keep: usize,
-    /// Bytes that are kept beyond this because a reader has not read them.
+    /// Bytes kept beyond the backlog size because a reader has not read them.
     pub held: u64,
 }
 
 impl Extent {
-    /// Bytes that are kept in all.
+    /// Returns the total number of bytes retained.
     pub fn stored(&self) -> u64 {
         self.end - self.first
     }
 }
 
-/// Bytes of a block. Small enough that the blocks of a log that nobody reads stay in the processor's cache.
+/// Block size, in bytes. It is small enough for a log without readers to stay in the CPU cache.
 const BLOCK: usize = 16 << 10;
-/// An append of this size becomes a block of its own, copied before the log is locked.
-const OWN_BLOCK: usize = 64 << 10;
+/// Minimum size, in bytes, at which an append gets its own block and is copied before the log is locked.
+const MIN_OWN_BLOCK_BYTES: usize = 64 << 10;
 
-/// See the module's documentation.
+/// The in-memory replication log, shared by all writers and readers.
 #[derive(Debug)]
 pub struct ReplicationLog {
     inner: Mutex<Inner>,
     end: AtomicU64,
-    /// Offset behind the last change.
+    /// Offset just past the last data change.
     changed: AtomicU64,
-    /// Blocks are kept because of readers alone.
+    /// True if some blocks are retained only because of readers.
     holding: AtomicBool,
-    /// Somebody wants to be woken.
+    /// True if a reader is waiting to be woken.
     asleep: AtomicBool,
     sleepers: Mutex<Vec<Waker>>,
 }
@@ -90,25 +90,26 @@ struct Block {
 struct Inner {
     /// Full blocks, oldest first, without gaps.
     blocks: VecDeque<Block>,
-    /// What has been written since.
+    /// Bytes written after the last full block.
     tail: BytesMut,
     tail_at: u64,
     keep: usize,
     selected: Option<u32>,
-    /// The database that another server's stream has selected at the end, while it is that stream that is appended.
+    /// The database selected at the end of the log, while the log mirrors another server's stream.
     mirrored: Option<u32>,
-    /// Which database is selected from an offset on; None: that is not known. Each differs from the one before.
+    /// The offsets at which the selected database changes, each with the new database or `None` if unknown.
     selections: VecDeque<(u64, Option<u32>)>,
-    /// Parts of the stream that are no change: see [`ReplicationLog::append_aside`].
+    /// Ranges of the stream that do not change data: see [`ReplicationLog::append_aside`].
     asides: VecDeque<Range<u64>>,
-    /// What each reader has read.
+    /// Each reader's position.
     readers: Vec<Arc<AtomicU64>>,
-    /// Grows when the log begins anew: older readers have no place in it.
+    /// Counter incremented when the log is reset, which invalidates existing readers.
     generation: u64,
 }
 
 impl ReplicationLog {
-    /// An empty log that keeps the newest `keep` bytes, or up to a block more (at least 16 KiB, as `repl-backlog-size`).
+    /// Creates an empty log that retains the newest `keep` bytes, plus up to one block. The minimum is 16 KiB, as for
+    /// `repl-backlog-size`.
     pub fn new(keep: usize) -> Self {
         Self {
             inner: Mutex::new(Inner {
@@ -131,14 +132,13 @@ impl ReplicationLog {
         }
     }
 
-    /// Appends commands, with a SELECT before them if the database is another one than the last. Returns the offset
-    /// of their end.
+    /// Appends commands, preceded by a SELECT if the database has changed. Returns the new end offset.
     pub fn append(&self, record: Record<'_>) -> u64 {
         self.write(|inner| inner.select(record.db), record.commands, |_| {})
     }
 
-    /// Appends a block of commands that selects databases itself: `first_db` must be selected before it, `last_db` is
-    /// selected after it. Returns the offset of its end.
+    /// Appends commands that contain their own SELECTs. They start in `first_db` and leave `last_db` selected. Returns
+    /// the new end offset.
     pub fn append_block(&self, first_db: u32, last_db: u32, commands: &[u8]) -> u64 {
         self.write(
             |inner| inner.select(first_db),
@@ -150,8 +150,8 @@ impl ReplicationLog {
         )
     }
 
-    /// Appends whole commands of another server's log as they are; `db` is selected behind them. Returns the offset of
-    /// their end.
+    /// Appends complete commands from another server's log verbatim. They leave `db` selected. Returns the new end
+    /// offset.
     pub fn append_mirrored(&self, db: u32, bytes: &[u8]) -> u64 {
         self.write(
             |_| {},
@@ -164,8 +164,8 @@ impl ReplicationLog {
         )
     }
 
-    /// Appends whole commands that belong to the stream but change nothing (PING, REPLCONF GETACK): readers may leave
-    /// them out. Returns the offset of their end.
+    /// Appends complete commands that are part of the stream but change no data (PING, REPLCONF GETACK). Readers may
+    /// skip them. Returns the new end offset.
     pub fn append_aside(&self, commands: &[u8]) -> u64 {
         self.write(
             |_| {},
@@ -181,24 +181,23 @@ impl ReplicationLog {
         )
     }
 
-    /// The next record begins with a SELECT: it is the first of a file, or of a replica's stream. Returns the offset of
-    /// the end.
+    /// Forces a SELECT before the next record, for the start of a file or a replica's stream. Returns the end offset.
     pub fn select_again(&self) -> u64 {
         let mut inner = self.inner.lock();
         inner.selected = None;
         inner.end()
     }
 
-    /// A place from which the log can be read by somebody who has seen nothing of it: the offset of the end, and the
-    /// database that must be selected before what follows. None: what follows says so itself.
+    /// Marks a starting point for a new reader. Returns the end offset and the database that the reader must select
+    /// first, or `None` if the stream will start with a SELECT.
     pub fn cut(&self) -> (u64, Option<u32>) {
         let mut inner = self.inner.lock();
         inner.selected = None;
         (inner.end(), inner.mirrored)
     }
 
-    /// The database that is selected at an offset which is kept and where a record begins. None: what follows says so
-    /// itself, or nobody knows.
+    /// Returns the database selected at `offset`, which must be the start of a retained record. Returns `None` if it is
+    /// unknown or the stream continues with a SELECT.
     pub fn selected_at(&self, offset: u64) -> Option<u32> {
         let inner = self.inner.lock();
         let behind = inner.selections.partition_point(|(at, _)| *at <= offset);
@@ -206,8 +205,8 @@ impl ReplicationLog {
         last.1
     }
 
-    /// Forgets everything and goes on at `offset`: what was appended before belonged to another history. Readers find
-    /// out when they read.
+    /// Discards the log, whose contents belong to another history, and restarts it at `offset`. Existing readers get an
+    /// error on their next read.
     pub fn start_at(&self, offset: u64) {
         let mut inner = self.inner.lock();
         inner.blocks.clear();
@@ -226,7 +225,7 @@ impl ReplicationLog {
         self.notify();
     }
 
-    /// What is appended next is another server's stream, and that has selected `db` already.
+    /// Starts mirroring another server's stream, in which `db` is already selected.
     pub fn mirrors_from_here(&self, db: u32) {
         let mut inner = self.inner.lock();
         inner.selected = None;
@@ -234,17 +233,18 @@ impl ReplicationLog {
         inner.note_selection(Some(db));
     }
 
-    /// Offset of the end: where the log began (0 for a new server) and the number of bytes appended since.
+    /// Returns the end offset: the starting offset (0 on a new server) plus all bytes appended since.
     pub fn end_offset(&self) -> u64 {
         self.end.load(Ordering::Acquire)
     }
 
-    /// Offset behind the last change: [`Self::end_offset`] without what was [appended aside](Self::append_aside) since.
+    /// Returns the offset just past the last data change. Unlike [`Self::end_offset`], this excludes trailing [control
+    /// commands](Self::append_aside).
     pub fn changed_to(&self) -> u64 {
         self.changed.load(Ordering::Acquire)
     }
 
-    /// What is kept.
+    /// Returns the extent of the retained data.
     pub fn extent(&self) -> Extent {
         let inner = self.inner.lock();
         let (first, end) = (inner.first(), inner.end());
@@ -256,7 +256,8 @@ impl ReplicationLog {
         }
     }
 
-    /// Copies at most `max` bytes from `offset` on. None: they are not kept any more, or do not exist yet.
+    /// Copies up to `max` bytes starting at `offset`. Returns `None` if the offset is no longer retained or is past the
+    /// end.
     pub fn read(&self, offset: u64, max: usize) -> Option<Vec<u8>> {
         let mut inner = self.inner.lock();
         if offset < inner.first() || offset > inner.end() {
@@ -266,7 +267,7 @@ impl ReplicationLog {
         Some(pieces.concat())
     }
 
-    /// A reader of everything from `offset` on. None: that is not kept any more, or does not exist yet.
+    /// Creates a reader starting at `offset`. Returns `None` if the offset is no longer retained or is past the end.
     pub fn reader(self: &Arc<Self>, offset: u64) -> Option<LogReader> {
         let mut inner = self.inner.lock();
         if offset < inner.first() || offset > inner.end() {
@@ -279,20 +280,20 @@ impl ReplicationLog {
         Some(LogReader::new(Arc::clone(self), place, generation))
     }
 
-    /// Number of readers.
+    /// Returns the number of readers.
     pub fn readers(&self) -> usize {
         self.inner.lock().readers.len()
     }
 
-    /// Changes the number of bytes kept; the newest stay.
+    /// Changes the backlog size, keeping the newest bytes.
     pub fn resize(&self, keep: usize) {
         let mut inner = self.inner.lock();
         inner.keep = keep.max(BLOCK);
         self.trim(&mut inner);
     }
 
-    /// Wakes the readers that wait for more. Called when a batch of commands is done; costs next to nothing if nobody
-    /// waits.
+    /// Wakes the readers waiting for data. Call this after each batch of commands. It is almost free if no reader is
+    /// waiting.
     pub fn notify(&self) {
         // Pairs with the fence of `register`: either this sees the sleeper, or the sleeper sees what was appended.
         fence(Ordering::SeqCst);
@@ -306,7 +307,8 @@ impl ReplicationLog {
         }
     }
 
-    /// Has `waker` woken by the next [`Self::notify`]. True: there are bytes behind `offset` already, and it will not be.
+    /// Registers `waker` for the next [`Self::notify`]. Returns `true` if there is already data after `offset`, in
+    /// which case the caller must not wait for a wakeup.
     fn register(&self, offset: u64, waker: &Waker) -> bool {
         let mut sleepers = self.sleepers.lock();
         if !sleepers.iter().any(|w| w.will_wake(waker)) {
@@ -319,7 +321,7 @@ impl ReplicationLog {
     }
 
     fn write(&self, before: impl FnOnce(&mut Inner), bytes: &[u8], after: impl FnOnce(&mut Inner)) -> u64 {
-        let large = bytes.len() >= OWN_BLOCK;
+        let large = bytes.len() >= MIN_OWN_BLOCK_BYTES;
         let own = (large && !self.inner.lock().readers.is_empty()).then(|| Bytes::copy_from_slice(bytes));
         let mut inner = self.inner.lock();
         let blocks = inner.blocks.len();
@@ -341,7 +343,7 @@ impl ReplicationLog {
         end
     }
 
-    /// Drops the blocks that nobody needs.
+    /// Drops the blocks that are no longer needed.
     fn trim(&self, inner: &mut Inner) {
         let keep_from = inner.end().saturating_sub(inner.keep as u64);
         let held_from = inner.readers.iter().map(|r| r.load(Ordering::Acquire)).min();
@@ -404,7 +406,7 @@ impl Inner {
         }
     }
 
-    /// Nobody reads, and more comes than is kept for those who may: only its end is copied.
+    /// Copies only the end of an append that is larger than the backlog. Used when there are no readers.
     fn write_end(&mut self, bytes: &[u8]) {
         let gone = bytes.len() - self.keep;
         self.tail_at = self.end() + gone as u64;
@@ -413,7 +415,7 @@ impl Inner {
         self.write(&bytes[gone..]);
     }
 
-    /// What has been written to the tail becomes a block; the tail keeps the room that is left.
+    /// Turns the tail's contents into a block. The tail keeps its spare capacity.
     fn seal(&mut self) {
         if !self.tail.is_empty() {
             let bytes = self.tail.split().freeze();
@@ -444,10 +446,10 @@ impl Inner {
         }
     }
 
-    /// The bytes from `offset` on, which are kept, at most `max` of them.
+    /// Returns up to `max` bytes starting at `offset`, which must still be retained.
     fn pieces(&mut self, mut offset: u64, max: usize) -> Vec<Bytes> {
-        // A reader that keeps up would cut the tail into crumbs: small ones are copied.
-        const COPIED: usize = 4 << 10;
+        // Copy small reads, because a caught-up reader would otherwise split the tail into tiny blocks.
+        const COPY_THRESHOLD_BYTES: usize = 4 << 10;
         let mut pieces = Vec::new();
         let mut left = max;
         if offset < self.tail_at {
@@ -467,7 +469,7 @@ impl Inner {
         }
         let start = (offset - self.tail_at) as usize;
         let count = (self.tail.len() - start).min(left);
-        if count >= COPIED {
+        if count >= COPY_THRESHOLD_BYTES {
             let at = self.tail_at;
             self.seal();
             if let Some(block) = self.blocks.back() {

@@ -1,4 +1,4 @@
-//! Readers of the log: each has a place, and what lies behind it is kept.
+//! Log readers. Each has a position, and the log retains everything after it.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -9,21 +9,22 @@ use bytes::Bytes;
 
 use super::ReplicationLog;
 
-/// The log has begun anew (a full synchronization replaced the data): what this reader was reading is gone.
+/// Error returned to a reader after the log was reset because a full synchronization replaced the data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the log has begun anew")]
 pub struct Gone;
 
-/// What was read: pieces that follow each other, shared with the log and not copied.
+/// The result of a read: consecutive slices that share the log's memory.
 #[derive(Clone, Debug, Default)]
 pub struct Chunk {
-    /// The bytes. Without asides they may be fewer than the offsets say.
+    /// The bytes read. If control commands were skipped, there are fewer than the offsets imply.
     pub pieces: Vec<Bytes>,
-    /// Offset behind them.
+    /// Offset just past the chunk.
     pub end: u64,
 }
 
-/// Reads a log from a place on. What it has not passed is kept, however much that becomes: look at [`Self::behind`].
+/// A cursor into the log. Everything after its position is retained without limit, so the owner must monitor
+/// [`Self::behind`].
 #[derive(Debug)]
 pub struct LogReader {
     log: Arc<ReplicationLog>,
@@ -40,29 +41,31 @@ impl LogReader {
         }
     }
 
-    /// Offset of what is read next.
+    /// Returns the offset of the next byte to read.
     pub fn place(&self) -> u64 {
         self.place.load(Ordering::Acquire)
     }
 
-    /// Bytes between its place and the log's end.
+    /// Returns the number of bytes between the reader's position and the end of the log.
     pub fn behind(&self) -> u64 {
         self.log.end_offset().saturating_sub(self.place())
     }
 
-    /// The next bytes, at most `max`; none if there are none. The place stays until [`Self::advance_to`].
+    /// Returns up to `max` bytes from the current position, or an empty chunk at the end. Only [`Self::advance_to`]
+    /// moves the position.
     ///
     /// # Errors
-    /// See [`Gone`].
+    /// Returns [`Gone`] if the log was reset.
     pub fn read(&self, max: usize) -> Result<Chunk, Gone> {
         let place = self.place();
         self.read_from(place, max)
     }
 
-    /// The same from a later offset on, for a reader that keeps its place until what it has read is safe.
+    /// Returns up to `max` bytes from `offset`, which may be ahead of the position. This lets a reader keep data pinned
+    /// until it is safely stored.
     ///
     /// # Errors
-    /// See [`Gone`].
+    /// Returns [`Gone`] if the log was reset.
     pub fn read_from(&self, offset: u64, max: usize) -> Result<Chunk, Gone> {
         let mut inner = self.log.inner.lock();
         if inner.generation != self.generation {
@@ -74,10 +77,10 @@ impl LogReader {
         Ok(Chunk { pieces, end })
     }
 
-    /// As [`Self::read_from`], without what was appended aside.
+    /// Reads like [`Self::read_from`], but skips control commands that change no data.
     ///
     /// # Errors
-    /// See [`Gone`].
+    /// Returns [`Gone`] if the log was reset.
     pub fn read_changes(&self, offset: u64, max: usize) -> Result<Chunk, Gone> {
         let mut chunk = self.read_from(offset, max)?;
         let asides: Vec<Range<u64>> = {
@@ -95,7 +98,7 @@ impl LogReader {
         Ok(chunk)
     }
 
-    /// What lies before `offset` is not needed any more by this reader.
+    /// Advances the position to `offset`, releasing the data before it.
     pub fn advance_to(&mut self, offset: u64) {
         self.place.fetch_max(offset, Ordering::AcqRel);
         if self.log.holding.load(Ordering::Relaxed) {
@@ -104,8 +107,8 @@ impl LogReader {
         }
     }
 
-    /// Has `waker` woken when there are bytes behind `offset`. True: there are already (or the log has begun anew), and
-    /// it will not be.
+    /// Registers `waker` to be woken when there is data after `offset`. Returns `true` if there already is some or the
+    /// log was reset, in which case the caller must not wait.
     pub fn register(&self, offset: u64, waker: &Waker) -> bool {
         self.log.register(offset, waker)
     }
@@ -119,7 +122,7 @@ impl Drop for LogReader {
     }
 }
 
-/// The pieces, which begin at `offset`, without some ranges of offsets that are in order.
+/// Returns `pieces`, which start at `offset`, with the sorted offset ranges in `asides` removed.
 fn without(pieces: &[Bytes], offset: u64, asides: &[Range<u64>]) -> Vec<Bytes> {
     let mut kept = Vec::new();
     let mut at = offset;

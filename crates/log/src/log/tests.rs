@@ -47,7 +47,15 @@ fn keeps_the_newest_bytes_in_order() {
 fn a_large_append_is_a_block_and_its_neighbours_stay() {
     let log = ReplicationLog::new(1 << 20);
     let mut all = SELECT_0.to_vec();
-    for size in [10, OWN_BLOCK, 3, OWN_BLOCK * 3 + 1, BLOCK - 1, BLOCK, 1] {
+    for size in [
+        10,
+        MIN_OWN_BLOCK_BYTES,
+        3,
+        MIN_OWN_BLOCK_BYTES * 3 + 1,
+        BLOCK - 1,
+        BLOCK,
+        1,
+    ] {
         let bytes: Vec<u8> = (0..size).map(|i| (i % 251) as u8).collect();
         append(&log, &bytes);
         all.extend_from_slice(&bytes);
@@ -211,7 +219,7 @@ fn asides_can_be_left_out() {
     }
     for step in [1, 7, 1000, 16 << 10, 1 << 20] {
         let (mut seen, mut whole, mut at) = (Vec::new(), 0, 0);
-        // Single bytes of all would take long.
+        // Reading the whole log one byte at a time would be too slow.
         while at < log.end_offset().min(step as u64 * 3000) {
             let chunk = reader.read_changes(at, step).unwrap();
             seen.extend_from_slice(&chunk.pieces.concat());

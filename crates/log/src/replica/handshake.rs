@@ -1,4 +1,5 @@
-//! From the connection to FULLRESYNC or CONTINUE: what the replica says, and what the answers mean.
+//! The replica's handshake, from connecting until FULLRESYNC or CONTINUE: the commands it sends and how it interprets
+//! the replies.
 //!
 //! ```text
 //! PING -> +PONG -> [AUTH] [REPLCONF set-cluster-node-id, cluster-primary-id] REPLCONF listening-port, ip-address, capa
@@ -9,9 +10,9 @@
 use crate::history::{ReplId, first_wanted};
 
 /// The version of Valkey whose snapshots can be read.
-const VALKEY: &[u8] = b"9.0.0";
+const VALKEY_VERSION: &[u8] = b"9.0.0";
 
-/// What the primary wants to hear.
+/// Credentials for authenticating to the primary.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Auth {
     /// `masteruser`.
@@ -20,71 +21,71 @@ pub struct Auth {
     pub password: Vec<u8>,
 }
 
-/// From where the replica wants to go on.
+/// The kind of synchronization that the replica requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wanted {
-    /// From the beginning.
+    /// A full synchronization.
     Everything,
-    /// From the end of its log.
+    /// A partial resynchronization from the end of the replica's log.
     Rest {
-        /// The history that it has.
+        /// The replica's replication ID.
         id: ReplId,
-        /// The log's end.
+        /// End offset of the replica's log.
         end: u64,
     },
 }
 
-/// The node ids of both ends of a link between two nodes of a cluster.
+/// The node IDs at both ends of a replication link in a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterLink {
     /// The replica.
     pub replica: String,
-    /// The node that the replica wants to follow. Another node may have its address.
+    /// The intended primary. Its address may now belong to another node.
     pub primary: String,
 }
 
-/// What the replica says of itself.
+/// The information that the replica sends during the handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Greeting {
-    /// If the primary asks for it.
+    /// Credentials, if the primary requires them.
     pub auth: Option<Auth>,
-    /// The port that its clients use.
+    /// The replica's client port.
     pub port: u16,
     /// `replica-announce-ip`.
     pub ip: Option<Vec<u8>>,
-    /// In a cluster only.
+    /// Node IDs, in cluster mode only.
     pub cluster: Option<ClusterLink>,
-    /// From where it wants to go on.
+    /// The requested kind of synchronization.
     pub wanted: Wanted,
-    /// It was the primary, and gives way to the one it speaks to, which is its replica (FAILOVER).
+    /// True if this server was the primary and is failing over to the peer, its former replica (FAILOVER).
     pub gives_way: bool,
 }
 
-/// What comes next.
+/// The next step of the handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Next {
-    /// Another line.
+    /// Wait for another line.
     Wait,
-    /// The replica sends this and waits for another line.
+    /// Send these bytes, then wait for another line.
     Send(Vec<u8>),
-    /// A snapshot, then the stream behind `offset`.
+    /// A snapshot follows, then the stream from `offset`.
     Full {
-        /// The primary's history.
+        /// The primary's replication ID.
         id: ReplId,
-        /// Bytes of it that the snapshot has.
+        /// The replication offset of the snapshot.
         offset: u64,
     },
-    /// The stream, from where the replica is.
+    /// The stream resumes at the replica's offset.
     Continue {
-        /// The history's name from here on, if the primary says it.
+        /// The replication ID to use from now on, if the primary sent one.
         id: Option<ReplId>,
     },
 }
 
-/// Why this primary will not do now. Every text is for the log; each is tried again later.
+/// The reason a handshake failed. The messages are meant for the log, and every failure is retried later.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// It does not answer as a server should.
+    /// The primary sent a bad reply to PING.
     #[error("Error reply to PING from master: '{0}'")]
     Ping(String),
     /// The password is wrong.
@@ -98,16 +99,16 @@ pub enum Refusal {
         /// The answer of the server.
         reply: String,
     },
-    /// It is loading, has no primary itself, or is busy.
+    /// The primary is loading, busy, or disconnected from its own primary.
     #[error("MASTER is currently unable to PSYNC but should be in the future: {0}")]
     NotNow(String),
-    /// It does not know PSYNC, or does not let us.
+    /// The primary does not support PSYNC or denied it.
     #[error("Master does not support PSYNC or is in error state (reply: {0})")]
     NoPsync(String),
-    /// An answer that no primary gives.
+    /// The reply is not valid.
     #[error("Unexpected reply to PSYNC from master: {0}")]
     Garbage(String),
-    /// It goes on though everything was asked for.
+    /// The primary replied with CONTINUE to a request for a full synchronization.
     #[error("MASTER wants to continue a history that this replica does not have")]
     NothingToContinue,
 }
@@ -116,25 +117,25 @@ pub enum Refusal {
 enum Awaited {
     Pong,
     Auth,
-    /// The confirmation that the server is the wanted node: only `+OK` will do.
+    /// Confirmation that the server is the intended node. Only `+OK` is accepted.
     Node,
     Conf,
-    /// What only some primaries know.
+    /// The reply to `REPLCONF version`, which only some primaries support.
     Version,
     Psync,
 }
 
-/// One connection's way to the stream.
+/// The handshake state machine for one connection.
 #[derive(Debug)]
 pub struct Handshake {
     greeting: Greeting,
-    /// What is still to be answered, in order.
+    /// The outstanding replies, in order.
     awaited: Vec<Awaited>,
     refused: Vec<String>,
 }
 
 impl Handshake {
-    /// Begins; the bytes are to be sent.
+    /// Starts the handshake and returns the first bytes to send.
     pub fn begin(greeting: Greeting) -> (Self, Vec<u8>) {
         let first = command(&[b"PING"]);
         let begun = Self {
@@ -145,20 +146,20 @@ impl Handshake {
         (begun, first)
     }
 
-    /// What the primary did not like, without which the link works all the same.
+    /// Returns the primary's non-fatal error replies.
     pub fn refused(&self) -> &[String] {
         &self.refused
     }
 
-    /// Asks for a partial synchronization.
+    /// Returns the requested kind of synchronization.
     pub fn wanted(&self) -> Wanted {
         self.greeting.wanted
     }
 
-    /// A line of the primary. An empty one is a sign of life.
+    /// Handles a line from the primary. An empty line is a keepalive.
     ///
     /// # Errors
-    /// See [`Refusal`]: the connection is of no use.
+    /// See [`Refusal`]. The connection is unusable after an error.
     pub fn line(&mut self, line: &[u8]) -> Result<Next, Refusal> {
         if line.is_empty() {
             return Ok(Next::Wait);
@@ -172,7 +173,7 @@ impl Handshake {
         let is_error = line.first() == Some(&b'-');
         match awaited {
             Awaited::Pong => {
-                // A primary that wants a password, or does not let everybody PING, is alive.
+                // An authentication or permission error still proves that the primary is alive.
                 let alive = [b"-NOAUTH".as_slice(), b"-NOPERM", b"-ERR operation not permitted"];
                 if line.first() != Some(&b'+') && !alive.iter().any(|a| line.starts_with(a)) {
                     return Err(Refusal::Ping(shown(line)));
@@ -229,8 +230,9 @@ impl Handshake {
             conf(&[b"ip-address", ip]);
         }
         conf(&[b"capa", b"eof", b"capa", b"psync2"]);
-        // Valkey sends no fields of hashes that expire to who does not say that he knows them, and gives up the synchronization.
-        out.extend(command(&[b"REPLCONF", b"version", VALKEY]));
+        // Valkey aborts the synchronization if it has expiring hash fields and the replica has not announced support
+        // for them.
+        out.extend(command(&[b"REPLCONF", b"version", VALKEY_VERSION]));
         self.awaited.push(Awaited::Version);
         out
     }
@@ -258,7 +260,7 @@ impl Handshake {
                 let offset = std::str::from_utf8(offset)
                     .ok()
                     .and_then(|o| o.parse::<i64>().ok());
-                // Room is left for what follows: no history comes to its end.
+                // Leave enough headroom that the offset can never overflow.
                 let offset = offset
                     .and_then(|o| u64::try_from(o).ok())
                     .filter(|o| *o < 1 << 62);
@@ -286,7 +288,7 @@ impl Handshake {
     }
 }
 
-/// A command as it is sent.
+/// Encodes a command as RESP.
 fn command(argv: &[&[u8]]) -> Vec<u8> {
     let mut out = format!("*{}\r\n", argv.len()).into_bytes();
     for word in argv {
@@ -298,8 +300,8 @@ fn command(argv: &[&[u8]]) -> Vec<u8> {
 }
 
 fn shown(line: &[u8]) -> String {
-    const MOST: usize = 128;
-    line[..line.len().min(MOST)].escape_ascii().to_string()
+    const MAX_SHOWN_BYTES: usize = 128;
+    line[..line.len().min(MAX_SHOWN_BYTES)].escape_ascii().to_string()
 }
 
 #[cfg(test)]
@@ -324,7 +326,7 @@ mod tests {
         }
     }
 
-    /// A handshake that has just asked, and what it has sent last.
+    /// Returns a handshake that has just sent PSYNC, along with the bytes it sent last.
     fn asked(greeting: Greeting) -> (Handshake, Vec<u8>) {
         let lines = 2 + usize::from(greeting.auth.is_some()) + 1 + usize::from(greeting.ip.is_some());
         let (mut handshake, first) = Handshake::begin(greeting);
@@ -381,7 +383,7 @@ mod tests {
             Ok(Next::Wait)
         );
         assert_eq!(handshake.line(b"+OK"), Ok(Next::Wait));
-        // Redis does not know the last one, and nobody need be told.
+        // Redis does not support the last option, and that error is not worth reporting.
         let unknown = b"-ERR Unrecognized REPLCONF option: version";
         assert!(matches!(handshake.line(unknown), Ok(Next::Send(_))));
         assert_eq!(handshake.refused().len(), 1);

@@ -1,28 +1,29 @@
-//! Lines out of a stream, before anything else is sent in it.
+//! Reads the lines that a primary sends before the snapshot and the command stream.
 
-/// Longest line of a primary: Redis's own replicas take 1024 bytes.
-const LONGEST: usize = 1024;
+/// Maximum length of a line from the primary, in bytes. Redis replicas also accept 1024.
+const MAX_LINE_BYTES: usize = 1024;
 
-/// The primary sends a line without end: it is no primary.
+/// Error for an overlong line, which a real primary would never send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a line of more than {LONGEST} bytes")]
+#[error("a line of more than {MAX_LINE_BYTES} bytes")]
 pub struct TooLong;
 
-/// Collects a line that comes in pieces. What follows it is left where it is.
+/// A buffer that reassembles a line from partial reads without consuming the bytes after it.
 #[derive(Debug, Default)]
 pub struct Lines {
     begun: Vec<u8>,
 }
 
 impl Lines {
-    /// Takes the next line from the front of `input`, without its end. None: `input` is used up, and kept.
+    /// Takes the next line from `input`, without its terminator. If the line is incomplete, buffers all of `input` and
+    /// returns `None`.
     ///
     /// # Errors
     /// See [`TooLong`].
     pub fn next(&mut self, input: &mut &[u8]) -> Result<Option<Vec<u8>>, TooLong> {
         let end = input.iter().position(|&b| b == b'\n');
         let (piece, rest) = input.split_at(end.unwrap_or(input.len()));
-        if self.begun.len() + piece.len() > LONGEST {
+        if self.begun.len() + piece.len() > MAX_LINE_BYTES {
             return Err(TooLong);
         }
         self.begun.extend_from_slice(piece);
@@ -67,7 +68,7 @@ mod tests {
     #[test]
     fn a_line_without_end_is_refused() {
         let mut lines = Lines::default();
-        for _ in 0..LONGEST / 16 {
+        for _ in 0..MAX_LINE_BYTES / 16 {
             assert_eq!(lines.next(&mut [b'x'; 16].as_slice()), Ok(None));
         }
         assert_eq!(lines.next(&mut b"x".as_slice()), Err(TooLong));

@@ -1,9 +1,10 @@
-//! The replica's side of the protocol: how it presents itself, what the primary's answers mean, how the snapshot is
-//! framed, when a broken link is tried again.
+//! The replica side of the protocol: the handshake, the primary's replies, snapshot framing and reconnect backoff.
 //!
-//! Facts: <https://redis.io/docs/latest/operate/oss_and_stack/management/replication/> and what 7.0.15 sends.
+//! Sources: <https://redis.io/docs/latest/operate/oss_and_stack/management/replication/> and the output of Redis
+//! 7.0.15.
 //!
-//! Must not know: sockets, clocks, what the snapshot and the stream say. Bytes come in, bytes and decisions come out.
+//! Must not know: sockets, clocks, the contents of the snapshot and the stream. It takes bytes, and returns bytes and
+//! decisions.
 
 mod handshake;
 mod lines;

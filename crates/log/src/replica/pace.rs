@@ -1,43 +1,44 @@
-//! When a broken link is tried again.
+//! Reconnect backoff for a broken replication link.
 
 use std::time::Duration;
 
-/// How far the last try came.
+/// The stage at which the last attempt failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// There was no link, or the primary sent it away.
+    /// The connection failed, or the primary rejected it.
     Link,
-    /// A snapshot was begun in vain: it cost the primary much.
+    /// A full synchronization started and then failed, which is expensive for the primary.
     Sync,
 }
 
-/// Waits that grow: the first is short, so that a replica that lost its link for a moment is back at once; then up to a
-/// second, as Redis tries once a second. After a snapshot in vain even the first is not that short.
+/// Exponential backoff. The first delay is short, so a replica recovers quickly from a brief outage. Delays grow to one
+/// second, the retry interval of Redis. After a failed full synchronization, the first delay is longer.
 #[derive(Debug, Default)]
 pub struct Pace {
     failures: u32,
     syncs: u32,
 }
 
-const FIRST_MS: u64 = 20;
-const SYNC_FIRST_MS: u64 = 100;
-const LONGEST_MS: u64 = 1_000;
+const INITIAL_DELAY_MS: u64 = 20;
+const INITIAL_SYNC_DELAY_MS: u64 = 100;
+const MAX_DELAY_MS: u64 = 1_000;
 
 impl Pace {
-    /// The link is up, and the stream flows.
+    /// Resets the backoff once the link is up and streaming.
     pub fn succeeded(&mut self) {
         *self = Self::default();
     }
 
-    /// How long to wait before the next try. `chance`: any number, so that many replicas do not come at once.
+    /// Records a failure and returns the delay before the next attempt. `chance` is a random number for jitter, so that
+    /// replicas do not all reconnect together.
     pub fn failed(&mut self, failure: Failure, chance: u32) -> Duration {
         let (count, first) = match failure {
-            Failure::Link => (&mut self.failures, FIRST_MS),
-            Failure::Sync => (&mut self.syncs, SYNC_FIRST_MS),
+            Failure::Link => (&mut self.failures, INITIAL_DELAY_MS),
+            Failure::Sync => (&mut self.syncs, INITIAL_SYNC_DELAY_MS),
         };
         *count = count.saturating_add(1);
-        let ms = first.saturating_mul(1 << (*count - 1).min(16)).min(LONGEST_MS);
-        // Up to an eighth less.
+        let ms = first.saturating_mul(1 << (*count - 1).min(16)).min(MAX_DELAY_MS);
+        // Subtract up to one eighth as jitter.
         Duration::from_millis(ms - ms / 8 * u64::from(chance % 8) / 8)
     }
 }

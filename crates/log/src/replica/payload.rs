@@ -1,24 +1,25 @@
-//! How the snapshot of a full synchronization is framed: `$<length>`, or `$EOF:<mark>` with the mark again at its end.
+//! Snapshot framing in a full synchronization: either `$<length>`, or `$EOF:<mark>` with the mark repeated after the
+//! snapshot.
 
-/// Length of the mark.
+/// Length of the EOF mark, in bytes.
 pub const MARK: usize = 40;
 
-/// What announces the snapshot's bytes.
+/// The header that announces a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Payload {
-    /// So many bytes.
+    /// The snapshot has this length, in bytes.
     Length(u64),
-    /// Bytes up to this mark.
+    /// The snapshot ends with this mark.
     Marked([u8; MARK]),
 }
 
-/// The line announces no snapshot.
+/// Error for a line that is not a snapshot header.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadPayload {
-    /// The primary gave up.
+    /// The primary aborted with an error.
     #[error("MASTER aborted replication with an error: {0}")]
     Aborted(String),
-    /// Something else.
+    /// The line is not recognized.
     #[error(
         "Bad protocol from MASTER, the first byte is not '$' (we received '{0}'), are you sure the host and port are right?"
     )]
@@ -26,7 +27,8 @@ pub enum BadPayload {
 }
 
 impl Payload {
-    /// Reads the line. None: an empty line, the primary is still preparing.
+    /// Parses the header line. Returns `None` for an empty line, which means that the primary is still preparing the
+    /// snapshot.
     ///
     /// # Errors
     /// See [`BadPayload`].

@@ -1,12 +1,13 @@
-//! Writing in place: a worker that is about to sleep while replies of its clients wait at the gate writes what the log has,
-//! and syncs it if `appendfsync` is `always`. One write serves all clients that wait. Another worker that comes meanwhile waits
-//! for a moment, and mostly finds that its part has been written, too. This saves the way to the writer's thread and back,
-//! which costs more than a quick disk.
+//! Inline AOF writes by workers. If a worker is about to sleep while its clients' replies wait at the reply gate, it
+//! writes the pending log itself, and syncs it if `appendfsync` is `always`. One write serves all waiting clients.
+//! Another worker that arrives in the meantime waits briefly and usually finds its data written too. This avoids a
+//! round trip to the writer thread, which costs more than a write to a fast disk.
 //!
-//! A worker that waits for the disk serves nobody. So the writer's thread does the work if the disk is slow, if a sync is
-//! under way on another thread (it can hold up writes to the same file), and if there is more to do than a write and a sync.
+//! A worker cannot serve clients while it waits for the disk. So the writer thread does the work if the disk is slow,
+//! if another thread is syncing (which can stall writes to the same file), or if more than a write and a sync is
+//! needed.
 //!
-//! Must not know: who waits, and for what.
+//! Must not know: which clients are waiting, and for what.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -18,58 +19,59 @@ use super::writer::Writer;
 use super::{Aof, State};
 use crate::Persistence;
 
-/// Syncs that take longer than this on the average are left to the thread. Of 50 clients without pipeline on two cores, in
-/// thousand writes a second, in place and by the thread: 61 and 48 with syncs of 115 us, 34 and 39 with 415 us.
-const QUICK: Duration = Duration::from_micros(300);
-/// A single sync counts as this at most: after a hiccup of the disk its usual time shows again within some syncs.
-const WORST: Duration = Duration::from_millis(8);
-/// So much of the average is the last sync: one part in eight.
-const WEIGHT: u32 = 8;
-/// For so long whoever comes waits for the one who syncs.
-const PATIENCE: Duration = Duration::from_millis(1);
-/// More bytes than this are left to the thread.
-pub const MOST: u64 = 1 << 20;
-/// Writes without a sync that take longer than this on the average are left to the thread.
-const QUICK_WRITE: Duration = Duration::from_millis(1);
-/// Number of waiting clients from which on a worker writes the log without waiting until it has nothing else to do.
-pub const CROWD: u32 = 64;
+/// Average sync time above which syncs are left to the writer thread. Measured with 50 unpipelined clients on two
+/// cores, inline versus writer thread: 61k versus 48k writes/s with 115 us syncs, and 34k versus 39k with 415 us syncs.
+const MAX_INLINE_SYNC_TIME: Duration = Duration::from_micros(300);
+/// Cap on a single timing sample, so that the average recovers within a few syncs after a disk stall.
+const MAX_SAMPLE_TIME: Duration = Duration::from_millis(8);
+/// Divisor of the moving average: the latest sample has a weight of one eighth.
+const AVERAGE_DIVISOR: u32 = 8;
+/// Maximum time that a worker waits for another thread's sync.
+const WRITER_LOCK_TIMEOUT: Duration = Duration::from_millis(1);
+/// Maximum size of an inline write, in bytes. Larger writes are left to the writer thread.
+pub const MAX_INLINE_WRITE_BYTES: u64 = 1 << 20;
+/// Average write time (excluding syncs) above which writes are left to the writer thread.
+const MAX_INLINE_WRITE_TIME: Duration = Duration::from_millis(1);
+/// Number of waiting clients at which a worker writes the log immediately instead of when it becomes idle.
+pub const COMMIT_THRESHOLD_CLIENTS: u32 = 64;
 
-/// How long an operation of the disk takes, on the average of the last ones.
+/// Moving average of the duration of a disk operation.
 #[derive(Clone, Copy, Debug)]
 pub struct Pace(Duration);
 
 impl Pace {
-    /// Of syncs. Nothing is known: the thread finds out.
+    /// Returns the initial average for syncs. They count as slow until the writer thread has measured them.
     pub fn of_syncs() -> Self {
-        Self(QUICK)
+        Self(MAX_INLINE_SYNC_TIME)
     }
 
-    /// Of writes. They are quick until one is slow.
+    /// Returns the initial average for writes. They count as fast until a slow one is measured.
     pub fn of_writes() -> Self {
         Self(Duration::ZERO)
     }
 
-    /// The operation has taken this.
+    /// Adds a measured duration to the average.
     pub fn note(&mut self, took: Duration) {
-        self.0 = self.0 * (WEIGHT - 1) / WEIGHT + took.min(WORST) / WEIGHT;
+        self.0 =
+            self.0 * (AVERAGE_DIVISOR - 1) / AVERAGE_DIVISOR + took.min(MAX_SAMPLE_TIME) / AVERAGE_DIVISOR;
     }
 
-    /// The average.
+    /// Returns the average duration.
     pub fn usual(self) -> Duration {
         self.0
     }
 
-    /// Whether a worker may sync by itself.
+    /// Returns `true` if syncs are fast enough for workers to do inline.
     pub fn is_quick(self) -> bool {
-        self.0 < QUICK
+        self.0 < MAX_INLINE_SYNC_TIME
     }
 }
 
-/// What workers and the writer's thread know of each other.
+/// State shared between the workers and the writer thread.
 #[derive(Debug, Default)]
 pub struct Commits {
     quick: AtomicBool,
-    /// Writes without a sync are slow.
+    /// True if writes are slow even without a sync.
     slow_writes: AtomicBool,
     usual_ns: AtomicU64,
     visits: AtomicU64,
@@ -77,34 +79,34 @@ pub struct Commits {
 }
 
 impl Commits {
-    /// How long syncs take. Workers may sync by themselves while that is not long.
+    /// Publishes the average sync time. Workers may sync inline while it is low.
     pub fn set_pace(&self, pace: Pace) {
         let usual = u64::try_from(pace.usual().as_nanos()).unwrap_or(u64::MAX);
         self.usual_ns.store(usual, Ordering::Relaxed);
         self.quick.store(pace.is_quick(), Ordering::Release);
     }
 
-    /// How long writes without a sync take. Workers may write by themselves while that is not long.
+    /// Publishes the average write time, excluding syncs. Workers may write inline while it is low.
     pub fn set_write_pace(&self, pace: Pace) {
-        let is_slow = pace.usual() > QUICK_WRITE;
+        let is_slow = pace.usual() > MAX_INLINE_WRITE_TIME;
         if self.slow_writes.load(Ordering::Relaxed) != is_slow {
             self.slow_writes.store(is_slow, Ordering::Relaxed);
         }
     }
 
-    /// How often workers came to sync.
+    /// Returns the number of inline sync attempts by workers.
     pub fn visits(&self) -> u64 {
         self.visits.load(Ordering::Acquire)
     }
 
-    /// Whether a worker has left something to the thread.
+    /// Returns `true` if a worker has handed work to the writer thread, and clears the flag.
     pub fn take_call(&self) -> bool {
         self.called.swap(false, Ordering::AcqRel)
     }
 }
 
 impl Aof {
-    /// How long a sync takes, on the average; zero while workers do not sync by themselves.
+    /// Returns the average sync time, or zero if workers do not currently sync inline.
     pub fn usual_sync(&self, persistence: &Persistence) -> Duration {
         let always = persistence.engine.config.appendfsync() == Appendfsync::Always;
         match always && self.commits.quick.load(Ordering::Acquire) {
@@ -113,11 +115,11 @@ impl Aof {
         }
     }
 
-    /// Clients of this thread wait until the gate is open for `offset`: writes what the log has, and syncs it if they wait for
-    /// that, or leaves it to the writer's thread.
+    /// Writes the pending log and syncs it if required, or hands that work to the writer thread. Called when this
+    /// thread's clients are waiting for the reply gate to reach `offset`.
     pub fn commit(&self, persistence: &Persistence, offset: u64) {
         let in_place = match persistence.engine.config.appendfsync() {
-            // The thread is woken by each batch of commands while syncs are slow.
+            // While syncs are slow, every batch of commands already wakes the writer thread.
             Appendfsync::Always if !self.commits.quick.load(Ordering::Acquire) => return,
             Appendfsync::Always => true,
             Appendfsync::EverySecond | Appendfsync::No => {
@@ -136,7 +138,7 @@ impl Aof {
         self.commits.visits.fetch_add(1, Ordering::AcqRel);
         let done = in_place
             && writer.upgrade().is_some_and(|writer: Arc<_>| {
-                let writer = writer.try_lock_for(PATIENCE);
+                let writer = writer.try_lock_for(WRITER_LOCK_TIMEOUT);
                 writer.is_some_and(|mut writer| writer.commit(offset))
             });
         if !done {
@@ -147,7 +149,7 @@ impl Aof {
 }
 
 impl Writer {
-    /// Writes what there is, and syncs it if the policy says so. Returns `false` if that is left to the thread.
+    /// Writes the pending log and syncs it if the policy requires. Returns `false` if the writer thread has to do it.
     fn commit(&mut self, offset: u64) -> bool {
         let aof = &self.persistence.aof;
         if aof.open_to(&self.persistence) >= offset {
@@ -157,12 +159,13 @@ impl Writer {
         if !is_simple || self.file.is_none() {
             return false;
         }
-        // To the log's end: a place between two records.
+        // Read to the end of the log, which is always a record boundary.
         let Ok(chunk) = self.reader.read_changes(self.written.offset, usize::MAX) else {
             return false;
         };
-        // As the thread does: who has read what is behind a rotation's place sees the rotation.
-        if chunk.end - self.written.offset > MOST || aof.rotates.load(Ordering::Acquire) {
+        // Check after reading, as the writer thread does: once data past a rotation offset has been read, the rotation
+        // is visible.
+        if chunk.end - self.written.offset > MAX_INLINE_WRITE_BYTES || aof.rotates.load(Ordering::Acquire) {
             return false;
         }
         let written = self.write_chunk(&chunk.pieces, chunk.end);
@@ -172,7 +175,7 @@ impl Writer {
                 self.leave_unsynced();
                 Ok(())
             }
-            // The thread does that, once a second.
+            // The writer thread handles the sync, once a second.
             Appendfsync::EverySecond => Ok(()),
         });
         match done {
@@ -198,17 +201,17 @@ mod tests {
     fn a_disk_is_quick_when_its_syncs_are_and_again_soon_after_a_hiccup() {
         let mut pace = Pace::of_syncs();
         assert!(!pace.is_quick(), "nothing is known");
-        pace.note(QUICK / 5);
+        pace.note(MAX_INLINE_SYNC_TIME / 5);
         assert!(pace.is_quick());
         pace.note(Duration::from_secs(5));
         assert!(!pace.is_quick());
         let quick_again = (1..100).find(|_| {
-            pace.note(QUICK / 5);
+            pace.note(MAX_INLINE_SYNC_TIME / 5);
             pace.is_quick()
         });
         assert!(quick_again.is_some_and(|syncs| syncs < 25), "{quick_again:?}");
         for _ in 0..100 {
-            pace.note(QUICK * 2);
+            pace.note(MAX_INLINE_SYNC_TIME * 2);
         }
         assert!(!pace.is_quick());
     }

@@ -1,26 +1,27 @@
-//! The last line of an append-only file whose server has ended in order: the place in a history that its data are at, so that
-//! replicas go on from there.
+//! The last line of an append-only file after a clean shutdown. It records the replication ID and offset of the data,
+//! so that replication can resume from there.
 //!
 //! ```text
 //! #HISTORY:<id>:<offset of the log>:<database selected there>:<bytes of the file before this line>
 //! ```
 //!
-//! Other readers pass it over, as any annotation. What it says stays true as long as nothing stands behind it: whoever goes on
-//! from the file begins a history of his own there. The number of bytes shows whether somebody has changed the file, to
-//! take a FLUSHALL out, say: replicas have not done that.
+//! Other readers skip the line like any annotation. It stays valid as long as nothing follows it, because a server that
+//! continues from the file starts a new replication history at that offset. The byte count detects edits that replicas
+//! have not seen, such as a removed FLUSHALL.
 
 use holdfast_files::aof::Note;
-use holdfast_log::{LogPlace, MOST_OFFSET, ReplId};
+use holdfast_log::{LogPlace, MAX_OFFSET, ReplId};
 
 const NAME: &str = "HISTORY:";
 
-/// The line, with its end. `before`: bytes of all parts up to here.
+/// Formats the line, including its line ending. `before` is the total size of all parts up to this line, in bytes.
 pub fn write(place: LogPlace, before: u64) -> String {
     let LogPlace { id, offset, db } = place;
     format!("#{NAME}{id}:{offset}:{db}:{before}\r\n")
 }
 
-/// What the last note of a file says; None: it is another one, or not of this file. `before`: bytes of the parts before.
+/// Parses a file's last annotation. Returns `None` if it is of another kind or does not match this file. `before` is
+/// the size of the preceding parts, in bytes.
 pub fn read(note: &Note, before: u64) -> Option<LogPlace> {
     let text = std::str::from_utf8(&note.text).ok()?.strip_prefix(NAME)?;
     let mut fields = text.split(':');
@@ -29,7 +30,7 @@ pub fn read(note: &Note, before: u64) -> Option<LogPlace> {
         .next()?
         .parse()
         .ok()
-        .filter(|offset| *offset < MOST_OFFSET)?;
+        .filter(|offset| *offset < MAX_OFFSET)?;
     let db = fields.next()?.parse().ok()?;
     let bytes: u64 = fields.next()?.parse().ok()?;
     let is_whole = fields.next().is_none() && Some(bytes) == before.checked_add(note.at);
@@ -44,7 +45,7 @@ mod tests {
     fn it_is_read_where_it_was_written_and_nowhere_else() {
         let place = LogPlace {
             id: ReplId::new([0xa7; 20]),
-            offset: MOST_OFFSET - 1,
+            offset: MAX_OFFSET - 1,
             db: u32::MAX,
         };
         let line = write(place, u64::MAX);

@@ -1,4 +1,4 @@
-//! The append-only file at the start: its parts into the data, in order, and where writing goes on.
+//! Loads the append-only file at startup: replays its parts in order and determines where writing resumes.
 //!
 //! Must not know: how a command changes the data ([`crate::apply`]).
 
@@ -20,61 +20,62 @@ use super::{Aof, OpenError, State, last_line, rewrite};
 use crate::loading::{self, Brake, Existing, LoadOptions, LoadProgress, Teller, load_locked, load_stream};
 use crate::{HistoryKeeper, Persistence, saving};
 
-/// Bytes that are read at once.
-const READ: usize = 1 << 20;
-/// With these bytes an RDB begins.
+/// Size of the read buffer, in bytes.
+const READ_BUFFER_BYTES: usize = 1 << 20;
+/// Magic bytes at the start of an RDB file.
 const RDB_MAGICS: [&[u8]; 2] = [b"REDIS", b"VALKEY"];
-/// Length of the longest.
+/// Length of the longest RDB magic, in bytes.
 const MAGIC_MAX: u64 = 6;
 
-/// Why the data could not be loaded. The server ends; the files are as they were, but for a torn end that was cut off.
+/// Why the data could not be loaded. The server exits. The files are unchanged, except that a torn tail may have been
+/// truncated.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// See there.
+    /// The AOF directory could not be opened.
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// The snapshot file, or the base of the append-only file.
+    /// The snapshot file or the AOF base file could not be loaded.
     #[error("{0}: {1}")]
     Rdb(PathBuf, loading::LoadError),
     /// A part that cannot be read.
     #[error("{text} {path}: {error}.{hint}")]
     Part {
-        /// Redis's words, which scripts look for.
+        /// Redis's wording, which external scripts match on.
         text: &'static str,
-        /// Which part.
+        /// Path of the part.
         path: PathBuf,
-        /// What is wrong, and where.
+        /// The error and its position.
         error: AofError,
-        /// What can be done.
+        /// Advice for the operator.
         hint: &'static str,
     },
-    /// A command that is none, or that must not fail.
+    /// A command is invalid, or failed in a way that cannot be ignored.
     #[error("{error} reading the append only file {path} before byte {at}")]
     Command {
-        /// Which part.
+        /// Path of the part.
         path: PathBuf,
         /// Bytes read.
         at: u64,
-        /// What is wrong.
+        /// The cause of the failure.
         error: ApplyError,
     },
-    /// The server is to end.
+    /// The server is shutting down.
     #[error("the load was cancelled")]
     Cancelled,
-    /// The file cannot be written from here on.
+    /// Writing to the append-only file could not be started.
     #[error("the append only file cannot be begun: {0}")]
     Begin(String),
 }
 
-const REPAIR: &str =
+const REPAIR_HINT: &str =
     " Make a backup of your AOF file, then use holdfast check-aof --fix <filename.manifest>.";
-const CUT: &str = " You can: 1) Make a backup of your AOF file, then use holdfast check-aof --fix <filename.manifest>. 2) \
+const TRUNCATED_HINT: &str = " You can: 1) Make a backup of your AOF file, then use holdfast check-aof --fix <filename.manifest>. 2) \
                    Alternatively you can set the 'aof-load-truncated' configuration option to yes and restart the server.";
 const NOT_LAST: &str = " The truncated file is not the last one: what follows it cannot be replayed without what it lacks. Restore \
                         the file from a backup or a replica.";
 
-/// Loads what is there, and begins to write if `appendonly` says so. With both kinds of files the append-only file counts;
-/// a snapshot alone becomes its first base.
+/// Loads the existing data and starts the AOF writer if `appendonly` is set. The append-only file takes precedence over
+/// a snapshot. If only a snapshot exists, it becomes the first AOF base.
 ///
 /// # Errors
 /// See [`StartError`].
@@ -101,15 +102,16 @@ pub fn at_start(persistence: &Arc<Persistence>, history: &dyn HistoryKeeper) -> 
         let all = persistence.engine.keyspace.lock(&ShardSet::All);
         history.restore_place(&all, place);
     }
-    // What was left by a rewrite that ended in the middle; it may also go after the next.
+    // Remove leftovers of an interrupted rewrite. If this fails, they can be removed after the next rewrite.
     let _later = dir.remove_history();
     if let Err(error) = dir.join_increments() {
         tracing::warn!("The append only file keeps its many small parts: {error}");
     }
-    // Everything is loaded: if the disk is full, it can be read, and writes are refused until there is room.
+    // All data is loaded. If the disk is full, reads are served and writes are refused until space is available.
     let file = dir.begin_increment();
     persistence.aof.note_finished(&dir);
-    // As Redis does: nobody remembers how large the increment was when the base was finished.
+    // Use only the base size, as Redis does. The size of the incremental file at the end of the rewrite is not
+    // recorded.
     persistence.aof.rewriting.note_base(dir.base_len().unwrap_or(0));
     let (end, selected) = persistence.engine.log.cut();
     let reader = persistence.engine.log.reader(end);
@@ -134,7 +136,7 @@ fn tell_unnamed(part: &Unnamed) {
     }
 }
 
-/// Loads the snapshot file, and with it the place in a primary's history. False: there is none.
+/// Loads the snapshot file, including its replication position. Returns `false` if the file does not exist.
 fn load_snapshot(persistence: &Arc<Persistence>, history: &dyn HistoryKeeper) -> Result<bool, StartError> {
     history.before_snapshot_load();
     let loaded = loading::load(persistence, None, Existing::Refuse);
@@ -144,14 +146,14 @@ fn load_snapshot(persistence: &Arc<Persistence>, history: &dyn HistoryKeeper) ->
     Ok(loaded.is_some())
 }
 
-/// All shards, which the caller holds, and what is to be done when he does not any more.
+/// The caller's lock on all shards, and the effects to process after it is released.
 pub type Held<'h, 'k> = (&'h mut Locked<'k>, &'h mut Effects);
 
-/// Loads all parts of a directory. `held`: the caller holds all shards; else several threads work. The place in a history that
-/// the data are at, if the last line says so.
+/// Loads all parts of an AOF directory. `held` is set if the caller holds all shards; otherwise several threads share
+/// the work. Returns the replication position if the last line records one.
 ///
 /// # Errors
-/// See [`StartError`]; what came before is in the data.
+/// See [`StartError`]. Data loaded before the error stays in the keyspace.
 pub fn load_parts(
     persistence: &Arc<Persistence>,
     dir: &AofDir,
@@ -213,7 +215,7 @@ pub fn load_parts(
             loader.failed
         );
     }
-    // What was left out here replicas may have.
+    // Discard the position if any command failed, because replicas may have applied that command.
     let last_note = loader.last_note.take().filter(|_| loader.failed == 0);
     drop(loader);
     memory::publish();
@@ -228,7 +230,8 @@ pub fn load_parts(
     Ok(last_line::read(&note, before))
 }
 
-/// Whoever wrote the last increment may have been killed, or the machine has stopped: it ends behind what is whole.
+/// Truncates the last incremental file after its last complete command, in case the process was killed or the machine
+/// crashed.
 fn cut_off_room(persistence: &Persistence, dir: &AofDir) -> Result<(), StartError> {
     let Some(path) = dir.found_path() else {
         return Ok(());
@@ -252,7 +255,7 @@ fn cut_off_room(persistence: &Persistence, dir: &AofDir) -> Result<(), StartErro
         }
     };
     match dir.fs().truncate(&path, good_to) {
-        // It is passed over.
+        // Not fatal: the reader skips preallocated space.
         Err(error) if matches!(found, Some(Ending::Room(_))) => {
             tracing::warn!("The AOF file {} keeps its unused room: {error}", path.display());
             Ok(())
@@ -277,11 +280,11 @@ struct Loader<'a, 'k> {
     teller: Teller,
     brake: Brake,
     held: Option<Held<'a, 'k>>,
-    /// Bytes of the parts before.
+    /// Total size of the preceding parts, in bytes.
     before: u64,
-    /// Commands that failed.
+    /// Number of commands that failed.
     failed: u64,
-    /// The note with which the part ends that was read last.
+    /// The annotation at the end of the most recently read part.
     last_note: Option<Note>,
 }
 
@@ -292,7 +295,7 @@ impl Loader<'_, '_> {
         let read = file.by_ref().take(MAGIC_MAX).read_to_end(&mut beginning);
         match read {
             Ok(_) => {}
-            // Nothing of it is whole: it had just been made.
+            // The file had just been created and contains nothing complete.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
                 return Err(part_error(path, AofError::Truncated { good_to: 0 }));
             }
@@ -312,7 +315,7 @@ impl Loader<'_, '_> {
         }
         let mut file = whole;
         let options = LoadOptions {
-            // The commands behind it say when it goes.
+            // The commands that follow determine when an expired key is deleted.
             keep_expired: true,
             ..LoadOptions::new(&self.persistence.engine)
         };
@@ -335,7 +338,7 @@ impl Loader<'_, '_> {
     }
 
     fn load_commands(&mut self, path: &Path, file: impl Read, at: u64) -> Result<(), StartError> {
-        let mut reader = AofReader::new(BufReader::with_capacity(READ, file), at);
+        let mut reader = AofReader::new(BufReader::with_capacity(READ_BUFFER_BYTES, file), at);
         loop {
             let mut fatal = None;
             let more = reader.next_commands(|frame| {
@@ -358,15 +361,15 @@ impl Loader<'_, '_> {
         }
         self.last_note = reader.last_note().cloned();
         self.applier.flush();
-        // Each part begins in database 0, and ends with what it has begun.
+        // Each part starts in database 0, and transactions do not span parts.
         self.applier.forget_transaction();
         let _exists = self.applier.select(0);
         Ok(())
     }
 
-    /// Applies a command. The error ends the load.
+    /// Applies a command. An error aborts the load.
     fn apply(&mut self, frame: Frame<'_>, path: &Path) -> Result<(), ApplyError> {
-        const TOLD: u64 = 10;
+        const MAX_LOGGED_FAILURES: u64 = 10;
         let applied = match &mut self.held {
             None => self.applier.command(frame, &[]),
             Some((locked, _)) => self.applier.command_held(frame, locked),
@@ -377,7 +380,7 @@ impl Loader<'_, '_> {
             Err(error @ (ApplyError::Unknown(_) | ApplyError::TooLong | ApplyError::Stopped)) => Err(error),
             Err(error @ ApplyError::Failed { .. }) => {
                 self.failed += 1;
-                if self.failed <= TOLD {
+                if self.failed <= MAX_LOGGED_FAILURES {
                     tracing::warn!(
                         "== CRITICAL == This server is sending an error to its AOF-loading-client: {error} ({})",
                         path.display()
@@ -392,7 +395,7 @@ impl Loader<'_, '_> {
     }
 }
 
-/// Of a file that others follow nothing may be left out.
+/// Adjusts the hint of a truncation error for a part other than the last, where no data may be skipped.
 fn not_last(error: StartError) -> StartError {
     match error {
         StartError::Part {
@@ -412,8 +415,11 @@ fn not_last(error: StartError) -> StartError {
 
 fn part_error(path: &Path, error: AofError) -> StartError {
     let (text, hint) = match &error {
-        AofError::Truncated { .. } => ("Unexpected end of file reading the append only file", CUT),
-        AofError::Format { .. } => ("Bad file format reading the append only file", REPAIR),
+        AofError::Truncated { .. } => (
+            "Unexpected end of file reading the append only file",
+            TRUNCATED_HINT,
+        ),
+        AofError::Format { .. } => ("Bad file format reading the append only file", REPAIR_HINT),
         AofError::Io(_) => ("Unrecoverable error reading the append only file", ""),
     };
     StartError::Part {
@@ -425,10 +431,10 @@ fn part_error(path: &Path, error: AofError) -> StartError {
 }
 
 impl Aof {
-    /// Loads everything that is in the file into data that have been emptied, of which the caller holds all shards.
+    /// Loads the whole append-only file into an emptied keyspace. The caller holds all shards.
     ///
     /// # Errors
-    /// There is no file, or it cannot be read.
+    /// Returns an error if the file does not exist or cannot be read.
     pub fn load_again(&self, persistence: &Arc<Persistence>, held: Held<'_, '_>) -> Result<(), String> {
         let dir = self.dir().filter(|_| self.state() == State::On);
         match dir {

@@ -1,5 +1,5 @@
-//! One server for each append-only file: a second one would write the same parts. The lock is the kernel's and ends with the
-//! process, however that ends; the file stays and means nothing.
+//! Prevents two servers from writing the same append-only file. The kernel releases the lock however the process exits.
+//! The lock file remains, but its existence means nothing.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -8,27 +8,27 @@ use std::path::Path;
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
 
-/// The directory is not to be had.
+/// Why the directory could not be locked.
 #[derive(Debug, thiserror::Error)]
 pub enum LockError {
-    /// Another server has it.
+    /// Another server holds the lock.
     #[error(
         "another server uses this append only file: it holds {0}. Give each server its own `dir`, or its own `appenddirname`"
     )]
     Taken(String),
-    /// The file cannot be made.
+    /// The lock file cannot be created.
     #[error("{0}: {1}")]
     Io(String, io::Error),
 }
 
-/// Holds a directory until it is dropped.
+/// A directory lock, released on drop.
 #[derive(Debug)]
 pub struct DirLock {
     _file: Flock<File>,
 }
 
 impl DirLock {
-    /// Takes the directory. None: its file system has no locks.
+    /// Locks the directory. Returns `None` if its file system does not support locks.
     ///
     /// # Errors
     /// See [`LockError`].
@@ -43,7 +43,7 @@ impl DirLock {
         let shared = file.try_clone().map_err(failed)?;
         match Flock::lock(shared, FlockArg::LockExclusiveNonblock) {
             Ok(lock) => {
-                // For people; nobody reads it.
+                // The pid is only for operators; no code reads it.
                 let _best_effort = file
                     .set_len(0)
                     .and_then(|()| writeln!(file, "{}", std::process::id()));

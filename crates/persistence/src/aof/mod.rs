@@ -1,16 +1,16 @@
-//! The append-only file in the running server: its state, the thread that writes it, what INFO says of it.
+//! The append-only file in the running server: its state, the writer thread, and the values reported by INFO.
 //!
 //! | what | where |
 //! |---|---|
-//! | from the log into the file | [`writer`] |
-//! | from the files into the data | [`load`] |
-//! | a new base, by itself or by BGREWRITEAOF | [`rewrite`] |
-//! | in place, by the worker whose clients wait | [`commit`] |
-//! | one server for each directory | [`lock`] |
-//! | where replicas go on after an orderly end | [`last_line`] |
+//! | writing the log to the file | [`writer`] |
+//! | loading the files into the keyspace | [`load`] |
+//! | writing a new base, automatically or on BGREWRITEAOF | [`rewrite`] |
+//! | inline writes by a worker whose clients are waiting | [`commit`] |
+//! | one server per directory | [`lock`] |
+//! | the position where replicas resume after a clean shutdown | [`last_line`] |
 //!
-//! States: off; *beginning* (the writer writes increments whose base is still being made: nothing of it counts yet);
-//! *on*. `appendonly` says what is wanted; what differs from the state is brought about by [`rewrite::cron`].
+//! The states are *off*, *beginning* (incremental files are being written, but are unusable until their base is
+//! complete) and *on*. `appendonly` is the desired state, and [`rewrite::cron`] reconciles the actual state with it.
 
 pub mod commit;
 mod last_line;
@@ -40,30 +40,30 @@ use parking_lot::Mutex;
 use crate::{HistoryKeeper, Persistence};
 use writer::{End, Message, Writer};
 
-/// A place in the log and in the increment that holds it.
+/// A log offset and the corresponding position in the incremental file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Place {
     offset: u64,
-    /// Bytes of the increment.
+    /// Length of the incremental file, in bytes.
     len: u64,
 }
 
-/// Bytes of the log that may wait for the disk; beyond this, writers wait as well.
-const MOST_UNSAFE: u64 = 64 << 20;
+/// Maximum amount of log waiting for the disk, in bytes. Beyond this, writers are throttled.
+const MAX_UNSYNCED_BYTES: u64 = 64 << 20;
 
-/// Where the append-only file stands.
+/// The state of the append-only file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum State {
-    /// Nobody writes it.
+    /// The file is not being written.
     Off,
-    /// Increments are written, their base is not there yet.
+    /// Incremental files are being written, but their base does not exist yet.
     Beginning,
-    /// What is synced would be found after a crash.
+    /// Synced data would survive a crash.
     On,
 }
 
-/// The increment is to end at a place, and the next to begin.
+/// A request to close the incremental file at a log offset and start the next one.
 #[derive(Debug)]
 struct Rotation {
     at: u64,
@@ -86,39 +86,39 @@ struct Running {
     dir: Arc<Mutex<AofDir>>,
 }
 
-/// Why there is no rotation.
+/// Error message for a rotation that is refused because the AOF was turned off.
 const TURNED_OFF: &str = "the append only file has just been turned off";
 
-/// See the module's documentation.
+/// Shared state of the append-only file.
 #[derive(Debug)]
 pub struct Aof {
     state: AtomicU8,
     running: Mutex<Option<Running>>,
     rotation: Mutex<Option<Rotation>>,
     rotates: AtomicBool,
-    /// The data have been replaced (a full synchronization), and the files are those of before until there is a new base.
+    /// True if a full sync has replaced the data, so the files are stale until a new base is written.
     is_owed: AtomicBool,
-    /// The log is safe up to here.
+    /// Offset up to which the log is safe under the `appendfsync` policy.
     safe: AtomicU64,
-    /// The operating system has the log up to here: the end of this process does not take it away.
+    /// Offset up to which the log has been handed to the operating system, and so survives a process crash.
     written: AtomicU64,
-    /// Replies may have left that depend on the log up to here being written, not synced.
+    /// Offset up to which replies may have been sent for data that was written but not synced.
     relied_on: AtomicU64,
-    /// Bytes of the parts before the current increment, and of this.
+    /// Total size of the parts before the current incremental file, in bytes. `len` is the size of the current one.
     finished: AtomicU64,
     len: AtomicU64,
     syncing: AtomicBool,
-    /// A sync is under way for longer than it should.
+    /// True if the current sync is taking too long.
     late: AtomicBool,
-    /// How often one was.
+    /// Number of syncs that took too long.
     pub delayed_fsync: AtomicU64,
-    /// Workers that sync by themselves.
+    /// State for inline syncs by workers.
     commits: commit::Commits,
-    /// What is known of rewrites.
+    /// Rewrite status and statistics.
     pub rewriting: rewrite::Rewriting,
-    /// Holds the directory.
+    /// The lock on the AOF directory.
     lock: Mutex<Option<lock::DirLock>>,
-    /// The server ends: where its log does, for the last line.
+    /// Set at shutdown: the log position that the file's last line records.
     last_place: Mutex<Option<LogPlace>>,
 }
 
@@ -147,7 +147,7 @@ impl Default for Aof {
 }
 
 impl Aof {
-    /// Where it stands.
+    /// Returns the state of the append-only file.
     pub fn state(&self) -> State {
         match self.state.load(Ordering::Acquire) {
             0 => State::Off,
@@ -160,17 +160,17 @@ impl Aof {
         self.state.store(state as u8, Ordering::Release);
     }
 
-    /// Bytes of all its parts.
+    /// Returns the total size of all parts, in bytes.
     pub fn current_size(&self) -> u64 {
         self.finished.load(Ordering::Relaxed) + self.len.load(Ordering::Relaxed)
     }
 
-    /// Whether a sync is under way beside the writing.
+    /// Returns `true` if a background sync is in progress.
     pub fn is_syncing(&self) -> bool {
         self.syncing.load(Ordering::Relaxed)
     }
 
-    /// Bytes of the log that are not safe yet.
+    /// Returns the number of log bytes that are not safe yet.
     pub fn behind(&self, persistence: &Persistence) -> u64 {
         match self.state() {
             State::Off => 0,
@@ -182,7 +182,7 @@ impl Aof {
         }
     }
 
-    /// The directory's parts, while the file is written.
+    /// Returns the AOF directory while the writer is running.
     fn dir(&self) -> Option<Arc<Mutex<AofDir>>> {
         self.running.lock().as_ref().map(|r| Arc::clone(&r.dir))
     }
@@ -193,8 +193,8 @@ impl Aof {
             .map_or_else(Vec::new, |dir| dir.lock().parts().map(|(path, _)| path).collect())
     }
 
-    /// Begins to write what `reader` reads into the increment `file` of `dir`; if that could not be made, as soon as the disk
-    /// lets it. Ends at once if the file has been turned off meanwhile.
+    /// Starts writing the log from `reader` to the incremental file `file` in `dir`. If the file could not be created,
+    /// writing starts once the disk recovers. Stops immediately if the AOF has been turned off in the meantime.
     fn start(
         &self,
         persistence: &Arc<Persistence>,
@@ -248,15 +248,15 @@ impl Aof {
         });
         self.set_state(state);
         self.apply_policy(persistence);
-        // Who has turned it off up to here has found nothing to stop.
+        // If the AOF was turned off before this point, there was no writer to stop yet.
         self.apply_wanted(persistence, false)
             .map_err(std::io::Error::other)
     }
 
-    /// The base is there: from now on what is synced counts.
+    /// Marks the base as complete. From now on, synced data is durable.
     fn begun(&self, persistence: &Persistence) {
         {
-            // It may have been turned off meanwhile.
+            // The AOF may have been turned off in the meantime.
             let running = self.running.lock();
             if running.is_none() {
                 return;
@@ -269,14 +269,14 @@ impl Aof {
         self.note_safe(persistence, self.safe.load(Ordering::Acquire));
     }
 
-    /// Nobody writes it any more.
+    /// Records that the writer has stopped.
     fn ended(&self, persistence: &Persistence) {
         let asked = {
             let mut asked = self.rotation.lock();
             self.set_state(State::Off);
             asked.take()
         };
-        // Somebody has asked since the writer looked last.
+        // Refuse a rotation that was requested after the writer's last check.
         self.refuse(asked, TURNED_OFF);
         persistence.engine.gate.turn_off(gate::Source::AppendOnlyFile);
         if self.is_owed.load(Ordering::Acquire) {
@@ -291,7 +291,7 @@ impl Aof {
         self.len.store(0, Ordering::Relaxed);
     }
 
-    /// Writes and syncs what there is, and ends the thread. The error is what kept it from that.
+    /// Writes and syncs the pending log, then stops the writer thread. Returns an error if the write or sync fails.
     pub fn stop(&self, persistence: &Persistence) -> Result<(), String> {
         let Some(running) = self.running.lock().take() else {
             return Ok(());
@@ -313,7 +313,7 @@ impl Aof {
         result
     }
 
-    /// Has the thread look at what it is to do.
+    /// Wakes the writer thread to check for work.
     fn wake(&self) {
         if let Some(running) = &*self.running.lock() {
             let _it_ends = running.messages.send(Message::Look);
@@ -321,14 +321,14 @@ impl Aof {
         }
     }
 
-    /// `appendfsync` has changed, or what it is about.
+    /// Updates the reply gate and wakes the writer after `appendfsync` or the AOF state has changed.
     pub fn apply_policy(&self, persistence: &Persistence) {
         if self.state() == State::On {
             persistence
                 .engine
                 .gate
                 .turn_on(gate::Source::AppendOnlyFile, self.open_to(persistence));
-            // Progress that was reported before the gate was on has had no effect.
+            // Progress reported before the gate was turned on was ignored, so report it again.
             persistence
                 .engine
                 .gate
@@ -339,8 +339,8 @@ impl Aof {
         self.wake();
     }
 
-    /// The offset up to which replies may depend on the log: what they promise survives a loss of power with `appendfsync
-    /// always`, and the end of this process with the other policies.
+    /// Returns the log offset up to which replies may be sent. Data up to this offset survives a power loss with
+    /// `appendfsync always`, and a process crash with the other policies.
     fn open_to(&self, persistence: &Persistence) -> u64 {
         let reached = match persistence.engine.config.appendfsync() {
             Appendfsync::Always => &self.safe,
@@ -349,10 +349,10 @@ impl Aof {
         reached.load(Ordering::Acquire)
     }
 
-    /// Brings about what `appendonly` says, as far as that is done at once.
+    /// Applies the `appendonly` setting, as far as that is possible immediately.
     ///
     /// # Errors
-    /// The text is for the client.
+    /// Returns an error message for the client.
     pub fn apply_wanted(&self, persistence: &Arc<Persistence>, may_cut: bool) -> Result<(), String> {
         if !persistence.engine.config.flag(Param::Appendonly) {
             self.rewriting.scheduled.store(false, Ordering::Relaxed);
@@ -372,11 +372,11 @@ impl Aof {
         rewrite::turn_on(persistence, may_cut)
     }
 
-    /// Puts what is on its way to the file there, so that it can take the place of the data. The caller holds all shards:
-    /// nothing comes behind it.
+    /// Flushes pending writes so that the data can be reloaded from the file. The caller holds all shards, so no new
+    /// writes can follow.
     ///
     /// # Errors
-    /// It cannot be written, or there is none.
+    /// Returns an error if the file cannot be written or does not exist.
     pub fn settle(&self, persistence: &Persistence) -> Result<(), String> {
         if self.state() == State::Off {
             let found = self.open_dir(persistence).map(|dir| !dir.is_empty());
@@ -410,7 +410,7 @@ impl Aof {
 
     // ---- rotation ----
 
-    /// Called with all shards locked: nothing can be appended.
+    /// Requests a rotation. Called with all shards locked, so no changes can be appended.
     fn ask_for_rotation(&self, rotation: Rotation) {
         *self.rotation.lock() = Some(rotation);
         self.rotates.store(true, Ordering::Release);
@@ -424,7 +424,7 @@ impl Aof {
         self.rotation.lock().take()
     }
 
-    /// The place of a rotation that is to come.
+    /// Returns the offset of the pending rotation, if any.
     fn rotation_at(&self) -> Option<u64> {
         self.rotation.lock().as_ref().map(|rotation| rotation.at)
     }
@@ -441,18 +441,18 @@ impl Aof {
         }
     }
 
-    /// A rotation has been asked for: has it done, or refuses it if there is nobody any more to do it.
+    /// Wakes the writer to perform the requested rotation, or refuses the request if the writer has stopped.
     fn begin_rotation(&self) {
         self.wake();
         let refused = {
             let mut asked = self.rotation.lock();
-            // Who ends after this look takes what was asked.
+            // If the writer stops after this check, it takes the request itself.
             (self.state() == State::Off).then(|| asked.take()).flatten()
         };
         self.refuse(refused, TURNED_OFF);
     }
 
-    // ---- what the writer tells ----
+    // ---- progress reports from the writer ----
 
     fn note_safe(&self, persistence: &Persistence, offset: u64) {
         self.safe.store(offset, Ordering::Release);
@@ -465,7 +465,8 @@ impl Aof {
         }
     }
 
-    /// Called after the write. So a policy that was set before the newest change in the file is the one that counts.
+    /// Records the written offset. Called after the write, so it sees any policy that was set before the newest change
+    /// in the file.
     fn note_written(&self, persistence: &Persistence, offset: u64) {
         self.written.fetch_max(offset, Ordering::AcqRel);
         if self.state() == State::On && persistence.engine.config.appendfsync() != Appendfsync::Always {
@@ -481,7 +482,7 @@ impl Aof {
         self.len.store(len, Ordering::Relaxed);
     }
 
-    /// Looks how large the parts are before the last. That is told, and nothing else depends on it: an error changes nothing.
+    /// Updates the total size of all parts except the last. The value is only informational, so errors are harmless.
     fn note_finished(&self, dir: &AofDir) {
         match dir.finished_len() {
             Ok(len) => self.finished.store(len, Ordering::Relaxed),
@@ -501,8 +502,8 @@ impl Aof {
         self.balance(persistence);
     }
 
-    /// There is no base, and so no file that a restart could load the data from. If there was one before, clients rely on it: their
-    /// writes are refused until it is back.
+    /// Records that there is no base, so a restart could not load the data. If there was one before, clients rely on
+    /// it, and writes are refused until a new base exists.
     fn no_base(&self, persistence: &Persistence, error: &str) {
         if self.is_owed.load(Ordering::Acquire) && persistence.engine.config.flag(Param::Appendonly) {
             self.tell_error(persistence, Some(error));
@@ -515,17 +516,17 @@ impl Aof {
     }
 
     fn tell_error(&self, persistence: &Persistence, error: Option<&str>) {
-        // As strerror says it, like Redis.
+        // Keep only the strerror text, like Redis.
         let plain = |text: &str| text.split(" (os error").next().unwrap_or(text).to_owned();
         persistence.engine.set_aof_error(error.map(plain));
     }
 
-    /// Holds writers back while too much waits for the disk.
+    /// Throttles writers while too much data is waiting for the disk.
     pub fn balance(&self, persistence: &Persistence) {
         let behind = self.behind(persistence);
         let on = self.late.load(Ordering::Relaxed)
-            || behind > MOST_UNSAFE
-            || (behind > MOST_UNSAFE / 2 && persistence.engine.throttle.is_on());
+            || behind > MAX_UNSYNCED_BYTES
+            || (behind > MAX_UNSYNCED_BYTES / 2 && persistence.engine.throttle.is_on());
         persistence.engine.throttle.set(
             &persistence.engine.clients,
             Cause::AppendOnlyFile,
@@ -535,10 +536,10 @@ impl Aof {
 
     // ---- the directory ----
 
-    /// Looks at what is there.
+    /// Locks and opens the AOF directory.
     ///
     /// # Errors
-    /// Another server has the directory, or what is there cannot be used.
+    /// Returns an error if another server holds the directory or its contents are unusable.
     fn open_dir(&self, persistence: &Persistence) -> Result<AofDir, OpenError> {
         let fs: Arc<dyn Fs> = Arc::clone(&persistence.saving.fs);
         let name = |param| String::from_utf8_lossy(&persistence.engine.config.text(param)).into_owned();
@@ -555,31 +556,31 @@ impl Aof {
         Ok(dir)
     }
 
-    /// Others may use the directory.
+    /// Releases the directory lock.
     fn release(&self) {
         *self.lock.lock() = None;
     }
 }
 
-/// Why the directory is not to be had.
+/// Why the AOF directory could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// See there.
+    /// The directory or its contents are unusable.
     #[error(transparent)]
     Dir(#[from] AofDirError),
-    /// See there.
+    /// The directory could not be locked.
     #[error(transparent)]
     Lock(#[from] lock::LockError),
 }
 
-/// The end: everything is written and synced, and the last line says where replicas can go on.
+/// Closes the file at shutdown: writes and syncs everything, and records in the last line where replicas can resume.
 pub fn end(persistence: &Persistence, history: &dyn HistoryKeeper) {
     if persistence.aof.state() == State::Off {
         return;
     }
     tracing::info!("Calling fsync() on the AOF file.");
     let began = Instant::now();
-    // A primary's stream may still come; what the last line says must be so.
+    // Lock all shards to keep the last line accurate, because the primary's stream may still be arriving.
     let all = persistence.engine.keyspace.lock(&ShardSet::All);
     if persistence.aof.state() == State::On {
         *persistence.aof.last_place.lock() = history.place(&all);

@@ -1,10 +1,10 @@
-//! A new base: a snapshot takes the place of everything before it. By BGREWRITEAOF, by itself when the file has grown, and
-//! when the file is turned on.
+//! AOF rewrite: a snapshot becomes the new base and replaces everything before it. Runs on BGREWRITEAOF, automatically
+//! when the file has grown, and when the AOF is turned on.
 //!
 //! ```text
-//! cut (all shards held for a moment): the writer ends the increment there, and begins the next
-//! walk -> temporary base, synced
-//! manifest: the new base and the increments since the cut; the old files are removed
+//! snapshot point (all shards locked briefly): the writer starts a new incremental file
+//! scan -> temporary base, synced
+//! manifest: the new base and the incremental files after it; the old files are removed
 //! ```
 
 use std::path::Path;
@@ -24,31 +24,31 @@ use super::{Aof, Rotation, State};
 use crate::Persistence;
 use crate::snapshots::{self, Claim, Cut, Notes, Progress, Purpose};
 
-/// What stands in a base.
+/// Snapshot options for an AOF base.
 const BASE: Notes = Notes {
     aof_base: true,
     content: Content::All,
     place: None,
 };
-/// After so many failures in a row, a rewrite does not begin by itself for a while.
-const FAILURES: u64 = 3;
-/// The longest such while, in minutes.
-const MOST_MINUTES: u64 = 60;
+/// Number of consecutive failures after which automatic rewrites back off.
+const FAILURES_BEFORE_BACKOFF: u64 = 3;
+/// Maximum backoff between automatic rewrites, in minutes.
+const MAX_BACKOFF_MINUTES: u64 = 60;
 
-/// What is known of rewrites.
+/// Rewrite status and statistics.
 #[derive(Debug)]
 pub struct Rewriting {
-    /// One is to begin when it can.
+    /// True if a rewrite should start as soon as possible.
     pub scheduled: AtomicBool,
     last_failed: AtomicBool,
     last_took_s: AtomicI64,
-    /// How many began.
+    /// Number of rewrites started.
     pub rewrites: AtomicU64,
     failures: AtomicU64,
     not_before_ms: AtomicI64,
-    /// Size of the file after the last one, or at the start.
+    /// Size of the file after the last rewrite or at startup, in bytes.
     base_size: AtomicU64,
-    /// One that CONFIG SET has begun, until who did it has waited for it.
+    /// A rewrite started by CONFIG SET, kept here until that command waits for it.
     begun: Mutex<Option<Begun>>,
 }
 
@@ -68,32 +68,33 @@ impl Default for Rewriting {
 }
 
 impl Rewriting {
-    /// The last one failed.
+    /// Returns `true` if the last rewrite failed.
     pub fn last_failed(&self) -> bool {
         self.last_failed.load(Ordering::Relaxed)
     }
 
-    /// Seconds that the last one took, -1 if there was none.
+    /// Returns the duration of the last rewrite in seconds, or -1 if there was none.
     pub fn last_took_s(&self) -> i64 {
         self.last_took_s.load(Ordering::Relaxed)
     }
 
-    /// Failures since the last good one.
+    /// Returns the number of failures since the last successful rewrite.
     pub fn failures(&self) -> u64 {
         self.failures.load(Ordering::Relaxed)
     }
 
-    /// Size of the file after the last one, in bytes.
+    /// Returns the size of the file after the last rewrite, in bytes.
     pub fn base_size(&self) -> u64 {
         self.base_size.load(Ordering::Relaxed)
     }
 
-    /// From here on growth is measured.
+    /// Sets the size against which growth is measured.
     pub fn note_base(&self, bytes: u64) {
         self.base_size.store(bytes, Ordering::Relaxed);
     }
 
-    /// The next try by itself comes after `most` minutes, if this has failed again and again.
+    /// Records the outcome of a rewrite. After repeated failures, the next automatic attempt is delayed by up to `most`
+    /// minutes.
     fn note_end(&self, now_ms: i64, began: Instant, failed: bool, most: u64) {
         self.last_failed.store(failed, Ordering::Relaxed);
         self.last_took_s
@@ -104,9 +105,12 @@ impl Rewriting {
             return;
         }
         let failures = self.failures.fetch_add(1, Ordering::Relaxed) + 1;
-        let minutes = match failures.checked_sub(FAILURES) {
+        let minutes = match failures.checked_sub(FAILURES_BEFORE_BACKOFF) {
             None => 0,
-            Some(more) => 1u64.checked_shl(more as u32).unwrap_or(MOST_MINUTES).min(most),
+            Some(more) => 1u64
+                .checked_shl(more as u32)
+                .unwrap_or(MAX_BACKOFF_MINUTES)
+                .min(most),
         };
         if minutes > 0 {
             tracing::warn!(
@@ -123,13 +127,13 @@ impl Rewriting {
     }
 }
 
-/// What the client is told whose CONFIG SET could not turn the file on.
+/// Error message for a CONFIG SET that could not turn the AOF on.
 const NOT_ON: &str = "Unable to turn on AOF. Check server logs.";
 
-/// Has the file begin, with a base of the data as they are now. Whether it does, [`Aof::wait_for_begin`] knows.
+/// Turns the AOF on, with the current data as its base. [`Aof::wait_for_begin`] reports whether it started.
 ///
 /// # Errors
-/// The text is for the client; the log says more.
+/// Returns an error message for the client. Details are in the server log.
 pub(super) fn turn_on(persistence: &Arc<Persistence>, may_cut: bool) -> Result<(), String> {
     let claim = may_cut
         .then(|| persistence.snapshots.claim(Purpose::Rewrite))
@@ -151,15 +155,15 @@ pub(super) fn turn_on(persistence: &Arc<Persistence>, may_cut: bool) -> Result<(
     }
 }
 
-/// Begins a rewrite on a thread of its own and waits for its cut. No lock may be held.
+/// Starts a rewrite on its own thread and waits for its snapshot point. No lock may be held.
 ///
 /// # Errors
-/// It could not begin.
+/// Returns an error if the rewrite could not start.
 pub fn begin_in_background(persistence: &Arc<Persistence>, claim: Claim) -> Result<(), String> {
     spawn(persistence, claim)?.wait()
 }
 
-/// A rewrite whose cut is not made yet.
+/// A rewrite that has not reached its snapshot point yet.
 #[derive(Debug)]
 pub(super) struct Begun(Receiver<()>);
 
@@ -172,11 +176,11 @@ impl Begun {
 }
 
 impl Aof {
-    /// Waits until a file that CONFIG SET has turned on has begun. No lock may be held: it begins with a cut of all data, for
-    /// which somebody may have to give his locks back who waits for one of this caller's.
+    /// Waits until an AOF enabled by CONFIG SET has started. No lock may be held: the snapshot point needs all shards,
+    /// and a thread holding some of them could be waiting for the caller's lock.
     ///
     /// # Errors
-    /// It has not; the text is for the client.
+    /// Returns an error message for the client if the AOF did not start.
     pub fn wait_for_begin(&self) -> Result<(), String> {
         let begun = self.rewriting.begun.lock().take();
         match begun.map(Begun::wait) {
@@ -213,12 +217,12 @@ fn spawn(persistence: &Arc<Persistence>, claim: Claim) -> Result<Begun, String> 
             ),
             Err(error) => tracing::warn!("Background AOF rewrite terminated with error: {error}"),
         }
-        // Clients wait for it.
+        // Retry sooner if client writes are waiting for a new base.
         let is_owed = persistence.aof.is_owed.load(Ordering::Acquire);
-        let most = if is_owed { 1 } else { MOST_MINUTES };
+        let most = if is_owed { 1 } else { MAX_BACKOFF_MINUTES };
         rewriting.note_end(persistence.engine.steady_ms(), began, result.is_err(), most);
         drop(claim);
-        // Only now: who sees that it has failed finds the walk over.
+        // Drop this last, so that a caller that sees the failure also sees the snapshot as finished.
         drop(cut);
     });
     if let Err(error) = thread {
@@ -239,7 +243,7 @@ fn run(persistence: &Arc<Persistence>, claim: &Claim, cut_made: impl FnOnce()) -
     }
 }
 
-/// Replaces what was written up to now, while writing goes on.
+/// Replaces everything written so far with a new base, while writing continues.
 fn rewrite(persistence: &Arc<Persistence>, claim: &Claim, cut_made: impl FnOnce()) -> Result<(), String> {
     let dir = persistence
         .aof
@@ -272,7 +276,7 @@ fn rewrite(persistence: &Arc<Persistence>, claim: &Claim, cut_made: impl FnOnce(
     Ok(())
 }
 
-/// The file begins: what there was on the disk is replaced when the base is there.
+/// Starts a new append-only file. Existing files are replaced once the base is complete.
 fn begin(persistence: &Arc<Persistence>, claim: &Claim, cut_made: impl FnOnce()) -> Result<(), String> {
     let mut dir = persistence.aof.open_dir(persistence).map_err(|e| e.to_string())?;
     dir.start_over();
@@ -312,16 +316,17 @@ fn begin(persistence: &Arc<Persistence>, claim: &Claim, cut_made: impl FnOnce())
             Ok(())
         }
         Err(error) => {
-            // What was written since the cut has no base: it begins again with another.
+            // The data written since the snapshot point has no base. Stop, so that the next attempt starts over.
             let _of_no_use = persistence.aof.stop(persistence);
-            // If somebody else has stopped it, the base may be whole, and as large as the data.
+            // If another thread stopped the AOF, the temporary base may be complete and as large as the dataset.
             let _mostly_gone = persistence.saving.fs.remove(&temporary);
             Err(error)
         }
     }
 }
 
-/// BGREWRITEAOF while the file is off: the directory holds the data of now, for a start with `appendonly yes`.
+/// Handles BGREWRITEAOF while the AOF is off. Writes the current data to the directory for a later start with
+/// `appendonly yes`.
 fn rewrite_unused(
     persistence: &Arc<Persistence>,
     claim: &Claim,
@@ -340,7 +345,7 @@ fn rewrite_unused(
     result
 }
 
-/// The first base of a server that starts, and the first increment. Nobody else works yet.
+/// Creates the first base and incremental file at startup, before any other work runs.
 pub(super) fn begin_at_start(persistence: &Arc<Persistence>, mut dir: AofDir) -> Result<(), String> {
     let claim = persistence.snapshots.claim_in_turn(Purpose::Rewrite, false);
     tracing::info!("Creating the base of the append only file on server start");
@@ -368,7 +373,7 @@ pub(super) fn begin_at_start(persistence: &Arc<Persistence>, mut dir: AofDir) ->
     Ok(())
 }
 
-/// Writes the data as they are at the cut, and syncs them. What the base's name ends with.
+/// Writes and syncs the data as of the snapshot point. Returns the file name suffix for the base.
 fn write_base(persistence: &Persistence, cut: Cut<'_>, temporary: &Path) -> Result<&'static str, String> {
     let fs = &*persistence.saving.fs;
     let watcher = Progress(persistence);
@@ -382,7 +387,7 @@ fn write_base(persistence: &Persistence, cut: Cut<'_>, temporary: &Path) -> Resu
     Ok("aof")
 }
 
-/// Begins what is wanted and was not possible up to now, and rewrites a file that has grown.
+/// Starts a deferred rewrite, or an automatic one if the file has grown enough.
 pub fn cron(persistence: &Arc<Persistence>) {
     persistence.aof.balance(persistence);
     let rewriting = &persistence.aof.rewriting;
@@ -432,22 +437,22 @@ mod tests {
         let (began, mut now_ms) = (Instant::now(), 1_000_000);
         assert!(rewriting.may_begin(now_ms));
         for seconds in [1, 1, 60, 120, 240, 480, 960, 1920, 3600, 3600, 3600] {
-            rewriting.note_end(now_ms, began, true, MOST_MINUTES);
+            rewriting.note_end(now_ms, began, true, MAX_BACKOFF_MINUTES);
             assert!(!rewriting.may_begin(now_ms + seconds * 1000 - 1), "{seconds}");
             now_ms += seconds * 1000;
             assert!(rewriting.may_begin(now_ms), "{seconds}");
         }
         assert_eq!((rewriting.failures(), rewriting.last_failed()), (11, true));
         for _ in 0..200 {
-            rewriting.note_end(now_ms, began, true, MOST_MINUTES);
+            rewriting.note_end(now_ms, began, true, MAX_BACKOFF_MINUTES);
         }
         assert!(
             rewriting.may_begin(now_ms + 3_600_000),
             "never longer than an hour"
         );
-        rewriting.note_end(now_ms, began, false, MOST_MINUTES);
+        rewriting.note_end(now_ms, began, false, MAX_BACKOFF_MINUTES);
         assert!(rewriting.may_begin(now_ms));
-        rewriting.note_end(now_ms, began, true, MOST_MINUTES);
+        rewriting.note_end(now_ms, began, true, MAX_BACKOFF_MINUTES);
         assert!(rewriting.may_begin(now_ms + 1000), "it is the first again");
     }
 
@@ -496,7 +501,7 @@ mod tests {
             "not before a minute has gone"
         );
         failing.heal();
-        // Who asks for one gets it.
+        // An explicit request ignores the backoff.
         let claim = persistence.snapshots.claim_in_turn(Purpose::Rewrite, false);
         begin_in_background(&persistence, claim).expect("it begins");
         ended();

@@ -1,4 +1,4 @@
-//! The thread that syncs with `appendfsync everysec`, so that the one that writes can go on writing.
+//! The thread that syncs under `appendfsync everysec`, so that the writer thread can keep writing.
 
 use std::io;
 use std::sync::mpsc::{Sender, SyncSender, sync_channel};
@@ -11,12 +11,12 @@ use holdfast_files::fs::SyncFile;
 use super::Place;
 use super::writer::Message;
 
-/// See the module's documentation.
+/// The writer's handle to the background sync thread.
 #[derive(Debug)]
 pub struct Syncer {
     jobs: SyncSender<Job>,
     handle: Option<Box<dyn SyncFile>>,
-    /// Number of the increment that the handle is of.
+    /// Number of the incremental file that `handle` belongs to.
     file: u64,
 }
 
@@ -27,7 +27,7 @@ struct Job {
     place: Place,
 }
 
-/// A sync that is over.
+/// A finished sync.
 #[derive(Debug)]
 pub struct Done {
     job: Job,
@@ -55,10 +55,10 @@ impl Syncer {
         })
     }
 
-    /// Begins to sync what was written to `file` up to `place`. One at a time.
+    /// Starts syncing `file` up to `place`. Only one sync may run at a time.
     ///
     /// # Errors
-    /// No handle is to be had, or the thread has ended.
+    /// Returns an error if no file handle is available or the thread has exited.
     pub fn begin(&mut self, file: &Increment, place: Place) -> io::Result<()> {
         let handle = match self.handle.take() {
             Some(handle) => handle,
@@ -74,7 +74,7 @@ impl Syncer {
             .map_err(|_| io::Error::other("the thread that syncs has ended"))
     }
 
-    /// What has become of a sync; None if it was of another file.
+    /// Returns the result of a sync, or `None` if it was for a previous file.
     pub fn take_back(&mut self, done: Done) -> Option<(Place, io::Result<()>)> {
         if done.job.file != self.file {
             return None;
@@ -83,7 +83,7 @@ impl Syncer {
         Some((done.job.place, done.result))
     }
 
-    /// From now on it is about another file.
+    /// Drops the cached handle because the writer has moved to another file.
     pub fn forget_handle(&mut self) {
         self.handle = None;
         self.file += 1;

@@ -52,7 +52,8 @@ fn a_rotation_that_is_asked_for_after_the_end_is_refused() {
     );
 }
 
-/// A PING to replicas, say: it needs no shards, so it may come between a cut and its announcement.
+/// A PING to replicas, for example, needs no shards, so it can be appended between a snapshot point and the rotation
+/// request.
 #[test]
 fn what_is_appended_aside_at_a_cut_takes_no_change_to_the_old_increment() {
     let disk = MemoryFs::new();

@@ -1,4 +1,4 @@
-//! The thread that writes the append-only file: from a reader of the replication log into the current increment.
+//! The thread that writes the append-only file. It copies the replication log into the current incremental file.
 //!
 //! ```text
 //! log      ...............|.........................|............> end
@@ -6,12 +6,12 @@
 //! reader                  holds from here
 //! ```
 //!
-//! What is not safe is still in the log. So when the disk fails, in whatever way, the increment is cut off behind what is
-//! safe and the rest is written again: there is never a torn record in the middle, and no page of the system's cache is
-//! trusted after a sync that failed.
+//! Data that is not safe yet stays in the log. After any disk error, the incremental file is truncated at the safe
+//! position and the rest is written again. So there is never a torn record in the middle of the file, and the page
+//! cache is never trusted after a failed sync.
 //!
-//! Workers whose clients wait for the file write to it by themselves while the disk is quick ([`super::commit`]). The thread does
-//! the rest: the sync of each second, rotations, errors, and changes that no client waits for.
+//! While the disk is fast, workers with waiting clients write the file inline ([`super::commit`]). This thread handles
+//! the rest: the once-a-second sync, rotations, errors, and changes that no client waits for.
 //!
 //! Must not know: clients, values.
 
@@ -34,41 +34,41 @@ use holdfast_log::{Gone, LogPlace, LogReader};
 use holdfast_resp::encode_command;
 use parking_lot::Mutex;
 
-use super::commit::{MOST, Pace};
+use super::commit::{MAX_INLINE_WRITE_BYTES, Pace};
 use super::sync::{Done, Syncer};
 use super::{Place, Rotation, last_line};
 use crate::Persistence;
 
-/// With `everysec` and `no`, changes that no client waits for are gathered for so long: waking the thread for each batch of
-/// commands costs the clients more than the writing.
-pub(super) const GATHER: Duration = Duration::from_millis(5);
-/// The longest time for which the thread sleeps.
-const IDLE: Duration = Duration::from_millis(500);
-/// An error that goes on is logged again after this time.
-const TELL_AGAIN: Duration = Duration::from_secs(30);
+/// Batching delay under `everysec` and `no` for changes that no client waits for. Waking the thread for every batch of
+/// commands would cost clients more than the write does.
+pub(super) const BATCH_DELAY: Duration = Duration::from_millis(5);
+/// Maximum time that the thread sleeps.
+const MAX_IDLE_SLEEP: Duration = Duration::from_millis(500);
+/// Interval between log messages about a persistent error.
+const ERROR_LOG_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Why there is no rotation after an error.
+/// Error message for a rotation that is refused after a write error.
 const CANNOT_WRITE: &str = "the append only file cannot be written";
 
-/// What others ask of the thread.
+/// A message to the writer thread.
 #[derive(Debug)]
 pub enum Message {
-    /// A sync on the other thread is over.
+    /// A background sync has finished.
     Synced(Done),
-    /// Write and sync what there is, and end; the result says whether everything is on the disk.
+    /// Write and sync the pending log, then exit. The result reports whether everything reached the disk.
     End(Sender<Result<(), String>>),
-    /// Write and sync what there is.
+    /// Write and sync the pending log.
     Sync(Sender<Result<(), String>>),
-    /// Something is to be looked at: the policy, or a rotation.
+    /// Check for a policy change or a rotation request.
     Look,
 }
 
-/// How the thread has ended.
+/// Why the writer thread exited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
-    /// It was asked to.
+    /// The thread was asked to stop.
     Asked,
-    /// The log has begun anew: the file holds another history.
+    /// The log was reset, so the file belongs to an old history.
     LogGone,
 }
 
@@ -83,42 +83,42 @@ pub(super) enum Failure {
     Gone(#[from] Gone),
 }
 
-/// A disk that does not work.
+/// Retry state during a disk failure.
 #[derive(Debug)]
 pub(super) struct Trouble {
     retry_at: Instant,
     told_at: Instant,
 }
 
-/// See the module's documentation.
+/// The writer that copies the replication log into the append-only file.
 #[derive(Debug)]
 pub struct Writer {
     pub(super) persistence: Arc<Persistence>,
     dir: Arc<Mutex<AofDir>>,
     inbox: Receiver<Message>,
     pub(super) reader: LogReader,
-    /// The current increment; None after an error.
+    /// The current incremental file, or `None` after an error.
     pub(super) file: Option<Increment>,
     syncer: Syncer,
     pub(super) written: Place,
     pub(super) safe: Place,
-    /// Some of what counts as safe was only written, as nobody wanted a sync then.
+    /// True if some data counted as safe was never synced, because the policy at the time did not require it.
     is_unsynced: bool,
-    /// Since when a sync is under way on the other thread, and whether it has been counted as late.
+    /// Start time of the running background sync, and whether it has been counted as late.
     pub(super) syncing: Option<(Instant, bool)>,
     last_sync: Instant,
-    /// How long syncs take.
+    /// Average duration of a sync.
     pub(super) pace: Pace,
-    /// How long writes take that no sync follows.
+    /// Average duration of a write that is not followed by a sync.
     write_pace: Pace,
     pub(super) trouble: Option<Trouble>,
     /// Unix second of the last timestamp in the file.
     stamped_s: i64,
-    /// As [`Self::others_are_at_work`] saw it last.
+    /// The count of inline sync attempts at the last call to [`Self::others_are_at_work`].
     seen_visits: u64,
-    /// What was written when the thread slept last.
+    /// The written offset when the thread last slept.
     napped_at: u64,
-    /// Who wants it to end.
+    /// Reply channel of the pending stop request.
     pub(super) ending: Option<Sender<Result<(), String>>>,
     waker: Waker,
 }
@@ -138,7 +138,8 @@ impl Wake for Parked {
 }
 
 impl Writer {
-    /// Writes what `reader` reads into increments of `dir`, of which [`Self::open`] gives it the first.
+    /// Creates a writer that copies from `reader` into incremental files in `dir`. [`Self::open`] supplies the first
+    /// file.
     pub fn new(
         persistence: &Arc<Persistence>,
         dir: Arc<Mutex<AofDir>>,
@@ -174,7 +175,8 @@ impl Writer {
         })
     }
 
-    /// Begins a new increment, with a SELECT if it must. If there is none, or it cannot be written, another is tried later.
+    /// Starts a new incremental file, with a SELECT if needed. If the file could not be created or written, the writer
+    /// retries later with another.
     pub fn open(&mut self, file: Result<Box<dyn WriteFile>, AofDirError>, select: Option<u32>) {
         let begun = file.map_err(Failure::from).and_then(|file| {
             self.begin(file, self.written.offset);
@@ -185,10 +187,11 @@ impl Writer {
         }
     }
 
-    /// Works until it is told to end, or the log is gone. The writer is free for others while there is nothing to do.
+    /// Runs until asked to stop or until the log is reset. While idle, it unlocks the writer so that workers can use
+    /// it.
     pub fn run(shared: &Mutex<Self>) -> End {
         loop {
-            // The lock is given back before the thread sleeps.
+            // The lock is released before the thread sleeps.
             let nap = match shared.lock().round() {
                 Ok(nap) => nap,
                 Err(end) => return end,
@@ -199,7 +202,7 @@ impl Writer {
         }
     }
 
-    /// Hears what is asked, and does what is to be done. For how long there is nothing to do, or the end.
+    /// Handles messages and does pending work. Returns how long to sleep, or the reason to exit.
     fn round(&mut self) -> Result<Duration, End> {
         loop {
             match self.inbox.try_recv() {
@@ -224,7 +227,7 @@ impl Writer {
         let called =
             self.persistence.aof.commits.take_call() || self.persistence.aof.rotates.load(Ordering::Acquire);
         if self.others_are_at_work() && !called {
-            return Ok(GATHER);
+            return Ok(BATCH_DELAY);
         }
         let sleep = match self.turn() {
             Ok(sleep) => sleep,
@@ -242,7 +245,7 @@ impl Writer {
         Ok(self.nap(sleep))
     }
 
-    /// One round: writes what is new, syncs what is due. For how long there is nothing to do.
+    /// Writes new data and syncs if a sync is due. Returns how long to sleep.
     fn turn(&mut self) -> Result<Duration, Failure> {
         if let Some(trouble) = &self.trouble {
             let left = trouble.retry_at.saturating_duration_since(Instant::now());
@@ -260,14 +263,15 @@ impl Writer {
         Ok(sleep)
     }
 
-    /// Writes what the log has, to its end: a place between two records.
+    /// Writes up to the end of the log, which is always a record boundary.
     fn write_new(&mut self) -> Result<(), Failure> {
         let chunk = self.reader.read_changes(self.written.offset, usize::MAX)?;
-        // A rotation is announced before any change behind its place is appended: who has read that sees it.
+        // A rotation is requested before any change past its offset is appended. So if the read included such a change,
+        // the request is visible here.
         let rotation = self.persistence.aof.take_rotation();
         if let Some(rotation) = rotation {
-            // Its place may be behind what was read. Or it has been passed: what is appended aside needs no shards, and may come
-            // before the announcement.
+            // The rotation offset may lie beyond the data just read. It may also have been passed already, because
+            // `append_aside` needs no shards and can run before the request.
             let before = rotation.at.saturating_sub(self.written.offset) as usize;
             let chunk = self.reader.read_changes(self.written.offset, before)?;
             let written = self.write_chunk(&chunk.pieces, chunk.end);
@@ -288,8 +292,8 @@ impl Writer {
     pub(super) fn write_chunk(&mut self, pieces: &[Bytes], end: u64) -> Result<(), Failure> {
         if !pieces.is_empty() {
             let waits = self.policy() == Appendfsync::Always;
-            // What a larger write takes says more of its size than of the disk.
-            let is_small = end - self.written.offset <= MOST;
+            // Do not time large writes. Their duration reflects their size more than the disk's speed.
+            let is_small = end - self.written.offset <= MAX_INLINE_WRITE_BYTES;
             let began = (!waits && is_small).then(Instant::now);
             match self.stamp() {
                 None => self.write(pieces, waits)?,
@@ -314,7 +318,7 @@ impl Writer {
             .ok_or_else(|| io::Error::other("the increment is closed after an error"))
     }
 
-    /// `waits`: it is synced next, and somebody waits for that.
+    /// Writes `pieces` to the current file. `waits` means that a sync follows and a client is waiting for it.
     fn write(&mut self, pieces: &[impl AsRef<[u8]>], waits: bool) -> Result<(), Failure> {
         let file = self.file()?;
         file.write(pieces, waits)?;
@@ -322,7 +326,7 @@ impl Writer {
         Ok(())
     }
 
-    /// `aof-timestamp-enabled`: says when what follows was written.
+    /// Returns a timestamp annotation for the next write if `aof-timestamp-enabled` is set and one is due.
     fn stamp(&mut self) -> Option<Bytes> {
         let now_s = self.persistence.engine.now_ms() / 1000;
         if !self.persistence.engine.config.aof_timestamp_enabled() || now_s <= self.stamped_s {
@@ -339,7 +343,7 @@ impl Writer {
         }
     }
 
-    /// The increment ends here and the next begins; its number.
+    /// Closes the incremental file and starts the next one. Returns the new file's number.
     fn rotate(&mut self, rotation: &Rotation) -> Result<u64, Failure> {
         self.finish()?;
         let (file, number) = {
@@ -353,7 +357,7 @@ impl Writer {
         Ok(number)
     }
 
-    /// The increment ends with what has been written, and that is on the disk.
+    /// Trims the incremental file to the written data and syncs it.
     fn finish(&mut self) -> Result<(), Failure> {
         self.file()?.leave_room()?;
         self.sync_now()
@@ -370,11 +374,11 @@ impl Writer {
     }
 
     pub(super) fn fail(&mut self, failure: &Failure) {
-        // What was behind the safe place is of no use: it is written again.
+        // Data after the safe position cannot be trusted and will be written again.
         self.file = None;
         let now = Instant::now();
         let told = self.trouble.as_ref().map(|trouble| trouble.told_at);
-        let told_at = match told.filter(|told| now - *told < TELL_AGAIN) {
+        let told_at = match told.filter(|told| now - *told < ERROR_LOG_INTERVAL) {
             Some(told) => told,
             None => {
                 tracing::warn!("Error writing to the AOF file: {failure}");
@@ -391,10 +395,11 @@ impl Writer {
             .set_write_error(&self.persistence, Some(&failure.to_string()));
     }
 
-    /// Writes what is not safe to a new increment, and cuts the old one off behind what is safe.
+    /// Writes the data that is not safe yet to a new incremental file, and truncates the old file at the safe position.
     ///
-    /// With `everysec`, clients rely on what was written and not synced. So the old increment keeps it until the new one has it. What
-    /// nobody relies on is cut off first, because a full disk may have no room for both.
+    /// With `everysec`, clients rely on data that was written but not synced, so the old file keeps it until the new
+    /// one has it. If no client relies on it, the old file is truncated first, because a full disk may not have space
+    /// for both copies.
     fn recover(&mut self) -> Result<(), Failure> {
         self.wait_for_syncer();
         self.file = None;
@@ -410,7 +415,7 @@ impl Writer {
         let mut file = Increment::new(self.dir.lock().begin_successor()?);
         let from = self.safe.offset;
         let mut chunk = self.reader.read_changes(from, usize::MAX)?;
-        // As in `write_new`: a rotation is announced before any change behind its place is appended.
+        // As in `write_new`, a rotation is requested before any change past its offset is appended.
         if let Some(at) = self.persistence.aof.rotation_at() {
             chunk = self.reader.read_changes(from, at.saturating_sub(from) as usize)?;
         }
@@ -438,7 +443,7 @@ impl Writer {
         Ok(())
     }
 
-    /// The end: everything is written and synced.
+    /// Writes and syncs everything before the thread exits.
     fn end(&mut self) -> Result<(), String> {
         self.wait_for_syncer();
         if self.trouble.is_some() {
@@ -451,7 +456,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Says where in a history the data are, if the server ends and nothing has come since that was asked.
+    /// Records the replication position at shutdown, unless the log has grown since that position was taken.
     fn write_last_line(&mut self) {
         let place = self.persistence.aof.last_place.lock().take();
         let Some(place) = place.filter(|place| place.offset == self.written.offset) else {
@@ -459,7 +464,7 @@ impl Writer {
         };
         if let Err(failure) = self.try_last_line(place) {
             tracing::warn!("Replicas will have to synchronize fully after a restart: {failure}");
-            // Half a line would be taken for half a command.
+            // A partial line would be mistaken for a truncated command.
             self.file = None;
             let _the_data_are_safe = self.dir.lock().cut_off(self.safe.len);
         }
@@ -480,22 +485,22 @@ impl Writer {
         self.persistence.aof.balance(&self.persistence);
     }
 
-    /// Returns `true` if workers have synced by themselves since the last call, and will do so again.
+    /// Returns `true` if workers have synced inline since the last call and will keep doing so.
     fn others_are_at_work(&mut self) -> bool {
         let visits = self.persistence.aof.commits.visits();
         let came = std::mem::replace(&mut self.seen_visits, visits) != visits;
         came && self.policy() == Appendfsync::Always && self.pace.is_quick() && self.trouble.is_none()
     }
 
-    /// For how long to sleep if there is nothing to do for `most`. Who appends wakes the thread, unless what is new is
-    /// gathered first.
+    /// Returns how long to sleep, up to `most`. An append to the log wakes the thread, unless it is sleeping to batch
+    /// new data.
     fn nap(&mut self, most: Duration) -> Duration {
         if self.trouble.is_some() || most.is_zero() {
             return most;
         }
         let wrote = std::mem::replace(&mut self.napped_at, self.written.offset) != self.written.offset;
         if wrote && self.policy() != Appendfsync::Always {
-            return GATHER.min(most);
+            return BATCH_DELAY.min(most);
         }
         if self.reader.register(self.written.offset, &self.waker) {
             return Duration::ZERO;

@@ -1,4 +1,4 @@
-//! Keys out of an RDB into the keyspace: what is left out, what is refused, and how many there were of each.
+//! Inserts RDB keys into the keyspace. Decides which keys are skipped or rejected, and counts them.
 //!
 //! Must not know: threads, where the keys come from.
 
@@ -15,7 +15,7 @@ use rand::rngs::SmallRng;
 use super::stream::{LoadOptions, Loaded};
 use super::{Existing, LoadError};
 
-/// An error, and where.
+/// An error and its file offset.
 pub(super) struct Failure {
     pub(super) offset: u64,
     pub(super) error: LoadError,
@@ -35,7 +35,7 @@ impl From<FileError> for Failure {
     }
 }
 
-/// Keys by what became of them.
+/// Key counts by outcome.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Counts {
     keys: u64,
@@ -72,7 +72,7 @@ pub(super) struct Inserter<'o, 'k> {
     target: &'k Keyspace,
     rng: SmallRng,
     pub(super) counts: Counts,
-    /// Keys that are left out are logged.
+    /// Whether skipped keys are written to the replication log.
     pub(super) logs: bool,
 }
 

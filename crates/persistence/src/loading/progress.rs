@@ -1,33 +1,33 @@
-//! How far a load is: for INFO, for the log, and to have it stop.
+//! Load progress for INFO and the server log, and cancellation of a load.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// The log is told of a load's progress so often.
-const TELL_EVERY: Duration = Duration::from_secs(1);
-/// A shorter sleep is kept for later: none is as short as it is meant to be.
-const LEAST_SLEEP: Duration = Duration::from_micros(200);
-/// After so much sleep a load that is slowed down looks whether it still is.
-const LOOK_EVERY: Duration = Duration::from_millis(5);
+/// Interval between progress lines in the log.
+const PROGRESS_LOG_INTERVAL: Duration = Duration::from_secs(1);
+/// Minimum sleep. Shorter delays are accumulated, because a short sleep always overshoots.
+const MIN_SLEEP: Duration = Duration::from_micros(200);
+/// Interval at which a sleeping load rechecks `key-load-delay`.
+const DELAY_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// See the module's documentation.
+/// Progress counters and the cancellation flag of one load.
 #[derive(Debug)]
 pub struct LoadProgress {
     began: Instant,
-    /// Unix ms of the beginning.
+    /// Start of the load, as Unix time in ms.
     pub began_ms: i64,
     total: u64,
     bytes: AtomicU64,
     keys: AtomicU64,
     used_mem: AtomicU64,
     cancelled: AtomicBool,
-    /// `key-load-delay`, as it is now.
+    /// The current value of `key-load-delay`.
     pub(super) key_delay: Arc<AtomicI64>,
 }
 
 impl LoadProgress {
-    /// A load begins. `total`: bytes to be read, 0 if that is not known.
+    /// Starts tracking a load. `total` is the number of bytes to read, or 0 if unknown.
     pub fn new(now_ms: i64, total: u64) -> Self {
         Self {
             began: Instant::now(),
@@ -41,43 +41,43 @@ impl LoadProgress {
         }
     }
 
-    /// Has the load stop: it ends with [`super::LoadError::Cancelled`] at its next batch of bytes. A reader that waits for a
-    /// socket has to be woken by other means.
+    /// Cancels the load, which fails with [`super::LoadError::Cancelled`] at its next batch. A reader blocked on a
+    /// socket must be woken separately.
     pub fn cancel(&self) {
         self.cancelled.store(true, Ordering::Relaxed);
     }
 
-    /// True if it was told to stop.
+    /// Returns `true` if the load was cancelled.
     pub fn is_cancelled(&self) -> bool {
         self.cancelled.load(Ordering::Relaxed)
     }
 
-    /// Bytes read so far.
+    /// Returns the number of bytes read so far.
     pub fn bytes(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// Bytes to be read, 0 if that is not known.
+    /// Returns the total number of bytes to read, or 0 if unknown.
     pub fn total(&self) -> u64 {
         self.total
     }
 
-    /// Keys loaded so far.
+    /// Returns the number of keys loaded so far.
     pub fn keys(&self) -> u64 {
         self.keys.load(Ordering::Relaxed)
     }
 
-    /// Bytes that the data took where they were saved.
+    /// Returns the memory that the data used on the server that saved it, in bytes.
     pub fn used_mem(&self) -> u64 {
         self.used_mem.load(Ordering::Relaxed)
     }
 
-    /// How much of the whole was read, in percent.
+    /// Returns the percentage read so far.
     pub fn percent(&self) -> f64 {
         100.0 * self.bytes() as f64 / self.total.max(self.bytes()).max(1) as f64
     }
 
-    /// Seconds that the rest will take if it goes on as it did.
+    /// Returns the estimated remaining time in seconds, based on the rate so far.
     pub fn eta_s(&self) -> u64 {
         let (bytes, seconds) = (self.bytes(), self.began.elapsed().as_secs_f64());
         if bytes == 0 {
@@ -86,7 +86,7 @@ impl LoadProgress {
         (seconds * self.total.saturating_sub(bytes) as f64 / bytes as f64) as u64
     }
 
-    /// Seconds since the beginning.
+    /// Returns the seconds elapsed since the load started.
     pub fn seconds(&self) -> f64 {
         self.began.elapsed().as_secs_f64()
     }
@@ -111,30 +111,30 @@ pub(crate) struct Brake {
 }
 
 impl Brake {
-    /// A key, or a command of an append-only file, has been loaded. True if the load is slowed down: who looks at it is to
-    /// see each key.
+    /// Applies the delay for one loaded key or AOF command. Returns `true` if a delay is configured, in which case
+    /// progress should be published after every key.
     pub(crate) fn key(&mut self, progress: &LoadProgress) -> bool {
         let wait = match progress.key_delay.load(Ordering::Relaxed) {
             0 => return false,
             us @ 1.. => Duration::from_micros(us as u64),
-            // As in Redis: a microsecond for each so many keys.
+            // As in Redis, `-n` means one microsecond per `n` keys.
             keys => Duration::from_nanos(1000 / keys.unsigned_abs()),
         };
         self.owed += wait;
-        while self.owed >= LEAST_SLEEP && !progress.is_cancelled() {
+        while self.owed >= MIN_SLEEP && !progress.is_cancelled() {
             if progress.key_delay.load(Ordering::Relaxed) == 0 {
                 self.owed = Duration::ZERO;
                 break;
             }
             let began = Instant::now();
-            std::thread::sleep(self.owed.min(LOOK_EVERY));
+            std::thread::sleep(self.owed.min(DELAY_POLL_INTERVAL));
             self.owed = self.owed.saturating_sub(began.elapsed());
         }
         true
     }
 }
 
-/// Tells the log once a second how far a load is.
+/// Logs a load's progress once a second.
 #[derive(Debug)]
 pub(crate) struct Teller {
     told: Instant,
@@ -146,7 +146,7 @@ impl Teller {
     }
 
     pub(crate) fn look(&mut self, progress: &LoadProgress) {
-        if self.told.elapsed() < TELL_EVERY {
+        if self.told.elapsed() < PROGRESS_LOG_INTERVAL {
             return;
         }
         self.told = Instant::now();

@@ -1,4 +1,4 @@
-//! The way of batches from the thread that reads to those that decode: bounded, and each batch is used again.
+//! A bounded queue that passes batches from the reader thread to the decoder threads and recycles them.
 //!
 //! Must not know: what a batch is.
 
@@ -6,13 +6,13 @@ use std::collections::VecDeque;
 
 use parking_lot::{Condvar, Mutex};
 
-/// See the module's documentation.
+/// A bounded, blocking queue of reusable batches.
 #[derive(Debug)]
 pub struct Queue<T> {
     state: Mutex<State<T>>,
-    /// Something has come, or nothing will.
+    /// Signaled when a batch is pushed or the queue is closed.
     filled: Condvar,
-    /// There is room again, or nobody takes anything any more.
+    /// Signaled when a batch is popped or the queue is closed.
     emptied: Condvar,
     limit: usize,
 }
@@ -25,7 +25,7 @@ struct State<T> {
 }
 
 impl<T: Default> Queue<T> {
-    /// At most `limit` wait.
+    /// Creates a queue that holds at most `limit` batches.
     pub fn new(limit: usize) -> Self {
         Self {
             state: Mutex::new(State {
@@ -39,12 +39,12 @@ impl<T: Default> Queue<T> {
         }
     }
 
-    /// One to be filled.
+    /// Returns an empty batch to fill.
     pub fn empty(&self) -> T {
         self.state.lock().used.pop().unwrap_or_default()
     }
 
-    /// Waits until there is room. False: the queue is closed, and it is lost.
+    /// Pushes a batch, waiting for space if needed. Returns `false` and drops the batch if the queue is closed.
     pub fn push(&self, full: T) -> bool {
         let mut state = self.state.lock();
         while state.waiting.len() >= self.limit && !state.closed {
@@ -58,7 +58,7 @@ impl<T: Default> Queue<T> {
         true
     }
 
-    /// Waits for the next one. None: the queue is closed, and nothing is left.
+    /// Waits for the next batch. Returns `None` if the queue is closed and empty.
     pub fn pop(&self) -> Option<T> {
         let mut state = self.state.lock();
         loop {
@@ -73,12 +73,12 @@ impl<T: Default> Queue<T> {
         }
     }
 
-    /// Gives one back to be used again.
+    /// Recycles a used batch.
     pub fn give_back(&self, used: T) {
         self.state.lock().used.push(used);
     }
 
-    /// Nothing more may come. What waits can still be taken.
+    /// Closes the queue. Batches already queued can still be popped.
     pub fn close(&self) {
         self.state.lock().closed = true;
         self.filled.notify_all();
@@ -86,7 +86,7 @@ impl<T: Default> Queue<T> {
     }
 }
 
-/// Closes the queue when the thread that holds it panics, so that nobody waits for it.
+/// A guard that closes the queue if its thread panics, so that other threads do not wait forever.
 #[derive(Debug)]
 pub struct CloseOnPanic<'q, T: Default>(pub &'q Queue<T>);
 

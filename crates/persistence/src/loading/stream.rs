@@ -1,10 +1,11 @@
-//! Loading an RDB from any stream of bytes into any keyspace, on several cores.
+//! Loads an RDB from any byte stream into any keyspace, using several cores.
 //!
 //! ```text
-//! the caller's thread: reads, sums up, finds where values end  -> batches of raw bytes ->  N threads: decode, insert
+//! caller's thread: reads, checksums, finds value boundaries  -> batches of raw bytes ->  N threads: decode, insert
 //! ```
 //!
-//! A large value is decoded where it is read: at most one is held. What is on the way is bounded, whatever the stream says.
+//! Large values are decoded on the reading thread, so at most one is held at a time. The data in flight is bounded
+//! regardless of the stream's contents.
 //!
 //! Must not know: sessions, sockets, where the stream comes from.
 
@@ -13,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use holdfast_engine::{Engine, memory};
-use holdfast_log::{MOST_OFFSET, ReplId, ReplicationLog};
+use holdfast_log::{MAX_OFFSET, ReplId, ReplicationLog};
 use holdfast_rdb::Limits;
 use holdfast_rdb::file::{Decoded, FileReader, Item, Raw, RawBatch};
 use holdfast_storage::access::AccessPolicy;
@@ -27,39 +28,40 @@ use super::progress::{Brake, LoadProgress, Teller};
 use super::queue::{CloseOnPanic, Queue};
 use super::{Existing, LoadError};
 
-/// A batch goes on its way with so many bytes, ...
+/// Size at which a batch is sent to the decoders, in bytes.
 const BATCH_BYTES: usize = 256 << 10;
-/// ... or so many keys.
+/// Number of keys at which a batch is sent to the decoders.
 const BATCH_KEYS: usize = 4096;
-/// Batches that wait, for each thread that decodes.
-const WAITING: usize = 2;
-/// More threads than this do not help: one thread reads for all of them.
+/// Number of queued batches per decoder thread.
+const QUEUED_BATCHES_PER_THREAD: usize = 2;
+/// Maximum number of decoder threads. More would not help, because a single thread reads for all of them.
 const MAX_THREADS: usize = 8;
 
-/// How a load is done.
+/// Options for a load.
 #[derive(Clone, Debug)]
 pub struct LoadOptions {
-    /// Sizes that decide the encodings.
+    /// Size thresholds that select the encodings.
     pub limits: Limits,
-    /// How accesses are noted.
+    /// How key accesses are recorded.
     pub access: AccessPolicy,
-    /// The checksum at the end must be right.
+    /// Whether to verify the trailing checksum.
     pub check: bool,
-    /// What is done with keys that are there already.
+    /// How to handle keys that already exist.
     pub existing: Existing,
-    /// Keys whose time is over are taken, too: a replica's primary decides when they go.
+    /// Whether to load expired keys too. A replica does so, because its primary decides when they are deleted.
     pub keep_expired: bool,
-    /// A primary's file at the start: if it says where in a history it ends, this log goes on from there, and keys that are
-    /// left out are in it as DEL, as replicas that go on from there have them.
+    /// The replication log, set when a primary loads its file at startup. If the file records a replication position,
+    /// the log resumes from it. Skipped keys are then logged as DEL, because replicas resuming from that position still
+    /// have them.
     pub log: Option<Arc<ReplicationLog>>,
     /// Unix time in milliseconds.
     pub now_ms: i64,
-    /// Threads that decode, 1 at least.
+    /// Number of decoder threads, at least 1.
     pub threads: usize,
 }
 
 impl LoadOptions {
-    /// As the server is configured; for a keyspace in which nothing is.
+    /// Returns options for loading into an empty keyspace, based on the server's configuration.
     pub fn new(engine: &Engine) -> Self {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Self {
@@ -75,50 +77,50 @@ impl LoadOptions {
     }
 }
 
-/// What was loaded.
+/// The result of a load.
 #[derive(Clone, Debug, Default)]
 pub struct Loaded {
-    /// Keys taken.
+    /// Number of keys inserted.
     pub keys: u64,
-    /// Keys left out because their time was over.
+    /// Number of expired keys skipped.
     pub expired: u64,
-    /// Keys left out because their collections had no elements.
+    /// Number of keys skipped because their collections were empty.
     pub empty: u64,
-    /// Bytes of the RDB.
+    /// Size of the RDB, in bytes.
     pub bytes: u64,
-    /// The libraries of functions, which the caller has to install.
+    /// The function libraries, which the caller must install.
     pub functions: Vec<Vec<u8>>,
-    /// The note `repl-id`.
+    /// The `repl-id` aux field.
     pub repl_id: Option<String>,
-    /// The note `repl-offset`.
+    /// The `repl-offset` aux field.
     pub repl_offset: Option<i64>,
-    /// [`LoadOptions::log`] goes on from what these two say.
+    /// True if [`LoadOptions::log`] has resumed from `repl_id` and `repl_offset`.
     pub is_logged: bool,
-    /// The note `repl-stream-db`.
+    /// The `repl-stream-db` aux field.
     pub repl_stream_db: Option<i32>,
-    /// The note `aof-base`: it is the first part of an append-only file.
+    /// The `aof-base` aux field: true if this RDB is the base of an append-only file.
     pub aof_base: bool,
-    /// What was read from the stream behind the end of the RDB.
+    /// Bytes read from the stream past the end of the RDB.
     pub rest: Vec<u8>,
 }
 
 impl Loaded {
-    /// The place in a history that the file says it ends at.
+    /// Returns the replication ID and offset recorded in the file.
     pub fn place(&self) -> Option<(ReplId, u64)> {
         let id = ReplId::parse(self.repl_id.as_ref()?.as_bytes())?;
         let offset = u64::try_from(self.repl_offset?)
             .ok()
-            .filter(|o| *o < MOST_OFFSET)?;
+            .filter(|o| *o < MAX_OFFSET)?;
         Some((id, offset))
     }
 }
 
-/// Loads an RDB from `reader` into `target`, to the end of the RDB: of what follows, no more is asked for than came with it,
-/// and that is in [`Loaded::rest`]. Nobody is told of the keys, and nothing is logged.
+/// Loads an RDB from `reader` into `target`. Reading stops at the end of the RDB, and any extra bytes already read are
+/// returned in [`Loaded::rest`]. The loaded keys trigger no notifications and are not logged.
 ///
 /// # Errors
-/// It is no whole RDB, or has something that cannot be held, or the load was cancelled. What had been read before is in
-/// `target`.
+/// Returns an error if the RDB is incomplete or contains unsupported data, or if the load is cancelled. Keys read
+/// before the error stay in `target`.
 pub fn load_stream(
     reader: impl Read,
     target: &Keyspace,
@@ -130,7 +132,7 @@ pub fn load_stream(
         target,
         options,
         progress,
-        queue: Queue::new(options.threads.max(1) * WAITING),
+        queue: Queue::new(options.threads.max(1) * QUEUED_BATCHES_PER_THREAD),
         logs: AtomicBool::new(false),
         failed: AtomicBool::new(false),
         failure: Mutex::new(None),
@@ -150,17 +152,17 @@ pub fn load_stream(
         }
         read
     });
-    // Of several errors the first in the file counts, whoever found it first.
+    // Report the error with the lowest file offset, regardless of which was found first.
     match shared.failure.into_inner() {
         Some(failure) => Err(failure.error),
         None => read.map(|()| loaded),
     }
 }
 
-/// The same into locked shards, which must be all of them, on the caller's thread.
+/// Loads an RDB on the calling thread, which must hold all shards.
 ///
 /// # Errors
-/// As [`load_stream`].
+/// Returns the same errors as [`load_stream`].
 pub fn load_locked(
     reader: impl Read,
     locked: &mut Locked<'_>,
@@ -192,19 +194,19 @@ pub fn load_locked(
     Ok(loaded)
 }
 
-/// What the threads of a load share.
+/// State shared by the threads of a load.
 struct Shared<'a> {
     target: &'a Keyspace,
     options: &'a LoadOptions,
     progress: &'a LoadProgress,
     queue: Queue<RawBatch>,
-    /// Keys that are left out are logged.
+    /// Whether skipped keys are written to the replication log.
     logs: AtomicBool,
     failed: AtomicBool,
     failure: Mutex<Option<Failure>>,
 }
 
-/// Reads the file to its end. `alone`: there is no other thread.
+/// Reads the whole file. `alone` is set if there are no decoder threads.
 fn read_all<R: Read>(
     mut file: FileReader<R>,
     shared: &Shared<'_>,
@@ -230,7 +232,7 @@ fn read_all<R: Read>(
             let full = std::mem::replace(&mut batch, shared.queue.empty());
             shared.send(full, alone, &mut own, &mut effects);
             if shared.failed.load(Ordering::Acquire) {
-                // It will be reported.
+                // The caller reports the failure.
                 break;
             }
             if progress.is_cancelled() {
@@ -247,12 +249,12 @@ fn read_all<R: Read>(
                 own.logs = shared.logs.load(Ordering::Relaxed);
                 if let Err(failure) = own.record(Place::Free, &mut effects, offset, record) {
                     shared.fail(failure);
-                    // What stands before it may be wrong, too, and would be the first mistake.
+                    // Decode the pending batch too, because it may contain an earlier error.
                     shared.send(std::mem::take(&mut batch), alone, &mut own, &mut effects);
                     break;
                 }
                 progress.add_keys(1);
-                // It is a large one: others are kept.
+                // Update progress now, because this value is large. Smaller ones go into the batch.
                 progress.note_bytes(file.offset());
                 teller.look(progress);
                 if progress.is_cancelled() {
@@ -276,7 +278,7 @@ fn read_all<R: Read>(
 }
 
 impl Shared<'_> {
-    /// What a thread that decodes does.
+    /// Runs the main loop of a decoder thread.
     fn decode_all(&self) -> Counts {
         let _close = CloseOnPanic(&self.queue);
         let (mut inserter, mut effects) = (Inserter::new(self.options, self.target), Effects::default());
@@ -289,17 +291,17 @@ impl Shared<'_> {
         inserter.counts
     }
 
-    /// Sends a batch on its way, or takes it at once if nobody else does.
+    /// Queues a batch, or decodes it inline if there are no decoder threads.
     fn send(&self, batch: RawBatch, alone: bool, own: &mut Inserter<'_, '_>, effects: &mut Effects) {
         if alone {
             self.take(&batch, own, effects);
         } else {
-            // A queue that is closed already has lost the thread that took from it: its panic is passed on.
+            // If the queue is already closed, a decoder has panicked, and that panic will be propagated.
             let _taken = self.queue.push(batch);
         }
     }
 
-    /// What comes before the first key says where the log goes on.
+    /// Resumes the log at the position given by the aux fields before the first key.
     fn begin_log(&self, loaded: &mut Loaded) {
         if let (Some(log), Some((_, offset))) = (&self.options.log, loaded.place()) {
             log.start_at(offset);
@@ -340,7 +342,7 @@ impl Shared<'_> {
     }
 }
 
-/// Keeps what belongs to no key, and says what a file's notes say about its origin.
+/// Stores items other than keys, and logs the aux fields that describe the file's origin.
 fn note(item: Item, loaded: &mut Loaded, progress: &LoadProgress) {
     let (name, value) = match item {
         Item::Aux(name, value) => (name, value),

@@ -36,7 +36,7 @@ fn with_data<R>(keyspace: &Keyspace, f: impl FnOnce(&mut Data<'_, '_>) -> R) -> 
     f(&mut Data::new(&mut locked, 0, NOW_MS, &mut effects, &mut rng))
 }
 
-/// Strings of many lengths, integers, keys that expire, a list that is larger than a batch.
+/// Builds a keyspace with strings of many lengths, integers, expiring keys, and a list larger than a batch.
 fn filled(keys: usize) -> Keyspace {
     let keyspace = Keyspace::new(4, 16);
     with_data(&keyspace, |d| {
@@ -81,7 +81,7 @@ fn file(keyspace: &Keyspace) -> Vec<u8> {
     file.drain(<[u8]>::to_vec)
 }
 
-/// All keys with what they hold, in order.
+/// Returns all keys and their contents, sorted.
 fn contents(keyspace: &Keyspace) -> Vec<String> {
     let mut all = Vec::new();
     for (_, shard) in keyspace.lock(&ShardSet::All).each() {
@@ -167,7 +167,7 @@ fn keys_that_a_primary_leaves_out_are_logged_behind_the_files_place() {
         assert_eq!(logged.matches("\r\nDEL\r\n").count(), 100);
         assert!(logged.starts_with("*2\r\n$6\r\nSELECT\r\n"), "{logged:.40}");
         assert!(logged.contains("$7\r\nkey:495\r\n") && !logged.contains("key:505"));
-        // A file that says nothing of a history: nobody could go on from it.
+        // A file without a replication ID, from which no replica could resume.
         let bare = Arc::new(ReplicationLog::new(1 << 20));
         let options = LoadOptions {
             log: Some(Arc::clone(&bare)),
@@ -218,7 +218,7 @@ fn of_several_mistakes_the_first_in_the_file_is_told() {
     let mut file = b"REDIS0010".to_vec();
     for i in 0..50_000 {
         let bad = matches!(i, 30_000 | 40_000);
-        // A compressed string that unfolds to another length than it says.
+        // A compressed string whose decompressed length differs from the declared one.
         let value: &[u8] = if bad { b"\xc3\x02\x05\x00a" } else { b"\x04text" };
         let key = format!("{i:05}");
         file.extend_from_slice(&[&[0, 5], key.as_bytes(), value].concat());
@@ -252,7 +252,7 @@ fn damage_is_found_and_nothing_hangs() {
     assert!(load_into(&Keyspace::new(4, 8), &bad[..], &lax).is_ok());
 }
 
-/// Gives bytes until it is told to fail, or has the load cancelled.
+/// A reader that fails or cancels the load after `good` reads.
 struct Faulty<'a> {
     bytes: &'a [u8],
     good: usize,
@@ -289,7 +289,7 @@ fn a_medium_that_fails_and_a_caller_who_does_not_want_any_more() {
     assert!(progress.bytes() < bytes.len() as u64);
 }
 
-/// Gives its bytes, then panics.
+/// A reader that panics once its bytes run out.
 struct Panicking<'a>(&'a [u8]);
 
 impl Read for Panicking<'_> {
@@ -307,7 +307,7 @@ fn a_panic_where_the_file_is_read_ends_the_load() {
     assert!(std::panic::catch_unwind(std::panic::AssertUnwindSafe(load)).is_err());
 }
 
-/// A day for each key.
+/// One day in microseconds, used as the delay per key.
 const DAY_US: i64 = 86_400_000_000;
 
 #[test]

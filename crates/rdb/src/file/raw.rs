@@ -1,5 +1,5 @@
-//! Reading a whole RDB without building its values: keys and values are copied as they stand, many to a batch, and each
-//! batch may be decoded on another thread.
+//! Reads an RDB without decoding its values. Keys and values are copied verbatim into batches, and each batch can be
+//! decoded on another thread.
 
 use std::io::Read;
 
@@ -12,22 +12,22 @@ use crate::skim::{Chain, Tee, skim};
 use crate::types::Type;
 use crate::value::{Limits, read_value};
 
-/// Bytes of one key with its value up to which they are copied; larger ones are decoded where they are read, so that
-/// nobody holds more than one of them.
-const MAX_RAW: usize = if cfg!(test) { 64 } else { 4 << 20 };
+/// Maximum size in bytes of a key plus value that is copied into a batch. The reader decodes larger ones itself, so
+/// that only one of them is held at a time.
+const MAX_RAW_BYTES: usize = if cfg!(test) { 64 } else { 4 << 20 };
 
-/// What a step of [`FileReader::next_raw`] found.
+/// The result of one call to [`FileReader::next_raw`].
 #[derive(Debug)]
 pub enum Raw {
-    /// The file is over, and its checksum was right.
+    /// End of file, with a correct checksum.
     End,
-    /// A key, which is in the batch now.
+    /// A key was added to the batch.
     Kept,
     /// Anything else, or a key with a large value.
     Item(Item),
 }
 
-/// Keys with their values as they stand in the file.
+/// A batch of keys and values, still in their RDB encoding.
 #[derive(Debug, Default)]
 pub struct RawBatch {
     bytes: Vec<u8>,
@@ -37,65 +37,65 @@ pub struct RawBatch {
 #[derive(Debug)]
 struct RawRecord {
     head: KeyHead,
-    /// Where its bytes end.
+    /// End offset of the record in the batch.
     end: usize,
-    /// Where they begin in the file.
+    /// Start offset of the record in the file.
     offset: u64,
 }
 
-/// A key with its value. What is borrowed stands in the batch.
+/// A key's value and metadata. Borrows from the batch.
 #[derive(Debug)]
 pub struct RawValue<'b> {
     /// Database.
     pub db: u32,
     /// Unix time in milliseconds.
     pub expire_at_ms: Option<i64>,
-    /// Seconds since it was used.
+    /// Seconds since the last access.
     pub idle_s: Option<u64>,
     /// Access counter.
     pub freq: Option<u8>,
-    /// Where its bytes begin in the file.
+    /// Start offset of the record in the file.
     pub offset: u64,
-    /// The value; None: a collection without elements, to be skipped.
+    /// The value, or `None` for an empty collection, which should be skipped.
     pub value: Option<Decoded<'b>>,
 }
 
-/// A value out of a batch.
+/// A value decoded from a batch.
 #[derive(Debug)]
 pub enum Decoded<'b> {
-    /// A short string that is no integer.
+    /// A short string that is not an integer.
     Text(&'b [u8]),
     /// Any other value.
     Value(Value),
 }
 
 impl RawBatch {
-    /// Number of keys.
+    /// Returns the number of keys.
     pub fn len(&self) -> usize {
         self.records.len()
     }
 
-    /// True if there is none.
+    /// Returns `true` if the batch has no keys.
     pub fn is_empty(&self) -> bool {
         self.records.is_empty()
     }
 
-    /// Bytes of keys and values.
+    /// Returns the total size of the keys and values in bytes.
     pub fn bytes(&self) -> usize {
         self.bytes.len()
     }
 
-    /// Forgets everything, and gives back more memory than `keep` bytes.
+    /// Clears the batch and shrinks its buffer to `keep` bytes.
     pub fn clear(&mut self, keep: usize) {
         self.records.clear();
         self.bytes.clear();
         self.bytes.shrink_to(keep);
     }
 
-    /// Decodes the keys in their order and hands them to `each`, which may end it with its own error.
+    /// Decodes the keys in order and passes them to `each`, which can stop the iteration by returning an error.
     ///
     /// # Errors
-    /// What is wrong, and where in the file; what `each` said.
+    /// Returns a decoding error with its file offset, or the error from `each`.
     pub fn decode<E: From<FileError>>(
         &self,
         limits: &Limits,
@@ -153,10 +153,11 @@ fn decode<'b>(
 }
 
 impl<R: Read> FileReader<R> {
-    /// As [`FileReader::next_item`], but a key with its value goes to `batch`, without being decoded.
+    /// Reads the next item like [`FileReader::next_item`], but appends a key and its value to `batch` without decoding
+    /// them.
     ///
     /// # Errors
-    /// What is wrong, and where. Nothing may be read after it; what is in the batch may be used.
+    /// Returns the error with its file offset. The reader must not be used afterwards, but the batch remains valid.
     pub fn next_raw(&mut self, batch: &mut RawBatch) -> Result<Raw, FileError> {
         if self.over {
             return Ok(Raw::End);
@@ -168,7 +169,7 @@ impl<R: Read> FileReader<R> {
             Err(failure) => return Err(failure.at(self.input.offset())),
         };
         let (begin, offset) = (batch.bytes.len(), self.input.offset());
-        let mut tee = Tee::new(&mut self.input, &mut batch.bytes, MAX_RAW);
+        let mut tee = Tee::new(&mut self.input, &mut batch.bytes, MAX_RAW_BYTES);
         let copied = tee.string().and_then(|()| skim(&mut tee, head.ty));
         match copied {
             Ok(()) => {

@@ -1,4 +1,4 @@
-//! Reading a whole RDB, item by item, with bounded memory: no more is held than one value.
+//! Reads an RDB item by item. Memory is bounded: only one value is held at a time.
 
 use std::io::Read;
 
@@ -15,49 +15,49 @@ use crate::value::{Limits, module_name, read_value};
 /// Why a file could not be read, and where.
 #[derive(Debug, thiserror::Error)]
 pub enum FileError {
-    /// It does not begin like one.
+    /// The file does not start with an RDB signature.
     #[error("wrong signature: this is no RDB file")]
     Magic,
-    /// It is of a version that is not known.
+    /// The RDB version is unknown.
     #[error("can't handle RDB format version {0}")]
     Version(String),
-    /// Something in it is wrong.
+    /// The file is corrupt.
     #[error("{error}, at byte {offset}{}", of_key(key.as_deref()))]
     Damaged {
-        /// Bytes read before.
+        /// Number of bytes read before the error.
         offset: u64,
-        /// The key whose value it is in.
+        /// The key whose value is corrupt.
         key: Option<Vec<u8>>,
-        /// What.
+        /// The underlying error.
         error: RdbError,
     },
-    /// The bytes are not those that were written.
+    /// The checksum does not match.
     #[error("RDB CRC error: expected {expected:016x}, got {got:016x}")]
     Checksum {
-        /// What the file says.
+        /// The checksum stored in the file.
         expected: u64,
-        /// What its bytes give.
+        /// The checksum computed from the file's contents.
         got: u64,
     },
-    /// Something that needs what this server does not have.
+    /// The file requires a feature that this server does not support.
     #[error("{what}, at byte {offset}")]
     Foreign {
-        /// Bytes read before.
+        /// Number of bytes read before the error.
         offset: u64,
-        /// What.
+        /// Description of the unsupported feature.
         what: String,
     },
 }
 
-/// Which key is meant, in an error's text.
+/// Formats the part of an error message that names the key.
 fn of_key(key: Option<&[u8]>) -> String {
-    /// Bytes of a key that are shown.
-    const SHOWN: usize = 128;
+    /// Maximum number of key bytes shown.
+    const MAX_SHOWN_BYTES: usize = 128;
     key.map_or_else(String::new, |key| {
-        let more = if key.len() > SHOWN { "..." } else { "" };
+        let more = if key.len() > MAX_SHOWN_BYTES { "..." } else { "" };
         format!(
             ", in the value of the key '{}'{more}",
-            key[..key.len().min(SHOWN)].escape_ascii()
+            key[..key.len().min(MAX_SHOWN_BYTES)].escape_ascii()
         )
     })
 }
@@ -71,35 +71,35 @@ pub struct Record {
     pub key: Vec<u8>,
     /// Unix time in milliseconds.
     pub expire_at_ms: Option<i64>,
-    /// Seconds since it was used.
+    /// Seconds since the last access.
     pub idle_s: Option<u64>,
     /// Access counter.
     pub freq: Option<u8>,
-    /// Value; None: a collection without elements, to be skipped.
+    /// The value, or `None` for an empty collection, which should be skipped.
     pub value: Option<Value>,
 }
 
-/// What a file is made of.
+/// A top-level item of an RDB file.
 #[derive(Debug)]
 pub enum Item {
-    /// A note: name and value.
+    /// An auxiliary field: name and value.
     Aux(Vec<u8>, Vec<u8>),
-    /// How many keys follow in this database, and how many of them expire: a hint.
+    /// A size hint: the number of keys in this database, and how many of them have an expiry.
     Resize {
         /// Database.
         db: u32,
-        /// Keys.
+        /// Number of keys.
         keys: u64,
-        /// Keys that expire.
+        /// Number of keys with an expiry.
         expiring: u64,
     },
-    /// A library of functions.
+    /// A function library.
     Function(Vec<u8>),
     /// A key.
     Record(Record),
 }
 
-/// See the module's documentation.
+/// A streaming RDB reader that yields one item at a time.
 #[derive(Debug)]
 pub struct FileReader<R> {
     pub(super) input: StreamInput<R>,
@@ -108,15 +108,15 @@ pub struct FileReader<R> {
     pub(super) limits: Limits,
     check: bool,
     pub(super) over: bool,
-    /// The file has a checksum, and it has been found to be right.
+    /// True if the file has a checksum and it has been verified.
     verified: bool,
 }
 
 impl<R: Read> FileReader<R> {
-    /// Reads what is in front of the first item. `check`: the checksum at the end must be right.
+    /// Reads the file header. If `check` is set, the trailing checksum must match.
     ///
     /// # Errors
-    /// It is no RDB, or of a version that is not known.
+    /// Returns an error if the input is not an RDB or its version is unknown.
     pub fn new(stream: R, limits: &Limits, check: bool) -> Result<Self, FileError> {
         let mut input = StreamInput::new(stream, check);
         let magic: [u8; 9] = read::bytes(&mut input).map_err(|error| match error {
@@ -148,25 +148,25 @@ impl<R: Read> FileReader<R> {
         })
     }
 
-    /// Version of the format.
+    /// Returns the RDB format version.
     pub fn version(&self) -> u16 {
         self.version
     }
 
-    /// Whether there was a checksum at the end, and it was right.
+    /// Returns `true` if the file ended with a checksum and it matched.
     pub fn is_verified(&self) -> bool {
         self.verified
     }
 
-    /// Bytes read so far.
+    /// Returns the number of bytes read so far.
     pub fn offset(&self) -> u64 {
         self.input.offset()
     }
 
-    /// The next item; None at the end, when the checksum was right.
+    /// Returns the next item, or `None` at the end of the file if the checksum is correct.
     ///
     /// # Errors
-    /// What is wrong, and where. Nothing may be read after it.
+    /// Returns the error with its file offset. The reader must not be used afterwards.
     pub fn next_item(&mut self) -> Result<Option<Item>, FileError> {
         if self.over {
             return Ok(None);
@@ -178,16 +178,16 @@ impl<R: Read> FileReader<R> {
         }
     }
 
-    /// The file's end has come.
+    /// Handles the end-of-file marker and the checksum after it.
     pub(super) fn end(&mut self) -> Result<(), FileError> {
         self.over = true;
         self.finish()
     }
 
-    /// True if nothing stands behind the end.
+    /// Returns `true` if no bytes follow the end of the RDB.
     ///
     /// # Errors
-    /// The medium fails.
+    /// Returns an error if the read fails.
     pub fn is_at_end(&mut self) -> Result<bool, RdbError> {
         self.input.is_at_end()
     }
@@ -261,7 +261,7 @@ impl<R: Read> FileReader<R> {
         }
     }
 
-    /// What was read behind the end of the file, with what is left to be read.
+    /// Returns the bytes buffered past the end of the RDB, and the underlying stream.
     pub fn into_rest(self) -> (Vec<u8>, R) {
         self.input.into_rest()
     }
@@ -287,7 +287,7 @@ impl<R: Read> FileReader<R> {
     }
 }
 
-/// What a step of reading found.
+/// The result of one read step.
 pub(super) enum Head {
     End,
     Item(Item),
@@ -295,7 +295,7 @@ pub(super) enum Head {
     Key(KeyHead),
 }
 
-/// What stands before a key.
+/// The metadata that precedes a key.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct KeyHead {
     pub(super) db: u32,
@@ -326,7 +326,7 @@ impl KeyHead {
 }
 
 pub(super) enum Failure {
-    /// In the value of this key, or in none.
+    /// Corrupt data, with the affected key if there is one.
     Damaged(Option<Vec<u8>>, RdbError),
     Foreign(String),
 }

@@ -1,5 +1,5 @@
-//! Values on their way into a file, as they were found: they are copied while a shard is locked, and encoded afterwards.
-//! Copying a string costs a tenth of compressing it.
+//! Staging buffer for values to be written to a file. Values are copied while their shard is locked and encoded
+//! afterwards, because copying a string costs a tenth as much as compressing it.
 //!
 //! Must not know: the file.
 
@@ -7,14 +7,14 @@ use holdfast_storage::snapshot::Meta;
 use holdfast_storage::types::list::NodeRef;
 use holdfast_storage::value::ValueRef;
 
-/// Keys with values that are one string, or a number.
+/// Staged keys whose value is written as a single string or number.
 #[derive(Debug, Default)]
 pub(super) struct Stage {
     bytes: Vec<u8>,
     keys: Vec<Staged>,
 }
 
-/// A key whose bytes, and those of its value, are in the stage.
+/// Metadata of a key that has been copied to the staging buffer with its value.
 #[derive(Debug)]
 struct Staged {
     db: u32,
@@ -36,7 +36,7 @@ enum Form {
     Node(usize),
 }
 
-/// What is to be written, behind the key.
+/// The value to write after the key.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Body<'s> {
     Int(i64),
@@ -48,7 +48,7 @@ pub(super) enum Body<'s> {
 }
 
 impl Stage {
-    /// Copies a key and its value. False: it is of another kind, and nothing was copied.
+    /// Copies a key and its value. Returns `false` and copies nothing if this kind of value cannot be staged.
     pub(super) fn add(&mut self, meta: &Meta<'_>, value: ValueRef<'_>) -> bool {
         let begin = self.bytes.len();
         self.bytes.extend_from_slice(meta.key);
@@ -86,17 +86,17 @@ impl Stage {
         })
     }
 
-    /// Bytes in the stage.
+    /// Returns the number of staged bytes.
     pub(super) fn len(&self) -> usize {
         self.bytes.len()
     }
 
-    /// True if there is nothing.
+    /// Returns `true` if nothing is staged.
     pub(super) fn is_empty(&self) -> bool {
         self.keys.is_empty()
     }
 
-    /// Hands out what was copied, in order.
+    /// Calls `each` for every staged key, in order.
     pub(super) fn each(&self, mut each: impl FnMut(&Meta<'_>, Body<'_>)) {
         let mut rest = &self.bytes[..];
         for staged in &self.keys {
@@ -125,13 +125,13 @@ impl Stage {
         }
     }
 
-    /// Forgets everything.
+    /// Discards all staged keys.
     pub(super) fn clear(&mut self) {
-        /// Memory that is kept.
-        const KEEP: usize = 1 << 20;
+        /// Capacity retained by each buffer, in bytes.
+        const RETAINED_BYTES: usize = 1 << 20;
         self.bytes.clear();
-        self.bytes.shrink_to(KEEP);
+        self.bytes.shrink_to(RETAINED_BYTES);
         self.keys.clear();
-        self.keys.shrink_to(KEEP / size_of::<Staged>());
+        self.keys.shrink_to(RETAINED_BYTES / size_of::<Staged>());
     }
 }

@@ -76,7 +76,7 @@ fn shown(item: &Item) -> String {
     }
 }
 
-/// Everything that is read, as text.
+/// Reads all items and formats them as text.
 fn read(bytes: &[u8]) -> Result<Vec<String>, String> {
     let mut reader = FileReader::new(bytes, &Limits::default(), true).map_err(|e| e.to_string())?;
     let mut seen = vec![reader.version().to_string()];
@@ -199,7 +199,7 @@ fn pieces_give_the_same_file_as_the_whole() {
     assert!(read(&pieces).is_ok());
 }
 
-/// The same, by batches of raw bytes: what comes in the batches stands behind the rest.
+/// Reads all items using raw batches and formats them as text. Batched keys come after the other items.
 fn read_raw(bytes: &[u8]) -> Result<Vec<String>, String> {
     let mut reader = FileReader::new(bytes, &Limits::default(), true).map_err(|e| e.to_string())?;
     let (mut seen, mut batch) = (vec![reader.version().to_string()], RawBatch::default());

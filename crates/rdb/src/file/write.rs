@@ -1,5 +1,5 @@
-//! Writing a whole RDB into memory, from where its maker takes it piece by piece: the sink of a snapshot may not wait for a
-//! disk.
+//! Writes an RDB to a memory buffer that the caller drains in chunks, because a snapshot sink must not block on disk
+//! I/O.
 
 use holdfast_storage::access;
 use holdfast_storage::snapshot::{Element, Meta, Sink};
@@ -14,43 +14,43 @@ use crate::types::{Dialect, Type};
 use crate::value::{type_of, write_value};
 use crate::write::Writer;
 
-/// How the access clock is understood, and written.
+/// Settings for interpreting and writing a key's access clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Clocks {
-    /// The clock by which accesses are noted, in milliseconds.
+    /// Current value of the clock that timestamps accesses, in milliseconds.
     pub now_ms: i64,
-    /// It counts accesses (an LFU policy).
+    /// True if the access clock counts accesses (an LFU policy).
     pub lfu: bool,
     /// `lfu-decay-time` in minutes.
     pub lfu_decay_minutes: u32,
-    /// It notes times that are of use (an LRU policy).
+    /// True if the access times are relevant (an LRU policy).
     pub lru: bool,
 }
 
-/// The version of a file that needs none newer (docs/adr/0008).
-const OLDEST_WRITTEN: u16 = 10;
+/// The RDB version written unless the data requires a newer one (docs/adr/0008).
+const BASELINE_VERSION: u16 = 10;
 
-/// See the module's documentation.
+/// An RDB writer that buffers its output in memory.
 #[derive(Debug)]
 pub struct FileWriter {
     w: Writer<Vec<u8>>,
     crc: Option<Crc64>,
     clocks: Clocks,
-    /// Fields of hashes expire somewhere, so the file needs a version that knows this: this family's.
+    /// Set if any hash has expiring fields: the dialect whose RDB version is used to store them.
     timed: Option<Dialect>,
     db: Option<u32>,
     taken: usize,
     keys: u64,
-    /// Found, and not encoded yet. Empty while a collection is written element by element.
+    /// Keys copied but not yet encoded. Empty while a collection is written element by element.
     stage: Stage,
 }
 
 impl FileWriter {
-    /// Begins a file. `timed`: there may be hashes whose fields expire, and whose form they are written in. `checked`: it
-    /// ends with a checksum.
+    /// Starts a file. `timed` is the dialect for hashes with expiring fields, if there may be any. If `checked` is set,
+    /// the file ends with a checksum.
     pub fn new(compress: bool, checked: bool, timed: Option<Dialect>, clocks: Clocks) -> Self {
         let magic = match timed {
-            None => format!("REDIS{OLDEST_WRITTEN:04}"),
+            None => format!("REDIS{BASELINE_VERSION:04}"),
             Some(Dialect::Redis) => format!("REDIS{:04}", Dialect::Redis.timed_version()),
             Some(Dialect::Valkey) => format!("VALKEY{:03}", Dialect::Valkey.timed_version()),
         };
@@ -66,12 +66,12 @@ impl FileWriter {
         }
     }
 
-    /// True if only servers can read it that know hashes whose fields expire.
+    /// Returns `true` if reading the file requires support for hash field expiry.
     pub fn is_timed(&self) -> bool {
         self.timed.is_some()
     }
 
-    /// Adds a note.
+    /// Adds an auxiliary field.
     pub fn aux(&mut self, name: &str, value: &[u8]) {
         self.put(|w| {
             w.byte(op::AUX)?;
@@ -80,7 +80,7 @@ impl FileWriter {
         });
     }
 
-    /// Adds a library of functions.
+    /// Adds a function library.
     pub fn function(&mut self, code: &[u8]) {
         self.put(|w| {
             w.byte(op::FUNCTION)?;
@@ -88,7 +88,7 @@ impl FileWriter {
         });
     }
 
-    /// Selects a database and tells how many keys it has, and how many of them expire.
+    /// Selects a database and writes its key count and expiring key count.
     pub fn resize(&mut self, db: u32, keys: u64, expiring: u64) {
         self.select(db);
         self.put(|w| {
@@ -113,7 +113,7 @@ impl FileWriter {
         self.put(|w| w.raw(&sum.to_le_bytes()));
     }
 
-    /// Lends what was written since the last call to `f`, and forgets it.
+    /// Passes the bytes written since the last call to `f`, then discards them.
     pub fn drain<R>(&mut self, f: impl FnOnce(&[u8]) -> R) -> R {
         self.settle();
         if let Some(crc) = &mut self.crc {
@@ -127,17 +127,17 @@ impl FileWriter {
         result
     }
 
-    /// Bytes that [`FileWriter::drain`] would lend; what will be compressed counts as it is.
+    /// Returns the number of bytes waiting for [`FileWriter::drain`]. Staged data counts at its uncompressed size.
     pub fn pending(&self) -> usize {
         self.w.get_ref().len() + self.stage.len()
     }
 
-    /// Number of keys so far.
+    /// Returns the number of keys written so far.
     pub fn keys(&self) -> u64 {
         self.keys
     }
 
-    /// Encodes what was only copied. Here, that is: after the locks.
+    /// Encodes the staged keys. This is deferred until the shard locks are released.
     fn settle(&mut self) {
         if self.stage.is_empty() {
             return;
@@ -217,7 +217,7 @@ impl Sink for FileWriter {
             Kind::Set => Type::Set,
             Kind::Zset => Type::Zset2,
             Kind::Hash => self.timed.map_or(Type::Hash, Dialect::timed_hash),
-            // As it is: to compress it, all of it would have to be there at once.
+            // Written uncompressed, because compression would need the whole string in one piece.
             Kind::String => Type::String,
             Kind::List | Kind::Stream => {
                 unreachable!("lists and streams do not come in elements")
@@ -226,7 +226,7 @@ impl Sink for FileWriter {
         self.key(meta, ty);
         self.put(|w| {
             if ty == Type::HashMetadata {
-                // The earliest time is not known yet; times are then counted from this one.
+                // The earliest expiry is not known yet, so expiry times are written relative to this value.
                 w.millis(1)?;
             }
             w.len(len as u64)

@@ -10,7 +10,7 @@ use super::*;
 use crate::payload::{self, PayloadError};
 use crate::skim::{Chain, Tee, skim};
 
-/// What a value is to a client: its encoding and its elements in their order.
+/// A value as a client sees it: its encoding and its elements in order.
 type Seen = (Kind, &'static str, Vec<Vec<u8>>);
 
 fn seen(value: ValueRef<'_>) -> Seen {
@@ -36,7 +36,7 @@ fn sorted(elements: impl Iterator<Item = Vec<u8>>) -> Vec<Vec<u8>> {
     elements
 }
 
-/// As the keyspace keeps it.
+/// Wraps a value in a keyspace entry.
 fn entry(value: Value) -> Entry {
     Entry::new(b"k", value, None)
 }
@@ -50,7 +50,7 @@ fn restored(payload: &[u8]) -> Result<Entry, String> {
         })
 }
 
-/// A value that is skimmed ends where it ends for who reads it, and can be read from the copy.
+/// Checks that skimming and decoding a value consume the same bytes, and that the copy can be decoded.
 fn check_skim(body: &[u8], version: u16) {
     let (Some((&code, value)), limits) = (body.split_first(), Limits::default()) else {
         return;
@@ -68,7 +68,7 @@ fn check_skim(body: &[u8], version: u16) {
         assert_eq!(copy, value[..value.len() - read.len()], "{ty:?}");
     }
     assert_eq!(copy, value[..value.len() - skimmed.len()], "{ty:?}");
-    // However little room there is, nothing that was taken is lost.
+    // No consumed bytes are lost, however small the limit.
     for room in 0..copy.len().min(300) {
         let (mut skimmed, mut some) = (value, Vec::new());
         let mut tee = Tee::new(&mut skimmed, &mut some, room);
@@ -136,7 +136,7 @@ fn every_encoding_is_written_and_read() {
             zset.insert(&element(i), -1.5 * i as f64, &limits.zset);
         }
         round_trip(Value::List(list));
-        // The order inside of a table is its own affair, so only the elements are compared.
+        // The order within a hash table is unspecified, so only the elements are compared.
         for value in [Value::Set(set), Value::Hash(hash)] {
             let before = entry(value);
             let after = restored(&payload::dump(before.value(), true, Dialect::Redis)).unwrap();
@@ -231,7 +231,7 @@ fn older_forms_are_read() {
 
 #[test]
 fn an_empty_element_is_never_a_node_of_its_own() {
-    // As redis-server 7.0.15 writes it; it refuses a plain node without bytes.
+    // The bytes that redis-server 7.0.15 writes. It rejects an empty plain node.
     let packed = b"\x12\x01\x02\x09\x09\0\0\0\x01\0\x80\x01\xff\x0a\0";
     let written = |value: Value| {
         let mut payload = payload::dump(entry(value).value(), true, Dialect::Redis);
@@ -497,7 +497,7 @@ proptest! {
         prop_assert_eq!(seen(again.value()), seen(value.value()));
     }
 
-    /// Whatever is read can be looked at and written: no half-checked structure gets through.
+    /// Any value that decodes can be inspected and written: no partly validated structure gets through.
     #[test]
     fn damaged_values_never_panic(payload in any_value(), changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..4), cut in any::<Option<prop::sample::Index>>()) {
         let mut body = payload[..payload.len() - 10].to_vec();

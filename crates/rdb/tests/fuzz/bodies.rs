@@ -1,4 +1,4 @@
-//! What the fuzz targets run, and the short form of them in CI.
+//! Bodies of the fuzz targets, also used for the short fuzz runs in CI.
 
 use holdfast_rdb::file::{Decoded, FileError, FileReader, Item, Raw, RawBatch};
 use holdfast_rdb::input::StreamInput;
@@ -7,8 +7,8 @@ use holdfast_storage::digest::{DigestType, ValueDigest};
 use holdfast_storage::encoding::entry::Entry;
 use holdfast_storage::value::{Value, ValueRef};
 
-/// The body of a payload, its last byte choosing the version. What is read can be looked at, written and read again, and
-/// a stream gives the same as memory does.
+/// Fuzzes a payload body; the last byte selects the version. Any decoded value can be inspected, written and decoded
+/// again. Decoding from a stream and from memory must agree.
 pub fn values(data: &[u8]) {
     let Some((choice, body)) = data.split_last() else {
         return;
@@ -34,12 +34,12 @@ pub fn values(data: &[u8]) {
     assert_eq!(digest(before.value()), digest(again.value()));
     let streamed = Entry::new(b"k", streamed.expect("checked above"), None);
     assert_eq!(digest(before.value()), digest(streamed.value()));
-    // It can be copied and dropped like any other.
+    // The value can be copied and dropped like any other.
     let _copy: Value = before.value().duplicate();
 }
 
-/// A whole file, its last byte choosing whether the checksum matters. Read key by key and as batches of raw bytes it is the
-/// same, or wrong in both.
+/// Fuzzes a whole file; the last byte selects whether the checksum is verified. Reading key by key and reading in raw
+/// batches must give the same result or both fail.
 pub fn file(data: &[u8]) {
     let Some((choice, file)) = data.split_last() else {
         return;
@@ -55,7 +55,7 @@ pub fn file(data: &[u8]) {
     }
 }
 
-/// The keys of a file, as text.
+/// Returns the keys of a file, formatted as text.
 pub fn read_items(file: &[u8], check: bool) -> Result<Vec<String>, FileError> {
     let mut reader = FileReader::new(file, &Limits::default(), check)?;
     let mut keys = Vec::new();

@@ -1,7 +1,7 @@
-//! The short form of the fuzz targets: the same bodies over a few thousand mutated inputs, the same in each run. And no more
-//! is allocated than the input justifies.
+//! Short fuzz runs: executes the fuzz target bodies on a few thousand deterministically mutated inputs. Also checks
+//! that no more memory is allocated than the input justifies.
 //!
-//! With `HOLDFAST_WRITE_SEEDS=DIR` the inputs from which mutation starts are written into DIR/TARGET, for cargo-fuzz.
+//! With `HOLDFAST_WRITE_SEEDS=DIR`, the seed inputs are written to DIR/TARGET for cargo-fuzz.
 
 mod bodies;
 
@@ -26,8 +26,8 @@ use rand::{Rng, SeedableRng, rngs::SmallRng};
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// Bytes that reading may allocate, all told: buffers, and for each byte of input what the densest form unfolds to (LZF: 88,
-/// and a structure around it), each as often as it is copied or grows.
+/// Returns the total bytes that decoding may allocate: fixed buffers plus the worst-case expansion of each input byte
+/// (88 times for LZF, plus structure overhead), counting every copy and reallocation.
 fn may_allocate(input: usize) -> u64 {
     (1 << 20) + 1000 * input as u64
 }
@@ -46,7 +46,7 @@ fn measured(input: &[u8], read: impl FnOnce()) {
     );
 }
 
-/// Inputs from which mutation starts: every type that is written, small and large, and every older one.
+/// Returns the seed inputs: a small and a large value of every type we write, plus every legacy type.
 fn seeds() -> Vec<Vec<u8>> {
     let mut values = vec![
         Value::Int(77),
@@ -104,7 +104,7 @@ fn seeds() -> Vec<Vec<u8>> {
     seeds
 }
 
-/// Entries in several nodes, some deleted, and a group with two consumers.
+/// Builds a stream with several nodes, some deleted entries, and a group with two consumers.
 fn stream(count: u64) -> Stream {
     let limits = StreamLimits {
         node_max_entries: 20,
@@ -145,7 +145,7 @@ fn mutate(data: &mut Vec<u8>, rng: &mut SmallRng) {
     }
 }
 
-/// Whole files: every type and encoding of today in each form, and those of old.
+/// Returns seed files that cover every current type and encoding in each dialect, plus the legacy ones.
 fn file_seeds(bodies: &[Vec<u8>]) -> Vec<Vec<u8>> {
     let clocks = Clocks {
         now_ms: 1_000_000,

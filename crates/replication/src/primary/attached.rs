@@ -1,5 +1,5 @@
-//! What everybody may know of one replica: who it is, how far it has come, how it is being served. Its own task is
-//! [`super::link`]'s.
+//! The shared state of one attached replica: its identity, progress and sync stage. Its connection task is in
+//! [`super::link`].
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64, Ordering};
@@ -8,16 +8,16 @@ use holdfast_consensus::NodeId;
 use holdfast_engine::client::Client;
 use holdfast_log::Introduction;
 
-/// How far a replica is on its way.
+/// A replica's synchronization stage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Stage {
-    /// It waits for a snapshot.
+    /// Waiting for a snapshot.
     Waiting,
-    /// It is being sent one.
+    /// Receiving a snapshot.
     Sending,
-    /// It follows the log.
+    /// Streaming the log.
     Online,
-    /// It wanted a snapshot alone, and has it.
+    /// Requested only a snapshot and has received it.
     Sent,
 }
 
@@ -29,46 +29,47 @@ const STAGES: [(Stage, &str); 4] = [
 ];
 
 impl Stage {
-    /// As INFO writes it.
+    /// Returns the name shown in INFO.
     pub fn name(self) -> &'static str {
         STAGES[self as usize].1
     }
 }
 
-/// See the module's documentation.
+/// A replica attached to this server.
 #[derive(Debug)]
 pub struct Attached {
     /// Its connection.
     pub client: Arc<Client>,
-    /// What it has said of itself.
+    /// The details that the replica sent in its handshake.
     pub who: Introduction,
-    /// Its node id, as its handshake names it; None: it is no node of a cluster.
+    /// The node id from the handshake, or `None` if the replica is not a cluster node.
     pub node: Option<NodeId>,
-    /// It does not speak of offsets: `SYNC`.
+    /// True if the replica used the legacy `SYNC`, which has no offsets.
     pub is_old: bool,
     /// Address of the connection, without the port.
     peer: String,
     stage: AtomicU8,
-    /// Offset that it has acknowledged.
+    /// The offset that the replica has acknowledged.
     acked: AtomicU64,
-    /// The same, of what it has synced to its append-only file.
+    /// The offset that the replica has synced to its AOF.
     synced: AtomicU64,
-    /// It has acknowledged something since its snapshot.
+    /// True once the replica has sent an acknowledgement after its snapshot.
     has_acked: AtomicBool,
-    /// Steady clock at its last sign of life, in ms.
+    /// When the replica last sent anything, in monotonic ms.
     heard_ms: AtomicI64,
-    /// Steady clock when its socket took something last, in ms.
+    /// When the socket last accepted data, in monotonic ms.
     took_ms: AtomicI64,
-    /// Its socket has taken the whole snapshot.
+    /// True once the whole snapshot has been written to the socket.
     has_snapshot: AtomicBool,
-    /// Offset of the log up to which the socket has taken everything; meaningless before it is sent the log.
+    /// The log offset up to which everything has been written to the socket. Meaningless until log streaming starts.
     place: AtomicU64,
-    /// It is on its way through a full synchronization: what it has yet to get is kept, and writers are slowed for it.
+    /// True until the replica has caught up after starting a full sync. Meanwhile its pending data is retained and
+    /// writers may be throttled.
     is_catching_up: AtomicBool,
 }
 
 impl Attached {
-    /// A replica that has just asked for data.
+    /// Creates the state for a replica that has just requested a sync.
     pub fn new(client: Arc<Client>, who: Introduction, is_old: bool, steady_ms: i64) -> Self {
         let peer = client.addr.rsplit_once(':').map_or("", |(host, _)| host);
         let peer = peer.trim_matches(['[', ']']).to_owned();
@@ -90,12 +91,12 @@ impl Attached {
         }
     }
 
-    /// The address that it is known by.
+    /// Returns the replica's announced IP, or else its peer address.
     pub fn ip(&self) -> &str {
         self.who.ip.as_deref().unwrap_or(&self.peer)
     }
 
-    /// Whether it is known by this address.
+    /// Returns `true` if the replica has this address.
     pub fn is_at(&self, host: &str, port: u16) -> bool {
         self.ip().eq_ignore_ascii_case(host) && self.who.port == i64::from(port)
     }
@@ -108,7 +109,7 @@ impl Attached {
         }
     }
 
-    /// How far it is.
+    /// Returns the replica's synchronization stage.
     pub fn stage(&self) -> Stage {
         STAGES[usize::from(self.stage.load(Ordering::Acquire)) % STAGES.len()].0
     }
@@ -117,17 +118,17 @@ impl Attached {
         self.stage.store(stage as u8, Ordering::Release);
     }
 
-    /// Offset of the log that it has acknowledged.
+    /// Returns the log offset that the replica has acknowledged.
     pub fn acked(&self) -> u64 {
         self.acked.load(Ordering::Acquire)
     }
 
-    /// The same, of what it has synced to its append-only file.
+    /// Returns the log offset that the replica has synced to its AOF.
     pub fn synced(&self) -> u64 {
         self.synced.load(Ordering::Acquire)
     }
 
-    /// Notes what it says that it has; less than before does not count.
+    /// Records an acknowledgement. Offsets lower than earlier ones are ignored.
     pub(super) fn note_ack(&self, received: Option<u64>, synced: Option<u64>) {
         if let Some(offset) = received {
             self.acked.fetch_max(offset, Ordering::AcqRel);
@@ -138,33 +139,34 @@ impl Attached {
         }
     }
 
-    /// It has acknowledged something.
+    /// Returns `true` if the replica has sent an acknowledgement.
     pub fn has_acked(&self) -> bool {
         self.has_acked.load(Ordering::Acquire)
     }
 
-    /// A sign of life: an acknowledgement, or the newline that a replica sends while it loads.
+    /// Records activity from the replica: an acknowledgement, or the keepalive newline that it sends while loading.
     pub(super) fn note_heard(&self, steady_ms: i64) {
         self.heard_ms.store(steady_ms, Ordering::Relaxed);
     }
 
-    /// Time since its last sign of life, in ms.
+    /// Returns the time since the replica last sent anything, in ms.
     pub fn silent_ms(&self, steady_ms: i64) -> i64 {
         (steady_ms - self.heard_ms.load(Ordering::Relaxed)).max(0)
     }
 
-    /// Its socket has taken something.
+    /// Records that the socket accepted data.
     pub(super) fn note_took(&self, steady_ms: i64) {
         self.took_ms.store(steady_ms, Ordering::Relaxed);
     }
 
-    /// Its socket has taken the whole snapshot.
+    /// Records that the whole snapshot has been written to the socket.
     pub(super) fn note_snapshot(&self) {
         self.has_snapshot.store(true, Ordering::Relaxed);
     }
 
-    /// Time since it went on with its full synchronization, in ms: since its socket took something, or, once that has taken the
-    /// whole snapshot, it said that it loads. Before that, signs of life are no excuse for a replica that does not read.
+    /// Returns the time since the full sync last made progress, in ms. Progress means that the socket accepted data.
+    /// Keepalives count only after the whole snapshot is sent, so that they cannot hide a replica that has stopped
+    /// reading.
     pub(super) fn stuck_ms(&self, steady_ms: i64) -> i64 {
         let stuck_ms = (steady_ms - self.took_ms.load(Ordering::Relaxed)).max(0);
         match self.has_snapshot.load(Ordering::Relaxed) {
@@ -173,7 +175,7 @@ impl Attached {
         }
     }
 
-    /// Offset up to which its socket has taken the log.
+    /// Returns the offset up to which the log has been written to the socket.
     pub fn place(&self) -> u64 {
         self.place.load(Ordering::Acquire)
     }
@@ -182,7 +184,7 @@ impl Attached {
         self.place.store(offset, Ordering::Release);
     }
 
-    /// Writers are slowed for it, so that it reaches the log's end.
+    /// Returns `true` if writers may be throttled so that this replica can catch up.
     pub fn is_catching_up(&self) -> bool {
         self.is_catching_up.load(Ordering::Acquire)
     }

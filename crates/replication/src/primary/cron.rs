@@ -1,5 +1,5 @@
-//! What happens to replicas with time: snapshots that are due, pings, timeouts, limits of their lag; and the pace of writers
-//! while replicas are given a snapshot.
+//! Periodic replication work on the primary: starting due snapshots, pings, timeouts and lag limits. Also throttles
+//! writers during full syncs.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -17,14 +17,14 @@ use crate::Replication;
 
 const PING: &[u8] = b"*1\r\n$4\r\nPING\r\n";
 
-/// When things were done last.
+/// The times at which the periodic tasks last ran.
 #[derive(Debug, Default)]
 pub struct Clock {
     second_ms: i64,
     ping_ms: i64,
 }
 
-/// The periodic job, at each tick.
+/// Runs the periodic replication tasks. Called on every cron tick.
 pub fn run(replication: &Arc<Replication>, steady_ms: i64) {
     sync::begin_due(replication);
     limit_lag(replication, steady_ms);
@@ -49,8 +49,8 @@ pub fn run(replication: &Arc<Replication>, steady_ms: i64) {
     }
 }
 
-/// Ends replicas that are too far behind the log: `client-output-buffer-limit replica` says what that is. Those that are on
-/// their way through a full synchronization are waited for instead.
+/// Disconnects replicas whose lag exceeds `client-output-buffer-limit replica`. Replicas still catching up in a full
+/// sync are waited for instead.
 fn limit_lag(replication: &Replication, steady_ms: i64) {
     let primary = &replication.primary;
     for replica in primary.replicas() {
@@ -75,7 +75,7 @@ fn limit_lag(replication: &Replication, steady_ms: i64) {
     }
 }
 
-/// Ends a replica that is so many bytes behind the log.
+/// Disconnects a replica for lagging by `lag` bytes.
 fn end_lagging(replication: &Replication, replica: &Attached, lag: u64, steady_ms: i64) {
     let primary = &replication.primary;
     tracing::warn!(
@@ -96,7 +96,7 @@ fn end_lagging(replication: &Replication, replica: &Attached, lag: u64, steady_m
     replica.client.kill();
 }
 
-/// Ends replicas from which nothing is heard, and those that take nothing of their snapshot.
+/// Disconnects replicas that have gone silent or stopped reading their snapshot.
 fn end_silent(replication: &Replication, steady_ms: i64) {
     let timeout_ms = replication.engine.config.int(Param::ReplTimeout) * 1000;
     let primary = &replication.primary;
@@ -114,57 +114,60 @@ fn end_silent(replication: &Replication, steady_ms: i64) {
     }
 }
 
-/// Replicas that were dropped for their lag: from the second time on their next full synchronization waits, longer each
-/// time, so that a replica that can never keep up does not cost one after the other.
+/// Backoff state for replicas dropped for lagging. From the second drop, the next full sync is delayed for longer each
+/// time, so that a replica that can never keep up does not cause back-to-back full syncs.
 #[derive(Debug, Default)]
 pub struct Lagged(HashMap<String, (u32, i64)>);
 
 impl Lagged {
-    /// After this time it is forgotten.
-    const KEPT_MS: i64 = 3600 * 1000;
-    const FIRST: Duration = Duration::from_secs(10);
-    const LONGEST: Duration = Duration::from_secs(600);
-    const MOST: usize = 128;
+    /// How long a drop is remembered, in ms.
+    const RETENTION_MS: i64 = 3600 * 1000;
+    const INITIAL_DELAY: Duration = Duration::from_secs(10);
+    const MAX_DELAY: Duration = Duration::from_secs(600);
+    const MAX_ENTRIES: usize = 128;
 
     fn note(&mut self, replica: &Attached, steady_ms: i64) {
         self.note_name(replica.name(), steady_ms);
     }
 
     fn note_name(&mut self, name: String, steady_ms: i64) {
-        self.0.retain(|_, (_, at)| steady_ms - *at < Self::KEPT_MS);
-        if self.0.len() < Self::MOST {
+        self.0.retain(|_, (_, at)| steady_ms - *at < Self::RETENTION_MS);
+        if self.0.len() < Self::MAX_ENTRIES {
             let (times, at) = self.0.entry(name).or_default();
             *times = times.saturating_add(1);
             *at = steady_ms;
         }
     }
 
-    /// How long a replica has to wait for its next full synchronization.
+    /// Returns the delay before the replica's next full sync, if any.
     pub fn penalty(&mut self, replica: &Attached, steady_ms: i64) -> Option<Duration> {
         self.penalty_of(&replica.name(), steady_ms)
     }
 
     fn penalty_of(&self, name: &str, steady_ms: i64) -> Option<Duration> {
         let (times, at) = self.0.get(name)?;
-        let again = times.checked_sub(2).filter(|_| steady_ms - at < Self::KEPT_MS)?;
-        let wait = Self::FIRST.saturating_mul(1u32.checked_shl(again).unwrap_or(u32::MAX));
-        Some(wait.min(Self::LONGEST))
+        let again = times
+            .checked_sub(2)
+            .filter(|_| steady_ms - at < Self::RETENTION_MS)?;
+        let wait = Self::INITIAL_DELAY.saturating_mul(1u32.checked_shl(again).unwrap_or(u32::MAX));
+        Some(wait.min(Self::MAX_DELAY))
     }
 }
 
-// ---- the pace of writers ----
+// ---- writer throttling ----
 
-/// Memory that full synchronizations may take beside 5 % of what is in use.
-const FIXED: u64 = 64 << 20;
-/// Writers are not slowed longer for a replica that seems to stand still.
-const STOPPED_MS: i64 = 10_000;
-/// How often the pace is set while much is held, and at most and at least while little is, in ms.
-const QUICK_MS: u64 = 2;
-const SLOW_MS: u64 = 20;
-/// Between two looks while little is held, writers at this rate write less than a quarter of the bound, in bytes per ms.
-const FASTEST: u64 = 800_000;
+/// Base memory budget for full syncs in bytes, to which 5% of used memory is added.
+const BASE_BUDGET_BYTES: u64 = 64 << 20;
+/// Maximum time that writers are throttled for a stalled replica, in ms.
+const STALL_TIMEOUT_MS: i64 = 10_000;
+/// Minimum and maximum interval between throttle updates, in ms. The minimum applies while a lot of memory is retained.
+const MIN_PACING_INTERVAL_MS: u64 = 2;
+const MAX_PACING_INTERVAL_MS: u64 = 20;
+/// Assumed peak write rate, in bytes per ms. While little memory is retained, the update interval is chosen so that
+/// this rate fills less than a quarter of the budget.
+const PEAK_WRITE_BYTES_PER_MS: u64 = 800_000;
 
-/// Slows writers while replicas are on their way, on a thread of its own that ends with the last of them.
+/// Starts a thread that throttles writers while replicas are catching up. It exits when none is left.
 pub fn begin_pacing(replication: &Arc<Replication>) {
     let primary = &replication.primary;
     if primary.pacing.swap(true, Ordering::AcqRel) {
@@ -197,7 +200,7 @@ fn pace(replication: &Arc<Replication>) {
                 .throttle
                 .set(&replication.engine.clients, Cause::FullSync, false);
             primary.pacing.store(false, Ordering::Release);
-            // One that has come since the look has found this thread at work.
+            // A replica that arrived since the last check saw this thread running and did not start another.
             if (primary.replicas().iter().any(|r| r.is_catching_up())
                 || migration_place(replication).is_some())
                 && !replication.engine.shutdown.is_cancelled()
@@ -222,13 +225,14 @@ fn pace(replication: &Arc<Replication>) {
         if look.is_full() {
             drop_furthest(replication, &replicas, oldest, end.saturating_sub(oldest));
         }
-        // Writers may also stand still for images that wait for a replica's socket.
+        // Writers may also be stopped because pre-images are waiting for a replica's socket.
         if replication.engine.throttle.stops() {
             drop_stopped(replication, &replicas);
         }
-        let little_ms = (look.bound / 4 / FASTEST).clamp(QUICK_MS, SLOW_MS);
+        let little_ms =
+            (look.bound / 4 / PEAK_WRITE_BYTES_PER_MS).clamp(MIN_PACING_INTERVAL_MS, MAX_PACING_INTERVAL_MS);
         let ms = if look.held > look.bound / 4 {
-            QUICK_MS
+            MIN_PACING_INTERVAL_MS
         } else {
             little_ms
         };
@@ -236,12 +240,13 @@ fn pace(replication: &Arc<Replication>) {
     }
 }
 
-/// Offset from which on the log is kept for slots that migrate: the target is waited for as a replica on its way is.
+/// Returns the offset from which the log is retained for a slot migration. Its target is treated like a replica that is
+/// catching up.
 fn migration_place(replication: &Replication) -> Option<u64> {
     replication.hooks()?.migration_offset()
 }
 
-/// Ends the replicas on their way for which the log is kept from `place` on: they need too long.
+/// Disconnects the catching-up replicas that pin the log at `place`, because they are too slow.
 fn drop_furthest(replication: &Replication, replicas: &[Arc<Attached>], place: u64, lag: u64) {
     for replica in replicas {
         if replica.is_catching_up() && replica.place() == place && !replica.client.is_killed() {
@@ -250,9 +255,9 @@ fn drop_furthest(replication: &Replication, replicas: &[Arc<Attached>], place: u
     }
 }
 
-/// Ends replicas on their way that stand still, while writers are slowed for them.
+/// Disconnects catching-up replicas that have stalled while writers are throttled for them.
 fn drop_stopped(replication: &Replication, replicas: &[Arc<Attached>]) {
-    let timeout_ms = STOPPED_MS.min(replication.engine.config.int(Param::ReplTimeout) * 1000);
+    let timeout_ms = STALL_TIMEOUT_MS.min(replication.engine.config.int(Param::ReplTimeout) * 1000);
     let steady_ms = replication.engine.steady_ms();
     for replica in replicas.iter().filter(|r| r.is_catching_up()) {
         if replica.stuck_ms(steady_ms) > timeout_ms && !replica.client.is_killed() {
@@ -271,10 +276,10 @@ fn drop_stopped(replication: &Replication, replicas: &[Arc<Attached>]) {
     }
 }
 
-/// Bytes that full synchronizations may take: `repl-full-sync-buffer`.
+/// Returns the memory budget for full syncs in bytes (`repl-full-sync-buffer`).
 fn bound(replication: &Replication) -> u64 {
     match replication.engine.config.int(Param::ReplFullSyncBuffer) {
-        0 => FIXED + memory::used() / 20,
+        0 => BASE_BUDGET_BYTES + memory::used() / 20,
         bytes => bytes.unsigned_abs(),
     }
 }
@@ -294,16 +299,16 @@ mod tests {
         assert_eq!(waits[..8], [0, 10, 20, 40, 80, 160, 320, 600]);
         assert!(waits[8..].iter().all(|wait| *wait == 600));
         assert_eq!(lagged.penalty_of("b", 2000), None);
-        assert_eq!(lagged.penalty_of("a", 1000 + Lagged::KEPT_MS), None);
-        lagged.note_name("a".to_owned(), 1000 + Lagged::KEPT_MS);
+        assert_eq!(lagged.penalty_of("a", 1000 + Lagged::RETENTION_MS), None);
+        lagged.note_name("a".to_owned(), 1000 + Lagged::RETENTION_MS);
         assert_eq!(
-            lagged.penalty_of("a", 1000 + Lagged::KEPT_MS),
+            lagged.penalty_of("a", 1000 + Lagged::RETENTION_MS),
             None,
             "it begins anew"
         );
         for i in 0..1000 {
-            lagged.note_name(i.to_string(), 1000 + Lagged::KEPT_MS);
+            lagged.note_name(i.to_string(), 1000 + Lagged::RETENTION_MS);
         }
-        assert!(lagged.0.len() <= Lagged::MOST);
+        assert!(lagged.0.len() <= Lagged::MAX_ENTRIES);
     }
 }

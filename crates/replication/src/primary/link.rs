@@ -1,8 +1,8 @@
-//! The task of a replica's connection: it hands over the snapshot, then the log as it grows, and hears how far the replica
-//! is.
+//! The task for a replica's connection. It sends the snapshot, then streams the log, and reads the replica's
+//! acknowledgements.
 //!
-//! What the socket has not taken stays where it is, in the log's blocks and in pieces that replicas share: a slow replica
-//! has no buffer of its own.
+//! Unsent data stays in the log's blocks and in snapshot chunks shared between replicas, so a slow replica needs no
+//! buffer of its own.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -29,50 +29,51 @@ use super::sync::{Payload, Piece, Start};
 use super::{Attached, Attachment, Begin, Stage};
 use crate::Replication;
 
-/// Bytes of the log that are on their way to the socket at once.
-const STEP: usize = 256 << 10;
-/// Bytes after which the connections beside it have their turn.
-const TURN: usize = 2 << 20;
-/// Reads after which it is sent something.
-const ROUNDS: usize = 16;
-/// Parts of one write.
-const SLICES: usize = 32;
-/// A replica has caught up when it is behind by no more than this, and has said so.
-const NEAR: u64 = 1 << 20;
-/// A replica that waits hears from its primary once in this time.
-const KEEP_ALIVE: Duration = Duration::from_secs(1);
+/// Maximum number of log bytes queued for the socket at a time.
+const CHUNK_BYTES: usize = 256 << 10;
+/// Number of bytes sent before yielding to other connections.
+const YIELD_AFTER_BYTES: usize = 2 << 20;
+/// Maximum number of consecutive reads before the task turns to sending.
+const MAX_READS_PER_POLL: usize = 16;
+/// Maximum number of slices in one vectored write.
+const MAX_WRITE_SLICES: usize = 32;
+/// Maximum lag in bytes at which a replica counts as caught up, provided that it has sent an acknowledgement.
+const CAUGHT_UP_LAG_BYTES: u64 = 1 << 20;
+/// Interval between keepalives sent to a waiting replica.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
 type File = Box<dyn Read + Send>;
 
-/// What comes next.
+/// The current phase of the transfer.
 enum Phase {
     /// The snapshot has not begun.
     Waiting(oneshot::Receiver<Start>),
-    /// It comes in pieces.
+    /// The snapshot is being streamed in chunks.
     Pieces(Box<Start>),
-    /// A file is being written.
+    /// The snapshot file is being written.
     Writing(Box<Start>),
     /// A part of the file is being read.
     Reading(Box<Start>, u64, JoinHandle<io::Result<(File, Vec<u8>)>>),
-    /// The snapshot is sent; its end is seen by what does not come behind it, so the replica speaks first.
+    /// The snapshot is sent. The log must wait for the replica's first acknowledgement, because the replica detects the
+    /// snapshot's end only if nothing follows it.
     Ack(LogReader),
-    /// The log; up to which offset it is in `out` or sent.
+    /// Streaming the log. Holds the offset up to which it has been sent or queued in `out`.
     Log(LogReader, u64),
     /// There is nothing more to send.
     Over,
 }
 
-/// What is to be sent next.
+/// The result of looking for more data to send.
 enum Next {
-    /// It is in `out`.
+    /// More data was queued in `out`.
     Filled,
-    /// There is nothing yet; the task is woken when there is.
+    /// No data is available yet. The task is woken when some arrives.
     Nothing,
-    /// The connection is to end, for this reason.
+    /// The connection must be closed, for the given reason.
     End(&'static str),
 }
 
-/// See the module's documentation.
+/// The task that sends the snapshot and the log to one replica.
 pub struct Link<'a> {
     replication: &'a Arc<Replication>,
     stream: &'a mut Stream,
@@ -80,7 +81,7 @@ pub struct Link<'a> {
     replica: Arc<Attached>,
     phase: Phase,
     out: VecDeque<Bytes>,
-    /// It waits for its snapshot, or for its file.
+    /// The keepalive timer, used while the replica waits for its snapshot or snapshot file.
     alive: Interval,
     why: &'static str,
 }
@@ -94,7 +95,7 @@ impl std::fmt::Debug for Link<'_> {
 }
 
 impl<'a> Link<'a> {
-    /// Goes on with a connection that has asked for data. `unsent`: replies to what it has asked before.
+    /// Takes over a connection that has requested a sync. `unsent` holds the replies to its earlier commands.
     pub fn new(
         replication: &'a Arc<Replication>,
         stream: &'a mut Stream,
@@ -125,7 +126,7 @@ impl<'a> Link<'a> {
         {
             tracing::debug!(%error, "repl-disable-tcp-nodelay has no effect");
         }
-        let mut alive = tokio::time::interval(KEEP_ALIVE);
+        let mut alive = tokio::time::interval(KEEPALIVE_INTERVAL);
         alive.set_missed_tick_behavior(MissedTickBehavior::Delay);
         alive.reset();
         Self {
@@ -140,9 +141,9 @@ impl<'a> Link<'a> {
         }
     }
 
-    /// Takes what the replica says. Ready: the connection is over.
+    /// Reads and processes the replica's input. Returns `Ready` when the connection has ended.
     fn poll_input(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        for _ in 0..ROUNDS {
+        for _ in 0..MAX_READS_PER_POLL {
             let open = Worker::with(|w, read| {
                 let mut buf = ReadBuf::new(read);
                 ready!(self.stream.poll_read(cx, &mut buf))?;
@@ -166,13 +167,13 @@ impl<'a> Link<'a> {
                 }
             }
         }
-        // Others have their turn.
+        // Yield to other connections.
         cx.waker().wake_by_ref();
         Poll::Pending
     }
 
-    /// Executes what it says; a replica gets no replies, as they would be taken for parts of the log. False: the
-    /// connection is over.
+    /// Executes the replica's commands. Replies are discarded, because the replica would mistake them for log data.
+    /// Returns `false` if the connection must close.
     fn run(&mut self, input: &mut &[u8], w: &mut Worker) -> bool {
         self.replica.note_heard(w.steady_ms);
         self.session
@@ -194,14 +195,14 @@ impl<'a> Link<'a> {
         true
     }
 
-    /// Sends what is in `out`.
+    /// Writes the contents of `out` to the socket.
     fn poll_out(&mut self, cx: &mut Context<'_>, sent: &mut usize) -> Poll<io::Result<()>> {
         while !self.out.is_empty() {
             let n = {
-                let slices: SmallVec<[IoSlice<'_>; SLICES]> = self
+                let slices: SmallVec<[IoSlice<'_>; MAX_WRITE_SLICES]> = self
                     .out
                     .iter()
-                    .take(SLICES)
+                    .take(MAX_WRITE_SLICES)
                     .map(|part| IoSlice::new(part))
                     .collect();
                 ready!(self.stream.poll_write_vectored(cx, &slices))?
@@ -241,7 +242,7 @@ impl<'a> Link<'a> {
         });
     }
 
-    /// Everything that was handed over is sent: looks for more.
+    /// Looks for more data once everything queued has been sent.
     fn next(&mut self, cx: &mut Context<'_>) -> Next {
         match std::mem::replace(&mut self.phase, Phase::Over) {
             Phase::Waiting(mut started) => match Pin::new(&mut started).poll(cx) {
@@ -318,11 +319,11 @@ impl<'a> Link<'a> {
                 reader.advance_to(sent);
                 self.replica.set_place(sent);
                 self.note_near(&reader);
-                let Ok(chunk) = reader.read_from(sent, STEP) else {
+                let Ok(chunk) = reader.read_from(sent, CHUNK_BYTES) else {
                     return Next::End("the log has begun anew");
                 };
                 if self.session.client.is_killed() {
-                    // What was read may be of another history than the replica follows.
+                    // The chunk just read may belong to a different history than the replica's.
                     return Next::End("");
                 }
                 if !chunk.pieces.is_empty() {
@@ -341,7 +342,7 @@ impl<'a> Link<'a> {
         }
     }
 
-    /// Waits, with a sign of life for the replica now and then.
+    /// Waits, sending the replica periodic keepalives.
     fn wait(&mut self, cx: &mut Context<'_>, phase: Phase) -> Next {
         self.phase = phase;
         if self.alive.poll_tick(cx).is_pending() {
@@ -351,7 +352,7 @@ impl<'a> Link<'a> {
         Next::Filled
     }
 
-    /// The next part of the snapshot is not there yet. It is not the replica that stands still.
+    /// Waits for the next snapshot chunk, without counting the time as a stall of the replica.
     fn have_it_wait(&mut self, cx: &mut Context<'_>) -> Next {
         while self.alive.poll_tick(cx).is_ready() {
             self.replica.note_took(self.replication.engine.steady_ms());
@@ -418,20 +419,25 @@ impl<'a> Link<'a> {
         tracing::info!("Synchronization with replica {} succeeded", self.replica.name());
     }
 
-    /// Lets writers go on as they like when the replica is near the log's end.
+    /// Stops throttling writers once the replica is close to the end of the log.
     fn note_near(&self, reader: &LogReader) {
         let replica = &self.replica;
-        if replica.is_catching_up() && (replica.has_acked() || replica.is_old) && reader.behind() <= NEAR {
+        if replica.is_catching_up()
+            && (replica.has_acked() || replica.is_old)
+            && reader.behind() <= CAUGHT_UP_LAG_BYTES
+        {
             replica.set_catching_up(false);
         }
     }
 }
 
-/// Reads the next part of a snapshot's file, on a thread that may wait for a disk.
+/// Reads the next chunk of a snapshot file on a blocking thread.
 fn read(mut file: File, left: u64) -> JoinHandle<io::Result<(File, Vec<u8>)>> {
     holdfast_threads::blocking(move || {
-        let mut part = Vec::with_capacity(STEP);
-        (&mut file).take(left.min(STEP as u64)).read_to_end(&mut part)?;
+        let mut part = Vec::with_capacity(CHUNK_BYTES);
+        (&mut file)
+            .take(left.min(CHUNK_BYTES as u64))
+            .read_to_end(&mut part)?;
         Ok((file, part))
     })
 }
@@ -455,7 +461,7 @@ impl Future for Link<'_> {
                 }
                 Poll::Pending => return Poll::Pending,
             }
-            if sent > TURN {
+            if sent > YIELD_AFTER_BYTES {
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
             }

@@ -1,11 +1,9 @@
-//! The primary's side: the replicas of this server, and what they get.
+//! The primary's side of replication: tracks this server's replicas and sends them data.
 //!
-//! | | |
-//! |---|---|
-//! | a replica as others see it | [`attached`] |
-//! | its connection's task: snapshot, then log | [`link`] |
-//! | full synchronizations: who shares one, the walk | [`sync`] |
-//! | what happens with time: pings, timeouts, limits | [`cron`] |
+//! - [`attached`]: the shared state of a replica
+//! - [`link`]: its connection task, which sends the snapshot and then the log
+//! - [`sync`]: full syncs, including grouping replicas and producing the snapshot
+//! - [`cron`]: periodic work such as pings, timeouts and limits
 
 pub mod attached;
 pub mod cron;
@@ -18,7 +16,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use holdfast_config::Param;
 use holdfast_consensus::NodeId;
-use holdfast_engine::UNREAD_LOG;
+use holdfast_engine::UNREAD_LOG_BYTES;
 use holdfast_engine::acks::Acked;
 use holdfast_engine::client::flag;
 use holdfast_engine::session::Session;
@@ -29,66 +27,66 @@ use crate::Replication;
 
 pub use attached::{Attached, Stage};
 
-/// `REPLCONF GETACK *`: asks the replicas how far they are.
+/// `REPLCONF GETACK *`, which asks the replicas to report their offsets.
 pub(super) const GETACK: &[u8] = b"*3\r\n$8\r\nREPLCONF\r\n$6\r\nGETACK\r\n$1\r\n*\r\n";
 
-/// What happened since the start, or since CONFIG RESETSTAT.
+/// Replication counters since startup or the last CONFIG RESETSTAT.
 #[derive(Debug, Default)]
 pub struct Counts {
-    /// Full synchronizations asked for.
+    /// Number of full syncs requested.
     pub full: AtomicU64,
-    /// Replicas that went on where they were.
+    /// Number of accepted partial resyncs.
     pub partial: AtomicU64,
-    /// Those that could not.
+    /// Number of rejected partial resyncs.
     pub refused: AtomicU64,
-    /// Replicas that were dropped as they were too far behind the log.
+    /// Number of replicas dropped for lagging too far.
     pub lagged: AtomicU64,
-    /// Replicas that were dropped as nothing was heard of them, or their sockets took nothing.
+    /// Number of replicas dropped because they went silent or stopped reading.
     pub timed_out: AtomicU64,
-    /// Full synchronizations that were put off, as their replica had been dropped for its lag.
+    /// Number of full syncs delayed because the replica had been dropped for lagging.
     pub put_off: AtomicU64,
     /// Bytes sent to replicas.
     pub sent: AtomicU64,
 }
 
-/// See the module's documentation.
+/// The primary-side replication state.
 #[derive(Debug, Default)]
 pub struct Primary {
     replicas: RwLock<BTreeMap<u64, Arc<Attached>>>,
     /// Full synchronizations.
     pub syncs: sync::Syncs,
-    /// See there.
+    /// Replication counters.
     pub counts: Counts,
-    /// Who was dropped for its lag.
+    /// Replicas that were dropped for lagging.
     lagged: Mutex<cron::Lagged>,
-    /// Offset behind the last GETACK.
+    /// The log offset just after the last GETACK.
     asked_at: AtomicU64,
-    /// Steady clock since when there is no replica, in ms.
+    /// The time since which there have been no replicas, in monotonic ms.
     alone_since_ms: AtomicI64,
-    /// Good replicas, as counted last.
+    /// Number of good replicas at the last count.
     good: AtomicU64,
     clock: Mutex<cron::Clock>,
-    /// The thread that sets the writers' pace is there.
+    /// True while the writer throttling thread is running.
     pacing: AtomicBool,
-    /// Bytes that full synchronizations hold, as that thread saw them last.
+    /// Bytes retained for full syncs, as last measured by the throttling thread.
     pub held: AtomicU64,
 }
 
-/// What a replica's task begins with.
+/// The initial state of a replica's connection task.
 #[derive(Debug)]
 pub struct Attachment {
     /// The replica.
     pub replica: Arc<Attached>,
-    /// What it gets.
+    /// The data to send first.
     pub start: Begin,
 }
 
-/// See [`Attachment`].
+/// The data that a newly attached replica receives first. See [`Attachment`].
 #[derive(Debug)]
 pub enum Begin {
-    /// The log from where it is.
+    /// The log, starting at the replica's offset.
     Log(LogReader),
-    /// A snapshot, when there is one.
+    /// A snapshot, once one is available.
     Snapshot(tokio::sync::oneshot::Receiver<sync::Start>),
 }
 
@@ -98,12 +96,13 @@ impl Primary {
         self.replicas.read().get(&id).cloned()
     }
 
-    /// The replicas, in the order in which they came.
+    /// Returns the replicas in connection order.
     pub fn replicas(&self) -> Vec<Arc<Attached>> {
         self.replicas.read().values().cloned().collect()
     }
 
-    /// The replica that is this node of the cluster. Its newest connection counts: an older one is about to end.
+    /// Returns the replica with this cluster node id. Picks its newest connection, because any older one is about to
+    /// close.
     pub fn replica(&self, node: NodeId) -> Option<Arc<Attached>> {
         let replicas = self.replicas.read();
         replicas
@@ -117,12 +116,12 @@ impl Primary {
         self.replicas.read().len()
     }
 
-    /// Replicas that count for `min-replicas-to-write`.
+    /// Returns the number of replicas that count toward `min-replicas-to-write`.
     pub fn good(&self) -> u64 {
         self.good.load(Ordering::Relaxed)
     }
 
-    /// Keeps the log for replicas that come back, from now on.
+    /// Starts keeping a backlog for reconnecting replicas.
     pub fn keep_backlog(&self, replication: &Replication) {
         let _nobody_drops_it = self.replicas.read();
         replication.engine.role.set_backlog(true);
@@ -132,33 +131,33 @@ impl Primary {
             .resize(replication.engine.config.int(Param::ReplBacklogSize) as usize);
     }
 
-    /// `repl-backlog-size` has changed.
+    /// Applies a change to `repl-backlog-size`.
     pub fn resize_backlog(&self, replication: &Replication) {
         if replication.engine.role.has_backlog() {
             self.keep_backlog(replication);
         }
     }
 
-    /// From now on there is no replica: the backlog is kept for `repl-backlog-ttl`.
+    /// Records that no replicas are left, which starts the `repl-backlog-ttl` timer.
     pub fn note_alone(&self, replication: &Replication) {
         self.alone_since_ms
             .store(replication.engine.steady_ms(), Ordering::Relaxed);
     }
 
-    /// Keeps the log no more.
+    /// Drops the backlog.
     pub fn drop_backlog(&self, replication: &Replication) {
         replication.engine.role.set_backlog(false);
-        replication.engine.log.resize(UNREAD_LOG);
+        replication.engine.log.resize(UNREAD_LOG_BYTES);
     }
 
-    /// Keeps the log no more if there has been no replica for so many seconds, and this server is none. True: that is so since
-    /// now.
+    /// Drops the backlog if this server is a primary and has had no replicas for `ttl_s` seconds. Returns `true` if
+    /// this call dropped it.
     pub fn drop_unused_backlog(&self, replication: &Replication, steady_ms: i64, ttl_s: i64) -> bool {
         if !replication.engine.role.has_backlog() || ttl_s <= 0 {
             return false;
         }
-        // Held until it is done: who comes is among the replicas, or has the role, before he looks for a backlog, and who leaves
-        // notes the time with it.
+        // Hold the lock throughout. Attaching a replica or becoming one is recorded before the backlog is checked, and
+        // detaching a replica records the time under this lock.
         let replicas = self.replicas.write();
         if !replicas.is_empty() || replication.engine.role.is_replica() {
             return false;
@@ -171,7 +170,7 @@ impl Primary {
         is_over
     }
 
-    /// A client has asked for data, by PSYNC or SYNC (`is_old`): it is a replica from now on.
+    /// Registers a client as a replica after it has sent PSYNC or SYNC (`is_old`).
     pub fn attach(
         &self,
         replication: &Arc<Replication>,
@@ -186,7 +185,8 @@ impl Primary {
         let name = replica.name();
         tracing::info!("Replica {name} asks for synchronization");
         session.is_replica = true;
-        // Before the decision: who makes it wrong (a change of the role) ends all replicas' connections.
+        // Set the flag before choosing the kind of sync, so that a role change that invalidates the choice also
+        // disconnects this replica.
         client.set_flag(flag::REPLICA, true);
         replication.engine.apply_output_limit(&client);
         replication.engine.client_memory.forget(&client);
@@ -226,7 +226,7 @@ impl Primary {
         Attachment { replica, start }
     }
 
-    /// A replica's connection has ended.
+    /// Unregisters a replica whose connection has closed.
     pub fn detach(&self, replication: &Replication, replica: &Attached) {
         {
             let mut replicas = self.replicas.write();
@@ -240,12 +240,12 @@ impl Primary {
         self.refresh_good(replication);
     }
 
-    /// What a replica says after it has asked for data: how far it is.
+    /// Handles an offset reported by an attached replica.
     pub fn hear(&self, replication: &Replication, replica: &Arc<Attached>, said: Said) {
         if let Said::Received(offset) | Said::Synced(offset) = said
             && offset > replication.engine.log.end_offset()
         {
-            // Its data are not a part of this history, whatever it has: nothing that it says may count.
+            // The replica's data cannot belong to this history, so none of its acknowledgements can be trusted.
             tracing::warn!(
                 "Closing the connection of replica {}: it acknowledges offset {offset}, which is beyond the end of the log",
                 replica.name()
@@ -275,14 +275,14 @@ impl Primary {
         }
     }
 
-    /// The log has begun anew: what was asked was asked in another one.
+    /// Forgets the last GETACK, because the log that it was in has been reset.
     pub fn forget_questions(&self) {
         self.asked_at.store(0, Ordering::Release);
     }
 
-    /// Asks all replicas how far they are, for somebody who waits for `offset`.
+    /// Requests acknowledgements from all replicas for a caller waiting on `offset`.
     pub fn ask_for_acks(&self, replication: &Replication, offset: u64) {
-        // A question that is on its way behind the offset will do.
+        // A GETACK already in flight after this offset is enough.
         if self.count() == 0 || self.asked_at.load(Ordering::Acquire) > offset {
             return;
         }
@@ -292,7 +292,7 @@ impl Primary {
         }
     }
 
-    /// Counts the good replicas anew, and refuses writes if `min-replicas-to-write` says so.
+    /// Recounts the good replicas and refuses writes if there are fewer than `min-replicas-to-write`.
     pub fn refresh_good(&self, replication: &Replication) {
         let (least, max_lag_s) = (
             replication.engine.config.int(Param::MinReplicasToWrite),
@@ -315,7 +315,7 @@ impl Primary {
             .set_too_few_replicas(!replication.engine.role.is_replica() && (good as i64) < least);
     }
 
-    /// CONFIG RESETSTAT.
+    /// Resets the counters for CONFIG RESETSTAT.
     pub fn reset_counts(&self) {
         let Counts {
             full,
@@ -332,12 +332,12 @@ impl Primary {
     }
 }
 
-/// How many replicas are [behind](behind_of).
+/// Returns the number of [lagging](behind_of) replicas.
 pub fn behind(replication: &Replication, offset: u64) -> usize {
     behind_of(&replication.primary.replicas(), offset).count()
 }
 
-/// Those that follow the log and have not acknowledged everything before `offset`.
+/// Returns the online replicas that have not acknowledged the log up to `offset`.
 fn behind_of(replicas: &[Arc<Attached>], offset: u64) -> impl Iterator<Item = &Arc<Attached>> {
     let online = replicas
         .iter()
@@ -345,7 +345,7 @@ fn behind_of(replicas: &[Arc<Attached>], offset: u64) -> impl Iterator<Item = &A
     online.filter(move |r| r.acked() < offset)
 }
 
-/// Tells the log who is [behind](behind_of) when the server ends.
+/// Logs the replicas that are [lagging](behind_of) at shutdown.
 pub fn name_those_behind(replication: &Replication, offset: u64) {
     for replica in behind_of(&replication.primary.replicas(), offset) {
         tracing::info!(
@@ -358,7 +358,7 @@ pub fn name_those_behind(replication: &Replication, offset: u64) {
     }
 }
 
-/// True if the end of the server has to wait for replicas: `shutdown-timeout`.
+/// Returns `true` if shutdown must wait for replicas (`shutdown-timeout`).
 pub fn has_replicas_behind(replication: &Replication) -> bool {
     replication.engine.config.int(Param::ShutdownTimeout) > 0
         && behind(replication, replication.engine.log.end_offset()) > 0

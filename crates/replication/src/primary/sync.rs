@@ -1,14 +1,14 @@
-//! Full synchronizations: replicas that wait for a snapshot, which of them share one, and the walk that makes it.
+//! Full syncs: queues the replicas that need a snapshot, groups those that can share one, and produces it.
 //!
 //! ```text
-//!   PSYNC -> wait (repl-diskless-sync-delay) -> cut -> walk -> +----> replica's task -> socket
-//!                                                              +----> another's
+//!   PSYNC -> wait (repl-diskless-sync-delay) -> snapshot point -> scan -> +----> replica's task -> socket
+//!                                                                         +----> another replica's task
 //! ```
 //!
-//! The walk's bytes go to all replicas of a group as they come, and the slowest sets the pace; nothing touches a disk. A
-//! replica that must know the length first gets a file, which is written before it is sent (as does everybody with
-//! `repl-diskless-sync no`). What is written meanwhile is kept in the log, held by a reader of each replica, and in images of
-//! the snapshot: [`super::cron`] slows writers before this takes too much memory.
+//! The snapshot is streamed to all replicas in a group at the pace of the slowest, without touching the disk. If a
+//! replica needs the length up front, or with `repl-diskless-sync no`, the snapshot is written to a file first.
+//! Concurrent writes use memory in the log, which each replica's reader pins, and in the snapshot's pre-images.
+//! [`super::cron`] throttles writers before this memory grows too large.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -31,27 +31,28 @@ use tokio::sync::{mpsc, oneshot};
 use super::{Attached, Stage, cron};
 use crate::Replication;
 
-/// Bytes of a piece on its way to the replicas.
-const PIECE: usize = 256 << 10;
-/// Pieces that wait for one replica: its task takes them when its socket has taken the last.
-const PIECES: usize = 8;
-/// How often a walk that waits for a replica looks whether it is to stop.
-const LOOK: Duration = Duration::from_millis(100);
+/// Size of a snapshot chunk sent to replicas, in bytes.
+const CHUNK_BYTES: usize = 256 << 10;
+/// Maximum number of chunks queued per replica. Its task takes the next chunk once the socket has accepted the previous
+/// one.
+const MAX_QUEUED_CHUNKS: usize = 8;
+/// Interval between cancellation checks while the snapshot scan waits for a replica.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A part of a snapshot.
 #[derive(Debug)]
 pub enum Piece {
-    /// Its next bytes.
+    /// The next bytes of the snapshot.
     Bytes(Bytes),
-    /// It is whole.
+    /// The snapshot is complete.
     End,
 }
 
-/// How a snapshot comes to a replica.
+/// How a snapshot is delivered to a replica.
 pub enum Payload {
-    /// As it is made. An end without [`Piece::End`]: it was not made to its end.
+    /// Streamed as it is produced. If the channel closes without [`Piece::End`], the snapshot is incomplete.
     Stream(mpsc::Receiver<Piece>),
-    /// From a file, once that is there: the file and its length.
+    /// Read from a file. The channel delivers the file and its length once it is written.
     File(oneshot::Receiver<(Box<dyn Read + Send>, u64)>),
 }
 
@@ -64,20 +65,20 @@ impl std::fmt::Debug for Payload {
     }
 }
 
-/// What a replica that waits is given.
+/// Everything that a waiting replica needs to start its full sync.
 #[derive(Debug)]
 pub struct Start {
-    /// The history that it joins.
+    /// The replication id that the replica adopts.
     pub id: ReplId,
-    /// Reads the log behind the snapshot.
+    /// A log reader positioned just after the snapshot.
     pub reader: LogReader,
     /// The snapshot.
     pub payload: Payload,
-    /// 40 characters that end a snapshot whose length is not known.
+    /// The 40-character EOF marker for a snapshot of unknown length.
     pub mark: [u8; 40],
 }
 
-/// What replicas that share a snapshot have in common.
+/// The properties that must match for replicas to share a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Kind {
     on_disk: bool,
@@ -89,18 +90,19 @@ struct Waiter {
     replica: Arc<Attached>,
     kind: Kind,
     since: Instant,
-    /// It was dropped for its lag before, and is let in later.
+    /// The earliest start time, which is delayed if the replica was previously dropped for lagging.
     not_before: Instant,
     start: oneshot::Sender<Start>,
 }
 
-/// Full synchronizations that wait or run.
+/// Pending and running full syncs.
 #[derive(Debug, Default)]
 pub struct Syncs {
     waiting: Mutex<Vec<Waiter>>,
 }
 
-/// Has a replica wait for a snapshot. What it is given comes through the receiver; if that ends, there is none.
+/// Queues a replica for a snapshot, which arrives through the returned receiver. If the channel closes, no snapshot is
+/// coming.
 pub fn wait(replication: &Arc<Replication>, replica: &Arc<Attached>) -> oneshot::Receiver<Start> {
     let (start, started) = oneshot::channel();
     let primary = &replication.primary;
@@ -137,7 +139,7 @@ pub fn wait(replication: &Arc<Replication>, replica: &Arc<Attached>) -> oneshot:
     started
 }
 
-/// Begins a synchronization if one is due, and nobody else walks the data. True if it has.
+/// Starts a full sync if one is due and no other snapshot is running. Returns `true` if it started one.
 pub fn begin_due(replication: &Arc<Replication>) -> bool {
     let syncs = &replication.primary.syncs;
     let mut waiting = syncs.waiting.lock();
@@ -163,13 +165,13 @@ pub fn begin_due(replication: &Arc<Replication>) -> bool {
         drop(claim);
     });
     if let Err(error) = thread {
-        // The replicas' connections end, as what they wait for is gone.
+        // The replicas are disconnected, because the channels they wait on have been dropped.
         tracing::warn!(%error, "no thread for a full synchronization");
     }
     true
 }
 
-/// The kind of those who have waited long enough, or are enough.
+/// Returns the snapshot kind of a group that has waited long enough or has enough replicas.
 fn due(replication: &Replication, waiting: &[Waiter]) -> Option<Kind> {
     let config = &replication.engine.config;
     let now = Instant::now();
@@ -183,10 +185,10 @@ fn due(replication: &Replication, waiting: &[Waiter]) -> Option<Kind> {
     oldest.map(|w| w.kind)
 }
 
-/// Makes a snapshot and gives it to a group of replicas.
+/// Produces a snapshot and sends it to a group of replicas.
 fn make(replication: &Arc<Replication>, claim: &Claim, kind: Kind, group: Vec<Waiter>) -> Result<(), String> {
     let began = Instant::now();
-    // The log is held from a place before the cut, so that the cut's is kept until everybody holds it.
+    // Pin the log before the snapshot point, so that this offset is retained until every replica has its own reader.
     let pin = replication.engine.log.reader(replication.engine.log.end_offset());
     let notes = Notes {
         content: kind.content,
@@ -222,13 +224,13 @@ fn make(replication: &Arc<Replication>, claim: &Claim, kind: Kind, group: Vec<Wa
     Ok(())
 }
 
-/// Where a replica's part of a snapshot goes.
+/// The destination of the snapshot for one replica.
 enum Target {
     Socket(mpsc::Sender<Piece>),
     File(oneshot::Sender<(Box<dyn Read + Send>, u64)>),
 }
 
-/// Tells a replica that its snapshot begins. None: it is gone.
+/// Notifies a replica's task that its snapshot is starting. Returns `None` if the replica has disconnected.
 fn begin(
     replication: &Replication,
     waiter: Waiter,
@@ -245,7 +247,7 @@ fn begin(
         (Payload::File(made), Target::File(file))
     } else {
         replica.set_stage(Stage::Sending);
-        let (pieces, sent) = mpsc::channel(PIECES);
+        let (pieces, sent) = mpsc::channel(MAX_QUEUED_CHUNKS);
         (Payload::Stream(sent), Target::Socket(pieces))
     };
     let start = Start {
@@ -263,12 +265,12 @@ fn mark() -> [u8; 40] {
     let text = holdfast_engine::role::new_id();
     let mut mark = [0; 40];
     mark.copy_from_slice(text.as_str().as_bytes());
-    // Never the replication id itself, which is in the snapshot.
+    // Ensure that the marker differs from the replication id, which appears in the snapshot.
     mark[rand::rng().random_range(0..40)] = b'x';
     mark
 }
 
-/// Walks, and hands over what was written whenever a piece is full. `take` may end it.
+/// Serializes the snapshot, passing each full chunk to `take`. An error from `take` aborts the scan.
 fn walk(
     replication: &Replication,
     cut: Cut<'_>,
@@ -287,7 +289,7 @@ fn walk(
     };
     let watcher = Progress(&replication.persistence);
     while kind.content == Content::All && step(&mut walker, &mut file, &watcher)? {
-        if file.pending() >= PIECE {
+        if file.pending() >= CHUNK_BYTES {
             hand_over(&mut file)?;
             memory::publish();
         }
@@ -297,7 +299,7 @@ fn walk(
     Ok(bytes)
 }
 
-/// One slice. False: everything has been seen.
+/// Serializes one slice of the snapshot. Returns `false` when the scan is complete.
 fn step(walker: &mut Walker<'_>, file: &mut FileWriter, watcher: &Progress<'_>) -> Result<bool, String> {
     let before = file.keys();
     let walked = walker.step(file).map_err(|lost| lost.to_string())?;
@@ -343,19 +345,19 @@ fn into_sockets(
     Ok(bytes)
 }
 
-/// Gives a replica's task a piece, when it has room for it. False: the replica is gone, or has not taken anything for
-/// `repl-timeout`.
+/// Sends a chunk to a replica's task, waiting for queue capacity. Returns `false` if the replica has disconnected or
+/// has read nothing for `repl-timeout`.
 async fn send(replication: &Replication, replica: &Attached, target: &Target, mut piece: Piece) -> bool {
     let Target::Socket(pieces) = target else {
         return false;
     };
     loop {
-        match pieces.send_timeout(piece, LOOK).await {
+        match pieces.send_timeout(piece, POLL_INTERVAL).await {
             Ok(()) => return true,
             Err(SendTimeoutError::Closed(_)) => return false,
             Err(SendTimeoutError::Timeout(back)) => piece = back,
         }
-        // Who takes nothing is ended by the periodic job; a walk that is to stop does not wait for it.
+        // The periodic job disconnects stalled replicas, but a cancelled scan must not wait for that.
         if replica.client.is_killed()
             || !Progress(&replication.persistence).keys(replication.persistence.snapshots.keys().0)
         {
@@ -364,7 +366,8 @@ async fn send(replication: &Replication, replica: &Attached, target: &Target, mu
     }
 }
 
-/// Begins with the working directory of now, which CONFIG SET dir may change before the file is removed.
+/// Returns the temporary file's path. It includes the current working directory, because CONFIG SET dir may change that
+/// before the file is removed.
 fn temporary(replication: &Replication) -> PathBuf {
     let name = format!("temp-repl-{}.rdb", std::process::id());
     replication
@@ -398,7 +401,7 @@ fn into_file(
             }
         }
     }
-    // Those who read it have it open.
+    // The file can be unlinked because its readers already have it open.
     if let Err(error) = replication.persistence.saving.fs.remove(&path) {
         tracing::warn!(%error, "the snapshot for replicas stays behind as {}", path.display());
     }

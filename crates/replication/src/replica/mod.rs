@@ -1,12 +1,12 @@
-//! The replica's side: which primary is followed, and how far that is.
+//! The replica's side of replication: the current primary and the state of the link to it.
 //!
 //! ```text
-//! REPLICAOF (every shard locked) -> a new Link, the old one stopped
-//! thread `replica` -> the current Link: connect, handshake, full or partial synchronization, stream; again when it breaks
+//! REPLICAOF (every shard locked) -> stops the old Link and creates a new one
+//! thread `replica` -> the current Link: connect, handshake, full or partial sync, stream; retry on failure
 //! ```
 //!
-//! A link is stopped while every shard is locked, and its stream is applied with a shard locked: so from the moment that
-//! REPLICAOF decides, nothing of the old primary comes in any more, wherever the thread is just then.
+//! A link is stopped with every shard locked, and its stream is applied with a shard locked. Once REPLICAOF takes
+//! effect, nothing more from the old primary is applied, whatever the thread is doing at the time.
 
 mod primary_link;
 mod scan;
@@ -30,24 +30,24 @@ use parking_lot::{Condvar, Mutex};
 use super::Role;
 use crate::Replication;
 
-/// How far a link is; the names are those of ROLE.
+/// The state of a link, as reported by ROLE.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum LinkState {
-    /// It waits for the next try.
+    /// Waiting for the next connection attempt.
     Connect,
     /// The connection is being made.
     Connecting,
-    /// The two present themselves.
+    /// The handshake is in progress.
     Handshake,
-    /// The primary's data come.
+    /// Receiving the primary's snapshot.
     Transfer,
-    /// The stream flows.
+    /// Receiving the replication stream.
     Connected,
 }
 
 impl LinkState {
-    /// The name in ROLE.
+    /// Returns the name shown by ROLE.
     pub fn name(self) -> &'static str {
         match self {
             Self::Connect => "connect",
@@ -66,36 +66,37 @@ impl LinkState {
     }
 }
 
-/// The way to one primary, from REPLICAOF to the next.
+/// The link to one primary. It lasts from one REPLICAOF to the next.
 #[derive(Debug)]
 pub struct Link {
-    /// Name or address, as given.
+    /// The primary's host name or address, as given.
     pub host: String,
-    /// Its port.
+    /// The primary's port.
     pub port: u16,
-    /// Its node id in a cluster: a server that is another node is not followed.
+    /// The primary's node id in cluster mode. A server with a different id is rejected.
     node: Option<NodeId>,
-    /// Set while every shard is locked.
+    /// The stop flag, set with every shard locked.
     stop: Arc<AtomicBool>,
     state: AtomicU8,
     socket: Mutex<Option<TcpStream>>,
     /// The thread that waits for the connection.
     connecting: Mutex<Option<Thread>>,
-    /// Steady clock at the last bytes, in ms; 0: none yet.
+    /// When data was last received, in monotonic ms, or 0 if never.
     last_io_ms: AtomicI64,
-    /// Steady clock, in ms, since when no primary's stream flows, this one's or that of one before it; 0: it does, or never did.
+    /// When streaming from this or an earlier primary stopped, in monotonic ms. 0 if the stream is up or has never been
+    /// up.
     down_since_ms: AtomicI64,
-    /// Bytes of the snapshot that comes: in all (0: not known) and read.
+    /// Total size (0 if unknown) and bytes read of the incoming snapshot.
     sync_total: AtomicU64,
     sync_read: AtomicU64,
     /// Bytes of the stream that were received and not applied yet.
     waiting: AtomicU64,
-    /// The primary has answered that its history does not go on from the data here, and its own have not come yet.
+    /// True if the primary has refused a partial resync and the full sync has not finished yet.
     lacks_everything: AtomicBool,
 }
 
 impl Link {
-    /// `down_since_ms`: as of the link before it.
+    /// Creates a link. `down_since_ms` is carried over from the previous link.
     fn new(host: String, port: u16, node: Option<NodeId>, down_since_ms: i64) -> Self {
         Self {
             host,
@@ -114,30 +115,30 @@ impl Link {
         }
     }
 
-    /// How far it is.
+    /// Returns the state of the link.
     pub fn state(&self) -> LinkState {
         LinkState::of(self.state.load(Ordering::Acquire))
     }
 
-    /// True while the stream flows.
+    /// Returns `true` while the link is streaming.
     pub fn is_up(&self) -> bool {
         self.state() == LinkState::Connected
     }
 
-    /// Steady clock, in ms, at the last bytes from the primary, while the stream flows.
+    /// Returns when data was last received from the primary's stream, in monotonic ms.
     pub fn last_io_ms(&self) -> Option<i64> {
         let at = self.last_io_ms.load(Ordering::Relaxed);
         (at > 0).then_some(at)
     }
 
-    /// Steady clock, in ms, since when no primary's stream flows, be it that of another one: Sentinel promotes nobody who has been without for
-    /// too long. None: it does, or never did.
+    /// Returns when streaming from this or an earlier primary stopped, in monotonic ms. Sentinel does not promote a
+    /// replica that has been disconnected for too long. Returns `None` if the stream is up or has never been up.
     pub fn down_since_ms(&self) -> Option<i64> {
         let at = self.down_since_ms.load(Ordering::Relaxed);
         (at > 0).then_some(at)
     }
 
-    /// Bytes of the snapshot that comes: in all (0: not known) and read.
+    /// Returns the total size (0 if unknown) and bytes read of the incoming snapshot.
     pub fn transfer(&self) -> (u64, u64) {
         (
             self.sync_total.load(Ordering::Relaxed),
@@ -145,12 +146,12 @@ impl Link {
         )
     }
 
-    /// Bytes of the stream that were received and not applied yet.
+    /// Returns the number of stream bytes received but not yet applied.
     pub fn waiting_bytes(&self) -> u64 {
         self.waiting.load(Ordering::Relaxed)
     }
 
-    /// Whether all data of the primary are still to come, because its history does not go on from the data here.
+    /// Returns `true` if a full sync is pending because the primary's history does not continue from the local data.
     pub fn lacks_everything(&self) -> bool {
         self.lacks_everything.load(Ordering::Acquire)
     }
@@ -174,53 +175,54 @@ impl Link {
         }
     }
 
-    /// Nothing that comes over it counts any more. Every shard is locked.
+    /// Stops the link, so that nothing more from it is applied. Every shard must be locked.
     fn stop(&self) {
         self.stop.store(true, Ordering::Release);
         if let Some(thread) = &*self.connecting.lock() {
             thread.unpark();
         }
         if let Some(socket) = &*self.socket.lock() {
-            // The thread that reads from it wakes up; it may be closed already.
+            // Wake the reading thread. The socket may already be closed.
             let _ = socket.shutdown(Shutdown::Both);
         }
     }
 }
 
-/// What a server needs to follow another one.
+/// The replica-side replication state.
 #[derive(Debug, Default)]
 pub struct Follower {
     link: Mutex<Option<Arc<Link>>>,
     changed: Condvar,
     has_thread: AtomicBool,
-    /// The data are a primary's, up to some offset of its log.
+    /// True if the data is a complete copy of a primary's data at some log offset.
     is_whole: AtomicBool,
     /// The database that the stream has selected at the log's end.
     stream_db: AtomicU32,
-    /// The data are those that others have, too, a primary or replicas of before: where nothing has followed them yet, the log's
-    /// end is 0 and says something.
+    /// True if the data is shared with a primary or with former replicas. The log's end offset is then meaningful even
+    /// if it is still 0.
     pub has_synced: AtomicBool,
-    /// Commands of the stream that failed here.
+    /// Number of replicated commands that failed on this server.
     pub failed_commands: AtomicU64,
-    /// Full synchronizations that were begun and came to nothing.
+    /// Number of full syncs that started but did not complete.
     pub broken_syncs: AtomicU64,
     /// Bytes received from primaries.
     pub received: AtomicU64,
 }
 
 impl Follower {
-    /// The way to the primary; None: this server is one itself.
+    /// Returns the link to the primary, or `None` if this server is a primary.
     pub fn link(&self) -> Option<Arc<Link>> {
         self.link.lock().clone()
     }
 
-    /// Goes on in this database: a file says that the stream had selected it at the log's end.
+    /// Sets the database that the stream had selected at the end of the log, as recorded in a file.
     pub fn set_stream_db(&self, db: u32) {
         self.stream_db.store(db, Ordering::Relaxed);
     }
 
-    /// Whether the data are those of a primary up to some offset: it has synchronized since the server started. So it stays
-    /// when the primary has gone; another full synchronization is loaded aside.
+    /// Returns `true` if this server has synced since startup and so has a complete copy of a primary's data at some
+    /// offset. This stays true if the primary is lost, and during another full sync, which loads into a separate
+    /// keyspace.
     pub fn is_whole(&self) -> bool {
         self.is_whole.load(Ordering::Acquire)
     }
@@ -229,17 +231,18 @@ impl Follower {
         self.is_whole.store(true, Ordering::Release);
     }
 
-    /// This server is to follow the primary of other data than it has. `_all`: every shard.
+    /// Marks the data as incomplete, because this server is about to replicate a different dataset. `_all` must hold
+    /// every shard.
     pub fn forget_data(&self, _all: &mut Locked<'_>) {
         self.is_whole.store(false, Ordering::Release);
     }
 
-    /// True if the primary's stream flows.
+    /// Returns `true` if the link to the primary is streaming.
     pub fn is_up(&self) -> bool {
         self.link.lock().as_ref().is_some_and(|link| link.is_up())
     }
 
-    /// The link to be served, other than one that is stopped; blocks for at most `wait`.
+    /// Returns the active link, blocking for up to `wait` if there is none.
     fn next_link(&self, wait: Duration) -> Option<Arc<Link>> {
         let mut link = self.link.lock();
         if link.as_ref().is_none_or(|link| link.is_stopped()) {
@@ -248,15 +251,15 @@ impl Follower {
         link.clone().filter(|link| !link.is_stopped())
     }
 
-    /// Nothing more of the primary comes in, as the server ends: its last file is to have everything. Nothing happens on a
-    /// primary. `_all`: every shard.
+    /// Stops replication at shutdown, so that the final file contains everything applied. Does nothing on a primary.
+    /// `_all` must hold every shard.
     pub fn halt(&self, _all: &mut Locked<'_>) {
         if let Some(link) = &*self.link.lock() {
             link.stop();
         }
     }
 
-    /// The server does not end after [`Follower::halt`]: it follows the same primary again.
+    /// Resumes replication from the same primary if the shutdown is aborted after [`Follower::halt`].
     pub fn resume(&self) {
         let mut link = self.link.lock();
         if let Some(halted) = link.take_if(|link| link.is_stopped()) {
@@ -271,13 +274,13 @@ impl Follower {
         }
     }
 
-    /// Wakes the thread that follows the primary, because the server has loaded its data.
+    /// Wakes the replica thread after the server has loaded its data.
     pub fn note_loaded(&self) {
         let _not_between_look_and_wait = self.link.lock();
         self.changed.notify_all();
     }
 
-    /// Waits until the server has loaded its data, or there is another link to serve; for at most `wait`.
+    /// Waits for up to `wait` until the server has loaded its data or the link is replaced.
     fn wait_for_load(&self, replication: &Replication, link: &Arc<Link>, wait: Duration) {
         let mut current = self.link.lock();
         if replication.engine.is_loading() && current.as_ref().is_some_and(|c| Arc::ptr_eq(c, link)) {
@@ -285,7 +288,7 @@ impl Follower {
         }
     }
 
-    /// Waits before the next try, or until there is another link to serve.
+    /// Waits before the next attempt, returning early if the link is replaced.
     fn pause(&self, link: &Arc<Link>, wait: Duration) {
         let mut current = self.link.lock();
         if current.as_ref().is_some_and(|c| Arc::ptr_eq(c, link)) {
@@ -303,9 +306,8 @@ impl Follower {
     }
 }
 
-/// Follows another server from now on. `all`: every shard. `_functions`: they are logged without a shard being locked, so they
-/// stand still as well.
-/// `node`: the id of the other server, if both are nodes of a cluster.
+/// Starts replicating from another server. `all` must hold every shard. `_functions` blocks function changes too,
+/// because they are logged without a shard lock. `node` is the other server's id in cluster mode.
 pub fn follow(
     replication: &Arc<Replication>,
     all: &mut Locked<'_>,
@@ -338,14 +340,15 @@ pub fn follow(
     }
 }
 
-/// Is a primary from now on. False: it was one already. `all` and `_functions`: as for [`follow`].
+/// Makes this server a primary. Returns `false` if it already was one. Requires the same locks (`all`, `_functions`) as
+/// [`follow`].
 pub fn unfollow(replication: &Replication, all: &mut Locked<'_>, _functions: &Change<'_>) -> bool {
     replication.follower.replace(None);
     replication.engine.note_appointed();
     if !replication.become_primary(all) {
         return false;
     }
-    // What came from the old primary is in the log up to here.
+    // The old primary's writes end at this log offset.
     all.note_logged(replication.engine.log.changed_to());
     let history = replication.history();
     if let Some(second) = history.second() {
@@ -360,7 +363,7 @@ pub fn unfollow(replication: &Replication, all: &mut Locked<'_>, _functions: &Ch
     true
 }
 
-/// CONFIG GET and CONFIG REWRITE tell whom the server follows.
+/// Stores the current primary in the configuration, for CONFIG GET and CONFIG REWRITE.
 fn note_in_config(replication: &Replication, words: &[&[u8]]) {
     if replication.engine.routing.get().is_some() {
         return; // it is the cluster's to say, and a node's file must not say it
@@ -373,7 +376,8 @@ fn note_in_config(replication: &Replication, words: &[&[u8]]) {
     }
 }
 
-/// Those who wait for keys or for acknowledgements wait in vain: their commands belong to a primary.
+/// Unblocks and disconnects clients waiting for keys or acknowledgements, because their commands can complete only on a
+/// primary.
 fn unblock_all(replication: &Replication, all: &mut Locked<'_>) {
     const TEXT: &str =
         "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)";

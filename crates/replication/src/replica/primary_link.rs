@@ -1,4 +1,4 @@
-//! The thread that follows the primary: connects, synchronizes, applies the stream, and tries again when that breaks.
+//! The replica thread: connects to the primary, synchronizes, applies the stream, and retries on failure.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -21,27 +21,27 @@ use super::sync::full_sync;
 use super::{Link, LinkState};
 use crate::Replication;
 
-/// An idle thread looks for the server's end so often.
-const LOOK: Duration = Duration::from_millis(500);
-/// The primary is told how far we are so often, as Redis's replicas do.
+/// Interval at which the idle thread checks for shutdown.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Interval between acknowledgements sent to the primary, as in Redis.
 const ACK: Duration = Duration::from_secs(1);
-/// Commands that are decoded before the first of them is applied.
-const BATCH: usize = 64;
-/// Errors of the stream's commands are told to the log so often.
-const TELL: Duration = Duration::from_secs(1);
+/// Maximum number of commands decoded before the first is applied.
+const BATCH_COMMANDS: usize = 64;
+/// Minimum interval between log messages about failed replicated commands.
+const ERROR_LOG_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Serves the link that there is, until the server ends.
+/// Runs the current link until shutdown.
 pub fn run(replication: &Arc<Replication>) {
     let follower = &replication.follower;
     let (mut pace, mut served): (Pace, Option<Arc<Link>>) = (Pace::default(), None);
-    // The history whose end is not certain to be what the primary sent: everything is asked for until it has come.
+    // The history whose tail may differ from what the primary sent. Full syncs are requested until one succeeds.
     let mut spoiled = None;
     while !replication.engine.shutdown.is_cancelled() {
-        let Some(link) = follower.next_link(LOOK) else {
+        let Some(link) = follower.next_link(POLL_INTERVAL) else {
             continue;
         };
         if replication.engine.is_loading() {
-            follower.wait_for_load(replication, &link, LOOK);
+            follower.wait_for_load(replication, &link, POLL_INTERVAL);
             continue;
         }
         if !served.as_ref().is_some_and(|s| Arc::ptr_eq(s, &link)) {
@@ -71,10 +71,10 @@ pub fn run(replication: &Arc<Replication>) {
     }
 }
 
-/// Tells the log why a connection has ended. The lines begin as Redis's: alarms look for them.
+/// Logs why a connection ended. The messages start like Redis's, because alerts match on them.
 fn say(link: &Link, reached: LinkState, broken: &Broken) {
     let line = match (reached, broken) {
-        // The standard library has no kind for a name that nobody can resolve.
+        // The standard library has no error kind for a failed name lookup.
         (LinkState::Connecting, Broken::Io(error))
             if error.to_string().starts_with("failed to lookup address") =>
         {
@@ -104,7 +104,7 @@ fn say(link: &Link, reached: LinkState, broken: &Broken) {
     }
 }
 
-/// One connection, from its begin to its end.
+/// Runs one connection to the primary until it ends.
 fn follow(
     replication: &Arc<Replication>,
     link: &Arc<Link>,
@@ -179,7 +179,7 @@ fn follow(
     end
 }
 
-/// The answer to PSYNC, and whether everything was asked for.
+/// Performs the handshake. Returns the PSYNC reply and whether a full sync was requested.
 fn shake_hands(
     replication: &Replication,
     link: &Link,
@@ -217,8 +217,8 @@ fn shake_hands(
     }
 }
 
-/// The address of this node in the cluster, if it has one there: INFO of the primary shows it. The connection may come from another
-/// address of this machine.
+/// Returns this node's cluster address, if it has one, for the primary to show in INFO. The connection may originate
+/// from a different local address.
 fn place_in_cluster(replication: &Replication) -> Option<(Vec<u8>, u16)> {
     let view = replication.engine.routing.get()?.view();
     let at = &view.state.nodes.get(&view.me)?.endpoint;
@@ -226,7 +226,7 @@ fn place_in_cluster(replication: &Replication) -> Option<(Vec<u8>, u16)> {
     (!at.ip.is_empty()).then(|| (at.ip.clone().into_bytes(), port))
 }
 
-/// Both node ids, if the primary is a node of this node's cluster.
+/// Returns the replica's and primary's node ids, if the primary is in this node's cluster.
 fn cluster_link(replication: &Replication, link: &Link) -> Option<ClusterLink> {
     let primary = link.node?.to_string();
     let replica = replication.engine.routing.get()?.view().me.to_string();
@@ -267,7 +267,7 @@ fn greeting(replication: &Replication, link: &Link, distrust: bool) -> Greeting 
     }
 }
 
-/// The primary goes on where our log ends.
+/// Completes a partial resync, in which the primary resumes at the end of our log.
 fn go_on(replication: &Replication, link: &Link, id: Option<ReplId>) -> Result<(), Broken> {
     tracing::info!("Successful partial resynchronization with master.");
     let _role_stays = replication.engine.keyspace.lock_one(0);
@@ -286,7 +286,7 @@ fn go_on(replication: &Replication, link: &Link, id: Option<ReplId>) -> Result<(
     Ok(())
 }
 
-/// The stream, on its way into the data and into our log.
+/// The state for applying the primary's stream to the data and copying it to our log.
 struct Mirror<'l> {
     replication: &'l Arc<Replication>,
     link: &'l Link,
@@ -295,14 +295,14 @@ struct Mirror<'l> {
     scan: Scan,
     decoder: CommandDecoder,
     scratch: DecodeScratch,
-    /// Where the log ended before the stream.
+    /// The log's end offset when the stream started.
     begin: u64,
-    /// Bytes of the stream that were taken since.
+    /// Number of stream bytes consumed since `begin`.
     taken: u64,
     ack_wanted: bool,
-    /// The offset of the log that the primary was told last.
+    /// The last offset acknowledged to the primary.
     told_to: u64,
-    /// When the log was told last of a command that failed.
+    /// When a failed command was last logged.
     told: Option<Instant>,
 }
 
@@ -310,18 +310,20 @@ impl Mirror<'_> {
     fn run(&mut self, pace: &mut Pace) -> Result<std::convert::Infallible, Broken> {
         let (mut acked, mut held) = (Instant::now(), false);
         loop {
-            // Whoever holds writers back (a disk, a snapshot) holds the primary back, too: what cannot be kept is not taken.
+            // Anything that throttles writers (the disk, a snapshot) also throttles the primary's stream, so that we
+            // accept no more than we can store.
             let throttle = &self.replication.engine.throttle;
             held = throttle.stops() || (throttle.is_on() && !held);
             if !held {
                 self.apply()?;
             }
             if acked.elapsed() >= ACK {
-                // It has held for a while: the next failure is a new one.
+                // The link has been stable for a while, so reset the retry backoff.
                 pace.succeeded();
                 self.ack_wanted = true;
             }
-            // Clients of a primary in a cluster wait for this. One acknowledgement covers all that came with one read.
+            // A cluster primary's clients wait for this acknowledgement. One acknowledgement covers everything from one
+            // read.
             let is_awaited = self.replication.engine.routing.get().is_some()
                 && self.replication.engine.log.end_offset() != self.told_to;
             let is_wanted = std::mem::take(&mut self.ack_wanted);
@@ -344,7 +346,8 @@ impl Mirror<'_> {
     fn acknowledgement(&mut self) -> Vec<u8> {
         let end = self.replication.engine.log.end_offset();
         self.told_to = end;
-        // The file may still be one of the log before a full synchronization: then nothing of this one is in it.
+        // The AOF may still belong to the log from before a full sync, in which case it contains none of the current
+        // log.
         let synced = Some(self.replication.engine.acks.local_synced()).filter(|synced| *synced <= end);
         let (offset, synced) = (end.to_string(), synced.unwrap_or(0).to_string());
         let mut argv: Vec<&[u8]> = vec![b"REPLCONF", b"ACK", offset.as_bytes()];
@@ -356,7 +359,7 @@ impl Mirror<'_> {
         out
     }
 
-    /// Applies the commands that have come whole.
+    /// Applies the commands that have been received completely.
     fn apply(&mut self) -> Result<(), Broken> {
         let inbox = std::mem::take(&mut self.socket.inbox);
         let result = self.apply_from(&inbox);
@@ -374,7 +377,7 @@ impl Mirror<'_> {
         result?;
         let agrees = self.replication.engine.log.end_offset() == self.begin + self.taken;
         if taken > 0 && !agrees && !self.applier.in_transaction() {
-            // Either the role has changed just now, and what follows in the log is ours, or this program is wrong.
+            // Either the role has just changed and the rest of the log is our own, or this is a bug.
             return Err(if self.link.is_stopped() {
                 Broken::Stopped
             } else {
@@ -384,7 +387,7 @@ impl Mirror<'_> {
         Ok(())
     }
 
-    /// How many bytes were used.
+    /// Applies the complete commands in `inbox` and returns the number of bytes consumed.
     fn apply_from(&mut self, inbox: &[u8]) -> Result<usize, Broken> {
         const LIMITS: DecodeLimits = DecodeLimits {
             max_bulk_len: usize::MAX,
@@ -398,7 +401,7 @@ impl Mirror<'_> {
             let rest = &inbox[at..];
             let ahead = match self.scan.is_midway() {
                 true => 0,
-                false => self.decoder.batch(rest, &mut scratch, &LIMITS, BATCH),
+                false => self.decoder.batch(rest, &mut scratch, &LIMITS, BATCH_COMMANDS),
             };
             let mut begin = 0;
             for i in 0..ahead {
@@ -421,7 +424,7 @@ impl Mirror<'_> {
                     let mut decoder = std::mem::take(&mut self.decoder);
                     match decoder.next(&mut &*raw, &mut scratch, &LIMITS) {
                         Ok(Some(frame)) => self.command(frame, raw)?,
-                        // A command without words.
+                        // An empty command.
                         Ok(None) => self.applier.aside(raw),
                         Err(_) => return Err(super::scan::BadStream::Length.into()),
                     }
@@ -445,7 +448,7 @@ impl Mirror<'_> {
             Err(error @ (ApplyError::Unknown(_) | ApplyError::Failed { .. } | ApplyError::TooLong)) => {
                 let failed = &self.replication.follower.failed_commands;
                 let count = failed.fetch_add(1, Ordering::Relaxed) + 1;
-                if self.told.is_none_or(|told| told.elapsed() >= TELL) {
+                if self.told.is_none_or(|told| told.elapsed() >= ERROR_LOG_INTERVAL) {
                     self.told = Some(Instant::now());
                     tracing::error!(
                         count,

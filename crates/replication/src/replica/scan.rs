@@ -1,56 +1,57 @@
-//! Finds where the commands of a primary's stream end, however they are cut into reads; each byte is looked at once.
+//! Finds command boundaries in a primary's stream, however it is split into reads. Each byte is examined once.
 //!
-//! A primary sends nothing but arrays of bulk strings, and empty lines as signs of life. A client's decoder would do as
-//! well, but it takes a cut command apart; here its bytes have to stay together, to be appended to the log.
+//! A primary sends only arrays of bulk strings, plus empty lines as keepalives. The client decoder could parse these,
+//! but it takes apart a command that spans reads. Here the raw bytes must stay contiguous so that they can be appended
+//! to the log.
 
 use holdfast_resp::parse_i64;
 
-/// The stream is no primary's.
+/// A protocol error in the replication stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadStream {
-    /// It has something else where a command should begin, or an argument.
+    /// An unexpected byte at the start of a command or argument.
     #[error("a byte that begins neither a command nor an argument: {0:#04x}")]
     Byte(u8),
-    /// A number that is none, or beyond reason.
+    /// A length is malformed or out of range.
     #[error("a length that is none")]
     Length,
-    /// A command of more bytes than anybody sends.
-    #[error("a command of more than {MOST} bytes")]
+    /// A command exceeds the size limit.
+    #[error("a command of more than {MAX_COMMAND_BYTES} bytes")]
     TooLong,
 }
 
-/// Longest command: an argument of 512 MB is the most that a default server takes, and many of them together make 4 GB.
-const MOST: usize = 4 << 30;
-/// Longest `*` or `$` line.
-const LINE: usize = 32;
-/// Most arguments, as in Redis.
-const ARGUMENTS: i64 = i32::MAX as i64;
+/// Maximum command size in bytes. 4 GB allows for several arguments of 512 MB, the default limit per argument.
+const MAX_COMMAND_BYTES: usize = 4 << 30;
+/// Maximum length of a `*` or `$` line, in bytes.
+const MAX_LINE_BYTES: usize = 32;
+/// Maximum number of arguments, as in Redis.
+const MAX_ARGUMENTS: i64 = i32::MAX as i64;
 
 /// A piece of the stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Piece {
-    /// A command of so many bytes.
+    /// A command, with its length in bytes.
     Command(usize),
-    /// So many bytes that say nothing.
+    /// Filler that contains no command, with its length in bytes.
     Nothing(usize),
 }
 
-/// The state between two reads: what of the first command has been looked at.
+/// The scan progress within the first incomplete command, kept between reads.
 #[derive(Debug, Default)]
 pub struct Scan {
     at: usize,
-    /// Arguments that are still to come, once their number is known.
+    /// Number of remaining arguments, once the count is known.
     left: Option<i64>,
 }
 
 impl Scan {
-    /// True if a part of a command has been looked at.
+    /// Returns `true` if a command has been partly scanned.
     pub fn is_midway(&self) -> bool {
         self.at > 0
     }
 
-    /// The piece at the front of `input`, which must begin where the last piece ended. None: it has not come whole; then
-    /// the same bytes and more are to be shown again.
+    /// Returns the piece at the start of `input`, which must begin where the previous piece ended. Returns `None` if
+    /// the piece is incomplete; call again with the same bytes plus new data.
     ///
     /// # Errors
     /// See [`BadStream`].
@@ -71,7 +72,7 @@ impl Scan {
                     let Some((count, end)) = number(input, 1)? else {
                         return Ok(None);
                     };
-                    if count > ARGUMENTS {
+                    if count > MAX_ARGUMENTS {
                         return Err(BadStream::Length);
                     }
                     (self.left, self.at) = (Some(count), end);
@@ -91,7 +92,7 @@ impl Scan {
                     };
                     let len = usize::try_from(len).map_err(|_| BadStream::Length)?;
                     let end = start.saturating_add(len).saturating_add(2);
-                    if end > MOST {
+                    if end > MAX_COMMAND_BYTES {
                         return Err(BadStream::TooLong);
                     }
                     if end > input.len() {
@@ -104,16 +105,16 @@ impl Scan {
     }
 }
 
-/// The number of a line that begins at `at`, and the offset behind the line.
+/// Parses the integer on the line starting at `at`. Returns it with the offset just after the line.
 fn number(input: &[u8], at: usize) -> Result<Option<(i64, usize)>, BadStream> {
     let rest = &input[at.min(input.len())..];
-    let line = &rest[..rest.len().min(LINE)];
+    let line = &rest[..rest.len().min(MAX_LINE_BYTES)];
     match line.windows(2).position(|w| w == b"\r\n") {
         Some(end) => {
             let value = parse_i64(&line[..end]).ok_or(BadStream::Length)?;
             Ok(Some((value, at + end + 2)))
         }
-        None if line.len() == LINE => Err(BadStream::Length),
+        None if line.len() == MAX_LINE_BYTES => Err(BadStream::Length),
         None => Ok(None),
     }
 }

@@ -1,4 +1,4 @@
-//! The connection to the primary, read by a thread that waits for it: plain or TLS, with an ear for the order to stop.
+//! The blocking connection to the primary, over plain TCP or TLS. Reads check regularly for a stop request.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
@@ -20,62 +20,62 @@ use crate::Replication;
 /// Why a link is down.
 #[derive(Debug, thiserror::Error)]
 pub enum Broken {
-    /// REPLICAOF says so, or the server ends.
+    /// Stopped by REPLICAOF or shutdown.
     #[error("the primary is not followed any more")]
     Stopped,
-    /// CLIENT KILL.
+    /// Closed by CLIENT KILL.
     #[error("somebody has closed the connection to the primary (CLIENT KILL)")]
     Killed,
-    /// No connection, or it has failed.
+    /// The connection could not be established or has failed.
     #[error("{0}")]
     Io(#[from] io::Error),
-    /// The primary has closed it.
+    /// The primary closed the connection.
     #[error("Connection with master lost.")]
     Closed,
-    /// `repl-timeout`.
+    /// Nothing was received for `repl-timeout`.
     #[error("MASTER timeout: no data nor PING received...")]
     Silence,
-    /// The handshake came to nothing.
+    /// The handshake failed.
     #[error("{0}")]
     Refused(#[from] Refusal),
-    /// An answer without end.
+    /// A reply line is too long.
     #[error("Bad protocol from MASTER: {0}")]
     Line(#[from] TooLong),
-    /// No snapshot where there should be one.
+    /// The primary sent something other than the expected snapshot.
     #[error("{0}")]
     Payload(#[from] BadPayload),
-    /// The snapshot is none.
+    /// The snapshot could not be loaded.
     #[error("Failed trying to load the MASTER synchronization DB: {0}")]
     Load(#[from] LoadError),
-    /// What follows the snapshot is not its mark.
+    /// The snapshot is not followed by its EOF marker.
     #[error("Replication stream EOF marker is broken")]
     Mark,
-    /// The stream is none.
+    /// The replication stream is malformed.
     #[error("Protocol error from master: {0}")]
     Stream(#[from] BadStream),
-    /// A command of the stream failed, and that is not to be ignored (`propagation-error-behavior`).
+    /// A replicated command failed, and `propagation-error-behavior` does not allow ignoring it.
     #[error("a command of the master failed here: everything is asked for again")]
     Failed,
-    /// What was applied does not agree with the offsets.
+    /// The applied bytes do not match the log offsets.
     #[error("the stream and the log do not agree: everything is asked for again")]
     Offsets,
 }
 
 impl Broken {
-    /// What was applied last is not certain to be what the primary sent.
+    /// Returns `true` if the most recently applied data may differ from what the primary sent.
     pub fn spoils_history(&self) -> bool {
         matches!(self, Self::Stream(_) | Self::Offsets | Self::Failed)
     }
 }
 
-/// A read waits so long at most before orders are looked at.
-const TICK: Duration = Duration::from_millis(100);
-/// Making a connection takes no longer.
-const CONNECT: Duration = Duration::from_secs(5);
-/// Bytes of one read.
-const READ: usize = 256 << 10;
-/// An empty buffer that was larger is given back.
-const KEPT: usize = 1 << 20;
+/// Maximum time a read blocks before checking for a stop request.
+const READ_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Timeout for connecting to the primary.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Size of one read, in bytes.
+const READ_BUFFER_BYTES: usize = 256 << 10;
+/// Maximum capacity retained by an empty input buffer, in bytes.
+const MAX_IDLE_BUFFER_BYTES: usize = 1 << 20;
 
 type TlsStream = rustls::StreamOwned<rustls::ClientConnection, TcpStream>;
 
@@ -93,34 +93,34 @@ impl Stream {
     }
 }
 
-/// See the module's documentation.
+/// A blocking, interruptible connection to the primary.
 pub struct Socket<'l> {
     replication: &'l Replication,
     link: &'l Link,
     stream: Stream,
-    /// What has come and was not taken.
+    /// Bytes received but not yet consumed.
     pub inbox: Vec<u8>,
     read: Box<[u8]>,
     lines: Lines,
     heard: Instant,
-    /// Why nothing can be sent any more.
+    /// The write error that stopped all further sending, if any.
     deaf: Option<io::Error>,
-    /// Its row in CLIENT LIST, once it has one.
+    /// The connection's CLIENT LIST entry, once it has one.
     pub client: Option<Arc<Client>>,
 }
 
 impl<'l> Socket<'l> {
-    /// Connects.
+    /// Connects to the primary.
     ///
     /// # Errors
-    /// No address of the primary takes the connection.
+    /// Returns an error if none of the primary's addresses accepts the connection.
     pub fn connect(replication: &'l Arc<Replication>, link: &'l Link) -> Result<Self, Broken> {
         let (tell, told) = mpsc::channel();
         let waiting = std::thread::current();
         *link.connecting.lock() = Some(waiting.clone());
         let (host, port, on) = (link.host.clone(), link.port, Arc::clone(replication));
-        // Neither a name server nor a host that does not answer can be left before its time is over, but a thread that waits for
-        // them can.
+        // DNS lookups and connects cannot be interrupted before they time out, so run them on a thread that can be
+        // abandoned.
         holdfast_threads::spawn("replica-connect", move || {
             let _stopped_meanwhile = tell.send(reach(&on, &host, port));
             waiting.unpark();
@@ -133,7 +133,7 @@ impl<'l> Socket<'l> {
                 {
                     return Err(Broken::Stopped);
                 }
-                Err(TryRecvError::Empty) => std::thread::park_timeout(TICK),
+                Err(TryRecvError::Empty) => std::thread::park_timeout(READ_POLL_INTERVAL),
                 Err(TryRecvError::Disconnected) => {
                     return Err(io::Error::other("the thread that connects is gone").into());
                 }
@@ -143,7 +143,7 @@ impl<'l> Socket<'l> {
 
     fn over(replication: &'l Replication, link: &'l Link, tcp: TcpStream) -> Result<Self, Broken> {
         tcp.set_nodelay(true)?;
-        tcp.set_read_timeout(Some(TICK))?;
+        tcp.set_read_timeout(Some(READ_POLL_INTERVAL))?;
         tcp.set_write_timeout(Some(timeout(replication)))?;
         *link.socket.lock() = Some(tcp.try_clone()?);
         if link.is_stopped() {
@@ -154,9 +154,9 @@ impl<'l> Socket<'l> {
                 &replication.engine.tls,
                 &link.host,
                 tcp,
-                CONNECT.min(timeout(replication)),
+                CONNECT_TIMEOUT.min(timeout(replication)),
             )?;
-            tls.sock.set_read_timeout(Some(TICK))?;
+            tls.sock.set_read_timeout(Some(READ_POLL_INTERVAL))?;
             Stream::Tls(Box::new(tls))
         } else {
             Stream::Plain(tcp)
@@ -166,7 +166,7 @@ impl<'l> Socket<'l> {
             link,
             stream,
             inbox: Vec::new(),
-            read: vec![0; READ].into(),
+            read: vec![0; READ_BUFFER_BYTES].into(),
             lines: Lines::default(),
             heard: Instant::now(),
             deaf: None,
@@ -174,21 +174,21 @@ impl<'l> Socket<'l> {
         })
     }
 
-    /// The two ends.
+    /// Returns the peer and local addresses.
     pub fn addresses(&self) -> (String, String) {
         let text = |a: io::Result<SocketAddr>| a.map_or_else(|_| "?:0".to_owned(), |a| a.to_string());
         let tcp = self.stream.tcp();
         (text(tcp.peer_addr()), text(tcp.local_addr()))
     }
 
-    /// Number of the descriptor, for CLIENT LIST.
+    /// Returns the file descriptor, for CLIENT LIST.
     pub fn descriptor(&self) -> i32 {
         use std::os::fd::AsRawFd;
         self.stream.tcp().as_raw_fd()
     }
 
-    /// Sends. A primary that has died takes nothing, but what it has sent before counts: the link is down when there is nothing
-    /// more to read.
+    /// Sends bytes. A write error is deferred until there is nothing left to read, because data that a dead primary has
+    /// already sent must still be applied.
     pub fn send(&mut self, bytes: &[u8]) {
         if self.deaf.is_some() {
             return;
@@ -204,12 +204,12 @@ impl<'l> Socket<'l> {
         }
     }
 
-    /// Waits for bytes for a moment and puts them behind those in the inbox. False: none came.
+    /// Waits briefly for data and appends it to the inbox. Returns `false` if none arrived.
     ///
     /// # Errors
-    /// The link is down.
+    /// Returns an error if the link is down.
     pub fn fill(&mut self) -> Result<bool, Broken> {
-        if self.inbox.is_empty() && self.inbox.capacity() > KEPT {
+        if self.inbox.is_empty() && self.inbox.capacity() > MAX_IDLE_BUFFER_BYTES {
             self.inbox = Vec::new();
         }
         let mut read = std::mem::take(&mut self.read);
@@ -220,13 +220,13 @@ impl<'l> Socket<'l> {
         Ok(count > 0)
     }
 
-    /// The next line.
+    /// Reads the next line.
     ///
     /// # Errors
-    /// The link is down, or the line is too long.
+    /// Returns an error if the link is down or the line is too long.
     pub fn line(&mut self) -> Result<Vec<u8>, Broken> {
         loop {
-            // Of empty lines in a row, the signs of life of a primary that prepares, one is enough.
+            // Collapse consecutive empty lines, which the primary sends as keepalives while preparing the snapshot.
             let blank = self.inbox.iter().take_while(|b| **b == b'\n').count();
             self.inbox.drain(..blank.saturating_sub(1));
             let mut input = self.inbox.as_slice();
@@ -242,7 +242,7 @@ impl<'l> Socket<'l> {
         }
     }
 
-    /// Reads what comes, without the inbox. 0: nothing came for a moment.
+    /// Reads directly from the socket, bypassing the inbox. Returns 0 if nothing arrived after a short wait.
     fn read_some(&mut self, buf: &mut [u8]) -> Result<usize, Broken> {
         self.check()?;
         let read = match &mut self.stream {
@@ -280,16 +280,16 @@ impl<'l> Socket<'l> {
         }
     }
 
-    /// Why the link is down, when there is nothing more to read.
+    /// Returns the reason the link is down, once there is nothing left to read.
     fn ended(&mut self, seen: Broken) -> Broken {
         let first = self.deaf.take().map(Broken::Io);
         self.check().err().or(first).unwrap_or(seen)
     }
 
-    /// Bytes for somebody who wants them all, one after the other: first those in the inbox. Blocks until there are some.
+    /// Reads the next bytes in order, draining the inbox first. Blocks until some are available.
     ///
     /// # Errors
-    /// The link is down.
+    /// Returns an error if the link is down.
     pub fn read(&mut self, buf: &mut [u8], mut idle: impl FnMut(&mut Self)) -> Result<usize, Broken> {
         if !self.inbox.is_empty() {
             let n = self.inbox.len().min(buf.len());
@@ -306,10 +306,10 @@ impl<'l> Socket<'l> {
         }
     }
 
-    /// Whether the link goes on.
+    /// Checks that the link should keep running.
     ///
     /// # Errors
-    /// It does not.
+    /// Returns an error if the link was stopped or killed, or the server is shutting down.
     pub fn check(&self) -> Result<(), Broken> {
         if self.link.is_stopped() || self.replication.engine.shutdown.is_cancelled() {
             return Err(Broken::Stopped);
@@ -330,14 +330,14 @@ impl Drop for Socket<'_> {
     }
 }
 
-/// A connection to the first address of the host that takes one.
+/// Connects to the first of the host's addresses that accepts the connection.
 fn reach(replication: &Replication, host: &str, port: u16) -> io::Result<TcpStream> {
     let mut last = io::Error::new(ErrorKind::NotFound, "the name has no address");
     for address in (host, port).to_socket_addrs()? {
         match outbound::connect(
             &replication.engine.config,
             address,
-            CONNECT.min(timeout(replication)),
+            CONNECT_TIMEOUT.min(timeout(replication)),
         ) {
             Ok(tcp) => return Ok(tcp),
             Err(error) => last = error,
@@ -346,7 +346,8 @@ fn reach(replication: &Replication, host: &str, port: u16) -> io::Result<TcpStre
     Err(last)
 }
 
-/// Reads without sending first what is left to be sent, as the stream's own `read` does: that may fail, and what has come counts.
+/// Reads from the TLS stream without flushing pending writes. The stream's own `read` flushes first, and a failure
+/// there would lose data that has already arrived.
 fn read_tls(tls: &mut TlsStream, buf: &mut [u8]) -> io::Result<usize> {
     loop {
         match tls.conn.reader().read(buf) {
@@ -358,7 +359,7 @@ fn read_tls(tls: &mut TlsStream, buf: &mut [u8]) -> io::Result<usize> {
     }
 }
 
-/// `repl-timeout`.
+/// Returns the value of `repl-timeout`.
 fn timeout(replication: &Replication) -> Duration {
     Duration::from_secs(replication.engine.config.int(Param::ReplTimeout).max(1) as u64)
 }

@@ -1,6 +1,6 @@
-//! A full synchronization: the primary's data are loaded aside and take the place of the old when they are whole.
+//! Full sync on the replica: loads the primary's snapshot separately and swaps it in once it is complete.
 //!
-//! Until then the old data serve, and whatever goes wrong leaves them as they are.
+//! Until then the old data is still served, and any failure leaves it untouched.
 
 use std::io::{self, Read};
 use std::sync::Arc;
@@ -19,13 +19,13 @@ use super::socket::{Broken, Socket};
 use super::{Link, LinkState};
 use crate::Replication;
 
-/// While the data come, the primary hears of us so often.
-const SIGN_OF_LIFE: Duration = Duration::from_secs(1);
+/// Interval between keepalives sent to the primary during the transfer.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Takes the data and puts them in the place of the old ones. Then the stream flows, and the link is up.
+/// Receives the snapshot and replaces the old data with it. Afterwards the link is up and streaming.
 ///
 /// # Errors
-/// The link broke, or what came is no RDB. The old data are as they were.
+/// Returns an error if the link breaks or the payload is not a valid RDB. The old data is unchanged in that case.
 pub fn full_sync(
     replication: &Arc<Replication>,
     link: &Link,
@@ -73,14 +73,15 @@ pub fn full_sync(
     let loaded = load_stream(&mut transfer, &twin, &options, &shown.progress);
     let loaded = match loaded {
         Ok(loaded) => loaded,
-        // A link that broke is the reason, whatever the loader makes of it.
+        // If the link broke, report that instead of the resulting load error.
         Err(error) => return Err(transfer.broken.take().unwrap_or(Broken::Load(error))),
     };
     transfer.end(payload, loaded.rest)?;
     let read = |code: &Vec<u8>| read_library(&replication.engine, code).map_err(|e| LoadError::Library(e.0));
     let libraries = loaded.functions.iter().map(read).collect::<Result<Vec<_>, _>>()?;
 
-    // A snapshot of the old data would be of no use to anybody; but that of a server that ends, which has stopped the link.
+    // A running snapshot of the old data is useless now. The exception is the final save at shutdown, in which case the
+    // link has been stopped.
     let claim = replication
         .persistence
         .snapshots
@@ -130,14 +131,14 @@ fn loaded_counts(keys: u64, expired: u64) -> holdfast_persistence::loading::Load
     }
 }
 
-/// The bytes of the snapshot.
+/// A reader for the incoming snapshot.
 struct Transfer<'t, 'l> {
     link: &'t Link,
     socket: &'t mut Socket<'l>,
-    /// Bytes that are still to come, if their number is known.
+    /// Number of bytes remaining, if known.
     left: Option<u64>,
     told: Instant,
-    /// Why there are no more.
+    /// The error that ended the transfer, if any.
     broken: Option<Broken>,
 }
 
@@ -152,7 +153,7 @@ impl Transfer<'_, '_> {
         }
         let told = &mut self.told;
         let mut say = |socket: &mut Socket<'_>| {
-            if told.elapsed() >= SIGN_OF_LIFE {
+            if told.elapsed() >= KEEPALIVE_INTERVAL {
                 *told = Instant::now();
                 socket.send(b"\n");
             }
@@ -165,7 +166,8 @@ impl Transfer<'_, '_> {
         Ok(n)
     }
 
-    /// What stands behind the RDB: the mark, or the rest of the announced length. `rest` was read with the RDB.
+    /// Consumes the data after the RDB: the EOF marker, or the remainder of the announced length. `rest` holds the
+    /// bytes already read past the RDB.
     fn end(&mut self, payload: Payload, mut rest: Vec<u8>) -> Result<(), Broken> {
         let mut buf = [0; 4096];
         match payload {
@@ -178,7 +180,7 @@ impl Transfer<'_, '_> {
                     return Err(Broken::Mark);
                 }
                 rest.drain(..MARK);
-                // The stream may have begun.
+                // Any remaining bytes are the start of the replication stream.
                 rest.append(&mut self.socket.inbox);
                 self.socket.inbox = rest;
             }

@@ -1,17 +1,17 @@
-//! Why a stream of commands cannot be read any further, in Redis's words.
+//! Fatal protocol errors, with the same messages as Redis.
 
 use crate::encode::Reply;
 
 /// A violation of the protocol; the texts are those of Redis 7.0, without the `ERR` code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProtocolError {
-    /// The number behind `*` is not a canonical integer, or does not fit in a C `int`.
+    /// The number after `*` is not a canonical integer or does not fit in a C `int`.
     #[error("Protocol error: invalid multibulk length")]
     InvalidMultibulkLength,
-    /// The number behind `$` is not a canonical integer, negative, or above `proto-max-bulk-len`.
+    /// The number after `$` is negative, above `proto-max-bulk-len`, or not a canonical integer.
     #[error("Protocol error: invalid bulk length")]
     InvalidBulkLength,
-    /// An argument does not begin with `$` but with this byte.
+    /// An argument starts with this byte instead of `$`.
     #[error("Protocol error: expected '$', got '{}'", char::from(*.0))]
     ExpectedDollar(u8),
     /// More than 10 arguments before AUTH.
@@ -23,27 +23,28 @@ pub enum ProtocolError {
     /// An inline command without a line end in its first 64 KiB.
     #[error("Protocol error: too big inline request")]
     TooBigInline,
-    /// A `*` line without an end in its first 64 KiB.
+    /// A `*` line with no terminator in its first 64 KiB.
     #[error("Protocol error: too big mbulk count string")]
     TooBigMultibulkCount,
-    /// A `$` line without an end in its first 64 KiB.
+    /// A `$` line with no terminator in its first 64 KiB.
     #[error("Protocol error: too big bulk count string")]
     TooBigBulkCount,
-    /// An inline command with an open quote, or with text right behind a closing one.
+    /// An inline command with an unclosed quote, or with text directly after a closing quote.
     #[error("Protocol error: unbalanced quotes in request")]
     UnbalancedQuotes,
-    /// The command is longer than `client-query-buffer-limit`. Redis closes such a client without a word.
+    /// The command exceeds `client-query-buffer-limit`. Redis closes the connection without a reply.
     #[error("Protocol error: query buffer limit exceeded")]
     QueryBufferLimit,
 }
 
 impl ProtocolError {
-    /// Appends the `-ERR Protocol error: ...` line that precedes the close. False where Redis sends none.
+    /// Appends the `-ERR Protocol error: ...` reply to send before closing. Returns `false` if Redis sends no reply for
+    /// this error.
     pub fn write_reply(&self, reply: &mut Reply) -> bool {
         match self {
             Self::QueryBufferLimit => return false,
             Self::ExpectedDollar(byte) => {
-                // Not through Display: the byte goes back as it came, it need not be UTF-8.
+                // Bypass Display, because the byte is echoed verbatim and may not be valid UTF-8.
                 reply.error_bytes(&[b"ERR Protocol error: expected '$', got '", &[*byte][..], b"'"].concat());
             }
             Self::InvalidMultibulkLength

@@ -1,4 +1,4 @@
-//! One decoded command: its arguments, wherever their bytes lie.
+//! A decoded command, with uniform access to its arguments wherever they are stored.
 //!
 //! ```text
 //! base    *2 $3 GET $5 hello        the read buffer, or the bytes gathered from several reads
@@ -9,7 +9,7 @@
 
 use bytes::Bytes;
 
-/// Where one argument lies.
+/// The location of one argument.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Slot {
     start: u32,
@@ -17,12 +17,12 @@ pub(super) struct Slot {
 }
 
 impl Slot {
-    /// The start that marks an argument of `shared`.
+    /// Sentinel `start` value for an argument stored in `shared`.
     const SHARED: u32 = u32::MAX;
-    /// One more than the largest offset that a slot can name.
+    /// One more than the largest offset that a slot can represent.
     pub(super) const MAX_OFFSET: usize = u32::MAX as usize;
 
-    /// The argument `base[start..start + len]`, which must end at or before [`Self::MAX_OFFSET`].
+    /// Creates a slot for `base[start..start + len]`, which must end at or before [`Self::MAX_OFFSET`].
     #[inline(always)]
     pub(super) fn new(start: usize, len: usize) -> Self {
         debug_assert!(start + len <= Self::MAX_OFFSET);
@@ -32,7 +32,7 @@ impl Slot {
         }
     }
 
-    /// The argument `shared[index]`.
+    /// Creates a slot for `shared[index]`.
     pub(super) fn shared(index: usize) -> Self {
         debug_assert!(index < Self::MAX_OFFSET);
         Self {
@@ -63,11 +63,12 @@ impl<'d> Frame<'d> {
         Self { base, slots, shared }
     }
 
-    /// The command as it was received, if it came in one piece and in canonical form: bytes that need no encoding.
+    /// Returns the command's original bytes if it arrived in one piece and in canonical form, so it needs no
+    /// re-encoding.
     #[inline]
     pub fn raw(&self) -> Option<&'d [u8]> {
         let first = self.slots.first()?;
-        // Arguments of other frames are packed without headers, from offset 0 on.
+        // Frames not decoded in place store their arguments from offset 0, without headers.
         let in_place = self.shared.is_empty() && first.start >= 8 && first.start != Slot::SHARED;
         let ended = |at: usize| self.base.get(at..at + 2) == Some(b"\r\n");
         let canonical = in_place
@@ -79,45 +80,45 @@ impl<'d> Frame<'d> {
         canonical.then_some(self.base)
     }
 
-    /// More bytes than the command had as it was sent, but not many more; costs little.
+    /// Returns a cheap, fairly tight upper bound on the command's wire size, in bytes.
     #[inline]
     pub fn size_bound(&self) -> usize {
-        /// The header and the end of an argument take less.
-        const AROUND: usize = 32;
+        /// Upper bound on the size of an argument's header and terminator, in bytes.
+        const ARG_OVERHEAD_BYTES: usize = 32;
         let shared = self.shared.iter().map(Bytes::len).sum::<usize>();
-        shared + self.base.len() + (self.slots.len() + 1) * AROUND
+        shared + self.base.len() + (self.slots.len() + 1) * ARG_OVERHEAD_BYTES
     }
 
-    /// Number of arguments, the name included: `argc`.
+    /// Returns the number of arguments, including the command name (`argc`).
     #[inline]
     #[expect(clippy::len_without_is_empty, reason = "a frame has a name at least")]
     pub fn len(&self) -> usize {
         self.slots.len()
     }
 
-    /// The command's name as it was sent.
+    /// Returns the command name as it was sent.
     #[inline]
     pub fn name(&self) -> &'d [u8] {
         self.arg(0)
     }
 
-    /// Argument `index`; 0 is the name.
+    /// Returns argument `index`, where 0 is the command name.
     ///
     /// # Panics
-    /// If there is no such argument: whoever calls this has checked the command's arity.
+    /// Panics if there is no such argument. The caller must have checked the command's arity.
     #[inline]
     pub fn arg(&self, index: usize) -> &'d [u8] {
         self.at(self.slots[index])
     }
 
-    /// Argument `index`, or `None` where the command has fewer.
+    /// Returns argument `index`, or `None` if it is out of range.
     #[inline]
     pub fn get(&self, index: usize) -> Option<&'d [u8]> {
         self.slots.get(index).map(|&slot| self.at(slot))
     }
 
-    /// Argument `index` if it lies in memory of its own, as big arguments of a command that came in several
-    /// reads do. Cloning that moves a value by its reference count.
+    /// Returns argument `index` if it has its own allocation, as big arguments received over several reads do. Cloning
+    /// the result only increments a reference count.
     pub fn shared(&self, index: usize) -> Option<&'d Bytes> {
         self.slots
             .get(index)
@@ -125,23 +126,23 @@ impl<'d> Frame<'d> {
             .map(|slot| &self.shared[slot.len as usize])
     }
 
-    /// Argument `index` as owned bytes: shared where possible, else copied.
+    /// Returns argument `index` as owned bytes, shared if possible and otherwise copied.
     ///
     /// # Panics
-    /// As [`arg`](Self::arg).
+    /// Panics if there is no such argument, like [`arg`](Self::arg).
     pub fn to_bytes(&self, index: usize) -> Bytes {
         self.shared(index)
             .cloned()
             .unwrap_or_else(|| Bytes::copy_from_slice(self.arg(index)))
     }
 
-    /// All arguments in order.
+    /// Iterates over all arguments in order.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &'d [u8]> + DoubleEndedIterator + Clone + use<'d> {
         let frame = *self;
         self.slots.iter().map(move |&slot| frame.at(slot))
     }
 
-    /// A copy that outlives the read buffer, for MULTI's queue. Big arguments stay shared.
+    /// Returns a copy that outlives the read buffer, for the MULTI queue. Big arguments stay shared.
     pub fn to_owned(&self) -> OwnedFrame {
         let own = self.slots.iter().filter(|slot| slot.start != Slot::SHARED);
         let bytes = own.map(|slot| slot.len as usize).sum();
@@ -182,7 +183,7 @@ pub struct OwnedFrame {
 }
 
 impl OwnedFrame {
-    /// Room for `args` arguments of `bytes` bytes together.
+    /// Creates a frame with capacity for `args` arguments totalling `bytes` bytes.
     pub fn with_capacity(args: usize, bytes: usize) -> Self {
         Self {
             base: Vec::with_capacity(bytes),
@@ -200,7 +201,7 @@ impl OwnedFrame {
         owned
     }
 
-    /// Forgets all arguments and keeps the memory.
+    /// Removes all arguments but keeps the capacity.
     pub fn clear(&mut self) {
         self.base.clear();
         self.slots.clear();
@@ -216,18 +217,18 @@ impl OwnedFrame {
         self.base.extend_from_slice(arg);
     }
 
-    /// Appends an argument by reference count.
+    /// Appends a reference-counted argument without copying it.
     pub fn push_shared(&mut self, arg: Bytes) {
         self.slots.push(Slot::shared(self.shared.len()));
         self.shared.push(arg);
     }
 
-    /// The arguments. `None` while nothing has been pushed.
+    /// Returns the arguments as a frame, or `None` if there are none.
     pub fn frame(&self) -> Option<Frame<'_>> {
         (!self.slots.is_empty()).then(|| Frame::assembled(&self.base, &self.slots, &self.shared))
     }
 
-    /// Bytes of memory held, for the accounting of MULTI's queue.
+    /// Returns the memory used, in bytes, for MULTI queue accounting.
     pub fn memory(&self) -> usize {
         self.base.capacity()
             + self.slots.capacity() * size_of::<Slot>()

@@ -1,13 +1,14 @@
-//! The words of a line: inline commands, and the lines of config files, which follow the same rules.
+//! Splits a line into arguments. Inline commands and config files follow the same rules.
 //!
-//! Words are separated by white space. `"..."` takes `\n \r \t \b \a \xHH` and any other `\c` for `c`; `'...'`
-//! takes `\'` only. Quotes may open inside a word; a closing quote must end its word. As in Redis an open word
-//! is ended by space, tab, CR or LF, while form feed and vertical tab separate only in front of a word.
-//! A NUL byte is an ordinary byte here, where Redis takes it for the end of the line.
+//! Arguments are separated by whitespace. `"..."` supports the escapes `\n \r \t \b \a \xHH`, and any other `\c` yields
+//! `c`. `'...'` supports only `\'`. A quote may open in the middle of an argument, but a closing quote must end it. As
+//! in Redis, an unquoted argument ends at a space, tab, CR or LF; form feed and vertical tab count as whitespace only
+//! before an argument. NUL is an ordinary byte here, whereas Redis treats it as the end of the line.
 
 use super::frame::Slot;
 
-/// The words of `line`, unquoted. `None` if a quote is left open or text follows a closing one.
+/// Splits `line` into unquoted arguments. Returns `None` if a quote is unclosed or text directly follows a closing
+/// quote.
 ///
 /// ```
 /// let words = holdfast_resp::split_args(br#"save "a b" 'c\'d' "\x41""#).unwrap();
@@ -25,7 +26,7 @@ pub fn split_args(line: &[u8]) -> Option<Vec<Vec<u8>>> {
     }
 }
 
-/// Appends the words of `line` to `text` and their places to `slots`.
+/// Appends the arguments in `line` to `text`, and their positions to `slots`.
 pub(super) fn split_into(line: &[u8], text: &mut Vec<u8>, slots: &mut Vec<Slot>) -> Result<(), Unbalanced> {
     let mut rest = line;
     loop {
@@ -41,7 +42,7 @@ pub(super) fn split_into(line: &[u8], text: &mut Vec<u8>, slots: &mut Vec<Slot>)
 #[derive(Debug)]
 pub(super) struct Unbalanced;
 
-/// Moves the next word from the front of `rest` to the end of `out`; false if there is none.
+/// Moves the next argument from `rest` to the end of `out`. Returns `false` if there is none.
 fn take_word(rest: &mut &[u8], out: &mut Vec<u8>) -> Result<bool, Unbalanced> {
     while let [byte, tail @ ..] = *rest
         && is_space(*byte)
@@ -109,7 +110,7 @@ fn single_quoted<'l>(mut text: &'l [u8], rest: &mut &'l [u8], out: &mut Vec<u8>)
     }
 }
 
-/// What follows a closing quote must be white space or the end.
+/// Checks that a closing quote is followed by whitespace or the end of the line.
 fn closed<'l>(tail: &'l [u8], rest: &mut &'l [u8]) -> Result<bool, Unbalanced> {
     *rest = tail;
     match tail.first() {

@@ -1,4 +1,4 @@
-//! The resumable machine: a command whose bytes arrive in pieces.
+//! The resumable state machine for commands that arrive in pieces.
 //!
 //! ```text
 //! Start -> Count -> Length -> Body    -> Length ... -> Complete
@@ -6,8 +6,8 @@
 //!       -> Inline -------------------------------->    Complete
 //! ```
 //!
-//! Each byte is looked at once: a line is searched for its end only in the bytes that are new, and an argument
-//! is copied once to its place. Memory follows the bytes received, never a number that the client announced.
+//! Each byte is processed once: only new bytes are searched for a line terminator, and each argument is copied once.
+//! Memory use depends on the bytes received, never on a length declared by the client.
 
 use bytes::{BufMut, Bytes};
 use memchr::memchr;
@@ -17,23 +17,24 @@ use super::inline::split_into;
 use super::{BigRead, DecodeLimits, MAX_ARGS, ProtocolError, UNAUTHENTICATED_ARGS, UNAUTHENTICATED_BULK_LEN};
 use crate::number::parse_i64;
 
-/// An argument of at least this many bytes gets memory of its own, so that its value can be moved.
+/// Minimum size, in bytes, at which an argument gets its own allocation so that it can be moved without copying.
 pub(super) const BIG_ARG: usize = 32 << 10;
-/// What a big argument reserves at first; it then grows fourfold as it fills.
-const BIG_FIRST: usize = 1 << 20;
-/// With less than this missing, a big argument is completed through the shared read buffer.
+/// Initial capacity for a big argument, in bytes. It then quadruples each time it fills.
+const BIG_ARG_INITIAL_BYTES: usize = 1 << 20;
+/// Minimum remaining bytes for reading directly into a big argument. Smaller remainders go through the shared read
+/// buffer.
 const BIG_READ_MIN: usize = 16 << 10;
 /// Capacity, in bytes, of each buffer that is kept for the next command.
 const KEPT_BYTES: usize = 64 << 10;
 
-/// What feeding led to.
+/// The result of feeding input to the state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Progress {
-    /// The input is used up, the command is not whole.
+    /// The input is exhausted and the command is incomplete.
     Starved,
-    /// The command is whole.
+    /// The command is complete.
     Complete,
-    /// A command without arguments went by.
+    /// An empty command was skipped.
     Empty,
 }
 
@@ -45,13 +46,13 @@ enum Stage {
     Count,
     /// In a `$` line.
     Length,
-    /// In an argument that goes to `text`, or in the CRLF behind it.
+    /// In an argument stored in `text`, or in its trailing CRLF.
     Body,
-    /// In an argument that goes to `big`, or in the CRLF behind it.
+    /// In an argument stored in `big`, or in its trailing CRLF.
     BigBody,
     /// In the line of an inline command.
     Inline,
-    /// All there; not yet consumed.
+    /// The command is complete but not yet consumed.
     Complete,
 }
 
@@ -59,15 +60,15 @@ enum Stage {
 #[derive(Debug, Default)]
 pub(super) struct Partial {
     stage: Stage,
-    /// The beginning of a line that was cut off.
+    /// The received part of an incomplete line.
     line: Vec<u8>,
-    /// Small arguments, one behind the other, with the CRLF between them.
+    /// Small arguments, stored consecutively and separated by CRLF.
     text: Vec<u8>,
     slots: Vec<Slot>,
     shared: Vec<Bytes>,
     /// The big argument that is being received.
     big: Vec<u8>,
-    /// Arguments of which not even the `$` line is complete.
+    /// Number of arguments whose `$` line has not been fully received.
     missing_args: usize,
     /// Length of the current argument.
     arg_len: usize,
@@ -94,7 +95,7 @@ impl Partial {
         self.line.len() + self.text.len() + self.big.len() + shared
     }
 
-    /// Back to the start of a command, keeping what memory is worth keeping.
+    /// Resets for the next command, retaining a limited amount of capacity.
     pub(super) fn reset(&mut self) {
         self.stage = Stage::Start;
         for buf in [&mut self.line, &mut self.text] {
@@ -108,7 +109,7 @@ impl Partial {
         self.wire_len = 0;
     }
 
-    /// Room for the rest of the big argument.
+    /// Returns buffer space for the rest of the big argument.
     pub(super) fn big_buf(&mut self) -> Option<BigRead<'_>> {
         if self.stage != Stage::BigBody {
             return None;
@@ -121,7 +122,7 @@ impl Partial {
         Some((&mut self.big).limit(room))
     }
 
-    /// Advances over `input` until the command is whole or the input is used up.
+    /// Consumes `input` until the command is complete or the input is exhausted.
     pub(super) fn feed(
         &mut self,
         input: &mut &[u8],
@@ -245,19 +246,19 @@ impl Partial {
         };
     }
 
-    /// Makes room in `big` and returns how many bytes it takes now: all that is missing, or a part of that while
+    /// Grows `big` if needed and returns how many bytes it can now accept. This may be less than the remainder while
     /// little has arrived.
     fn grow_big(&mut self) -> usize {
         let missing = self.arg_len + 2 - self.big.len();
         if self.big.capacity() == self.big.len() {
             self.big
-                .reserve_exact(missing.min((3 * self.big.len()).max(BIG_FIRST)));
+                .reserve_exact(missing.min((3 * self.big.len()).max(BIG_ARG_INITIAL_BYTES)));
         }
         missing.min(self.big.capacity() - self.big.len())
     }
 }
 
-/// The number of arguments that a `*` line announces. Zero and less are the same.
+/// Parses the argument count from a `*` line. Negative counts are treated as zero.
 fn arg_count(line: &[u8], limits: &DecodeLimits) -> Result<usize, ProtocolError> {
     let count = line
         .get(1..)
@@ -273,12 +274,12 @@ fn arg_count(line: &[u8], limits: &DecodeLimits) -> Result<usize, ProtocolError>
     Ok(count)
 }
 
-/// The length that a `$` line announces.
+/// Parses the length from a `$` line.
 fn bulk_len(line: &[u8], limits: &DecodeLimits) -> Result<usize, ProtocolError> {
     let number = match line {
         [b'$', number @ ..] => number,
         [other, ..] => return Err(ProtocolError::ExpectedDollar(*other)),
-        // An empty line: what stands in the place of `$` is the CR that ended it.
+        // In an empty line, the terminating CR is the byte found instead of `$`.
         [] => return Err(ProtocolError::ExpectedDollar(b'\r')),
     };
     let len = parse_i64(number)
@@ -291,17 +292,17 @@ fn bulk_len(line: &[u8], limits: &DecodeLimits) -> Result<usize, ProtocolError> 
     Ok(len)
 }
 
-/// What became of a line.
+/// The result of reading a line.
 enum Taken<'a> {
-    /// It is whole; without its end.
+    /// The complete line, without its terminator.
     Line(&'a [u8]),
-    /// All input went to the line's beginning.
+    /// The line is incomplete, and all input was buffered.
     More,
-    /// No end within the allowed length.
+    /// No terminator was found within the length limit.
     TooLong,
 }
 
-/// A `*` or `$` line: it ends with CR and one more byte, whatever that is. `line` holds its beginning.
+/// Reads a `*` or `$` line, which ends with CR followed by any byte. `line` holds the part received earlier.
 fn take_line<'a, 'i: 'a>(line: &'a mut Vec<u8>, input: &mut &'i [u8], max_len: usize) -> Taken<'a> {
     if line.last() == Some(&b'\r') {
         let [_, rest @ ..] = *input else {
@@ -329,7 +330,7 @@ fn take_line<'a, 'i: 'a>(line: &'a mut Vec<u8>, input: &mut &'i [u8], max_len: u
     }
 }
 
-/// An inline command: it ends with LF or CRLF. `line` holds its beginning.
+/// Reads an inline command, which ends with LF or CRLF. `line` holds the part received earlier.
 fn take_inline<'a, 'i: 'a>(line: &'a mut Vec<u8>, input: &mut &'i [u8], max_len: usize) -> Taken<'a> {
     let window = &input[..input
         .len()
@@ -350,7 +351,7 @@ fn take_inline<'a, 'i: 'a>(line: &'a mut Vec<u8>, input: &mut &'i [u8], max_len:
     }
 }
 
-/// `head` behind what `line` holds; without a copy where that is nothing.
+/// Returns `line` with `head` appended, avoiding a copy if `line` is empty.
 fn joined<'a>(line: &'a mut Vec<u8>, head: &'a [u8]) -> &'a [u8] {
     if line.is_empty() {
         return head;

@@ -1,4 +1,4 @@
-//! What the decoder accepts, refuses and keeps; and that the cut of a stream into reads never matters.
+//! Tests which input the decoder accepts, rejects and buffers, and that read boundaries never affect the result.
 
 use bytes::BufMut;
 use proptest::prelude::*;
@@ -52,7 +52,7 @@ fn words(commands: &[&[&str]]) -> Commands {
         .collect()
 }
 
-/// Both ways through the decoder: whole, and byte by byte.
+/// Checks both decoder paths by feeding the stream in one piece and byte by byte.
 fn check(stream: &[u8], limits: &DecodeLimits, commands: &[&[&str]], error: Option<ProtocolError>) {
     let expected = (words(commands), error);
     assert_eq!(
@@ -403,7 +403,7 @@ fn announced_lengths_reserve_little() {
     assert!(decoder.big_buf().unwrap().remaining_mut() <= 1 << 20);
 }
 
-/// Streams that are mostly valid, with fragments that are not.
+/// Generates mostly valid streams with some invalid fragments.
 fn stream() -> impl Strategy<Value = Vec<u8>> {
     let command =
         proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..40), 1..6).prop_map(|args| {
@@ -442,7 +442,7 @@ fn stream() -> impl Strategy<Value = Vec<u8>> {
         .prop_map(|parts| parts.concat())
 }
 
-/// Cuts `stream` at pseudo-random places, `seed` deciding.
+/// Splits `stream` at pseudo-random positions derived from `seed`.
 fn cut(stream: &[u8], mut seed: u64) -> Vec<&[u8]> {
     let (mut rest, mut reads) = (stream, Vec::new());
     while !rest.is_empty() {

@@ -1,4 +1,4 @@
-//! The bytes of each reply, in both protocols.
+//! Tests the encoding of each reply type in both protocols.
 
 use super::*;
 

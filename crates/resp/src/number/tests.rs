@@ -1,4 +1,4 @@
-//! Texts beside those of C, and the properties that fix them.
+//! Tests number formatting against C's output, plus property tests.
 
 use proptest::prelude::*;
 
@@ -10,7 +10,7 @@ fn text(value: f64) -> String {
     String::from_utf8(out).unwrap()[1..].to_owned()
 }
 
-/// What `printf("%.17g")` prints.
+/// Values and their `printf("%.17g")` output.
 #[expect(clippy::excessive_precision, reason = "written as a client may send them")]
 const PRINTF: &[(f64, &str)] = &[
     (0.0, "0"),
@@ -116,7 +116,7 @@ fn integers_are_canonical() {
     }
 }
 
-/// The text with 17 significant digits that core's formatter gives, laid out anew by the rules of `%g`.
+/// Formats 17 significant digits with core's formatter, then applies the layout rules of `%g`.
 fn by_core(value: f64) -> String {
     let scientific = format!("{value:.16e}");
     let (mantissa, exponent) = scientific.split_once('e').unwrap();

@@ -1,7 +1,7 @@
-//! Values as `redis-cli` prints them on a terminal, without the last line end.
+//! Formats values as `redis-cli` prints them on a terminal, without the final newline.
 //!
-//! The number in front of an element is padded to the widest; what is nested is indented by that and two more.
-//! A map's value starts a line of its own if it is an aggregate of more than one element.
+//! Element numbers are padded to the widest number, and nested values are indented by that width plus two. A map value
+//! starts on a new line if it is an aggregate of more than one element.
 
 use std::fmt::{self, Display, Formatter, Write};
 
@@ -83,7 +83,7 @@ fn write_pairs(
     Ok(())
 }
 
-/// The number in front of an element; the first one stands where the cursor is.
+/// Writes an element's number. The first element continues the current line.
 fn write_number(index: usize, width: usize, sign: char, indent: usize, f: &mut Formatter<'_>) -> fmt::Result {
     if index > 0 {
         write!(f, "\n{:indent$}", "")?;

@@ -1,4 +1,4 @@
-//! Values from bytes and back, and their text beside that of `redis-cli` 7.0.15.
+//! Tests value round trips, and compares the display format with `redis-cli` 7.0.15.
 
 use proptest::prelude::*;
 

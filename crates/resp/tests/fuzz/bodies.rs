@@ -1,5 +1,5 @@
-//! What must hold for any bytes at all. The fuzz targets under `fuzz/` and the short form beside this file run
-//! the same functions, over the public interface only.
+//! Properties that must hold for arbitrary input. The fuzz targets in `fuzz/` and the short version next to this file
+//! share these functions, which use only the public API.
 
 use bytes::BufMut;
 use holdfast_resp::{
@@ -9,10 +9,10 @@ use holdfast_resp::{
 
 type Commands = Vec<Vec<Vec<u8>>>;
 
-/// A stream of commands. The first bytes choose the limits and how the rest is cut into reads.
+/// Fuzzes a command stream. The first bytes choose the limits and how the rest is split into reads.
 ///
-/// However it is cut, the same commands come out and the same error ends it; nothing is held that was not
-/// received; and what was decoded is decoded again from its canonical form.
+/// Every split must yield the same commands and the same error. The decoder must not buffer more than it received, and
+/// decoded commands must round-trip through their canonical encoding.
 pub fn commands(data: &[u8]) {
     let Some((&[flags, seed @ ..], stream)) = data.split_first_chunk::<5>() else {
         return;
@@ -42,7 +42,7 @@ pub fn commands(data: &[u8]) {
     assert_eq!(decode(&[&canonical], &DecodeLimits::default()), (whole.0, None));
 }
 
-/// A line, as an inline command and as the line of a config file: the same words.
+/// Checks that a line yields the same arguments as an inline command and as a config file line.
 pub fn lines(line: &[u8]) {
     let words = split_args(line);
     let starts_otherwise = matches!(line.first(), None | Some(b'*'));
@@ -57,7 +57,7 @@ pub fn lines(line: &[u8]) {
     assert_eq!(decode(&[line, b"\r\n"], &DecodeLimits::default()), expected);
 }
 
-/// A reply: what is read can be written, and reads the same again.
+/// Checks that any decodable reply round-trips through the encoder.
 pub fn values(data: &[u8]) {
     let Ok(Some((value, len))) = decode_value(data) else {
         return;
@@ -76,7 +76,8 @@ pub fn values(data: &[u8]) {
     }
 }
 
-/// The commands in `reads` and the error that ended them. Where the decoder offers its own buffer, bytes go there.
+/// Returns the commands in `reads` and the error that ended them, if any. Writes directly into the decoder's buffer
+/// when it offers one.
 fn decode(reads: &[&[u8]], limits: &DecodeLimits) -> (Commands, Option<ProtocolError>) {
     let (mut decoder, mut scratch) = (CommandDecoder::new(), DecodeScratch::new());
     let (mut commands, mut received) = (Vec::new(), 0);
@@ -110,7 +111,7 @@ fn decode(reads: &[&[u8]], limits: &DecodeLimits) -> (Commands, Option<ProtocolE
     (commands, None)
 }
 
-/// Cuts `stream` at places that `seed` decides: mostly short reads, now and then a long one.
+/// Splits `stream` at positions derived from `seed`, into mostly short reads and occasional long ones.
 fn cut(stream: &[u8], seed: u32) -> Vec<&[u8]> {
     let (mut rest, mut reads, mut state) = (stream, Vec::new(), u64::from(seed));
     while !rest.is_empty() {

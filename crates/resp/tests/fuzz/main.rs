@@ -1,11 +1,11 @@
-//! The short form of the fuzz targets: the same bodies over a few thousand mutated inputs, the same in each run.
+//! A short, deterministic version of the fuzz targets, which runs their bodies on a few thousand mutated inputs.
 
 mod bodies;
 
 use holdfast_resp::encode_command;
 use rand::{Rng, SeedableRng, rngs::SmallRng};
 
-/// Inputs from which mutation starts: something of each kind.
+/// Returns seed inputs of each kind for mutation.
 fn seeds() -> Vec<Vec<u8>> {
     let mut big = Vec::new();
     encode_command(&mut big, &[b"SET", b"key", &[b'v'; 70_000], b"PX", b"1"]);
@@ -66,7 +66,8 @@ fn run(seed: u64, rounds: usize, body: fn(&[u8])) {
 #[test]
 fn commands() {
     run(1, 4000, |stream| {
-        // Mutations of the five bytes in front would be rare: all the limits, with cuts that the stream decides.
+        // Mutation would rarely hit the five-byte prefix, so try each set of limits explicitly and derive the split
+        // seed from the stream.
         let seed = stream.len() as u8;
         for flags in [0, 1, 6, 14, 15] {
             bodies::commands(&[&[flags, seed, seed ^ 0x55, flags, 7], stream].concat());

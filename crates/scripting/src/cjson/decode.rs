@@ -1,4 +1,5 @@
-//! JSON to Lua values. Open arrays and objects wait on a stack of our own, so that hostile nesting costs no machine stack.
+//! Decodes JSON into Lua values. Open arrays and objects are kept on an explicit stack, so malicious nesting cannot
+//! overflow the native stack.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -7,12 +8,12 @@ use mlua::{Error, LuaString, Result, Table, Value};
 use super::settings::Settings;
 use super::token::{Token, Tokens};
 use crate::args::Args;
-use crate::pace::{Pace, VALUE};
+use crate::pace::{Pace, STEPS_PER_VALUE};
 
-/// Deeper nesting would use up the slots in which mlua keeps values, whatever the settings allow.
+/// Maximum nesting depth, regardless of the settings. Deeper nesting would exhaust mlua's value slots.
 const MAX_NESTING: usize = 6000;
 
-/// `cjson.decode`.
+/// Implements `cjson.decode`.
 pub(super) fn decode(args: &Args<'_>, settings: &Settings) -> Result<Value> {
     if args.len() != 1 {
         return Err(args.error(1, "expected 1 argument"));
@@ -41,7 +42,7 @@ struct Open {
     place: Place,
 }
 
-/// Where its next value goes.
+/// The index or key for the next value of an open table.
 enum Place {
     Index(usize),
     Key(Vec<u8>),
@@ -59,9 +60,9 @@ impl Decoder<'_> {
     fn document(&mut self) -> Result<Value> {
         let mut token = self.tokens.next();
         loop {
-            self.pace.spend(VALUE)?;
+            self.pace.spend(STEPS_PER_VALUE)?;
             let mut done = self.begin(token)?;
-            // Puts a complete value into what contains it, which may be complete by that.
+            // Add each completed value to its parent, which may in turn complete the parent.
             while let Some(value) = done.take() {
                 let Some(innermost) = self.open.last_mut() else {
                     return match self.tokens.next() {
@@ -76,7 +77,8 @@ impl Decoder<'_> {
         }
     }
 
-    /// Reads a value from its first token: a scalar or an empty table is complete, others are left open.
+    /// Starts reading a value at its first token. Scalars and empty tables are returned complete; other tables are left
+    /// open.
     fn begin(&mut self, token: Token) -> Result<Option<Value>> {
         let mut token = token;
         loop {
@@ -118,7 +120,7 @@ impl Decoder<'_> {
         }
     }
 
-    /// The innermost table if it ends here, nothing if another value follows.
+    /// Returns the innermost table if it ends here, or `None` if another value follows.
     fn after_value(&mut self) -> Result<Option<Value>> {
         let token = self.tokens.next();
         let Some(innermost) = self.open.last_mut() else {
@@ -145,7 +147,7 @@ impl Decoder<'_> {
         }
     }
 
-    /// A key with its colon.
+    /// Reads a key and the colon after it.
     fn key(&mut self, token: Token) -> Result<Vec<u8>> {
         let Token::String = token else {
             return Err(self.unexpected("object key string", token));

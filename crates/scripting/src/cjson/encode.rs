@@ -1,5 +1,5 @@
-//! Lua values to JSON. Tables that contain tables wait on a stack of our own, so that deep nesting costs no machine stack
-//! and none of Lua's nested C calls.
+//! Encodes Lua values as JSON. Nested tables are kept on an explicit stack, so deep nesting uses neither the native
+//! stack nor Lua's limited C call depth.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -11,17 +11,17 @@ use super::number;
 use super::settings::Settings;
 use crate::args::{Args, as_double, type_name};
 use crate::limits::MAX_OUTPUT;
-use crate::pace::{Pace, VALUE};
+use crate::pace::{Pace, STEPS_PER_VALUE};
 
-/// Deeper nesting would use up the slots in which mlua keeps values, whatever the settings allow.
+/// Maximum nesting depth, regardless of the settings. Deeper nesting would exhaust mlua's value slots.
 const MAX_NESTING: usize = 3000;
-/// The largest buffer that is kept for the next call.
-const KEPT_BUFFER: usize = 64 * 1024;
+/// Size of the largest buffer that is kept for the next call, in bytes.
+const MAX_KEPT_BUFFER_BYTES: usize = 64 * 1024;
 
-/// `cjson.encode` of one library.
+/// State of `cjson.encode` for one library instance.
 pub(super) struct Encoder {
     settings: Arc<Settings>,
-    /// Lua's `next`: an iteration that can be left and taken up again.
+    /// Lua's `next`, which allows an iteration to be suspended and resumed.
     next: Function,
     buffer: RefCell<Vec<u8>>,
 }
@@ -59,7 +59,7 @@ impl Encoder {
         run.document(args.value(1)).map_err(|error| args.placed(error))?;
         let out = run.out;
         let text = args.lua().create_string(&out)?;
-        if settings.keep_buffer.load(Relaxed) && out.capacity() <= KEPT_BUFFER {
+        if settings.keep_buffer.load(Relaxed) && out.capacity() <= MAX_KEPT_BUFFER_BYTES {
             self.buffer.replace(out);
         }
         Ok(Value::String(text))
@@ -73,19 +73,20 @@ struct Open {
 }
 
 enum Place {
-    /// The next index of an array, and its last.
+    /// The next and the last index of an array.
     Index(i64, i64),
     /// The key that was written last, `nil` at first.
     Key(Value),
 }
 
-/// What a table is to be written as.
+/// The JSON type that a table is encoded as.
 enum Shape {
     Array(i32),
     Object { has_tables: bool },
 }
 
-/// One call. Its errors do not say the place yet: inside an iteration of mlua's, Lua does not see the caller.
+/// State of one `encode` call. Its errors have no location yet, because Lua cannot see the caller from inside an mlua
+/// iteration.
 struct Run<'a> {
     next: &'a Function,
     out: Vec<u8>,
@@ -143,7 +144,7 @@ impl Run<'_> {
         if self.out.len() > MAX_OUTPUT {
             return Err(too_long());
         }
-        self.pace.spend(VALUE)?;
+        self.pace.spend(STEPS_PER_VALUE)?;
         match value {
             Value::Table(table) => self.begin(table),
             value => self.scalar(value),
@@ -188,7 +189,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// An object without tables, at once: several times faster than going on from key to key.
+    /// Writes an object without nested tables in one pass. This is several times faster than stepping from key to key.
     fn flat_object(&mut self, table: &Table) -> Result<()> {
         self.out.push(b'{');
         let mut is_first = true;
@@ -233,8 +234,9 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// An array if all keys are whole numbers from 1 on and not too many are missing. Indices that are no C `int` are
-    /// counted as lua-cjson counts them: as negative ones, which make an object unless a smaller one follows.
+    /// Classifies a table. It is an array if all keys are positive integers and it is not too sparse. As in lua-cjson,
+    /// an index that does not fit in a C `int` counts as negative, which makes the table an object unless a smaller
+    /// index follows.
     fn shape(&mut self, table: &Table) -> Result<Shape> {
         let (mut entries, mut last, mut only_indices, mut has_tables) = (0i32, 0i32, true, false);
         table.for_each(|key: Value, value: Value| {

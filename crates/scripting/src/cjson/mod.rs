@@ -1,5 +1,5 @@
-//! `cjson`: JSON, as lua-cjson 2.1.0 reads and writes it. Its settings hold for all scripts, so they live outside of the
-//! Lua that uses them.
+//! `cjson`: JSON support, compatible with lua-cjson 2.1.0. The settings apply to all scripts, so they are stored
+//! outside the Lua state.
 
 mod decode;
 mod encode;
@@ -14,12 +14,13 @@ use mlua::{Function, Lua, Result, Table, Value};
 use crate::args::add;
 pub use settings::Settings;
 
-/// The library's table, with the settings that `lua` was given as application data, else with settings of its own.
+/// Builds the `cjson` table. Uses the settings in the application data of `lua` if present, and private settings
+/// otherwise.
 pub(crate) fn table(lua: &Lua) -> Result<Table> {
     let settings = lua
         .app_data_ref::<Arc<Settings>>()
         .map(|shared| Arc::clone(&shared));
-    // Scripts may not see it later, or see another.
+    // Capture `next` now, because it may be hidden or replaced later.
     let next = lua.globals().raw_get("next")?;
     table_with(lua, &next, settings.unwrap_or_default())
 }
@@ -29,7 +30,7 @@ fn table_with(lua: &Lua, next: &Function, settings: Arc<Settings>) -> Result<Tab
     library.raw_set("_NAME", "cjson")?;
     library.raw_set("_VERSION", "2.1.0")?;
     library.raw_set("null", Value::NULL)?;
-    // A library with settings of its own, from the defaults.
+    // `cjson.new` creates an instance with its own default settings.
     let next_of_new = next.clone();
     add(lua, &library, "new", move |args| {
         table_with(args.lua(), &next_of_new, Arc::default())

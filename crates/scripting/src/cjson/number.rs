@@ -2,8 +2,8 @@
 
 use std::io::Write;
 
-/// The number at the start of `text` and how many bytes it takes, as `strtod` reads it without leading blanks: decimal,
-/// hexadecimal, `inf`, `infinity`, `nan`, `nan(...)`, each with a sign.
+/// Parses the number at the start of `text` and returns it with its length in bytes. Follows `strtod`, but does not
+/// skip whitespace. Accepts decimal, hexadecimal, `inf`, `infinity`, `nan` and `nan(...)`, each with an optional sign.
 pub(super) fn parse(text: &[u8]) -> Option<(f64, usize)> {
     let signed = usize::from(matches!(text.first(), Some(b'+' | b'-')));
     let magnitude = &text[signed..];
@@ -79,7 +79,7 @@ fn hexadecimal(text: &[u8]) -> Option<(f64, usize)> {
             mantissa = mantissa << 4 | digit;
             exponent_of_mantissa -= if is_fraction { 4 } else { 0 };
         } else {
-            // Too small to be kept, but it may decide which way to round.
+            // This digit does not fit in the mantissa, but it may decide the rounding direction.
             mantissa |= u64::from(digit != 0);
             exponent_of_mantissa += if is_fraction { 0 } else { 4 };
         }
@@ -95,7 +95,7 @@ fn hexadecimal(text: &[u8]) -> Option<(f64, usize)> {
     ))
 }
 
-/// An exponent with its letter, and how many bytes it takes.
+/// Parses an exponent, including its letter. Returns the value and the length in bytes.
 fn exponent(text: &[u8], letter: u8) -> Option<(i64, usize)> {
     if !text.first()?.eq_ignore_ascii_case(&letter) {
         return None;
@@ -116,7 +116,7 @@ fn count(text: &[u8], belongs: impl Fn(u8) -> bool) -> usize {
     text.iter().take_while(|byte| belongs(**byte)).count()
 }
 
-/// `mantissa * 2^exponent`, rounded to the nearest, ties to even.
+/// Returns `mantissa * 2^exponent`, rounded to nearest, ties to even.
 fn scale(mantissa: u64, exponent: i64) -> f64 {
     const MIN_EXPONENT: i64 = -1074;
     const MAX_EXPONENT: i64 = 1023;
@@ -148,7 +148,7 @@ fn scale(mantissa: u64, exponent: i64) -> f64 {
     kept * power_of_two(last)
 }
 
-/// 2 to a power between -1074 and 1023.
+/// Returns `2^exponent` for an exponent between -1074 and 1023.
 fn power_of_two(exponent: i64) -> f64 {
     if exponent >= -1022 {
         f64::from_bits(((exponent + 1023) as u64) << 52)
@@ -169,12 +169,12 @@ pub(super) fn format(number: f64, precision: usize, out: &mut Vec<u8>) {
     if number.is_infinite() {
         return out.extend_from_slice(b"inf");
     }
-    // Below this, whole numbers have no digit that is rounded away.
+    // Whole numbers below this limit need no rounding.
     let exact = 10u64.pow(precision.min(15) as u32);
     if number.trunc() == number && number < exact as f64 {
         return out.extend_from_slice(itoa::Buffer::new().format(number as u64).as_bytes());
     }
-    // d.ddde-ddd, with as many digits as wanted.
+    // Format as d.ddde-ddd with the requested number of digits.
     let mut text = [0u8; 40];
     let mut unwritten = &mut text[..];
     write!(unwritten, "{number:.*e}", precision - 1).expect("24 bytes at most");
@@ -272,7 +272,7 @@ mod tests {
         assert_eq!(parse(b"0x1.8p-1075"), Some((5e-324, 11)));
         assert_eq!(parse(b"0x1p-9999999999999999999999"), Some((0.0, 27)));
         assert_eq!(parse(b"0x1p99999999999999999999999"), Some((f64::INFINITY, 27)));
-        // 2^53 + 1 lies in the middle: to even, but upwards if anything follows.
+        // 2^53 + 1 is a tie: it rounds to even, or up if a nonzero digit follows.
         assert_eq!(parse(b"0x20000000000001"), Some((9_007_199_254_740_992.0, 16)));
         assert_eq!(
             parse(b"0x20000000000001.0000000001"),

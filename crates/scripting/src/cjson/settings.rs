@@ -1,4 +1,4 @@
-//! What scripts can set of the library, and the functions by which they do.
+//! The `cjson` settings, and the functions that scripts call to change them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering::Relaxed};
@@ -7,20 +7,21 @@ use mlua::{Lua, Result, Table, Value};
 
 use crate::args::{Args, add};
 
-/// The settings of one library. Several Luas may share them, as Redis's scripts share one Lua.
+/// The settings of one library instance. Several Lua states may share them, because in Redis all scripts share one
+/// state.
 #[derive(Debug)]
 pub struct Settings {
-    /// Write a too sparse array as an object, not as an error.
+    /// Whether an excessively sparse array is written as an object instead of raising an error.
     pub(super) sparse_convert: AtomicBool,
-    /// An array is too sparse if it is this many times longer than it has elements; 0: never.
+    /// Ratio of length to element count above which an array is too sparse. 0 disables the check.
     pub(super) sparse_ratio: AtomicI32,
     /// Arrays up to this length are not too sparse.
     pub(super) sparse_safe: AtomicI32,
     pub(super) encode_max_depth: AtomicI32,
     pub(super) decode_max_depth: AtomicI32,
-    /// What becomes of infinities and NaN: 0 an error, 1 their names, 2 `null`.
+    /// Encoding of infinities and NaN: 0 raises an error, 1 writes their names, 2 writes `null`.
     pub(super) encode_invalid: AtomicI32,
-    /// Take infinities, NaN and hexadecimal numbers.
+    /// Whether the decoder accepts infinities, NaN and hexadecimal numbers.
     pub(super) decode_invalid: AtomicBool,
     pub(super) keep_buffer: AtomicBool,
     /// Significant digits.
@@ -43,7 +44,7 @@ impl Default for Settings {
     }
 }
 
-/// Adds the functions that set and show the settings.
+/// Adds the functions that get and set the settings.
 pub(super) fn add_functions(lua: &Lua, library: &Table, settings: &Arc<Settings>) -> Result<()> {
     let add = |name, function: fn(&Args<'_>, &Settings) -> Result<Vec<Value>>| {
         let settings = Arc::clone(settings);
@@ -101,13 +102,13 @@ fn at_most(args: &Args<'_>, most: usize) -> Result<()> {
     Ok(())
 }
 
-/// Sets and shows a number.
+/// Updates an integer setting if the argument is given, and returns the current value.
 fn integer(args: &Args<'_>, number: usize, setting: &AtomicI32, min: i32, max: i32) -> Result<Value> {
     if !args.is_missing_or_nil(number) {
-        // The low 32 bits, as a C `int` gets them.
+        // Keep the low 32 bits, like a cast to a C `int`.
         let value = args.integer(number)? as i32;
         if !(min..=max).contains(&value) {
-            // Always called the first, as in lua-cjson.
+            // The error always names argument 1, as in lua-cjson.
             return Err(args.error(1, &format!("expected integer between {min} and {max}")));
         }
         setting.store(value, Relaxed);
@@ -115,7 +116,7 @@ fn integer(args: &Args<'_>, number: usize, setting: &AtomicI32, min: i32, max: i
     Ok(Value::Number(f64::from(setting.load(Relaxed))))
 }
 
-/// Sets and shows a switch: a boolean, `on` or `off`.
+/// Updates a boolean setting if a boolean, `on` or `off` is given, and returns the current value.
 fn switch(args: &Args<'_>, setting: &AtomicBool) -> Result<Value> {
     match args.value(1) {
         Value::Nil => {}
@@ -125,7 +126,7 @@ fn switch(args: &Args<'_>, setting: &AtomicBool) -> Result<Value> {
     Ok(Value::Boolean(setting.load(Relaxed)))
 }
 
-/// Which of the words the first argument is.
+/// Returns the index of the first argument in `words`.
 fn option(args: &Args<'_>, words: &[&str]) -> Result<usize> {
     let given = args.string(1)?;
     let given = given.as_bytes();

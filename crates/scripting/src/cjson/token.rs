@@ -1,15 +1,15 @@
-//! The parts of a JSON text, with what lua-cjson takes beyond the standard. A NUL ends the text, as it ends a C string.
+//! JSON tokenizer, including lua-cjson's nonstandard extensions. A NUL ends the input, as in a C string.
 
 use super::number;
 
-/// What stands at one place of the text.
+/// A JSON token.
 #[derive(Clone, Copy)]
 pub(super) enum Token {
     ObjectBegin,
     ObjectEnd,
     ArrayBegin,
     ArrayEnd,
-    /// Its content is the reader's [`Tokens::string`].
+    /// A string. Its content is in [`Tokens::string`].
     String,
     Number(f64),
     Boolean(bool),
@@ -17,12 +17,12 @@ pub(super) enum Token {
     Colon,
     Comma,
     End,
-    /// None of them, and why.
+    /// Invalid input, with the reason.
     Error(&'static str),
 }
 
 impl Token {
-    /// How error texts call it.
+    /// Returns the token's name for error messages.
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::ObjectBegin => "T_OBJ_BEGIN",
@@ -44,9 +44,9 @@ impl Token {
 /// Reads tokens one after the other.
 pub(super) struct Tokens<'a> {
     text: &'a [u8],
-    /// Where the next token or blank stands.
+    /// Offset of the next token or whitespace.
     pub(super) position: usize,
-    /// Where the last token began, or where its error is.
+    /// Offset of the last token, or of the error in it.
     pub(super) start: usize,
     /// The content of the last string.
     pub(super) string: Vec<u8>,
@@ -92,7 +92,7 @@ impl<'a> Tokens<'a> {
         }
     }
 
-    /// The byte `ahead` of the place, 0 behind the end.
+    /// Returns the byte at `position + ahead`, or 0 past the end.
     fn at(&self, ahead: usize) -> u8 {
         self.text.get(self.position + ahead).copied().unwrap_or(0)
     }
@@ -113,7 +113,8 @@ impl<'a> Tokens<'a> {
         }
     }
 
-    /// Whether a number, if it is one, is none of JSON's: signed with a plus, hexadecimal, zeros in front, infinite.
+    /// Returns `true` if the input starts with a number form that JSON forbids: a plus sign, hexadecimal, leading
+    /// zeros, infinity or NaN.
     fn is_invalid_number(&self) -> bool {
         let text = self.rest();
         let magnitude = match text {
@@ -186,7 +187,7 @@ impl<'a> Tokens<'a> {
             }
             code => (code, 6),
         };
-        // Fails for the second half of a pair that stands alone.
+        // Fails for an unpaired low surrogate.
         let character = char::from_u32(code)?;
         self.string
             .extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());

@@ -7,7 +7,7 @@ use mlua::{Lua, Result, Table};
 
 use crate::args::add;
 
-/// The library's table.
+/// Builds the `cmsgpack` table.
 pub(crate) fn table(lua: &Lua) -> Result<Table> {
     let library = lua.create_table()?;
     library.raw_set("_NAME", "cmsgpack")?;

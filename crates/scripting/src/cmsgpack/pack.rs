@@ -4,14 +4,14 @@ use mlua::{Error, Result, Table, Value};
 
 use crate::args::{Args, as_double};
 use crate::limits::MAX_OUTPUT;
-use crate::pace::{Pace, VALUE};
+use crate::pace::{Pace, STEPS_PER_VALUE};
 
 /// Tables nested deeper than this are written as `nil`: they may contain themselves.
 const MAX_NESTING: usize = 16;
-/// Lua 5.1 gives a function 8000 stack slots, and Redis asks for two for each argument.
+/// Maximum number of arguments. Lua 5.1 gives a function 8000 stack slots, and Redis reserves two per argument.
 const MAX_ARGUMENTS: usize = 4000;
 
-/// All arguments, one after the other.
+/// Packs all arguments in order into one string.
 pub(super) fn pack(args: &Args<'_>) -> Result<Value> {
     if args.len() == 0 {
         return Err(args.error(0, "MessagePack pack needs input."));
@@ -29,7 +29,8 @@ pub(super) fn pack(args: &Args<'_>) -> Result<Value> {
     args.lua().create_string(packer.out).map(Value::String)
 }
 
-/// Its errors do not say the place yet: inside an iteration of mlua's, Lua does not see the caller.
+/// State of one `pack` call. Its errors have no location yet, because Lua cannot see the caller from inside an mlua
+/// iteration.
 struct Packer<'a> {
     out: Vec<u8>,
     pace: Pace<'a>,
@@ -42,7 +43,7 @@ impl Packer<'_> {
                 "MessagePack output exceeds {MAX_OUTPUT} bytes"
             )));
         }
-        self.pace.spend(VALUE)?;
+        self.pace.spend(STEPS_PER_VALUE)?;
         match value {
             Value::String(string) => {
                 let bytes = string.as_bytes();
@@ -76,7 +77,7 @@ impl Packer<'_> {
         })
     }
 
-    /// Of an array or a map: one byte for up to 15 entries, else `wide` and 16 or 32 bits.
+    /// Writes an array or map header: one byte for up to 15 entries, otherwise a `wide` tag and a 16- or 32-bit count.
     fn header(&mut self, entries: usize, narrow: u8, wide: u8) {
         match entries {
             0..=15 => self.out.push(narrow | entries as u8),
@@ -94,10 +95,10 @@ impl Packer<'_> {
         }
     }
 
-    /// Whole numbers as the shortest integer, others as a float if it holds them exactly.
+    /// Writes a number. Whole numbers use the shortest integer type. Others use a 32-bit float if that is exact.
     fn number(&mut self, number: f64) {
         let integer = number as i64;
-        // 2^63 saturates to the greatest integer, which reads back as 2^63.
+        // 2^63 saturates to `i64::MAX`, which converts back to 2^63.
         if integer as f64 == number && integer != i64::MAX {
             self.integer(integer);
         } else if f64::from(number as f32) == number {
@@ -127,7 +128,7 @@ impl Packer<'_> {
     }
 }
 
-/// The number of entries, and whether their keys are exactly 1 to that number.
+/// Returns the number of entries, and whether the keys run exactly from 1 to that number.
 fn count(table: &Table) -> Result<(usize, bool)> {
     let (mut entries, mut only_indices, mut max) = (0, true, 0.0);
     table.for_each(|key: Value, _: Value| {

@@ -1,37 +1,37 @@
-//! MessagePack to Lua values. Nested values wait on a stack of our own, so that hostile nesting costs no machine stack;
-//! tables grow with the input that is really there, not with what a header announces.
+//! Decodes MessagePack into Lua values. Nested values are kept on an explicit stack, so malicious nesting cannot
+//! overflow the native stack. Tables grow with the actual input, not with the length that a header claims.
 
 use mlua::{Lua, MultiValue, Result, Table, Value};
 
 use crate::args::{Args, MAX_RESULTS};
-use crate::pace::{Pace, VALUE};
+use crate::pace::{Pace, STEPS_PER_VALUE};
 
-/// Deeper nesting would use up the slots in which mlua keeps values.
+/// Maximum nesting depth. Deeper nesting would exhaust mlua's value slots.
 const MAX_NESTING: usize = 3000;
 
-/// Everything.
+/// Unpacks all values in the input.
 pub(super) fn unpack(args: &Args<'_>) -> Result<MultiValue> {
     unpack_some(args, 0, 0)
 }
 
-/// One value from an offset, after the offset of the next.
+/// Unpacks one value at an offset. Returns the next offset, followed by the value.
 pub(super) fn unpack_one(args: &Args<'_>) -> Result<MultiValue> {
     let offset = args.integer_or(2, 0)?;
     unpack_some(args, 1, offset)
 }
 
-/// As many values as the second argument says, after the offset of the next.
+/// Unpacks up to the number of values given by the second argument. Returns the next offset, followed by the values.
 pub(super) fn unpack_limit(args: &Args<'_>) -> Result<MultiValue> {
     let limit = args.integer(2)?;
     let offset = args.integer_or(3, 0)?;
     unpack_some(args, limit, offset)
 }
 
-/// Neither limit nor offset stands for everything, without an offset in front.
+/// Unpacks up to `limit` values starting at `offset`. If both are 0, returns all values and omits the leading offset.
 fn unpack_some(args: &Args<'_>, limit: i64, offset: i64) -> Result<MultiValue> {
     let input = args.string(1)?;
     let input = input.as_bytes();
-    // The texts show 32 bits of each number, as in Redis.
+    // Error messages truncate each number to 32 bits, as in Redis.
     let length = input.len() as i32;
     let (Ok(wanted), Ok(start)) = (usize::try_from(limit), usize::try_from(offset)) else {
         let shown = offset as i32;
@@ -58,11 +58,11 @@ fn unpack_some(args: &Args<'_>, limit: i64, offset: i64) -> Result<MultiValue> {
         match reader.value() {
             Ok(value) => results.push(value),
             Err(Failure::Malformed(reason @ Malformed::BadKey(_))) => {
-                // Raised by the table itself, which does not know the caller.
+                // The table operation raises this error, so it has no caller location.
                 return Err(mlua::Error::RuntimeError(reason.text().to_owned()));
             }
             Err(Failure::Malformed(reason)) => return Err(args.raise(reason.text())),
-            // Results that are tables or strings stand in the slots in which mlua keeps values, which are as many.
+            // Table and string results occupy mlua's value slots, which have the same limit as the Lua stack.
             Err(Failure::Lua(mlua::Error::StackError)) => {
                 return Err(args.raise(Malformed::TooManyResults.text()));
             }
@@ -92,7 +92,7 @@ enum Malformed {
     BadFormat,
     TooDeep,
     TooManyResults,
-    /// A key that no table can have.
+    /// A value that is not a valid Lua table key.
     BadKey(&'static str),
 }
 
@@ -133,7 +133,7 @@ enum Kind {
     Map { left: u32, key: Option<Value> },
 }
 
-/// What stands at the reader's place.
+/// The item at the reader's position.
 enum Item {
     Value(Value),
     Open(Kind),
@@ -146,11 +146,11 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// One value with all that it contains.
+    /// Reads one value, including all nested values.
     fn value(&mut self) -> std::result::Result<Value, Failure> {
         let mut open: Vec<Open> = Vec::new();
         loop {
-            self.pace.spend(VALUE)?;
+            self.pace.spend(STEPS_PER_VALUE)?;
             let mut done = match self.item()? {
                 Item::Value(value) => Some(value),
                 Item::Open(_) if open.len() >= MAX_NESTING => return Err(Malformed::TooDeep.into()),
@@ -160,7 +160,7 @@ impl Reader<'_> {
                     None
                 }
             };
-            // Puts what is complete into what contains it, which may be complete by that.
+            // Add each completed value to its parent, which may in turn complete the parent.
             loop {
                 let Some(innermost) = open.last_mut() else {
                     return Ok(done.expect("nothing is open, so a value was complete"));
@@ -191,7 +191,7 @@ impl Reader<'_> {
             0xcc => Value::Number(f64::from(u8::from_be_bytes(self.take()?))),
             0xcd => Value::Number(f64::from(u16::from_be_bytes(self.take()?))),
             0xce => Value::Number(f64::from(u32::from_be_bytes(self.take()?))),
-            // Unsigned ones above 2^63 come out negative, as in Redis.
+            // Unsigned integers above 2^63 become negative, as in Redis.
             0xcf | 0xd3 => Value::Number(i64::from_be_bytes(self.take()?) as f64),
             0xd0 => Value::Number(f64::from(i8::from_be_bytes(self.take()?))),
             0xd1 => Value::Number(f64::from(i16::from_be_bytes(self.take()?))),

@@ -1,5 +1,6 @@
-//! Compares the libraries with those inside a real `redis-server`: fixed expressions and random ones, each shown by the
-//! same script. Ignored by default; run with `cargo test -p holdfast-scripting --lib oracle -- --ignored`.
+//! Compares the libraries with those of a real `redis-server`, using fixed and random expressions. Both sides format
+//! results with the same script. Ignored by default; run with `cargo test -p holdfast-scripting --lib oracle --
+//! --ignored`.
 
 mod random;
 mod server;
@@ -19,7 +20,7 @@ fn assert_same(redis: &mut Redis, ours: &str, expression: &str) {
 #[ignore = "needs redis-server"]
 fn fixed_expressions() {
     let mut redis = Redis::start("fixed");
-    // One Lua for all, as there: settings made by one expression hold for the next.
+    // Use a single Lua state, as Redis does, so settings carry over from one expression to the next.
     let lua = lua();
     for expression in include_str!("expressions.txt").lines() {
         assert_same(&mut redis, &eval(&lua, expression), expression);

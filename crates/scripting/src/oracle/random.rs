@@ -1,8 +1,8 @@
-//! Random calls of the libraries, valid and broken ones.
+//! Generates random library calls, both valid and malformed.
 
 use rand::{Rng, rngs::SmallRng, seq::IndexedRandom};
 
-/// A call of one of the functions.
+/// Returns a random call to a library function.
 pub(super) fn expression(rng: &mut SmallRng) -> String {
     match rng.random_range(0..10) {
         0 => format!("cjson.encode({})", value(rng, 3)),
@@ -22,7 +22,7 @@ fn pick<T: Clone>(rng: &mut SmallRng, from: &[T]) -> T {
     from.choose(rng).expect("not empty").clone()
 }
 
-/// Bytes as a Lua string.
+/// Formats bytes as a Lua string literal.
 fn literal(bytes: &[u8]) -> String {
     let mut text = String::from("'");
     for byte in bytes {
@@ -54,7 +54,8 @@ fn value(rng: &mut SmallRng, depth: u32) -> String {
             let key = |rng: &mut SmallRng| match rng.random_range(0..4) {
                 0 => rng.random_range(-2..25).to_string(),
                 1 => pick(rng, &["1.5", "2^31", "2^31-1", "2^32", "1e300", "true", "-1e15"]).into(),
-                // Redis's Lua hashes all bytes of a long string, ours every other: tables come in other orders.
+                // Keep keys short. Redis's Lua hashes every byte of a long string and ours every other byte, so table
+                // order would differ.
                 _ => literal(text(rng).get(..8).unwrap_or_default()),
             };
             let pair = |rng: &mut SmallRng| format!("[{}] = {}", key(rng), value(rng, depth - 1));
@@ -187,7 +188,7 @@ fn number_text(rng: &mut SmallRng) -> Vec<u8> {
         .collect()
 }
 
-/// The text with a few bytes changed, taken away or added.
+/// Returns generated text with a few bytes changed, removed or inserted.
 fn broken(rng: &mut SmallRng, make: fn(&mut SmallRng, u32) -> Vec<u8>) -> Vec<u8> {
     let mut bytes = make(rng, 3);
     for _ in 0..rng.random_range(1..3) {

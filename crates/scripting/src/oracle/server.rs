@@ -38,7 +38,7 @@ impl Redis {
         }
     }
 
-    /// What a script answers, text or error.
+    /// Runs a script and returns its string result or its error.
     pub(super) fn eval(&mut self, script: &str) -> String {
         let length = script.len();
         let command = format!("*3\r\n$4\r\nEVAL\r\n${length}\r\n{script}\r\n$1\r\n0\r\n");

@@ -1,4 +1,4 @@
-//! AUTH, HELLO, RESET, QUIT: who the client is and how it speaks.
+//! AUTH, HELLO, RESET, QUIT: client authentication and protocol selection.
 
 use std::sync::atomic::Ordering;
 
@@ -13,7 +13,7 @@ use holdfast_resp::{Proto, parse_i64};
 use super::{Call, ServerCommand, ServerError, ServerResult};
 use crate::commands::Action;
 
-/// The family.
+/// The commands declared in this module.
 pub const COMMANDS: &[&ServerCommand] = &[&AUTH, &HELLO, &RESET, &QUIT];
 
 const AUTH: ServerCommand = ServerCommand {
@@ -98,7 +98,7 @@ const QUIT: ServerCommand = ServerCommand {
 
 const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";
 
-/// Checks a name and password and makes the session that user's. `command`: AUTH or HELLO as it was written.
+/// Checks the credentials and logs the session in. `command` is AUTH or HELLO as the client spelled it.
 fn authenticate(
     call: &mut Call<'_, '_>,
     command: &[u8],
@@ -204,7 +204,7 @@ fn hello(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     Ok(Flow::Continue)
 }
 
-/// A valid name of a connection.
+/// Validates a connection name.
 pub(super) fn client_name(name: &[u8]) -> Result<String, ServerError> {
     if name.iter().any(|b| !(b'!'..=b'~').contains(b)) {
         return Err(ServerError::new(

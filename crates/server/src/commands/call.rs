@@ -19,9 +19,9 @@ use crate::server::Server;
 /// A declared command of the server.
 #[derive(Debug)]
 pub struct ServerCommand {
-    /// What it declares.
+    /// The command's declaration.
     pub spec: &'static Spec,
-    /// What it does.
+    /// The command's implementation.
     pub run: Action,
 }
 
@@ -34,22 +34,22 @@ pub enum Action {
     Container,
 }
 
-/// What a handler of the server may use.
+/// The context passed to a server command handler.
 #[derive(Debug)]
 pub struct Call<'a, 'k> {
     /// The server.
     pub server: &'a Arc<Server>,
     /// The connection.
     pub session: &'a mut Session,
-    /// The thread; the reply is built in it.
+    /// The worker thread's state, which holds the reply buffer.
     pub w: &'a mut Worker,
     /// The command or subcommand itself.
     pub entry: &'static Entry,
-    /// All shards, inside EXEC.
+    /// The locks on all shards, when running inside EXEC.
     pub locked: Option<&'a mut Locked<'k>>,
 }
 
-/// A handler of the server: writes exactly one reply and says how the connection goes on.
+/// A server command handler. It writes exactly one reply and returns what the connection should do next.
 pub type ServerHandler = fn(&mut Call<'_, '_>, Args<'_>) -> ServerResult;
 
 impl<'k> Call<'_, 'k> {
@@ -88,14 +88,14 @@ impl<'k> Call<'_, 'k> {
         }
     }
 
-    /// The end of a handler that answers OK.
+    /// Replies OK and returns the handler's result.
     pub fn ok(&mut self) -> ServerResult {
         self.w.reply.ok();
         Ok(Flow::Continue)
     }
 
-    /// Puts what is in the client's mailbox into the reply, at `at`. A subscription's last messages come before the
-    /// reply that ends it, or they would be taken for replies to the commands that follow.
+    /// Inserts the messages from the client's mailbox into the reply buffer at `at`. A subscription's last messages
+    /// must precede the reply that ends it, or the client would mistake them for replies to later commands.
     pub fn deliver_mail(&mut self, at: usize) {
         if self.session.client.has_mail() && self.session.replies == Replies::On {
             let mut reply = self.w.reply.take();
@@ -142,7 +142,7 @@ impl<'k> Call<'_, 'k> {
     }
 }
 
-/// The reply of a container's HELP: usage and explanation of each subcommand.
+/// Writes a container command's HELP reply: the usage and description of each subcommand.
 pub fn help(call: &mut Call<'_, '_>, container: &str, lines: &[(&str, &str)]) -> ServerResult {
     help_lines(&mut call.w.reply, container, lines);
     Ok(Flow::Continue)
@@ -160,7 +160,7 @@ pub fn help_lines(reply: &mut Reply, container: &str, lines: &[(&str, &str)]) {
     }
 }
 
-/// A subcommand whose number of arguments only its handler can judge.
+/// Returns the arity error for a subcommand whose argument count only its handler can check.
 pub fn wrong_subcommand(entry: &Entry, args: Args<'_>) -> ServerError {
     let container = entry
         .spec

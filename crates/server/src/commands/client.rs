@@ -1,5 +1,5 @@
-//! CLIENT: <https://redis.io/commands/client-info>. What a connection says and asks about itself; others of the family
-//! are in [`super::client_list`], [`super::client_kill`] and [`super::client_pause`].
+//! CLIENT: <https://redis.io/commands/client-info>. Subcommands that get or set the calling connection's own state.
+//! Other subcommands are in [`super::client_list`], [`super::client_kill`] and [`super::client_pause`].
 
 use std::sync::atomic::Ordering;
 
@@ -15,7 +15,7 @@ use super::auth::client_name;
 use super::{Call, ServerCommand, ServerError, ServerResult, help};
 use crate::commands::Action;
 
-/// The family.
+/// The commands declared in this module.
 pub const COMMANDS: &[&ServerCommand] = &[
     &CLIENT,
     &CLIENT_CAPA,
@@ -305,7 +305,7 @@ const HELP: &[(&str, &str)] = &[
     ("UNPAUSE", "End a pause."),
 ];
 
-/// A capability that this server does not know is one that it does not use.
+/// Handles CLIENT CAPA. Unknown capabilities are ignored.
 fn capa(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     if args.from(2).any(|word| word.eq_ignore_ascii_case(b"redirect")) {
         let client = &call.session.client;

@@ -1,7 +1,7 @@
-//! Which connections CLIENT LIST and CLIENT KILL are about: <https://valkey.io/commands/client-list/>. Redis knows TYPE,
-//! ID, USER, ADDR, LADDR, SKIPME and MAXAGE; the others are Valkey's, and so is that LIST combines them.
+//! Connection filters for CLIENT LIST and CLIENT KILL: <https://valkey.io/commands/client-list/>. Redis supports TYPE,
+//! ID, USER, ADDR, LADDR, SKIPME and MAXAGE. The other filters come from Valkey, as does combining filters in LIST.
 //!
-//! A connection has to fit every filter; one that is given again replaces the one before.
+//! A connection must match every filter. A repeated filter replaces the earlier one.
 
 use std::sync::atomic::Ordering;
 
@@ -13,7 +13,7 @@ use holdfast_resp::parse_i64;
 use super::ServerError;
 use crate::server::Server;
 
-/// What a filter looks at.
+/// The client attribute that a filter checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Field {
     Type,
@@ -31,7 +31,7 @@ enum Field {
     Idle,
 }
 
-/// Every filter beside ID and SKIPME: its word, what it looks at, and whether there is one with `NOT-` before it.
+/// All filters except ID and SKIPME: the keyword, the attribute checked, and whether a `NOT-` form exists.
 const FIELDS: &[(&str, Field, bool)] = &[
     ("TYPE", Field::Type, true),
     ("USER", Field::User, true),
@@ -53,9 +53,9 @@ enum Wanted<'a> {
     Text(&'a [u8]),
     Class(ClientClass),
     Db(u32),
-    /// Seconds at least.
+    /// Minimum connection age, in seconds.
     MaxAge(i64),
-    /// Seconds at least.
+    /// Minimum idle time, in seconds.
     Idle(i64),
 }
 
@@ -66,19 +66,19 @@ struct Test<'a> {
     wanted: Wanted<'a>,
 }
 
-/// How the two commands read the same filters.
+/// The differences in how CLIENT LIST and CLIENT KILL parse filters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Style {
-    /// An id that is no number is an error; ids that no client can have fit none.
+    /// A non-numeric id is an error. An out-of-range id matches no client.
     List,
     /// An id must be a number above 0.
     Kill,
 }
 
-/// See the module's documentation.
+/// A set of filters that a connection must all match.
 #[derive(Debug)]
 pub struct Filter<'a> {
-    /// Ids, in the order given; None: all.
+    /// The requested ids in the order given, or `None` to match any id.
     pub ids: Option<Vec<i64>>,
     not_ids: Vec<i64>,
     tests: Vec<Test<'a>>,
@@ -86,7 +86,7 @@ pub struct Filter<'a> {
 }
 
 impl<'a> Filter<'a> {
-    /// The client at one address.
+    /// Creates a filter that matches the client at `addr`.
     pub fn addr(addr: &'a [u8]) -> Self {
         Self {
             ids: None,
@@ -100,10 +100,10 @@ impl<'a> Filter<'a> {
         }
     }
 
-    /// Reads filters from argument 2 on.
+    /// Parses filters starting at argument 2.
     ///
     /// # Errors
-    /// A word that is no filter, a filter without its value, a value that no client can have.
+    /// Returns an error for an unknown filter, a missing value or an invalid value.
     pub fn parse(server: &Server, args: Args<'a>, style: Style) -> Result<Self, ServerError> {
         let mut filter = Self {
             ids: None,
@@ -143,7 +143,7 @@ impl<'a> Filter<'a> {
         Ok(filter)
     }
 
-    /// True if the connection fits. `me`: the id of who asks.
+    /// Returns `true` if the connection matches. `me` is the calling client's id.
     pub fn matches(&self, client: &Client, me: u64, steady_ms: i64) -> bool {
         let id = client.id as i64;
         !(self.skip_me && client.id == me)
@@ -168,7 +168,7 @@ fn field(word: &[u8]) -> Option<(Field, bool)> {
         .map(|(_, field, _)| (*field, negated))
 }
 
-/// One id and what follows it, up to the next filter.
+/// Parses one or more ids, up to the next filter keyword.
 fn ids(rest: &mut Cursor<'_>, style: Style) -> Result<Vec<i64>, ServerError> {
     let mut ids = Vec::new();
     loop {
@@ -183,7 +183,7 @@ fn ids(rest: &mut Cursor<'_>, style: Style) -> Result<Vec<i64>, ServerError> {
         if !more {
             return Ok(ids);
         }
-        // CLIENT KILL's next word is an id or a mistake in the grammar, as it is in Redis.
+        // As in Redis, CLIENT KILL reports a syntax error if the next argument is not an id.
         if style == Style::Kill && rest.peek().and_then(parse_i64).is_none() {
             return Err(CmdError::Syntax.into());
         }
@@ -254,7 +254,7 @@ fn seconds(word: &[u8], error: &str) -> Result<i64, ServerError> {
     seconds.ok_or_else(|| ServerError::new(error))
 }
 
-/// A class by its name.
+/// Parses a client class name.
 fn class(name: &[u8]) -> Result<ClientClass, ServerError> {
     match name.to_ascii_lowercase().as_slice() {
         b"normal" => Ok(ClientClass::Normal),
@@ -298,7 +298,7 @@ impl Test<'_> {
     }
 }
 
-/// The address without its port, and without the brackets of IPv6.
+/// Returns the address without its port or IPv6 brackets.
 fn ip(addr: &str) -> &str {
     let host = addr.rsplit_once(':').map_or(addr, |(host, _)| host);
     host.strip_prefix('[')

@@ -12,7 +12,7 @@ use super::client_filter::{Filter, Style};
 use super::{Call, ServerCommand, ServerError, ServerResult};
 use crate::commands::Action;
 
-/// The family.
+/// The commands declared in this module.
 pub const COMMANDS: &[&ServerCommand] = &[&CLIENT_KILL];
 
 const CLIENT_KILL: ServerCommand = ServerCommand {
@@ -78,7 +78,7 @@ fn kill(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     Ok(flow)
 }
 
-/// Ends the connections that match; how many they are, and whether the caller is among them.
+/// Closes the matching connections. Returns their count, and `Flow::Close` if the caller is one of them.
 fn kill_all(call: &mut Call<'_, '_>, filter: &Filter<'_>) -> (i64, Flow) {
     let server = Arc::clone(call.server);
     let me = call.session.client.id;
@@ -89,12 +89,13 @@ fn kill_all(call: &mut Call<'_, '_>, filter: &Filter<'_>) -> (i64, Flow) {
         }
         killed += 1;
         if client.id == me {
-            // Its reply still leaves.
+            // The caller still gets its reply.
             flow = Flow::Close;
             continue;
         }
         client.kill();
-        // From now on nothing may be given to it, though its own thread may not have noticed yet.
+        // Unblock the client now so that it is served no data, because its own thread may not have noticed the kill
+        // yet.
         if let Some(waiter) = client.waiter() {
             blocking::unblock(&server.engine, call.locked.as_deref_mut(), &waiter, b"");
         }

@@ -1,5 +1,5 @@
-//! CLIENT LIST and CLIENT INFO: <https://redis.io/commands/client-list>. One line for each connection, in the fields of
-//! Redis 7.2 and `capa` of Valkey.
+//! CLIENT LIST and CLIENT INFO: <https://redis.io/commands/client-list>. Prints one line per connection, with the Redis
+//! 7.2 fields plus Valkey's `capa`.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use super::client_filter::{Filter, Style};
 use super::{Call, ServerCommand, ServerResult};
 use crate::commands::Action;
 
-/// The family.
+/// The commands declared in this module.
 pub const COMMANDS: &[&ServerCommand] = &[&CLIENT_INFO, &CLIENT_LIST];
 
 const CLIENT_INFO: ServerCommand = ServerCommand {
@@ -92,7 +92,7 @@ fn list(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let (me, steady_ms) = (call.session.client.id, call.w.steady_ms);
     let clients: Vec<Arc<Client>> = match &filter.ids {
         None => server.engine.clients.open().collect(),
-        // In the order asked for, each as often as asked for.
+        // Keep the requested order, including duplicates.
         Some(ids) => ids
             .iter()
             .filter_map(|&id| server.engine.clients.get(u64::try_from(id).ok()?))

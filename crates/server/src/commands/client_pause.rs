@@ -13,7 +13,7 @@ use holdfast_resp::{Reply, parse_i64};
 use super::{Call, ServerCommand, ServerError, ServerResult, wrong_subcommand};
 use crate::commands::Action;
 
-/// The family.
+/// The commands declared in this module.
 pub const COMMANDS: &[&ServerCommand] = &[&CLIENT_PAUSE, &CLIENT_UNBLOCK, &CLIENT_UNPAUSE];
 
 const CLIENT_PAUSE: ServerCommand = ServerCommand {

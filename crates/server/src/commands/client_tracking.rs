@@ -1,5 +1,5 @@
-//! CLIENT TRACKING, CACHING, GETREDIR and TRACKINGINFO: <https://redis.io/commands/client-tracking>. What they set up is
-//! [`crate::tracking`]'s.
+//! CLIENT TRACKING, CACHING, GETREDIR and TRACKINGINFO: <https://redis.io/commands/client-tracking>. Tracking is
+//! implemented in [`crate::tracking`].
 
 use holdfast_commands::args::Args;
 use holdfast_commands::error::CmdError;
@@ -13,7 +13,7 @@ use holdfast_resp::parse_i64;
 use super::{Call, ServerCommand, ServerError, ServerResult};
 use crate::commands::Action;
 
-/// The family.
+/// The commands declared in this module.
 pub const COMMANDS: &[&ServerCommand] = &[
     &CLIENT_CACHING,
     &CLIENT_GETREDIR,
@@ -137,7 +137,7 @@ fn tracking(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         session.engine.tracking.disable(&session.client);
     }
     call.session.tracks = on;
-    // Inside EXEC what is read next is tracked already.
+    // Inside EXEC, tracking applies from the very next read.
     call.session.note_tracker(call.w);
     call.ok()
 }
@@ -177,7 +177,7 @@ fn parse<'a>(call: &Call<'_, '_>, args: Args<'a>) -> Result<(Options, Vec<&'a [u
     Ok((options, prefixes))
 }
 
-/// What does not go together, or with how the client tracks already.
+/// Rejects options that conflict with each other or with the client's current tracking mode.
 fn check(call: &Call<'_, '_>, options: Options, prefixes: &[&[u8]]) -> Result<(), ServerError> {
     let client = &call.session.client;
     let had = |bit: u32| client.has_flag(bit);

@@ -1,14 +1,14 @@
-//! CLUSTERSCAN: a walk over the keys of a whole cluster, whichever nodes have them, while slots move and nodes fail over:
-//! <https://valkey.io/commands/clusterscan/>. The cursor's hash tag has clients ask the right node.
+//! CLUSTERSCAN: scans the keys of the whole cluster, even while slots move and nodes fail over:
+//! <https://valkey.io/commands/clusterscan/>. The cursor's hash tag routes the client to the right node.
 //!
 //! ```text
-//! cursor:   fingerprint-{tag}-within.step.last      0-{tag}-0: a slot, and what follows it, begins
+//! cursor:   fingerprint-{tag}-within.step.last      0-{tag}-0: start a new range at the tag's slot
 //! ```
 //!
-//! A walk goes over all slots in a row that a node has, from that of the tag to `last`. Their keys are in shards of the
-//! keyspace, which are visited one after the other (`step`). If a slot of the row goes away in the middle, the row ends before
-//! it, and a new one begins with it where it is then; all begins anew with the tag's slot if the fingerprint is another
-//! process's. So keys may come twice, and none is left out that was there all the time.
+//! A scan covers a range of consecutive slots owned by one node, from the tag's slot to `last`. The keyspace shards
+//! that hold them are visited in order (`step`). If a slot moves away mid-scan, the range ends before it, and a new
+//! range starts at that slot on its new owner. If the fingerprint belongs to another process, the scan restarts at the
+//! tag's slot. Keys may therefore be returned twice, but no key that existed throughout the scan is missed.
 //!
 //! Must not know: how nodes agree.
 
@@ -55,23 +55,23 @@ const CLUSTERSCAN: ServerCommand = ServerCommand {
     run: Action::Server(scan),
 };
 
-/// Where a walk is.
+/// The position of a scan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Cursor {
-    /// Whose cursor within a table it is; 0: nobody's, as it begins.
+    /// Identifies the process that issued the table cursor. 0 at the start of a range.
     fingerprint: u64,
-    /// The slot of the tag: the first of the row.
+    /// The hash tag's slot, which is the first of the range.
     slot: u16,
-    /// Within the shard's table.
+    /// The cursor within the current shard's table.
     within: u64,
-    /// Shards of the row that were visited.
+    /// Number of shards already scanned for this range.
     step: u16,
-    /// The last slot of the row.
+    /// The last slot of the range.
     last: u16,
 }
 
 impl Cursor {
-    /// The begin of a row.
+    /// Returns a cursor for the start of a range.
     fn begin(slot: u16) -> Self {
         Self {
             fingerprint: 0,
@@ -120,7 +120,7 @@ impl Cursor {
     }
 }
 
-/// A short hash tag for each slot.
+/// Returns a short hash tag for each slot.
 fn tags() -> &'static [String] {
     static TAGS: OnceLock<Vec<String>> = OnceLock::new();
     TAGS.get_or_init(|| {
@@ -128,7 +128,7 @@ fn tags() -> &'static [String] {
         let mut tags = vec![String::new(); usize::from(SLOTS)];
         let mut missing = tags.len();
         let mut length = 1;
-        // Words of three letters reach every slot; the test says so.
+        // Three characters are enough to cover every slot, as a test verifies.
         while missing > 0 && length <= 4 {
             for mut n in 0..LETTERS.len().pow(length) {
                 let mut word = vec![0; length as usize];
@@ -148,7 +148,7 @@ fn tags() -> &'static [String] {
     })
 }
 
-/// Whose cursors these are: a walk within a table goes by the hashes of this process.
+/// Returns this process's cursor fingerprint. It is needed because table scan order depends on per-process hashing.
 fn fingerprint(keyspace: &Keyspace) -> u64 {
     (keyspace.table_hash(b"whose cursor is it?") & 0xff_ffff).max(1)
 }
@@ -191,7 +191,7 @@ fn scan(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     };
     let (session, w) = (&*call.session, &mut *call.w);
     let mut visit = |walk: &mut Walk<'_>, locked: &mut Locked<'_>| {
-        // Once more with the shard locked: who takes a slot away waits for the lock.
+        // Check again with the shard locked, because removing a slot has to wait for this lock.
         check::locked_command(session, w, entry, &frame, locked)
             .map_err(|redirect| ServerError(redirect.text()))?;
         walk.visit(&cluster.view(), locked, &mut keys)
@@ -205,7 +205,7 @@ fn scan(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         match visited {
             Ok(Visited::More) => {}
             Ok(Visited::Enough(next)) => break next,
-            // What was found before is told; who asks again is told why.
+            // Return the keys found so far. The next call reports the error.
             Err(_) if walk.found > 0 => break Some(walk.at),
             Err(error) => return Err(error),
         }
@@ -230,7 +230,7 @@ struct Walk<'a> {
     options: &'a ScanOptions<'a>,
     db: usize,
     now_ms: i64,
-    /// SLOT: the row is one slot.
+    /// True if the SLOT option limits the range to one slot.
     alone: bool,
     /// This process's fingerprint.
     mine: u64,
@@ -240,16 +240,16 @@ struct Walk<'a> {
     steps: usize,
 }
 
-/// What comes after a shard.
+/// The next step after scanning a shard.
 enum Visited {
-    /// The next shard.
+    /// Continue with the next shard.
     More,
-    /// The reply, with the cursor; None at the end.
+    /// Reply with this cursor, which is `None` if the scan is complete.
     Enough(Option<Cursor>),
 }
 
 impl Walk<'_> {
-    /// Looks at the row's shard where the walk is; it is locked, and the row's first slot is this node's.
+    /// Scans the shard at the cursor. The shard must be locked, and this node must own the first slot of the range.
     fn visit(
         &mut self,
         view: &View,
@@ -257,7 +257,7 @@ impl Walk<'_> {
         keys: &mut Reply,
     ) -> Result<Visited, ServerError> {
         if !serves_whole(view, self.at.slot) {
-            // Keys that have left already would be left out.
+            // The scan would miss keys that have already migrated.
             return Err(ServerError::new(
                 "TRYAGAIN Keys of the slot are on their way to another node",
             ));
@@ -291,7 +291,7 @@ impl Walk<'_> {
         Ok(Visited::Enough((!ends).then(|| Cursor::begin(next))))
     }
 
-    /// Goes on in a shard, to its end or until it is enough.
+    /// Continues scanning a shard until its end or this call's limit.
     fn look(&mut self, shard: u16, locked: &Locked<'_>, keys: &mut Reply) {
         let table = &locked.look(shard).dbs[self.db].table;
         let (options, now_ms, row) = (self.options, self.now_ms, self.at.slot..=self.at.last);
@@ -321,7 +321,7 @@ impl Walk<'_> {
     }
 }
 
-/// Whether all keys of the slot are here.
+/// Returns `true` if all keys of the slot are on this node.
 fn serves_whole(view: &View, slot: u16) -> bool {
     let here = matches!(view.route(slot), Route::Mine { migrating_to: None });
     here && !(view.is_primary() && view.holds && view.held.contains(slot))

@@ -11,7 +11,7 @@ use holdfast_engine::session::Flow;
 use super::ServerCommand;
 use crate::commands::Action;
 
-/// The family.
+/// The commands declared in this module.
 pub const COMMANDS: &[&ServerCommand] = &[
     &COMMAND,
     &COMMAND_COUNT,

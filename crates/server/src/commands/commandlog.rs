@@ -1,4 +1,4 @@
-//! COMMANDLOG: <https://valkey.io/commands/commandlog-get>. Its type `slow` is SLOWLOG's log.
+//! COMMANDLOG: <https://valkey.io/commands/commandlog-get>. The `slow` log is shared with SLOWLOG.
 
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
@@ -10,7 +10,7 @@ use super::slowlog::{count, write};
 use super::{Call, ServerCommand, ServerError, help};
 use crate::commands::Action;
 
-/// The family.
+/// The commands declared in this module.
 pub const COMMANDS: &[&ServerCommand] = &[
     &COMMANDLOG,
     &COMMANDLOG_GET,

@@ -1,5 +1,5 @@
-//! CONFIG: <https://redis.io/commands/config-set>. The table of directives is [`crate::config`]; here is what a change
-//! does to the running server.
+//! CONFIG: <https://redis.io/commands/config-set>. [`crate::config`] defines the directives. This module applies
+//! changes to the running server.
 
 use std::sync::Arc;
 
@@ -19,10 +19,10 @@ use crate::commands::Action;
 use crate::server::Server;
 use crate::startup;
 
-/// Bytes of backlog below which `repl-backlog-size` is raised, as Redis does.
-const LEAST_BACKLOG: i64 = 16 << 10;
+/// Minimum `repl-backlog-size` in bytes. Smaller values are raised to this, as in Redis.
+const MIN_BACKLOG_BYTES: i64 = 16 << 10;
 
-/// The family.
+/// The commands declared in this module.
 pub const COMMANDS: &[&ServerCommand] = &[
     &CONFIG,
     &CONFIG_GET,
@@ -176,7 +176,7 @@ fn set(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         let wide = wide.into_iter().filter_map(named).collect();
         return agreed::settings::set(call, wide, own.iter().any(|(name, _)| password(name)));
     }
-    // A cut takes locks that are held inside EXEC.
+    // Starting a snapshot needs locks that EXEC already holds.
     let may_cut = call.locked.is_none();
     set_here(&server, &pairs, local, may_cut)?;
     // The caller's own next command sees the change, even within one pipeline.
@@ -184,7 +184,7 @@ fn set(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     call.ok()
 }
 
-/// Sets directives of this node, all or none.
+/// Sets directives on this node atomically.
 fn set_here(
     server: &Arc<Server>,
     pairs: &[(&[u8], &[u8])],
@@ -203,7 +203,7 @@ fn set_here(
         Ok(())
     };
     set(pairs)?;
-    // Not under the lock of the configuration (see there), nor inside EXEC, whose locks the cut may need.
+    // Do not wait while holding the configuration lock, or inside EXEC, whose locks the snapshot may need.
     if may_cut
         && !before.is_empty()
         && let Err(reason) = server.persistence.aof.wait_for_begin()
@@ -216,7 +216,7 @@ fn set_here(
     Ok(())
 }
 
-/// The directives of a CONFIG SET as they are, if it may have to be taken back.
+/// Returns the current values of the directives in a CONFIG SET, if it may need to be rolled back.
 fn values_of<'n>(server: &Server, pairs: &[(&'n [u8], &[u8])]) -> Vec<(&'n [u8], Arc<[u8]>)> {
     let known = |(name, _): &(&'n [u8], &[u8])| Some((*name, Param::find(name)?));
     let params: Vec<_> = pairs.iter().filter_map(known).collect();
@@ -227,7 +227,7 @@ fn values_of<'n>(server: &Server, pairs: &[(&'n [u8], &[u8])]) -> Vec<(&'n [u8],
     params.into_iter().map(value).collect()
 }
 
-/// What can fail: then nothing is changed.
+/// Applies the side effects that can fail. On failure, the configuration is left unchanged.
 fn apply_fallible(server: &Arc<Server>, changed: &[Param], may_cut: bool) -> Result<(), (Param, String)> {
     for &param in changed {
         match param {
@@ -262,7 +262,7 @@ fn apply_fallible(server: &Arc<Server>, changed: &[Param], may_cut: bool) -> Res
     Ok(())
 }
 
-/// Files are made in the new directory from now on. Those of the append-only file belong together.
+/// Changes the directory for new files. Refused while the AOF is enabled, because its files must stay together.
 fn enter_dir(server: &Server) -> Result<(), String> {
     if server.engine.config.flag(Param::Appendonly) {
         return Err("the append only file is in the old directory: turn it off first".to_owned());
@@ -283,7 +283,8 @@ fn rebind(server: &Server, param: Param) -> Result<(), (Param, String)> {
     })
 }
 
-/// What cannot fail. Workers read sizes and limits by themselves when the configuration's version changes.
+/// Applies the side effects that cannot fail. Workers reload sizes and limits automatically when the configuration
+/// version changes.
 fn apply(server: &Server, param: Param) {
     match param {
         Param::Loglevel => logging::set_level(LogLevel::from_code(server.engine.config.int(param))),
@@ -299,11 +300,11 @@ fn apply(server: &Server, param: Param) {
             server.engine.client_memory.note_all(&server.engine.clients);
         }
         Param::ReplBacklogSize => {
-            if server.engine.config.int(param) < LEAST_BACKLOG
+            if server.engine.config.int(param) < MIN_BACKLOG_BYTES
                 && let Err(error) = server
                     .engine
                     .config
-                    .store(param, &[LEAST_BACKLOG.to_string().as_bytes()])
+                    .store(param, &[MIN_BACKLOG_BYTES.to_string().as_bytes()])
             {
                 tracing::warn!(%error, "repl-backlog-size is not raised");
             }
@@ -328,7 +329,7 @@ fn apply(server: &Server, param: Param) {
 
 fn rewrite(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     let server = call.server;
-    // Users that have a file of their own stay there.
+    // If an ACL file is configured, users are not written to the configuration file.
     let users: Option<Vec<UserLine>> = server.engine.config.aclfile().is_none().then(|| {
         let line = |account: &Arc<Account>| UserLine {
             name: account.name().to_vec(),

@@ -10,7 +10,7 @@ use holdfast_resp::Proto;
 use super::{Call, ServerCommand, ServerError, ServerResult};
 use crate::commands::Action;
 
-/// The family.
+/// The commands declared in this module.
 pub const COMMANDS: &[&ServerCommand] = &[&PING, &ECHO, &SELECT];
 
 const PING: ServerCommand = ServerCommand {

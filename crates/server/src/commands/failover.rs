@@ -1,4 +1,4 @@
-//! FAILOVER: <https://redis.io/commands/failover>. What it does is [`crate::replication::failover`]'s.
+//! FAILOVER: <https://redis.io/commands/failover>. Implemented in [`crate::replication::failover`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use holdfast_replication::failover::{self, Wish};
 use super::{Call, ServerCommand, ServerError, ServerResult};
 use crate::commands::Action;
 
-/// The family.
+/// The commands declared in this module.
 pub const COMMANDS: &[&ServerCommand] = &[&FAILOVER];
 
 const FAILOVER: ServerCommand = ServerCommand {

@@ -1,4 +1,4 @@
-//! HOTKEYS: <https://redis.io/commands/hotkeys>. The counting is [`crate::observe::hot_keys`]'s.
+//! HOTKEYS: <https://redis.io/commands/hotkeys>. Counting is implemented in [`crate::observe::hot_keys`].
 
 use std::time::Duration;
 
@@ -8,14 +8,14 @@ use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, Group, Spec};
 use holdfast_config::Param;
 use holdfast_engine::observe::cpu_ms;
-use holdfast_engine::observe::hot_keys::{MOST, Report, Request};
+use holdfast_engine::observe::hot_keys::{MAX_REQUESTED_KEYS, Report, Request};
 use holdfast_engine::session::Flow;
 use holdfast_resp::Reply;
 
 use super::{Call, ServerCommand, ServerError, ServerResult, help};
 use crate::commands::Action;
 
-/// The family.
+/// The commands declared in this module.
 pub const COMMANDS: &[&ServerCommand] = &[
     &HOTKEYS,
     &HOTKEYS_GET,
@@ -154,10 +154,10 @@ const HOTKEYS_STOP: ServerCommand = ServerCommand {
     }),
 };
 
-/// Keys of each metric if the client does not say how many.
+/// Default number of keys reported per metric.
 const COUNT: u64 = 10;
-/// Longest tracking, in seconds.
-const LONGEST: u64 = 1_000_000;
+/// Maximum tracking duration, in seconds.
+const MAX_DURATION_SECS: u64 = 1_000_000;
 const SLOTS: u64 = 16384;
 
 fn start(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
@@ -206,9 +206,9 @@ fn parse(args: Args<'_>) -> Result<Request, ServerError> {
     }
     while words.left() > 0 {
         if words.accept("COUNT") {
-            request.count = number(&mut words, "COUNT", 1, MOST)?;
+            request.count = number(&mut words, "COUNT", 1, MAX_REQUESTED_KEYS)?;
         } else if words.accept("DURATION") {
-            request.duration = match number(&mut words, "DURATION", 0, LONGEST)? {
+            request.duration = match number(&mut words, "DURATION", 0, MAX_DURATION_SECS)? {
                 0 => None,
                 seconds => Some(Duration::from_secs(seconds)),
             };
@@ -351,7 +351,7 @@ mod tests {
         desk.run(&mut other, "MULTI\nSET hot x\nMSET a 1 b 2\nEXEC");
         let found = desk.run(&mut s, "HOTKEYS GET");
         assert!(found.contains("$15 tracking-active :1 "), "{found}");
-        // GET: 22 and 5 bytes; SET: 29 and 5.
+        // Request and reply sizes: 22 and 5 bytes for GET, 29 and 5 for SET.
         assert!(found.contains("by-net-bytes *4 $3 hot :61 $1 "), "{found}");
         assert_eq!(desk.run(&mut s, "HOTKEYS STOP\nGET hot"), "+OK $1 x ");
         let found = desk.run(&mut s, "HOTKEYS GET");
@@ -400,7 +400,7 @@ mod tests {
             .observe
             .slot_stats
             .of(holdfast_storage::slot::key_slot(b"k"));
-        // *2 $3 GET $1 k and $1 v: 4 + 9 + 7 and 7 bytes.
+        // The request `*2 $3 GET $1 k` is 4 + 9 + 7 bytes, and the reply `$1 v` is 7.
         assert_eq!((cost.network_bytes_in, cost.network_bytes_out), (20, 7));
         desk.run(&mut s, "CONFIG RESETSTAT");
         let cost = desk

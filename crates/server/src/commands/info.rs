@@ -1,4 +1,4 @@
-//! INFO: <https://redis.io/commands/info>. The fields are [`crate::info`]'s.
+//! INFO: <https://redis.io/commands/info>. The fields are defined in [`crate::info`].
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use super::{Call, ServerCommand, ServerResult};
 use crate::commands::Action;
 use crate::info::{Snapshot, text};
 
-/// The family.
+/// The commands declared in this module.
 pub const COMMANDS: &[&ServerCommand] = &[&INFO];
 
 const INFO: ServerCommand = ServerCommand {

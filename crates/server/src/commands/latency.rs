@@ -1,6 +1,6 @@
 //! LATENCY: <https://redis.io/docs/latest/operate/oss_and_stack/management/optimization/latency-monitor/>. Events are
-//! [`crate::observe::latency`]'s, histograms [`crate::observe::histogram`]'s; what is said about them is
-//! [`super::latency_report`]'s.
+//! recorded in [`crate::observe::latency`] and histograms in [`crate::observe::histogram`]. [`super::latency_report`]
+//! formats the reports.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use super::latency_report::{advise, graph};
 use super::{Call, ServerCommand, ServerError, ServerResult, help};
 use crate::commands::Action;
 
-/// The family.
+/// The commands declared in this module.
 pub const COMMANDS: &[&ServerCommand] = &[
     &LATENCY,
     &LATENCY_DOCTOR,

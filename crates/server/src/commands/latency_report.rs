@@ -1,16 +1,17 @@
-//! What LATENCY GRAPH draws and LATENCY DOCTOR says. Only arithmetic and texts.
+//! Formats the output of LATENCY GRAPH and LATENCY DOCTOR. Contains only arithmetic and text.
 
 use std::collections::VecDeque;
 use std::fmt::Write;
 
 use holdfast_engine::observe::latency::{Event, Sample, Series};
 
-/// Heights that a drawing can show: rows, and characters of a row from low to high.
+/// Vertical resolution of a graph: the number of rows, and the characters for the levels within a row, from low to
+/// high.
 const ROWS: usize = 4;
 const MARKS: [char; 3] = ['_', '-', '`'];
-const LINE: usize = 80;
+const LINE_WIDTH: usize = 80;
 
-/// A drawing of an event's samples, one column each, the time since each below it.
+/// Draws an event's samples, one per column, with each sample's age below it.
 pub fn graph(event: Event, series: &Series, now: i64) -> String {
     let latencies = || series.samples.iter().map(|sample| sample.latency);
     let (low, high) = (latencies().min().unwrap_or(0), latencies().max().unwrap_or(0));
@@ -18,9 +19,16 @@ pub fn graph(event: Event, series: &Series, now: i64) -> String {
         "{} - high {high} ms, low {low} ms (all time high {} ms)\n{}\n",
         event.name(),
         series.worst,
-        "-".repeat(LINE)
+        "-".repeat(LINE_WIDTH)
     );
-    let samples: Vec<Sample> = series.samples.iter().rev().take(LINE).rev().copied().collect();
+    let samples: Vec<Sample> = series
+        .samples
+        .iter()
+        .rev()
+        .take(LINE_WIDTH)
+        .rev()
+        .copied()
+        .collect();
     let levels = ROWS * MARKS.len() - 1;
     let level = |latency: u64| match (high - low) as u128 {
         0 => 0,
@@ -54,7 +62,7 @@ fn line(text: &mut String, samples: &[Sample], mark: impl Fn(&Sample) -> char) {
     text.push('\n');
 }
 
-/// A time in its largest whole unit.
+/// Formats a duration in its largest whole unit.
 fn age(seconds: i64) -> String {
     match seconds.max(0) {
         s @ 0..60 => format!("{s}s"),
@@ -64,12 +72,12 @@ fn age(seconds: i64) -> String {
     }
 }
 
-/// What the samples of an event have in common, in ms; the period in s.
+/// Summary statistics of an event's samples. Latencies are in ms and the period is in seconds.
 #[derive(Debug, PartialEq)]
 struct Figures {
     count: usize,
     mean: f64,
-    /// Mean distance from the mean.
+    /// Mean absolute deviation.
     deviation: f64,
     /// Mean time between two samples.
     period: f64,
@@ -90,7 +98,7 @@ impl Figures {
     }
 }
 
-/// A report on all events, and what can be done. `slower_than`: `slowlog-log-slower-than`.
+/// Returns a report on all events, with advice. `slower_than` is the value of `slowlog-log-slower-than`.
 pub fn advise(events: &[(Event, Series)], slower_than: i64) -> String {
     if events.is_empty() {
         return "Nothing has taken as long as latency-monitor-threshold says.\n".to_owned();

@@ -11,7 +11,7 @@ use rand::Rng;
 use super::{Call, ServerCommand, ServerResult};
 use crate::commands::Action;
 
-/// The family.
+/// The commands declared in this module.
 pub const COMMANDS: &[&ServerCommand] = &[&LOLWUT];
 
 const LOLWUT: ServerCommand = ServerCommand {
@@ -29,11 +29,11 @@ const LOLWUT: ServerCommand = ServerCommand {
     run: Action::Server(lolwut),
 };
 
-/// Columns and rows: least, most, and what is drawn if nothing is said.
+/// Minimum, maximum and default number of columns and rows.
 const COLUMNS: (i64, i64, i64) = (16, 160, 66);
 const ROWS: (i64, i64, i64) = (6, 60, 18);
 
-/// `LOLWUT VERSION n [columns [rows]]`. From version 6 on there are colours.
+/// `LOLWUT VERSION n [columns [rows]]`. Version 6 and later use colour.
 fn lolwut(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let given = args.is(1, "VERSION") && args.len() > 2;
     let version = if given { args.int(2)? } else { 5 };
@@ -52,7 +52,7 @@ fn lolwut(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     Ok(Flow::Continue)
 }
 
-/// Fronds that grow from the ground, each swaying on its own; the swell above, the rock below.
+/// Draws kelp fronds that sway independently, with waves above and rock below.
 fn kelp(columns: usize, rows: usize, coloured: bool, rng: &mut impl Rng) -> String {
     let mut water = vec![vec![' '; columns]; rows];
     for cell in &mut water[0] {

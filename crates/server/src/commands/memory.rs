@@ -1,4 +1,4 @@
-//! MEMORY: <https://redis.io/commands/memory-usage>. The allocator's figures are [`crate::memory`]'s.
+//! MEMORY: <https://redis.io/commands/memory-usage>. Allocator statistics come from [`crate::memory`].
 
 mod diagnosis;
 
@@ -17,7 +17,7 @@ use super::{Call, ServerCommand, ServerError, ServerResult, help};
 use crate::commands::Action;
 use crate::info::Snapshot;
 
-/// The family.
+/// The commands declared in this module.
 pub const COMMANDS: &[&ServerCommand] = &[
     &MEMORY,
     &MEMORY_DOCTOR,
@@ -160,7 +160,7 @@ const MEMORY_USAGE: ServerCommand = ServerCommand {
     run: Action::Server(usage),
 };
 
-/// Elements of a collection that MEMORY USAGE looks at.
+/// Default number of collection elements that MEMORY USAGE samples.
 const SAMPLES: usize = 5;
 
 fn usage(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
@@ -208,7 +208,8 @@ fn doctor(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     Ok(Flow::Continue)
 }
 
-/// Scripts, functions, replicas, links and the append only file do not exist yet and take nothing.
+/// Handles MEMORY STATS. Memory for scripts, functions, replicas, cluster links and the AOF buffer is always reported
+/// as 0.
 fn stats(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     let server = Arc::clone(call.server);
     let s = Snapshot::take(&server, call.w, call.locked.as_deref_mut());
@@ -291,7 +292,7 @@ fn stats(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
         f.resident,
     );
     share(reply, "fragmentation", "fragmentation.bytes", s.rss, s.used);
-    // Two floats and four shares of two fields each were not counted above.
+    // Add the fields not counted above: two floats, and four ratios with two fields each.
     reply.finish_map(map, pairs + databases + 2 + 8);
     Ok(Flow::Continue)
 }

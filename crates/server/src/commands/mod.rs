@@ -88,7 +88,7 @@ impl ServerCommands for Server {
     }
 }
 
-/// Every command of the server, by family.
+/// Returns all server commands, grouped by family.
 fn all() -> impl Iterator<Item = &'static ServerCommand> {
     [
         acl::COMMANDS,

@@ -1,4 +1,4 @@
-//! MODULE, as a server answers that has no modules: the list is empty, and what is asked for cannot be loaded.
+//! MODULE, for a server without module support: the list is empty and loading always fails.
 
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
@@ -8,7 +8,7 @@ use holdfast_engine::session::Flow;
 use super::{Call, ServerCommand, ServerError, ServerResult, help};
 use crate::commands::Action;
 
-/// The family.
+/// The commands declared in this module.
 pub const COMMANDS: &[&ServerCommand] = &[
     &MODULE,
     &MODULE_HELP,

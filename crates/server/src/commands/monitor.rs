@@ -1,4 +1,5 @@
-//! MONITOR: <https://redis.io/commands/monitor>. Who watches and what is shown is [`crate::observe::monitor`]'s.
+//! MONITOR: <https://redis.io/commands/monitor>. [`crate::observe::monitor`] tracks the monitors and produces their
+//! output.
 
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
@@ -8,7 +9,7 @@ use holdfast_engine::session::Flow;
 use super::{Call, ServerCommand, ServerError, ServerResult};
 use crate::commands::Action;
 
-/// The family.
+/// The commands declared in this module.
 pub const COMMANDS: &[&ServerCommand] = &[&MONITOR];
 
 const MONITOR: ServerCommand = ServerCommand {
@@ -25,7 +26,7 @@ const MONITOR: ServerCommand = ServerCommand {
     run: Action::Server(monitor),
 };
 
-/// Who watches already gets no second answer, as in Redis.
+/// Handles MONITOR. As in Redis, a client that is already monitoring gets no reply.
 fn monitor(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     if call.locked.is_some() {
         return Err(ServerError::new(

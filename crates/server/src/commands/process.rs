@@ -13,7 +13,7 @@ use super::{Call, ServerCommand, ServerError, ServerResult};
 use crate::commands::Action;
 use crate::ending::{self, CANNOT_END, Manner};
 
-/// The family.
+/// The commands declared in this module.
 pub const COMMANDS: &[&ServerCommand] = &[&SHUTDOWN, &TIME];
 
 const SHUTDOWN: ServerCommand = ServerCommand {
@@ -55,7 +55,7 @@ const TIME: ServerCommand = ServerCommand {
     run: Action::Server(time),
 };
 
-/// Saves first if that is asked for, or if there are save points and it is not asked not to.
+/// Handles SHUTDOWN. Saves first if SAVE is given, or if save points are configured and NOSAVE is not given.
 fn shutdown(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let (mut save, mut nosave, mut now, mut force, mut abort) = (false, false, false, false, false);
     for word in args.from(1) {
@@ -95,7 +95,7 @@ fn shutdown(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     };
     server.engine.stats.add(call.w.id, &mut call.w.counters);
     if tokio::runtime::Handle::try_current().is_err() {
-        // Nobody else is served by this thread.
+        // This thread serves no other clients.
         let ends = server.ending.begin(&server, None) && ending::go(&server, manner);
         if !ends {
             return Err(ServerError::new(CANNOT_END));

@@ -1,7 +1,7 @@
-//! PSYNC, SYNC, REPLCONF: what a replica says to its primary. Facts:
-//! <https://redis.io/docs/latest/operate/oss_and_stack/management/replication/> and what 7.0.15 answers.
+//! PSYNC, SYNC, REPLCONF: the commands that a replica sends to its primary. Based on
+//! <https://redis.io/docs/latest/operate/oss_and_stack/management/replication/> and the replies of 7.0.15.
 //!
-//! The rules are [`holdfast_log`]'s, the work is [`crate::replication::primary`]'s.
+//! The rules are in [`holdfast_log`] and the implementation is in [`crate::replication::primary`].
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ use super::{Call, ServerCommand, ServerError, ServerResult};
 use crate::commands::Action;
 use crate::server::Server;
 
-/// The family.
+/// The commands declared in this module.
 pub const COMMANDS: &[&ServerCommand] = &[&PSYNC, &SYNC, &REPLCONF];
 
 const PSYNC: ServerCommand = ServerCommand {
@@ -86,7 +86,7 @@ fn psync(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         if server.replication.follower.is_up()
             && u64::try_from(offset).is_ok_and(|first| first > first_wanted(has))
         {
-            // The last bytes of the old primary are on their way; behind them its connection ends.
+            // The old primary's last bytes are still in flight. Its connection closes after them.
             return Ok(Flow::Paused(args.frame().to_owned()));
         }
         take_over(call, args.get(1))?;
@@ -94,7 +94,7 @@ fn psync(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     attach(call, args, ask, false)
 }
 
-/// The primary gives way to this server, which has everything.
+/// Handles PSYNC FAILOVER: promotes this fully caught-up replica at its primary's request.
 fn take_over(call: &mut Call<'_, '_>, id: &[u8]) -> Result<(), ServerError> {
     let server = Arc::clone(call.server);
     if !server.engine.role.is_replica() {
@@ -125,8 +125,8 @@ fn sync(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     attach(call, args, Ask::Everything, true)
 }
 
-/// Whether this is a cluster's primary that may not serve, or does not know yet what it is: it may have come back with
-/// nothing, and be about to be replaced by the very replica that asks.
+/// Returns `true` if this is a cluster primary that may not serve or does not know its role yet. It may have restarted
+/// empty and be about to be replaced by the very replica that is asking to sync.
 fn is_doubtful(server: &Server) -> bool {
     if !server.engine.config.flag(Param::ClusterEnabled) || server.engine.role.is_replica() {
         return false;
@@ -135,7 +135,7 @@ fn is_doubtful(server: &Server) -> bool {
     !server.cluster.get().is_some_and(serves)
 }
 
-/// Checks that a replica which names the node that it wants to follow has reached that node: another one may have had this address
+/// Checks that this is the node that the replica asked for, if it named one. Another node may have had this address
 /// before.
 fn check_node(server: &Server, who: Option<&Introduction>) -> Result<(), ServerError> {
     let Some(wanted) = who.and_then(|who| who.primary.as_deref()) else {
@@ -154,7 +154,7 @@ fn attach(call: &mut Call<'_, '_>, args: Args<'_>, ask: Ask, is_old: bool) -> Se
     let session = &mut *call.session;
     let server = Arc::clone(call.server);
     check_node(&server, session.introduction.as_deref())?;
-    // Who wants a copy to keep gets what there is.
+    // A client that only wants an RDB copy gets the current data regardless.
     let keeps_it = session.introduction.as_ref().is_some_and(|who| who.rdb_only);
     if !keeps_it && is_doubtful(&server) {
         return Ok(Flow::Paused(args.frame().to_owned()));
@@ -177,7 +177,7 @@ fn attach(call: &mut Call<'_, '_>, args: Args<'_>, ask: Ask, is_old: bool) -> Se
     Ok(Flow::Replica(Box::new(attachment)))
 }
 
-/// What a replica says once it follows is not answered.
+/// Handles REPLCONF. Sends no reply once the replica is attached.
 fn replconf(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     if args.len().is_multiple_of(2) {
         return Err(CmdError::Syntax.into());

@@ -1,4 +1,4 @@
-//! SUBSCRIBE and its like, PUBLISH, PUBSUB: <https://redis.io/docs/latest/develop/interact/pubsub/>.
+//! The SUBSCRIBE family, PUBLISH and PUBSUB: <https://redis.io/docs/latest/develop/interact/pubsub/>.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use holdfast_resp::{OwnedFrame, Reply};
 use super::{Call, ServerCommand, ServerResult, help};
 use crate::commands::Action;
 
-/// The family.
+/// The commands declared in this module.
 pub const COMMANDS: &[&ServerCommand] = &[
     &SUBSCRIBE,
     &UNSUBSCRIBE,
@@ -204,14 +204,14 @@ const PUBSUB_HELP: ServerCommand = ServerCommand {
     }),
 };
 
-/// What channels, patterns and shards' channels have in common.
+/// The operations for one kind of subscription: channel, pattern or sharded channel.
 pub(super) struct Kind {
     pub subscribe: &'static str,
     pub unsubscribe: &'static str,
     pub names: fn(&mut Session) -> &mut BTreeSet<Box<[u8]>>,
     pub join: fn(&PubSub, &[u8], &Arc<Client>),
     pub leave: fn(&PubSub, &[u8], u64),
-    /// The number that a confirmation shows.
+    /// Returns the subscription count shown in a confirmation.
     pub count: fn(&Session) -> usize,
 }
 
@@ -259,7 +259,7 @@ fn confirm(reply: &mut Reply, what: &str, name: Option<&[u8]>, count: usize) {
     reply.int(count as i64);
 }
 
-/// Confirmations are messages: they are sent although CLIENT REPLY turns replies off.
+/// Sends confirmations even if CLIENT REPLY has turned replies off, because they count as messages.
 fn send_if_muted(call: &mut Call<'_, '_>, from: usize) {
     if call.session.replies != Replies::On && call.locked.is_none() {
         call.session.client.send(&call.w.reply.as_bytes()[from..]);
@@ -280,7 +280,8 @@ pub(super) fn subscribe(call: &mut Call<'_, '_>, args: Args<'_>, kind: &Kind) ->
     send_if_muted(call, from);
     call.session.note_subscriptions();
     if !call.session.is_unrestricted() {
-        // Whoever takes the right away looks for listeners after that: one of the two sees the other.
+        // Check again after subscribing. An ACL change revokes the permission before it looks for subscribers, so at
+        // least one side sees the other.
         let user = call.session.login.user();
         let is_pattern = kind.subscribe == PATTERNS.subscribe;
         if !args.from(1).all(|name| user.may_listen(name, is_pattern)) {
@@ -322,8 +323,8 @@ pub(super) fn unsubscribe(call: &mut Call<'_, '_>, args: Args<'_>, kind: &Kind) 
     Ok(Flow::Continue)
 }
 
-/// The channel on which sentinels find each other. They tell each server by itself; in the log these messages would only take
-/// replicas past the one that is being promoted, which then has to send them everything.
+/// The Sentinel discovery channel. Its messages are not replicated, because sentinels publish to each server directly.
+/// Logging them would only push replicas past the offset of the one being promoted, forcing a full sync.
 const SENTINELS: &[u8] = b"__sentinel__:hello";
 
 fn publish(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
@@ -334,7 +335,7 @@ fn publish(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     } else {
         tell_others(call, args, false);
     }
-    // A publisher that listens itself gets the message before the reply, as in Redis.
+    // As in Redis, a publisher that is also subscribed gets the message before the reply.
     if call.locked.is_none() {
         call.deliver_mail(call.w.reply.len());
     }
@@ -342,8 +343,8 @@ fn publish(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     Ok(Flow::Continue)
 }
 
-/// Refuses writes from now on if a sentinel says that another server has taken the place of this one, a primary. Only the message of
-/// a user counts who may also make this server a replica.
+/// Starts refusing writes if a sentinel announces that another server has replaced this primary. The message counts
+/// only if its user is also allowed to make this server a replica.
 fn hear_sentinel(call: &mut Call<'_, '_>, message: &[u8]) {
     let server = Arc::clone(call.server);
     let Ok(own) = call.session.client.laddr.parse() else {
@@ -370,7 +371,7 @@ fn hear_sentinel(call: &mut Call<'_, '_>, message: &[u8]) {
     }
 }
 
-/// Sends what was published to those who listen on other servers: nodes of the cluster, or replicas.
+/// Forwards a published message to subscribers on other cluster nodes or on replicas.
 pub(super) fn tell_others(call: &mut Call<'_, '_>, args: Args<'_>, sharded: bool) {
     let server = Arc::clone(call.server);
     match server.cluster.get() {
@@ -387,7 +388,7 @@ fn numsub(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     show_listeners(call, args, PubSub::listeners)
 }
 
-/// Channels that match a pattern, or all.
+/// A function that lists the channels matching an optional pattern.
 type Names = fn(&PubSub, Option<&[u8]>) -> Vec<Box<[u8]>>;
 
 pub(super) fn show_channels(call: &mut Call<'_, '_>, args: Args<'_>, names: Names) -> ServerResult {

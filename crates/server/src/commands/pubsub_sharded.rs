@@ -1,6 +1,6 @@
-//! SSUBSCRIBE, SUNSUBSCRIBE, SPUBLISH and what PUBSUB says about them:
-//! <https://redis.io/docs/latest/develop/interact/pubsub/#sharded-pubsub>. The channels have names of their own: nothing
-//! that is published to one of them reaches a channel or pattern of the same name.
+//! SSUBSCRIBE, SUNSUBSCRIBE, SPUBLISH and their PUBSUB subcommands:
+//! <https://redis.io/docs/latest/develop/interact/pubsub/#sharded-pubsub>. Sharded channels have their own namespace:
+//! their messages never reach a regular channel or pattern of the same name.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use super::pubsub::{Kind, show_channels, show_listeners, subscribe, tell_others,
 use super::{Call, ServerCommand, ServerError, ServerResult};
 use crate::commands::Action;
 
-/// The family.
+/// The commands declared in this module.
 pub const COMMANDS: &[&ServerCommand] = &[
     &SSUBSCRIBE,
     &SUNSUBSCRIBE,
@@ -39,13 +39,13 @@ const SSUBSCRIBE: ServerCommand = ServerCommand {
     },
     run: Action::Server(|call, args| {
         if call.locked.is_some() {
-            // As Redis: the other kinds may stand in a transaction, this one may not.
+            // As in Redis, this is the only kind of subscription not allowed in a transaction.
             return Err(ServerError::new(
                 "ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client",
             ));
         }
         let flow = subscribe(call, args, &SHARD_CHANNELS);
-        // Whoever sent away those whose slots have left may not have seen this one yet.
+        // A concurrent view change may have missed this client when it unsubscribed clients from moved slots.
         if call.w.router.as_ref().is_some_and(|router| !router.is_current()) {
             react::send_away(&call.session.client);
         }
@@ -128,7 +128,7 @@ fn spublish(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let server = Arc::clone(call.server);
     let receivers = server.engine.pubsub.spublish(args.get(1), args.get(2));
     tell_others(call, args, true);
-    // As PUBLISH: a publisher that listens itself gets the message before the reply.
+    // As with PUBLISH, a publisher that is also subscribed gets the message before the reply.
     if call.locked.is_none() {
         call.deliver_mail(call.w.reply.len());
     }

@@ -14,7 +14,7 @@ use super::{Call, ServerCommand, ServerError, ServerResult};
 use crate::commands::Action;
 use crate::server::Server;
 
-/// The family.
+/// The commands declared in this module.
 pub const COMMANDS: &[&ServerCommand] = &[&REPLICAOF, &SLAVEOF];
 
 const ARGS: &[Arg] = &[Arg::one_of(
@@ -125,7 +125,7 @@ fn refuse_during_failover(server: &Server) -> Result<(), ServerError> {
     }
 }
 
-/// What the same transaction has written before belongs to the history that it was written in.
+/// Logs the transaction's earlier writes now, because they belong to the replication history before the role change.
 fn log_what_was_done(call: &mut Call<'_, '_>) {
     if call.w.transaction.is_some() {
         call.with_all(|all, w| execute::end_transaction(w, all));

@@ -11,7 +11,7 @@ use holdfast_replication::replica::LinkState;
 use super::{Call, ServerCommand, ServerResult};
 use crate::commands::Action;
 
-/// The family.
+/// The commands declared in this module.
 pub const COMMANDS: &[&ServerCommand] = &[&ROLE];
 
 const ROLE: ServerCommand = ServerCommand {

@@ -1,7 +1,7 @@
 //! SAVE, BGSAVE, LASTSAVE, BGREWRITEAOF: <https://redis.io/commands/bgsave>.
 //!
-//! None of them stops anybody: they write the data of the moment at which they were given, while others work on. SAVE answers
-//! when the file is there.
+//! None of them blocks other clients: they write a snapshot taken at the time of the command. SAVE replies once the
+//! file is complete.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -21,7 +21,7 @@ use super::{Call, ServerCommand, ServerError, ServerResult};
 use crate::commands::Action;
 use crate::server::Server;
 
-/// The family.
+/// The commands declared in this module.
 pub const COMMANDS: &[&ServerCommand] = &[&BGREWRITEAOF, &BGSAVE, &LASTSAVE, &SAVE];
 
 const BGREWRITEAOF: ServerCommand = ServerCommand {
@@ -107,7 +107,7 @@ fn save(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     let (waiter, blocked) = call.wait_for_job();
     let job = Arc::clone(&waiter);
     let thread = holdfast_threads::spawn("save", move || {
-        // A rewrite of the append-only file comes to its end first.
+        // Wait for any running AOF rewrite to finish.
         let claim = server.persistence.snapshots.claim_in_turn(Purpose::Save, false);
         let saved = saving::save(&server.persistence, &claim, || {});
         drop(claim);
@@ -153,7 +153,7 @@ fn bgsave(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             server.persistence.saving.scheduled.store(true, Ordering::Relaxed);
             call.w.reply.simple("Background saving scheduled");
         }
-        None => return Err(ServerError::new(format!("ERR {}", saving::ANOTHER))),
+        None => return Err(ServerError::new(format!("ERR {}", saving::SNAPSHOT_BUSY_ERROR))),
     }
     Ok(Flow::Continue)
 }
@@ -198,13 +198,13 @@ fn bgrewriteaof(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     Ok(Flow::Continue)
 }
 
-/// A snapshot file is being written, or sent.
+/// Returns `true` while a snapshot is being saved or sent to replicas.
 fn is_saving(server: &Server) -> bool {
     let purposes = [Purpose::Save, Purpose::BackgroundSave, Purpose::FullSync];
     server.persistence.snapshots.running_for(&purposes).is_some()
 }
 
-/// The changes of this pipeline belong to the save.
+/// Counts this pipeline's changes now, because the save includes them.
 fn count_changes(call: &mut Call<'_, '_>) {
     let server = Arc::clone(call.server);
     server.engine.stats.add(call.w.id, &mut call.w.counters);

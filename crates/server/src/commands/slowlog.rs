@@ -1,4 +1,4 @@
-//! SLOWLOG: <https://redis.io/commands/slowlog-get>. The log is [`crate::observe::command_log`]'s.
+//! SLOWLOG: <https://redis.io/commands/slowlog-get>. The log is implemented in [`crate::observe::command_log`].
 
 use holdfast_commands::args::{self, Args};
 use holdfast_commands::flags;
@@ -10,7 +10,7 @@ use holdfast_resp::Reply;
 use super::{Call, ServerCommand, ServerError, ServerResult, help, wrong_subcommand};
 use crate::commands::Action;
 
-/// The family.
+/// The commands declared in this module.
 pub const COMMANDS: &[&ServerCommand] = &[
     &SLOWLOG,
     &SLOWLOG_GET,
@@ -116,20 +116,20 @@ const SLOWLOG_RESET: ServerCommand = ServerCommand {
     }),
 };
 
-/// Entries that are returned if the client does not say how many.
-const COUNT: usize = 10;
+/// Default number of entries returned.
+const DEFAULT_COUNT: usize = 10;
 
 fn get(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     if args.len() > 3 {
         return Err(wrong_subcommand(call.entry, args));
     }
-    let count = args.opt(2).map_or(Ok(COUNT), count)?;
+    let count = args.opt(2).map_or(Ok(DEFAULT_COUNT), count)?;
     let entries = call.server.engine.observe.logs.of(LogKind::Slow).newest(count);
     write(&mut call.w.reply, &entries);
     Ok(Flow::Continue)
 }
 
-/// A number of entries; -1 means all.
+/// Parses an entry count, where -1 means all.
 pub(super) fn count(text: &[u8]) -> Result<usize, ServerError> {
     match args::int(text) {
         Ok(-1) => Ok(usize::MAX),
@@ -140,7 +140,7 @@ pub(super) fn count(text: &[u8]) -> Result<usize, ServerError> {
     }
 }
 
-/// Entries of a log as clients get them.
+/// Writes log entries as a reply.
 pub(super) fn write(reply: &mut Reply, entries: &[LogEntry]) {
     reply.array(entries.len());
     for entry in entries {

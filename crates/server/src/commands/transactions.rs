@@ -1,7 +1,7 @@
 //! MULTI, EXEC, DISCARD, WATCH, UNWATCH.
 //!
-//! EXEC locks the shards of all queued commands at once, so nobody sees a part of it; what it does becomes one MULTI
-//! block in the replication log.
+//! EXEC locks the shards of all queued commands together, so no client sees a partial transaction. Its effects become
+//! one MULTI block in the replication log.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -22,7 +22,7 @@ use holdfast_storage::keyspace::ShardSet;
 use super::{Call, ServerCommand, ServerError, ServerResult, cluster};
 use crate::commands::Action;
 
-/// The family.
+/// The commands declared in this module.
 pub const COMMANDS: &[&ServerCommand] = &[&MULTI, &EXEC, &DISCARD, &WATCH, &UNWATCH];
 
 const MULTI: ServerCommand = ServerCommand {
@@ -130,7 +130,7 @@ fn watch(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
 }
 
 fn unwatch(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
-    // Inside EXEC the locks are held, and EXEC forgets the watched keys by itself.
+    // Inside EXEC the locks are already held, and EXEC unwatches the keys anyway.
     if call.locked.is_none() {
         call.session.unwatch();
     }
@@ -235,7 +235,7 @@ fn exec(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         )
     };
     if multi.queue.iter().any(|(entry, _)| ends_subscription(entry)) {
-        // A revoked key of client-side caching must not come before what EXEC has read.
+        // A client-side caching invalidation must not arrive before the values that EXEC read.
         if !call.session.tracks {
             call.deliver_mail(begin);
         }
@@ -244,7 +244,7 @@ fn exec(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     Ok(flow)
 }
 
-/// The union of what the queued commands need, and the watched keys' shards.
+/// Returns the shards needed by the queued commands and the watched keys.
 fn shards_of_all(call: &Call<'_, '_>, multi: &Multi) -> ShardSet {
     let keyspace = &call.server.engine.keyspace;
     let mut all = ShardSet::none();

@@ -1,4 +1,4 @@
-//! WAIT and WAITAOF: <https://redis.io/commands/wait>. Who has acknowledged what is [`crate::acks`]'s.
+//! WAIT and WAITAOF: <https://redis.io/commands/wait>. Acknowledgements are tracked in [`crate::acks`].
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use holdfast_resp::{Reply, parse_i64};
 use super::{Call, ServerCommand, ServerError, ServerResult};
 use crate::commands::Action;
 
-/// The family.
+/// The commands declared in this module.
 pub const COMMANDS: &[&ServerCommand] = &[&WAIT, &WAITAOF];
 
 const WAIT: ServerCommand = ServerCommand {
@@ -92,7 +92,7 @@ fn waitaof(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     wait_for(call, args, replicas, Some(local), timeout_ms)
 }
 
-/// Milliseconds; None: for ever.
+/// Parses a timeout in ms. `None` means wait forever.
 fn timeout(call: &Call<'_, '_>, word: &[u8]) -> Result<Option<u64>, ServerError> {
     let ms =
         parse_i64(word).ok_or_else(|| ServerError::new("ERR timeout is not an integer or out of range"))?;
@@ -113,13 +113,13 @@ fn wait_for(
     let session = &*call.session;
     let engine = Arc::clone(&session.engine);
     let need = Need {
-        // An offset of a history that is no more is nothing to wait for.
+        // Clamp the offset, because it may belong to a replication history that no longer exists.
         offset: session.seen_to.min(engine.log.end_offset()),
         replicas,
         local,
     };
     let count = engine.acks.count(&need);
-    // Nobody waits inside a transaction.
+    // Never block inside a transaction.
     if need.is_met(count) || call.locked.is_some() {
         need.reply(&mut call.w.reply, count);
         return Ok(Flow::Continue);
@@ -134,7 +134,8 @@ fn wait_for(
         muted: session.replies != Replies::On,
     };
     let waiter = engine.blocking.enter_for_acks(&engine, &session.client, &blocked);
-    // The role or the file may have gone between the look above and this, and who ends waits then did not see this one.
+    // The role may have changed or the AOF been disabled since the check above. The code that cancels waits would then
+    // have missed this waiter.
     let gone = if engine.role.is_replica() {
         Some(ON_A_REPLICA)
     } else if local.is_some_and(|n| n > 0) && !engine.config.flag(Param::Appendonly) {

@@ -1,5 +1,5 @@
-//! `# Commandstats`, `# Errorstats` and `# Latencystats`: the counters of [`crate::stats`] by command and by code word of
-//! errors.
+//! `# Commandstats`, `# Errorstats` and `# Latencystats`: the counters of [`crate::stats`], per command and per error
+//! code.
 
 use holdfast_engine::registry::Registry;
 
@@ -29,7 +29,7 @@ pub(super) fn commandstats(s: &Snapshot<'_>, out: &mut InfoLines) {
     }
 }
 
-/// Percentiles of the times of each command, in us.
+/// Writes each command's latency percentiles, in microseconds.
 pub(super) fn latencystats(s: &Snapshot<'_>, out: &mut InfoLines) {
     if !s.server.engine.config.latency_tracking() {
         return;

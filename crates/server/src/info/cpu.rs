@@ -1,4 +1,4 @@
-//! `# CPU`. The "main thread" is the one that answers: every worker is as main as the others.
+//! `# CPU`. All workers are equal, so the "main thread" fields describe the worker that runs INFO.
 
 use nix::sys::resource::{Usage, UsageWho};
 use nix::sys::time::{TimeVal, TimeValLike};

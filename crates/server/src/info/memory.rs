@@ -1,4 +1,4 @@
-//! `# Memory`. What the Lua machines of the threads take is part of `used_memory` and not told apart.
+//! `# Memory`. The threads' Lua states are included in `used_memory` and not reported separately.
 
 use holdfast_config::Param;
 use holdfast_storage::numeric::bytes_human;

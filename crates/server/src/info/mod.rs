@@ -59,8 +59,8 @@ const SECTIONS: &[InfoSection] = &[
     section("Keyspace", true, keyspace::lines),
 ];
 
-/// The text of INFO. `wanted`: names of sections in any case, `default`, `all`, `everything`; none at all means
-/// `default`. Unknown names add nothing.
+/// Returns the INFO text. `wanted` holds case-insensitive section names, `default`, `all` or `everything`. An empty
+/// list means `default`, and unknown names are ignored.
 pub fn text(snapshot: &Snapshot<'_>, wanted: &[&[u8]]) -> String {
     let mut out = String::with_capacity(8 << 10);
     for (title, lines) in sections(snapshot, wanted) {

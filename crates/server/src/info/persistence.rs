@@ -1,4 +1,4 @@
-//! `# Persistence`. A fork never happens here, so what belongs to one stays 0 for good.
+//! `# Persistence`. This server never forks, so fork-related fields are always 0.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -195,13 +195,13 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
     loading_lines(s, out);
 }
 
-/// How long a save or a full synchronization has been running: both are snapshots in Redis's sense.
+/// Returns how long the current background save or full sync has been running. Redis counts both as snapshots.
 fn saving_for(s: &Snapshot<'_>) -> Option<Duration> {
     let purposes = [Purpose::BackgroundSave, Purpose::FullSync];
     s.server.persistence.snapshots.running_for(&purposes)
 }
 
-/// Fields that are there while the append-only file is written.
+/// Writes the fields that appear only while the AOF is enabled.
 fn aof_lines(s: &Snapshot<'_>, out: &mut InfoLines) {
     let aof = &s.server.persistence.aof;
     if aof.state() == State::Off {

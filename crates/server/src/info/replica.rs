@@ -8,7 +8,7 @@ use super::row::InfoUnit::{Bytes, Flag, Number, Percent, Seconds};
 use super::row::{InfoLines, fixed2, gauge, text};
 use super::snapshot::{Snapshot, ratio};
 
-/// Writes them, if this server is a replica.
+/// Writes the replica fields if this server is a replica.
 pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
     let replication = &s.server.replication;
     let Role::Replica { host, port, .. } = replication.role() else {
@@ -19,7 +19,8 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
     let up = state == LinkState::Connected;
     let ago = |at: Option<i64>| at.map_or(-1, |at| (s.steady_ms - at).max(0) / 1000);
     let heard = link.as_ref().and_then(|link| link.last_io_ms());
-    // Sentinel promotes the replica with the highest offset: that of a history which the primary does not know says nothing.
+    // Report 0 if the primary does not know our history. The offset is then meaningless, and Sentinel promotes the
+    // replica with the highest offset.
     let offset = match link.as_ref().is_some_and(|link| link.lacks_everything()) {
         true => 0,
         false => s.server.engine.log.end_offset(),

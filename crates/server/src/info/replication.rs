@@ -1,4 +1,4 @@
-//! `# Replication`: what this server is, its replicas, its history. The fields of a replica stand behind the role.
+//! `# Replication`: this server's role, replicas and replication history. Replica-only fields come after the role.
 
 use holdfast_config::Param;
 
@@ -64,7 +64,7 @@ fn if_active(s: &Snapshot<'_>, value: u64) -> u64 {
     if active { value } else { 0 }
 }
 
-/// One line for each replica, and how many of them are good where that matters.
+/// Writes one line per replica, plus the number of good replicas if `min-replicas-to-write` is active.
 fn replicas(s: &Snapshot<'_>, out: &mut InfoLines) {
     let (primary, config) = (&s.server.replication.primary, &s.server.engine.config);
     if config.int(Param::MinReplicasToWrite) > 0 && config.int(Param::MinReplicasMaxLag) > 0 {

@@ -52,7 +52,7 @@ pub enum InfoUnit {
     Number,
     /// 1 for true and 0 for false.
     Flag,
-    /// Bytes.
+    /// Returns the length in bytes.
     Bytes,
     /// Days.
     Days,
@@ -60,7 +60,7 @@ pub enum InfoUnit {
     Seconds,
     /// Milliseconds.
     Milliseconds,
-    /// Microseconds.
+    /// One second, in microseconds.
     Microseconds,
     /// A quotient multiplied by 100.
     Percent,
@@ -72,7 +72,7 @@ pub enum InfoUnit {
     KibibytesPerSecond,
 }
 
-/// The value of a field.
+/// Returns the value of a field.
 #[derive(Debug)]
 pub enum InfoValue {
     /// An integer, wide enough for both `u64` and `i64`.

@@ -80,7 +80,7 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
     pending_shutdown(s, out);
 }
 
-/// While the server waits for its replicas before it ends.
+/// Writes the time remaining while a shutdown is waiting for replicas.
 fn pending_shutdown(s: &Snapshot<'_>, out: &mut InfoLines) {
     if let Some(left) = s.server.ending.time_left() {
         out.extend([gauge("shutdown_in_milliseconds", Milliseconds, left.as_millis())
@@ -96,7 +96,7 @@ fn hz(s: &Snapshot<'_>) -> i64 {
     s.server.engine.config.int(Param::Hz)
 }
 
-/// 16 hex digits that tell builds of different versions apart.
+/// Returns 16 hex digits that distinguish builds of different versions.
 fn build_id() -> String {
     // FNV-1a
     let hash = VERSION.bytes().fold(0xcbf2_9ce4_8422_2325u64, |hash, byte| {

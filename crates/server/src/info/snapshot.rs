@@ -1,4 +1,4 @@
-//! What the fields are computed from, gathered once for each INFO, so that the fields agree with each other.
+//! The inputs for the INFO fields, collected once per call so that the fields are consistent.
 
 use std::sync::atomic::Ordering;
 
@@ -16,69 +16,70 @@ use crate::server::Server;
 /// One database.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Database {
-    /// Its keys.
+    /// Number of keys.
     pub keys: usize,
-    /// Those with an expiry.
+    /// Number of keys with an expiry.
     pub expires: usize,
     /// Hashes with fields that expire.
     pub subexpiry: usize,
-    /// Bytes of its tables, entries aside.
+    /// Size of the tables in bytes, excluding their entries.
     pub overhead: usize,
-    /// Sum of the times to live of sampled keys, in ms, and how many were sampled.
+    /// Sum of the sampled keys' TTLs in ms, and the number of samples.
     pub ttl_sample: (i64, i64),
 }
 
-/// All connections together.
+/// Totals over all connections.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Connections {
-    /// How many there are.
+    /// Number of connections.
     pub count: usize,
-    /// Those with subscriptions.
+    /// Number of connections with subscriptions.
     pub pubsub: usize,
-    /// Those that watch keys.
+    /// Number of connections watching keys.
     pub watching: usize,
-    /// Bytes of their buffers and queues.
+    /// Total size of connection buffers and queues, in bytes.
     pub memory: usize,
-    /// The most input that one holds, in bytes.
+    /// Largest input buffer of any connection, in bytes.
     pub max_input: usize,
-    /// The most output that one holds, in bytes.
+    /// Largest output buffer of any connection, in bytes.
     pub max_output: usize,
 }
 
-/// See the module's documentation.
+/// The statistics collected for one INFO call.
 #[derive(Debug)]
 pub struct Snapshot<'a> {
     /// The server.
     pub server: &'a Server,
     /// Unix time in ms.
     pub now_ms: i64,
-    /// The same moment by the steady clock.
+    /// Monotonic time in ms, read at the same moment as `now_ms`.
     pub steady_ms: i64,
     /// Counters of all threads.
     pub totals: Counters,
-    /// Means over the last moments.
+    /// Recent average rates.
     pub rates: Rates,
     /// Bytes in use.
     pub used: u64,
-    /// The most bytes that were in use.
+    /// Peak memory usage, in bytes.
     pub peak: u64,
-    /// The allocator's figures.
+    /// Allocator statistics.
     pub figures: Figures,
     /// Resident bytes.
     pub rss: u64,
     /// The databases in order.
     pub databases: Vec<Database>,
-    /// Keys that are watched, and keys that are waited for.
+    /// Number of watched keys, and number of keys with blocked clients.
     pub interest: (usize, usize),
     /// The connections.
     pub connections: Connections,
 }
 
-/// Shards of which one key is asked for its time to live, for each database.
+/// Maximum number of TTL samples per database, at one key per shard.
 const TTL_SAMPLES: i64 = 32;
 
 impl<'a> Snapshot<'a> {
-    /// Looks at everything. `locked`: all shards, where they are held already; otherwise they are looked at one by one.
+    /// Collects all statistics. `locked` holds all shards if the caller has already locked them; otherwise they are
+    /// locked one at a time.
     pub fn take(server: &'a Server, w: &mut Worker, locked: Option<&mut Locked<'_>>) -> Self {
         w.end_batch();
         let mut databases = vec![Database::default(); server.engine.keyspace.databases() as usize];
@@ -122,7 +123,7 @@ impl<'a> Snapshot<'a> {
         }
     }
 
-    /// Bytes that are no data: what was in use at the start, tables, connections, the replication log.
+    /// Returns the non-data memory in bytes: startup memory, tables, connections and the replication log.
     pub fn overhead(&self) -> u64 {
         let tables: usize = self.databases.iter().map(|db| db.overhead).sum();
         self.server.engine.startup_memory
@@ -130,12 +131,12 @@ impl<'a> Snapshot<'a> {
             + self.server.engine.log.extent().stored()
     }
 
-    /// Bytes of data.
+    /// Returns the dataset size in bytes.
     pub fn dataset(&self) -> u64 {
         self.used.saturating_sub(self.overhead())
     }
 
-    /// Share of the data in what was allocated since the start, in percent.
+    /// Returns the dataset size as a percentage of the memory allocated since startup.
     pub fn dataset_percent(&self) -> f64 {
         let grown = self.used.saturating_sub(self.server.engine.startup_memory);
         ratio(self.dataset() * 100, grown).min(100.0)
@@ -181,7 +182,7 @@ impl Connections {
     }
 }
 
-/// `part / whole`, 0 where there is no whole.
+/// Returns `part / whole`, or 0 if `whole` is 0.
 pub(super) fn ratio(part: u64, whole: u64) -> f64 {
     if whole == 0 {
         0.0

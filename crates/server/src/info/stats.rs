@@ -217,7 +217,7 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
     ]);
 }
 
-/// Commands that run others are left out: those others are counted.
+/// Returns the total command time in ns. Excludes commands that run other commands, to avoid double counting.
 fn command_nanos(s: &Snapshot<'_>) -> u64 {
     let counted = Registry::get()
         .all()
@@ -227,12 +227,12 @@ fn command_nanos(s: &Snapshot<'_>) -> u64 {
         .sum()
 }
 
-/// A count of the primary's.
+/// Formats one of the primary's replication counters.
 fn count(s: &Snapshot<'_>, which: fn(&Counts) -> &AtomicU64) -> u64 {
     which(&s.server.replication.primary.counts).load(Ordering::Relaxed)
 }
 
-/// Bytes that have come from primaries.
+/// Returns the number of bytes received from primaries.
 fn from_primary(s: &Snapshot<'_>) -> u64 {
     s.server.replication.follower.received.load(Ordering::Relaxed)
 }

@@ -1,9 +1,8 @@
-//! The task of one connection: read, execute all that was read, write once; wait for keys, for the end of a pause, for
-//! messages from other threads.
+//! The per-connection task. It reads, executes everything it has read, and writes once. It also waits for keys, for a
+//! pause to end, and for messages from other threads.
 //!
-//! While nothing is going on a connection owns no buffer: reading, executing and writing happen inside one poll, with
-//! the worker's buffers. Output that the socket does not take and input that cannot be executed yet are kept here, both
-//! within limits.
+//! An idle connection owns no buffer: reading, executing and writing happen within one poll, using the worker's
+//! buffers. The connection keeps only unsent output and input that cannot be executed yet, both within limits.
 
 mod sending;
 mod waiting;
@@ -32,38 +31,38 @@ use crate::net::output::Output;
 use crate::server::Server;
 use waiting::Waiting;
 
-/// Replies that pile up within one batch before they are sent.
-const BATCH_REPLY: usize = 1 << 20;
-/// Bytes of input kept back that are executed before other connections have their turn.
+/// Reply bytes that may accumulate within a batch before they are sent.
+const BATCH_REPLY_BYTES: usize = 1 << 20;
+/// Bytes of buffered input to execute before yielding to other connections.
 const BACKLOG_STEP: usize = 256 << 10;
-/// Bytes of input that may wait for a client that has to log in and has not.
+/// Maximum buffered input for a client that has yet to authenticate, in bytes.
 const UNAUTHENTICATED_INPUT: usize = 2 * READ_BUFFER;
-/// Buffers that are larger than this are given back after use.
-const KEEP_BUFFER: usize = 256 << 10;
+/// Size above which a buffer is freed after use, in bytes.
+const MAX_KEPT_BUFFER_BYTES: usize = 256 << 10;
 
-/// See the module's documentation.
+/// A client connection, driven as a future by its worker.
 #[derive(Debug)]
 pub struct Connection {
     stream: Stream,
     server: Arc<Server>,
     session: Session,
-    /// Output that the socket has not taken.
+    /// Output not yet written to the socket.
     out: Output,
-    /// The worker's reply has mail in it; `Some(true)`: mail that may tell of a write.
+    /// `Some` if the worker's reply buffer contains mailbox messages; `Some(true)` if they may reflect a write.
     mail: Option<bool>,
-    /// The era of the gate in which the replies were made that wait.
+    /// The reply gate era in which the waiting replies were produced.
     era: u64,
-    /// Input that has not been executed yet, from `taken` on.
+    /// Input that has not been executed yet, starting at `taken`.
     backlog: Vec<u8>,
     taken: usize,
     waiting: Waiting,
     closing: bool,
     eof: bool,
-    /// It has become a replica's: its task goes on as a [`Link`].
+    /// Set once the client has become a replica. The task then continues as a [`Link`].
     attached: Option<Attachment>,
 }
 
-/// Serves a connection to its end.
+/// Serves a connection until it closes.
 pub async fn serve(mut connection: Connection) {
     (&mut connection).await;
     if let Some(link) = connection.as_link() {
@@ -72,7 +71,7 @@ pub async fn serve(mut connection: Connection) {
 }
 
 impl Connection {
-    /// A connection of a client.
+    /// Creates the connection for a client.
     pub fn new(stream: Stream, server: Arc<Server>, client: Arc<Client>) -> Self {
         Self {
             stream,
@@ -90,7 +89,7 @@ impl Connection {
         }
     }
 
-    /// What it goes on as, if it has become a replica's.
+    /// Returns the replication link to continue with, if the client has become a replica.
     fn as_link(&mut self) -> Option<Link<'_>> {
         let attachment = self.attached.take()?;
         let unsent = self.out.take_all();
@@ -107,7 +106,7 @@ impl Connection {
         self.out.pending()
     }
 
-    /// Runs until there is nothing to do. Ready: the connection is over.
+    /// Runs until there is nothing to do. Returns `Ready` when the connection is finished.
     fn poll_all(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         self.session.client.waker.register(cx.waker());
         loop {
@@ -121,7 +120,7 @@ impl Connection {
                 if self.session.client.overflowed() {
                     self.note_overflow(self.session.client.mail_len());
                 } else if self.session.client.has_mail() {
-                    // What was sent to it before it was to end (a message, say) still goes out, as far as it is taken.
+                    // Still deliver messages queued before the kill, as far as the socket accepts them.
                     self.take_mail();
                 }
                 let _last_words = self.poll_flush(cx);
@@ -150,7 +149,7 @@ impl Connection {
                 return Poll::Ready(());
             }
             if self.closing {
-                // The last reply is still on its way; a peer that never takes it is ended by shutdown or CLIENT KILL.
+                // The last reply is still being sent. A peer that never reads it stays until shutdown or CLIENT KILL.
                 let mut sink = [0u8; 1024];
                 let mut buf = ReadBuf::new(&mut sink);
                 return match ready!(self.stream.poll_read(cx, &mut buf)) {
@@ -158,7 +157,7 @@ impl Connection {
                         cx.waker().wake_by_ref();
                         Poll::Pending
                     }
-                    // It has said all that it had to say, and waits for the reply.
+                    // The peer has finished sending and is waiting for the reply.
                     Ok(()) if self.out.is_held() => Poll::Pending,
                     Ok(()) | Err(_) => Poll::Ready(()),
                 };
@@ -167,7 +166,7 @@ impl Connection {
                 if self.poll_read_ahead(cx).is_ready() {
                     return Poll::Ready(());
                 }
-                // Mail that came meanwhile has woken this task again.
+                // Any mailbox message that arrived in the meantime has already woken this task.
                 return Poll::Pending;
             }
             if self.pending() > self.output_high() {
@@ -178,7 +177,7 @@ impl Connection {
             }
             if self.taken < self.backlog.len() {
                 self.run_backlog(cx);
-                // Others of this worker come in between.
+                // Yield to this worker's other connections.
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
             }
@@ -197,12 +196,12 @@ impl Connection {
         }
     }
 
-    /// Reads once and executes what came. False: the peer has closed.
+    /// Reads once and executes the received commands. Returns `false` if the peer has closed.
     fn poll_serve(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<bool>> {
         self.session.arrival = Arrival::NotAwaited;
         Worker::with(|w, read| {
             if let Some(mut big) = self.session.decoder.big_buf() {
-                // A big argument is read straight to where it will stay.
+                // A large argument is read directly into its final buffer.
                 let n = ready!(self.stream.poll_read_buf(cx, &mut big))?;
                 if n == 0 {
                     return Poll::Ready(Ok(false));
@@ -244,10 +243,10 @@ impl Connection {
             if self.taken == self.backlog.len() {
                 self.backlog.clear();
                 self.taken = 0;
-                if self.backlog.capacity() > KEEP_BUFFER {
+                if self.backlog.capacity() > MAX_KEPT_BUFFER_BYTES {
                     self.backlog = Vec::new();
                 }
-            } else if self.taken > KEEP_BUFFER {
+            } else if self.taken > MAX_KEPT_BUFFER_BYTES {
                 self.backlog.drain(..self.taken);
                 self.taken = 0;
             }
@@ -261,13 +260,13 @@ impl Connection {
         let client = Arc::clone(&self.session.client);
         client.last_active_ms.store(w.steady_ms, Ordering::Relaxed);
         if client.has_mail() {
-            // What was sent to the client before its commands came stands before their replies.
+            // Messages queued before these commands arrived must precede their replies.
             let mut mail = w.reply.take();
             self.note_mail(client.take_mail(&mut mail));
             w.reply.raw(&mail);
         }
         loop {
-            let flow = self.session.process(input, w, BATCH_REPLY);
+            let flow = self.session.process(input, w, BATCH_REPLY_BYTES);
             if client.has_mail() && matches!(flow, Flow::Continue | Flow::Close) {
                 let mut reply = w.reply.take();
                 self.note_mail(client.take_mail(&mut reply));
@@ -293,8 +292,8 @@ impl Connection {
         self.session.client.set_flag(flag::CLOSE_AFTER_REPLY, true);
     }
 
-    /// Keeps reading while commands cannot be executed, so that the peer's end is noticed and its sending does not
-    /// stall. Ready: the connection is over.
+    /// Keeps reading while commands cannot be executed, to detect a disconnect and avoid stalling the sender. Returns
+    /// `Ready` when the connection is finished.
     fn poll_read_ahead(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if self.eof {
             return if self.pending() == 0 {
@@ -340,7 +339,7 @@ impl Connection {
         }
     }
 
-    /// Counts what happens at a connection's end: its thread may have nothing else to do that would show it.
+    /// Publishes a closing connection's counters directly, because an otherwise idle worker would not publish them.
     fn count(&self, mut counters: Counters) {
         let engine = &self.session.engine;
         engine.stats.add(engine.threads, &mut counters);

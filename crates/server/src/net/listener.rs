@@ -1,4 +1,4 @@
-//! Listening sockets, and who gets the connections: the worker with the fewest.
+//! Listening sockets. Each new connection goes to the worker with the fewest connections.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -20,21 +20,22 @@ use crate::net::connection::{self, Connection};
 use crate::panic_report::Needed;
 use crate::server::Server;
 
-/// Stack of a worker. Lua lets a script nest 200 calls of C functions, some of which have buffers on the stack.
+/// Stack size of a worker, in bytes. Lua lets a script nest 200 C function calls, some of which have buffers on the
+/// stack.
 const WORKER_STACK: usize = 8 << 20;
 
-/// A connection on its way to a worker.
+/// An accepted connection being handed to a worker.
 #[derive(Debug)]
 pub enum Accepted {
     /// Over TCP.
     Tcp(std::net::TcpStream, SocketAddr),
-    /// Over TLS; nothing has been said yet.
+    /// Over TLS, before the handshake.
     Tls(std::net::TcpStream, SocketAddr),
     /// Over a unix socket.
     Unix(std::os::unix::net::UnixStream),
 }
 
-/// The way to one worker.
+/// A handle for passing connections to a worker.
 #[derive(Debug, Clone)]
 pub struct WorkerHandle {
     row: usize,
@@ -45,7 +46,7 @@ pub struct WorkerHandle {
 /// Starts the worker threads.
 ///
 /// # Errors
-/// A thread or its runtime cannot be made.
+/// Returns an error if a thread or its runtime cannot be created.
 pub fn start_workers(
     server: &Arc<Server>,
 ) -> io::Result<(Vec<WorkerHandle>, Vec<std::thread::JoinHandle<()>>)> {
@@ -59,7 +60,7 @@ pub fn start_workers(
     Ok((handles, threads))
 }
 
-/// `row`: of its counters.
+/// Starts one worker thread. `row` is its row of counters.
 fn start_worker(
     server: &Arc<Server>,
     row: usize,
@@ -83,8 +84,8 @@ fn start_worker(
             });
             work(server, receiver, count).await;
         });
-        // Connections end with the process, as in Redis: a client that said SHUTDOWN and sees its connection closed finds the
-        // port and the files free.
+        // Keep connections open until the process exits, as Redis does. By the time a client that sent SHUTDOWN sees
+        // its connection close, the port and files are free.
         std::mem::forget(runtime);
     })?;
     let handle = WorkerHandle {
@@ -129,7 +130,7 @@ async fn work(server: Arc<Server>, mut receiver: mpsc::UnboundedReceiver<Accepte
     }
 }
 
-/// A connection's place in the count of its worker's; given back even if a command panics.
+/// A guard that decrements the worker's connection count on drop, even if a command panics.
 struct Place(Arc<AtomicUsize>);
 
 impl Drop for Place {
@@ -138,14 +139,14 @@ impl Drop for Place {
     }
 }
 
-/// The beginning of a connection over TLS. It counts as a client from the start, and has its time.
+/// Performs the TLS handshake with a timeout. The connection counts as a client from the start.
 async fn shake_hands(
     server: &Arc<Server>,
     stream: std::net::TcpStream,
     peer: SocketAddr,
 ) -> io::Result<Connection> {
-    /// A peer that says nothing is not waited for.
-    const PATIENCE: Duration = Duration::from_secs(10);
+    /// Timeout for the TLS handshake.
+    const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
     let _counted = server.engine.clients.handshake();
     let laddr = stream.local_addr()?.to_string();
     let fd = stream.as_raw_fd();
@@ -154,7 +155,7 @@ async fn shake_hands(
     };
     let stream = tokio::net::TcpStream::from_std(stream)?;
     let handshake = tokio_rustls::TlsAcceptor::from(config).accept(stream);
-    let stream = tokio::time::timeout(PATIENCE, handshake)
+    let stream = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake)
         .await
         .map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "no handshake within ten seconds"))??;
     Ok(enter(
@@ -166,7 +167,7 @@ async fn shake_hands(
     ))
 }
 
-/// Makes a connection out of a socket: runs on the worker that will serve it.
+/// Creates a connection from a socket. Runs on the worker that will serve it.
 fn open(server: &Arc<Server>, accepted: Accepted) -> io::Result<Connection> {
     match accepted {
         Accepted::Tcp(s, peer) | Accepted::Tls(s, peer) => {
@@ -185,7 +186,7 @@ fn open(server: &Arc<Server>, accepted: Accepted) -> io::Result<Connection> {
     }
 }
 
-/// A client has come.
+/// Registers a new client and creates its connection.
 fn enter(server: &Arc<Server>, stream: Stream, addr: String, laddr: String, fd: i32) -> Connection {
     let unix = matches!(stream, Stream::Unix(_));
     let client = Arc::new(Client::new(
@@ -203,7 +204,7 @@ fn enter(server: &Arc<Server>, stream: Stream, addr: String, laddr: String, fd: 
     Connection::new(stream, Arc::clone(server), client)
 }
 
-/// Accepts until the server ends.
+/// Accepts TCP connections until shutdown.
 pub async fn accept_tcp(server: Arc<Server>, listener: TcpListener, tls: bool, workers: Vec<WorkerHandle>) {
     let _needed = Needed;
     loop {
@@ -221,7 +222,7 @@ pub async fn accept_tcp(server: Arc<Server>, listener: TcpListener, tls: bool, w
     }
 }
 
-/// Accepts until the server ends.
+/// Accepts Unix socket connections until shutdown.
 pub async fn accept_unix(server: Arc<Server>, listener: UnixListener, workers: Vec<WorkerHandle>) {
     let _needed = Needed;
     loop {
@@ -239,7 +240,8 @@ pub async fn accept_unix(server: Arc<Server>, listener: UnixListener, workers: V
     }
 }
 
-/// Out of descriptors, mostly: the next try comes when some may have been closed.
+/// Backs off after a failed accept. The usual cause is a lack of file descriptors, and some may be closed by the next
+/// attempt.
 async fn accept_failed(error: &io::Error) {
     tracing::warn!(%error, "cannot accept a connection");
     tokio::time::sleep(Duration::from_millis(100)).await;
@@ -299,7 +301,7 @@ fn is_loopback(peer: &SocketAddr) -> bool {
 
 fn refuse(server: &Server, socket: SockRef<'_>, text: &str) {
     count_connection(server, false);
-    // Over TLS the text would only break the handshake; the end of the connection says as much.
+    // Over TLS the message would only break the handshake, so closing the connection is just as informative.
     let _best_effort = socket.send(text.as_bytes());
 }
 
@@ -322,8 +324,9 @@ fn give(server: &Arc<Server>, workers: &[WorkerHandle], accepted: Accepted) {
     }
 }
 
-/// The worker with the fewest connections, of those that no script keeps busy. While one is over its time, others may
-/// wait for what it has locked: whoever comes to end it must be served by a thread that does not.
+/// Returns the worker with the fewest connections among those not busy with a script. While a script is over its time
+/// limit, returns the spare worker: the others may be blocked on the script's locks, and a client connecting to kill it
+/// must still be served.
 fn choose<'w>(server: &'w Arc<Server>, workers: &'w [WorkerHandle]) -> Option<&'w WorkerHandle> {
     let busy = &server.engine.scripts.busy;
     let fewest = |free: bool| {
@@ -339,7 +342,7 @@ fn choose<'w>(server: &'w Arc<Server>, workers: &'w [WorkerHandle]) -> Option<&'
 fn spare(server: &Arc<Server>) -> Option<&WorkerHandle> {
     if server.spare.get().is_none() {
         match start_worker(server, server.engine.threads + SPARE_ROW, "worker-spare") {
-            // It ends with the server; nobody need wait for it.
+            // The thread exits with the server and does not need to be joined.
             Ok((handle, _thread)) => drop(server.spare.set(handle)),
             Err(error) => tracing::warn!(%error, "no further worker can be started while a script runs"),
         }

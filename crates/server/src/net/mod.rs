@@ -1,4 +1,4 @@
-//! Sockets: listening, accepting, and the life of a connection.
+//! Sockets: listening, accepting, and the connection lifecycle.
 
 pub mod connection;
 pub mod listener;

@@ -1,24 +1,24 @@
-//! Output of a connection that its socket has not taken: what may be sent, and what waits for the gate behind it.
+//! A connection's unsent output: bytes that may be sent, followed by bytes waiting for the reply gate.
 //!
 //! ```text
 //! bytes   sent | may be sent | waits for offset 70 | waits for offset 95 |
 //!              ^ sent        ^ free                ^ marks[0]            ^ marks[1]
 //! ```
 //!
-//! Replies leave in order: what depends on nothing waits if it stands behind something that does. While a source of the gate is
-//! stuck, what only reads leaves if it stands behind nothing that was written.
+//! Replies are sent in order, so a reply with no dependency still waits for the ones before it. While a gate source is
+//! stuck, a read-only reply is sent unless a write reply precedes it.
 //!
-//! Must not know: sockets, what the bytes say.
+//! Must not know: sockets, the meaning of the bytes.
 
 use std::collections::VecDeque;
 
 use holdfast_engine::gate::Open;
 use holdfast_engine::memory;
 
-/// A buffer that is larger than this, in bytes, is given back after use. Each connection has one of its own.
-const KEEP: usize = 16 << 10;
+/// Size above which a connection's output buffer is freed after use, in bytes. Every connection has its own buffer.
+const MAX_KEPT_BUFFER_BYTES: usize = 16 << 10;
 
-/// See the module's documentation.
+/// A connection's buffer of unsent output.
 #[derive(Debug, Default)]
 pub struct Output {
     bytes: Vec<u8>,
@@ -28,28 +28,29 @@ pub struct Output {
     marks: VecDeque<Mark>,
     /// The offset for which the gate has been asked to wake the connection.
     asked: Option<u64>,
-    /// Size of the buffer as [`memory::note_unsent`] knows it.
+    /// Buffer size last reported to [`memory::note_unsent`], in bytes.
     noted: usize,
 }
 
-/// What waits.
+/// A range of output that waits for the reply gate.
 #[derive(Clone, Copy, Debug)]
 struct Mark {
-    /// For this offset of the log.
+    /// The log offset to wait for.
     offset: u64,
-    /// Where its bytes end.
+    /// End of the range in the buffer.
     end: usize,
-    /// It tells of what was written, not only of what was seen.
+    /// True if the output reflects a write, not just a read.
     wrote: bool,
 }
 
 impl Output {
-    /// Bytes that have not been sent.
+    /// Returns the number of unsent bytes.
     pub fn pending(&self) -> usize {
         self.bytes.len() - self.sent
     }
 
-    /// Takes a whole buffer, of which `sent` bytes have left, without a copy. There must be no other output.
+    /// Takes over a buffer without copying. Its first `sent` bytes have already been sent. There must be no other
+    /// output.
     pub fn adopt(&mut self, bytes: Vec<u8>, sent: usize) {
         debug_assert!(self.bytes.is_empty(), "replies leave in order");
         self.bytes = bytes;
@@ -57,13 +58,13 @@ impl Output {
         self.free = sent;
     }
 
-    /// Where bytes are appended; [`Self::mark`] says afterwards what they wait for.
+    /// Returns the buffer for appending. Call [`Self::mark`] afterwards if the new bytes must wait.
     pub fn buffer(&mut self) -> &mut Vec<u8> {
         &mut self.bytes
     }
 
-    /// What was appended since the last mark waits for an offset of the log. `wrote`: it must not be told before, come
-    /// what may.
+    /// Makes the bytes appended since the last mark wait for a log offset. If `wrote` is set, they wait even when the
+    /// gate is stuck.
     pub fn mark(&mut self, offset: u64, wrote: bool) {
         let end = self.bytes.len();
         match self.marks.back_mut() {
@@ -73,7 +74,7 @@ impl Output {
         self.note_size();
     }
 
-    /// What was appended up to now waits for nothing but what is in front of it.
+    /// Makes the appended bytes sendable as soon as the output before them is.
     pub fn settle(&mut self) {
         if self.marks.is_empty() {
             self.free = self.bytes.len();
@@ -81,7 +82,7 @@ impl Output {
         self.note_size();
     }
 
-    /// Tells how large the buffer is: replies do not count for `maxmemory` as keys do.
+    /// Reports the buffer size, because replies do not count toward `maxmemory` as keys do.
     fn note_size(&mut self) {
         let size = self.bytes.capacity();
         if size != self.noted {
@@ -95,7 +96,7 @@ impl Output {
         !self.marks.is_empty()
     }
 
-    /// What may be sent now that the gate is open so far.
+    /// Returns the bytes that may be sent, given the gate state `open`.
     pub fn sendable(&mut self, open: Open) -> &[u8] {
         while let Some(mark) = self.marks.front()
             && open.lets_through(mark.offset, mark.wrote)
@@ -107,18 +108,18 @@ impl Output {
         &self.bytes[self.sent..self.free]
     }
 
-    /// Everything that has not been sent, for who goes on with the connection in another way.
+    /// Takes all unsent bytes, for a caller that takes over the connection.
     pub fn take_all(&mut self) -> Vec<u8> {
         let mut old = std::mem::take(self);
         old.bytes.split_off(old.sent)
     }
 
-    /// What was asked is not waited for any more.
+    /// Forgets the offset registered with the gate, so that it is registered again.
     pub fn ask_again(&mut self) {
         self.asked = None;
     }
 
-    /// The offset that the gate is to be asked about: what is next, if it has not been asked yet.
+    /// Returns the next offset to register with the gate, unless it is already registered.
     pub fn to_ask(&mut self) -> Option<u64> {
         let next = self.marks.front().map(|mark| mark.offset);
         if self.asked == next {
@@ -128,7 +129,7 @@ impl Output {
         next
     }
 
-    /// So many bytes have been taken.
+    /// Records that the socket has accepted `n` bytes.
     pub fn advance(&mut self, n: usize) {
         self.sent += n;
         if self.sent == self.bytes.len() {
@@ -137,7 +138,7 @@ impl Output {
             self.free = 0;
             self.asked = None;
             self.bytes.clear();
-            if self.bytes.capacity() > KEEP {
+            if self.bytes.capacity() > MAX_KEPT_BUFFER_BYTES {
                 self.bytes = Vec::new();
             }
             self.note_size();

@@ -1,4 +1,4 @@
-//! Users in a server without sockets.
+//! ACL tests against a server without sockets.
 
 use std::path::Path;
 
@@ -18,7 +18,7 @@ struct Desk {
 }
 
 impl Desk {
-    /// With these words of a command line, a configuration file first if there is one.
+    /// Creates a server from command-line arguments. The configuration file, if any, comes first.
     fn new(words: &[&str]) -> Result<Self, String> {
         let words: Vec<_> = words.iter().chain(&["--save", ""]).map(Into::into).collect();
         let invocation = parse_command_line(&words, &mut std::io::empty()).map_err(|e| e.to_string())?;
@@ -44,7 +44,7 @@ impl Desk {
         self.server.session(client)
     }
 
-    /// Runs commands, one a line, as one pipeline; what the client has received then.
+    /// Runs commands, one per line, as a pipeline and returns the client's output.
     fn run(&mut self, s: &mut Session, lines: &str) -> String {
         self.flow(s, lines);
         let mut out = self.w.reply.take();

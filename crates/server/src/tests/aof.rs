@@ -1,4 +1,4 @@
-//! The server's own sequence of file operations, stopped and made to fail at each of them, on disks in memory.
+//! Injects a crash or an error at each of the server's file operations, using in-memory disks.
 
 mod accidents;
 
@@ -16,16 +16,16 @@ use holdfast_storage::keyspace::ShardSet;
 
 use crate::tests::Desk;
 
-/// Nothing takes longer.
-const LONG: Duration = Duration::from_secs(60);
+/// Timeout for any step of a test.
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A server whose files are on this disk, with what it has loaded.
+/// A test server that has loaded its data from the given disk.
 struct Run {
     desk: Desk,
     session: Session,
     /// Next number to be written.
     next: u32,
-    /// Every number below was acknowledged.
+    /// All numbers below this one have been acknowledged.
     acknowledged: u32,
 }
 
@@ -54,7 +54,7 @@ impl Run {
         words.filter_map(|word| word.parse().ok()).collect()
     }
 
-    /// Waits until what was written may be acknowledged. False: the disk fails.
+    /// Waits until all writes may be acknowledged. Returns `false` on a disk error.
     fn synced(&self) -> bool {
         let server = &self.desk.server;
         let end = server.engine.log.end_offset();
@@ -66,14 +66,14 @@ impl Run {
                 return false;
             }
             if server.engine.config.appendfsync() != Appendfsync::Always {
-                // As a worker does before it sleeps.
+                // Commit inline, as a worker does before it sleeps.
                 server.persistence.aof.commit(&server.persistence, end);
             }
             std::thread::yield_now();
         }
     }
 
-    /// Writes numbers, one after the other, in transactions that say each twice. False: the disk fails.
+    /// Writes consecutive numbers, each to two keys in one transaction. Returns `false` on a disk error.
     fn write(&mut self, count: u32) -> bool {
         (0..count).all(|_| {
             let n = self.next;
@@ -93,7 +93,7 @@ impl Run {
         })
     }
 
-    /// The data are replaced, as by a full synchronization: the file holds another history, and is given up.
+    /// Simulates a full sync replacing the data. The file then belongs to an old history and is abandoned.
     fn replace_log(&self) {
         let server = &self.desk.server;
         server.engine.log.start_at(10_000_000);
@@ -144,8 +144,8 @@ const COMMANDS: &[&str] = &[
     "no",
 ];
 
-/// Starts, writes, rewrites, writes, and starts again: until the disk fails. How many numbers were acknowledged, and how
-/// many were written.
+/// Starts, writes, rewrites, writes and restarts, stopping if the disk fails. Returns the counts of acknowledged and
+/// written numbers.
 fn campaign(fs: &Arc<dyn Fs>, words: &[&str]) -> (u32, u32) {
     let mut counts = (0, 0);
     for _ in 0..2 {
@@ -197,7 +197,7 @@ fn nothing_acknowledged_is_lost_wherever_the_machine_stops() {
     }
 }
 
-/// The process is killed, and the machine keeps running: before the disk fails, while it fails, and afterwards.
+/// Simulates killing the process, but not the machine, before, during and after a disk failure.
 #[test]
 fn without_syncs_nothing_acknowledged_is_lost_with_the_process() {
     for policy in ["everysec", "no"] {
@@ -252,7 +252,7 @@ fn a_disk_that_fails_and_comes_back_loses_and_tears_nothing() {
             let disk = MemoryFs::new();
             let failing = FailingFs::new(disk.clone(), at, fault);
             let Ok(mut run) = Run::start(Arc::new(failing.clone()), ALWAYS) else {
-                // It says so and does not start; what is there is no worse than before.
+                // The server reports the error and does not start. The existing files are not damaged.
                 assert_eq!(found(disk.after_crash(Survives::Synced)), []);
                 continue;
             };
@@ -343,8 +343,8 @@ fn a_log_that_begins_anew_is_followed_by_a_new_base() {
     assert_eq!(again.run("EXISTS other"), ":1 ");
 }
 
-/// A replica's full synchronization, on a disk that has no room for the new base: who makes it the primary must not take writes that
-/// a restart would not find.
+/// A replica does a full sync, but its disk has no space for the new base. If promoted, it must not accept writes that
+/// a restart would lose.
 #[test]
 fn without_a_base_for_new_data_writes_are_refused() {
     let disk = MemoryFs::new();
@@ -368,7 +368,7 @@ fn without_a_base_for_new_data_writes_are_refused() {
     assert_eq!(again.run("EXISTS other"), ":1 ");
 }
 
-/// Turned off, nobody relies on it.
+/// Once the AOF is turned off, no client relies on it.
 #[test]
 fn who_turns_a_file_off_that_has_no_base_may_write() {
     let failing = FailingFs::new(MemoryFs::new(), u64::MAX, Fault::Full);
@@ -380,7 +380,7 @@ fn who_turns_a_file_off_that_has_no_base_may_write() {
     assert_eq!(run.run("CONFIG SET appendonly no\nSET a 1"), "+OK +OK ");
 }
 
-/// Who changes the role holds all shards, and writes the configuration.
+/// A role change writes the configuration while holding all shards.
 #[test]
 fn a_file_that_is_turned_on_does_not_hold_the_configuration_while_it_waits_for_shards() {
     let run = Run::start(Arc::new(MemoryFs::new()), &[]).expect("it starts");
@@ -399,7 +399,11 @@ fn a_file_that_is_turned_on_does_not_hold_the_configuration_while_it_waits_for_s
             server.persistence.aof.wait_for_begin()
         }
     });
-    assert_eq!(set.recv_timeout(LONG), Ok(true), "it keeps the configuration");
+    assert_eq!(
+        set.recv_timeout(TEST_TIMEOUT),
+        Ok(true),
+        "it keeps the configuration"
+    );
     server
         .engine
         .config
@@ -410,7 +414,7 @@ fn a_file_that_is_turned_on_does_not_hold_the_configuration_while_it_waits_for_s
     assert!(server.persistence.aof.state() != State::Off);
 }
 
-/// EXEC holds shards that the other's cut needs.
+/// EXEC holds shards that the other client's snapshot point needs.
 #[test]
 fn who_sets_something_else_does_not_wait_for_a_file_that_another_turns_on() {
     let mut run = Run::start(Arc::new(MemoryFs::new()), &[]).expect("it starts");
@@ -427,7 +431,8 @@ fn who_sets_something_else_does_not_wait_for_a_file_that_another_turns_on() {
     server.persistence.aof.wait_for_begin().expect("it begins");
 }
 
-/// A server with a replica writes and ends in order. How many numbers were acknowledged and written, and where its log ended.
+/// Writes to a server that has a replica, then shuts it down cleanly. Returns the counts of acknowledged and written
+/// numbers, and the final log offset.
 fn to_the_end(fs: Arc<dyn Fs>) -> (u32, u32, u64) {
     let Ok(mut run) = Run::start(fs, ALWAYS) else {
         return (0, 0, 0);

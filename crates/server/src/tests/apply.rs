@@ -4,7 +4,7 @@ use holdfast_resp::{OwnedFrame, encode_command};
 
 use crate::tests::Desk;
 
-/// Applies commands, one a line; what went wrong.
+/// Applies commands, one per line, and returns the errors.
 fn apply(applier: &mut Applier, lines: &str) -> Vec<ApplyError> {
     let mut errors = Vec::new();
     for line in lines.lines().map(str::trim).filter(|l| !l.is_empty()) {
@@ -60,7 +60,7 @@ fn a_mirror_logs_the_bytes_that_came() {
     }
     assert_eq!(desk.server.engine.log.read(0, usize::MAX).unwrap(), all);
     assert_eq!(desk.server.engine.log.cut(), (all.len() as u64, Some(2)));
-    // What changes nothing is left out of the append-only file.
+    // Commands that change no data are left out of the append-only file.
     let reader = desk.server.engine.log.reader(0).unwrap();
     let changes = reader.read_changes(0, usize::MAX).unwrap().pieces.concat();
     let changes = String::from_utf8_lossy(&changes).into_owned();

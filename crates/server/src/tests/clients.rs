@@ -1,10 +1,10 @@
-//! Connections among each other: filters, acknowledgements, import mode.
+//! Tests involving several connections: filters, acknowledgements, import mode.
 
 use holdfast_engine::acks::Acked;
 
 use super::*;
 
-/// The ids that a listing shows, in order.
+/// Returns the client ids in a listing, in order.
 fn ids(text: &str) -> Vec<u64> {
     let words = text
         .split([' ', '\n'])
@@ -118,7 +118,7 @@ fn a_wait_for_replicas_ends_when_enough_have_acknowledged() {
     ack(&desk, 101, written, 0);
     assert!(!writer.client.has_flag(flag::BLOCKED));
     assert_eq!(desk.run(&mut writer, ""), ":2 ");
-    // Who has seen nothing has nothing to wait for.
+    // A client that has seen no data has nothing to wait for.
     assert_eq!(desk.run(&mut other, "WAIT 2 0"), ":2 ");
     let mut third = desk.session();
     assert_eq!(desk.run(&mut third, "WAITAOF 0 2 0"), "*2 :0 :2 ");
@@ -139,7 +139,7 @@ fn a_wait_for_replicas_ends_when_enough_have_acknowledged() {
     assert_eq!(desk.server.engine.blocking.clients(), 0);
 }
 
-/// Replicas are served by different threads, and their acknowledgements may come at one moment.
+/// Replicas are served by different threads, so their acknowledgements may arrive simultaneously.
 #[test]
 fn a_wait_that_two_acknowledgements_end_at_once_is_answered_once() {
     let mut desk = Desk::new();
@@ -212,7 +212,7 @@ fn in_import_mode_only_the_importer_sees_keys_whose_time_is_over() {
     assert!(desk.run(&mut reader, "CLIENT LIST FLAGS I").contains("id=1 "));
     desk.run(&mut importer, "RESET");
     assert_eq!(desk.run(&mut importer, "GET n"), "$-1 ");
-    // A write of another client is an ordinary one.
+    // Writes from other clients behave normally.
     assert_eq!(desk.run(&mut reader, "INCR m"), ":1 ");
     desk.run(&mut importer, "CONFIG SET import-mode no");
     assert_eq!(desk.run(&mut reader, "GET n\nDBSIZE"), "$-1 :1 ");
@@ -238,7 +238,7 @@ fn all_of_cluster_is_switched_off() {
     }
 }
 
-/// The events that a command causes: `event key` for each.
+/// Returns the events that a command causes, each as `event key`.
 fn events(desk: &mut Desk, listener: &mut Session, s: &mut Session, line: &str) -> Vec<String> {
     desk.run(s, line);
     let mail = desk.run(listener, "");

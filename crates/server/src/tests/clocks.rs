@@ -1,4 +1,4 @@
-//! The time at which commands run, and durations while the time of day is set.
+//! Tests of the time that commands see, and of durations across wall clock adjustments.
 
 use std::sync::Barrier;
 
@@ -6,7 +6,7 @@ use holdfast_persistence::saving;
 
 use super::*;
 
-/// Milliseconds of the ids in replies of XADD.
+/// Returns the millisecond parts of the ids in XADD replies.
 fn times_ms(replies: &str) -> Vec<i64> {
     let ids = replies
         .split(' ')

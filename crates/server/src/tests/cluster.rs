@@ -1,4 +1,5 @@
-//! A node of a cluster of several nodes, as its clients see it. The others are names in the state: nothing runs there.
+//! Tests of one node in a multi-node cluster, from its clients' point of view. The other nodes exist only in the
+//! cluster state.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -20,11 +21,11 @@ const B: u16 = 3_300;
 struct Node {
     desk: Desk,
     me: NodeId,
-    /// It owns slots 0 to 8191.
+    /// The other node, which owns slots 0 to 8191.
     other: NodeId,
-    /// How often this node will find its lease in force.
+    /// Number of remaining lease checks that will succeed.
     lease: Arc<AtomicU64>,
-    /// How often it will find that it may be behind the others.
+    /// Number of remaining checks that will report that this node may be lagging.
     behind: Arc<AtomicU64>,
 }
 
@@ -49,7 +50,7 @@ fn newcomer(n: u8, slots: SlotSet) -> Newcomer {
 }
 
 impl Node {
-    /// A node with slots 8192 to 16383 in a cluster of two.
+    /// Creates a node that owns slots 8192 to 16383 in a two-node cluster.
     fn new() -> Self {
         let lease = Arc::new(AtomicU64::new(EVER));
         let mut behind = Arc::default();
@@ -76,7 +77,7 @@ impl Node {
         node
     }
 
-    /// All agree on a change.
+    /// Commits and applies a cluster change.
     fn agree(&mut self, change: Change) {
         let cluster = self.desk.server.cluster.get().expect("cluster mode");
         let pending = cluster.plane().propose(change);
@@ -99,7 +100,7 @@ impl Node {
         }
     }
 
-    /// Runs a command that may wait, again and again until it does not.
+    /// Retries a command until it gets a reply.
     fn run_until_answered(&mut self, s: &mut Session, line: &str) -> String {
         loop {
             let reply = self.desk.run(s, line);
@@ -133,7 +134,7 @@ fn a_node_that_is_behind_sends_no_client_away_at_once() {
     let mut s = node.desk.session();
     node.behind.store(1, Ordering::SeqCst);
     node.check(&mut s, &[("GET b", "")]);
-    // What the others have agreed on arrives.
+    // The change that the other nodes committed arrives.
     node.give(B, node.me);
     node.check(&mut s, &[("GET b", "$-1 ")]);
     node.give(B, node.other);
@@ -228,7 +229,7 @@ fn a_slot_that_leaves_is_asked_for_where_its_keys_are() {
             ("GET a", ASK_A),
         ],
     );
-    // While MIGRATE sends a key that has gone here, the target may have it still.
+    // The key is gone locally while MIGRATE is sending it, but the target may still have it.
     let server = Arc::clone(&node.desk.server);
     let shard = server.engine.keyspace.shard_of(A);
     server
@@ -269,7 +270,7 @@ fn a_slot_that_comes_is_served_to_those_who_ask() {
         slot: B,
         importer: Some(node.me),
     });
-    // Who does not ask is sent away, once it is plain that the slot has not just arrived.
+    // Without ASKING, the client is redirected once it is clear that the slot has not just arrived.
     assert_eq!(node.desk.run(&mut s, "GET b"), "");
     assert_eq!(node.run_until_answered(&mut s, "GET b"), MOVED_B);
     node.check(
@@ -394,7 +395,7 @@ fn a_replica_reads_for_those_who_say_readonly() {
         info.contains(&line) || info.contains(&format!("myself,slave {}", node.other)),
         "{info}"
     );
-    // Promoted, it serves all.
+    // After promotion, the node serves all clients.
     let epoch = {
         let view = node.desk.server.cluster.get().expect("cluster mode").view();
         view.my_shard().map_or(0, |shard| shard.epoch)
@@ -573,8 +574,8 @@ fn the_operator_is_told_what_cannot_be() {
 
 const LATE: &str = "-ERR The lease of this node ended while the command ran. Whether it counts is not known ";
 
-/// The lease ends after each number of looks at it, until the command finds it in force to its end. What is answered as
-/// done was done under the lease, and what was not done is told so.
+/// Expires the lease after 0, 1, 2, ... checks, until it outlasts the command. An acknowledged write must have run
+/// under the lease, and a write that did not run must be reported as such.
 #[test]
 fn nothing_is_acknowledged_when_the_lease_is_over() {
     let commands = [
@@ -593,7 +594,7 @@ fn nothing_is_acknowledged_when_the_lease_is_over() {
             let reply = node.desk.run(&mut s, line);
             let is_over = node.lease.load(Ordering::SeqCst) == 0;
             node.lease.store(EVER, Ordering::SeqCst);
-            // One that waits is told nothing, and stays as it is.
+            // A waiting client gets no reply and is left as it is.
             let mut other = node.desk.session();
             let value = node.desk.run(&mut other, "GET a");
             if reply == done {
@@ -622,7 +623,7 @@ fn reads_end_with_the_lease_unless_they_are_allowed() {
     for looks in 0..3 {
         node.lease.store(looks, Ordering::SeqCst);
         let reply = node.desk.run(&mut s, "GET a");
-        // Before it has run, it may wait for a lease.
+        // A command that has not run yet may wait for a lease.
         assert!(
             reply == DOWN || (reply.is_empty() && looks < 2),
             "{looks}: {reply}"
@@ -720,7 +721,7 @@ fn the_order_to_drop_a_lost_shards_data_ends_when_the_node_is_a_replica_again() 
         reset.expect("at once").expect("it is");
         cluster::react::to_view(&node.desk.cluster());
     }
-    // It is back before its data are dropped.
+    // The node rejoins before its data is dropped.
     node.agree(Change::NodeJoin(newcomer(3, SlotSet::all())));
     let me = cluster(&node).me;
     node.agree(Change::SetReplica {

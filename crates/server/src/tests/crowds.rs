@@ -1,4 +1,4 @@
-//! Thousands of clients that wait for the same thing. What they cost together may grow with their number, not with its square.
+//! Tests with thousands of clients waiting for the same thing. The total cost must grow linearly, not quadratically.
 
 use std::time::{Duration, Instant};
 
@@ -6,20 +6,20 @@ use holdfast_engine::acks::Acked;
 
 use super::*;
 
-/// Clients of the small crowd. The large one has `MORE` times as many.
+/// Number of clients in the small run. The large run has `SCALE_FACTOR` times as many.
 const CLIENTS: usize = 400;
-const MORE: usize = 8;
-/// Highest ratio of the large crowd's time to the small one's. A cost that grows with the square makes it 64.
-const MOST: u32 = 28;
+const SCALE_FACTOR: usize = 8;
+/// Maximum ratio of the large run's time to the small run's. Quadratic cost would give 64.
+const MAX_TIME_RATIO: u32 = 28;
 
-/// One way to wait.
+/// A scenario with many waiting clients.
 #[derive(Clone, Copy)]
 struct Crowd {
-    /// Run once, before.
+    /// Setup commands, run once.
     before: &'static str,
-    /// What each client runs.
+    /// The commands that each client runs.
     joins: &'static str,
-    /// Run as often as there are clients, by another one. Empty: nothing.
+    /// Commands that another client runs once per waiting client. May be empty.
     then: &'static str,
 }
 
@@ -62,7 +62,7 @@ const CROWDS: &[Crowd] = &[
     crowd("", "CLIENT TRACKING ON BCAST PREFIX a", ""),
 ];
 
-/// Time that this number of clients takes to connect, to be served and to disconnect.
+/// Measures how long this many clients take to connect, be served and disconnect.
 fn time(crowd: &Crowd, clients: usize) -> Duration {
     let mut desk = Desk::new();
     let mut other = desk.session();
@@ -75,7 +75,7 @@ fn time(crowd: &Crowd, clients: usize) -> Duration {
     for i in 0..clients as u64 {
         desk.run(&mut other, crowd.then);
         if crowd.joins.contains("WAIT") {
-            // A replica that is behind.
+            // Simulate a lagging replica.
             let acked = Acked {
                 received: i % 2,
                 synced: 0,
@@ -97,17 +97,17 @@ fn time(crowd: &Crowd, clients: usize) -> Duration {
     time
 }
 
-/// Fails if the cost grows too much each time that it is looked at: other programs may disturb some of the looks.
+/// Fails only if the cost grows too fast in every attempt, because other processes may disturb some measurements.
 fn check_growth(what: &str, time: impl Fn(usize) -> Duration) {
     let mut seen = Vec::new();
     for _ in 0..6 {
-        let (few, many) = (time(CLIENTS), time(CLIENTS * MORE));
-        if many < few * MOST {
+        let (few, many) = (time(CLIENTS), time(CLIENTS * SCALE_FACTOR));
+        if many < few * MAX_TIME_RATIO {
             return;
         }
         seen.push((few, many));
     }
-    panic!("{what}: {MORE} times as many cost too much: {seen:?}");
+    panic!("{what}: {SCALE_FACTOR} times as many cost too much: {seen:?}");
 }
 
 #[test]

@@ -1,24 +1,25 @@
-//! Every way in which a stream goes or changes under the clients that wait for it. Redis 8.8 and Valkey 9.1 answer like this.
+//! Tests every way in which a stream can be deleted or changed while clients are blocked on it. The expected replies
+//! match Redis 8.8 and Valkey 9.1.
 
 use holdfast_engine::execute;
 
 use super::*;
 use Member::{Entry, NoGroup, Waits, WrongType};
 
-/// What becomes of a client that waits as a member of a group (XREADGROUP).
+/// The outcome for a consumer blocked in XREADGROUP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Member {
-    /// It is told that there is no such group.
+    /// The consumer gets a NOGROUP error.
     NoGroup,
-    /// It is told that the key is no stream.
+    /// The consumer gets a WRONGTYPE error.
     WrongType,
-    /// It gets the new stream's entry.
+    /// The consumer gets the new stream's entry.
     Entry,
-    /// It waits on.
+    /// The consumer stays blocked.
     Waits,
 }
 
-/// Commands of another client, what a member of the group gets, and whether XREAD gets an entry.
+/// Test cases: another client's commands, the outcome for XREADGROUP, and whether XREAD gets an entry.
 const WAYS: &[(&str, Member, bool)] = &[
     ("DEL k", NoGroup, false),
     ("UNLINK k", NoGroup, false),
@@ -87,7 +88,7 @@ const WAYS: &[(&str, Member, bool)] = &[
     ("DEBUG RELOAD", Waits, false),
 ];
 
-/// What happens to the stream, by the hand of the server.
+/// A change that the server itself makes to the stream.
 type Act = fn(&mut Desk, &mut Session);
 
 const ACTS: &[(&str, Act, Member, bool)] = &[

@@ -162,7 +162,7 @@ fn a_transaction_that_is_cut_is_not_told_in_part() {
 }
 
 proptest! {
-    /// However the log is cut into reads, the part is the same.
+    /// The output does not depend on how the log is split into reads.
     #[test]
     fn the_cuts_do_not_matter(
         picks in proptest::collection::vec(0usize..8, 0..40),

@@ -1,4 +1,4 @@
-//! Sessions without sockets, on a clock that the tests turn: what clients see of each other.
+//! Tests of interactions between clients, using sessions without sockets and an adjustable clock.
 
 mod acl;
 mod aof;
@@ -35,7 +35,7 @@ use holdfast_storage::evict::Policy;
 
 use crate::{Server, parse_command_line};
 
-/// A server, a thread's worker and what waits to be freed.
+/// Test fixture with a server, one worker and the garbage queue.
 pub(crate) struct Desk {
     pub server: Arc<Server>,
     pub w: Worker,
@@ -53,7 +53,7 @@ impl Desk {
         Arc::clone(self.server.cluster.get().expect("cluster mode"))
     }
 
-    /// With more words on the command line, and a server that is prepared before its thread begins.
+    /// Creates a fixture with extra command-line arguments. Calls `prepare` on the server before creating the worker.
     pub fn with(more: &[&str], prepare: impl FnOnce(&Arc<Server>)) -> Self {
         let words = ["--save", "", "--enable-debug-command", "yes"];
         let words: Vec<_> = words.iter().chain(more).map(Into::into).collect();
@@ -73,7 +73,7 @@ impl Desk {
         }
     }
 
-    /// A desk whose server has its files there.
+    /// Creates a fixture whose server stores its files in `fs`.
     pub fn with_files(fs: Arc<dyn holdfast_files::fs::Fs>, more: &[&str]) -> Self {
         let mut words: Vec<std::ffi::OsString> = ["--save", ""].map(Into::into).to_vec();
         words.extend(more.iter().map(Into::into));
@@ -92,7 +92,7 @@ impl Desk {
         }
     }
 
-    /// Turns the clocks forward.
+    /// Advances the clocks.
     fn later(&mut self, ms: i64) {
         self.ahead_ms += ms;
         self.set_clock();
@@ -119,7 +119,7 @@ impl Desk {
         self.server.session(client)
     }
 
-    /// Runs commands, one a line, as one pipeline; what the client has received then.
+    /// Runs commands, one per line, as a pipeline and returns the client's output.
     pub fn run(&mut self, s: &mut Session, lines: &str) -> String {
         let mut input = Vec::new();
         for line in lines.lines().map(str::trim).filter(|l| !l.is_empty()) {
@@ -219,7 +219,7 @@ fn a_key_without_expiry_is_not_evicted_under_a_volatile_policy() {
     let mut s = desk.session();
     desk.run(&mut s, "SET stays v\nSET goes v EX 100");
     desk.w.policy = Policy::VolatileLru;
-    // The candidate was drawn while it still had an expiry.
+    // The candidate was sampled while it still had an expiry.
     assert!(!execute::evict(&mut desk.w, 0, b"stays"));
     assert!(execute::evict(&mut desk.w, 0, b"goes"));
     desk.w.policy = Policy::AllKeysLru;
@@ -301,7 +301,7 @@ fn nothing_goes_away_by_itself_while_clients_are_paused() {
     desk.run(&mut s, "CLIENT UNPAUSE");
     assert_eq!(desk.run(&mut s, "GET k\nDBSIZE"), "$-1 :0 ");
     assert!(desk.log().ends_with("$3 DEL $1 k "), "{}", desk.log());
-    // A transaction that was let in writes even where it has paused the others before.
+    // An admitted transaction keeps writing even after it has paused other clients.
     desk.run(&mut s, "SET k v PX 10");
     desk.ahead_ms = 2_000;
     let reply = desk.run(&mut s, "MULTI\nCLIENT PAUSE 100000 WRITE\nSET k w\nDBSIZE\nEXEC");
@@ -336,7 +336,7 @@ fn what_a_command_that_panicked_left_behind_reaches_nobody() {
         messages: b"half".to_vec(),
         is_void: false,
     });
-    // No end of the batch: the stack was unwound.
+    // The batch is never ended, as after a panic.
     drop(s.client.clone());
     s.close();
     assert_eq!(desk.run(&mut other, "SET k v"), "+OK ");
@@ -349,7 +349,7 @@ fn a_client_that_is_being_ended_is_given_nothing() {
     let (mut slow, mut patient, mut pusher) = (desk.session(), desk.session(), desk.session());
     assert_eq!(desk.run(&mut slow, "BLPOP k 0"), "");
     assert_eq!(desk.run(&mut patient, "BLPOP k 0"), "");
-    // As when its output has passed a limit: its own thread has not noticed yet.
+    // Simulate an exceeded output limit that the client's own thread has not noticed yet.
     slow.client.kill();
     desk.run(&mut pusher, "RPUSH k v");
     let mut mail = Vec::new();
@@ -359,7 +359,7 @@ fn a_client_that_is_being_ended_is_given_nothing() {
     assert_eq!(mail, b"*2\r\n$1\r\nk\r\n$1\r\nv\r\n");
 }
 
-/// Words of every kind of argument that some command takes.
+/// Sample values for every kind of command argument.
 const WORDS: &[&str] = &[
     "a",
     "b",
@@ -472,7 +472,7 @@ const WORDS: &[&str] = &[
     "NUMKEYS",
 ];
 
-/// Commands whose purpose is to end or to stall.
+/// Commands that are excluded because they terminate or stall by design.
 const LEFT_OUT: &[&str] = &[
     "shutdown", "debug", "quit", "monitor", "config", "client", "psync", "sync", "replconf",
 ];
@@ -507,8 +507,8 @@ fn reply_count(mut bytes: &[u8]) -> usize {
     n
 }
 
-/// Every command with arguments that mean nothing, or nearly something: no panic (a key that was not declared, an
-/// index, an overflow), and exactly one reply.
+/// Fuzzes every command with nonsensical and nearly valid arguments. Each must produce exactly one reply and must not
+/// panic (undeclared key, bad index, overflow).
 #[test]
 fn no_arguments_panic_and_every_command_has_one_reply() {
     use rand::{Rng, SeedableRng};
@@ -553,7 +553,7 @@ fn no_arguments_panic_and_every_command_has_one_reply() {
             least
         };
         while argv.len() < most {
-            // Keys come first, mostly.
+            // Keys usually come first.
             let word = if argv.len() < 4 && rng.random_bool(0.6) {
                 WORDS[rng.random_range(0..14)]
             } else {

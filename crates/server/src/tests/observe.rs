@@ -1,4 +1,4 @@
-//! What is noted of commands, seen through sessions without sockets.
+//! Tests of command statistics and logs, using sessions without sockets.
 
 use crate::tests::Desk;
 

@@ -17,7 +17,7 @@ fn nothing_is_evicted_once_this_server_is_a_replica() {
     let all = server.engine.keyspace.lock(&ShardSet::All);
     server.replication.become_replica(&all, "primary".into(), 1, None);
     drop(all);
-    // It was chosen before.
+    // The key was chosen for eviction before the role changed.
     assert!(!execute::evict(&mut desk.w, 0, b"k"));
     assert_eq!(desk.run(&mut s, "EXISTS k"), ":1 ");
 }
@@ -32,7 +32,7 @@ fn clients_are_refused_writes_until_this_server_is_given_a_role() {
     };
     desk.run(&mut sentinel, &hello("6379", 1));
     assert_eq!(desk.run(&mut client, "SET k v"), "+OK ");
-    // Who may not call REPLICAOF does not change who takes writes.
+    // A user without permission for REPLICAOF cannot make the server refuse writes.
     desk.run(&mut client, "ACL SETUSER p on nopass &* +publish\nAUTH p x");
     assert_eq!(desk.run(&mut client, &hello("7000", 2)), ":0 ");
     assert_eq!(desk.run(&mut sentinel, "SET k v"), "+OK ");

@@ -1,4 +1,4 @@
-//! Scripts as sessions see them: locks, the log, the end of those that do not end.
+//! Session-level script tests: locking, logging, and killing runaway scripts.
 
 use std::thread;
 
@@ -54,7 +54,7 @@ fn a_script_is_declared_by_its_first_run_until_it_strays() {
         "local n = redis.call('get', KEYS[1]) if ARGV[1] then redis.call('set', ARGV[1], 'x') end return n";
     assert_eq!(eval(&mut desk, &mut s, script, &["1", "k"]), "$-1 ");
     assert!(is_declared(&desk, script));
-    // It has not written when it strays: it starts over.
+    // The script touches an undeclared key before writing, so it restarts.
     assert_eq!(eval(&mut desk, &mut s, script, &["1", "k", "other"]), "$-1 ");
     assert!(!is_declared(&desk, script));
     assert_eq!(eval(&mut desk, &mut s, script, &["1", "k"]), "$-1 ");
@@ -126,7 +126,8 @@ fn many_scripts_on_many_threads_count_right() {
                     let mut w = Worker::new(Arc::clone(&server.engine), 0);
                     let mut failed = 0;
                     for i in 0..RUNS {
-                        // Declared at first; later it writes its own key and then one that it did not declare.
+                        // At first the script uses only its declared key. Later it writes that key and then an
+                        // undeclared one.
                         let (own, other) = (format!("own{t}"), format!("o{}", (t + i) % 7));
                         let script = "redis.call('incr', KEYS[1]) if ARGV[1] then redis.call('incr', ARGV[1]) end return 1";
                         let script = format!("{script} -- {}", i % 50);
@@ -156,7 +157,8 @@ fn many_scripts_on_many_threads_count_right() {
         let reply = eval(desk, s, &script, &["0"]);
         reply.trim().trim_start_matches(':').parse().unwrap()
     };
-    // Every script that strays has written by then, and comes to its end; nothing is lost or counted twice.
+    // Each script has already written when it touches the undeclared key, so it runs to completion. No increment is
+    // lost or repeated.
     assert_eq!(failed, 0);
     assert_eq!(sum(&mut desk, &mut s, "own*"), THREADS * RUNS);
     assert_eq!(sum(&mut desk, &mut s, "o[0-9]"), THREADS * (RUNS - 50));

@@ -4,7 +4,7 @@ use super::*;
 
 const K: &str = ">2 $10 invalidate *1 $1 k ";
 
-/// A reader that tracks in RESP3 and a writer.
+/// Creates a RESP3 reader with tracking enabled, and a writer.
 fn pair(desk: &mut Desk, how: &str) -> (Session, Session) {
     let (mut reader, writer) = (desk.session(), desk.session());
     desk.run(
@@ -43,7 +43,7 @@ fn another_client_gets_the_messages_until_it_is_gone() {
         list.contains(" flags=t ") && list.contains(&format!(" redir={id} ")),
         "{list}"
     );
-    // A target that is not subscribed to anything cannot be told in RESP2.
+    // In RESP2, a redirect target without subscriptions cannot receive invalidations.
     desk.run(&mut reader, "GET k");
     desk.run(&mut target, "UNSUBSCRIBE");
     desk.run(&mut writer, "SET k 2");
@@ -81,7 +81,7 @@ fn keys_that_go_away_by_themselves_are_told() {
     desk.w.policy = Policy::AllKeysLru;
     assert!(execute::evict(&mut desk.w, 0, b"k"));
     assert_eq!(desk.run(&mut reader, ""), K);
-    // Who finds out itself is told behind the reply, and what it has been told now is remembered.
+    // A client whose own read expires the key gets the invalidation after the reply, and the new read is tracked.
     desk.run(&mut reader, "SET k v PX 10\nGET k");
     desk.ahead_ms = 2_000;
     assert_eq!(desk.run(&mut reader, "GET k"), format!("_ {K}"));
@@ -149,7 +149,7 @@ fn a_message_does_not_overtake_the_reply_of_a_transaction_that_unsubscribes() {
     desk.run(&mut reader, "SUBSCRIBE c\nMULTI\nGET k\nUNSUBSCRIBE c");
     let mut input = Vec::new();
     encode_command(&mut input, &[b"EXEC"]);
-    // The writer comes in between the execution and the sending of its reply.
+    // The write happens after the read executes but before its reply is sent.
     desk.w.begin_batch();
     let _flow = reader.process(&mut &input[..], &mut desk.w, usize::MAX);
     let reply = String::from_utf8_lossy(&desk.w.reply.take()).replace("\r\n", " ");

@@ -1,4 +1,4 @@
-//! What every collection has in common, so that one guard lends them all: see [`super::Edit`].
+//! The interface shared by all collections, so that one guard type works for all of them. See [`super::Edit`].
 //!
 //! Must not know: keys, effects, locks.
 
@@ -9,21 +9,21 @@ use crate::types::stream::Stream;
 use crate::types::zset::Zset;
 use crate::value::{Kind, Value, ValueMut, ValueRef};
 
-/// A collection that an [`super::Edit`] can lend.
+/// A collection that can be modified through an [`super::Edit`] guard.
 pub trait Collection: Sized {
-    /// Its kind.
+    /// The collection's value type.
     const KIND: Kind;
-    /// An empty one.
+    /// Creates an empty collection.
     fn empty() -> Self;
-    /// True if nothing is left: the key is then removed.
+    /// Returns `true` if the collection is empty, in which case its key is removed.
     fn is_empty(&self) -> bool;
-    /// As a value.
+    /// Wraps the collection in a value.
     fn into_value(self) -> Value;
-    /// Out of a value; None if it is of another kind.
+    /// Extracts the collection from a value. Returns `None` if the value has another type.
     fn from_value(value: Value) -> Option<Self>;
-    /// Out of a borrowed value.
+    /// Borrows the collection from a value, if the type matches.
     fn of(value: ValueRef<'_>) -> Option<&Self>;
-    /// Out of a value lent to be changed.
+    /// Mutably borrows the collection from a value, if the type matches.
     fn of_mut(value: ValueMut<'_>) -> Option<&mut Self>;
 }
 
@@ -74,7 +74,7 @@ impl Collection for Stream {
     fn empty() -> Self {
         Self::new()
     }
-    /// The key of a stream without entries stays.
+    /// Always returns `false`, because an empty stream keeps its key.
     fn is_empty(&self) -> bool {
         false
     }

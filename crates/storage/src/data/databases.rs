@@ -1,4 +1,4 @@
-//! The doors that work on whole databases, and those between databases: FLUSHDB, FLUSHALL, SWAPDB, MOVE, COPY.
+//! Operations on whole databases and across databases: FLUSHDB, FLUSHALL, SWAPDB, MOVE, COPY.
 //!
 //! Must not know: commands, replies, the log.
 
@@ -7,25 +7,23 @@ use crate::effects::{Event, Garbage};
 use crate::value::{Kind, Value};
 
 impl Data<'_, '_> {
-    /// A copy of a key's value, and its expiry. Long strings share their bytes with the original until one of the two
-    /// is changed.
+    /// Returns a copy of a key's value, and its expiry. Long strings are shared copy-on-write.
     pub fn duplicate(&mut self, key: &[u8]) -> Option<(Value, Option<i64>)> {
         let (s, pos) = self.find(key)?;
         let entry = self.entry(s, pos);
         Some((entry.value().duplicate(), entry.expire_at_ms()))
     }
 
-    /// A further key that the command changed: as [`Data::changed`], but counted with the change that is recorded
-    /// there.
+    /// Records a change to an additional key like [`Data::changed`], but without incrementing the dirty counter.
     pub fn also_changed(&mut self, db: u32, key: &[u8], event: Event) {
         let before = self.effects.dirty;
         self.changed(db, key, event);
         self.effects.dirty = before;
     }
 
-    /// Removes all keys of one database, or of every one, in the locked shards, which must be all of them. Returns how
-    /// many there were. The tables are garbage, to be freed off the locks; watchers of keys that existed are told. The
-    /// command is propagated even if there was nothing.
+    /// Removes all keys from one database, or from all databases, and returns the number removed. All shards must be
+    /// locked. The tables are queued as garbage to be freed after unlocking, and watchers of the removed keys are
+    /// notified. The command is propagated even if nothing was removed.
     pub fn flush(&mut self, db: Option<u32>) -> u64 {
         debug_assert!(self.locked.holds_all(), "a flush takes every shard");
         let databases = match db {
@@ -62,7 +60,8 @@ impl Data<'_, '_> {
         removed
     }
 
-    /// Takes the collections out that a snapshot is in the middle of: its walk ends with them. Returns how many.
+    /// Removes the collections that a snapshot has partly scanned and hands them to the snapshot to finish. Returns the
+    /// number removed.
     fn remove_walked(&mut self, databases: std::ops::Range<u32>) -> u64 {
         let (keyspace, mut removed) = (self.keyspace(), 0);
         let Some(cut) = keyspace.running_cut() else {
@@ -82,9 +81,9 @@ impl Data<'_, '_> {
         removed
     }
 
-    /// Swaps two databases in the locked shards, which must be all of them. Watchers of keys that exist in one of the
-    /// two are told, unless a key comes whose time is over where there was none. Awaited keys that exist now are ready, and so are awaited
-    /// streams that have gone.
+    /// Swaps two databases. All shards must be locked. Watchers of keys that exist in either database are notified,
+    /// unless an expired key replaces a missing one. Keys with blocked clients are marked ready if they now exist, or
+    /// if they were streams and are now gone.
     pub fn swap_databases(&mut self, a: u32, b: u32) {
         debug_assert!(self.locked.holds_all(), "a swap takes every shard");
         self.effects.dirty += 1;

@@ -1,4 +1,4 @@
-//! Collections lent to be changed: the doors that lend them, and the guard that records what became of them.
+//! Mutable access to collections: the methods that grant it and the guard that records the outcome.
 //!
 //! Must not know: commands, replies, the log.
 
@@ -12,8 +12,8 @@ use crate::keyspace::{Keyspace, Shard};
 use crate::snapshot::Cut;
 use crate::value::{Kind, ValueMut};
 
-/// A collection lent to be changed. End it with [`Edit::finish`] or [`Edit::unchanged`]; an empty collection's key is
-/// removed then.
+/// A guard for modifying a collection. Release it with [`Edit::finish`] or [`Edit::unchanged`], which remove the key if
+/// the collection is empty.
 #[derive(Debug)]
 pub struct Edit<'d, T: Collection> {
     keyspace: &'d Keyspace,
@@ -24,13 +24,13 @@ pub struct Edit<'d, T: Collection> {
     key: &'d [u8],
     new: bool,
     done: bool,
-    /// When the next field expired before the change.
+    /// The earliest field expiry before the change.
     next_expiry_ms: Option<i64>,
     kind: PhantomData<T>,
 }
 
 impl Data<'_, '_> {
-    /// A collection to change, if the key exists.
+    /// Returns a guard for modifying a collection, if the key exists.
     pub fn edit<'d, T: Collection>(&'d mut self, key: &'d [u8]) -> Result<Option<Edit<'d, T>>, WrongType> {
         let Some((s, pos)) = self.find_whole(key) else {
             return Ok(None);
@@ -39,7 +39,8 @@ impl Data<'_, '_> {
         Ok(Some(self.guard(s, pos, key, false)))
     }
 
-    /// A collection to change; an empty one if the key does not exist. If it stays empty, no key comes into being.
+    /// Returns a guard for modifying a collection, starting with an empty one if the key does not exist. No key is
+    /// created if it stays empty.
     pub fn edit_or_create<'d, T: Collection>(&'d mut self, key: &'d [u8]) -> Result<Edit<'d, T>, WrongType> {
         match self.find_whole(key) {
             None => {
@@ -53,7 +54,7 @@ impl Data<'_, '_> {
         }
     }
 
-    /// Notes the access and checks the type of what is about to be changed.
+    /// Records the access and checks the type of the value about to be modified.
     #[inline]
     fn check_kind<T: Collection>(&mut self, s: u16, pos: Pos) -> Result<(), WrongType> {
         match self.lend(s, pos) {
@@ -83,25 +84,24 @@ impl Data<'_, '_> {
 }
 
 impl<T: Collection> Edit<'_, T> {
-    /// True if the key did not exist before.
+    /// Returns `true` if the key did not exist before.
     pub fn is_new(&self) -> bool {
         self.new
     }
 
-    /// The value was changed by `changes` steps (the amount by which `rdb_changes_since_last_save` grows); `event`
-    /// names it.
+    /// Records the modification as `event` and adds `changes` to `rdb_changes_since_last_save`.
     pub fn finish(mut self, event: Event, changes: u64) {
         self.record(Some(event), changes.max(1));
     }
 
-    /// Like [`Edit::finish`], and a further event.
+    /// Records the modification like [`Edit::finish`], but with two events.
     pub fn finish2(mut self, first: Event, second: Event, changes: u64) {
         self.effects.event(self.db, first, self.key);
         self.record(Some(second), changes.max(1));
     }
 
-    /// What stands beside the value (a stream's groups) was changed by `changes` steps: they are logged, but those who
-    /// watch or cache the value are not told. Events are noted before, with [`Edit::note`].
+    /// Records `changes` changes to the value's metadata (a stream's groups). They are logged, but clients that watch
+    /// or cache the value are not notified. Record any events first with [`Edit::note`].
     pub fn finish_quietly(mut self, changes: u64) {
         if self.new {
             return self.record(None, changes.max(1));
@@ -111,19 +111,19 @@ impl<T: Collection> Edit<'_, T> {
         self.effects.dirty += changes.max(1);
     }
 
-    /// Notes an event before the change is finished.
+    /// Records an event before the change is finished.
     pub fn note(&mut self, event: Event) {
         self.effects.event(self.db, event, self.key);
     }
 
-    /// Clients that wait for the key are to look at it once more, although it is not new.
+    /// Makes clients blocked on the key retry, even though the key is not new.
     pub fn wake(&mut self) {
         if !self.new && self.shard.is_awaited(self.db, self.key) {
             self.effects.ready.push((self.db, self.key.into()));
         }
     }
 
-    /// Puts another value in the place of the whole and gives the old one back.
+    /// Replaces the whole collection and returns the old one.
     pub fn replace(&mut self, new: T) -> T {
         let old = std::mem::replace(&mut **self, new);
         let mut value = old.into_value();
@@ -131,14 +131,15 @@ impl<T: Collection> Edit<'_, T> {
             .into_undoable_open()
             .and_then(|big| big.origin().cloned())
         {
-            // The snapshot's walk goes on with the old value; the copy for the caller costs what the change costs.
+            // The snapshot continues scanning the old value. The caller gets a copy, which costs as much as the change
+            // itself.
             let copy = value.as_ref().duplicate();
             Cut::of(&origin).removed(&origin, std::mem::replace(&mut value, copy));
         }
         T::from_value(value).unwrap_or_else(T::empty)
     }
 
-    /// Nothing was changed.
+    /// Releases the guard without recording a change.
     pub fn unchanged(mut self) {
         self.done = true;
         if self.new || self.is_empty() {
@@ -161,7 +162,7 @@ impl<T: Collection> Edit<'_, T> {
             }
             self.effects.event(self.db, Event::NEW, self.key);
         }
-        // Who waits for a list may wait for it to grow (BLMOVEM EXACTLY).
+        // A blocked client may be waiting for an existing list to grow (BLMOVEM EXACTLY).
         if T::KIND == Kind::List {
             self.wake();
         }

@@ -1,25 +1,25 @@
-//! Fields of hashes whose time is over: what the doors do with them.
+//! Lazy expiry of hash fields.
 //!
-//! A look-up removes some of them ([`BATCH`]) and hides the others, so that a hash of which many fields end at once
-//! stalls nobody; who changes the hash removes all.
+//! A lookup removes up to [`MAX_FIELDS_PER_LOOKUP`] expired fields and hides the rest, so that many fields expiring together do not
+//! stall clients. A write to the hash removes all of them.
 
 use super::{Data, OnExpired, note_touched};
 use crate::effects::{Class, Event, FieldRemoval, Gone};
 use crate::encoding::table::Pos;
 use crate::value::{ValueMut, ValueRef};
 
-/// Fields that one look-up removes at most.
-const BATCH: usize = 1024;
+/// Maximum number of fields removed per lookup.
+const MAX_FIELDS_PER_LOOKUP: usize = 1024;
 
 const HEXPIRED: Event = Event(Class::Hash, "hexpired");
 
 impl Data<'_, '_> {
-    /// Removes some of a hash's fields whose time is over. True: there are more.
+    /// Removes a batch of expired fields from a hash. Returns `true` if more remain.
     pub fn expire_fields_if_due(&mut self, key: &[u8]) -> bool {
         self.find(key).is_some_and(|(s, pos)| self.hides_fields(s, pos))
     }
 
-    /// As [`Data::find`], for one who is going to change the value: no field of a hash is hidden.
+    /// Finds a key like [`Data::find`], but for writing: all expired hash fields are removed, so none is hidden.
     #[inline]
     pub(super) fn find_whole(&mut self, key: &[u8]) -> Option<(u16, Pos)> {
         let (mut s, mut pos) = self.find(key)?;
@@ -33,13 +33,14 @@ impl Data<'_, '_> {
     fn hides_fields(&mut self, s: u16, pos: Pos) -> bool {
         let (db, now_ms) = (self.db as usize, self.now_ms);
         let d = &self.locked.shard(s).dbs[db];
-        // Who hides for another reason is not going to change anything.
+        // A caller that hides fields for any other reason is not going to write.
         d.fields.is_due(now_ms)
             && self.on_expired == OnExpired::Remove
             && matches!(d.table.get(pos).value(), ValueRef::Hash(hash) if hash.hides_some())
     }
 
-    /// What a look-up does if fields of some hash are due in this part of the database.
+    /// Handles expired fields during a lookup. Called when any hash in this shard's part of the database has fields
+    /// due.
     #[cold]
     pub(super) fn expire_fields(&mut self, db: u32, s: u16, pos: Pos, key: &[u8]) -> Option<(u16, Pos)> {
         let (keyspace, now_ms) = (self.keyspace(), self.now_ms);
@@ -74,7 +75,7 @@ impl Data<'_, '_> {
             return None;
         }
         hash.hide_until(i64::MIN);
-        let fields = hash.take_due(now_ms, BATCH);
+        let fields = hash.take_due(now_ms, MAX_FIELDS_PER_LOOKUP);
         if fields.is_empty() {
             return Some((s, pos));
         }
@@ -93,7 +94,7 @@ impl Data<'_, '_> {
         Some((s, pos))
     }
 
-    /// The events of a hash that is gone because all its fields have expired.
+    /// Records the events for a hash that was deleted because all its fields expired.
     pub(super) fn tell_emptied(&mut self, db: u32, key: &[u8]) {
         self.effects.event(db, HEXPIRED, key);
         self.effects.event(db, Event::DEL, key);

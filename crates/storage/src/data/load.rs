@@ -1,4 +1,4 @@
-//! The door for keys that come out of a file or from another server: nothing is told, nothing is logged, nothing expires.
+//! Inserts keys loaded from a file or from another server, without notifications, logging or expiry.
 //!
 //! Must not know: files, formats.
 
@@ -6,18 +6,18 @@ use super::{Data, discard};
 use crate::encoding::entry::{Entry, INLINE_MAX};
 use crate::value::Value;
 
-/// A value that is to be loaded.
+/// A value to load.
 #[derive(Debug)]
 pub enum NewValue<'a> {
-    /// A string of at most [`INLINE_MAX`] bytes that is no integer.
+    /// A string of at most [`INLINE_MAX`] bytes that is not an integer.
     Text(&'a [u8]),
     /// Any value.
     Value(Value),
 }
 
 impl Data<'_, '_> {
-    /// Puts a key into the selected database. `access`: its access clock, if it is known. False: the key is there already,
-    /// and is only replaced if `replace`; its expiry is not looked at.
+    /// Inserts a key into the selected database. `access` is its access clock, if known. Returns `false` if the key
+    /// already exists, expired or not, and `replace` is not set.
     pub fn load(
         &mut self,
         key: &[u8],

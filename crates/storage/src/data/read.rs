@@ -1,4 +1,4 @@
-//! The doors that only look: values, entries and expiries, with or without a trace of the look-up.
+//! Read access to values, entries and expiry times, with or without recording the lookup.
 //!
 //! Must not know: commands, replies, the log.
 
@@ -9,7 +9,7 @@ use crate::encoding::table::Pos;
 use crate::value::ValueRef;
 
 impl Data<'_, '_> {
-    /// The value of a key, counted as an access.
+    /// Returns the value of a key and records the access.
     #[inline]
     pub fn get(&mut self, key: &[u8]) -> Option<ValueRef<'_>> {
         let Some((s, pos)) = self.find(key) else {
@@ -21,8 +21,8 @@ impl Data<'_, '_> {
         self.lend(s, pos)
     }
 
-    /// The values of several keys at once, each look-up counted as [`Data::get`] counts it; a key that is named twice
-    /// is lent twice.
+    /// Returns the values of several keys, counting each lookup as [`Data::get`] does. A key given twice is returned
+    /// twice.
     pub fn get_all<'q>(&mut self, keys: impl Iterator<Item = &'q [u8]> + Clone) -> Vec<Option<ValueRef<'_>>> {
         for key in keys.clone() {
             self.get(key);
@@ -30,7 +30,7 @@ impl Data<'_, '_> {
         keys.map(|key| self.look(key)).collect()
     }
 
-    /// The value of a key if it is live; the look-up leaves no trace.
+    /// Returns the value of a live key, without side effects.
     fn look(&self, key: &[u8]) -> Option<ValueRef<'_>> {
         let h = self.hash(key);
         let shard = self.locked.look(self.keyspace().shard_of(h.slot));
@@ -40,7 +40,7 @@ impl Data<'_, '_> {
         (!over || self.on_expired == OnExpired::Ignore).then(|| entry.value())
     }
 
-    /// Like [`Data::get`], as part of a write: no hit or miss is counted.
+    /// Returns the value of a key for a write command. Unlike [`Data::get`], counts no hit or miss.
     #[inline]
     pub fn get_for_write(&mut self, key: &[u8]) -> Option<ValueRef<'_>> {
         let (s, pos) = self.find(key)?;
@@ -59,13 +59,13 @@ impl Data<'_, '_> {
         Some(entry.value())
     }
 
-    /// The value of a key without noting an access.
+    /// Returns the value of a key without recording an access.
     pub fn peek(&mut self, key: &[u8]) -> Option<ValueRef<'_>> {
         let (s, pos) = self.find(key)?;
         Some(self.entry(s, pos).value())
     }
 
-    /// The same, counted as hit or miss (EXISTS, TYPE, TTL).
+    /// Returns the value of a key without recording an access, but counts a hit or miss (EXISTS, TYPE, TTL).
     pub fn peek_counted(&mut self, key: &[u8]) -> Option<ValueRef<'_>> {
         match self.find(key) {
             Some((s, pos)) => {
@@ -80,29 +80,29 @@ impl Data<'_, '_> {
         }
     }
 
-    /// The whole entry of a key, for introspection; no access is noted.
+    /// Returns a key's whole entry for introspection, without recording an access.
     pub fn peek_entry(&mut self, key: &[u8]) -> Option<&Entry> {
         let (s, pos) = self.find(key)?;
         Some(self.entry(s, pos))
     }
 
-    /// True if the key exists; no access is noted.
+    /// Returns `true` if the key exists. Does not record an access.
     pub fn exists(&mut self, key: &[u8]) -> bool {
         self.find(key).is_some()
     }
 
-    /// True if the key exists in another database.
+    /// Returns `true` if the key exists in another database.
     pub fn exists_in(&mut self, db: u32, key: &[u8]) -> bool {
         self.find_in(db, key).is_some()
     }
 
-    /// None: no such key. Some(None): it does not expire. Some(ms): when it expires.
+    /// Returns a key's expiry time: `None` if the key does not exist, `Some(None)` if it has no expiry.
     pub fn expire_at_ms(&mut self, key: &[u8]) -> Option<Option<i64>> {
         let (s, pos) = self.find(key)?;
         Some(self.entry(s, pos).expire_at_ms())
     }
 
-    /// A collection to read: `data.read::<List>(key)?`.
+    /// Returns a collection for reading: `data.read::<List>(key)?`.
     pub fn read<T: Collection>(&mut self, key: &[u8]) -> Result<Option<&T>, WrongType> {
         match self.get(key) {
             None => Ok(None),

@@ -1,4 +1,4 @@
-//! The doors to strings: reading them however they are stored, setting them, changing them in place.
+//! String access: reading strings in any encoding, setting them and modifying them in place.
 //!
 //! Must not know: commands, replies, the log.
 
@@ -16,19 +16,19 @@ use crate::keyspace::Shard;
 use crate::numeric;
 use crate::value::{HeapStr, Kind, Value, ValueMut, ValueRef};
 
-/// A string, however stored.
+/// A borrowed string in any encoding.
 #[derive(Clone, Copy, Debug)]
 pub enum StrRef<'a> {
     /// An integer.
     Int(i64),
     /// Bytes inside the entry.
     Bytes(&'a [u8]),
-    /// Bytes with an allocation of their own.
+    /// Bytes in a separate allocation.
     Heap(&'a HeapStr),
 }
 
 impl<'a> StrRef<'a> {
-    /// The text: borrowed, except for an integer.
+    /// Returns the text. Allocates only for an integer.
     pub fn text(self) -> Cow<'a, [u8]> {
         match self {
             Self::Int(i) => Cow::Owned(itoa::Buffer::new().format(i).as_bytes().to_vec()),
@@ -39,7 +39,7 @@ impl<'a> StrRef<'a> {
 }
 
 impl StrRef<'_> {
-    /// Length of the text in bytes.
+    /// Returns the length of the text in bytes.
     pub fn len(&self) -> usize {
         match self {
             Self::Int(i) => itoa::Buffer::new().format(*i).len(),
@@ -48,12 +48,12 @@ impl StrRef<'_> {
         }
     }
 
-    /// True for the empty string.
+    /// Returns `true` if the string is empty.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Lends the text.
+    /// Calls `f` with the text.
     pub fn with<R>(&self, f: impl FnOnce(&[u8]) -> R) -> R {
         match self {
             Self::Int(i) => f(itoa::Buffer::new().format(*i).as_bytes()),
@@ -68,7 +68,7 @@ impl StrRef<'_> {
     }
 }
 
-/// A string lent to be changed in place. Nothing is recorded unless [`EditStr::finish`] is called.
+/// A guard for modifying a string in place. Nothing is recorded unless [`EditStr::finish`] is called.
 #[derive(Debug)]
 pub struct EditStr<'d> {
     shard: &'d mut Shard,
@@ -76,21 +76,21 @@ pub struct EditStr<'d> {
     db: u32,
     pos: Pos,
     key: &'d [u8],
-    /// Bytes that may change, of those that are there.
+    /// The range of existing bytes that may change.
     touches: Range<usize>,
 }
 
 impl Data<'_, '_> {
-    /// A string to read.
+    /// Returns a string for reading.
     #[inline]
     pub fn string(&mut self, key: &[u8]) -> Result<Option<StrRef<'_>>, WrongType> {
         as_string(self.get(key))
     }
 
-    /// Several strings at once, each look-up counted as [`Data::string`] counts it.
+    /// Returns several strings, counting each lookup as [`Data::string`] does.
     ///
     /// # Errors
-    /// One of the keys holds something else.
+    /// Returns an error if any of the keys holds another type.
     pub fn strings<'q>(
         &mut self,
         keys: impl Iterator<Item = &'q [u8]> + Clone,
@@ -98,7 +98,7 @@ impl Data<'_, '_> {
         self.get_all(keys).into_iter().map(as_string).collect()
     }
 
-    /// A string that is about to be overwritten.
+    /// Returns a string that is about to be overwritten.
     pub fn string_for_write(&mut self, key: &[u8]) -> Result<Option<StrRef<'_>>, WrongType> {
         as_string(self.get_for_write(key))
     }
@@ -133,7 +133,7 @@ impl Data<'_, '_> {
         );
     }
 
-    /// Sets a string that came as a shared buffer: long ones are kept by reference, not copied.
+    /// Sets a string from a shared buffer. Long strings are kept by reference, not copied.
     pub fn set_shared(&mut self, key: &[u8], value: Bytes, expiry: Expiry, event: Event) {
         if value.len() <= INLINE_MAX {
             return self.set_string(key, &value, expiry, event);
@@ -141,8 +141,8 @@ impl Data<'_, '_> {
         self.set(key, Value::Heap(Box::new(HeapStr::from(value))), expiry, event);
     }
 
-    /// Replaces the string at a key by an integer that `change` makes of it (None: there is no such key) and keeps
-    /// the expiry. Nothing happens if `change` fails.
+    /// Replaces a key's string with the integer returned by `change`, keeping the expiry. `change` receives `None` if
+    /// the key does not exist. Nothing is modified if `change` fails.
     pub fn update_int<E: From<WrongType>>(
         &mut self,
         key: &[u8],
@@ -171,7 +171,7 @@ impl Data<'_, '_> {
         Ok(new)
     }
 
-    /// A string to be changed in place: it gets a growable buffer. None if the key does not exist.
+    /// Returns a guard for modifying a string in place through a growable buffer, or `None` if the key does not exist.
     pub fn edit_string<'d>(&'d mut self, key: &'d [u8]) -> Result<Option<EditStr<'d>>, WrongType> {
         match self.get_for_write(key) {
             None => return Ok(None),
@@ -195,13 +195,14 @@ impl Data<'_, '_> {
 }
 
 impl EditStr<'_> {
-    /// Nothing outside of these bytes will change, but the string may grow. A snapshot then keeps no more than these.
+    /// Declares that no existing bytes outside this range will change, although the string may grow. A snapshot then
+    /// saves only this range.
     pub fn within(mut self, bytes: Range<usize>) -> Self {
         self.touches = bytes;
         self
     }
 
-    /// The string as it is.
+    /// Returns the current string.
     pub fn get(&self) -> StrRef<'_> {
         match as_string(Some(self.shard.dbs[self.db as usize].table.get(self.pos).value())) {
             Ok(Some(s)) => s,
@@ -209,12 +210,13 @@ impl EditStr<'_> {
         }
     }
 
-    /// Changes it and records the change. The string is `raw` from now on.
+    /// Applies `change` and records the modification. The string's encoding becomes `raw`.
     pub fn finish<R>(self, event: Event, change: impl FnOnce(&mut Vec<u8>) -> R) -> R {
         self.finish_if(Some(event), |text| (true, change(text)))
     }
 
-    /// The same where only `change` can tell whether it changes anything: its first answer. None: nobody is told.
+    /// Applies `change` and records the modification only if its first return value is `true`. No keyspace event is
+    /// emitted if `event` is `None`.
     pub fn finish_if<R>(self, event: Option<Event>, change: impl FnOnce(&mut Vec<u8>) -> (bool, R)) -> R {
         keep_state(self.shard, self.db, self.pos);
         let entry = self.shard.dbs[self.db as usize].table.get_mut(self.pos);

@@ -8,28 +8,29 @@ use std::cell::Cell;
 use crate::encoding::entry::Entry;
 use crate::value::{HeapStr, Value, ValueRef};
 
-/// Longest string, in bytes, that stays inside its entry when it is changed. Each change copies it, in some ten
-/// nanoseconds; a buffer of its own costs some hundred bytes more (its owner, its growth, the allocator's classes).
-const SHORT: usize = 256;
+/// Maximum length in bytes of a string that stays inline when modified. Each change copies it, which takes tens of
+/// nanoseconds. A separate buffer would cost roughly a hundred extra bytes (header, spare capacity, allocator size
+/// classes).
+const MAX_INLINE_EDIT_BYTES: usize = 256;
 thread_local! {
-    /// Where a short string stands while it is changed: memory that is there already.
+    /// Reusable buffer that holds a short string while it is modified.
     static SCRATCH: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
-/// A string whose encoding is `raw`, where it belongs by its length.
+/// Creates a `raw`-encoded string, stored inline or on the heap depending on its length.
 pub fn raw_string(text: Vec<u8>) -> Value {
-    if text.len() <= SHORT {
+    if text.len() <= MAX_INLINE_EDIT_BYTES {
         Value::RawStr(text.into())
     } else {
         Value::Heap(Box::new(HeapStr::Owned(text)))
     }
 }
 
-/// Lends the text of a string to be changed. It is `raw` from then on. None: the entry holds no string.
+/// Calls `change` on the entry's string, whose encoding becomes `raw`. Returns `None` if the entry is not a string.
 pub(super) fn edit_text<R>(entry: &mut Entry, change: impl FnOnce(&mut Vec<u8>) -> R) -> Option<R> {
     let mut text = match entry.value() {
         ValueRef::Int(i) => scratch(itoa::Buffer::new().format(i).as_bytes()),
-        ValueRef::Str { bytes, .. } if bytes.len() <= SHORT => scratch(bytes),
+        ValueRef::Str { bytes, .. } if bytes.len() <= MAX_INLINE_EDIT_BYTES => scratch(bytes),
         ValueRef::Str { .. }
         | ValueRef::Heap(_)
         | ValueRef::List(_)
@@ -40,8 +41,8 @@ pub(super) fn edit_text<R>(entry: &mut Entry, change: impl FnOnce(&mut Vec<u8>) 
     };
     let result = change(&mut text);
     let at = entry.expire_at_ms();
-    // What comes back is nothing to be freed elsewhere: the old string stood inside the entry.
-    if text.len() <= SHORT {
+    // The old string was inline, so the replacement returns nothing that needs freeing.
+    if text.len() <= MAX_INLINE_EDIT_BYTES {
         entry.replace_str(&text, at, true);
         SCRATCH.set(text);
     } else {

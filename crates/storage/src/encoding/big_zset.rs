@@ -1,7 +1,7 @@
-//! The large sorted set: members in a slab, found by hash and by order through two structures of ids.
+//! The large sorted set encoding. Members are stored in a slab, and their ids are indexed both by hash and by order.
 //!
-//! It must not know when a sorted set becomes large. Per member of 17 bytes it takes about 26 (slab) + 8 (index)
-//! + 18 (tree) bytes; measured with jemalloc at a million members: 56 to 60 bytes of resident memory in all.
+//! It must not know when a sorted set becomes large. A 17-byte member takes about 26 (slab) + 8 (index) + 18 (tree)
+//! bytes. Measured with jemalloc at a million members, the total is 56 to 60 bytes of resident memory each.
 
 use std::hash::{BuildHasher, Hasher};
 use std::ops::Range;
@@ -12,7 +12,7 @@ use super::prefetch::Stage;
 use super::score_tree::{ById, ByScore, Entry, ScoreTree, Search, TreeIter};
 use super::undo::{UndoSlot, weight};
 
-/// The last member that a snapshot's walk has seen, and its score.
+/// The score and bytes of the last member that a snapshot has scanned.
 type Seen = Option<(f64, Box<[u8]>)>;
 
 /// A set of members ordered by score, then by bytes.
@@ -30,7 +30,7 @@ pub struct BigZset {
     index: MemberIndex,
     tree: ScoreTree,
     hasher: foldhash::quality::RandomState,
-    /// A snapshot that is in the middle of the set.
+    /// Undo state for a snapshot that has partly scanned the set.
     pub(crate) undo: UndoSlot<Seen, f64>,
 }
 
@@ -41,7 +41,7 @@ impl Default for BigZset {
 }
 
 impl BigZset {
-    /// An empty set.
+    /// Creates an empty set.
     pub fn new() -> Self {
         Self {
             slab: MemberSlab::new(),
@@ -52,30 +52,30 @@ impl BigZset {
         }
     }
 
-    /// The number of members.
+    /// Returns the number of members.
     pub fn len(&self) -> usize {
         self.tree.len()
     }
 
-    /// Whether there are no members.
+    /// Returns `true` if there are no members.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The score of a member.
+    /// Returns the score of a member.
     pub fn score(&self, member: &[u8]) -> Option<f64> {
         let id = self.find(self.hash(member), member)?;
         Some(self.slab.get(id).0)
     }
 
-    /// Asks for what a look-up of the member reads.
+    /// Prefetches the memory that a lookup of the member reads.
     #[inline]
     pub(crate) fn prefetch(&self, member: &[u8], stage: Stage) {
         let hash = self.hash(member);
         match stage {
             Stage::Slot => self.index.prefetch(hash),
             Stage::Element => {
-                // The first whose tag fits is most likely the one.
+                // The first id with a matching tag is most likely the right one.
                 self.index.find(hash, |id| {
                     self.slab.prefetch(id);
                     true
@@ -84,7 +84,7 @@ impl BigZset {
         }
     }
 
-    /// Adds a member or changes its score; returns the score it had. `score` is not NaN.
+    /// Adds a member or updates its score, and returns the previous score. `score` must not be NaN.
     pub fn insert(&mut self, member: &[u8], score: f64) -> Option<f64> {
         let hash = self.hash(member);
         if let Some(id) = self.find(hash, member) {
@@ -146,14 +146,14 @@ impl BigZset {
         removed
     }
 
-    /// The rank of a member; 0 is the lowest.
+    /// Returns the rank of a member; 0 is the lowest.
     pub fn rank(&self, member: &[u8]) -> Option<usize> {
         let id = self.find(self.hash(member), member)?;
         let score = self.slab.get(id).0;
         Some(self.rank_of(Entry { score, id }, member))
     }
 
-    /// How many members have a lower score; with `or_equal`, also those of this score.
+    /// Returns the number of members with a lower score, or also an equal score if `or_equal` is set.
     pub fn count_below(&self, score: f64, or_equal: bool) -> usize {
         self.tree.rank(ByScore {
             score,
@@ -161,19 +161,19 @@ impl BigZset {
         })
     }
 
-    /// How many members stand before: `before` says it of their bytes, and must hold for the first so many and no
-    /// others.
+    /// Returns the number of members for which `before` is true. It must be true for a prefix of the members in order
+    /// and false for the rest.
     pub fn count_by_member(&self, mut before: impl FnMut(&[u8]) -> bool) -> usize {
         self.tree.rank(ById(|id| before(self.slab.member(id))))
     }
 
-    /// The member with this rank.
+    /// Returns the member with this rank.
     pub fn get(&self, rank: usize) -> Option<(&[u8], f64)> {
         let entry = self.tree.get(rank)?;
         Some((self.slab.member(entry.id), entry.score))
     }
 
-    /// The members with these ranks, from either end; the range is cut to what exists.
+    /// Returns a double-ended iterator over the members with these ranks. The range is clamped to the set's size.
     pub fn iter(&self, ranks: Range<usize>) -> BigIter<'_> {
         BigIter {
             slab: &self.slab,
@@ -181,8 +181,8 @@ impl BigZset {
         }
     }
 
-    /// One step of a scan: hands some members to `each`; returns the next cursor, 0 at the end. A member that is
-    /// present from the first call to the last is handed over at least once.
+    /// Performs one scan step: passes some members to `each` and returns the next cursor, or 0 at the end. A member
+    /// that is present for the whole scan is visited at least once.
     pub fn scan(&self, cursor: u64, mut each: impl FnMut(&[u8], f64)) -> u64 {
         self.index.scan(cursor, |id| {
             let (score, member) = self.slab.get(id);
@@ -190,12 +190,12 @@ impl BigZset {
         })
     }
 
-    /// Heap bytes held, without the allocator's own overhead.
+    /// Returns the heap usage in bytes, excluding allocator overhead.
     pub fn heap_bytes(&self) -> usize {
         self.slab.heap_bytes() + self.index.heap_bytes() + self.tree.heap_bytes()
     }
 
-    /// Heap allocations held.
+    /// Returns the number of heap allocations.
     pub fn allocations(&self) -> usize {
         self.slab.allocations() + self.index.allocations() + self.tree.allocations()
     }
@@ -212,7 +212,7 @@ impl BigZset {
         self.tree.rank(place_of(&self.slab, entry, member))
     }
 
-    /// Tells a snapshot's walk that a member is about to change its score, to come or to go.
+    /// Notifies a running snapshot that a member is about to be added, removed or given a new score.
     #[cold]
     fn keep_old(&mut self, member: &[u8], old: Option<f64>, new: Option<f64>) {
         if let Some(undo) = self.undo.get() {
@@ -225,7 +225,8 @@ impl BigZset {
         }
     }
 
-    /// Hands about `most` members as they were when the walk began to `each`. True: these were the last.
+    /// Passes about `most` members to `each`, as they were when the snapshot scan began. Returns `true` when the scan
+    /// is complete.
     pub(crate) fn walk(&mut self, most: usize, mut each: impl FnMut(&[u8], f64)) -> bool {
         let Some(undo) = self.undo.get() else { return true };
         let old = undo.take_old();
@@ -264,7 +265,7 @@ impl BigZset {
         done
     }
 
-    /// Gives a member a new score: in place if it stays between its neighbours.
+    /// Updates a member's score, in place if its rank does not change.
     fn move_to(&mut self, old: Entry, score: f64, member: &[u8]) {
         let rank = self.rank_of(old, member);
         let stays = if score > old.score {
@@ -289,7 +290,7 @@ impl BigZset {
     }
 }
 
-/// The place of an entry in the order: by score, then by bytes.
+/// Returns a search for the entry's position, ordered by score and then by bytes.
 fn place_of<'a>(slab: &'a MemberSlab, entry: Entry, member: &'a [u8]) -> impl Search + 'a {
     ByScore {
         score: entry.score,

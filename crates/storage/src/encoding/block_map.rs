@@ -1,11 +1,11 @@
-//! An ordered map in blocks that a copy shares: a copy costs a step for each block, and the first change of a block after
-//! that copies the block.
+//! An ordered map made of copy-on-write blocks. Cloning the map costs one step per block, and a shared block is copied
+//! when it is first modified.
 //!
 //! ```text
 //!   first key of the block -> [ (k, v) (k, v) ... ]   up to N, ascending
 //! ```
 //!
-//! Keys that come in ascending order fill their blocks.
+//! Inserting keys in ascending order fills the blocks completely.
 //!
 //! Must not know: what keys and values are.
 
@@ -15,10 +15,11 @@ use std::sync::Arc;
 
 type Block<K, V> = Arc<Vec<(K, V)>>;
 
-/// See the module's documentation. A block has at most `N` entries.
+/// An ordered map made of copy-on-write blocks of at most `N` entries.
 #[derive(Clone, Debug)]
 pub struct BlockMap<K, V, const N: usize> {
-    /// By a key that is not greater than the first of the block, and greater than all of the block before.
+    /// The blocks, indexed by a lower bound that is at most the block's first key and greater than every key in the
+    /// previous block.
     blocks: BTreeMap<K, Block<K, V>>,
     len: usize,
 }
@@ -33,46 +34,46 @@ impl<K, V, const N: usize> Default for BlockMap<K, V, N> {
 }
 
 impl<K: Ord + Copy, V: Clone, const N: usize> BlockMap<K, V, N> {
-    /// Number of entries.
+    /// Returns the number of entries.
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// True if there is none.
+    /// Returns `true` if the map is empty.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// Bytes on the heap, those of values aside.
+    /// Returns the heap usage in bytes, excluding memory owned by the values.
     pub fn memory_usage(&self) -> usize {
-        /// Of a block beside its entries: its place in the tree, and counters.
-        const BLOCK: usize = 64;
-        self.blocks.len() * BLOCK + self.len * size_of::<(K, V)>() * 9 / 8
+        /// Per-block overhead in bytes: its slot in the tree, and counters.
+        const BLOCK_OVERHEAD_BYTES: usize = 64;
+        self.blocks.len() * BLOCK_OVERHEAD_BYTES + self.len * size_of::<(K, V)>() * 9 / 8
     }
 
-    /// Number of allocations, roughly.
+    /// Returns the approximate number of allocations.
     pub fn allocations(&self) -> usize {
         2 * self.blocks.len()
     }
 
-    /// The value of a key.
+    /// Returns the value of a key.
     pub fn get(&self, key: &K) -> Option<&V> {
         let (_, block) = self.blocks.range(..=*key).next_back()?;
         let at = block.binary_search_by_key(key, |(k, _)| *k).ok()?;
         Some(&block[at].1)
     }
 
-    /// The same, to be changed.
+    /// Returns a mutable reference to the value of a key.
     pub fn get_mut(&mut self, key: &K) -> Option<&mut V> {
         let (_, block) = self.blocks.range_mut(..=*key).next_back()?;
         let at = block.binary_search_by_key(key, |(k, _)| *k).ok()?;
         Some(&mut Arc::make_mut(block)[at].1)
     }
 
-    /// Puts a value and gives the one back that was there.
+    /// Inserts a value and returns the previous one.
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
         if self.blocks.range(..=key).next_back().is_none() {
-            // Less than all that are there: the first block begins with it.
+            // The key is smaller than all existing keys, so it becomes the first block's lower bound.
             let first = self.blocks.pop_first().map(|(_, block)| block);
             self.blocks.insert(key, first.unwrap_or_default());
         }
@@ -80,7 +81,7 @@ impl<K: Ord + Copy, V: Clone, const N: usize> BlockMap<K, V, N> {
         match block.binary_search_by_key(&key, |(k, _)| *k) {
             Ok(at) => return Some(std::mem::replace(&mut Arc::make_mut(block)[at].1, value)),
             Err(at) if block.len() < N => Arc::make_mut(block).insert(at, (key, value)),
-            // It is full, and the key is behind it.
+            // The block is full and the key sorts after its last entry.
             Err(at) if at == block.len() => {
                 self.blocks.insert(key, Arc::new(vec![(key, value)]));
             }
@@ -99,7 +100,7 @@ impl<K: Ord + Copy, V: Clone, const N: usize> BlockMap<K, V, N> {
         None
     }
 
-    /// Takes a key out.
+    /// Removes a key and returns its value.
     pub fn remove(&mut self, key: &K) -> Option<V> {
         let (&first, block) = self.blocks.range_mut(..=*key).next_back()?;
         let at = block.binary_search_by_key(key, |(k, _)| *k).ok()?;
@@ -115,12 +116,12 @@ impl<K: Ord + Copy, V: Clone, const N: usize> BlockMap<K, V, N> {
         Some(value)
     }
 
-    /// All entries, ascending.
+    /// Iterates over all entries in ascending order.
     pub fn iter(&self) -> Iter<'_, K, V> {
         self.range(..)
     }
 
-    /// The entries of a range of keys, from either end.
+    /// Returns a double-ended iterator over a range of keys.
     pub fn range(&self, range: impl RangeBounds<K>) -> Iter<'_, K, V> {
         let (from, to) = (range.start_bound().cloned(), range.end_bound().cloned());
         if !is_range(from, to) {
@@ -147,7 +148,7 @@ impl<K: Ord + Copy, V: Clone, const N: usize> BlockMap<K, V, N> {
     }
 }
 
-/// Whether keys can lie between the bounds: `BTreeMap` panics if not.
+/// Returns `true` if the bounds can contain a key. `BTreeMap` panics otherwise.
 fn is_range<K: Ord>(from: Bound<K>, to: Bound<K>) -> bool {
     match (from, to) {
         (Bound::Included(from), Bound::Included(to)) => from <= to,
@@ -158,7 +159,7 @@ fn is_range<K: Ord>(from: Bound<K>, to: Bound<K>) -> bool {
     }
 }
 
-/// Entries of a [`BlockMap`], ascending, from either end.
+/// A double-ended iterator over the entries of a [`BlockMap`], in ascending order.
 #[derive(Clone, Debug)]
 pub struct Iter<'a, K, V> {
     from: Bound<K>,
@@ -181,7 +182,7 @@ impl<K, V> Default for Iter<'_, K, V> {
 }
 
 impl<'a, K: Ord + Copy, V> Iter<'a, K, V> {
-    /// What of a block lies within the bounds.
+    /// Returns the entries of `block` that lie within the bounds.
     fn within(&self, block: &'a [(K, V)]) -> std::slice::Iter<'a, (K, V)> {
         let begin = match self.from {
             Bound::Included(from) => block.partition_point(|(k, _)| *k < from),

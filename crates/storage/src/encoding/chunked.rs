@@ -22,12 +22,12 @@ pub(crate) struct Chunked<T> {
 }
 
 impl<T> Chunked<T> {
-    /// An empty array; allocates nothing.
+    /// Creates an empty array without allocating.
     pub(crate) fn new() -> Self {
         Self { chunks: Vec::new() }
     }
 
-    /// The number of elements.
+    /// Returns the number of elements.
     pub(crate) fn len(&self) -> usize {
         match self.chunks.last() {
             Some(last) => (self.chunks.len() - 1) * CHUNK + last.len(),
@@ -48,7 +48,7 @@ impl<T> Chunked<T> {
         }
     }
 
-    /// Takes the last element off; a chunk left empty is freed.
+    /// Removes and returns the last element, freeing its chunk if that becomes empty.
     pub(crate) fn pop(&mut self) -> Option<T> {
         let last = self.chunks.last_mut()?;
         let value = last.pop();
@@ -58,12 +58,12 @@ impl<T> Chunked<T> {
         value
     }
 
-    /// The number of heap allocations.
+    /// Returns the number of heap allocations.
     pub(crate) fn allocations(&self) -> usize {
         self.chunks.len() + usize::from(!self.chunks.is_empty())
     }
 
-    /// Heap bytes held, without what the elements own themselves.
+    /// Returns the heap usage in bytes, excluding memory owned by the elements.
     pub(crate) fn heap_bytes(&self) -> usize {
         let first = self.chunks.first().map_or(0, Vec::capacity);
         let others = self.chunks.len().saturating_sub(1) * CHUNK;
@@ -72,7 +72,7 @@ impl<T> Chunked<T> {
 }
 
 impl<T: Clone> Clone for Chunked<T> {
-    /// Copies chunk by chunk; those that are allocated whole are so in the copy.
+    /// Clones chunk by chunk. Every chunk after the first gets full capacity, as in the original.
     fn clone(&self) -> Self {
         let mut chunks = self.chunks.clone();
         chunks

@@ -28,11 +28,12 @@ use crate::types::stream::Stream;
 use crate::types::zset::Zset;
 use crate::value::{HeapStr, Kind, Value, ValueMut, ValueRef};
 
-/// Longest string that stands inside the entry; longer ones have an allocation of their own that can be shared.
+/// Maximum length in bytes of a string stored inline. Longer strings get a separate allocation that can be shared.
 pub const INLINE_MAX: usize = 2048;
 /// Longest string that OBJECT ENCODING calls `embstr`.
 pub const EMBSTR_MAX: usize = 44;
-/// Longest key: what its length field holds. The protocol's limits (`proto-max-bulk-len`) come first.
+/// Maximum key length in bytes, set by the width of the length field. The protocol limit (`proto-max-bulk-len`) applies
+/// first.
 pub const KEY_MAX: usize = u32::MAX as usize;
 
 const HEADER: usize = 8;
@@ -62,7 +63,7 @@ const _: () = {
     assert!(size_of::<Option<Entry>>() == 8);
 };
 
-/// Owner of one entry.
+/// An owning pointer to an entry.
 pub struct Entry(NonNull<u8>);
 
 // SAFETY: an entry owns all that it points to, and every owned type is Send (checked below).
@@ -115,8 +116,8 @@ impl Shape {
     }
 }
 
-/// Rounds up to the allocator's size classes (multiples of 16, then four steps a doubling), so that a value may change
-/// in place as long as the class stays.
+/// Rounds up to the allocator's size class (multiples of 16, then four steps per doubling), so that a value can change
+/// in place while it stays in the same class.
 fn size_class(size: usize) -> usize {
     if size <= 128 {
         return size.next_multiple_of(16);
@@ -126,7 +127,7 @@ fn size_class(size: usize) -> usize {
 }
 
 impl Entry {
-    /// A new entry that owns `value`.
+    /// Creates a new entry that owns `value`.
     ///
     /// `expire_at_ms`: Unix time in milliseconds.
     pub fn new(key: &[u8], value: Value, expire_at_ms: Option<i64>) -> Self {
@@ -143,7 +144,8 @@ impl Entry {
         }
     }
 
-    /// `payload` must be the kind of `T`: private, and called from `new` alone.
+    /// Creates an entry whose payload is one word. `payload` must be the kind of `T`, so this is private and called
+    /// only from `new`.
     fn new_word<T>(key: &[u8], payload: u8, value: T, expire_at_ms: Option<i64>) -> Self {
         const { assert!(size_of::<T>() == 8 && align_of::<T>() <= ALIGN) };
         let shape = Shape::new(payload, key.len(), 0, expire_at_ms.is_some(), false);
@@ -153,7 +155,7 @@ impl Entry {
         entry
     }
 
-    /// A new string entry: inline if short, else with an allocation of its own. Integers are not recognised here.
+    /// Creates a string entry, inline if short and separately allocated otherwise. Does not detect integers.
     pub fn new_str(key: &[u8], value: &[u8], expire_at_ms: Option<i64>, raw: bool) -> Self {
         if value.len() > INLINE_MAX {
             let heap = Value::Heap(Box::new(HeapStr::from(Bytes::copy_from_slice(value))));
@@ -165,7 +167,7 @@ impl Entry {
         entry
     }
 
-    /// The key.
+    /// Returns the key.
     #[inline]
     pub fn key(&self) -> &[u8] {
         let s = self.shape();
@@ -173,17 +175,17 @@ impl Entry {
         unsafe { std::slice::from_raw_parts(self.0.as_ptr().add(s.key_at()), s.klen) }
     }
 
-    /// When the key expires: Unix time in milliseconds.
+    /// Returns the key's expiry as Unix time in milliseconds.
     #[inline]
     pub fn expire_at_ms(&self) -> Option<i64> {
         if self.byte(1) & TTL == 0 {
             return None;
         }
-        // SAFETY: flag TTL says that an initialised i64 stands after the header; the offset is a multiple of 8.
+        // SAFETY: the TTL flag means that an initialized i64 follows the header; the offset is a multiple of 8.
         Some(unsafe { self.0.as_ptr().add(HEADER).cast::<i64>().read() })
     }
 
-    /// Sets, changes or (None) removes the expiry. May move the entry's bytes.
+    /// Sets the expiry, or removes it if `at` is `None`. May move the entry's bytes.
     pub fn set_expire_at_ms(&mut self, at: Option<i64>) {
         let old = self.shape();
         if let (true, Some(ms)) = (old.flags & TTL != 0, at) {
@@ -198,20 +200,20 @@ impl Entry {
         new.flags ^= TTL;
         let body = old.value_at() + old.vlen - old.lens_at();
         self.reshape(old, new, at, |from, to| {
-            // SAFETY: everything behind the expiry (lengths, word, key, value) is `body` bytes in both shapes; the
-            // caller gives the old bytes' start and the new ones', both allocations hold these ranges.
+            // SAFETY: the part after the expiry (lengths, word, key, value) is `body` bytes long in both shapes. The
+            // caller passes the old and new base pointers, and both allocations contain these ranges.
             unsafe { std::ptr::copy(from.add(old.lens_at()), to.add(new.lens_at()), body) }
         });
     }
 
-    /// Asks for the entry's first two cache lines, which hold key and short value.
+    /// Prefetches the entry's first two cache lines, which hold the key and a short value.
     #[inline]
     pub fn prefetch(&self) {
         super::prefetch::prefetch(self.0.as_ptr());
         super::prefetch::prefetch(self.0.as_ptr().wrapping_add(64));
     }
 
-    /// The type of the value.
+    /// Returns the type of the value.
     #[inline]
     pub fn kind(&self) -> Kind {
         match self.byte(0) {
@@ -225,7 +227,8 @@ impl Entry {
         }
     }
 
-    /// When the next field of a hash expires, Unix ms; None for what is no hash, too.
+    /// Returns the earliest field expiry of a hash in Unix ms, or `None` if no field expires or the value is not a
+    /// hash.
     #[inline]
     pub fn next_field_expiry_ms(&self) -> Option<i64> {
         if self.byte(0) == P_HASH
@@ -236,7 +239,7 @@ impl Entry {
         None
     }
 
-    /// Access clock (LRU seconds or LFU counter), 24 bits.
+    /// Returns the access clock (LRU seconds or LFU counter), 24 bits.
     #[inline]
     pub fn access(&self) -> u32 {
         self.word4() & 0x00FF_FFFF
@@ -250,7 +253,7 @@ impl Entry {
         unsafe { self.0.as_ptr().add(4).cast::<u32>().write(v) };
     }
 
-    /// The snapshot epoch in which the entry was made or last taken: see [`crate::snapshot`].
+    /// Returns the snapshot epoch in which the entry was created or last captured. See [`crate::snapshot`].
     #[inline]
     pub fn epoch(&self) -> u8 {
         (self.word4() >> 24) as u8
@@ -264,7 +267,7 @@ impl Entry {
         unsafe { self.0.as_ptr().add(4).cast::<u32>().write(v) };
     }
 
-    /// The value.
+    /// Returns the value.
     #[inline]
     pub fn value(&self) -> ValueRef<'_> {
         let s = self.shape();
@@ -289,7 +292,7 @@ impl Entry {
         }
     }
 
-    /// The value, to be changed in place.
+    /// Returns a mutable reference to the value.
     #[inline]
     pub fn value_mut(&mut self) -> ValueMut<'_> {
         let s = self.shape();
@@ -313,8 +316,9 @@ impl Entry {
         }
     }
 
-    /// Replaces the value and the expiry and gives the old value back if it owned an allocation (so that the caller may
-    /// free it elsewhere). Short strings change in place if the size class stays. Access clock and epoch stay.
+    /// Replaces the value and expiry. Returns the old value if it owned an allocation, so that the caller can free it
+    /// elsewhere. Short strings are updated in place if the size class is unchanged. The access clock and epoch are
+    /// preserved.
     pub fn replace(&mut self, value: Value, expire_at_ms: Option<i64>) -> Option<Value> {
         match value {
             Value::Str(s) if s.len() <= INLINE_MAX => self.replace_str(&s, expire_at_ms, false),
@@ -329,7 +333,8 @@ impl Entry {
         }
     }
 
-    /// [`Entry::replace`] for a string of at most [`INLINE_MAX`] bytes, without building a [`Value`].
+    /// Replaces the value with a string of at most [`INLINE_MAX`] bytes, like [`Entry::replace`] but without building a
+    /// [`Value`].
     pub fn replace_str(&mut self, value: &[u8], expire_at_ms: Option<i64>, raw: bool) -> Option<Value> {
         debug_assert!(value.len() <= INLINE_MAX);
         let old = self.shape();
@@ -346,7 +351,7 @@ impl Entry {
         old.take_owned()
     }
 
-    /// Replaces the value by an integer, in place if it was one.
+    /// Replaces the value with an integer, in place if it was already an integer.
     pub fn replace_int(&mut self, value: i64, expire_at_ms: Option<i64>) -> Option<Value> {
         let same_shape = self.expire_at_ms().is_some() == expire_at_ms.is_some();
         if let (ValueMut::Int(v), true) = (self.value_mut(), same_shape) {
@@ -357,7 +362,7 @@ impl Entry {
         self.replace(Value::Int(value), expire_at_ms)
     }
 
-    /// Turns a string into one with an allocation of its own that can grow, and lends it.
+    /// Converts a string value to a growable heap string and returns a mutable reference to it.
     pub fn make_heap(&mut self) -> Option<&mut HeapStr> {
         if self.kind() != Kind::String {
             return None;
@@ -390,7 +395,7 @@ impl Entry {
         }
     }
 
-    /// Takes the entry apart.
+    /// Consumes the entry and returns its value.
     pub fn into_value(mut self) -> Value {
         match self.value() {
             ValueRef::Str { bytes, raw: false } => Value::Str(bytes.into()),
@@ -405,7 +410,7 @@ impl Entry {
         }
     }
 
-    /// Bytes of this entry's own allocation.
+    /// Returns the size of the entry's own allocation in bytes.
     pub fn allocation_size(&self) -> usize {
         self.shape().layout().size()
     }
@@ -416,7 +421,7 @@ impl Entry {
             (self.byte(2) as usize, self.byte(3) as usize)
         } else {
             let at = HEADER + if flags & TTL != 0 { 8 } else { 0 };
-            // SAFETY: flag LONG says that two initialised u32 stand at this 8-aligned offset.
+            // SAFETY: the LONG flag means that two initialized u32 values are stored at this 8-aligned offset.
             unsafe {
                 let p = self.0.as_ptr().add(at).cast::<u32>();
                 (p.read() as usize, p.add(1).read() as usize)
@@ -449,7 +454,8 @@ impl Entry {
         unsafe { std::slice::from_raw_parts_mut(self.0.as_ptr().add(s.value_at()), s.vlen) }
     }
 
-    /// Allocates and fills header, lengths and key; the word is uninitialised and must be put at once, an inline value is zeroed.
+    /// Allocates an entry and writes its header, lengths and key. An inline value is zeroed. The word is left
+    /// uninitialized, and the caller must write it immediately.
     fn alloc(shape: Shape, key: &[u8], expire_at_ms: Option<i64>) -> Self {
         assert!(key.len() <= KEY_MAX, "key longer than the protocol allows");
         let layout = shape.layout();
@@ -492,7 +498,7 @@ impl Entry {
         }
     }
 
-    /// Changes the allocation from one shape to another of the same content; `shift` moves the part behind the expiry.
+    /// Converts the allocation to another shape with the same content. `shift` moves the part after the expiry.
     fn reshape(&mut self, old: Shape, new: Shape, at: Option<i64>, shift: impl Fn(*const u8, *mut u8)) {
         let (from, to) = (old.layout(), new.layout());
         let grow = to.size() > from.size();

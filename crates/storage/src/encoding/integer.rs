@@ -1,5 +1,5 @@
-//! When a string of bytes is a 64-bit integer written the one way that gives the same bytes back: what packed
-//! encodings store as a number.
+//! Detects canonical 64-bit integers: strings that convert to an integer and back to the same bytes. Packed encodings
+//! store these as numbers.
 
 pub use crate::numeric::parse_i64 as parse_canonical;
 

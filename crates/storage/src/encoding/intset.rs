@@ -18,13 +18,13 @@ use rand::Rng;
 
 use super::thin::{ThinBuf, ThinFormat};
 
-/// Bytes before the first member.
+/// Header size in bytes.
 const HEADER: usize = 8;
 
-/// Why bytes are not an intset.
+/// An intset validation error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IntsetError {
-    /// The width is none of 2, 4 and 8.
+    /// The width is not 2, 4 or 8.
     #[error("intset width is not 2, 4 or 8")]
     Width,
     /// Too short, or the length in the header does not match the bytes.
@@ -53,7 +53,7 @@ unsafe impl ThinFormat for Format {
     }
 }
 
-/// Bytes of one member.
+/// Size of one member in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Width {
     Two = 2,
@@ -106,12 +106,12 @@ pub struct Intset(ThinBuf<Format>);
 impl Intset {
     pub(super) const POINTER_TAG: usize = Format::TAG;
 
-    /// An empty set.
+    /// Creates an empty set.
     pub fn new() -> Self {
         Self(ThinBuf::zeroed(&lead(Width::Two, 0)))
     }
 
-    /// Reads an intset from bytes of any origin: width, size and order are checked.
+    /// Reads an intset from untrusted bytes, validating width, size and order.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, IntsetError> {
         let buf = ThinBuf::copy_of(bytes).ok_or(IntsetError::Size)?;
         if ![2, 4, 8].contains(&bytes[0]) || bytes[1..4] != [0; 3] {
@@ -124,23 +124,23 @@ impl Intset {
         Ok(set)
     }
 
-    /// The bytes, as RDB and DUMP carry them.
+    /// Returns the serialized form used by RDB and DUMP.
     pub fn as_bytes(&self) -> &[u8] {
         self.0.bytes()
     }
 
-    /// Size of the allocation.
+    /// Returns the size of the allocation.
     pub fn total_bytes(&self) -> usize {
         self.0.size()
     }
 
-    /// Number of members.
+    /// Returns the number of members.
     pub fn len(&self) -> usize {
         let bytes = self.as_bytes();
         u32::from_le_bytes([bytes[4], bytes[5], bytes[6], bytes[7]]) as usize
     }
 
-    /// Whether there are no members.
+    /// Returns `true` if there are no members.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -157,21 +157,21 @@ impl Intset {
         &self.as_bytes()[HEADER..]
     }
 
-    /// The member with number `index` in ascending order.
+    /// Returns the member at `index` in ascending order.
     pub fn get(&self, index: usize) -> Option<i64> {
         (index < self.len()).then(|| self.width().read(self.members(), index))
     }
 
-    /// Whether `value` is a member.
+    /// Returns `true` if `value` is a member.
     pub fn contains(&self, value: i64) -> bool {
         self.find(value).is_ok()
     }
 
-    /// Where `value` is, or where it would be put.
+    /// Returns `Ok` with the index of `value`, or `Err` with its insertion point.
     fn find(&self, value: i64) -> Result<usize, usize> {
         let (width, members) = (self.width(), self.members());
         let (mut low, mut high) = (0, self.len());
-        // Numbers often come in ascending order: look past the end first.
+        // Numbers often arrive in ascending order, so check for an append first.
         if high > 0 && width.read(members, high - 1) < value {
             return Err(high);
         }
@@ -186,7 +186,7 @@ impl Intset {
         Err(low)
     }
 
-    /// Adds `value`; false if it was a member.
+    /// Adds `value`. Returns `false` if it was already a member.
     pub fn insert(&mut self, value: i64) -> bool {
         let Err(index) = self.find(value) else {
             return false;
@@ -195,7 +195,8 @@ impl Intset {
         let new = old.max(Width::of(value));
         let grown = u32::try_from(len + 1).expect("an intset is converted long before 4 billion members");
         if new != old {
-            // A wider lead with the old length first: widen from the end, so that nothing is overwritten unread.
+            // Set the wider header first. Then widen the members back to front, so that none is overwritten before it
+            // is read.
             self.0.set_lead(&lead(new, grown));
             let members = self.0.body_mut();
             for k in (0..len).rev() {
@@ -213,7 +214,7 @@ impl Intset {
         true
     }
 
-    /// Removes `value`; false if it was no member.
+    /// Removes `value`. Returns `false` if it was not a member.
     pub fn remove(&mut self, value: i64) -> bool {
         let Ok(index) = self.find(value) else { return false };
         let (width, len) = (self.width(), self.len());
@@ -225,7 +226,7 @@ impl Intset {
         true
     }
 
-    /// A member, each with the same chance.
+    /// Returns a uniformly random member.
     pub fn random<R: Rng + ?Sized>(&self, rng: &mut R) -> Option<i64> {
         if self.is_empty() {
             return None;
@@ -233,7 +234,7 @@ impl Intset {
         self.get(rng.random_range(0..self.len()))
     }
 
-    /// The members in ascending order, from either end.
+    /// Returns a double-ended iterator over the members in ascending order.
     pub fn iter(&self) -> Iter<'_> {
         Iter {
             width: self.width(),
@@ -271,7 +272,7 @@ impl<'a> IntoIterator for &'a Intset {
     }
 }
 
-/// The members of an intset in ascending order, from either end.
+/// A double-ended iterator over the members of an intset, in ascending order.
 #[derive(Clone, Debug)]
 pub struct Iter<'a> {
     width: Width,

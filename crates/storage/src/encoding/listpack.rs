@@ -1,5 +1,5 @@
-//! The listpack: a sequence of small values in one allocation, in the byte layout of Redis's listpacks, so that RDB
-//! files and `DUMP` carry it as it is. It does not know whether it holds a list, a hash, a set or a sorted set.
+//! The listpack: a sequence of small values in one allocation. It uses Redis's byte layout, so RDB files and `DUMP`
+//! store it verbatim. It does not know whether it holds a list, a hash, a set or a sorted set.
 //!
 //! ```text
 //!   +----------------+-------------+---------+---------+-----+------+
@@ -9,9 +9,9 @@
 //!   0                4             6
 //! ```
 //!
-//! 65535 entries means "that many or more: count them". The allocation is exact; every change reallocates, which the
-//! allocator's size classes make cheap. Every entry is the one encoding of its value (see [`entry`]), so a search
-//! compares bytes and never decodes.
+//! An entry count of 65535 means "65535 or more", and the entries must then be counted. The allocation is sized
+//! exactly. Every change reallocates, which the allocator's size classes make cheap. Every entry uses the canonical
+//! encoding of its value (see [`entry`]), so a search compares bytes without decoding.
 
 mod entry;
 mod reverse;
@@ -28,23 +28,23 @@ use smallvec::SmallVec;
 use super::integer::MAX_INTEGER_TEXT;
 use super::thin::{ThinBuf, ThinFormat};
 
-/// Bytes before the first entry.
+/// Header size in bytes.
 const HEADER: usize = 6;
-/// Bytes of a listpack without entries.
-const EMPTY: usize = HEADER + 1;
-/// The entry count that means "count them".
-const UNKNOWN: u16 = u16::MAX;
+/// Size of an empty listpack in bytes.
+const EMPTY_BYTES: usize = HEADER + 1;
+/// The header's entry count when the entries must be counted by scanning.
+const UNKNOWN_COUNT: u16 = u16::MAX;
 
-/// A size that no caller lets a listpack pass: 1 GiB, as Redis. The layout itself ends at 4 GiB.
+/// Maximum listpack size, enforced by callers: 1 GiB, as in Redis. The format itself allows 4 GiB.
 pub const MAX_BYTES: usize = 1 << 30;
 
-/// Why bytes are not a listpack.
+/// A listpack validation error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ListpackError {
-    /// Too short, or the size in the header is not the size of the bytes.
+    /// The input is too short, or its length differs from the size in the header.
     #[error("listpack size does not match its bytes")]
     Size,
-    /// An entry passes the end, has an unknown head or a wrong back length.
+    /// An entry extends past the end, or has an unknown head or a wrong backlen.
     #[error("listpack entry at byte {0} is damaged")]
     Entry(usize),
     /// The header's number of entries is wrong.
@@ -66,8 +66,8 @@ unsafe impl ThinFormat for Format {
     }
 }
 
-/// Where an entry begins: its offset in the bytes. Any change to the listpack before or at it makes it stale; a stale
-/// position gives a wrong entry or a panic, never undefined behaviour.
+/// The byte offset of an entry. Any change to the listpack at or before this offset invalidates it. Using a stale
+/// position returns a wrong entry or panics, but is never undefined behavior.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Position(u32);
 
@@ -76,15 +76,15 @@ impl Position {
         Self(offset as u32)
     }
 
-    /// The offset in [`Listpack::as_bytes`].
+    /// Returns the offset in [`Listpack::as_bytes`].
     pub fn offset(self) -> usize {
         self.0 as usize
     }
 }
 
-/// An owned listpack, 8 bytes, never null.
+/// An owned listpack: a non-null 8-byte pointer.
 ///
-/// Callers keep it below [`MAX_BYTES`] (ask [`Listpack::has_room`]); a change that would pass 4 GiB panics.
+/// Callers keep it below [`MAX_BYTES`] by checking [`Listpack::has_room`]. A change that would exceed 4 GiB panics.
 #[derive(Clone)]
 #[repr(transparent)]
 pub struct Listpack(ThinBuf<Format>);
@@ -92,17 +92,17 @@ pub struct Listpack(ThinBuf<Format>);
 impl Listpack {
     pub(super) const POINTER_TAG: usize = Format::TAG;
 
-    /// A listpack without entries.
+    /// Creates an empty listpack.
     pub fn new() -> Self {
-        let mut buf = ThinBuf::zeroed(&(EMPTY as u32).to_le_bytes());
+        let mut buf = ThinBuf::zeroed(&(EMPTY_BYTES as u32).to_le_bytes());
         buf.body_mut().copy_from_slice(&[0, 0, END]);
         Self(buf)
     }
 
-    /// Reads a listpack from bytes of any origin: every entry is checked. Entries that Redis would have encoded
-    /// differently (an integer as text, a needlessly long head) are accepted and rewritten.
+    /// Reads a listpack from untrusted bytes, validating every entry. Non-canonical entries (an integer as text, a
+    /// needlessly long head) are accepted and rewritten.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, ListpackError> {
-        if bytes.len() < EMPTY || bytes[bytes.len() - 1] != END || Format::size(bytes) != bytes.len() {
+        if bytes.len() < EMPTY_BYTES || bytes[bytes.len() - 1] != END || Format::size(bytes) != bytes.len() {
             return Err(ListpackError::Size);
         }
         let end = bytes.len() - 1;
@@ -114,7 +114,7 @@ impl Listpack {
             canonical &= as_we_write;
         }
         let announced = u16::from_le_bytes([bytes[4], bytes[5]]);
-        if announced != UNKNOWN && usize::from(announced) != count {
+        if announced != UNKNOWN_COUNT && usize::from(announced) != count {
             return Err(ListpackError::Count);
         }
         let mut pack = if canonical {
@@ -130,8 +130,9 @@ impl Listpack {
         Ok(pack)
     }
 
-    /// The values, each in the encoding that we write; the number of entries is left to the caller. Values are encoded twice, as
-    /// a list of what they become would take many times the room of short ones.
+    /// Builds a listpack with every value in canonical encoding. The caller must set the entry count. Values are
+    /// encoded twice (to measure, then to write), because a list of encoded entries would be many times larger than
+    /// short values.
     fn reencoded(items: &Iter<'_>) -> Self {
         let entries = || items.clone().map(Encoded::of_item);
         let mut pack = Self::new();
@@ -143,22 +144,23 @@ impl Listpack {
         pack
     }
 
-    /// The bytes, as RDB and DUMP carry them.
+    /// Returns the serialized form used by RDB and DUMP.
     pub fn as_bytes(&self) -> &[u8] {
         self.0.bytes()
     }
 
-    /// Size of the allocation.
+    /// Returns the size of the allocation.
     pub fn total_bytes(&self) -> usize {
         self.0.size()
     }
 
-    /// Whether `extra` more bytes keep it within [`MAX_BYTES`]. An entry takes its value's length and at most 14 more.
+    /// Returns `true` if `extra` more bytes fit within [`MAX_BYTES`]. An entry takes its value's length plus at most 14
+    /// bytes.
     pub fn has_room(&self, extra: usize) -> bool {
         self.total_bytes().saturating_add(extra) <= MAX_BYTES
     }
 
-    /// An upper bound of the bytes that an entry for a value of `len` bytes takes; exact for strings below 4 KiB.
+    /// Returns an upper bound on the entry size for a value of `len` bytes. Exact for strings below 4 KiB.
     pub fn entry_bound(len: usize) -> usize {
         match len {
             0..=0x3F => len + 2,
@@ -168,17 +170,17 @@ impl Listpack {
         }
     }
 
-    /// Number of entries. Counts them if there are 65535 or more.
+    /// Returns the number of entries. Counts them if there are 65535 or more.
     pub fn len(&self) -> usize {
         match self.count_field() {
-            UNKNOWN => self.iter().count(),
+            UNKNOWN_COUNT => self.iter().count(),
             count => usize::from(count),
         }
     }
 
-    /// Whether there are no entries.
+    /// Returns `true` if there are no entries.
     pub fn is_empty(&self) -> bool {
-        self.total_bytes() == EMPTY
+        self.total_bytes() == EMPTY_BYTES
     }
 
     fn count_field(&self) -> u16 {
@@ -187,18 +189,18 @@ impl Listpack {
     }
 
     fn set_count(&mut self, count: usize) {
-        let count = u16::try_from(count).unwrap_or(UNKNOWN);
+        let count = u16::try_from(count).unwrap_or(UNKNOWN_COUNT);
         self.0.body_mut()[..2].copy_from_slice(&count.to_le_bytes());
     }
 
-    /// Offset of the byte after the last entry.
+    /// Returns the offset of the byte after the last entry.
     fn end(&self) -> usize {
         self.total_bytes() - 1
     }
 
     // ---- reading ----
 
-    /// All values, from either end.
+    /// Returns a double-ended iterator over all values.
     pub fn iter(&self) -> Iter<'_> {
         let bytes = self.as_bytes();
         Iter {
@@ -208,7 +210,7 @@ impl Listpack {
         }
     }
 
-    /// The values from `start` to the end.
+    /// Returns the values from `start` to the end.
     pub fn iter_from(&self, start: Position) -> Iter<'_> {
         Iter {
             front: start.offset(),
@@ -216,42 +218,42 @@ impl Listpack {
         }
     }
 
-    /// The first entry.
+    /// Returns the first entry.
     pub fn first(&self) -> Option<Position> {
         (!self.is_empty()).then_some(Position::new(HEADER))
     }
 
-    /// The last entry.
+    /// Returns the last entry.
     pub fn last(&self) -> Option<Position> {
         (!self.is_empty()).then(|| Position::new(start_before(self.as_bytes(), self.end())))
     }
 
-    /// The entry after `pos`.
+    /// Returns the entry after `pos`.
     pub fn next(&self, pos: Position) -> Option<Position> {
         let next = pos.offset() + span_at(self.as_bytes(), pos.offset());
         (next < self.end()).then_some(Position::new(next))
     }
 
-    /// The entry before `pos`.
+    /// Returns the entry before `pos`.
     pub fn prev(&self, pos: Position) -> Option<Position> {
         (pos.offset() > HEADER).then(|| Position::new(start_before(self.as_bytes(), pos.offset())))
     }
 
-    /// The value of the entry at `pos`.
+    /// Returns the value of the entry at `pos`.
     pub fn at(&self, pos: Position) -> Item<'_> {
         item_at(self.as_bytes(), pos.offset())
     }
 
-    /// Bytes that the entry at `pos` takes.
+    /// Returns the size in bytes of the entry at `pos`.
     pub fn span(&self, pos: Position) -> usize {
         span_at(self.as_bytes(), pos.offset())
     }
 
-    /// The entry with number `index`; negative numbers count from the end, -1 being the last. Walks from the nearer
-    /// end.
+    /// Returns the position of entry `index`, scanning from the nearer end. Negative indexes count from the end (-1 is
+    /// the last entry).
     pub fn seek(&self, index: i64) -> Option<Position> {
         let count = self.count_field();
-        if count != UNKNOWN {
+        if count != UNKNOWN_COUNT {
             let count = i64::from(count);
             let from_front = if index < 0 { index + count } else { index };
             if from_front < 0 || from_front >= count {
@@ -267,7 +269,7 @@ impl Listpack {
         self.walk(index)
     }
 
-    /// As [`Listpack::seek`], from the end that the sign names.
+    /// Returns the position of entry `index`, scanning from the back if it is negative and from the front otherwise.
     fn walk(&self, index: i64) -> Option<Position> {
         let (bytes, end) = (self.as_bytes(), self.end());
         if index < 0 {
@@ -291,15 +293,16 @@ impl Listpack {
         (pos < end).then_some(Position::new(pos))
     }
 
-    /// The value of entry `index`; negative numbers count from the end.
+    /// Returns the value of entry `index`; negative numbers count from the end.
     pub fn get(&self, index: i64) -> Option<Item<'_>> {
         self.seek(index).map(|pos| self.at(pos))
     }
 
-    /// The first entry at or after `start` that holds `value`. After each comparison `skip` entries are passed over:
-    /// with 1 and an even start, only the fields of field/value pairs are compared.
+    /// Finds the first entry at or after `start` that equals `value`, skipping `skip` entries after each comparison.
+    /// With a `skip` of 1 and an even start, only the fields of field/value pairs are compared.
     pub fn find(&self, value: &[u8], start: Position, skip: usize) -> Option<Position> {
-        // No string longer than the listpack is in it (integers are, as they shrink), and it need not have an encoding.
+        // A string longer than the listpack cannot be in it, and may not even be encodable. Integers are an exception
+        // because they shrink when encoded.
         if value.len() > self.total_bytes().max(MAX_INTEGER_TEXT) {
             return None;
         }
@@ -327,7 +330,7 @@ impl Listpack {
         }
     }
 
-    /// As [`Listpack::find`], from the first entry.
+    /// Calls [`Listpack::find`] starting at the first entry.
     pub fn find_first(&self, value: &[u8], skip: usize) -> Option<Position> {
         self.find(value, self.first()?, skip)
     }
@@ -349,25 +352,25 @@ impl Listpack {
         self.splice(self.end(), 0, 0, &[Encoded::of(first), Encoded::of(second)]);
     }
 
-    /// Appends several values with one reallocation; text that spells an integer becomes one.
+    /// Appends several values with one reallocation. Integer strings are stored as integers.
     pub fn extend(&mut self, values: &[Item<'_>]) {
         let entries: SmallVec<[Encoded<'_>; 16]> =
             values.iter().map(|value| Encoded::of_item(*value)).collect();
         self.splice(self.end(), 0, 0, &entries);
     }
 
-    /// Puts a value before all others.
+    /// Prepends a value.
     pub fn push_front(&mut self, value: &[u8]) {
         self.splice(HEADER, 0, 0, &[Encoded::of(value)]);
     }
 
-    /// Puts a value before the entry at `pos` and returns where it is (which is `pos`).
+    /// Inserts a value before the entry at `pos` and returns its position, which equals `pos`.
     pub fn insert_before(&mut self, pos: Position, value: &[u8]) -> Position {
         self.splice(pos.offset(), 0, 0, &[Encoded::of(value)]);
         pos
     }
 
-    /// Puts a pair before the entry at `pos` with one move of the rest, and returns where its first half is.
+    /// Inserts two values before the entry at `pos`, moving the tail only once. Returns the position of the first.
     pub fn insert_pair_before(&mut self, pos: Position, first: &[u8], second: &[u8]) -> Position {
         self.splice(pos.offset(), 0, 0, &[Encoded::of(first), Encoded::of(second)]);
         pos
@@ -385,12 +388,12 @@ impl Listpack {
         self.splice(pos.offset(), span, 1, &[Encoded::of_int(value)]);
     }
 
-    /// Removes the entry at `pos`; `pos` is then the following entry, if there is one.
+    /// Removes the entry at `pos` and returns the position of the next entry, if any.
     pub fn remove(&mut self, pos: Position) -> Option<Position> {
         self.remove_at(pos, 1)
     }
 
-    /// Removes `count` entries from `pos` on (fewer if the listpack ends), and returns the entry that follows them.
+    /// Removes up to `count` entries starting at `pos` and returns the position of the next entry.
     pub fn remove_at(&mut self, pos: Position, count: usize) -> Option<Position> {
         let (bytes, end) = (self.as_bytes(), self.end());
         let (mut to, mut removed) = (pos.offset(), 0);
@@ -402,18 +405,18 @@ impl Listpack {
         (pos.offset() < self.end()).then_some(pos)
     }
 
-    /// Removes up to `count` entries from number `index` on; a negative index counts from the end.
+    /// Removes up to `count` entries starting at `index`. A negative index counts from the end.
     pub fn remove_range(&mut self, index: i64, count: usize) {
         if let Some(pos) = self.seek(index) {
             self.remove_at(pos, count);
         }
     }
 
-    /// Removes the entries at `positions`, which ascend, in one pass.
+    /// Removes the entries at `positions` in one pass. The positions must be ascending.
     pub fn remove_many(&mut self, positions: &[Position]) {
         let Some(first) = positions.first() else { return };
         let (end, count) = (self.end(), self.count_field());
-        // What is kept moves down, one run after another: `to` is where the next run goes.
+        // Compact the remaining entries run by run. `to` is the destination of the next run.
         let mut to = first.offset();
         for (k, pos) in positions.iter().enumerate() {
             let from = pos.offset() + span_at(self.as_bytes(), pos.offset());
@@ -424,7 +427,7 @@ impl Listpack {
             to += run_end - from;
         }
         self.resize(to, end - to, 0);
-        if count != UNKNOWN {
+        if count != UNKNOWN_COUNT {
             self.set_count(usize::from(count) - positions.len());
         }
     }
@@ -443,8 +446,7 @@ impl Listpack {
         self.set_count(count);
     }
 
-    /// Cuts the listpack before entry `index` and returns the entries from there on; none if `index` is the length or
-    /// more.
+    /// Splits off and returns the entries from `index` onward. The result is empty if `index` is at or past the end.
     pub fn split_off(&mut self, index: usize) -> Self {
         let mut tail = Self::new();
         let Some(pos) = i64::try_from(index).ok().and_then(|index| self.walk(index)) else {
@@ -458,8 +460,8 @@ impl Listpack {
         tail
     }
 
-    /// The one way in which entries change: puts `entries` in the place of the `removed` entries that take `span` bytes
-    /// from `at` on.
+    /// Replaces the `removed` entries that occupy `span` bytes at `at` with `entries`. This is the common path for
+    /// modifying entries.
     fn splice(&mut self, at: usize, span: usize, removed: usize, entries: &[Encoded<'_>]) {
         let count = self.count_field();
         let added = entries.iter().map(Encoded::span).sum();
@@ -468,13 +470,13 @@ impl Listpack {
             let len = entry.write(gap);
             gap = &mut gap[len..];
         }
-        // Once unknown it stays unknown: len() counts.
-        if count != UNKNOWN {
+        // An unknown count stays unknown; `len()` then counts the entries.
+        if count != UNKNOWN_COUNT {
             self.set_count(usize::from(count) + entries.len() - removed);
         }
     }
 
-    /// Makes the `old` bytes at `at` be `new` bytes, moving what follows; returns the bytes from `at` on.
+    /// Resizes the region at `at` from `old` to `new` bytes, moving the tail. Returns the bytes from `at` onward.
     fn resize(&mut self, at: usize, old: usize, new: usize) -> &mut [u8] {
         let total = self.total_bytes();
         let resized = u32::try_from(total - old + new).expect("callers keep a listpack below MAX_BYTES");
@@ -493,9 +495,9 @@ impl Listpack {
     }
 }
 
-/// Steps over entries that are mostly alike. While they begin with the byte that the last one began with, their length
-/// is already in a register: the processor, which guesses the comparison right, need not wait for one entry's first
-/// byte before it asks for the next one's. A search among 64 pairs of even lengths took 190 ns instead of 320.
+/// A cached entry length for stepping over similar entries. If an entry starts with the same byte as the previous one,
+/// its length is already in a register. With the branch predicted, the CPU can load the next entry's first byte without
+/// waiting for the current one. This cut a search of 64 uniformly sized pairs from 320 ns to 190 ns.
 #[derive(Default)]
 struct Stride {
     first: u8,
@@ -511,7 +513,7 @@ impl Stride {
         }
     }
 
-    /// Length of the entry at `pos`.
+    /// Returns the length of the entry at `pos`.
     #[inline]
     fn span(&mut self, bytes: &[u8], pos: usize) -> usize {
         let first = bytes[pos];
@@ -556,7 +558,7 @@ impl<'a> IntoIterator for &'a Listpack {
     }
 }
 
-/// The values of a listpack, from either end.
+/// A double-ended iterator over the values of a listpack.
 #[derive(Clone, Debug, Default)]
 pub struct Iter<'a> {
     bytes: &'a [u8],
@@ -567,12 +569,12 @@ pub struct Iter<'a> {
 }
 
 impl Iter<'_> {
-    /// Where the next entry from the front begins.
+    /// Returns the position of the next entry from the front.
     pub fn position(&self) -> Option<Position> {
         (self.front < self.back).then_some(Position::new(self.front))
     }
 
-    /// Passes over `count` entries from the front (fewer if there are fewer) without decoding them.
+    /// Skips up to `count` entries from the front without decoding them.
     pub fn pass(&mut self, count: usize) {
         for _ in 0..count {
             if self.front >= self.back {
@@ -582,8 +584,8 @@ impl Iter<'_> {
         }
     }
 
-    /// Passes over `count` entries from the back and lends those that follow, from where it is now to where it was.
-    /// None if there are fewer.
+    /// Skips `count` entries from the back and returns an iterator over the skipped entries. Returns `None` if fewer
+    /// remain.
     pub fn rewind(&mut self, count: usize) -> Option<Self> {
         let behind = self.back;
         for _ in 0..count {

@@ -1,19 +1,19 @@
-//! From a member's hash to its id, in cache-line buckets under linear hashing (W. Litwin, 1980).
+//! Maps a member's hash to its id, using linear hashing (W. Litwin, 1980) with cache-line buckets.
 //!
-//! It must not know members: callers pass hashes and a closure that compares or hashes the member behind an id.
-//! Buckets are split and merged one at a time, so no insertion or removal ever rehashes the table.
+//! It must not know members: callers pass hashes and a closure that compares or hashes the member for an id. Buckets
+//! are split and merged one at a time, so no insertion or removal ever rehashes the table.
 
 use super::chunked::Chunked;
 use super::member_slab::MemberId;
 use super::prefetch::prefetch;
 
-/// Entries of a bucket: 12 tags, 12 ids and a link make 64 bytes.
+/// Entries per bucket: 12 tags, 12 ids and a link fill 64 bytes.
 const SLOTS: usize = 12;
-/// A bucket is split while the average is above this; the ones not yet split hold up to twice the average.
+/// Average entries per bucket above which a bucket is split. Buckets not yet split hold up to twice the average.
 const SPLIT_ABOVE: usize = 9;
-/// The last bucket is merged into its buddy while the average is below this.
+/// Average entries per bucket below which the last bucket is merged into its buddy.
 const MERGE_BELOW: usize = 4;
-/// "No overflow bucket".
+/// Link value meaning "no overflow bucket".
 const NONE: u32 = u32::MAX;
 
 /// Hash index of ids.
@@ -56,7 +56,7 @@ impl Bucket {
     }
 }
 
-/// A place in a chain: `None` is the bucket itself, `Some` one of its overflow buckets.
+/// A position in a chain: `None` is the home bucket, `Some` is one of its overflow buckets.
 type Link = Option<u32>;
 
 impl MemberIndex {
@@ -72,7 +72,7 @@ impl MemberIndex {
         }
     }
 
-    /// The id with this hash for which `is_it` holds.
+    /// Returns the id with this hash for which `is_it` returns `true`.
     #[inline]
     pub(crate) fn find(&self, hash: u64, mut is_it: impl FnMut(MemberId) -> bool) -> Option<MemberId> {
         let tag = tag_of(hash);
@@ -90,7 +90,7 @@ impl MemberIndex {
         }
     }
 
-    /// Asks for the bucket of a hash.
+    /// Prefetches the bucket for a hash.
     #[inline]
     pub(crate) fn prefetch(&self, hash: u64) {
         prefetch((&raw const self.buckets[self.bucket_of(hash)]).cast());
@@ -105,7 +105,7 @@ impl MemberIndex {
         }
     }
 
-    /// Removes an id; says whether it was there.
+    /// Removes an id. Returns `false` if it was not present.
     pub(crate) fn remove(&mut self, hash: u64, id: MemberId) -> bool {
         let home = self.bucket_of(hash);
         let Some((link, slot)) = self.locate(home, id) else {
@@ -131,10 +131,10 @@ impl MemberIndex {
         true
     }
 
-    /// Hands the ids of one bucket to `each` and returns the cursor of the next one, 0 after the last.
+    /// Passes the ids in one bucket to `each` and returns the next cursor, or 0 after the last bucket.
     ///
-    /// Cursors count with their bits reversed, as in Redis: an id that stays in the index from the first call to the
-    /// last is handed over at least once, however the table grows or shrinks between the calls.
+    /// Cursors increment in bit-reversed order, as in Redis. An id that is present for the whole scan is visited at
+    /// least once, even if the table grows or shrinks between calls.
     pub(crate) fn scan(&self, cursor: u64, mut each: impl FnMut(MemberId)) -> u64 {
         let (low, high) = self.masks();
         let split = ((cursor & low) | (high & !low)) < self.buckets.len() as u64;
@@ -150,17 +150,17 @@ impl MemberIndex {
         (cursor | !mask).reverse_bits().wrapping_add(1).reverse_bits()
     }
 
-    /// Heap bytes held.
+    /// Returns the heap usage in bytes.
     pub(crate) fn heap_bytes(&self) -> usize {
         self.buckets.heap_bytes() + self.overflow.heap_bytes()
     }
 
-    /// Heap allocations held.
+    /// Returns the number of heap allocations.
     pub(crate) fn allocations(&self) -> usize {
         self.buckets.allocations() + self.overflow.allocations()
     }
 
-    /// The masks of split and unsplit buckets: with n buckets, `high + 1` is the power of two at or above n.
+    /// Returns the masks for unsplit and split buckets. `high + 1` is the bucket count rounded up to a power of two.
     fn masks(&self) -> (u64, u64) {
         let high = (self.buckets.len() as u64).next_power_of_two() - 1;
         (high >> 1, high)
@@ -195,7 +195,7 @@ impl MemberIndex {
         Some(self.bucket(home, link).overflow).filter(|&number| number != NONE)
     }
 
-    /// The last bucket of a chain and the one before it.
+    /// Returns the last bucket of a chain and the one before it.
     fn chain_end(&self, home: usize) -> (Link, Link) {
         let (mut before, mut last) = (None, None);
         while let Some(number) = self.next(home, last) {
@@ -229,7 +229,7 @@ impl MemberIndex {
         bucket.ids[slot] = id;
     }
 
-    /// Hands the buckets of a chain to `each` and frees those of the overflow.
+    /// Passes each bucket of a chain to `each` and frees the overflow buckets.
     fn drain(&mut self, first: Bucket, mut each: impl FnMut(&mut Self, &Bucket)) {
         let mut bucket = first;
         loop {
@@ -243,14 +243,14 @@ impl MemberIndex {
         }
     }
 
-    /// Adds a bucket and moves to it what hashes there from its buddy.
+    /// Adds a bucket and moves into it the entries of its buddy that now hash to it.
     fn split_one(&mut self, hash_of: impl Fn(MemberId) -> u64) {
         self.buckets.push(Bucket::EMPTY);
         let (low, _) = self.masks();
         let home = (self.buckets.len() - 1) & low as usize;
         let first = std::mem::replace(&mut self.buckets[home], Bucket::EMPTY);
         self.drain(first, |index, bucket| {
-            // Hash all first: the cache misses then overlap.
+            // Compute all hashes first, so that the cache misses overlap.
             let mut homes = [0; SLOTS];
             let filled = bucket.filled();
             for (home, &id) in homes.iter_mut().zip(&bucket.ids[..filled]) {
@@ -305,7 +305,7 @@ impl MemberIndex {
     }
 }
 
-/// Eight bits of the hash that the bucket's number does not use; never 0, which means vacant.
+/// Returns eight hash bits that the bucket index does not use. Never returns 0, which means vacant.
 #[inline]
 fn tag_of(hash: u64) -> u8 {
     ((hash >> 56) as u8).max(1)
@@ -347,7 +347,7 @@ mod tests {
     }
 
     proptest! {
-        /// Between two calls of a scan, members come and go; those that stay all along are seen.
+        /// A scan visits every member that is present throughout, even if others are added and removed between calls.
         #[test]
         fn a_scan_sees_all_that_stays(
             stay in 1u32..600,

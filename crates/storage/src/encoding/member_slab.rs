@@ -1,24 +1,26 @@
-//! Where a large sorted set keeps its members: (score, bytes) packed into pages, named by 32-bit ids.
+//! Member storage for a large sorted set: (score, bytes) packed into pages and addressed by 32-bit ids.
 //!
-//! It must not know about order or hashing: [`ScoreTree`](super::score_tree) and
-//! [`MemberIndex`](super::member_index) keep ids only, so that each member's bytes stand once in memory.
-//! Ids in place of pointers cost one lookup in a small directory, halve the size of both structures, and need no `unsafe`.
+//! It must not know about order or hashing. [`ScoreTree`](super::score_tree) and [`MemberIndex`](super::member_index)
+//! hold only ids, so each member's bytes are stored once. Using ids instead of pointers costs one lookup in a small
+//! directory, halves the size of both structures, and needs no `unsafe`.
 
 use super::chunked::Chunked;
 use super::prefetch::prefetch;
 
-/// The most pages a slab can have, since ids have 32 bits: room for a billion members or more, over 100 GB in one key.
+/// Maximum number of pages that 32-bit ids can address. Enough for a billion members or more, over 100 GB in one key.
 const MAX_PAGES: u32 = 1 << (u32::BITS - SLOT_BITS);
 
-/// Bits of an id that name the slot. With pages this large the directory of a million members stays in the L2 cache.
+/// Number of id bits that select the slot. With pages this large, the directory for a million members fits in the L2
+/// cache.
 const SLOT_BITS: u32 = 10;
-/// Slots of a page; a page of small members may use fewer, to fit [`MAX_PAGE_BYTES`] and an allocator size.
+/// Maximum slots per page. A page of small members may use fewer, to fit [`MAX_PAGE_BYTES`] and an allocator size
+/// class.
 const PAGE_SLOTS: usize = 1 << SLOT_BITS;
-/// The largest buffer of a page: what a page that doubles copies at most.
+/// Maximum size of a page's buffer, which bounds the bytes copied when a page doubles.
 const MAX_PAGE_BYTES: usize = 32 << 10;
 /// Slots that a page starts with; it doubles from there.
 const FIRST_SLOTS: usize = 8;
-/// The largest packed slot; longer members own their bytes.
+/// Maximum size of a packed slot in bytes. Longer members get their own allocation.
 const MAX_SMALL_SLOT: usize = 128;
 /// Score and length byte in front of a packed member.
 const SLOT_HEADER: usize = 9;
@@ -29,7 +31,7 @@ const LARGE_CLASS: usize = CLASSES - 1;
 const NO_PAGE: u32 = u32::MAX;
 const NO_SLOT: u16 = u16::MAX;
 
-/// The names of a member's page and slot in one number: page above, slot below.
+/// A member's location: the page number in the high bits and the slot in the low bits.
 pub(crate) type MemberId = u32;
 
 /// Storage for (score, member) with stable ids.
@@ -41,12 +43,12 @@ pub(crate) type MemberId = u32;
 /// page of class "large":     [ Held { score, Box<[u8]> } ][ Vacant { next } ]..
 /// ```
 ///
-/// Pages of a class that have a vacant slot form a doubly linked list, whose head is filled first. A page without
-/// members gives its buffer back at once; its number is reused.
+/// In each class, the pages with a vacant slot form a doubly linked list, whose head is filled first. An empty page
+/// frees its buffer immediately, and its number is reused.
 #[derive(Debug)]
 pub(crate) struct MemberSlab {
     pages: Chunked<Page>,
-    /// Per class, the first page with room.
+    /// For each class, the first page with a vacant slot.
     open: Box<[u32; CLASSES]>,
     /// Pages without a buffer, linked by `next`.
     vacant_pages: u32,
@@ -94,7 +96,7 @@ impl MemberSlab {
         }
     }
 
-    /// Stores a member and names it. `id` stays valid until [`free`](Self::free).
+    /// Stores a member and returns its id, which stays valid until [`free`](Self::free).
     pub(crate) fn alloc(&mut self, score: f64, member: &[u8]) -> MemberId {
         let class = class_of(member.len());
         let number = match self.open[class] {
@@ -115,7 +117,7 @@ impl MemberSlab {
         number << SLOT_BITS | slot as u32
     }
 
-    /// Forgets a member; its id may be given to another.
+    /// Removes a member. Its id may be reused.
     pub(crate) fn free(&mut self, id: MemberId) {
         let (number, slot) = split(id);
         let page = &mut self.pages[number as usize];
@@ -134,7 +136,7 @@ impl MemberSlab {
         }
     }
 
-    /// Asks for the place of the member `id`.
+    /// Prefetches the slot of member `id`.
     #[inline]
     pub(crate) fn prefetch(&self, id: MemberId) {
         let (number, slot) = split(id);
@@ -146,7 +148,7 @@ impl MemberSlab {
         }
     }
 
-    /// Score and bytes of the member `id`.
+    /// Returns the score and bytes of the member `id`.
     #[inline]
     pub(crate) fn get(&self, id: MemberId) -> (f64, &[u8]) {
         let (number, slot) = split(id);
@@ -162,7 +164,7 @@ impl MemberSlab {
         }
     }
 
-    /// The bytes of the member `id`.
+    /// Returns the bytes of the member `id`.
     #[inline]
     pub(crate) fn member(&self, id: MemberId) -> &[u8] {
         self.get(id).1
@@ -183,12 +185,12 @@ impl MemberSlab {
         }
     }
 
-    /// Heap bytes held.
+    /// Returns the heap usage in bytes.
     pub(crate) fn heap_bytes(&self) -> usize {
         self.bytes + self.pages.heap_bytes() + size_of_val(&*self.open)
     }
 
-    /// Heap allocations held.
+    /// Returns the number of heap allocations.
     pub(crate) fn allocations(&self) -> usize {
         self.allocations + self.pages.allocations() + 1
     }
@@ -225,7 +227,7 @@ impl MemberSlab {
         number
     }
 
-    /// Gives an empty page's buffer back and keeps its number for reuse.
+    /// Frees an empty page's buffer and keeps its number for reuse.
     fn close_page(&mut self, class: usize, number: u32) {
         self.unlink(class, number);
         let page = &mut self.pages[number as usize];
@@ -260,7 +262,7 @@ impl MemberSlab {
 }
 
 impl Clone for MemberSlab {
-    /// Copies page by page. The copies of the buffers are as long as what is in them, so the bytes are counted anew.
+    /// Clones page by page. Cloned buffers have no spare capacity, so the byte count is recomputed.
     fn clone(&self) -> Self {
         let pages = self.pages.clone();
         let buffers = |pages: &Chunked<Page>| -> usize {
@@ -369,7 +371,8 @@ fn class_of(member_len: usize) -> usize {
     }
 }
 
-/// How many slots fill an allocator size closely: sizes stand four to each doubling, so round down to a quarter.
+/// Returns the number of slots that best fills an allocator size class. There are four classes per doubling, so the
+/// size is rounded down to a quarter step.
 fn page_slots(slot_len: usize) -> usize {
     let bytes = (PAGE_SLOTS * slot_len).min(MAX_PAGE_BYTES);
     let quarter = (1 << bytes.ilog2()) / 4;

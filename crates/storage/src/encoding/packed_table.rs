@@ -1,22 +1,22 @@
-//! The table of big sets and big hashes: linear hashing over packed buckets. Knows bytes, never types, limits or
+//! The hash table for big sets and hashes: linear hashing over packed buckets. Knows only bytes, not types, limits or
 //! the protocol.
 //!
 //! Linear hashing (Litwin, "Linear hashing: a new tool for file and table addressing", 1980) splits one bucket at a
-//! time, so a table grows and shrinks in steps of some ten entries and never rehashes as a whole:
+//! time, so the table grows and shrinks in steps of about ten entries and is never fully rehashed:
 //!
 //! ```text
-//! buckets = 2^level + split      hash -> low level+1 bits, and where that bucket is not there yet: low level bits
+//! buckets = 2^level + split      hash -> low level+1 bits, or low level bits if that bucket does not exist yet
 //!
 //! chunks  | 1024 buckets | 1024 buckets | .. |     a bucket: 16 bytes, a pointer to one packed blob
 //! ```
 //!
-//! Several entries share one allocation (see [`bucket`]), which makes a set of 17-byte members cost some 24 bytes
-//! each, where a table of pointers pays an allocation and a pointer per entry. A bucket holds [`ENTRIES_PER_BUCKET`]
-//! entries on average, fewer when these are long: an insertion moves at most some hundred bytes.
+//! Several entries share one allocation (see [`bucket`]), so a 17-byte set member costs about 24 bytes. A table of
+//! pointers would need an allocation and a pointer per entry. A bucket holds [`ENTRIES_PER_BUCKET`] entries on average,
+//! or fewer if they are long, so an insertion moves at most a few hundred bytes.
 //!
-//! A cursor of `scan` is a place in the space of bit-reversed hashes. Each bucket covers one interval of that
-//! space, splits and merges only cut and join intervals, and an entry never changes its place: so what is there from a
-//! scan's first call to its last is returned at least once.
+//! A `scan` cursor is a position in the space of bit-reversed hashes. Each bucket covers one interval of that space.
+//! Splits and merges only divide and join intervals, and an entry's position never changes. An entry that is present
+//! for the whole scan is therefore returned at least once.
 
 pub(crate) mod bucket;
 pub mod hash;
@@ -40,31 +40,34 @@ pub type SetTable = PackedTable<false>;
 /// A table of fields and values.
 pub type HashTable = PackedTable<true>;
 
-/// The average above which a bucket is split.
+/// Average entries per bucket above which a bucket is split.
 const ENTRIES_PER_BUCKET: usize = 8;
-/// The average of packed bytes above which a bucket is split, while there are more entries than buckets.
+/// Average packed bytes per bucket above which a bucket is split, provided there are more entries than buckets.
 const BYTES_PER_BUCKET: usize = 208;
-/// The averages below which two buckets are joined: far enough from the above that a size that swings does no work.
+/// Averages below which two buckets are merged. They are well below the split thresholds, so a fluctuating size causes
+/// no resizing.
 const ENTRIES_PER_BUCKET_MIN: usize = 3;
 const BYTES_PER_BUCKET_MIN: usize = 96;
 
 const CHUNK_BITS: u32 = 10;
 const CHUNK: usize = 1 << CHUNK_BITS;
 
-/// A rejection sampler that was unlucky this often takes what comes next, so that a generator which is stuck cannot
-/// hang a command. The chance with a working generator is below 10^-40.
+/// Maximum rejection sampling attempts before falling back to the next entry, so that a stuck generator cannot hang a
+/// command. A working generator reaches this limit with probability below 10^-40.
 const RANDOM_TRIES: usize = 1000;
 
-/// A table of fields with values (`VALUES`) or of members without (the values are then empty and cost nothing).
+/// A table of fields and values if `VALUES` is true. Otherwise a table of members, whose values are empty and take no
+/// space.
 #[derive(Clone)]
 pub struct PackedTable<const VALUES: bool> {
     chunks: Vec<Vec<Bucket>>,
     buckets: usize,
     len: usize,
     sizes: Sizes,
-    /// No bucket has, or ever had since the table was empty, more entries than this.
+    /// The largest number of entries in any bucket since the table was last empty.
     most_in_bucket: usize,
-    /// A snapshot that is in the middle of the table. Its cursor is a place in the space of bit-reversed hashes.
+    /// Undo state for a snapshot that has partly scanned the table. Its cursor is a position in the space of
+    /// bit-reversed hashes.
     pub(crate) undo: UndoSlot<u64, OldEntry>,
 }
 
@@ -75,7 +78,7 @@ impl<const VALUES: bool> Default for PackedTable<VALUES> {
 }
 
 impl<const VALUES: bool> PackedTable<VALUES> {
-    /// An empty table of one bucket.
+    /// Creates an empty table with one bucket.
     pub fn new() -> Self {
         let chunks = vec![vec![Bucket::default()]];
         PackedTable {
@@ -88,28 +91,28 @@ impl<const VALUES: bool> PackedTable<VALUES> {
         }
     }
 
-    /// Entries in the table.
+    /// Returns the number of entries.
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether there is no entry.
+    /// Returns `true` if the table is empty.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// Whether the field is there.
+    /// Returns `true` if the field exists.
     pub fn contains(&self, field: &[u8]) -> bool {
         self.find(field).is_some()
     }
 
-    /// The value of a field.
+    /// Returns the value of a field.
     pub fn get(&self, field: &[u8]) -> Option<&[u8]> {
         let (view, place) = self.find(field)?;
         Some(view.entry(&place).1)
     }
 
-    /// Sets the value of a field. True if the field is new.
+    /// Sets the value of a field. Returns `true` if the field is new.
     pub fn insert(&mut self, field: &[u8], value: &[u8]) -> bool {
         debug_assert!(VALUES || value.is_empty(), "a set has no values");
         let hash = hash::hash(field);
@@ -135,7 +138,7 @@ impl<const VALUES: bool> PackedTable<VALUES> {
         found.is_none()
     }
 
-    /// Takes a field out. True if it was there.
+    /// Removes a field. Returns `true` if it existed.
     pub fn remove(&mut self, field: &[u8]) -> bool {
         let hash = hash::hash(field);
         let index = self.index_of(hash);
@@ -148,7 +151,7 @@ impl<const VALUES: bool> PackedTable<VALUES> {
         }
     }
 
-    /// Asks for the lines that a look-up of the field reads.
+    /// Prefetches the cache lines that a lookup of the field reads.
     #[inline]
     pub(crate) fn prefetch(&self, field: &[u8], stage: Stage) {
         let index = self.index_of(hash::hash(field));
@@ -159,7 +162,7 @@ impl<const VALUES: bool> PackedTable<VALUES> {
         }
     }
 
-    /// All entries, in the order of buckets; nothing is allocated or copied.
+    /// Iterates over all entries in bucket order, without allocating or copying.
     pub fn iter(&self) -> Iter<'_, VALUES> {
         Iter {
             table: self,
@@ -169,10 +172,10 @@ impl<const VALUES: bool> PackedTable<VALUES> {
         }
     }
 
-    /// Hands the entries of one bucket to `visit` and answers the next cursor, 0 at the end. Start with cursor 0.
+    /// Passes the entries of one bucket to `visit` and returns the next cursor, or 0 at the end. Start with cursor 0.
     ///
-    /// Any number is a valid cursor. What is in the table from a scan's first call to its last is visited at least
-    /// once, whatever else is inserted or removed in between; an entry may be visited twice.
+    /// Any number is a valid cursor. An entry that is present for the whole scan is visited at least once, regardless
+    /// of other insertions and removals. An entry may be visited twice.
     pub fn scan(&self, cursor: u64, mut visit: impl FnMut(Entry<'_>)) -> u64 {
         let index = self.index_of(cursor);
         let view = self.view(index);
@@ -185,8 +188,8 @@ impl<const VALUES: bool> PackedTable<VALUES> {
         start.checked_add(width).map_or(0, u64::reverse_bits)
     }
 
-    /// As [`PackedTable::scan`], for as many buckets as it takes to visit `count` entries (at least one bucket, at most
-    /// ten times `count`, so that a sparse table stalls nobody).
+    /// Repeats [`PackedTable::scan`] until `count` entries have been visited. Scans at least one bucket and at most `10
+    /// * count`, so that a sparse table does not stall clients.
     pub fn scan_some(&self, cursor: u64, count: usize, mut visit: impl FnMut(Entry<'_>)) -> u64 {
         let (mut cursor, mut visited) = (cursor, 0);
         for _ in 0..count.saturating_mul(10).max(1) {
@@ -201,14 +204,15 @@ impl<const VALUES: bool> PackedTable<VALUES> {
         cursor
     }
 
-    /// One entry, all equally likely.
+    /// Returns a uniformly random entry.
     pub fn random<R: Rng + ?Sized>(&self, rng: &mut R) -> Option<Entry<'_>> {
         let (index, nth) = self.random_position(rng)?;
         let view = self.view(index);
         view.nth(nth).map(|place| view.entry(&place))
     }
 
-    /// `count` different entries (or all, if there are fewer), all choices equally likely; their order is no secret.
+    /// Returns a uniform sample of `count` distinct entries, or all entries if there are fewer. Their order is not
+    /// necessarily random.
     pub fn sample<R: Rng + ?Sized>(&self, count: usize, rng: &mut R) -> Vec<Entry<'_>> {
         let count = count.min(self.len);
         if count * 3 <= self.len
@@ -219,7 +223,7 @@ impl<const VALUES: bool> PackedTable<VALUES> {
         select(self.iter(), self.len, count, rng)
     }
 
-    /// Takes out one entry, all equally likely, after showing it to `take`.
+    /// Passes a uniformly random entry to `take`, then removes it.
     pub fn pop_random<R: Rng + ?Sized, T>(
         &mut self,
         rng: &mut R,
@@ -233,7 +237,8 @@ impl<const VALUES: bool> PackedTable<VALUES> {
         Some(taken)
     }
 
-    /// Bytes on the heap, without what the allocator adds. Kept up to date, so it costs nothing to ask.
+    /// Returns the heap usage in bytes, excluding allocator overhead. Cheap, because the totals are maintained
+    /// incrementally.
     pub fn heap_bytes(&self) -> usize {
         let full = self.chunks.len().saturating_sub(1) * CHUNK;
         let last = self.chunks.last().map_or(0, Vec::capacity);
@@ -243,7 +248,7 @@ impl<const VALUES: bool> PackedTable<VALUES> {
             + self.sizes.large
     }
 
-    /// Allocations to free: what dropping the table costs.
+    /// Returns the number of allocations, which measures the cost of dropping the table.
     pub fn allocations(&self) -> usize {
         1 + self.chunks.len() + self.buckets.min(self.len) + self.sizes.large_len
     }
@@ -254,7 +259,7 @@ impl<const VALUES: bool> PackedTable<VALUES> {
         view.find(hash::tag(hash), field).map(|place| (view, place))
     }
 
-    /// Draws until `count` different entries came. None if the generator seems to be stuck.
+    /// Draws until it has `count` distinct entries. Returns `None` if the generator appears to be stuck.
     fn sample_few<R: Rng + ?Sized>(&self, count: usize, rng: &mut R) -> Option<Vec<Entry<'_>>> {
         let mut chosen = Vec::with_capacity(count);
         let mut seen = HashSet::with_capacity(count);
@@ -275,7 +280,8 @@ impl<const VALUES: bool> PackedTable<VALUES> {
         if self.len == 0 {
             return None;
         }
-        // A cell of the rectangle buckets x most_in_bucket, again until it holds an entry: each with the same chance.
+        // Pick random cells of a `buckets` by `most_in_bucket` grid until one holds an entry. This makes all entries
+        // equally likely.
         for _ in 0..RANDOM_TRIES {
             let index = rng.random_range(0..self.buckets);
             let nth = rng.random_range(0..self.most_in_bucket.max(1));
@@ -290,7 +296,7 @@ impl<const VALUES: bool> PackedTable<VALUES> {
             .map(|index| (index, 0))
     }
 
-    /// Tells a snapshot's walk that an entry is about to change, or to come.
+    /// Notifies a running snapshot that an entry is about to be changed or added.
     #[cold]
     fn keep_old(&mut self, hash: u64, field: &[u8], found: Option<&Place>) {
         let old = found.map(|place| OldEntry {
@@ -304,12 +310,12 @@ impl<const VALUES: bool> PackedTable<VALUES> {
         }
     }
 
-    /// True while a snapshot is in the middle of the table.
+    /// Returns `true` while a snapshot is partway through the table.
     pub(crate) fn is_walked(&self) -> bool {
         self.undo.is_open()
     }
 
-    /// Tells a snapshot's walk that an entry, or the time at which it expires, is about to change.
+    /// Notifies a running snapshot that an entry or its expiry is about to change.
     pub(crate) fn keep_timed(&mut self, field: &[u8], expire_at_ms: Option<i64>) {
         let hash = hash::hash(field);
         let old = self.get(field).map(|value| OldEntry {
@@ -323,8 +329,8 @@ impl<const VALUES: bool> PackedTable<VALUES> {
         }
     }
 
-    /// Hands about `most` entries as they were when the walk began to `each`, with the time at which they expired
-    /// then if they have changed since. True: these were the last.
+    /// Passes about `most` entries to `each`, as they were when the snapshot scan began. Entries that have changed
+    /// since then include their original expiry. Returns `true` when the scan is complete.
     pub(crate) fn walk(
         &mut self,
         most: usize,
@@ -344,7 +350,7 @@ impl<const VALUES: bool> PackedTable<VALUES> {
             let from = undo.cursor;
             let next = self.scan(from.reverse_bits(), |(field, value)| {
                 visited += weight(field.len() + value.len());
-                // A bucket may be the join of two, the first of which has been seen.
+                // The bucket may have been merged from two, the first of which was already scanned.
                 if hash::hash(field).reverse_bits() >= from && !undo.is_changed(field) {
                     each(field, value, None);
                 }
@@ -377,7 +383,7 @@ impl<const VALUES: bool> PackedTable<VALUES> {
                 ..Self::new()
             };
         }
-        // Two joins for a removal keep up with any sequence of removals.
+        // Two merges per removal keep up with any sequence of removals.
         for _ in 0..2 {
             if !self.wants_join() {
                 break;
@@ -387,7 +393,7 @@ impl<const VALUES: bool> PackedTable<VALUES> {
     }
 
     fn weight(&self) -> usize {
-        self.sizes.packed + self.sizes.large_len * bucket::LARGE
+        self.sizes.packed + self.sizes.large_len * bucket::LARGE_ENTRY_BYTES
     }
 
     fn wants_split(&self) -> bool {
@@ -401,7 +407,7 @@ impl<const VALUES: bool> PackedTable<VALUES> {
         self.buckets > 1 && (light || self.len < self.buckets / 2)
     }
 
-    /// Adds a bucket and moves into it what belongs there from the one that covered its hashes.
+    /// Adds a bucket and moves into it the entries of its buddy that now hash to it.
     fn split_one(&mut self) {
         let new = self.buckets;
         let bit = top_bit(new);
@@ -451,7 +457,7 @@ impl<const VALUES: bool> PackedTable<VALUES> {
         self.chunks[index >> CHUNK_BITS][index & (CHUNK - 1)].view()
     }
 
-    /// The only way to change a bucket: keeps the sums right.
+    /// Modifies a bucket and updates the size totals. All bucket changes go through here.
     fn edit(&mut self, index: usize, change: impl FnOnce(&mut Bucket)) {
         let bucket = &mut self.chunks[index >> CHUNK_BITS][index & (CHUNK - 1)];
         let before = bucket.sizes();
@@ -465,7 +471,7 @@ impl<const VALUES: bool> PackedTable<VALUES> {
         };
     }
 
-    /// The bucket of a hash.
+    /// Returns the bucket index for a hash.
     #[inline]
     fn index_of(&self, hash: u64) -> usize {
         let low = top_bit(self.buckets);
@@ -473,7 +479,7 @@ impl<const VALUES: bool> PackedTable<VALUES> {
         if index < self.buckets { index } else { index ^ low }
     }
 
-    /// How many low bits of a hash decide that it belongs into this bucket.
+    /// Returns the number of low hash bits that select this bucket.
     fn depth_of(&self, index: usize) -> u32 {
         let low = top_bit(self.buckets);
         let split = self.buckets - low;
@@ -481,13 +487,13 @@ impl<const VALUES: bool> PackedTable<VALUES> {
     }
 }
 
-/// The highest power of two that is not above `number` (not 0).
+/// Rounds `number`, which must not be 0, down to a power of two.
 #[inline]
 fn top_bit(number: usize) -> usize {
     1 << number.ilog2()
 }
 
-/// Walks over a table, bucket by bucket.
+/// An iterator over a table's entries, in bucket order.
 #[derive(Clone)]
 pub struct Iter<'a, const VALUES: bool> {
     table: &'a PackedTable<VALUES>,

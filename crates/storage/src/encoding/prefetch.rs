@@ -1,13 +1,13 @@
-//! Asking the processor to fetch a cache line ahead of its use. A hint: it reads nothing and cannot fault.
+//! CPU cache prefetching. A prefetch is only a hint: it reads nothing and cannot fault.
 
 #![allow(unsafe_code)]
 
-/// What of a collection's element is asked for: what its look-up reads first, or next, which the first leads to.
+/// The step of an element lookup to prefetch for. The second step depends on the first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stage {
-    /// The slot of its hash.
+    /// The table slot for the element's hash.
     Slot,
-    /// What the slot points to.
+    /// The element that the slot points to.
     Element,
 }
 

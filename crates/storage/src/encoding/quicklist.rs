@@ -1,5 +1,5 @@
-//! The big list: a deque of listpacks. It knows nothing of keys, of negative indexes or of when a list is small enough
-//! to be one listpack.
+//! The big list encoding: a deque of listpacks. It knows nothing of keys, negative indexes, or when a list is small
+//! enough to be a single listpack.
 //!
 //! ```text
 //!   nodes: VecDeque   [ Packed, n ] [ Packed, n ] [ Plain ] [ Packed, n ] ...
@@ -7,12 +7,12 @@
 //!                     listpack      listpack     one element above the limit
 //! ```
 //!
-//! A first node that was made by a push at the front holds its elements from the last to the first, so that the next
-//! push is an append: moving up to 8 KiB for each was half the cost of LPUSH. It is put in order when it is full.
+//! A head node created by a front push stores its elements in reverse, so that the next push is an append. Moving up to
+//! 8 KiB per push used to be half the cost of LPUSH. The node is converted to normal order once it is full.
 //!
-//! A node's number of entries stands beside its pointer, so finding element `k` reads a contiguous array and touches
-//! one listpack: a million short elements are 2,500 nodes. Changes move bytes inside one node and pointers of nodes,
-//! never the elements of other nodes. Small neighbours are joined after a change in the middle.
+//! Each node's entry count is stored next to its pointer, so finding element `k` reads a contiguous array and touches
+//! one listpack. A million short elements take 2,500 nodes. A change moves bytes within one node and may move node
+//! pointers, but never the elements of other nodes. Small neighbors are merged after a change in the middle.
 
 mod iter;
 mod node;
@@ -35,30 +35,30 @@ pub enum End {
     Back,
 }
 
-/// A list of any length. Callers keep the limits the same or not: a node above a new limit stays as it is.
+/// A list of any length. The limits may change between calls; a node that exceeds a new limit is left as is.
 #[derive(Clone, Debug, Default)]
 pub struct Quicklist {
     nodes: VecDeque<Node>,
     len: usize,
 }
 
-/// A node's number and an element's number in it.
+/// A node index and an element index within that node.
 type Place = (usize, usize);
 
 impl Quicklist {
-    /// A list without elements.
+    /// Creates an empty list.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// A list of the elements of `nodes`, in order.
+    /// Creates a list of the elements of `nodes`, in order.
     pub fn from_nodes(nodes: impl IntoIterator<Item = Node>) -> Self {
         let nodes: VecDeque<Node> = nodes.into_iter().filter(|node| node.count() > 0).collect();
         let len = nodes.iter().map(Node::count).sum();
         Self { nodes, len }
     }
 
-    /// A list of the same elements that shares its nodes with this one until either changes them.
+    /// Returns a copy of the list that shares its nodes copy-on-write.
     pub fn fork(&mut self) -> Self {
         Self {
             nodes: self.nodes.iter_mut().map(Node::fork).collect(),
@@ -66,22 +66,23 @@ impl Quicklist {
         }
     }
 
-    /// Number of elements.
+    /// Returns the number of elements.
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether there are no elements.
+    /// Returns `true` if there are no elements.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// The nodes in order.
+    /// Returns the nodes in order.
     pub fn nodes(&self) -> impl ExactSizeIterator<Item = NodeRef<'_>> {
         self.nodes.iter().map(Node::view)
     }
 
-    /// Heap bytes: of the array of nodes, and of the nodes, estimated from the first `samples` of them (0: all).
+    /// Returns the heap usage in bytes of the node array and the nodes. Node sizes are estimated from the first
+    /// `samples` nodes (0 means all).
     pub fn memory_usage(&self, samples: usize) -> usize {
         let samples = if samples == 0 {
             self.nodes.len()
@@ -95,7 +96,7 @@ impl Quicklist {
         all as usize + self.nodes.capacity() * size_of::<Node>()
     }
 
-    /// The only node's listpack, if there is one node and its size is at most half of the limit.
+    /// Takes the listpack out of a single-node list if its size is at most half the limit.
     pub fn take_if_small(&mut self, limits: ListLimits) -> Option<Listpack> {
         if self.nodes.is_empty() {
             return Some(Listpack::new());
@@ -108,7 +109,8 @@ impl Quicklist {
         if small { self.take_only_pack() } else { None }
     }
 
-    /// The listpack of the only node; none, and nothing changed, if that is not what the list is.
+    /// Takes the listpack out of a list that consists of one packed node. Otherwise returns `None` and leaves the list
+    /// unchanged.
     pub fn take_only_pack(&mut self) -> Option<Listpack> {
         if self.nodes.len() != 1 {
             return None;
@@ -121,7 +123,7 @@ impl Quicklist {
         Some(pack)
     }
 
-    /// Where element `index` is. Walks from the nearer end.
+    /// Locates element `index`, scanning from the nearer end.
     fn seek(&self, index: usize) -> Option<Place> {
         if index >= self.len {
             return None;
@@ -142,13 +144,13 @@ impl Quicklist {
         }
     }
 
-    /// Element `index`.
+    /// Returns the element at `index`.
     pub fn get(&self, index: usize) -> Option<Item<'_>> {
         let (n, entry) = self.seek(index)?;
         self.nodes[n].at(entry)
     }
 
-    /// The element at one end.
+    /// Returns the element at one end.
     pub fn peek(&self, end: End) -> Option<Item<'_>> {
         match end {
             End::Front => self.nodes.front()?.at(0),
@@ -204,14 +206,14 @@ impl Quicklist {
         self.release_slack();
     }
 
-    /// Removes the `count` elements from number `start` on; fewer if the list ends.
+    /// Removes up to `count` elements starting at index `start`.
     pub fn remove_range(&mut self, start: usize, count: usize) {
         let count = count.min(self.len.saturating_sub(start));
         let Some((first, mut entry)) = self.seek(start).filter(|_| count > 0) else {
             return;
         };
         let mut left = count;
-        // Whole nodes go in one drain; at most the first and the last are cut.
+        // Whole nodes are removed in one drain. Only the first and last may need trimming.
         let mut whole = first..first;
         let mut n = first;
         while left > 0 {
@@ -235,7 +237,7 @@ impl Quicklist {
         self.release_slack();
     }
 
-    /// Replaces element `index`; false if there is none.
+    /// Replaces element `index`. Returns `false` if it does not exist.
     pub fn set(&mut self, index: usize, value: &[u8], limits: ListLimits) -> bool {
         let Some((n, entry)) = self.seek(index) else {
             return false;
@@ -260,7 +262,7 @@ impl Quicklist {
         true
     }
 
-    /// Puts `value` before element `index`, or at the end if `index` is the length or more.
+    /// Inserts `value` before element `index`, or appends it if `index` is at or past the end.
     pub fn insert(&mut self, index: usize, value: &[u8], limits: ListLimits) {
         match self.seek(index) {
             Some(place) => self.insert_at(place, value, limits),
@@ -319,7 +321,7 @@ impl Quicklist {
         }
     }
 
-    /// Removes elements that equal `value`: at most `most` of them, the first ones from `end` on. Returns how many.
+    /// Removes up to `most` elements equal to `value`, starting from `end`. Returns the number removed.
     pub fn remove_equal(&mut self, end: End, value: &[u8], most: usize, limits: ListLimits) -> usize {
         let mut removed = 0;
         let count = self.nodes.len();
@@ -357,14 +359,14 @@ impl Quicklist {
         self.release_slack();
     }
 
-    /// Gives memory of the array of nodes back when little of it is used.
+    /// Shrinks the node array if most of its capacity is unused.
     fn release_slack(&mut self) {
         if self.nodes.capacity() > 64 && self.nodes.len() < self.nodes.capacity() / 4 {
             self.nodes.shrink_to(self.nodes.len() * 2);
         }
     }
 
-    /// The elements in order.
+    /// Iterates over the elements in order.
     pub fn iter(&self) -> Iter<'_> {
         Iter {
             nodes: self.nodes.iter(),
@@ -374,7 +376,7 @@ impl Quicklist {
         }
     }
 
-    /// The elements from the last to the first.
+    /// Iterates over the elements in reverse order.
     pub fn iter_rev(&self) -> Iter<'_> {
         Iter {
             end: End::Back,
@@ -382,7 +384,7 @@ impl Quicklist {
         }
     }
 
-    /// The `count` elements from number `start` on; fewer if the list ends.
+    /// Iterates over up to `count` elements starting at index `start`.
     pub fn iter_range(&self, start: usize, count: usize) -> Iter<'_> {
         match self.seek(start) {
             Some((n, entry)) => Iter {
@@ -396,10 +398,10 @@ impl Quicklist {
     }
 }
 
-/// Nodes that a search sums up before it looks at each of them.
+/// Number of nodes whose counts a search sums as a group before checking them individually.
 const STRIDE: usize = 16;
 
-/// The place of element `index` of `nodes`, or how far beyond their end it is.
+/// Locates element `index` in `nodes`. Returns `Err` with the remaining distance if it lies past their end.
 fn seek_forward(nodes: &[Node], mut index: usize) -> Result<Place, usize> {
     let mut base = 0;
     for chunk in nodes.chunks(STRIDE) {
@@ -419,8 +421,8 @@ fn seek_forward(nodes: &[Node], mut index: usize) -> Result<Place, usize> {
     Err(index)
 }
 
-/// The place of the element that is `from_end` (1: the last) before the end of `nodes`, or how far before their start it
-/// is.
+/// Locates the element `from_end` positions from the end of `nodes` (1 is the last). Returns `Err` with the remaining
+/// distance if it lies before their start.
 fn seek_backward(nodes: &[Node], mut from_end: usize) -> Result<Place, usize> {
     let mut end = nodes.len();
     for chunk in nodes.rchunks(STRIDE) {

@@ -1,10 +1,10 @@
-//! Choosing some of many by one walk. Knows nothing of what it chooses from.
+//! Single-pass random sampling. Knows nothing about the items it samples.
 
 use rand::Rng;
 
-/// `count` of the `len` things that `all` yields (all of them, if there are fewer), in their order; every choice is
-/// equally likely. Selection sampling (Knuth, TAOCP 2, algorithm 3.4.2 S): ends after `len` draws, whatever the
-/// generator says.
+/// Returns a uniform sample of `count` of the `len` items in `all` (or every item, if there are fewer), in their
+/// original order. Uses selection sampling (Knuth, TAOCP 2, algorithm 3.4.2 S), which ends within `len` draws
+/// regardless of the generator's output.
 pub fn select<T, R: Rng + ?Sized>(
     all: impl Iterator<Item = T>,
     len: usize,

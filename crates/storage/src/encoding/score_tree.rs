@@ -1,7 +1,8 @@
-//! The order of a large sorted set: a B+tree over (score, id) that counts, so ranks cost O(log n) both ways.
+//! The ordered index of a large sorted set: a counted B+tree over (score, id). Finding an entry's rank and finding the
+//! entry at a rank are both O(log n).
 //!
-//! It must not know members or how ties are broken: where a search goes is decided by the caller's [`Search`], which
-//! says which of some entries stand before the place sought.
+//! It must not know members or how ties are broken. The caller's [`Search`] guides each search by reporting which
+//! entries precede the target position.
 
 mod node;
 mod search;
@@ -48,12 +49,12 @@ impl ScoreTree {
         }
     }
 
-    /// The number of entries.
+    /// Returns the number of entries.
     pub(crate) fn len(&self) -> usize {
         self.len
     }
 
-    /// How many entries stand before the place sought: the rank of the one there.
+    /// Returns the rank of the search position, which is the number of entries before it.
     #[inline]
     pub(crate) fn rank(&self, mut search: impl Search) -> usize {
         let mut rank = 0;
@@ -70,13 +71,13 @@ impl ScoreTree {
         }
     }
 
-    /// The entry with this rank.
+    /// Returns the entry with this rank.
     pub(crate) fn get(&self, rank: usize) -> Option<Entry> {
         let (leaf, at) = self.leaf(rank)?;
         Some(leaf.get(at))
     }
 
-    /// Adds an entry at the place sought.
+    /// Inserts an entry at the search position.
     pub(crate) fn insert(&mut self, entry: Entry, mut search: impl Search) {
         self.len += 1;
         let edge = Edge {
@@ -90,8 +91,8 @@ impl ScoreTree {
         }
     }
 
-    /// Removes at most `most` entries from `rank` on, all from one leaf, and hands them to `each` in order.
-    /// Returns how many; 0 only if the rank is out of range or `most` is 0.
+    /// Removes up to `most` entries from a single leaf, starting at `rank`, and passes them to `each` in order. Returns
+    /// the number removed, which is 0 only if the rank is out of range or `most` is 0.
     pub(crate) fn remove_run(&mut self, rank: usize, most: usize, mut each: impl FnMut(Entry)) -> usize {
         if rank >= self.len || most == 0 {
             return 0;
@@ -108,14 +109,14 @@ impl ScoreTree {
         removed
     }
 
-    /// Changes the score of the entry with this rank, which must keep its place.
+    /// Changes the score of the entry at `rank`. The new score must not change its rank.
     pub(crate) fn set_score(&mut self, rank: usize, score: f64) {
         if rank < self.len {
             self.root.set_score(rank, score);
         }
     }
 
-    /// The entries with these ranks, from either end. The range is cut to what exists.
+    /// Returns a double-ended iterator over the entries with these ranks. The range is clamped to the tree's size.
     pub(crate) fn iter(&self, ranks: Range<usize>) -> TreeIter<'_> {
         let end = ranks.end.min(self.len);
         TreeIter {
@@ -126,17 +127,17 @@ impl ScoreTree {
         }
     }
 
-    /// Heap bytes held.
+    /// Returns the heap usage in bytes.
     pub(crate) fn heap_bytes(&self) -> usize {
         self.totals.heap_bytes()
     }
 
-    /// Heap allocations held.
+    /// Returns the number of heap allocations.
     pub(crate) fn allocations(&self) -> usize {
         self.totals.leaves + self.totals.inners
     }
 
-    /// The leaf that holds a rank, and where in it.
+    /// Returns the leaf that contains `rank` and the index within that leaf.
     fn leaf(&self, mut rank: usize) -> Option<(&Leaf, usize)> {
         if rank >= self.len {
             return None;
@@ -160,9 +161,9 @@ impl ScoreTree {
 pub(crate) struct TreeIter<'a> {
     tree: &'a ScoreTree,
     ranks: Range<usize>,
-    /// The leaf of `ranks.start`, and the entry's place in it.
+    /// The leaf containing `ranks.start`, and that entry's index in it.
     front: Option<(&'a Leaf, usize)>,
-    /// The leaf of `ranks.end - 1`, and the place behind the entry.
+    /// The leaf containing `ranks.end - 1`, and the index just past that entry.
     back: Option<(&'a Leaf, usize)>,
 }
 

@@ -1,14 +1,14 @@
-//! The table of keys of one database in one shard: linear hashing (Litwin 1980) with buckets of one cache line.
+//! The key table for one database in one shard: linear hashing (Litwin 1980) with cache-line buckets.
 //!
 //! ```text
-//! chunks:  [ 64 buckets ][ 64 buckets ][ ... ]      grown by one bucket at a time: no table-wide rehash, ever
-//! bucket:  | tag x 7 | ttl bits | entry x 7 |        64 bytes; tags are 8 hash bits, compared 7 at once
-//! stash:   [(bucket, tag, entry), ...] per chunk      what did not fit into its bucket
+//! chunks:  [ 64 buckets ][ 64 buckets ][ ... ]      grows one bucket at a time, never fully rehashed
+//! bucket:  | tag x 7 | ttl bits | entry x 7 |        64 bytes; tags are 8 hash bits, all 7 compared together
+//! stash:   [(bucket, tag, entry), ...] per chunk      entries that overflowed their bucket
 //! ```
 //!
-//! A lookup reads the bucket's line and, if a tag matches, the entry. Keys with an expiry are marked in the bucket,
-//! and a chunk knows a lower bound of its expiries, so looking for expired keys touches only those: there is no second
-//! table for them.
+//! A lookup reads the bucket's cache line and, if a tag matches, the entry. Keys with an expiry are marked in the
+//! bucket, and each chunk stores a lower bound on its expiry times. A search for expired keys therefore touches only
+//! marked keys and needs no second table.
 //!
 //! Must not know: time (the caller passes it), databases, effects.
 
@@ -19,19 +19,20 @@ use super::entry::Entry;
 const SLOTS: usize = 7;
 const CHUNK: usize = 64;
 const CHUNK_BITS: u32 = CHUNK.trailing_zeros();
-/// Grow when there are more than 5.5 entries a bucket on average (11/2): about a tenth of the entries are in stashes then,
-/// and buckets and stashes together take 13.7 bytes an entry; fuller buckets would save one byte and double the stashes.
-const GROW: (usize, usize) = (11, 2);
-/// Shrink when there are fewer than two.
-const SHRINK: usize = 2;
+/// Average entries per bucket above which the table grows, as a fraction (11/2). At this load about a tenth of the
+/// entries are stashed, and buckets plus stashes take 13.7 bytes per entry. Fuller buckets would save one byte and
+/// double the stashes.
+const MAX_LOAD_FACTOR: (usize, usize) = (11, 2);
+/// Average entries per bucket below which the table shrinks.
+const MIN_LOAD_FACTOR: usize = 2;
 /// Buckets by which a chunk's allocation grows.
-const STEP: usize = 8;
+const GROWTH_STEP_BUCKETS: usize = 8;
 const STASHED: u8 = 0x80;
 
 #[repr(align(64))]
 #[derive(Default)]
 struct Bucket {
-    /// 0: empty.
+    /// Hash tag of each slot; 0 means empty.
     tags: [u8; SLOTS],
     /// Bit i: slot i has an expiry. Bit 7: more entries of this bucket are in the chunk's stash.
     marks: u8,
@@ -48,20 +49,20 @@ struct Stashed {
 struct Chunk {
     buckets: Vec<Bucket>,
     stash: Vec<Stashed>,
-    /// No entry of this chunk expires before (Unix ms); `i64::MAX` if none has an expiry.
+    /// Lower bound on the expiry times in this chunk (Unix ms); `i64::MAX` if no entry has an expiry.
     min_expire_ms: i64,
 }
 
-/// Where an entry is, until the table's next insertion or removal.
+/// An entry's position, valid until the next insertion or removal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pos {
     chunk: u32,
     bucket: u8,
-    /// `SLOTS + i`: place i of the stash.
+    /// Slot in the bucket, or `SLOTS + i` for index i of the stash.
     slot: u32,
 }
 
-/// See the module's documentation.
+/// The hash table of keys for one database in one shard.
 #[derive(Default)]
 pub struct Table {
     chunks: Vec<Chunk>,
@@ -75,22 +76,22 @@ fn tag_of(hash: u64) -> u8 {
 }
 
 impl Table {
-    /// Number of entries.
+    /// Returns the number of entries.
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// True if there is no entry.
+    /// Returns `true` if the table is empty.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// Number of entries with an expiry.
+    /// Returns the number of entries with an expiry.
     pub fn volatile_len(&self) -> usize {
         self.volatile
     }
 
-    /// Bytes of the table itself, entries aside.
+    /// Returns the table's size in bytes, excluding the entries.
     pub fn overhead(&self) -> usize {
         self.chunks
             .iter()
@@ -102,12 +103,12 @@ impl Table {
             .sum()
     }
 
-    /// Number of buckets.
+    /// Returns the number of buckets.
     pub fn bucket_count(&self) -> usize {
         self.buckets
     }
 
-    /// The bucket that a hash belongs to: the low bits, one bit more for buckets that are split already.
+    /// Returns the bucket index for a hash: its low bits, using one more bit for buckets that have already split.
     fn bucket_of(&self, hash: u64) -> usize {
         let low = self.buckets.next_power_of_two() >> 1; // number of buckets at the last doubling (or all of them)
         let wide = (hash as usize) & ((low << 1).max(1) - 1);
@@ -118,7 +119,7 @@ impl Table {
         }
     }
 
-    /// The entry with this key.
+    /// Finds the position of the entry with this key.
     #[inline]
     pub fn find(&self, hash: u64, key: &[u8]) -> Option<Pos> {
         if self.buckets == 0 {
@@ -155,7 +156,7 @@ impl Table {
         None
     }
 
-    /// Asks for the line of the bucket that this hash belongs to.
+    /// Prefetches the bucket for this hash.
     #[inline]
     pub fn prefetch_bucket(&self, hash: u64) {
         if self.buckets > 0 {
@@ -165,7 +166,7 @@ impl Table {
         }
     }
 
-    /// Asks for the lines of the entry that this hash most likely belongs to; its bucket should be near by now.
+    /// Prefetches the entry that most likely matches this hash. Its bucket should already be cached.
     #[inline]
     pub fn prefetch_entry(&self, hash: u64) {
         if self.buckets > 0 {
@@ -180,7 +181,7 @@ impl Table {
         }
     }
 
-    /// The entry at a position that `find` or `insert` gave.
+    /// Returns the entry at a position obtained from `find` or `insert`.
     #[inline]
     pub fn get(&self, pos: Pos) -> &Entry {
         let chunk = &self.chunks[pos.chunk as usize];
@@ -192,7 +193,8 @@ impl Table {
         }
     }
 
-    /// The same, to be changed. The key must stay; after a change of the expiry call [`Table::note_expiry`].
+    /// Returns a mutable reference to the entry at `pos`. The key must not change. Call [`Table::note_expiry`] after
+    /// changing the expiry.
     #[inline]
     pub fn get_mut(&mut self, pos: Pos) -> &mut Entry {
         let chunk = &mut self.chunks[pos.chunk as usize];
@@ -204,7 +206,7 @@ impl Table {
         }
     }
 
-    /// Brings the marks in line with the entry's expiry.
+    /// Updates the expiry marks to match the entry's expiry.
     pub fn note_expiry(&mut self, pos: Pos) {
         let at = self.get(pos).expire_at_ms();
         let chunk = &mut self.chunks[pos.chunk as usize];
@@ -229,7 +231,7 @@ impl Table {
         if self.buckets == 0 {
             self.push_bucket();
         }
-        while (self.len + 1) * GROW.1 > self.buckets * GROW.0 {
+        while (self.len + 1) * MAX_LOAD_FACTOR.1 > self.buckets * MAX_LOAD_FACTOR.0 {
             self.split(&rehash);
         }
         self.len += 1;
@@ -237,12 +239,12 @@ impl Table {
         self.place(self.bucket_of(hash), tag_of(hash), entry)
     }
 
-    /// Takes an entry out.
+    /// Removes and returns an entry.
     pub fn remove(&mut self, pos: Pos, rehash: impl Fn(&[u8]) -> u64) -> Entry {
         let entry = self.take(pos);
         self.len -= 1;
         self.volatile -= usize::from(entry.expire_at_ms().is_some());
-        if self.buckets > 1 && self.len < self.buckets * SHRINK {
+        if self.buckets > 1 && self.len < self.buckets * MIN_LOAD_FACTOR {
             self.merge(&rehash);
         }
         if self.len == 0 {
@@ -251,11 +253,11 @@ impl Table {
         entry
     }
 
-    /// Visits the buckets of one step and gives the next cursor; 0 begins, and 0 ends.
+    /// Performs one scan step and returns the next cursor. A scan starts at cursor 0 and ends when 0 is returned.
     ///
-    /// Every entry that is in the table from the first call to the last is visited at least once, however the table
-    /// grows or shrinks between calls: buckets are visited in the order of their reversed index bits, so a bucket's
-    /// later halves are always either both ahead or both behind (the idea of Redis's dictScan).
+    /// An entry that is present for the whole scan is visited at least once, even if the table grows or shrinks between
+    /// calls. Buckets are visited in bit-reversed index order, so both halves of a split bucket are always on the same
+    /// side of the cursor (as in Redis's dictScan).
     pub fn scan(&self, cursor: u64, mut visit: impl FnMut(&Entry)) -> u64 {
         if self.buckets == 0 {
             return 0;
@@ -284,7 +286,8 @@ impl Table {
         }
     }
 
-    /// [`Table::scan`] with entries that may be changed in place (not their keys, not their expiry).
+    /// Performs a scan step like [`Table::scan`], with mutable access to the entries. Their keys and expiry times must
+    /// not change.
     pub fn walk(&mut self, cursor: u64, mut visit: impl FnMut(&mut Entry)) -> u64 {
         if self.buckets == 0 {
             return 0;
@@ -303,7 +306,7 @@ impl Table {
         let chunk = &mut self.chunks[index >> CHUNK_BITS];
         let b = index & (CHUNK - 1);
         let bucket = &mut chunk.buckets[b];
-        // All of them at once: to wait for one after the other takes several times as long.
+        // Prefetch all entries together, because waiting for each in turn takes several times as long.
         bucket.slots.iter().flatten().for_each(Entry::prefetch);
         bucket.slots.iter_mut().flatten().for_each(&mut *visit);
         if bucket.marks & STASHED != 0 {
@@ -312,7 +315,7 @@ impl Table {
         }
     }
 
-    /// Every entry.
+    /// Iterates over all entries.
     pub fn iter(&self) -> impl Iterator<Item = &Entry> {
         self.chunks.iter().flat_map(|c| {
             c.buckets
@@ -322,15 +325,15 @@ impl Table {
         })
     }
 
-    /// A random entry; `volatile`: among those with an expiry. Nearly uniform: entries are drawn from a random group
-    /// of neighbouring buckets.
+    /// Returns a random entry, or a random entry with an expiry if `volatile` is set. Nearly uniform: entries are drawn
+    /// from a random group of neighboring buckets.
     pub fn random(&self, rng: &mut impl Rng, volatile: bool) -> Option<&Entry> {
         if self.len == 0 || (volatile && self.volatile == 0) {
             return None;
         }
-        // Rejection keeps it fair: a bucket is accepted with a probability proportional to its size (sizes above FULL
-        // hardly occur). After many misses a walk from a random bucket ends it.
-        const FULL: usize = 16;
+        // Rejection sampling keeps this fair: a bucket is accepted with probability proportional to its size (sizes
+        // above FULL are rare). After many misses, fall back to scanning from a random bucket.
+        const FULL_BUCKET_ENTRIES: usize = 16;
         for _ in 0..64 {
             let index = rng.random_range(0..self.buckets);
             let (chunk, b) = (&self.chunks[index >> CHUNK_BITS], index & (CHUNK - 1));
@@ -338,8 +341,8 @@ impl Table {
             let stashed = chunk.buckets[b].marks & STASHED != 0;
             let stash = if stashed { &chunk.stash[..] } else { &[] };
             let stash = stash.iter().filter(|s| s.bucket == b as u8).map(|s| &s.entry);
-            let all: smallvec::SmallVec<[&Entry; FULL]> = slots.chain(stash).collect();
-            let pick = rng.random_range(0..FULL.max(all.len()));
+            let all: smallvec::SmallVec<[&Entry; FULL_BUCKET_ENTRIES]> = slots.chain(stash).collect();
+            let pick = rng.random_range(0..FULL_BUCKET_ENTRIES.max(all.len()));
             if let Some(e) = all.get(pick).filter(|e| !volatile || e.expire_at_ms().is_some()) {
                 return Some(e);
             }
@@ -372,13 +375,13 @@ impl Table {
         None
     }
 
-    /// Number of chunks: the unit of [`Table::expired_in_chunk`].
+    /// Returns the number of chunks: the unit of [`Table::expired_in_chunk`].
     pub fn chunk_count(&self) -> usize {
         self.chunks.len()
     }
 
-    /// Collects up to `max` keys of chunk `index` that have expired at `now_ms`; false if there may be more.
-    /// Costs nothing for a chunk whose earliest expiry is still ahead.
+    /// Collects up to `max` keys in chunk `index` that are expired at `now_ms`. Returns `false` if there may be more.
+    /// Returns immediately if the chunk's earliest expiry is in the future.
     pub fn expired_in_chunk(
         &mut self,
         index: usize,
@@ -413,12 +416,13 @@ impl Table {
                 out.push(entry.key().into());
             }
         }
-        // The keys found stay in until the caller removes them; the bound is exact after the next visit.
+        // The collected keys remain until the caller removes them. The bound becomes exact on the next visit.
         chunk.min_expire_ms = min;
         true
     }
 
-    /// An expired entry in the bucket that `hash` belongs to. Costs one comparison if no entry of the chunk is due.
+    /// Returns an expired entry in the bucket that `hash` belongs to. Costs one comparison if no entry of the chunk is
+    /// due.
     #[inline]
     pub fn expired_beside(&self, hash: u64, now_ms: i64) -> Option<Pos> {
         if self.volatile == 0 {
@@ -454,16 +458,21 @@ impl Table {
         }
         let chunk = self.chunks.last_mut().expect("pushed above or partly filled");
         if chunk.buckets.len() == chunk.buckets.capacity() {
-            // In small steps: half a chunk of unused buckets would be a byte for each key of a shard with 2,000 keys.
+            // Grow in small steps. Half a chunk of unused buckets would waste one byte per key in a shard with 2,000
+            // keys.
             chunk
                 .buckets
-                .reserve_exact(if chunk.buckets.len() < STEP { 1 } else { STEP });
+                .reserve_exact(if chunk.buckets.len() < GROWTH_STEP_BUCKETS {
+                    1
+                } else {
+                    GROWTH_STEP_BUCKETS
+                });
         }
         chunk.buckets.push(Bucket::default());
         self.buckets += 1;
     }
 
-    /// Adds one bucket and moves to it the entries of the bucket that it splits.
+    /// Adds a bucket and redistributes the entries of the bucket it splits from.
     fn split(&mut self, rehash: &impl Fn(&[u8]) -> u64) {
         let new = self.buckets;
         self.push_bucket();
@@ -599,7 +608,8 @@ pub(crate) fn next_cursor(cursor: u64, mask: u64) -> u64 {
     ((cursor | !mask).reverse_bits().wrapping_add(1)).reverse_bits()
 }
 
-/// Bit 8*i+7 is set where tag i equals `tag`; may rarely set a wrong bit above a right one (the key is compared anyway).
+/// Returns a mask with bit `8*i+7` set where tag i equals `tag`. A rare false match above a true one is harmless,
+/// because the key is compared anyway.
 #[inline]
 fn match_tags(tags: &[u8; SLOTS], tag: u8) -> u64 {
     let mut bytes = [0u8; 8];

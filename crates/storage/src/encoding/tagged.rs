@@ -1,5 +1,5 @@
-//! One word that owns one of two or three things: how a value is a small packed encoding or a big structure and still
-//! takes 8 bytes.
+//! Owning tagged pointers with two or three variants. They let a value be either a small packed encoding or a big
+//! structure in just 8 bytes.
 //!
 //! ```text
 //!   Tagged3<Intset, Listpack, Box<SetTable>>
@@ -11,8 +11,8 @@
 //!   +------------------------------------------------+----+
 //! ```
 //!
-//! Every owner carries a tag of its own in its pointer at all times ([`ThinOwner::TAGS`]), so the word *is* the owner, and
-//! `&word` is a valid `&Owner` once the tag has been looked at: nothing is rebuilt to lend it.
+//! Every owner always carries its own tag in its pointer ([`ThinOwner::TAGS`]), so the word *is* the owner. Once the
+//! tag has been checked, `&word` is a valid `&Owner`, and borrowing needs no conversion.
 #![allow(unsafe_code)]
 
 use std::fmt;
@@ -35,7 +35,7 @@ const TAG_MASK: usize = 3;
 /// The type must have the size, the alignment and the validity of `NonNull<u8>` (be `repr(transparent)` over a
 /// pointer), and every value of it, at every moment, must have one of `TAGS` in the two low bits.
 pub unsafe trait ThinOwner: Sized {
-    /// What the two low bits may be: bit n stands for the number n.
+    /// The allowed tags as a bit set: bit n is set if the two low bits may equal n.
     const TAGS: u8;
 }
 
@@ -44,7 +44,7 @@ unsafe impl ThinOwner for Listpack {
     const TAGS: u8 = 1 << Listpack::POINTER_TAG;
 }
 
-// SAFETY: as above.
+// SAFETY: an Intset wraps a ThinBuf, a `repr(transparent)` pointer that carries its format's tag.
 unsafe impl ThinOwner for Intset {
     const TAGS: u8 = 1 << Intset::POINTER_TAG;
 }
@@ -70,7 +70,7 @@ unsafe impl ThinOwner for Fields {
     const TAGS: u8 = <Listpack as ThinOwner>::TAGS | <Box<HashTable> as ThinOwner>::TAGS;
 }
 
-/// Whether `tag` is one of `tags`; a comparison where there is only one.
+/// Returns `true` if `tag` is in the set `tags`. Uses a plain comparison if the set has one member.
 #[inline]
 const fn carries(tags: u8, tag: usize) -> bool {
     if tags.is_power_of_two() {
@@ -83,9 +83,9 @@ const fn carries(tags: u8, tag: usize) -> bool {
 /// The tag of a [`MarkedBox`].
 const MARK: usize = 3;
 
-/// A box that can stand beside an ordinary one in a tagged word.
+/// A box with a distinct tag, so that a tagged word can have both it and an ordinary `Box` as variants.
 ///
-/// Invariant: `word` is what `Box::into_raw` gave for a `T`, plus [`MARK`], and owns it.
+/// Invariant: `word` is the result of `Box::into_raw` for a `T`, plus [`MARK`], and owns that `T`.
 #[repr(transparent)]
 pub struct MarkedBox<T> {
     word: NonNull<u8>,
@@ -94,7 +94,7 @@ pub struct MarkedBox<T> {
 
 // SAFETY: it owns a T and nothing else, as a Box does.
 unsafe impl<T: Send> Send for MarkedBox<T> {}
-// SAFETY: as above.
+// SAFETY: it owns a T and nothing else, as a Box does.
 unsafe impl<T: Sync> Sync for MarkedBox<T> {}
 
 impl<T> MarkedBox<T> {
@@ -158,7 +158,7 @@ impl<T: fmt::Debug> fmt::Debug for MarkedBox<T> {
     }
 }
 
-/// One of two: what [`Tagged2`] holds, lends or gives away.
+/// The owned or borrowed content of a [`Tagged2`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OneOf2<A, B> {
     /// The first variant.
@@ -167,7 +167,7 @@ pub enum OneOf2<A, B> {
     B(B),
 }
 
-/// One of three: what [`Tagged3`] holds, lends or gives away.
+/// The owned or borrowed content of a [`Tagged3`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OneOf3<A, B, C> {
     /// The first variant.
@@ -178,7 +178,7 @@ pub enum OneOf3<A, B, C> {
     C(C),
 }
 
-/// The bits of an owner, which must not be dropped as the owner any more.
+/// Converts an owner to its raw word without dropping it. Ownership passes to the word.
 fn word_of<O: ThinOwner>(owner: O) -> NonNull<u8> {
     const { assert!(size_of::<O>() == size_of::<NonNull<u8>>() && O::TAGS < 1 << (TAG_MASK + 1)) };
     let owner = ManuallyDrop::new(owner);
@@ -200,11 +200,11 @@ macro_rules! tagged {
 
         // SAFETY: the word owns one of the variants and nothing else.
         unsafe impl<$($variant: ThinOwner + Send),+> Send for $name<$($variant),+> {}
-        // SAFETY: as above.
+        // SAFETY: the word owns one of the variants and nothing else.
         unsafe impl<$($variant: ThinOwner + Sync),+> Sync for $name<$($variant),+> {}
 
         impl<$($variant: ThinOwner),+> $name<$($variant),+> {
-            /// Two variants with one tag could not be told apart.
+            /// Compile-time check that no two variants share a tag.
             const DISTINCT: () = assert!($($distinct)&&+, "two variants share a tag");
 
             fn new(word: NonNull<u8>) -> Self {
@@ -223,7 +223,7 @@ macro_rules! tagged {
                 }
             )+
 
-            /// Lends what is held.
+            /// Borrows the current variant.
             pub fn as_ref(&self) -> $one_of<$(&$variant),+> {
                 let tag = self.tag();
                 $(
@@ -236,7 +236,7 @@ macro_rules! tagged {
                 unreachable!("a tagged word holds one of its variants")
             }
 
-            /// Lends what is held, to change. Whatever the owner does to its own pointer, it does to the word.
+            /// Mutably borrows the current variant. If the owner changes its pointer, the word changes with it.
             pub fn as_mut(&mut self) -> $one_of<$(&mut $variant),+> {
                 let tag = self.tag();
                 $(
@@ -249,7 +249,7 @@ macro_rules! tagged {
                 unreachable!("a tagged word holds one of its variants")
             }
 
-            /// Gives what is held away.
+            /// Consumes the word and returns the current variant.
             pub fn into_inner(self) -> $one_of<$($variant),+> {
                 let this = ManuallyDrop::new(self);
                 let tag = this.tag();
@@ -346,7 +346,7 @@ mod tests {
         for which in 0..3 {
             let mut word = filled(which);
             for value in 100..400_i64 {
-                // Growing moves the allocation: the word has to follow.
+                // Growing moves the allocation, so the word must be updated.
                 match word.as_mut() {
                     OneOf3::A(set) => assert!(set.insert(value)),
                     OneOf3::B(pack) => pack.push_back(value.to_string().as_bytes()),

@@ -1,6 +1,6 @@
-//! One allocation behind one pointer: a byte buffer that knows its size from its own first bytes.
+//! A thin-pointer byte buffer whose size is encoded in its own leading bytes.
 //!
-//! It knows nothing of what the bytes mean; a [`ThinFormat`] tells it how many bytes the leading ones announce.
+//! It does not know what the bytes mean. A [`ThinFormat`] computes the size from the leading bytes.
 //!
 //! ```text
 //!   ThinBuf (8 bytes)            heap, aligned to 4
@@ -9,9 +9,9 @@
 //!   +-----------------+         +--------------+---------------------------+
 //! ```
 //!
-//! The pointer carries the owner's tag in its two low bits at all times, so that several kinds of owner fit in one
-//! word (see [`super::tagged`]) and a reference to that word is a reference to the owner. The tag is a constant, so
-//! it folds into the offset of every access and costs nothing.
+//! The pointer always carries the owner's tag in its two low bits, so that several kinds of owner fit in one word (see
+//! [`super::tagged`]) and a reference to that word is a reference to the owner. The tag is a constant, so it folds into
+//! the offset of every access at no cost.
 #![allow(unsafe_code)]
 
 use std::alloc::{Layout, alloc_zeroed, dealloc, handle_alloc_error, realloc};
@@ -49,13 +49,13 @@ pub(super) struct ThinBuf<F: ThinFormat> {
     format: PhantomData<F>,
 }
 
-// SAFETY: the buffer owns plain bytes and shares them with nobody.
+// SAFETY: the buffer exclusively owns plain bytes.
 unsafe impl<F: ThinFormat> Send for ThinBuf<F> {}
 // SAFETY: a shared reference only reads.
 unsafe impl<F: ThinFormat> Sync for ThinBuf<F> {}
 
 impl<F: ThinFormat> ThinBuf<F> {
-    /// A buffer whose lead is `lead` and whose body is zero.
+    /// Creates a buffer with the given lead and a zeroed body.
     pub(super) fn zeroed(lead: &[u8]) -> Self {
         const { assert!(F::TAG < ALIGN) };
         assert_eq!(lead.len(), F::LEAD);
@@ -75,7 +75,7 @@ impl<F: ThinFormat> ThinBuf<F> {
         }
     }
 
-    /// A copy of `bytes`; none if their lead announces another size.
+    /// Copies `bytes` into a buffer. Returns `None` if their lead declares a different size.
     pub(super) fn copy_of(bytes: &[u8]) -> Option<Self> {
         let lead = bytes.get(..F::LEAD)?;
         if F::size(lead) != bytes.len() {
@@ -86,25 +86,27 @@ impl<F: ThinFormat> ThinBuf<F> {
         Some(buf)
     }
 
-    /// Start of the allocation.
+    /// Returns the start of the allocation.
     fn base(&self) -> NonNull<u8> {
         // SAFETY: `ptr` is the allocation's start plus TAG (invariant), so this stays inside it.
         unsafe { self.ptr.byte_sub(F::TAG) }
     }
 
-    /// Size of the allocation in bytes.
+    /// Returns the size of the allocation in bytes.
     pub(super) fn size(&self) -> usize {
-        // SAFETY: the first LEAD bytes exist and are initialised (invariant); nobody writes while `self` is borrowed.
+        // SAFETY: the first LEAD bytes exist and are initialized (invariant), and cannot be written while `self` is
+        // borrowed.
         F::size(unsafe { slice::from_raw_parts(self.base().as_ptr(), F::LEAD) })
     }
 
-    /// All bytes, the lead included.
+    /// Returns all bytes, the lead included.
     pub(super) fn bytes(&self) -> &[u8] {
-        // SAFETY: the allocation has `size()` initialised bytes (invariant); nobody writes while `self` is borrowed.
+        // SAFETY: the allocation has `size()` initialized bytes (invariant), which cannot be written while `self` is
+        // borrowed.
         unsafe { slice::from_raw_parts(self.base().as_ptr(), self.size()) }
     }
 
-    /// The bytes after the lead, to change.
+    /// Returns the bytes after the lead as a mutable slice.
     pub(super) fn body_mut(&mut self) -> &mut [u8] {
         let len = self.size() - F::LEAD;
         // SAFETY: the allocation has LEAD + len initialised bytes (invariant), borrowed through `&mut self`. The lead
@@ -112,8 +114,7 @@ impl<F: ThinFormat> ThinBuf<F> {
         unsafe { slice::from_raw_parts_mut(self.base().as_ptr().add(F::LEAD), len) }
     }
 
-    /// Writes a new lead and gives the buffer the size that it announces: new bytes at the end are zero, bytes past
-    /// the new end are lost.
+    /// Writes a new lead and resizes the buffer to the size it declares, zero-extending or truncating the body.
     pub(super) fn set_lead(&mut self, lead: &[u8]) {
         assert_eq!(lead.len(), F::LEAD);
         let old = self.size();
@@ -157,7 +158,7 @@ impl<F: ThinFormat> Clone for ThinBuf<F> {
     }
 }
 
-/// The layout of an allocation of `size` bytes.
+/// Returns the layout of an allocation of `size` bytes.
 fn layout<F: ThinFormat>(size: usize) -> Layout {
     const { assert!(F::LEAD >= ALIGN) };
     assert!(size >= F::LEAD, "a thin buffer holds at least its lead");

@@ -1,5 +1,5 @@
-//! What a running snapshot still needs of a big collection that goes on changing: how far the walk is, and the old
-//! state of what changed ahead of it.
+//! Undo state that lets a snapshot read a big collection while it is being modified: the scan position, and the
+//! pre-images of elements that changed ahead of it.
 //!
 //! Must not know: keys, files, how a collection is stored.
 
@@ -12,16 +12,16 @@ use super::packed_table::SetTable;
 use crate::snapshot::{Element, Meta, SnapshotError};
 use crate::value::Kind;
 
-/// A collection from this many elements on is walked in slices; below, it is copied.
-pub(crate) const BIG: usize = if cfg!(test) { 64 } else { 1024 };
-/// So is one of fewer elements that takes so many bytes.
+/// Element count at which a collection is scanned in slices instead of being copied.
+pub(crate) const BIG_ELEMENTS: usize = if cfg!(test) { 64 } else { 1024 };
+/// Size in bytes at which a collection is scanned in slices even if it has few elements.
 const BIG_BYTES: usize = if cfg!(test) { 16 << 10 } else { 256 << 10 };
-/// Bytes of an element that count as much as an element: a slice of large ones has fewer.
-const BYTES_AS_ONE: usize = 128;
+/// Bytes per extra unit of element weight, so that a slice holds fewer large elements.
+const BYTES_PER_WEIGHT_UNIT: usize = 128;
 
-/// What an element of so many bytes counts in a slice.
+/// Returns how much of a slice's budget an element of this size uses.
 pub(crate) fn weight(bytes: usize) -> usize {
-    1 + bytes / BYTES_AS_ONE
+    1 + bytes / BYTES_PER_WEIGHT_UNIT
 }
 
 /// A running snapshot as a collection sees it. This is a trait because the snapshot holds whole values and tables,
@@ -39,7 +39,7 @@ pub(crate) trait UndoLedger: Any + Send + Sync + std::fmt::Debug {
     fn fail(&self, why: SnapshotError);
 }
 
-/// Which collection it was at the cut.
+/// A collection's identity and metadata at the snapshot point.
 #[derive(Debug)]
 pub struct Origin {
     pub(crate) id: u64,
@@ -62,29 +62,29 @@ impl Origin {
     }
 }
 
-/// A collection that can be walked in slices while it changes.
+/// A collection that can be scanned in slices while it changes.
 pub(crate) trait Undoable {
-    /// Its kind.
+    /// Returns the collection's type.
     fn kind(&self) -> Kind;
-    /// Number of elements now, if it can be walked in slices.
+    /// Returns the current number of elements, if the collection can be scanned in slices.
     fn elements(&self) -> usize;
-    /// Bytes that it takes, about.
+    /// Returns the approximate size in bytes.
     fn bytes(&self) -> usize;
-    /// It is walked in slices; else it is copied.
+    /// Returns `true` if the collection is scanned in slices rather than copied.
     fn is_big(&self) -> bool {
         let elements = self.elements();
-        elements >= BIG || (elements > 1 && self.bytes() >= BIG_BYTES)
+        elements >= BIG_ELEMENTS || (elements > 1 && self.bytes() >= BIG_BYTES)
     }
-    /// Begins: from now on old states are kept.
+    /// Starts keeping pre-images.
     fn open(&mut self, origin: Arc<Origin>);
-    /// Which collection it was, while its walk is not finished and somebody wants it.
+    /// Returns the collection's origin while its scan is unfinished and the snapshot is still running.
     fn origin(&self) -> Option<&Arc<Origin>>;
-    /// Hands some elements as they were at the cut to `each`: about `most`, as [`weight`] counts them. True: these were the
-    /// last.
+    /// Passes elements to `each` as they were at the snapshot point, up to a total [`weight`] of about `most`. Returns
+    /// `true` when the scan is complete.
     fn walk(&mut self, most: usize, each: &mut dyn FnMut(Element<'_>)) -> bool;
 }
 
-/// Place for an [`Undo`]: empty unless a snapshot is in the middle of the collection, and always empty in a copy.
+/// An optional [`Undo`], present only while a snapshot is partway through the collection. Always empty in a clone.
 pub(crate) struct UndoSlot<C, V: Payload>(Option<Box<Undo<C, V>>>);
 
 impl<C, V: Payload> Default for UndoSlot<C, V> {
@@ -106,13 +106,13 @@ impl<C, V: Payload> std::fmt::Debug for UndoSlot<C, V> {
 }
 
 impl<C: Default + Send + 'static, V: Payload> UndoSlot<C, V> {
-    /// True while a walk is, or seems to be, in the middle of the collection.
+    /// Returns `true` if undo state is present. Its snapshot may already have ended.
     #[inline]
     pub(crate) fn is_open(&self) -> bool {
         self.0.is_some()
     }
 
-    /// The walk's state, unless nobody wants it any more.
+    /// Returns the scan's state, or `None` if the snapshot has ended.
     pub(crate) fn get(&mut self) -> Option<&mut Undo<C, V>> {
         if self.0.as_ref().is_some_and(|undo| undo.origin.cut.is_over()) {
             self.0 = None;
@@ -137,7 +137,7 @@ impl<C: Default + Send + 'static, V: Payload> UndoSlot<C, V> {
         }));
     }
 
-    /// The walk is through. What it needed is freed when no lock is held.
+    /// Marks the scan as complete. Its state is freed later, when no lock is held.
     pub(crate) fn finish(&mut self) {
         if let Some(mut undo) = self.0.take() {
             undo.finished = true;
@@ -146,25 +146,25 @@ impl<C: Default + Send + 'static, V: Payload> UndoSlot<C, V> {
         }
     }
 
-    /// Moves the state out, to be put into what takes the collection's place.
+    /// Moves the state out, so that it can be transferred to the collection's replacement.
     pub(crate) fn take(&mut self) -> Self {
         Self(self.0.take())
     }
 }
 
-/// Old states in one piece, as [`weight`] counts them: what one slice of the walk takes.
-const PIECE: usize = 256;
+/// Total [`weight`] of the pre-images in one batch. Each scan slice takes one batch.
+const BATCH_WEIGHT: usize = 256;
 
-/// The part of an element beside its name.
+/// The data of an element other than its name.
 pub(crate) trait Payload: Send + 'static {
-    /// Bytes on the heap.
+    /// Returns the heap usage in bytes.
     fn heap_bytes(&self) -> usize;
 }
 
-/// What an entry of a table was.
+/// The pre-image of a table entry.
 pub(crate) struct OldEntry {
     pub(crate) value: Box<[u8]>,
-    /// When the field expired.
+    /// The field's original expiry time.
     pub(crate) expire_at_ms: Option<i64>,
 }
 
@@ -180,25 +180,25 @@ impl Payload for f64 {
     }
 }
 
-/// The state of one walk: `C` says how far it is, `V` is what an element has beside its name.
+/// The state of one snapshot scan. `C` is the cursor type and `V` is the element payload.
 pub(crate) struct Undo<C, V: Payload> {
     origin: Arc<Origin>,
-    /// Elements before it have been seen.
+    /// Scan position. Elements before it have been visited.
     pub(crate) cursor: C,
-    /// Elements ahead of the walk, or that came there, which changed since the cut: the walk passes them over.
+    /// Elements that changed ahead of the cursor, or moved there, since the snapshot point. The scan skips them.
     changed: BTreeSet<Box<[u8]>>,
-    /// Those of them that existed at the cut and had not been seen, as they were, in pieces: neither this nor the set grows by
-    /// being moved as a whole.
+    /// Pre-images of the changed elements that existed at the snapshot point and had not been visited. Stored in
+    /// batches so that, like `changed`, this is never reallocated as a whole.
     old: Vec<Vec<(Box<[u8]>, V)>>,
-    /// What the last piece weighs.
+    /// Weight of the last batch.
     last_weight: usize,
     old_bytes: usize,
     finished: bool,
 }
 
 impl<C, V: Payload> Undo<C, V> {
-    /// An element is about to change. `old`: what it is now, if it is there and ahead of the walk. `ahead`: it will be
-    /// there, ahead of the walk, after the change.
+    /// Records that an element is about to change. `old` is its current payload, if it exists and is ahead of the
+    /// cursor. `ahead` is true if it will exist ahead of the cursor after the change.
     pub(crate) fn note(&mut self, name: &[u8], old: Option<V>, ahead: bool) {
         if (old.is_none() && !ahead) || self.changed.contains(name) {
             return;
@@ -210,7 +210,7 @@ impl<C, V: Payload> Undo<C, V> {
             self.last_weight += weight(name.len() + old.heap_bytes());
             let old = (name.into(), old);
             match self.old.last_mut() {
-                Some(piece) if self.last_weight <= PIECE => piece.push(old),
+                Some(piece) if self.last_weight <= BATCH_WEIGHT => piece.push(old),
                 Some(_) | None => {
                     self.last_weight = weight(old.0.len() + old.1.heap_bytes());
                     self.old.push(vec![old]);
@@ -221,14 +221,14 @@ impl<C, V: Payload> Undo<C, V> {
         self.origin.cut.add_bytes(bytes);
     }
 
-    /// True if the walk has to pass this element over.
+    /// Returns `true` if the scan must skip this element.
     pub(crate) fn is_changed(&self, name: &[u8]) -> bool {
         !self.changed.is_empty() && self.changed.contains(name)
     }
 
-    /// Takes some of the old states out; none if there are no more.
+    /// Removes and returns a batch of pre-images. The batch is empty if none remain.
     pub(crate) fn take_old(&mut self) -> Vec<(Box<[u8]>, V)> {
-        self.last_weight = PIECE; // the piece before is full
+        self.last_weight = BATCH_WEIGHT; // the piece before is full
         self.old.pop().unwrap_or_default()
     }
 }

@@ -1,9 +1,9 @@
-//! A long string in the middle of which a snapshot's walk is: changes go on in place, and pieces that change ahead of the
-//! walk are kept as they were.
+//! A long string that a snapshot is partway through. Writes happen in place, and a piece that changes ahead of the
+//! cursor has its pre-image saved first.
 //!
 //! ```text
-//!   | seen | seen | not seen | changed | not seen | grown since the cut
-//!                 ^ cursor     kept in `old`      ^ length at the cut
+//!   | seen | seen | not seen | changed | not seen | added since the snapshot point
+//!                 ^ cursor     kept in `old`      ^ length at the snapshot point
 //! ```
 //!
 //! Must not know: keys, files.
@@ -16,15 +16,15 @@ use super::undo::Origin;
 use crate::snapshot::SnapshotError;
 use crate::value::HeapStr;
 
-/// Bytes of a piece: what one change copies, and what one slice of the walk takes.
-pub(crate) const PIECE: usize = if cfg!(test) { 1 << 10 } else { 64 << 10 };
+/// Size of a piece in bytes: the unit that a write copies and that one scan slice reads.
+pub(crate) const PIECE_BYTES: usize = if cfg!(test) { 1 << 10 } else { 64 << 10 };
 
-/// See the module's documentation.
+/// A long string being scanned by a snapshot, with pre-images of its changed pieces.
 #[derive(Debug)]
 pub struct WalkedStr {
     pub(crate) text: HeapStr,
     pub(crate) origin: Arc<Origin>,
-    /// Number of the first piece that was not seen.
+    /// Index of the first piece not yet scanned.
     cursor: usize,
     old: BTreeMap<usize, Box<[u8]>>,
     old_bytes: usize,
@@ -41,7 +41,7 @@ impl WalkedStr {
         }
     }
 
-    /// These bytes are about to change.
+    /// Saves pre-images for a byte range that is about to change.
     pub(crate) fn note(&mut self, bytes: &Range<usize>) {
         if self.origin.cut.is_over() {
             return;
@@ -50,7 +50,7 @@ impl WalkedStr {
         if bytes.start >= end {
             return;
         }
-        for piece in (bytes.start / PIECE).max(self.cursor)..end.div_ceil(PIECE) {
+        for piece in (bytes.start / PIECE_BYTES).max(self.cursor)..end.div_ceil(PIECE_BYTES) {
             if !self.old.contains_key(&piece)
                 && let Some(text) = self.text.as_slice().get(self.bytes_of(piece))
             {
@@ -63,14 +63,14 @@ impl WalkedStr {
     }
 
     fn bytes_of(&self, piece: usize) -> Range<usize> {
-        piece * PIECE..self.origin.len.min((piece + 1) * PIECE)
+        piece * PIECE_BYTES..self.origin.len.min((piece + 1) * PIECE_BYTES)
     }
 
     fn is_seen(&self) -> bool {
-        self.cursor * PIECE >= self.origin.len
+        self.cursor * PIECE_BYTES >= self.origin.len
     }
 
-    /// Hands the next piece to `each`. True: it was the last.
+    /// Passes the next piece to `each`. Returns `true` if it was the last.
     pub(crate) fn walk(&mut self, each: impl FnOnce(&[u8])) -> bool {
         let piece = self.cursor;
         self.cursor += 1;
@@ -81,9 +81,9 @@ impl WalkedStr {
         } else if let Some(text) = self.text.as_slice().get(self.bytes_of(piece)) {
             each(text);
         } else {
-            // Somebody made it shorter and did not say so.
+            // The string was shortened without its pre-image being saved.
             self.origin.cut.fail(SnapshotError::Lost);
-            self.cursor = usize::MAX / PIECE;
+            self.cursor = usize::MAX / PIECE_BYTES;
         }
         self.is_seen()
     }

@@ -1,5 +1,5 @@
-//! The polygons of GEOSEARCH BYPOLYGON (Valkey 9.0): straight edges between vertices, on the map of longitude and
-//! latitude. Edges may cross; what an odd number of them encloses is inside.
+//! Polygons for GEOSEARCH BYPOLYGON (Valkey 9.0). Edges are straight lines in the longitude/latitude plane. They may
+//! cross; the even-odd rule defines the interior.
 
 use super::{Point, degrees, radians};
 
@@ -10,13 +10,13 @@ pub struct Polygon {
 }
 
 impl Polygon {
-    /// A polygon of three vertices or more.
+    /// Creates a polygon. Returns `None` if there are fewer than three vertices.
     pub fn new(vertices: Vec<Point>) -> Option<Polygon> {
         (vertices.len() >= 3).then_some(Polygon { vertices })
     }
 
-    /// The point on the sphere in the direction of the vertices' mean, from which distances are measured. The distances
-    /// in Valkey's documentation are those from there.
+    /// Returns the mean of the vertices, projected onto the sphere. Distances are measured from this point, which
+    /// matches the distances in Valkey's documentation.
     pub fn centre(&self) -> Point {
         let (mut x, mut y, mut z) = (0.0, 0.0, 0.0);
         for vertex in &self.vertices {
@@ -31,7 +31,7 @@ impl Polygon {
         }
     }
 
-    /// The corners in the south-west and the north-east of the least box that holds the polygon.
+    /// Returns the south-west and north-east corners of the bounding box.
     pub fn bounds(&self) -> (Point, Point) {
         let first = self.vertices[0];
         self.vertices.iter().fold((first, first), |(low, high), vertex| {
@@ -47,7 +47,7 @@ impl Polygon {
         })
     }
 
-    /// Whether a point lies inside: a line from it to the east crosses an odd number of edges.
+    /// Returns `true` if the point is inside, meaning that an eastward ray from it crosses an odd number of edges.
     pub fn contains(&self, point: Point) -> bool {
         let last = self.vertices[self.vertices.len() - 1];
         let mut inside = false;

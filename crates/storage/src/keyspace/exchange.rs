@@ -1,4 +1,4 @@
-//! A second keyspace that is filled aside and takes the place of the first when it is whole: a replica's new data.
+//! A staging keyspace that a replica loads its new data into, and that replaces the live data once complete.
 
 use std::sync::Weak;
 use std::sync::atomic::Ordering;
@@ -10,10 +10,10 @@ use crate::snapshot::SnapshotError;
 use crate::value::Kind;
 
 impl Keyspace {
-    /// An empty keyspace whose data can take the place of this one's, see [`Locked::exchange`].
+    /// Creates an empty keyspace whose data can later replace this one's. See [`Locked::exchange`].
     pub fn twin(&self) -> Self {
         Self {
-            // Keys keep the places that their hashes give them.
+            // Use the same hasher, so that keys are still found after the exchange.
             hasher: self.hasher.clone(),
             ..Self::new(self.databases, self.shards.len())
         }
@@ -21,14 +21,14 @@ impl Keyspace {
 }
 
 impl Locked<'_> {
-    /// Puts the data of a twin in the place of this keyspace's, which become garbage. All shards must be locked, and no
-    /// snapshot may be going on: one that is nevertheless fails, and nothing else.
+    /// Replaces this keyspace's data with the twin's and queues the old data as garbage. All shards must be locked. No
+    /// snapshot should be running; if one is, it fails without further harm.
     ///
-    /// Watchers of keys that were there or are there now are told; who waits for a key that is there now, or for a stream
-    /// that has gone, is ready; whoever remembers what clients read is told to forget everything.
+    /// Watchers of keys in the old or new data are notified. Blocked clients become ready if their key now exists or
+    /// their stream is gone. Client tracking is told to invalidate everything.
     ///
     /// # Panics
-    /// If a shard is not locked, or `twin` is no twin of this keyspace.
+    /// Panics if any shard is not locked or `twin` is not a twin of this keyspace.
     pub fn exchange(&mut self, twin: Keyspace, effects: &mut Effects) {
         let keyspace = self.keyspace();
         assert!(self.holds_all(), "an exchange takes every shard");

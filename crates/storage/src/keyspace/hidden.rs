@@ -1,4 +1,6 @@
-//! Slots whose keys are not shown by walks over all keys: they are on their way from another node, which shows them still.
+//! Slots whose keys are hidden from keyspace scans, because they are migrating from another node that still reports
+//! them.
+//!
 //! Must not know: why.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -7,7 +9,7 @@ use crate::slot::{SLOTS, key_slot};
 
 const WORDS: usize = SLOTS as usize / 64;
 
-/// A set of slots that any thread looks at: one load while it is empty.
+/// A set of slots that any thread can check. A check costs one load while the set is empty.
 #[derive(Debug)]
 pub struct Hidden {
     any: AtomicBool,
@@ -24,7 +26,7 @@ impl Default for Hidden {
 }
 
 impl Hidden {
-    /// Puts these slots (below [`SLOTS`]) in the place of those before.
+    /// Replaces the set with the given slots (each below [`SLOTS`]).
     pub fn set(&self, slots: impl Iterator<Item = u16>) {
         let mut words = [0u64; WORDS];
         for slot in slots.filter(|slot| *slot < SLOTS) {
@@ -37,7 +39,7 @@ impl Hidden {
             .store(words.iter().any(|word| *word != 0), Ordering::Release);
     }
 
-    /// Whether the key is in one of them.
+    /// Returns `true` if the key is in a hidden slot.
     #[inline]
     pub fn has(&self, key: &[u8]) -> bool {
         self.any.load(Ordering::Acquire) && self.has_slot(key_slot(key))

@@ -1,6 +1,6 @@
-//! Taking shards and holding them: how long is waited, who gives way, and what may be asked of shards that are held.
+//! Shard locking: waiting, backing off, and access to locked shards.
 //!
-//! The order of locks stands above, in [`super`].
+//! The lock order is documented in [`super`].
 //!
 //! Must not know: what is in a shard, commands.
 
@@ -12,33 +12,33 @@ use smallvec::SmallVec;
 
 use super::{Keyspace, Shard};
 
-/// How long a wait for a lock lasts before the reasons to give up are looked at again.
-const LOOK_UP: Duration = Duration::from_millis(1);
+/// Interval at which a thread waiting for a lock rechecks whether it should give up.
+const GIVE_UP_CHECK_INTERVAL: Duration = Duration::from_millis(1);
 
-/// Why a lock was not waited for any longer.
+/// The reason a lock wait was abandoned.
 enum GaveUp {
-    /// The caller's own reason.
+    /// The caller set its `give_up` flag.
     Asked,
-    /// Somebody extends: everything must be given back for a while.
+    /// Another thread is extending its lock set, so all held shards must be released temporarily.
     Extension,
 }
 
 /// Shards to be locked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ShardSet {
-    /// These: sorted, without repetition.
+    /// The listed shards, sorted and without duplicates.
     Some(SmallVec<[u16; 8]>),
-    /// Every one.
+    /// All shards.
     All,
 }
 
 impl ShardSet {
-    /// None.
+    /// Returns an empty set.
     pub fn none() -> Self {
         Self::Some(SmallVec::new())
     }
 
-    /// Adds one, keeping the order.
+    /// Adds a shard, keeping the set sorted.
     pub fn add(&mut self, shard: u16) {
         match self {
             Self::All => {}
@@ -51,12 +51,12 @@ impl ShardSet {
     }
 }
 
-/// The right to take further shards while some are locked. One thread has it at a time, and takes it before its first shard, so
-/// [`Locked::extend_to_all`] always succeeds: no other thread that holds shards waits for it.
+/// The exclusive right to lock more shards while already holding some. A thread acquires it before its first shard, so
+/// no thread waits for this right while holding shards. [`Locked::extend_to_all`] therefore always succeeds.
 #[derive(Debug)]
 pub struct Extender<'k>(#[allow(dead_code, reason = "held, not read")] MutexGuard<'k, ()>);
 
-/// Locked shards. Access to any other shard is a mistake of the caller and panics.
+/// A set of locked shards. Accessing any other shard is a caller bug and panics.
 #[derive(Debug)]
 pub struct Locked<'k> {
     keyspace: &'k Keyspace,
@@ -71,7 +71,7 @@ enum Guards<'k> {
 }
 
 impl Keyspace {
-    /// Locks one shard, unless somebody else holds it.
+    /// Locks one shard, or returns `None` if it is already locked.
     #[inline]
     pub fn try_lock_one(&self, shard: u16) -> Option<Locked<'_>> {
         let guard = self.shards[shard as usize].0.try_lock()?;
@@ -96,12 +96,12 @@ impl Keyspace {
             .expect("nobody asks this wait to give up")
     }
 
-    /// The same; None if it had to wait and `give_up` was set meanwhile.
+    /// Locks several shards in ascending order. Returns `None` if `give_up` is set while waiting.
     pub fn lock_unless(&self, set: &ShardSet, give_up: &AtomicBool) -> Option<Locked<'_>> {
         self.lock_while(set, Some(give_up))
     }
 
-    /// [`Keyspace::lock_one`]; None if it had to wait and `give_up` was set meanwhile.
+    /// Locks one shard like [`Keyspace::lock_one`]. Returns `None` if `give_up` is set while waiting.
     #[inline]
     pub fn lock_one_unless(&self, shard: u16, give_up: &AtomicBool) -> Option<Locked<'_>> {
         let guard = match self.shards[shard as usize].0.try_lock() {
@@ -114,11 +114,11 @@ impl Keyspace {
         })
     }
 
-    /// Waits for the right to take further shards later. The caller must not hold any; None if it had to wait and `give_up` was set
-    /// meanwhile.
+    /// Waits for the right to lock more shards later. The caller must not hold any shard. Returns `None` if `give_up`
+    /// is set while waiting.
     pub fn extender_unless(&self, give_up: &AtomicBool) -> Option<Extender<'_>> {
         loop {
-            if let Some(right) = self.extender.try_lock_for(LOOK_UP) {
+            if let Some(right) = self.extender.try_lock_for(GIVE_UP_CHECK_INTERVAL) {
                 return Some(Extender(right));
             }
             if give_up.load(Ordering::Acquire) {
@@ -156,7 +156,7 @@ impl Keyspace {
                     });
                 }
                 Err(GaveUp::Asked) => return None,
-                // Nothing has been done with what was held: to start over changes nothing.
+                // The released shards had not been used yet, so it is safe to start over.
                 Err(GaveUp::Extension) => drop(self.extension.lock()),
             }
         }
@@ -185,7 +185,7 @@ impl Keyspace {
         self.contended.fetch_add(1, Ordering::Relaxed);
         let lock = &self.shards[shard].0;
         loop {
-            if let Some(guard) = lock.try_lock_for(LOOK_UP) {
+            if let Some(guard) = lock.try_lock_for(GIVE_UP_CHECK_INTERVAL) {
                 return Ok(guard);
             }
             if give_up.is_some_and(|flag| flag.load(Ordering::Acquire)) {
@@ -208,12 +208,12 @@ impl Keyspace {
 }
 
 impl<'k> Locked<'k> {
-    /// The keyspace that the shards belong to.
+    /// Returns the keyspace that the shards belong to.
     pub fn keyspace(&self) -> &'k Keyspace {
         self.keyspace
     }
 
-    /// True if the shard is among the locked ones.
+    /// Returns `true` if the shard is among the locked ones.
     pub fn holds(&self, shard: u16) -> bool {
         match &self.guards {
             Guards::One(s, _) => *s == shard,
@@ -222,7 +222,7 @@ impl<'k> Locked<'k> {
         }
     }
 
-    /// The locked shards, to be locked again later.
+    /// Returns the set of locked shards, so that they can be locked again later.
     pub fn held(&self) -> ShardSet {
         match &self.guards {
             Guards::One(shard, _) => ShardSet::Some(SmallVec::from_slice(&[*shard])),
@@ -231,15 +231,15 @@ impl<'k> Locked<'k> {
         }
     }
 
-    /// True if every shard is locked.
+    /// Returns `true` if every shard is locked.
     pub fn holds_all(&self) -> bool {
         matches!(self.guards, Guards::All(_))
     }
 
-    /// A locked shard.
+    /// Returns a mutable reference to a locked shard.
     ///
     /// # Panics
-    /// If it is not locked: the command did not declare the key.
+    /// Panics if the shard is not locked, which means that the command did not declare the key.
     #[inline]
     pub fn shard(&mut self, shard: u16) -> &mut Shard {
         match &mut self.guards {
@@ -253,10 +253,10 @@ impl<'k> Locked<'k> {
         }
     }
 
-    /// A locked shard, to look at.
+    /// Returns a shared reference to a locked shard.
     ///
     /// # Panics
-    /// As [`Locked::shard`].
+    /// Panics if the shard is not locked, like [`Locked::shard`].
     pub fn look(&self, shard: u16) -> &Shard {
         match &self.guards {
             Guards::One(s, g) if *s == shard => g,
@@ -269,8 +269,8 @@ impl<'k> Locked<'k> {
         }
     }
 
-    /// Goes on to another shard: the one lock that is held is given back and the other is taken. Nothing happens if the
-    /// shard is locked already; several locks cannot move.
+    /// Releases the single held shard and locks `shard` instead. Does nothing if `shard` is already held or several
+    /// shards are held.
     pub fn roam(&mut self, shard: u16) {
         if self.holds(shard) {
             return;
@@ -281,11 +281,10 @@ impl<'k> Locked<'k> {
         }
     }
 
-    /// Takes all shards that are not held yet and keeps those that are, for a script that touches a key which it did not
-    /// declare.
+    /// Locks all remaining shards while keeping those already held. Used when a script accesses an undeclared key.
     ///
-    /// No deadlock: a thread that waits for a shard and holds others releases those, and starts over once this is done; a thread
-    /// that holds all that it asked for, or a single shard, does not wait for another.
+    /// This cannot deadlock. A thread that is waiting for a shard releases any it holds and starts over afterwards. A
+    /// thread that holds all the shards it requested, or a single shard, does not wait for another.
     pub fn extend_to_all(&mut self, _right: &Extender<'_>) {
         if self.holds_all() {
             return;
@@ -308,7 +307,7 @@ impl<'k> Locked<'k> {
         drop(gate);
     }
 
-    /// Notes that the caller has logged a change of the locked shards, and where its log ends now.
+    /// Records that a change to the locked shards has been logged and that the log now ends at `offset`.
     #[inline]
     pub fn note_logged(&mut self, offset: u64) {
         match &mut self.guards {
@@ -317,7 +316,7 @@ impl<'k> Locked<'k> {
         }
     }
 
-    /// The highest offset that was [noted](Self::note_logged) for one of the locked shards. 0: none was.
+    /// Returns the highest offset [recorded](Self::note_logged) for any locked shard, or 0 if there is none.
     #[inline]
     pub fn logged_to(&self) -> u64 {
         match &self.guards {
@@ -327,7 +326,7 @@ impl<'k> Locked<'k> {
         }
     }
 
-    /// The locked shards.
+    /// Iterates over the locked shards.
     pub fn each(&mut self) -> impl Iterator<Item = (u16, &mut Shard)> {
         let (one, some, all) = match &mut self.guards {
             Guards::One(s, g) => (Some((*s, &mut **g)), [].iter_mut(), [].iter_mut()),

@@ -1,4 +1,5 @@
-//! What one lock protects: the keys of some slots, who watches or awaits them, and which are on their way to another server.
+//! The data protected by one lock: the keys of some slots, their watchers and blocked clients, and which keys are
+//! migrating to another server.
 //!
 //! Must not know: the other shards, commands, time.
 
@@ -11,28 +12,29 @@ use crate::encoding::table::Table;
 use crate::field_expiry::FieldIndex;
 use crate::snapshot::Cut;
 
-/// One database's part in one shard.
+/// The part of a database that is stored in one shard.
 #[derive(Debug, Default)]
 pub struct Db {
     /// The keys.
     pub table: Table,
     /// Hashes whose fields expire.
     pub fields: FieldIndex,
-    /// Number of this database when the running snapshot was begun.
+    /// This database's number when the running snapshot started.
     pub(crate) cut_db: u32,
-    /// Where the running snapshot goes on; None: it has seen the table.
+    /// The cursor at which the running snapshot resumes, or `None` if it has finished this table.
     pub(crate) unwalked: Option<u64>,
 }
 
 /// A flag that WATCH hands out: set when a watched key changes.
 pub type WatchFlag = Arc<AtomicBool>;
 
-/// Who wants to know when a key changes.
+/// The observers of changes to a key.
 #[derive(Debug, Default)]
 struct Watched {
     /// Flags of the clients that have called WATCH, by address. A flag that has been set is removed.
     flags: BTreeMap<usize, WatchFlag>,
-    /// Some: the key is on its way to another server; true: it has changed since it set off.
+    /// Present while the key is migrating to another server. The flag is set if the key has changed since the migration
+    /// began.
     travels: Option<AtomicBool>,
 }
 
@@ -56,27 +58,28 @@ impl Watched {
 type KeyMap<T> = HashMap<(u32, Box<[u8]>), T, foldhash::fast::RandomState>;
 type Queues = HashMap<Box<[u8]>, Queue, foldhash::fast::RandomState>;
 
-/// What one lock protects: the keys of some hash slots, in all databases, and who watches or awaits them.
+/// The data protected by one lock: the keys of some hash slots in all databases, with their watchers and blocked
+/// clients.
 #[derive(Debug, Default)]
 pub struct Shard {
     /// One for each database.
     pub dbs: Vec<Db>,
-    /// The caller's log has the newest change of this shard before this offset; 0: it has none.
+    /// Log offset just past this shard's most recent change, or 0 if no change has been logged.
     pub(super) logged_to: u64,
-    /// Keys whose changes somebody wants to know of.
+    /// Keys that are being watched for changes.
     watched: KeyMap<Watched>,
-    /// Databases with keys that clients wait for, and these clients. No queue is empty.
+    /// Queues of blocked clients, by database and key. No queue is empty.
     awaited: BTreeMap<u32, Queues>,
-    /// The snapshot that has not seen all of this shard.
+    /// The snapshot that has not yet finished scanning this shard.
     pub(crate) snapshot: Option<Arc<Cut>>,
-    /// Entries of an older epoch have not been seen by it.
+    /// Current snapshot epoch. The snapshot has not yet visited entries with an older epoch.
     pub(crate) epoch: u8,
-    /// Snapshots that ended early, since the last that did not.
+    /// Number of snapshots aborted since the last completed one.
     pub(crate) unfinished: u8,
 }
 
 impl Shard {
-    /// An empty one.
+    /// Creates an empty shard.
     pub(super) fn new(databases: u32) -> Self {
         Self {
             dbs: (0..databases).map(|_| Db::default()).collect(),
@@ -84,7 +87,7 @@ impl Shard {
         }
     }
 
-    /// Asks to have `flag` set when the key changes.
+    /// Registers `flag` to be set when the key changes.
     pub fn watch(&mut self, db: u32, key: &[u8], flag: &WatchFlag) {
         self.watched
             .entry((db, key.into()))
@@ -93,7 +96,7 @@ impl Shard {
             .insert(Arc::as_ptr(flag).addr(), Arc::clone(flag));
     }
 
-    /// Takes the wish back.
+    /// Unregisters `flag` from the key.
     pub fn unwatch(&mut self, db: u32, key: &[u8], flag: &WatchFlag) {
         let id = (db, Box::from(key));
         if let Some(watched) = self.watched.get_mut(&id) {
@@ -104,13 +107,14 @@ impl Shard {
         }
     }
 
-    /// The key sets off for another server. Until [`Shard::arrive`] its changes are noted, and this server answers for it,
-    /// also when it has gone from here.
+    /// Marks the key as migrating to another server. Until [`Shard::arrive`], its changes are tracked and this server
+    /// remains responsible for it, even if it is deleted here.
     pub fn depart(&mut self, db: u32, key: &[u8]) {
         self.watched.entry((db, key.into())).or_default().travels = Some(AtomicBool::new(false));
     }
 
-    /// The key's journey is over, or begins anew. True: it has changed on the way, if only in what WATCH does not look at.
+    /// Clears the key's migrating mark when its transfer ends or restarts. Returns `true` if the key changed in flight,
+    /// including changes that WATCH ignores.
     pub fn arrive(&mut self, db: u32, key: &[u8]) -> bool {
         let id = (db, Box::from(key));
         let Some(watched) = self.watched.get_mut(&id) else {
@@ -123,13 +127,13 @@ impl Shard {
         changed.is_some_and(AtomicBool::into_inner)
     }
 
-    /// Whether the key is on its way to another server.
+    /// Returns `true` if the key is migrating to another server.
     pub fn travels(&self, db: u32, key: &[u8]) -> bool {
         let watched = || self.watched.get(&(db, Box::from(key)));
         !self.watched.is_empty() && watched().is_some_and(|watched| watched.travels.is_some())
     }
 
-    /// A key has changed: tells its watchers.
+    /// Notifies a key's watchers that it has changed.
     #[inline]
     pub fn touch(&mut self, db: u32, key: &[u8]) {
         if !self.watched.is_empty() {
@@ -142,7 +146,7 @@ impl Shard {
         let id = (db, Box::from(key));
         if let Some(watched) = self.watched.get_mut(&id) {
             watched.touch();
-            // Their transactions fail already: the next change need not tell them again.
+            // These watchers' transactions will already fail, so later changes need not notify them.
             watched.flags.clear();
             if watched.is_over() {
                 self.watched.remove(&id);
@@ -150,7 +154,7 @@ impl Shard {
         }
     }
 
-    /// A key has changed in what its watchers do not look at.
+    /// Records a change to a key that WATCH ignores.
     pub fn touch_quietly(&self, db: u32, key: &[u8]) {
         if !self.watched.is_empty()
             && let Some(watched) = self.watched.get(&(db, Box::from(key)))
@@ -159,8 +163,8 @@ impl Shard {
         }
     }
 
-    /// All keys of a database change (FLUSHDB, SWAPDB). Watchers of keys that exist neither before nor after
-    /// are left alone, as Redis does: `exists` tells.
+    /// Notifies watchers that a whole database is changing (FLUSHDB, SWAPDB). `exists` reports whether a key exists
+    /// before or after the change. As in Redis, watchers of other keys are not notified.
     pub fn touch_all(&self, db: u32, exists: impl Fn(&[u8]) -> bool) {
         for ((d, key), watched) in &self.watched {
             if *d == db && exists(key) {
@@ -169,7 +173,7 @@ impl Shard {
         }
     }
 
-    /// Puts a client into the queue of a key.
+    /// Adds a client to a key's wait queue.
     pub fn wait_for(&mut self, db: u32, key: &[u8], place: Place, client: &Waiting) {
         let queues = self.awaited.entry(db).or_default();
         match queues.get_mut(key) {
@@ -178,7 +182,7 @@ impl Shard {
         }
     }
 
-    /// Takes a client out of the queue of a key.
+    /// Removes a client from a key's wait queue.
     pub fn stop_waiting(&mut self, db: u32, key: &[u8], place: Place) {
         let Some(queues) = self.awaited.get_mut(&db) else {
             return;
@@ -191,30 +195,30 @@ impl Shard {
         }
     }
 
-    /// The clients that wait for a key, if there are some.
+    /// Returns the queue of clients blocked on a key, if any.
     pub fn queue(&self, db: u32, key: &[u8]) -> Option<&Queue> {
         self.awaited.get(&db)?.get(key)
     }
 
-    /// True if a client waits for the key.
+    /// Returns `true` if a client is blocked on the key.
     #[inline]
     pub fn is_awaited(&self, db: u32, key: &[u8]) -> bool {
         !self.awaited.is_empty() && self.queue(db, key).is_some()
     }
 
-    /// The awaited keys of a database.
+    /// Returns the keys in a database that clients are blocked on.
     pub fn awaited(&self, db: u32) -> impl Iterator<Item = &[u8]> {
         let queues = self.awaited.get(&db).into_iter();
         queues.flat_map(HashMap::keys).map(|key| &**key)
     }
 
-    /// The awaited keys of all databases, with the number of the database.
+    /// Returns all keys that clients are blocked on, with their database numbers.
     pub fn all_awaited(&self) -> impl Iterator<Item = (u32, &[u8])> {
         let queues = self.awaited.iter();
         queues.flat_map(|(db, queues)| queues.keys().map(|key| (*db, &**key)))
     }
 
-    /// Number of watched and of awaited keys.
+    /// Returns the number of watched keys and the number of keys with blocked clients.
     pub fn interest(&self) -> (usize, usize) {
         let awaited = self.awaited.values().map(HashMap::len).sum();
         (self.watched.len(), awaited)

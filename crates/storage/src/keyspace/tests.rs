@@ -1,4 +1,4 @@
-//! Locks under many threads.
+//! Multi-threaded locking tests.
 
 use std::sync::Barrier;
 use std::thread;
@@ -11,7 +11,7 @@ fn set(shards: &[u16]) -> ShardSet {
     set
 }
 
-/// Clients that wait for one key of a shard stand for what a script writes.
+/// Simulates a script's write by adding a waiter to one key of the shard.
 fn count(locked: &mut Locked<'_>, shard: u16) {
     static CLASSES: AtomicU64 = AtomicU64::new(0);
     let place = Place {
@@ -45,7 +45,7 @@ fn extending_among_many_never_stands_still_and_loses_nothing() {
                             1 => keyspace.lock(&set(&[a, b, (a + b) % SHARDS])),
                             _ => keyspace.lock(&set(&[a])),
                         };
-                        // What it has declared is written first, so that it could not start over.
+                        // Write to the declared shard first, so that the script could not simply be restarted.
                         count(&mut locked, a);
                         done[0] += 1;
                         if !locked.holds(b) {

@@ -1,4 +1,4 @@
-//! The clients that wait for a key, in the order in which they began to wait.
+//! The clients blocked on a key, in the order in which they blocked.
 //!
 //! Must not know: what a client is, what serves it.
 
@@ -6,21 +6,20 @@ use std::any::Any;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// A client that waits for keys, as the server knows it.
+/// An opaque handle to the server's state for a blocked client.
 pub type Waiting = Arc<dyn Any + Send + Sync>;
 
-/// A client's place in the queues of its keys.
+/// A client's position in the wait queues of its keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place {
-    /// Class of the client's command. If the command of one client finds nothing at a key, the commands of all clients of
-    /// its class find nothing there.
+    /// Equivalence class of the client's command. If a key cannot serve one client, it cannot serve any client of the
+    /// same class.
     pub class: u64,
-    /// Number of the wait: the client with the lowest one is served first.
+    /// Sequence number of the wait. The lowest is served first.
     pub ticket: u64,
 }
 
-/// The clients that wait for one key. To enter, to leave and to find the next client take logarithmic time, whatever the
-/// number of clients.
+/// The clients blocked on one key. Adding, removing and finding the next client take logarithmic time.
 #[derive(Debug, Default)]
 pub struct Queue(BTreeMap<Place, Waiting>);
 
@@ -36,7 +35,7 @@ impl Queue {
         self.0.is_empty()
     }
 
-    /// The first client of `from.class` whose ticket is not below `from.ticket`.
+    /// Returns the first client of `from.class` whose ticket is not below `from.ticket`.
     pub fn next(&self, from: Place) -> Option<(Place, &Waiting)> {
         let last = Place {
             ticket: u64::MAX,
@@ -46,7 +45,7 @@ impl Queue {
         Some((*place, client))
     }
 
-    /// The place of the first client of each class.
+    /// Returns the position of the first client of each class.
     pub fn fronts(&self) -> impl Iterator<Item = Place> {
         let behind = |place: &Place| {
             let next_class = Place {

@@ -1,4 +1,4 @@
-//! Which of two long doubles is the greater, and a number's opposite.
+//! Comparison and negation of long doubles.
 
 use std::cmp::Ordering;
 
@@ -10,7 +10,7 @@ impl LongDouble {
         self.rank().cmp(&other.rank())
     }
 
-    /// The same number with the other sign.
+    /// Returns the value with its sign flipped.
     pub fn negated(self) -> LongDouble {
         match self {
             LongDouble::Finite(value) => LongDouble::Finite(Finite {
@@ -21,8 +21,8 @@ impl LongDouble {
         }
     }
 
-    /// Something that is ordered as the values are. Mantissas have their top bit set unless the exponent is the lowest,
-    /// so the exponent decides first.
+    /// Returns a sort key for the value. The exponent is compared first, because mantissas are normalized except at the
+    /// lowest exponent.
     fn rank(self) -> (i8, i64, i128) {
         match self {
             LongDouble::Infinite { negative: true } => (-2, 0, 0),

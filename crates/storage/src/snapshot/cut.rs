@@ -1,7 +1,7 @@
-//! What writers hand over to a snapshot: the images of what they are about to change, and where collections are that
-//! are walked in slices.
+//! State that writers pass to a snapshot: pre-images of the values they are about to change, and the locations of
+//! collections that are scanned in slices.
 //!
-//! Must not know: sinks; in which order the walk goes.
+//! Must not know: sinks; the scan order.
 
 use std::any::Any;
 use std::collections::{HashMap, VecDeque};
@@ -17,7 +17,7 @@ use crate::encoding::table::Table;
 use crate::encoding::undo::{Origin, UndoLedger};
 use crate::value::{HeapStr, Value, ValueMut};
 
-/// A value as it was at the cut, on its way to the walk.
+/// A pre-image: a value as it was at the snapshot point, queued for the walker.
 #[derive(Debug)]
 pub(super) struct Image {
     pub(super) db: u32,
@@ -29,23 +29,23 @@ pub(super) struct Image {
 }
 
 impl Image {
-    /// Bytes that it takes. What it shares with the original is not counted.
+    /// Returns the pre-image's size in bytes, excluding memory shared with the original.
     fn cost(&self) -> usize {
-        /// Of an allocation that the allocator rounds up.
-        const ROUNDED: usize = 16;
+        /// Estimated bytes lost to rounding per allocation.
+        const ALLOC_OVERHEAD_BYTES: usize = 16;
         let value = match &self.value {
             Value::Heap(_) | Value::List(_) | Value::Stream(_) => {
                 self.value.free_effort() * size_of::<Value>()
             }
-            Value::Str(text) | Value::RawStr(text) => text.len() + ROUNDED,
+            Value::Str(text) | Value::RawStr(text) => text.len() + ALLOC_OVERHEAD_BYTES,
             Value::Int(_) => 0,
             Value::Set(_) | Value::Hash(_) | Value::Zset(_) => self.value.as_ref().memory_usage(1),
         };
-        size_of::<Self>() + self.key.len() + ROUNDED + value
+        size_of::<Self>() + self.key.len() + ALLOC_OVERHEAD_BYTES + value
     }
 }
 
-/// Something to be freed.
+/// An object waiting to be freed.
 struct Spent {
     _freed: Box<dyn Send>,
 }
@@ -56,50 +56,50 @@ impl std::fmt::Debug for Spent {
     }
 }
 
-/// Images in the order in which they came, in pieces: a long queue is never moved as a whole.
+/// A FIFO queue of pre-images, stored in batches so that a long queue is never reallocated as a whole.
 #[derive(Debug, Default)]
 pub(super) struct Images(Mutex<VecDeque<Vec<Image>>>);
 
 impl Images {
-    const PIECE: usize = 64;
+    const IMAGES_PER_BATCH: usize = 64;
 
     fn push(&self, image: Image) {
         let mut pieces = self.0.lock();
         match pieces.back_mut() {
-            Some(piece) if piece.len() < Self::PIECE => piece.push(image),
+            Some(piece) if piece.len() < Self::IMAGES_PER_BATCH => piece.push(image),
             Some(_) | None => {
-                let mut piece = Vec::with_capacity(Self::PIECE);
+                let mut piece = Vec::with_capacity(Self::IMAGES_PER_BATCH);
                 piece.push(image);
                 pieces.push_back(piece);
             }
         }
     }
 
-    /// The oldest ones.
+    /// Removes and returns the oldest batch.
     pub(super) fn pop(&self) -> Option<Vec<Image>> {
         self.0.lock().pop_front()
     }
 }
 
-/// Database and key of a collection, as they are now.
+/// The current database and key of a collection.
 pub(super) type Place = (u32, Box<[u8]>);
 
-/// What the walk and the writers of one snapshot share.
+/// The state shared between a snapshot's walker and the writers.
 #[derive(Debug, Default)]
 pub struct Cut {
     pub(super) images: Images,
     pub(super) pressure: Gauge,
-    /// Collections that left the keyspace while they were being walked, by the ids of their origins.
+    /// Collections removed from the keyspace while being scanned, by origin id.
     pub(super) removed: Mutex<HashMap<u64, Image>>,
-    /// Databases that were emptied before the walk had seen all of them, with their numbers at the cut.
+    /// Tables of databases flushed before they were fully scanned, with their database numbers at the snapshot point.
     pub(super) tables: Mutex<Vec<(u32, Table)>>,
-    /// Where the big collections are that are to be walked, by the ids of their origins.
+    /// Current locations of the big collections still to be scanned, by origin id.
     pub(super) bigs: Mutex<HashMap<u64, Place>>,
-    /// What walks of collections needed, to be freed by the walk while it holds no lock.
+    /// Undo state of finished collections, which the walker frees while it holds no lock.
     spent: Mutex<Vec<Spent>>,
     next_id: AtomicU64,
     pub(super) over: AtomicBool,
-    /// Why it failed, if it did.
+    /// The reason the snapshot failed, if it did.
     pub(super) failed: OnceLock<SnapshotError>,
 }
 
@@ -132,23 +132,24 @@ impl Cut {
         ledger.downcast_ref().expect("only a `Cut` creates origins")
     }
 
-    /// Bytes of images that wait for the walk.
+    /// Returns the size in bytes of the queued pre-images.
     pub fn waiting_bytes(&self) -> usize {
         self.pressure.bytes()
     }
 
-    /// The most bytes that ever waited.
+    /// Returns the peak size in bytes of the queued pre-images.
     pub fn peak_bytes(&self) -> usize {
         self.pressure.peak()
     }
 
-    /// Tells `watcher` when images fill their share of memory, `limit` bytes, and when they do no more.
+    /// Registers `watcher` to be notified when pre-images fill their budget of `limit` bytes, and when usage drops
+    /// again.
     pub fn watch(&self, limit: usize, watcher: Arc<dyn PressureWatcher>) {
         self.pressure.watch(limit, watcher);
     }
 
-    /// Ends the snapshot early: images are freed, writers leave no more of them, and the walk fails with the next step,
-    /// whenever that comes.
+    /// Aborts the snapshot. Queued pre-images are freed, writers stop saving new ones, and the walker's next step
+    /// fails.
     pub fn give_up(&self) {
         self.fail(SnapshotError::GivenUp);
         self.over.store(true, Ordering::Release);
@@ -156,7 +157,7 @@ impl Cut {
         self.free();
     }
 
-    /// Forgets everything that waits. Nobody wants it any more.
+    /// Frees all queued data once it is no longer needed.
     pub(super) fn free(&self) {
         while let Some(images) = self.images.pop() {
             self.sub_bytes(images.iter().map(|image| image.bytes).sum());
@@ -182,12 +183,12 @@ impl Cut {
         }
     }
 
-    /// A collection that is being walked has another name now.
+    /// Records the new location of a collection that is being scanned.
     pub(crate) fn moved(&self, id: u64, db: u32, key: &[u8]) {
         self.bigs.lock().insert(id, (db, key.into()));
     }
 
-    /// A collection that is being walked has left the keyspace: the walk ends with what is here.
+    /// Takes ownership of a collection that was removed while being scanned, so that the scan can finish.
     pub(crate) fn removed(&self, origin: &Origin, value: Value) {
         let mut image = Image {
             db: origin.db,
@@ -200,23 +201,23 @@ impl Cut {
         image.bytes = image.cost();
         self.add_bytes(image.bytes);
         self.removed.lock().insert(origin.id, image);
-        // Last: who does not find the place any more finds the image.
+        // Remove the location last, so that the walker always finds either the location or the pre-image.
         self.bigs.lock().remove(&origin.id);
     }
 
-    /// A database was emptied. `db`: its number at the cut.
+    /// Takes ownership of a flushed database's table. `db` is its number at the snapshot point.
     pub(crate) fn emptied(&self, db: u32, table: Table) {
         self.tables.lock().push((db, table));
     }
 
-    /// Where the collections are that belong to database `db` now: (id, key).
+    /// Returns (id, key) for each tracked big collection that is currently in database `db`.
     pub(crate) fn bigs_of(&self, db: u32) -> Vec<(u64, Box<[u8]>)> {
         let bigs = self.bigs.lock();
         let of_db = bigs.iter().filter(|(_, (d, _))| *d == db);
         of_db.map(|(id, (_, key))| (*id, key.clone())).collect()
     }
 
-    /// Two databases have changed places.
+    /// Records that two databases were swapped.
     pub(crate) fn swapped(&self, a: u32, b: u32) {
         for (db, _) in self.bigs.lock().values_mut() {
             if *db == a {
@@ -228,8 +229,8 @@ impl Cut {
     }
 }
 
-/// Hands the entry's state over before it changes. The entry is of an older epoch. `db`: number now, `cut_db`: number
-/// at the cut.
+/// Saves the pre-image of an entry from an older epoch before it changes. `db` is the current database number and
+/// `cut_db` is the number at the snapshot point.
 #[cold]
 pub(crate) fn keep(cut: &Arc<Cut>, entry: &mut Entry, epoch: u8, db: u32, cut_db: u32) {
     entry.set_epoch(epoch);
@@ -247,7 +248,7 @@ pub(crate) fn keep(cut: &Arc<Cut>, entry: &mut Entry, epoch: u8, db: u32, cut_db
     });
 }
 
-/// Makes a big collection ready to be walked in slices. False: it is none.
+/// Prepares a big collection to be scanned in slices. Returns `false` if the value is not a big collection.
 fn open_big(cut: &Arc<Cut>, entry: &mut Entry, db: u32, cut_db: u32) -> bool {
     let (key, expire_at_ms, access): (Box<[u8]>, _, _) =
         (entry.key().into(), entry.expire_at_ms(), entry.access());
@@ -268,7 +269,7 @@ fn open_big(cut: &Arc<Cut>, entry: &mut Entry, db: u32, cut_db: u32) -> bool {
     true
 }
 
-/// A copy that costs little: long strings and long lists share their bytes with the original.
+/// Returns a cheap copy of the value. Long strings and long lists share their bytes with the original.
 fn image_of(entry: &mut Entry) -> Value {
     match entry.value_mut() {
         ValueMut::Heap(text) => Value::Heap(Box::new(HeapStr::Shared(text.share()))),

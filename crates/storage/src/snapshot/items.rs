@@ -1,9 +1,9 @@
 //! The types that encodings report to a snapshot. Must not know: values, shards.
 
-/// What belongs to a key beside its value.
+/// A key and its metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Meta<'a> {
-    /// Database at the cut.
+    /// Database number at the snapshot point.
     pub db: u32,
     /// Key.
     pub key: &'a [u8],
@@ -16,26 +16,26 @@ pub struct Meta<'a> {
 /// One element of a big collection.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Element<'a> {
-    /// Of a set.
+    /// A set member.
     Member(&'a [u8]),
-    /// Of a hash: field, value, and when the field expires (Unix ms).
+    /// A hash field, its value and its expiry (Unix ms).
     Field(&'a [u8], &'a [u8], Option<i64>),
-    /// Of a sorted set: member and score.
+    /// A sorted set member and its score.
     Scored(&'a [u8], f64),
     /// The next bytes of a string.
     Bytes(&'a [u8]),
 }
 
-/// Why a snapshot is not whole. Nothing is wrong with the data.
+/// The reason a snapshot is incomplete. The live data is unaffected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SnapshotError {
-    /// The state of a collection was lost on the way: a mistake of this program.
+    /// A collection's snapshot state was lost, which indicates a bug.
     #[error("the snapshot lost the state of a collection")]
     Lost,
     /// `Cut::give_up` was called.
     #[error("the snapshot was given up: it did not keep pace with the writers")]
     GivenUp,
-    /// The data were replaced as a whole by others.
+    /// The whole data set was replaced.
     #[error("the data were replaced by others")]
     Replaced,
 }

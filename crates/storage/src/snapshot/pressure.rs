@@ -1,11 +1,11 @@
-//! How much memory the images of a snapshot take, and whom to tell when that is too much.
+//! Tracks the memory used by a snapshot's pre-images and notifies a watcher when it is too high.
 //!
 //! ```text
 //!   0 ........ limit/2 ........ limit ....
-//!     none       some             full        told at each change; back to a lower one 256 KiB below the mark
+//!     none       some             full        each change is reported; the level drops 256 KiB below its threshold
 //! ```
 //!
-//! Must not know: what is done about it.
+//! Must not know: how the pressure is handled.
 
 use std::fmt::Debug;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -13,35 +13,36 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 
-/// How full the share of memory for images is.
+/// How much of the pre-image memory budget is in use.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Pressure {
-    /// There is room.
+    /// Less than half of the budget is used.
     #[default]
     None,
-    /// More than half of it is taken.
+    /// More than half of the budget is used.
     Some,
-    /// All of it is.
+    /// The whole budget is used.
     Full,
 }
 
-/// Is told of pressure. Called with shards locked: it must not wait, and must not lock shards.
+/// A receiver of pressure changes. It is called with shards locked, so it must not block or lock shards.
 pub trait PressureWatcher: Send + Sync + Debug {
-    /// From now on it is this one.
+    /// Reports the new pressure level.
     fn set(&self, pressure: Pressure);
 }
 
-/// So many bytes below a mark the mark counts as left: few enough that who waits for it does not wait long.
-const SLACK: usize = if cfg!(test) { 64 } else { 256 << 10 };
+/// Hysteresis in bytes: usage must fall this far below a threshold for the level to drop. Small enough that throttled
+/// writers do not wait long.
+const HYSTERESIS_BYTES: usize = if cfg!(test) { 64 } else { 256 << 10 };
 
 #[derive(Debug, Default)]
 pub(super) struct Gauge {
     bytes: AtomicUsize,
     peak: AtomicUsize,
     watched: OnceLock<Watched>,
-    /// The last that was told; None: nobody is told any more.
+    /// The last level reported, or `None` once reporting has stopped.
     told: Mutex<Option<Pressure>>,
-    /// It was not [`Pressure::None`].
+    /// True if the last level reported was not [`Pressure::None`].
     pressed: AtomicBool,
 }
 
@@ -85,7 +86,7 @@ impl Gauge {
         self.bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
 
-    /// Called by the walk with every step: there may be less pressure now.
+    /// Checks whether the pressure has dropped. Called by the walker on every step.
     pub(super) fn look(&self) {
         if self.pressed.load(Ordering::Relaxed) {
             self.tell();
@@ -97,11 +98,18 @@ impl Gauge {
         let Some(Watched { limit, watcher }) = self.watched.get() else {
             return;
         };
-        // Who tells holds this, so that the last word is about the last state.
+        // Hold this lock while reporting, so that the last report reflects the latest state.
         let mut told = self.told.lock();
         let Some(before) = *told else { return };
         let bytes = self.bytes();
-        let over = |mark: usize, was: bool| bytes >= if was { mark.saturating_sub(SLACK) } else { mark };
+        let over = |mark: usize, was: bool| {
+            bytes
+                >= if was {
+                    mark.saturating_sub(HYSTERESIS_BYTES)
+                } else {
+                    mark
+                }
+        };
         let now = if over(*limit, before == Pressure::Full) {
             Pressure::Full
         } else if over(limit / 2, before >= Pressure::Some) {
@@ -116,7 +124,7 @@ impl Gauge {
         }
     }
 
-    /// The snapshot is over: there is no pressure, and nobody is told any more.
+    /// Clears the pressure and stops reporting when the snapshot ends.
     pub(super) fn close(&self) {
         let before = self.told.lock().take();
         if let (Some(before), Some(watched)) = (before, self.watched.get())

@@ -1,4 +1,4 @@
-//! Random commands between the slices of a walk; what the walk saw must be the data as they were at the cut.
+//! Runs random commands between the slices of a snapshot scan. The result must equal the data at the snapshot point.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ use crate::value::{Kind, ValueRef};
 
 const NOW: i64 = 1_000;
 
-/// A value, as text, so that equal values are equal whatever their encodings.
+/// A value as text, so that comparisons do not depend on the encoding.
 #[derive(Clone, Debug, PartialEq)]
 enum Plain {
     Text(Vec<u8>),
@@ -145,7 +145,7 @@ fn picture(keyspace: &Keyspace) -> Picture {
 
 const CHANGE: Event = Event::SET;
 
-/// One random command on a few keys, so that big collections change often.
+/// Runs one random command. Uses only a few keys, so that big collections change often.
 fn command(keyspace: &Keyspace, rng: &mut SmallRng, now: i64) {
     let mut locked = keyspace.lock(&ShardSet::All);
     let mut effects = Effects::default();
@@ -177,7 +177,7 @@ fn command(keyspace: &Keyspace, rng: &mut SmallRng, now: i64) {
                 5 => _ = hash.update(&text, &other, &HashLimits::default()),
                 6..8 => _ = hash.remove(&text),
                 _ => {
-                    // Some times come soon: each command is a little later than the one before.
+                    // Some fields expire during the test, because the clock advances with each command.
                     let at_ms = rng.random_bool(0.8).then(|| now + rng.random_range(1..300));
                     hash.set_expiry_ms(&text, at_ms);
                 }
@@ -292,7 +292,7 @@ fn command(keyspace: &Keyspace, rng: &mut SmallRng, now: i64) {
     }
 }
 
-/// Collections that are walked in slices.
+/// Creates collections large enough to be scanned in slices.
 fn fill(keyspace: &Keyspace, rng: &mut SmallRng) {
     let mut locked = keyspace.lock(&ShardSet::All);
     let mut effects = Effects::default();
@@ -336,7 +336,7 @@ fn a_walk_sees_the_data_of_its_beginning() {
             let before = picture(&keyspace);
             let mut sink = Recorder::default();
             let commands = rng.random_range(0..20);
-            // The second walk of a seed is given up on its way.
+            // The second scan of each seed is aborted partway.
             let mut left = if round == 1 {
                 rng.random_range(1..60)
             } else {

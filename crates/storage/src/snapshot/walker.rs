@@ -1,6 +1,6 @@
-//! The walk over the data as they were at the cut, one slice after the other.
+//! Scans the data as it was at the snapshot point, one slice at a time.
 //!
-//! Must not know: what the sink makes of what it sees.
+//! Must not know: what the sink does with the data.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -14,32 +14,32 @@ use crate::encoding::undo::Undoable;
 use crate::keyspace::{Keyspace, Locked, Shard};
 use crate::value::{ValueMut, ValueRef};
 
-/// Strings from this length on are shared with the sink's thread and not written under a lock.
-const LONG_STRING: usize = 32 << 10;
-/// A slice ends after so many entries, or elements of a big collection, ...
+/// Length in bytes at which a string is shared with the sink's thread instead of being written under a lock.
+const LONG_STRING_BYTES: usize = 32 << 10;
+/// Maximum number of entries, or elements of a big collection, per slice.
 const SLICE_ENTRIES: usize = if cfg!(test) { 16 } else { 256 };
-/// ... or so many bytes for the sink.
+/// Number of bytes written to the sink after which a slice ends.
 const SLICE_BYTES: usize = 32 << 10;
 
-/// Walks over the data as they were when it was made.
+/// A scanner over the data as it was when the walker was created.
 ///
-/// A walker that is dropped before its end leaves nothing behind; the next snapshot may begin at once. Dropping takes the
-/// shards' locks, so the caller must hold none.
+/// Dropping a walker early cleans up completely, so the next snapshot can start immediately. Dropping locks the shards,
+/// so the caller must not hold any.
 #[derive(Debug)]
 pub struct Walker<'k> {
     keyspace: &'k Keyspace,
     cut: Arc<Cut>,
     next_shard: u16,
-    /// The big collection that the sink is in the middle of.
+    /// Origin id of the big collection currently being written to the sink.
     open: Option<u64>,
 }
 
 impl<'k> Walker<'k> {
-    /// Cuts: what is in the keyspace now is what the walk will see. `locked` must be all shards; it takes microseconds.
-    /// None: another snapshot is not over.
+    /// Starts a snapshot of the current keyspace, which takes microseconds. `locked` must hold all shards. Returns
+    /// `None` if another snapshot is running.
     ///
     /// # Panics
-    /// If a shard is not locked.
+    /// Panics if any shard is not locked.
     pub fn begin(locked: &mut Locked<'k>) -> Option<Self> {
         assert!(locked.holds_all(), "a cut takes every shard");
         if locked.keyspace().running_cut().is_some() {
@@ -58,22 +58,22 @@ impl<'k> Walker<'k> {
         })
     }
 
-    /// What writers hand over.
+    /// Returns the state shared with writers.
     pub fn cut(&self) -> &Arc<Cut> {
         &self.cut
     }
 
-    /// Why the next step will fail, if it will.
+    /// Returns the error that the next step will fail with, if any.
     pub fn error(&self) -> Option<SnapshotError> {
         self.cut.failed.get().copied()
     }
 
-    /// How far the walk is: shards seen, and shards in all.
+    /// Returns the progress as (shards scanned, total shards).
     pub fn position(&self) -> (usize, usize) {
         (self.next_shard as usize, self.keyspace.shard_count())
     }
 
-    /// Walks one slice. At most one shard is locked, and only while it runs.
+    /// Scans one slice. Locks at most one shard, and only during the call.
     pub fn step(&mut self, sink: &mut impl Sink) -> Result<Progress, SnapshotError> {
         self.cut.pressure.look();
         if let Some(error) = self.cut.failed.get() {
@@ -98,7 +98,7 @@ impl<'k> Walker<'k> {
             self.emit_table(db, table, sink);
             return Ok(Progress::More);
         }
-        // Those first that are kept for the walk alone.
+        // Start with removed collections, which are kept in memory only for the snapshot.
         let removed = self.cut.removed.lock().keys().next().copied();
         let next_big = removed.or_else(|| self.cut.bigs.lock().keys().next().copied());
         if let Some(id) = next_big {
@@ -116,7 +116,7 @@ impl<'k> Walker<'k> {
         Ok(Progress::Done)
     }
 
-    /// Walks one slice of the next shard.
+    /// Scans one slice of the next shard.
     fn walk_shard(&mut self, sink: &mut impl Sink) {
         let mut locked = self.keyspace.lock_one(self.next_shard);
         let shard = locked.shard(self.next_shard);
@@ -143,7 +143,7 @@ impl<'k> Walker<'k> {
         self.next_shard += 1;
     }
 
-    /// Writes what an emptied database held.
+    /// Writes the former contents of a flushed database.
     fn emit_table(&self, db: u32, mut table: Table, sink: &mut impl Sink) {
         let Some(epoch) = self.keyspace_epoch() else {
             return;
@@ -162,12 +162,12 @@ impl<'k> Walker<'k> {
         }
     }
 
-    /// The epoch of this snapshot.
+    /// Returns the epoch of this snapshot.
     fn keyspace_epoch(&self) -> Option<u8> {
         Some(self.keyspace.lock_one(0).shard(0).epoch)
     }
 
-    /// Begins a big collection, and ends it if it is there no more. True: it is finished.
+    /// Starts writing a big collection and scans its first slice. Returns `true` if the collection is finished.
     fn begin_big(&mut self, id: u64, sink: &mut impl Sink) -> Result<bool, SnapshotError> {
         self.with_big(id, |big| {
             let origin = big.origin().ok_or(SnapshotError::Lost)?;
@@ -177,7 +177,7 @@ impl<'k> Walker<'k> {
         self.walk_big(id, sink)
     }
 
-    /// Walks one slice of a big collection. True: it is finished.
+    /// Scans one slice of a big collection. Returns `true` if the collection is finished.
     fn walk_big(&mut self, id: u64, sink: &mut impl Sink) -> Result<bool, SnapshotError> {
         let done = self.with_big(id, |big| {
             Ok(big.walk(SLICE_ENTRIES, &mut |element| sink.element(element)))
@@ -194,13 +194,13 @@ impl<'k> Walker<'k> {
         Ok(done)
     }
 
-    /// Lends a big collection, wherever it is by now.
+    /// Calls `f` on a big collection, even if it has been moved or removed.
     fn with_big<R>(
         &mut self,
         id: u64,
         f: impl FnOnce(&mut dyn Undoable) -> Result<R, SnapshotError>,
     ) -> Result<R, SnapshotError> {
-        // It may be renamed between the look-up of its place and the lock; then its new place is looked up.
+        // The collection may be renamed between looking up its location and locking its shard. If so, look it up again.
         loop {
             let place = self.cut.bigs.lock().get(&id).cloned();
             let Some((db, key)) = place else {
@@ -236,15 +236,15 @@ impl Drop for Walker<'_> {
                 .shard(number)
                 .end_snapshot_of(&self.cut);
         }
-        // No door can leave anything any more.
+        // Writers can no longer add pre-images.
         self.cut.free();
     }
 }
 
-/// Takes an entry of an older epoch: at once, or to be written later if it is large.
+/// Writes an entry from an older epoch to the sink, or queues it for later if it is large.
 fn take(cut: &Arc<Cut>, entry: &mut Entry, epoch: u8, db: u32, cut_db: u32, sink: &mut impl Sink) {
     let large = match entry.value() {
-        ValueRef::Heap(text) => text.as_slice().len() >= LONG_STRING,
+        ValueRef::Heap(text) => text.as_slice().len() >= LONG_STRING_BYTES,
         ValueRef::List(list) => list.node_count() > 1,
         ValueRef::Stream(stream) => stream.node_count() > 1,
         ValueRef::Int(_)
@@ -260,7 +260,7 @@ fn take(cut: &Arc<Cut>, entry: &mut Entry, epoch: u8, db: u32, cut_db: u32, sink
     sink.value(&meta_of(entry, cut_db), entry.value());
 }
 
-/// Writes an image; no lock is held.
+/// Writes a pre-image. No lock is held.
 fn emit_image(image: Image, sink: &mut impl Sink) {
     let meta = Meta {
         db: image.db,
@@ -273,8 +273,8 @@ fn emit_image(image: Image, sink: &mut impl Sink) {
 
 impl Shard {
     fn begin_snapshot(&mut self, cut: &Arc<Cut>) {
-        // After a snapshot that was not finished there are entries of several epochs. Before the numbers come round,
-        // they are made one: in practice never.
+        // Aborted snapshots leave entries with different epochs. Reset them all to one epoch before the counter wraps,
+        // which should never happen in practice.
         if self.unfinished == u8::MAX - 1 {
             let epoch = self.epoch;
             for db in &mut self.dbs {

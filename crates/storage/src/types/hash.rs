@@ -1,18 +1,18 @@
-//! The hash: fields with values ([`Fields`]), and beside them, once one has been set, the times at which fields expire.
-//! Knows limits and encodings, never keys, clients, replies or the clock.
+//! The hash type: fields and values ([`Fields`]), plus field expiry times once any are set. Knows limits and encodings,
+//! but not keys, clients, replies or the clock.
 //!
 //! ```text
 //!   Hash, one word
-//!   | a Listpack or a table of fields |                         no field expires: not a byte more than the fields
-//!   | MarkedBox of  fields | times: a sorted set of fields by time | what is hidden
+//!   | a Listpack or a table of fields |                         no field expires: no extra memory
+//!   | MarkedBox of  fields | times: a sorted set of fields by time | which fields are hidden
 //! ```
 //!
-//! Rules of Redis (`hash-max-listpack-entries`, `hash-max-listpack-value`; OBJECT ENCODING): the conversion goes one
-//! way, and a removal converts nothing. In a listpack fields stand in the order of their arrival, and one that gets
-//! another value keeps its place.
+//! Encodings follow Redis (`hash-max-listpack-entries`, `hash-max-listpack-value`; OBJECT ENCODING): conversion is
+//! one-way, and a removal never converts. A listpack keeps fields in insertion order, and an updated field keeps its
+//! position.
 //!
-//! A field whose time is over is there until somebody removes it ([`Hash::take_due`]); until then it can be hidden
-//! from every look ([`Hash::hide_until`]), which is what the doors of the keyspace do.
+//! An expired field remains stored until it is removed ([`Hash::take_due`]). Until then, the keyspace's access methods
+//! hide it from all reads ([`Hash::hide_until`]).
 
 mod fields;
 mod times;
@@ -37,20 +37,20 @@ mod tests;
 #[cfg(test)]
 mod timed_tests;
 
-/// Latest time at which a field can expire, Unix ms: what Redis 7.4 has room for.
+/// Maximum field expiry time in Unix ms, the largest that Redis 7.4 can store.
 pub const FIELD_EXPIRY_MAX_MS: i64 = (1 << 46) - 1;
 
-/// Up to where a hash stays packed.
+/// Size limits for keeping a hash in a listpack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HashLimits {
-    /// Fields of a listpack.
+    /// Maximum number of fields in a listpack.
     pub max_listpack_entries: usize,
-    /// Bytes of a listpack's longest field or value.
+    /// Maximum length in bytes of a field or value in a listpack.
     pub max_listpack_value: usize,
 }
 
 impl Default for HashLimits {
-    /// The defaults of Redis 7.0 and 7.2.
+    /// Returns the defaults of Redis 7.0 and 7.2.
     fn default() -> Self {
         HashLimits {
             max_listpack_entries: 512,
@@ -66,7 +66,7 @@ pub type Pair<'a> = (Item<'a>, Item<'a>);
 #[derive(Clone)]
 pub struct Hash(Tagged2<Fields, MarkedBox<Timed>>);
 
-/// A hash of which some fields expire: `times` is not empty.
+/// A hash with expiring fields. `times` is never empty.
 #[derive(Clone)]
 struct Timed {
     fields: Fields,
@@ -74,7 +74,7 @@ struct Timed {
 }
 
 impl Timed {
-    /// Tells a snapshot's walk that a field or its time is about to change.
+    /// Notifies a running snapshot that a field or its expiry is about to change.
     fn keep_old(&mut self, field: &[u8]) {
         if let Some(table) = self.fields.as_table_mut()
             && table.is_walked()
@@ -90,7 +90,7 @@ impl Undoable for Hash {
     }
 
     fn elements(&self) -> usize {
-        // Hidden fields are walked as well.
+        // The snapshot includes hidden fields.
         self.fields().as_table().map_or(0, HashTable::len)
     }
 
@@ -118,7 +118,7 @@ impl Undoable for Hash {
         };
         fields.as_table_mut().is_none_or(|table| {
             table.walk(most, |field, value, old_time| {
-                // What has not changed has the time that it had.
+                // An unchanged field still has its original expiry.
                 let at_ms = old_time.unwrap_or_else(|| times.and_then(|times| times.get(field)));
                 each(Element::Field(field, value, at_ms));
             })
@@ -149,24 +149,24 @@ impl From<Fields> for Hash {
 }
 
 impl Hash {
-    /// An empty hash.
+    /// Creates an empty hash.
     pub fn new() -> Self {
         Fields::new().into()
     }
 
-    /// A hash of a listpack's entries, field and value in turn, converted if these are above the limit. None if a
-    /// field has no value or is there twice.
+    /// Creates a hash from a listpack of alternating fields and values, converting it if it exceeds the limit. Returns
+    /// `None` if a field is duplicated or has no value.
     pub fn from_listpack(pack: Listpack, limits: &HashLimits) -> Option<Self> {
         Fields::from_listpack(pack, limits).map(Self::from)
     }
 
-    /// Prepares for a command that sets up to `additions` fields: more than the limit need no listpack at first.
-    /// Redis 7.2 decides by this count, before duplicates are known.
+    /// Prepares for setting up to `additions` fields, converting to a table up front if that exceeds the listpack
+    /// limit. Redis 7.2 also decides on this count, before duplicates are known.
     pub fn expect(&mut self, additions: usize, limits: &HashLimits) {
         self.fields_mut().expect(additions, limits);
     }
 
-    /// The value of a field.
+    /// Returns the value of a field.
     pub fn get(&self, field: &[u8]) -> Option<Item<'_>> {
         match self.0.as_ref() {
             OneOf2::A(fields) => fields.get(field),
@@ -175,12 +175,12 @@ impl Hash {
         }
     }
 
-    /// Length in bytes of the value of a field.
+    /// Returns the length in bytes of the value of a field.
     pub fn value_len(&self, field: &[u8]) -> Option<usize> {
         self.get(field).map(|value| value.byte_len())
     }
 
-    /// Whether a field is there.
+    /// Returns `true` if the field exists.
     pub fn contains(&self, field: &[u8]) -> bool {
         match self.0.as_ref() {
             OneOf2::A(fields) => fields.contains(field),
@@ -188,7 +188,7 @@ impl Hash {
         }
     }
 
-    /// Sets the value of a field, which lives for ever from now on. True if the field is new.
+    /// Sets a field's value and clears its expiry. Returns `true` if the field is new.
     pub fn set(&mut self, field: &[u8], value: &[u8], limits: &HashLimits) -> bool {
         match self.0.as_mut() {
             OneOf2::A(fields) => fields.set(field, value, limits),
@@ -203,8 +203,7 @@ impl Hash {
         }
     }
 
-    /// Changes the value of a field, which keeps the time at which it expires; sets it if it is not there. True if it
-    /// is new.
+    /// Sets a field's value and keeps any existing expiry. Returns `true` if the field is new.
     pub fn update(&mut self, field: &[u8], value: &[u8], limits: &HashLimits) -> bool {
         match self.0.as_mut() {
             OneOf2::A(fields) => fields.set(field, value, limits),
@@ -216,7 +215,7 @@ impl Hash {
         }
     }
 
-    /// Takes a field out. True if it was there.
+    /// Removes a field. Returns `true` if it existed.
     pub fn remove(&mut self, field: &[u8]) -> bool {
         match self.0.as_mut() {
             OneOf2::A(fields) => fields.remove(field),
@@ -231,7 +230,7 @@ impl Hash {
         }
     }
 
-    /// Number of fields.
+    /// Returns the number of fields.
     pub fn len(&self) -> usize {
         match self.0.as_ref() {
             OneOf2::A(fields) => fields.len(),
@@ -239,12 +238,12 @@ impl Hash {
         }
     }
 
-    /// Whether there is no field.
+    /// Returns `true` if there are no fields.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// All fields with their values: by arrival in a listpack, in no order in a table.
+    /// Iterates over the fields and values, in insertion order for a listpack and in arbitrary order for a table.
     pub fn iter(&self) -> Iter<'_> {
         Iter {
             fields: self.fields().iter(),
@@ -252,7 +251,7 @@ impl Hash {
         }
     }
 
-    /// One field with its value, all equally likely.
+    /// Returns a uniformly random field with its value.
     pub fn random<R: Rng + ?Sized>(&self, rng: &mut R) -> Option<Pair<'_>> {
         match self.hiding() {
             None => self.fields().random(rng),
@@ -260,8 +259,8 @@ impl Hash {
         }
     }
 
-    /// `count` different fields (all, if there are fewer) with their values, all choices equally likely. Their order
-    /// is that of the encoding or of the draw: no secret, and not itself random.
+    /// Returns a uniform sample of `count` distinct fields with their values, or all fields if there are fewer. They
+    /// come in storage or draw order, which is not necessarily random.
     pub fn sample<R: Rng + ?Sized>(&self, count: usize, rng: &mut R) -> Vec<Pair<'_>> {
         match self.hiding() {
             None => self.fields().sample(count, rng),
@@ -269,11 +268,11 @@ impl Hash {
         }
     }
 
-    /// Visits some fields with their values and answers the next cursor, 0 at the end. Start with cursor 0; any
-    /// number is valid.
+    /// Visits some fields and values and returns the next cursor, or 0 at the end. Start with cursor 0; any number is
+    /// valid.
     ///
-    /// Of a table it visits whole buckets until `count` fields or more were visited; a listpack it visits at once.
-    /// A field that stays from a scan's first call to its last is visited at least once, perhaps twice.
+    /// A table is scanned in whole buckets until at least `count` fields have been visited. A listpack is scanned in a
+    /// single call. A field that is present for the whole scan is visited at least once, and possibly twice.
     pub fn scan(&self, cursor: u64, count: usize, mut visit: impl FnMut(Item<'_>, Item<'_>)) -> u64 {
         match self.hiding() {
             None => self.fields().scan(cursor, count, visit),
@@ -285,7 +284,7 @@ impl Hash {
         }
     }
 
-    /// What OBJECT ENCODING says.
+    /// Returns the name reported by OBJECT ENCODING.
     pub fn encoding(&self) -> &'static str {
         match (self.0.as_ref(), self.fields().encoding()) {
             (OneOf2::B(_), "listpack") => "listpackex",
@@ -293,7 +292,8 @@ impl Hash {
         }
     }
 
-    /// Bytes on the heap, without what the allocator adds. Exact, so that `samples` of MEMORY USAGE is not needed.
+    /// Returns the heap usage in bytes, excluding allocator overhead. The result is exact, so the `samples` argument of
+    /// MEMORY USAGE is ignored.
     pub fn memory_usage(&self, samples: usize) -> usize {
         let times = match self.0.as_ref() {
             OneOf2::A(_) => 0,
@@ -302,13 +302,13 @@ impl Hash {
         times + self.fields().memory_usage(samples)
     }
 
-    /// Asks for what a look-up of the field reads.
+    /// Prefetches the memory that a lookup of the field reads.
     #[inline]
     pub(crate) fn prefetch(&self, field: &[u8], stage: Stage) {
         self.fields().prefetch(field, stage);
     }
 
-    /// Allocations to free, which is what dropping the hash costs.
+    /// Returns the number of allocations, which measures the cost of dropping the hash.
     pub fn free_effort(&self) -> usize {
         let times = match self.0.as_ref() {
             OneOf2::A(_) => 0,
@@ -317,7 +317,7 @@ impl Hash {
         times + self.fields().free_effort()
     }
 
-    /// The listpack, if it is one and no field expires: its bytes are what RDB stores.
+    /// Returns the listpack if that is the encoding and no field has an expiry. RDB stores its bytes verbatim.
     pub fn as_listpack(&self) -> Option<&Listpack> {
         match self.0.as_ref() {
             OneOf2::A(fields) => fields.as_listpack(),
@@ -327,7 +327,7 @@ impl Hash {
 
     // ---- fields that expire ----
 
-    /// When a field expires, Unix ms. None: there is no such field; Some(None): it lives for ever.
+    /// Returns a field's expiry in Unix ms: `None` if the field does not exist, `Some(None)` if it has no expiry.
     pub fn expiry_ms(&self, field: &[u8]) -> Option<Option<i64>> {
         if !self.contains(field) {
             return None;
@@ -338,8 +338,8 @@ impl Hash {
         })
     }
 
-    /// Lets a field expire at a time (Unix ms, from 0 to [`FIELD_EXPIRY_MAX_MS`]), or (None) live for ever. False:
-    /// there is no such field.
+    /// Sets a field's expiry (Unix ms, 0 to [`FIELD_EXPIRY_MAX_MS`]), or removes it if `at_ms` is `None`. Returns
+    /// `false` if the field does not exist.
     pub fn set_expiry_ms(&mut self, field: &[u8], at_ms: Option<i64>) -> bool {
         if !self.contains(field) {
             return false;
@@ -368,7 +368,7 @@ impl Hash {
         true
     }
 
-    /// When the next field expires, Unix ms; fields whose time is over count.
+    /// Returns the earliest field expiry in Unix ms, including fields that have already expired.
     #[inline]
     pub fn next_expiry_ms(&self) -> Option<i64> {
         match self.0.as_ref() {
@@ -377,7 +377,7 @@ impl Hash {
         }
     }
 
-    /// Number of fields that expire, those included whose time is over.
+    /// Returns the number of fields with an expiry, including those already expired.
     pub fn expiring_len(&self) -> usize {
         match self.0.as_ref() {
             OneOf2::A(_) => 0,
@@ -385,7 +385,7 @@ impl Hash {
         }
     }
 
-    /// Whether every field's time was over at `now_ms`.
+    /// Returns `true` if every field is expired at `now_ms`.
     pub fn all_due(&self, now_ms: i64) -> bool {
         match self.0.as_ref() {
             OneOf2::A(_) => false,
@@ -393,7 +393,7 @@ impl Hash {
         }
     }
 
-    /// Takes out up to `most` fields whose time was over at `now_ms`, the earliest first.
+    /// Removes up to `most` fields that are expired at `now_ms` and returns their names, earliest first.
     pub fn take_due(&mut self, now_ms: i64, most: usize) -> Vec<Box<[u8]>> {
         let OneOf2::B(timed) = self.0.as_mut() else {
             return Vec::new();
@@ -413,20 +413,20 @@ impl Hash {
         due
     }
 
-    /// From now on, no look at the hash finds a field whose time was over at `now_ms`; `i64::MIN` hides nothing.
+    /// Hides fields that are expired at `now_ms` from subsequent reads. `i64::MIN` hides nothing.
     pub fn hide_until(&mut self, now_ms: i64) {
         if let OneOf2::B(timed) = self.0.as_mut() {
             timed.times.hide_until(now_ms);
         }
     }
 
-    /// Whether fields are hidden.
+    /// Returns `true` if any field is hidden.
     pub fn hides_some(&self) -> bool {
         self.hiding().is_some()
     }
 
-    /// Every field with its value and the time at which it expires (Unix ms), hidden ones included: what a dump or a
-    /// digest is made of. [`Hash::set`] and [`Hash::set_expiry_ms`] build the same again.
+    /// Iterates over every field, including hidden ones, with its value and expiry (Unix ms). Used for dumps and
+    /// digests. [`Hash::set`] and [`Hash::set_expiry_ms`] can rebuild the hash from the output.
     pub fn iter_all(&self) -> impl Iterator<Item = (Item<'_>, Item<'_>, Option<i64>)> {
         let times = match self.0.as_ref() {
             OneOf2::A(_) => None,
@@ -452,7 +452,7 @@ impl Hash {
         }
     }
 
-    /// The times, if some field is hidden.
+    /// Returns the expiry times if any field is hidden.
     fn hiding(&self) -> Option<&FieldTimes> {
         match self.0.as_ref() {
             OneOf2::B(timed) if timed.times.hidden() > 0 => Some(&timed.times),
@@ -460,7 +460,7 @@ impl Hash {
         }
     }
 
-    /// A hash whose last time went away is an ordinary one again.
+    /// Converts back to a plain hash if no field has an expiry any more.
     fn forget_empty_times(&mut self) {
         if let OneOf2::B(timed) = self.0.as_mut()
             && timed.times.len() == 0

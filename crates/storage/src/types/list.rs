@@ -24,19 +24,19 @@ pub struct List(Tagged2<Listpack, Box<Quicklist>>);
 /// Before or after the pivot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Side {
-    /// Right before it.
+    /// Immediately before the pivot.
     Before,
-    /// Right after it.
+    /// Immediately after the pivot.
     After,
 }
 
 impl List {
-    /// A list without elements.
+    /// Creates an empty list.
     pub fn new() -> Self {
         Self(Tagged2::from_a(Listpack::new()))
     }
 
-    /// A list of the elements of `nodes`, in order: how RDB builds one. One small node becomes a listpack.
+    /// Creates a list from `nodes` in order, as when loading an RDB. A single small node becomes a listpack.
     pub fn from_nodes(nodes: impl IntoIterator<Item = Node>, limits: &ListLimits) -> Self {
         let mut list = Quicklist::from_nodes(nodes);
         let mut only = list.nodes();
@@ -52,7 +52,7 @@ impl List {
         Self(Tagged2::from_b(Box::new(list)))
     }
 
-    /// Number of elements.
+    /// Returns the number of elements.
     pub fn len(&self) -> usize {
         match self.0.as_ref() {
             OneOf2::A(pack) => pack.len(),
@@ -60,7 +60,7 @@ impl List {
         }
     }
 
-    /// Whether there are no elements.
+    /// Returns `true` if there are no elements.
     pub fn is_empty(&self) -> bool {
         match self.0.as_ref() {
             OneOf2::A(pack) => pack.is_empty(),
@@ -68,7 +68,7 @@ impl List {
         }
     }
 
-    /// The encoding's name: `listpack` or `quicklist`.
+    /// Returns the encoding's name: `listpack` or `quicklist`.
     pub fn encoding(&self) -> &'static str {
         match self.0.as_ref() {
             OneOf2::A(_) => "listpack",
@@ -76,7 +76,7 @@ impl List {
         }
     }
 
-    /// Heap bytes, estimated from `samples` nodes (0: all of them).
+    /// Estimates the heap usage in bytes from `samples` nodes (0 means all).
     pub fn memory_usage(&self, samples: usize) -> usize {
         match self.0.as_ref() {
             OneOf2::A(pack) => pack.total_bytes(),
@@ -84,7 +84,7 @@ impl List {
         }
     }
 
-    /// Number of allocations that dropping the list frees: what lazy freeing goes by.
+    /// Returns the number of allocations, which determines whether the list is freed lazily.
     pub fn free_effort(&self) -> usize {
         match self.0.as_ref() {
             OneOf2::A(_) => 1,
@@ -92,7 +92,7 @@ impl List {
         }
     }
 
-    /// The listpack, if it is one.
+    /// Returns the listpack if that is the encoding.
     pub fn as_listpack(&self) -> Option<&Listpack> {
         match self.0.as_ref() {
             OneOf2::A(pack) => Some(pack),
@@ -100,7 +100,7 @@ impl List {
         }
     }
 
-    /// The parts in order, as RDB writes them; a listpack is one part.
+    /// Iterates over the nodes in order, as RDB writes them. A listpack counts as one node.
     pub fn nodes(&self) -> impl Iterator<Item = NodeRef<'_>> {
         let (pack, list) = match self.0.as_ref() {
             OneOf2::A(pack) => (Some(NodeRef::Packed(Cow::Borrowed(pack))), None),
@@ -109,7 +109,7 @@ impl List {
         pack.into_iter().chain(list.into_iter().flatten())
     }
 
-    /// A list of the same elements that costs a step for each node: the nodes are shared until either list changes them.
+    /// Returns a copy of the list that shares its nodes copy-on-write. Costs one step per node.
     pub fn fork(&mut self) -> Self {
         match self.0.as_mut() {
             OneOf2::A(pack) => Self(Tagged2::from_a(pack.clone())),
@@ -117,14 +117,15 @@ impl List {
         }
     }
 
-    /// Number of parts that [`List::nodes`] gives.
+    /// Returns the number of nodes that [`List::nodes`] yields.
     pub fn node_count(&self) -> usize {
         self.free_effort()
     }
 
     // ---- reading ----
 
-    /// The elements that `start` and `stop` (both included; negative: from the end) name, as LRANGE and LTRIM take them.
+    /// Converts the inclusive `start` and `stop` of LRANGE and LTRIM to an index range. Negative values count from the
+    /// end.
     pub fn resolve_range(&self, start: i64, stop: i64) -> Range<usize> {
         let len = self.len() as i64;
         let from_front = |index: i64| {
@@ -143,7 +144,7 @@ impl List {
         }
     }
 
-    /// The element number that `index` (negative: from the end) names.
+    /// Converts a possibly negative `index` to an index from the front. Returns `None` if it is out of range.
     fn resolve(&self, index: i64) -> Option<usize> {
         let len = self.len();
         let index = if index < 0 {
@@ -154,7 +155,7 @@ impl List {
         (index < len).then_some(index)
     }
 
-    /// Element `index`; negative numbers count from the end.
+    /// Returns the element at `index`. Negative indexes count from the end.
     pub fn get(&self, index: i64) -> Option<Item<'_>> {
         match self.0.as_ref() {
             OneOf2::A(pack) => pack.get(index),
@@ -162,7 +163,7 @@ impl List {
         }
     }
 
-    /// The element at one end.
+    /// Returns the element at one end.
     pub fn peek(&self, end: End) -> Option<Item<'_>> {
         match (self.0.as_ref(), end) {
             (OneOf2::A(pack), End::Front) => pack.get(0),
@@ -171,7 +172,7 @@ impl List {
         }
     }
 
-    /// The elements in order.
+    /// Iterates over the elements in order.
     pub fn iter(&self) -> Iter<'_> {
         match self.0.as_ref() {
             OneOf2::A(pack) => Iter::of_pack(pack.iter(), pack.len(), End::Front),
@@ -179,7 +180,7 @@ impl List {
         }
     }
 
-    /// The elements from the last to the first.
+    /// Iterates over the elements in reverse order.
     pub fn iter_rev(&self) -> Iter<'_> {
         match self.0.as_ref() {
             OneOf2::A(pack) => Iter::of_pack(pack.iter(), pack.len(), End::Back),
@@ -187,7 +188,7 @@ impl List {
         }
     }
 
-    /// The elements of one end first.
+    /// Iterates over the elements starting from `end`.
     pub fn iter_end(&self, end: End) -> Iter<'_> {
         match end {
             End::Front => self.iter(),
@@ -195,7 +196,7 @@ impl List {
         }
     }
 
-    /// The `count` elements from number `start` on; fewer if the list ends.
+    /// Iterates over up to `count` elements starting at index `start`.
     pub fn iter_range(&self, start: usize, count: usize) -> Iter<'_> {
         match self.0.as_ref() {
             OneOf2::A(pack) => match pack.seek(start as i64) {
@@ -218,25 +219,25 @@ impl List {
         }
     }
 
-    /// Adds an element before all others.
+    /// Prepends an element.
     pub fn push_front(&mut self, value: &[u8], limits: &ListLimits) {
         self.push(End::Front, value, limits);
     }
 
-    /// Adds an element after all others.
+    /// Appends an element.
     pub fn push_back(&mut self, value: &[u8], limits: &ListLimits) {
         self.push(End::Back, value, limits);
     }
 
-    /// Removes the element at one end, which `take` gets first: nothing is copied that the caller does not copy.
+    /// Passes the element at `end` to `take` without copying it, then removes it.
     pub fn pop<R>(&mut self, end: End, limits: &ListLimits, take: impl FnOnce(Item<'_>) -> R) -> Option<R> {
         let taken = take(self.peek(end)?);
         self.remove_end(end, 1, limits);
         Some(taken)
     }
 
-    /// Removes `count` elements at one end (fewer if the list is shorter); `take` gets each first, the outermost one
-    /// first. Returns how many.
+    /// Passes up to `count` elements from `end` to `take`, outermost first, then removes them. Returns the number
+    /// removed.
     pub fn pop_many(
         &mut self,
         end: End,
@@ -260,7 +261,7 @@ impl List {
         self.pop(End::Back, limits, |item| item.to_vec())
     }
 
-    /// Removes `count` elements, at most the length, at one end.
+    /// Removes `count` elements from one end. `count` must not exceed the length.
     fn remove_end(&mut self, end: End, count: usize, limits: &ListLimits) {
         match self.0.as_mut() {
             OneOf2::B(list) if count == 1 => list.pop(end),
@@ -282,7 +283,7 @@ impl List {
         }
     }
 
-    /// Keeps the elements from `start` to `stop` (both included; negative: from the end) and removes the others.
+    /// Keeps only the elements from `start` to `stop` inclusive. Negative indexes count from the end.
     pub fn trim(&mut self, start: i64, stop: i64, limits: &ListLimits) {
         let kept = self.resolve_range(start, stop);
         let len = self.len();
@@ -291,7 +292,7 @@ impl List {
         self.shrink(limits);
     }
 
-    /// Replaces element `index` (negative: from the end); false if there is none.
+    /// Replaces the element at `index`, counted from the end if negative. Returns `false` if it does not exist.
     pub fn set(&mut self, index: i64, value: &[u8], limits: &ListLimits) -> bool {
         let Some(index) = self.resolve(index) else {
             return false;
@@ -310,7 +311,7 @@ impl List {
         true
     }
 
-    /// Puts `value` beside the first element that equals `pivot`; false if there is none.
+    /// Inserts `value` next to the first element equal to `pivot`. Returns `false` if the pivot is not found.
     pub fn insert(&mut self, side: Side, pivot: &[u8], value: &[u8], limits: &ListLimits) -> bool {
         let Some(index) = self.iter().position_of(pivot) else {
             return false;

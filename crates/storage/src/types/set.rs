@@ -1,9 +1,9 @@
-//! The set: an intset while all members are integers, a listpack while it is small, a packed table above. Knows
-//! limits and encodings, never keys, clients or replies.
+//! The set type: an intset while all members are integers, a listpack while small, and a packed table otherwise. Knows
+//! limits and encodings, but not keys, clients or replies.
 //!
-//! Rules of Redis 7.2 (`set-max-intset-entries`, `set-max-listpack-entries`, `set-max-listpack-value`; OBJECT
-//! ENCODING): an encoding only ever goes from intset over listpack to hashtable, an intset that outgrows its limit
-//! goes to hashtable at once, and a removal converts nothing.
+//! Encodings follow Redis 7.2 (`set-max-intset-entries`, `set-max-listpack-entries`, `set-max-listpack-value`; OBJECT
+//! ENCODING). Conversion only goes from intset to listpack to hashtable. An intset that outgrows its limit converts
+//! directly to hashtable, and a removal never converts.
 
 use rand::Rng;
 
@@ -18,24 +18,24 @@ use crate::encoding::tagged::{OneOf3, Tagged3};
 #[cfg(test)]
 mod tests;
 
-/// An intset is converted before its 32-bit length is in danger, whatever the limit says.
+/// Hard limit on intset members regardless of configuration, so that the 32-bit length cannot overflow.
 const MAX_INTSET_ENTRIES: usize = 1 << 30;
-/// What an entry of a listpack takes beside its bytes, at most.
+/// Maximum listpack overhead per entry, in bytes.
 const LISTPACK_ENTRY_OVERHEAD: usize = 14;
 
-/// Up to where a set stays packed.
+/// Size limits for keeping a set in an intset or listpack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SetLimits {
-    /// Members of an intset.
+    /// Maximum number of members in an intset.
     pub max_intset_entries: usize,
-    /// Members of a listpack; 0: no set becomes a listpack, as in Redis 7.0.
+    /// Maximum number of members in a listpack. 0 disables listpack sets, as in Redis 7.0.
     pub max_listpack_entries: usize,
-    /// Bytes of a listpack's longest member.
+    /// Maximum length in bytes of a member in a listpack.
     pub max_listpack_value: usize,
 }
 
 impl Default for SetLimits {
-    /// The defaults of Redis 7.2.
+    /// Returns the defaults of Redis 7.2.
     fn default() -> Self {
         SetLimits {
             max_intset_entries: 512,
@@ -71,19 +71,19 @@ impl std::fmt::Debug for Set {
 }
 
 impl Set {
-    /// An empty set; the first member decides its encoding.
+    /// Creates an empty set; the first member decides its encoding.
     pub fn new() -> Self {
         Set::of_intset(Intset::new())
     }
 
-    /// A set of an intset, converted if it is above the limit.
+    /// Creates a set from an intset, converting it if it exceeds the limit.
     pub fn from_intset(ints: Intset, limits: &SetLimits) -> Self {
         let mut set = Set::of_intset(ints);
         set.leave_long_intset(limits);
         set
     }
 
-    /// A set of a listpack's entries, converted if these are above the limit. None if two are equal.
+    /// Creates a set from a listpack, converting it if it exceeds the limit. Returns `None` if it contains duplicates.
     pub fn from_listpack(pack: Listpack, limits: &SetLimits) -> Option<Self> {
         let mut table = SetTable::new();
         for item in pack.iter() {
@@ -99,8 +99,8 @@ impl Set {
         })
     }
 
-    /// Prepares for a command that adds up to `additions` members, the first of which is `first`: what will not stay
-    /// packed need not be packed at first. Redis 7.2 chooses the encoding by this count, before duplicates are known.
+    /// Prepares for adding up to `additions` members starting with `first`, skipping any packed encoding that they
+    /// would outgrow. Redis 7.2 also chooses the encoding from this count, before duplicates are known.
     pub fn expect(&mut self, first: &[u8], additions: usize, limits: &SetLimits) {
         match self.0.as_ref() {
             OneOf3::A(ints) if ints.is_empty() => {
@@ -121,7 +121,7 @@ impl Set {
         }
     }
 
-    /// Adds a member. True if it was not there.
+    /// Adds a member. Returns `true` if it is new.
     pub fn insert(&mut self, member: &[u8], limits: &SetLimits) -> bool {
         match self.0.as_mut() {
             OneOf3::A(ints) => match parse_canonical(member) {
@@ -161,7 +161,7 @@ impl Set {
         self.become_table().insert(member, b"")
     }
 
-    /// Takes a member out. True if it was there.
+    /// Removes a member. Returns `true` if it was present.
     pub fn remove(&mut self, member: &[u8]) -> bool {
         match self.0.as_mut() {
             OneOf3::A(ints) => parse_canonical(member).is_some_and(|int| ints.remove(int)),
@@ -176,7 +176,7 @@ impl Set {
         }
     }
 
-    /// Whether a string of bytes is a member.
+    /// Returns `true` if the set contains `member`.
     pub fn contains(&self, member: &[u8]) -> bool {
         match self.0.as_ref() {
             OneOf3::A(ints) => parse_canonical(member).is_some_and(|int| ints.contains(int)),
@@ -185,7 +185,7 @@ impl Set {
         }
     }
 
-    /// Whether a member of another set is one of this.
+    /// Returns `true` if the set contains an item taken from another set.
     pub fn contains_item(&self, member: &Item<'_>) -> bool {
         match (self.0.as_ref(), member) {
             (OneOf3::A(ints), Item::Int(int)) => ints.contains(*int),
@@ -195,7 +195,7 @@ impl Set {
         }
     }
 
-    /// Number of members.
+    /// Returns the number of members.
     pub fn len(&self) -> usize {
         match self.0.as_ref() {
             OneOf3::A(ints) => ints.len(),
@@ -204,7 +204,7 @@ impl Set {
         }
     }
 
-    /// Whether there is no member.
+    /// Returns `true` if the set is empty.
     pub fn is_empty(&self) -> bool {
         match self.0.as_ref() {
             OneOf3::A(ints) => ints.is_empty(),
@@ -213,7 +213,8 @@ impl Set {
         }
     }
 
-    /// All members: ascending in an intset, by arrival in a listpack, in no order in a table.
+    /// Iterates over the members: ascending for an intset, in insertion order for a listpack, and in arbitrary order
+    /// for a table.
     pub fn iter(&self) -> Iter<'_> {
         Iter(match self.0.as_ref() {
             OneOf3::A(ints) => Source::Intset(ints.iter()),
@@ -222,7 +223,7 @@ impl Set {
         })
     }
 
-    /// One member, all equally likely.
+    /// Returns a uniformly random member.
     pub fn random<R: Rng + ?Sized>(&self, rng: &mut R) -> Option<Item<'_>> {
         match self.0.as_ref() {
             OneOf3::A(ints) => ints.random(rng).map(Item::Int),
@@ -232,8 +233,8 @@ impl Set {
         }
     }
 
-    /// `count` different members (all, if there are fewer), all choices equally likely. Their order is that of the
-    /// encoding or of the draw: no secret, and not itself random.
+    /// Returns a uniform sample of `count` distinct members, or all members if there are fewer. They come in storage or
+    /// draw order, which is not necessarily random.
     pub fn sample<R: Rng + ?Sized>(&self, count: usize, rng: &mut R) -> Vec<Item<'_>> {
         match self.0.as_ref() {
             OneOf3::A(_) | OneOf3::B(_) => select(self.iter(), self.len(), count, rng),
@@ -245,7 +246,7 @@ impl Set {
         }
     }
 
-    /// Takes out one member, all equally likely.
+    /// Removes and returns a uniformly random member.
     pub fn pop_random<R: Rng + ?Sized>(&mut self, rng: &mut R) -> Option<Vec<u8>> {
         match self.0.as_mut() {
             OneOf3::A(ints) => {
@@ -264,10 +265,11 @@ impl Set {
         }
     }
 
-    /// Visits some members and answers the next cursor, 0 at the end. Start with cursor 0; any number is valid.
+    /// Visits some members and returns the next cursor, or 0 at the end. Start with cursor 0; any number is valid.
     ///
-    /// Of a table it visits whole buckets until `count` members or more were visited; a packed set it visits at once.
-    /// A member that stays from a scan's first call to its last is visited at least once, perhaps twice.
+    /// A table is scanned in whole buckets until at least `count` members have been visited. An intset or listpack is
+    /// scanned in a single call. A member that is present for the whole scan is visited at least once, and possibly
+    /// twice.
     pub fn scan(&self, cursor: u64, count: usize, mut visit: impl FnMut(Item<'_>)) -> u64 {
         match self.0.as_ref() {
             OneOf3::A(_) | OneOf3::B(_) => {
@@ -278,7 +280,7 @@ impl Set {
         }
     }
 
-    /// What OBJECT ENCODING says.
+    /// Returns the name reported by OBJECT ENCODING.
     pub fn encoding(&self) -> &'static str {
         match self.0.as_ref() {
             OneOf3::A(_) => "intset",
@@ -287,7 +289,8 @@ impl Set {
         }
     }
 
-    /// Bytes on the heap, without what the allocator adds. Exact, so that `samples` of MEMORY USAGE is not needed.
+    /// Returns the heap usage in bytes, excluding allocator overhead. The result is exact, so the `samples` argument of
+    /// MEMORY USAGE is ignored.
     pub fn memory_usage(&self, _samples: usize) -> usize {
         match self.0.as_ref() {
             OneOf3::A(ints) => ints.total_bytes(),
@@ -296,7 +299,7 @@ impl Set {
         }
     }
 
-    /// Asks for what a look-up of the element reads.
+    /// Prefetches the memory that a lookup of the element reads.
     #[inline]
     pub(crate) fn prefetch(&self, element: &[u8], stage: Stage) {
         match self.0.as_ref() {
@@ -305,7 +308,7 @@ impl Set {
         }
     }
 
-    /// Allocations to free, which is what dropping the set costs.
+    /// Returns the number of allocations, which measures the cost of dropping the set.
     pub fn free_effort(&self) -> usize {
         match self.0.as_ref() {
             OneOf3::A(_) | OneOf3::B(_) => 1,
@@ -313,7 +316,7 @@ impl Set {
         }
     }
 
-    /// The intset, if it is one: its bytes are what RDB stores.
+    /// Returns the intset if that is the encoding. RDB stores its bytes verbatim.
     pub fn as_intset(&self) -> Option<&Intset> {
         match self.0.as_ref() {
             OneOf3::A(ints) => Some(ints),
@@ -321,7 +324,7 @@ impl Set {
         }
     }
 
-    /// The listpack, if it is one: its bytes are what RDB stores.
+    /// Returns the listpack if that is the encoding. RDB stores its bytes verbatim.
     pub fn as_listpack(&self) -> Option<&Listpack> {
         match self.0.as_ref() {
             OneOf3::B(pack) => Some(pack),
@@ -329,7 +332,7 @@ impl Set {
         }
     }
 
-    /// What a snapshot walks in slices, if the set is that large.
+    /// Returns the table that a snapshot can scan in slices, if the set uses that encoding.
     pub(crate) fn undoable(&mut self) -> Option<&mut SetTable> {
         match self.0.as_mut() {
             OneOf3::C(table) => Some(table),
@@ -358,7 +361,7 @@ impl Set {
         }
     }
 
-    /// Makes it a table, if it is none, and lends that.
+    /// Converts to the table encoding if necessary and returns the table.
     fn become_table(&mut self) -> &mut SetTable {
         if !matches!(self.0.as_ref(), OneOf3::C(_)) {
             let mut table = SetTable::new();
@@ -378,7 +381,7 @@ fn has_room(pack: &Listpack, bytes: usize) -> bool {
     pack.has_room(bytes.saturating_add(LISTPACK_ENTRY_OVERHEAD))
 }
 
-/// Length of the longest member as text: the ends of the order are the longest on either side of 0.
+/// Returns the text length of the longest member, which is always the minimum or the maximum.
 fn longest_text(ints: &Intset) -> usize {
     let ends = [ints.get(0), ints.get(ints.len().wrapping_sub(1))];
     ends.into_iter()

@@ -1,5 +1,5 @@
-//! The stream: a log of entries with ascending ids, in macro nodes of many entries each, and the groups that read it.
-//! Knows ids and limits, never keys, clients, clocks or replies.
+//! The stream type: a log of entries with ascending ids, packed into macro nodes, plus its consumer groups. Knows ids
+//! and limits, but not keys, clients, clocks or replies.
 //!
 //! ```text
 //!   nodes, ordered by the id of their first entry        groups, by name
@@ -8,9 +8,9 @@
 //!   ...                                                  consumers -> ids
 //! ```
 //!
-//! Entries are appended to the last node until that passes `stream-node-max-bytes` or `-entries`; they leave by being
-//! marked, or with their whole node. 100 entries of two small fields share one allocation, about 14 bytes each. An
-//! empty stream is a value like any other: its key stays.
+//! Entries are appended to the last node until it exceeds `stream-node-max-bytes` or `-entries`. They are removed by
+//! marking them deleted or by dropping their whole node. 100 entries with two small fields share one allocation, at
+//! about 14 bytes each. An empty stream is a valid value and keeps its key.
 
 use std::collections::BTreeMap;
 
@@ -39,10 +39,10 @@ pub use refs::{Deleted, References};
 pub use restore::{Damaged, Restore};
 pub use trim::{Bound, Trim};
 
-/// Highest number of entries that a stream counts as added: commands and files hold it as a signed number.
+/// Maximum value of the entries-added counter, which commands and files represent as a signed number.
 pub const MAX_ENTRIES_ADDED: u64 = i64::MAX as u64;
 
-/// Up to where a macro node grows.
+/// Size limits of a macro node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StreamLimits {
     /// `stream-node-max-bytes`; 0: as many as a listpack can hold.
@@ -63,36 +63,37 @@ impl Default for StreamLimits {
 /// Why an entry cannot be added.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AppendError {
-    /// The id is not greater than all that were there.
+    /// The id is not greater than the stream's last id.
     #[error("the id is not greater than the last one")]
     NotNewer,
-    /// No node can hold it.
+    /// The entry is too large for any node.
     #[error("the entry is larger than a node can be")]
     TooLarge,
 }
 
-/// A stream, 8 bytes. A copy shares nodes and pending entries until either of the two changes them.
+/// A stream, 8 bytes. A clone shares nodes and pending entries copy-on-write.
 #[derive(Clone)]
 pub struct Stream(Box<Inner>);
 
-/// Macro nodes by their first ids. A copy shares them; the first change after that copies one block of them, some 100 KiB.
+/// Macro nodes indexed by first id. A clone shares them, and the first change afterwards copies one block of about 100
+/// KiB.
 type Nodes = BlockMap<StreamId, Listpack, 32>;
 
 #[derive(Clone, Default)]
 struct Inner {
     nodes: Nodes,
-    /// Entries that are not deleted.
+    /// Number of live entries.
     len: u64,
-    /// The first of them, `0-0` if there are none.
+    /// Id of the first live entry, or `0-0` if there is none.
     first_id: StreamId,
-    /// The greatest id that ever was.
+    /// The greatest id ever used.
     last_id: StreamId,
-    /// The greatest id that was deleted by itself.
+    /// The greatest id deleted explicitly, as opposed to trimmed.
     max_deleted_id: StreamId,
-    /// Entries that were ever added, at most [`MAX_ENTRIES_ADDED`].
+    /// Number of entries ever added, at most [`MAX_ENTRIES_ADDED`].
     entries_added: u64,
     groups: BTreeMap<Box<[u8]>, Group>,
-    /// Ids that producers gave their messages, if any did.
+    /// Producer-assigned message ids for deduplication, if any were given.
     dedup: Option<Box<Dedup>>,
 }
 
@@ -113,39 +114,39 @@ impl std::fmt::Debug for Stream {
 }
 
 impl Stream {
-    /// A stream without entries and groups.
+    /// Creates a stream with no entries or groups.
     pub fn new() -> Self {
         Self(Box::default())
     }
 
-    // ---- numbers ----
+    // ---- metadata ----
 
-    /// Number of entries.
+    /// Returns the number of entries.
     pub fn len(&self) -> u64 {
         self.0.len
     }
 
-    /// Whether there are no entries; the stream itself may still have groups and a last id.
+    /// Returns `true` if there are no entries; the stream itself may still have groups and a last id.
     pub fn is_empty(&self) -> bool {
         self.0.len == 0
     }
 
-    /// The id of the first entry, `0-0` if there is none.
+    /// Returns the id of the first entry, `0-0` if there is none.
     pub fn first_id(&self) -> StreamId {
         self.0.first_id
     }
 
-    /// The greatest id that ever was.
+    /// Returns the greatest id ever used.
     pub fn last_id(&self) -> StreamId {
         self.0.last_id
     }
 
-    /// The greatest id that was deleted by itself (trimming does not count).
+    /// Returns the greatest id deleted explicitly. Trimming does not count.
     pub fn max_deleted_id(&self) -> StreamId {
         self.0.max_deleted_id
     }
 
-    /// How many entries were ever added.
+    /// Returns how many entries were ever added.
     pub fn entries_added(&self) -> u64 {
         self.0.entries_added
     }
@@ -170,7 +171,7 @@ impl Stream {
     /// Appends an entry.
     ///
     /// # Errors
-    /// The id is not greater than the last one, or the entry is too large; nothing has changed.
+    /// Returns an error and changes nothing if the id is not greater than the last id or the entry is too large.
     pub fn append<'f>(
         &mut self,
         id: StreamId,
@@ -188,8 +189,8 @@ impl Stream {
             bound = bound.saturating_add(both);
         }
         // A node that begins with this entry holds its fields twice.
-        const NUMBERS: usize = 128;
-        if bound.saturating_add(NUMBERS) > MAX_BYTES {
+        const ENTRY_METADATA_BYTES: usize = 128;
+        if bound.saturating_add(ENTRY_METADATA_BYTES) > MAX_BYTES {
             return Err(AppendError::TooLarge);
         }
         let max_bytes = match limits.node_max_bytes {
@@ -198,7 +199,7 @@ impl Stream {
         };
         let fits = |pack: &Listpack| {
             pack.total_bytes().saturating_add(size) < max_bytes
-                && pack.has_room(bound.saturating_add(NUMBERS))
+                && pack.has_room(bound.saturating_add(ENTRY_METADATA_BYTES))
                 && (limits.node_max_entries == 0 || {
                     let counts = node::counts(pack);
                     counts.live.saturating_add(counts.deleted) < limits.node_max_entries
@@ -223,32 +224,32 @@ impl Stream {
         Ok(())
     }
 
-    /// The entry of this id.
+    /// Returns the entry with this id.
     pub fn get(&self, id: StreamId) -> Option<Entry<'_>> {
         self.range(id, id).next()
     }
 
-    /// Whether there is an entry of this id.
+    /// Returns `true` if an entry with this id exists.
     pub fn contains(&self, id: StreamId) -> bool {
         self.get(id).is_some()
     }
 
-    /// The entries from one id to another, both included, from either end.
+    /// Returns a double-ended iterator over the entries in `from..=to`.
     pub fn range(&self, from: StreamId, to: StreamId) -> Range<'_> {
         Range::new(&self.0.nodes, from, to)
     }
 
-    /// All entries.
+    /// Iterates over all entries.
     pub fn iter(&self) -> Range<'_> {
         self.range(StreamId::ZERO, StreamId::MAX)
     }
 
-    /// The id of the last entry that is there, `0-0` if there is none.
+    /// Returns the id of the last live entry, or `0-0` if there is none.
     pub fn last_entry_id(&self) -> StreamId {
         self.iter().next_back().map_or(StreamId::ZERO, |entry| entry.id)
     }
 
-    /// Deletes the entry of this id. False if there is none.
+    /// Deletes the entry with this id. Returns `false` if it does not exist.
     pub fn remove(&mut self, id: StreamId) -> bool {
         if !self.unlink(id) {
             return false;
@@ -257,14 +258,14 @@ impl Stream {
         true
     }
 
-    /// Takes an entry out without remembering that it was deleted by itself.
+    /// Removes an entry without updating `max_deleted_id`.
     fn unlink(&mut self, id: StreamId) -> bool {
         let inner = &mut *self.0;
         let Some((first, pack)) = inner.nodes.range(..=id).next_back() else {
             return false;
         };
         let found = node::NodeIter::new(first, pack)
-            // Deleted ones may be greater than what follows: XSETID can take the last id back behind them.
+            // Deleted entries may have greater ids than later entries, because XSETID can move the last id below them.
             .filter(|raw| !raw.deleted)
             .take_while(|raw| raw.entry.id <= id)
             .find(|raw| raw.entry.id == id)
@@ -283,34 +284,34 @@ impl Stream {
         true
     }
 
-    /// Sets `first_id` to what it is.
+    /// Recomputes `first_id`.
     fn find_first(&mut self) {
         self.0.first_id = self.iter().next().map_or(StreamId::ZERO, |entry| entry.id);
     }
 
     // ---- groups ----
 
-    /// Number of groups.
+    /// Returns the number of groups.
     pub fn group_count(&self) -> usize {
         self.0.groups.len()
     }
 
-    /// The groups, by name.
+    /// Iterates over the groups in name order.
     pub fn groups(&self) -> impl ExactSizeIterator<Item = (&[u8], &Group)> {
         self.0.groups.iter().map(|(name, group)| (&**name, group))
     }
 
-    /// The group of this name.
+    /// Returns the group with this name.
     pub fn group(&self, name: &[u8]) -> Option<&Group> {
         self.0.groups.get(name)
     }
 
-    /// The same, to change.
+    /// Returns a mutable reference to the group with this name.
     pub fn group_mut(&mut self, name: &[u8]) -> Option<&mut Group> {
         self.0.groups.get_mut(name)
     }
 
-    /// Adds a group; false if there is one of this name.
+    /// Adds a group. Returns `false` if the name is taken.
     pub fn create_group(&mut self, name: &[u8], group: Group) -> bool {
         if self.0.groups.contains_key(name) {
             return false;
@@ -319,41 +320,41 @@ impl Stream {
         true
     }
 
-    /// Removes a group; false if there is none of this name.
+    /// Removes a group. Returns `false` if it does not exist.
     pub fn remove_group(&mut self, name: &[u8]) -> bool {
         self.0.groups.remove(name).is_some()
     }
 
-    // ---- messages that came before ----
+    // ---- deduplication ----
 
-    /// The ids that producers gave their messages; None if none ever did.
+    /// Returns the deduplication state, or `None` if no producer has ever supplied a message id.
     pub fn dedup(&self) -> Option<&Dedup> {
         self.0.dedup.as_deref()
     }
 
-    /// The same, to change; made if need be.
+    /// Returns a mutable reference to the deduplication state, creating it if necessary.
     pub fn dedup_mut(&mut self) -> &mut Dedup {
         self.0.dedup.get_or_insert_default()
     }
 
-    // ---- form ----
+    // ---- encoding ----
 
-    /// The macro nodes: the id of the first entry and the listpack, as RDB stores them.
+    /// Iterates over the macro nodes as RDB stores them: the first entry's id and the listpack.
     pub fn nodes(&self) -> impl Iterator<Item = (StreamId, &Listpack)> {
         self.0.nodes.iter()
     }
 
-    /// Number of macro nodes.
+    /// Returns the number of macro nodes.
     pub fn node_count(&self) -> usize {
         self.0.nodes.len()
     }
 
-    /// What OBJECT ENCODING says.
+    /// Returns the name reported by OBJECT ENCODING.
     pub fn encoding(&self) -> &'static str {
         "stream"
     }
 
-    /// Estimated bytes on the heap, looking at `samples` nodes (0: all).
+    /// Estimates the heap usage in bytes from `samples` nodes (0 means all).
     pub fn memory_usage(&self, samples: usize) -> usize {
         let nodes = self.0.nodes.len();
         let looked = if samples == 0 { nodes } else { nodes.min(samples) };
@@ -374,13 +375,14 @@ impl Stream {
         size_of::<Inner>() + packs + self.0.nodes.memory_usage() + groups + dedup
     }
 
-    /// Allocations to free, roughly.
+    /// Returns the approximate number of allocations to free.
     pub fn free_effort(&self) -> usize {
         let groups: usize = self.groups().map(|(_, group)| group.free_effort()).sum();
         1 + self.0.nodes.len() + groups + self.dedup().map_or(0, Dedup::free_effort)
     }
 
-    /// Number of nodes that a radix tree over the nodes' keys has, which is how Redis keeps them: XINFO STREAM tells.
+    /// Returns the number of nodes in the radix tree that Redis would use to index the macro nodes. Reported by XINFO
+    /// STREAM.
     pub fn radix_tree_nodes(&self) -> usize {
         let keys: Vec<[u8; 16]> = self.nodes().map(|(first, _)| first.to_bytes()).collect();
         match keys.as_slice() {
@@ -390,7 +392,7 @@ impl Stream {
     }
 }
 
-/// Nodes of the part of a radix tree below a common prefix of `depth` bytes. The keys are sorted, and no two are equal.
+/// Counts the radix tree nodes below a common prefix of `depth` bytes. The keys must be sorted and distinct.
 fn radix_nodes(keys: &[[u8; 16]], depth: usize) -> usize {
     let (Some(first), Some(last)) = (keys.first(), keys.last()) else {
         return 0;

@@ -1,7 +1,7 @@
 //! The sorted set: members with scores, ordered by score and then by bytes.
 //!
-//! Knows nothing of commands: flags such as NX or GT, NaN, and what is replied are the caller's. Ranges by score or by
-//! member become ranges of ranks first, whose length is the count and which iterate and remove alike.
+//! Knows nothing of commands: the caller handles flags such as NX or GT, NaN, and replies. Score and member ranges are
+//! first converted to rank ranges, which are then used for counting, iteration and removal.
 
 mod packed;
 mod range;
@@ -21,17 +21,17 @@ use crate::encoding::tagged::{OneOf2, Tagged2};
 use packed::PackedIter;
 pub use range::{LexBound, ScoreRange};
 
-/// When a sorted set leaves the listpack: options `zset-max-listpack-entries` and `zset-max-listpack-value`.
+/// Size limits for keeping a sorted set in a listpack: `zset-max-listpack-entries` and `zset-max-listpack-value`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ZsetLimits {
-    /// The most members a listpack holds.
+    /// Maximum number of members in a listpack.
     pub max_listpack_entries: usize,
     /// The longest member a listpack holds, in bytes.
     pub max_listpack_value: usize,
 }
 
 impl Default for ZsetLimits {
-    /// Redis's defaults.
+    /// Returns the Redis defaults.
     fn default() -> Self {
         Self {
             max_listpack_entries: 128,
@@ -40,24 +40,24 @@ impl Default for ZsetLimits {
     }
 }
 
-/// What [`Zset::insert`] did.
+/// The result of [`Zset::insert`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
     /// The member is new.
     Added,
-    /// The member has another score now.
+    /// The member's score changed.
     Updated,
-    /// The member had this score.
+    /// The member already had this score.
     Unchanged,
 }
 
 /// Why a listpack is not a sorted set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ZsetError {
-    /// A member has no score behind it.
+    /// A member is not followed by a score.
     #[error("a sorted set's listpack has an odd number of entries")]
     OddLength,
-    /// An entry in a score's place is not a number.
+    /// A score is not a number.
     #[error("a sorted set's listpack has a score that is not a number")]
     Score,
     /// A member occurs twice.
@@ -65,9 +65,9 @@ pub enum ZsetError {
     Duplicate,
 }
 
-/// A sorted set, 8 bytes: "listpack" while small, else "skiplist" by name and a counted B+tree with a hash index
-/// inside ([`BigZset`]). It never goes back to a listpack by itself; a result built anew chooses afresh
-/// ([`Zset::from_unsorted`]). Scores are never NaN; 0 and -0 are equal.
+/// A sorted set, 8 bytes. A small set is a listpack. A large one reports "skiplist" but is really a counted B+tree with
+/// a hash index ([`BigZset`]). It never converts back automatically, but a newly built result chooses its own encoding
+/// ([`Zset::from_unsorted`]). Scores are never NaN, and 0 equals -0.
 #[derive(Debug, Clone)]
 pub struct Zset(Tagged2<Listpack, Box<BigZset>>);
 
@@ -78,18 +78,19 @@ impl Default for Zset {
 }
 
 impl Zset {
-    /// An empty sorted set.
+    /// Creates an empty sorted set.
     pub fn new() -> Self {
         Self(Tagged2::from_a(Listpack::new()))
     }
 
-    /// Builds a sorted set in the encoding that fits; of a member that occurs twice, the last score holds.
+    /// Builds a sorted set in the appropriate encoding. If a member is repeated, its last score wins.
     pub fn from_unsorted<M: AsRef<[u8]>>(
         members: impl IntoIterator<Item = (M, f64)>,
         limits: &ZsetLimits,
     ) -> Self {
         let members = members.into_iter();
-        // One that will be large is so from the start, which spares a conversion, and keeps the sign of -0.
+        // Use the large encoding from the start if it will be needed. This avoids a conversion and preserves the sign
+        // of -0.
         let large = members.size_hint().0 > limits.max_listpack_entries;
         let mut zset = if large {
             Self(Tagged2::from_b(Box::default()))
@@ -100,7 +101,7 @@ impl Zset {
             zset.insert(member.as_ref(), score, limits);
         }
         if large && zset.len() <= limits.max_listpack_entries {
-            // Members were given twice.
+            // The input had duplicates, so the set is small after all.
             let members = zset.iter().map(|(member, score)| (member.to_cow(), score));
             return members.fold(Self::new(), |mut small, (member, score)| {
                 small.insert(&member, score, limits);
@@ -110,8 +111,8 @@ impl Zset {
         zset
     }
 
-    /// Takes over the listpack of an RDB file. One that is out of order is sorted; one that has more members than the
-    /// limit is converted.
+    /// Creates a sorted set from an RDB listpack. Sorts it if it is out of order, and converts it if it has too many
+    /// members.
     pub fn from_listpack(pack: Listpack, limits: &ZsetLimits) -> Result<Self, ZsetError> {
         let items = pack.len();
         if !items.is_multiple_of(2) {
@@ -125,7 +126,7 @@ impl Zset {
         {
             return Err(ZsetError::Score);
         }
-        // No room for all that are said to be there: two bytes of a listpack would take more than twenty here.
+        // Do not preallocate for the declared count, because two listpack bytes would take more than twenty here.
         let mut seen = HashSet::with_capacity((items / 2).min(limits.max_listpack_entries));
         if !packed::pairs(&pack).all(|pair| seen.insert(pair.member.to_cow())) {
             return Err(ZsetError::Duplicate);
@@ -151,7 +152,7 @@ impl Zset {
         Ok(Self::from_unsorted(members, &limits))
     }
 
-    /// The listpack, if that is the encoding: RDB files carry its bytes as they are.
+    /// Returns the listpack if that is the encoding. RDB stores its bytes verbatim.
     pub fn as_listpack(&self) -> Option<&Listpack> {
         match self.0.as_ref() {
             OneOf2::A(pack) => Some(pack),
@@ -159,7 +160,7 @@ impl Zset {
         }
     }
 
-    /// The number of members.
+    /// Returns the number of members.
     pub fn len(&self) -> usize {
         match self.0.as_ref() {
             OneOf2::A(pack) => pack.len() / 2,
@@ -167,12 +168,12 @@ impl Zset {
         }
     }
 
-    /// Whether there are no members.
+    /// Returns `true` if there are no members.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The encoding's name, as OBJECT ENCODING gives it.
+    /// Returns the name reported by OBJECT ENCODING.
     pub fn encoding(&self) -> &'static str {
         match self.0.as_ref() {
             OneOf2::A(_) => "listpack",
@@ -180,7 +181,7 @@ impl Zset {
         }
     }
 
-    /// The score of a member.
+    /// Returns the score of a member.
     pub fn score(&self, member: &[u8]) -> Option<f64> {
         match self.0.as_ref() {
             OneOf2::A(pack) => packed::find(pack, member).map(|(_, score)| score),
@@ -236,7 +237,7 @@ impl Zset {
         }
     }
 
-    /// The member's place from the lowest score, 0 being the first.
+    /// Returns the member's zero-based rank in ascending score order.
     pub fn rank(&self, member: &[u8]) -> Option<usize> {
         match self.0.as_ref() {
             OneOf2::A(pack) => packed::pairs(pack).position(|pair| pair.member.eq_bytes(member)),
@@ -244,12 +245,13 @@ impl Zset {
         }
     }
 
-    /// The member's place from the highest score, 0 being the first.
+    /// Returns the member's zero-based rank in descending score order.
     pub fn rev_rank(&self, member: &[u8]) -> Option<usize> {
         self.rank(member).map(|rank| self.len() - 1 - rank)
     }
 
-    /// The ranks of the members whose scores are in the range. Its length is the count. O(log n) when large.
+    /// Returns the rank range of the members whose scores are in `range`; its length is their count. O(log n) for a
+    /// large set.
     pub fn score_range(&self, range: &ScoreRange) -> Range<usize> {
         let (start, end) = match self.0.as_ref() {
             OneOf2::A(pack) => (
@@ -264,8 +266,8 @@ impl Zset {
         start..end.max(start)
     }
 
-    /// The ranks of the members from `min` to `max`. Its length is the count. O(log n) when large. Has a meaning only
-    /// if all scores are equal, as in Redis.
+    /// Returns the rank range of the members from `min` to `max`; its length is their count. O(log n) for a large set.
+    /// As in Redis, this is meaningful only if all scores are equal.
     pub fn lex_range(&self, min: LexBound<'_>, max: LexBound<'_>) -> Range<usize> {
         let (start, end) = match self.0.as_ref() {
             OneOf2::A(pack) => (
@@ -282,7 +284,7 @@ impl Zset {
         start..end.max(start)
     }
 
-    /// The member with this rank, and its score.
+    /// Returns the member with this rank, and its score.
     pub fn get(&self, rank: usize) -> Option<(Item<'_>, f64)> {
         match self.0.as_ref() {
             OneOf2::A(_) => self.range(rank..rank.saturating_add(1)).next(),
@@ -290,13 +292,13 @@ impl Zset {
         }
     }
 
-    /// All members with their scores, from either end.
+    /// Returns a double-ended iterator over all members and scores.
     pub fn iter(&self) -> Iter<'_> {
         self.range(0..usize::MAX)
     }
 
-    /// The members with these ranks, from either end (`rev()` for the descending order). The range is cut to what
-    /// exists.
+    /// Returns a double-ended iterator over the members with these ranks (use `rev()` for descending order). The range
+    /// is clamped to the set's size.
     pub fn range(&self, ranks: Range<usize>) -> Iter<'_> {
         Iter(match self.0.as_ref() {
             OneOf2::A(pack) => Either::Packed(PackedIter::new(pack, ranks, pack.len() / 2)),
@@ -304,8 +306,8 @@ impl Zset {
         })
     }
 
-    /// Removes the members with these ranks and hands each to `each`, in ascending order; returns how many. The range
-    /// is cut to what exists.
+    /// Removes the members with these ranks and passes them to `each` in ascending order. Returns the number removed.
+    /// The range is clamped to the set's size.
     pub fn remove_range(&mut self, ranks: Range<usize>, mut each: impl FnMut(Item<'_>, f64)) -> usize {
         let removed = self.range(ranks.clone()).len();
         match self.0.as_mut() {
@@ -342,13 +344,13 @@ impl Zset {
         popped
     }
 
-    /// A member, each with the same probability.
+    /// Returns a uniformly random member.
     pub fn random<R: Rng + ?Sized>(&self, rng: &mut R) -> Option<(Item<'_>, f64)> {
         let len = self.len();
         (len > 0).then(|| self.get(rng.random_range(0..len))).flatten()
     }
 
-    /// Hands `count` different members to `each`, or all if there are fewer, in no particular order.
+    /// Passes `count` distinct random members to `each` in no particular order, or all members if there are fewer.
     pub fn random_distinct<R: Rng + ?Sized>(
         &self,
         count: usize,
@@ -367,9 +369,9 @@ impl Zset {
         }
     }
 
-    /// One step of ZSCAN: hands some members to `each` and returns the next cursor, 0 at the end. A listpack is handed
-    /// over as a whole. A member that is present from the first call to the last is handed over at least once,
-    /// however the set grows or shrinks meanwhile.
+    /// Performs one ZSCAN step: passes some members to `each` and returns the next cursor, or 0 at the end. A listpack
+    /// is scanned in a single call. A member that is present for the whole scan is visited at least once, even if the
+    /// set grows or shrinks.
     pub fn scan(&self, cursor: u64, mut each: impl FnMut(Item<'_>, f64)) -> u64 {
         match self.0.as_ref() {
             OneOf2::A(_) => {
@@ -380,7 +382,7 @@ impl Zset {
         }
     }
 
-    /// What a snapshot walks in slices, if the sorted set is that large.
+    /// Returns the large encoding, which a snapshot can scan in slices, if the sorted set uses it.
     pub(crate) fn undoable(&mut self) -> Option<&mut BigZset> {
         match self.0.as_mut() {
             OneOf2::B(big) => Some(big),
@@ -388,7 +390,7 @@ impl Zset {
         }
     }
 
-    /// Heap bytes held. Counted exactly, so `samples` makes no difference.
+    /// Returns the heap usage in bytes. The result is exact, so `samples` is ignored.
     pub fn memory_usage(&self, _samples: usize) -> usize {
         match self.0.as_ref() {
             OneOf2::A(pack) => pack.total_bytes(),
@@ -396,7 +398,7 @@ impl Zset {
         }
     }
 
-    /// Asks for what a look-up of the element reads.
+    /// Prefetches the memory that a lookup of the element reads.
     #[inline]
     pub(crate) fn prefetch(&self, element: &[u8], stage: Stage) {
         match self.0.as_ref() {
@@ -405,7 +407,7 @@ impl Zset {
         }
     }
 
-    /// The number of heap allocations, which is the work of freeing it.
+    /// Returns the number of heap allocations, which measures the cost of dropping the set.
     pub fn free_effort(&self) -> usize {
         match self.0.as_ref() {
             OneOf2::A(_) => 1,
@@ -414,7 +416,7 @@ impl Zset {
     }
 }
 
-/// What a pair takes in a listpack beside the member, at most.
+/// Maximum bytes that a listpack pair takes in addition to the member itself.
 const PAIR_OVERHEAD: usize = 64;
 
 /// Members and scores in order: iterator of [`Zset::range`].

@@ -23,7 +23,7 @@ impl Kind {
         Self::Stream,
     ];
 
-    /// The name that TYPE answers.
+    /// Returns the name reported by TYPE.
     pub const fn name(self) -> &'static str {
         match self {
             Self::String => "string",

@@ -1,4 +1,4 @@
-//! Bits against BITCOUNT, BITPOS, BITOP and BITFIELD.
+//! Compares bit operations with Redis's BITCOUNT, BITPOS, BITOP and BITFIELD.
 
 use crate::{
     cmd,
@@ -8,7 +8,7 @@ use holdfast_storage::bitfield::{FieldType, Overflow};
 use holdfast_storage::bitops::{BitOp, Unit, combine, count_range, not, position};
 use rand::{Rng, SeedableRng, rngs::SmallRng};
 
-/// Random bytes with long runs of zeros and ones.
+/// Generates random bytes with long runs of zeros and ones.
 fn string(rng: &mut SmallRng) -> Vec<u8> {
     let mut out = Vec::new();
     for _ in 0..rng.random_range(0..5) {

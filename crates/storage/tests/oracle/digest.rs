@@ -1,4 +1,4 @@
-//! Digests against DEBUG DIGEST and DEBUG DIGEST-VALUE, for every type and several databases.
+//! Compares digests with Redis's DEBUG DIGEST and DEBUG DIGEST-VALUE, for every type and several databases.
 
 use crate::{cmd, redis::Redis};
 use holdfast_storage::digest::{DatasetDigest, Digest, DigestType, ValueDigest};

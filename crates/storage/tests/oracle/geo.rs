@@ -1,4 +1,4 @@
-//! Points, distances and searches against the GEO commands.
+//! Compares points, distances and searches with Redis's GEO commands.
 
 use crate::{
     cmd,

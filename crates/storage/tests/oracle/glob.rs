@@ -1,4 +1,4 @@
-//! Patterns against SSCAN (case matters) and FUNCTION LIST and CONFIG GET (it does not).
+//! Compares glob matching with Redis's SSCAN (case-sensitive), and FUNCTION LIST and CONFIG GET (case-insensitive).
 
 use crate::{
     cmd,
@@ -29,7 +29,7 @@ fn the_same_members_match() {
     }
     for _ in 0..30_000 {
         let pattern = random(&mut rng, b"aabbc****?[[]]^-\\", 9);
-        // SCAN does not look at the members for a lone star.
+        // SCAN skips matching if the pattern is a single `*`.
         if pattern == b"*" {
             continue;
         }

@@ -1,4 +1,4 @@
-//! HyperLogLogs against PFADD, PFCOUNT, PFMERGE and PFDEBUG: replies and bytes.
+//! Compares HyperLogLog replies and bytes with Redis's PFADD, PFCOUNT, PFMERGE and PFDEBUG.
 
 use crate::{
     cmd,

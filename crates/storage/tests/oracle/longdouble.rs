@@ -1,4 +1,4 @@
-//! Sums of floats against INCRBYFLOAT and HINCRBYFLOAT.
+//! Compares float sums with Redis's INCRBYFLOAT and HINCRBYFLOAT.
 
 use crate::{
     cmd,
@@ -13,7 +13,7 @@ fn digits(rng: &mut SmallRng, max: usize) -> String {
         .collect()
 }
 
-/// Numbers of every size, most of them small and with few digits.
+/// Generates numbers of every magnitude, mostly small and with few digits.
 fn number(rng: &mut SmallRng) -> String {
     let sign = ["", "", "-", "+"][rng.random_range(0..4)];
     let spread = [3, 20, 60, 1500][rng.random_range(0..4)];

@@ -1,4 +1,4 @@
-//! Numbers against INCRBY, ZADD, ZSCORE and ZCOUNT.
+//! Compares number handling with Redis's INCRBY, ZADD, ZSCORE and ZCOUNT.
 
 use crate::{
     cmd,
@@ -7,7 +7,7 @@ use crate::{
 use holdfast_storage::numeric::{format_f64_17g, parse_f64, parse_i64, parse_score_bound};
 use rand::{Rng, SeedableRng, rngs::SmallRng};
 
-/// Texts that are numbers, nearly so, or not at all.
+/// Generates valid, nearly valid and invalid number strings.
 fn texts(seed: u64, count: usize) -> Vec<Vec<u8>> {
     const PARTS: [&str; 30] = [
         "",

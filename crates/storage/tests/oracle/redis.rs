@@ -1,4 +1,4 @@
-//! A private `redis-server` on a Unix socket, and the least client that can drive it. Knows no command.
+//! A private `redis-server` on a Unix socket, with a minimal client. Knows no commands.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;
@@ -18,7 +18,7 @@ pub enum Reply {
 }
 
 impl Reply {
-    /// The bytes of a bulk or status reply.
+    /// Returns the bytes of a bulk or status reply.
     pub fn bytes(self) -> Vec<u8> {
         match self {
             Reply::Bulk(bytes) => bytes,
@@ -54,7 +54,7 @@ pub struct Redis {
 }
 
 impl Redis {
-    /// Starts a server with DEBUG enabled, no files, and `options` besides (`["--cluster-enabled", "yes"]`).
+    /// Starts a server with DEBUG enabled, no persistence, and extra `options` such as `["--cluster-enabled", "yes"]`.
     pub fn start(options: &[&str]) -> Redis {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let name = format!(

@@ -1,4 +1,4 @@
-//! Slots against CLUSTER KEYSLOT.
+//! Compares hash slots with Redis's CLUSTER KEYSLOT.
 
 use crate::{cmd, redis::Redis};
 use holdfast_storage::slot::key_slot;

@@ -1,9 +1,9 @@
-//! Random rules of users, and what these users may do. Nobody logs in: ACL DRYRUN asks for them.
+//! Random ACL rules and permission checks. The checks use ACL DRYRUN instead of logging in.
 
 use super::{FAMILIES, Family, Maker};
 use crate::differential::pool::{Args, Command, Pool, cmd};
 
-/// The users, who are removed before a stream begins.
+/// The test users, which are deleted before a stream starts.
 pub(crate) const USERS: [&str; 3] = ["u:0", "u:1", "u:2"];
 
 pub(super) const MAKERS: &[Maker] = &[
@@ -122,7 +122,7 @@ fn any_rule(p: &mut Pool) -> Vec<u8> {
     }
 }
 
-/// A rule that is mostly right.
+/// Returns a rule that is usually valid.
 fn right_rule(p: &mut Pool) -> Vec<u8> {
     const SWITCHES: &[&str] = &[
         "on",
@@ -170,7 +170,7 @@ fn selector_rule(p: &mut Pool) -> String {
         4 | 5 => format!("{sign}{}", p.one_of(COMMANDS)),
         6 => "+@all".to_owned(),
         7 => {
-            // `%RW~*` is shown otherwise than by the oracle: see docs/compatibility.md.
+            // Avoid `%RW~*`, which the oracle displays differently. See docs/compatibility.md.
             format!("{}{}", p.one_of(&["%R~", "%W~", "%r~"]), p.one_of(PATTERNS))
         }
         _ => format!("~{}", p.one_of(PATTERNS)),

@@ -1,10 +1,10 @@
-//! Random commands on keys as such, databases, times to live, and commands that do not exist.
+//! Random generic key, database and TTL commands, and unknown commands.
 
 use super::{Maker, lookups};
 use crate::differential::pool::Kind::{Bits, Geo, Hash, Lexical, List, Log, Scored, Set, Sketch, Text};
 use crate::differential::pool::{Command, Pool, cmd};
 
-/// Databases that the streams use.
+/// Number of databases that the command streams use.
 pub(crate) const DATABASES: u64 = 4;
 
 pub(super) const MAKERS: &[Maker] = &[
@@ -104,7 +104,7 @@ pub(super) const EXPIRY_MAKERS: &[Maker] = &[
     expire_at,
     expire_at,
     |p| {
-        // Longer than every other and than the ones before: GT and LT then have one answer.
+        // Use a TTL longer than any so far, so that GT and LT have a deterministic result.
         let seconds = 10_000_000 + p.ticket() * 1000;
         cmd("EXPIRE")
             .arg(p.any_key())
@@ -155,7 +155,7 @@ fn flush(name: &str, p: &mut Pool) -> Command {
     }
 }
 
-/// Two keys, mostly of one kind: otherwise every key soon holds what its name does not say.
+/// Builds a command with two keys, usually of the same kind. Otherwise key types would soon stop matching key names.
 fn from_to(name: &str, p: &mut Pool) -> Command {
     if p.chance(1, 5) {
         return cmd(name).arg(p.any_key()).arg(p.any_key());
@@ -176,8 +176,8 @@ fn copy(p: &mut Pool) -> Command {
     }
 }
 
-/// SORT with BY has no defined order among equals, and the oracle takes texts as numbers that newer servers refuse: what it
-/// gives is stored only with ALPHA and without BY.
+/// Builds a SORT that uses STORE only with ALPHA and without BY. With BY the order of ties is undefined, and without
+/// ALPHA the oracle accepts numbers that newer servers reject.
 fn sort(p: &mut Pool) -> Command {
     let name = p.one_of(&["SORT", "SORT", "SORT_RO"]);
     let kind = p.one_of(&[List, Set, Scored, List, Set]);
@@ -232,7 +232,7 @@ fn unknown(p: &mut Pool) -> Command {
         1 => cmd("GETT").arg(p.value()).arg(p.value()),
         2 => cmd("").arg(p.value()),
         _ => Command(vec![p.value(), p.value()]).when(true, |command| {
-            // A random word could be the name of a command; a prefix makes sure that it is none.
+            // Add a prefix so that the random word cannot be a real command name.
             let mut args = command.0;
             args[0].insert(0, b'~');
             Command(args)

@@ -100,7 +100,7 @@ fn length(p: &mut Pool) -> Vec<u8> {
     }
 }
 
-/// No STORE with ANY: which ones are found first is nobody's promise.
+/// Adds GEOSEARCH arguments. STORE is never combined with ANY, because it is unspecified which members are found first.
 fn search(command: Command, store: bool, p: &mut Pool) -> Command {
     let command = if p.chance(1, 2) {
         command.arg("FROMMEMBER").arg(place(p))

@@ -94,7 +94,7 @@ fn timeout(p: &mut Pool) -> &'static str {
 }
 
 fn lrem(p: &mut Pool) -> Command {
-    // Newer servers refuse the one number without an opposite, and the oracle removes elements.
+    // Avoid `i64::MIN`, which newer servers reject while the oracle removes elements.
     let count = match p.index() {
         least if least == i64::MIN.to_string().as_bytes() => b"0".to_vec(),
         count => count,

@@ -1,13 +1,13 @@
-//! Commands about commands: which keys does this one have?
+//! Random commands that query the keys of other commands.
 
 use crate::differential::pool::{Command, Pool, cmd};
 
 use super::{FAMILIES, Family};
 
-/// COMMAND GETKEYS of a command of another family.
+/// Builds COMMAND GETKEYS for a command of another family.
 pub(super) fn get_keys(p: &mut Pool) -> Command {
     let (family, _) = p.one_of(&FAMILIES);
-    // The generic family would come back here.
+    // The generic family would recurse into this function.
     let family = if matches!(family, Family::Generic | Family::Acl) {
         Family::Strings
     } else {

@@ -1,4 +1,4 @@
-//! The families of commands and what makes a random command of each.
+//! The command families and their random command generators.
 
 mod acl;
 mod bitmaps;
@@ -26,31 +26,31 @@ type Maker = fn(&mut Pool) -> Command;
 /// A family of commands, as `--families` names them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Family {
-    /// SET, GET, INCR and their kin.
+    /// SET, GET, INCR and related commands.
     Strings,
-    /// LPUSH, LRANGE, BLPOP and their kin.
+    /// LPUSH, LRANGE, BLPOP and related commands.
     Lists,
-    /// HSET, HGETALL and their kin.
+    /// HSET, HGETALL and related commands.
     Hashes,
-    /// SADD, SINTERSTORE, SPOP and their kin.
+    /// SADD, SINTERSTORE, SPOP and related commands.
     Sets,
-    /// ZADD, ZRANGE, ZUNIONSTORE and their kin.
+    /// ZADD, ZRANGE, ZUNIONSTORE and related commands.
     SortedSets,
-    /// XADD, XREADGROUP, XCLAIM and their kin.
+    /// XADD, XREADGROUP, XCLAIM and related commands.
     Streams,
-    /// SETBIT, BITFIELD and their kin.
+    /// SETBIT, BITFIELD and related commands.
     Bitmaps,
     /// PFADD, PFCOUNT, PFMERGE.
     Sketches,
-    /// GEOADD, GEOSEARCH and their kin.
+    /// GEOADD, GEOSEARCH and related commands.
     Geo,
-    /// Keys as such: DEL, RENAME, COPY, SORT, OBJECT and databases.
+    /// DEL, RENAME, COPY, SORT, OBJECT and database commands.
     Generic,
-    /// Times to live.
+    /// TTL commands.
     Expiry,
-    /// Users, their rules, and what they may do.
+    /// Users, rules and permissions.
     Acl,
-    /// EVAL and its kin.
+    /// EVAL and related commands.
     Scripts,
 }
 
@@ -72,7 +72,7 @@ pub const FAMILIES: [(Family, &str); 13] = [
 ];
 
 impl Family {
-    /// A random command of this family, valid more often than not.
+    /// Returns a random, usually valid command of this family.
     pub fn command(self, pool: &mut Pool) -> Command {
         let makers: &[Maker] = match self {
             Family::Strings => strings::MAKERS,

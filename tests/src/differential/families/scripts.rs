@@ -1,10 +1,10 @@
-//! Random scripts on random keys: what they read and write, and what they answer, errors included.
+//! Random scripts on random keys, covering reads, writes, replies and errors.
 
 use super::Maker;
 use crate::differential::pool::Kind::{Hash, List, Set, Text};
 use crate::differential::pool::{Command, Pool, cmd};
 
-/// Scripts that use two keys and one argument; none depends on an order that Redis leaves open.
+/// Scripts that take two keys and one argument. None depends on an order that Redis leaves unspecified.
 const SCRIPTS: &[&str] = &[
     "return redis.call('GET', KEYS[1])",
     "return redis.call('SET', KEYS[1], ARGV[1])",

@@ -8,7 +8,7 @@ pub(super) const MAKERS: &[Maker] = &[
     |p| cmd("SADD").arg(p.key(Set)).args(p.members()),
     |p| cmd("SADD").arg(p.key(Set)).args(p.members()),
     |p| {
-        // Integers alone, so that some sets stay intsets.
+        // Use only integers, so that some sets stay intsets.
         let key = p.key_of(Set);
         let numbers: Vec<_> = (0..1 + p.below(5))
             .map(|_| p.between(-70_000, 70_000).to_string().into_bytes())

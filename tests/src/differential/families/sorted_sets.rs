@@ -1,4 +1,4 @@
-//! Random commands on sorted sets. Ranges by member use the keys in which all scores are equal.
+//! Random commands on sorted sets. Lexicographical ranges use keys in which all scores are equal.
 
 use super::Maker;
 use crate::differential::pool::Kind::{Lexical, Scored, Set};
@@ -210,7 +210,7 @@ fn range_options(command: Command, scores: bool, p: &mut Pool) -> Command {
     }
 }
 
-/// Keys of sorted sets, and of sets now and then: their members count with score 1.
+/// Returns keys of sorted sets and occasionally of plain sets, whose members have the score 1.
 fn operands(p: &mut Pool) -> Vec<Vec<u8>> {
     (0..1 + p.below(3))
         .map(|_| {

@@ -1,4 +1,4 @@
-//! Random commands on streams. Ids are given, never `*`: two servers have two clocks.
+//! Random commands on streams. IDs are never `*`, because the two servers would read different times.
 
 use super::Maker;
 use crate::differential::pool::Kind::Log;
@@ -57,10 +57,10 @@ pub(super) const MAKERS: &[Maker] = &[
     |p| cmd("OBJECT").arg("ENCODING").arg(p.key(Log)),
 ];
 
-/// How many ids lie behind the newest one that are still of interest.
-const NEAR: u64 = 60;
+/// Number of recent IDs to choose from.
+const RECENT_IDS: u64 = 60;
 
-/// An id that mostly is greater than all before.
+/// Returns an ID that is usually greater than all earlier ones.
 fn new_id(p: &mut Pool) -> Vec<Vec<u8>> {
     let ms = p.ticket();
     let id = match p.below(20) {
@@ -74,9 +74,9 @@ fn new_id(p: &mut Pool) -> Vec<Vec<u8>> {
     vec![id]
 }
 
-/// An id that may well be there.
+/// Returns a recent ID that may exist.
 fn near_id(p: &mut Pool) -> Vec<u8> {
-    let ms = p.last_ticket().saturating_sub(p.below(NEAR));
+    let ms = p.last_ticket().saturating_sub(p.below(RECENT_IDS));
     if p.chance(1, 8) {
         format!("{ms}-{}", p.below(3)).into_bytes()
     } else {
@@ -246,7 +246,7 @@ fn pending(p: &mut Pool) -> Command {
     }
 }
 
-/// A time after which everything, or nothing that was not dated back, is idle.
+/// Returns a minimum idle time that matches either all entries or only backdated ones.
 fn idle(p: &mut Pool) -> &'static str {
     p.one_of(&["0", "0", "0", "1000000000", "-1", "x"])
 }

@@ -1,4 +1,4 @@
-//! The keys of the slots that travel, out of a snapshot of all keys.
+//! Filters a full snapshot down to the keys of the migrating slots.
 //!
 //! Must not know: how commands are encoded, where they are sent.
 
@@ -8,16 +8,16 @@ use holdfast_storage::slot::key_slot;
 use holdfast_storage::snapshot::{Element, Meta, Sink};
 use holdfast_storage::value::{Kind, ValueRef};
 
-/// Writes the keys of the slots, and no others.
+/// A snapshot sink that writes only the keys in the given slots.
 pub(super) struct OfSlots<'a> {
     slots: &'a SlotSet,
     pub(super) commands: Commands,
-    /// The collection whose elements come is another slot's.
+    /// True if the current collection belongs to another slot, so its elements are skipped.
     skips: bool,
 }
 
 impl<'a> OfSlots<'a> {
-    /// Nothing is written yet.
+    /// Creates an empty sink for the given slots.
     pub(super) fn new(slots: &'a SlotSet) -> Self {
         Self {
             slots,

@@ -1,4 +1,4 @@
-//! Writers of the slots wait while the last of them is sent and their owner changes.
+//! Pauses writes to the migrating slots while the final changes are sent and ownership is transferred.
 //!
 //! Must not know: what is sent meanwhile.
 
@@ -11,7 +11,7 @@ use holdfast_engine::routing::handoff::{Handoff, Hold};
 
 use super::super::Migrations;
 
-/// Writers of the slots wait for as long as this lives.
+/// A guard that pauses writes to the slots until it is dropped.
 pub(super) struct Pause<'a> {
     engine: &'a Engine,
     migrations: &'a Migrations,
@@ -21,7 +21,7 @@ pub(super) struct Pause<'a> {
 }
 
 impl<'a> Pause<'a> {
-    /// Has them wait: when this returns, none of them is writing.
+    /// Pauses writes to the slots. No write to them is in progress when this returns.
     pub(super) fn begin(
         engine: &'a Engine,
         handoff: &Arc<Handoff>,
@@ -37,7 +37,7 @@ impl<'a> Pause<'a> {
         }
     }
 
-    /// How long it has lasted.
+    /// Returns the time since the pause began.
     pub(super) fn lasts(&self) -> Duration {
         self.began.elapsed()
     }

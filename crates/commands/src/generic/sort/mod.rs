@@ -1,6 +1,6 @@
 //! SORT, SORT_RO: <https://redis.io/commands/sort>.
 //!
-//! The elements are copied first: BY and GET look other keys up, which may expire while that is done.
+//! The elements are copied first, because BY and GET look up other keys, which may expire during the lookup.
 
 mod options;
 mod order;
@@ -188,8 +188,8 @@ fn load(ctx: &mut Ctx<'_, '_>, key: &[u8], options: &mut Options<'_>) -> Result<
             By::Element | By::Pattern(_) => whole(list.iter().map(text).collect()),
         },
         Some(ValueRef::Set(set)) => {
-            // A set has no order. What is stored is replicated, and what a script reads decides what it writes: both must
-            // not depend on the order in memory.
+            // Sets are unordered. Stored results are replicated, and a script's reads determine its writes, so neither
+            // may depend on the order in memory.
             if matches!(options.by, By::Nothing) && (options.store.is_some() || in_script) {
                 (options.by, options.alpha) = (By::Element, true);
             }
@@ -246,7 +246,7 @@ fn store(ctx: &mut Ctx<'_, '_>, to: &[u8], chosen: &[Vec<u8>], get: &[Pattern<'_
             list.push_back(element, &limits);
         }
         for pattern in get {
-            // What is not there is stored as an empty string.
+            // A missing value is stored as an empty string.
             pattern.look_up(&mut ctx.data, element, |found| {
                 list.push_back(found.unwrap_or_default(), &limits);
             });

@@ -1,4 +1,4 @@
-//! The words of SORT.
+//! Parses the options of SORT.
 
 use std::ops::Range;
 
@@ -8,14 +8,14 @@ use super::pattern::Pattern;
 use crate::args::Cursor;
 use crate::error::CmdError;
 
-/// What the elements are compared by.
+/// The sort key.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum By<'a> {
     /// The elements themselves.
     Element,
     /// Values of other keys.
     Pattern(Pattern<'a>),
-    /// They are not compared: BY with a pattern that names no key for each.
+    /// No sorting, because the BY pattern does not depend on the element.
     Nothing,
 }
 
@@ -33,7 +33,7 @@ pub(super) struct Options<'a> {
 }
 
 impl<'a> Options<'a> {
-    /// Reads all words behind the key; of what is given twice, the last one holds.
+    /// Parses all arguments after the key. If an option is repeated, the last one wins.
     pub(super) fn parse(mut rest: Cursor<'a>, may_store: bool, cluster: bool) -> Result<Self, CmdError> {
         let mut o = Self {
             by: By::Element,
@@ -44,7 +44,7 @@ impl<'a> Options<'a> {
             offset: 0,
             count: -1,
         };
-        // Once one BY named no key, the others are not looked at: Redis remembers that it need not sort.
+        // As in Redis, a BY pattern that names no key disables sorting, regardless of later BY options.
         let mut unsorted = false;
         while rest.left() > 0 {
             if rest.accept("ASC") {
@@ -79,7 +79,7 @@ impl<'a> Options<'a> {
         Ok(o)
     }
 
-    /// The places that LIMIT leaves of `len`.
+    /// Returns the index range that LIMIT selects from `len` elements.
     pub(super) fn range(&self, len: usize) -> Range<usize> {
         let start = usize::try_from(self.offset.max(0)).map_or(len, |n| n.min(len));
         let count = usize::try_from(self.count).unwrap_or(len);

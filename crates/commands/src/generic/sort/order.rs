@@ -1,7 +1,7 @@
-//! How SORT compares.
+//! The comparison rules of SORT.
 //!
-//! Numbers that are equal are ordered by the elements' bytes, so the result does not depend on the way. With ALPHA and
-//! BY, elements of equal weight keep their order; a weight that is not there comes before all others.
+//! Numeric ties are broken by the elements' bytes, so the result does not depend on the algorithm. With ALPHA and BY,
+//! elements of equal weight keep their order, and a missing weight sorts first.
 
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -15,7 +15,7 @@ use crate::error::CmdError;
 
 type Element = Vec<u8>;
 
-/// Sorts by the elements themselves. Only the places in `range` are right.
+/// Sorts by element value. Only the positions in `range` are guaranteed to be sorted.
 pub(super) fn by_element(
     mut elements: Vec<Element>,
     options: &Options<'_>,
@@ -33,7 +33,8 @@ pub(super) fn by_element(
     Ok(by_number(weighted, options, range))
 }
 
-/// Sorts by what the pattern names for each element. Only the places in `range` are right.
+/// Sorts by the weight that `pattern` refers to for each element. Only the positions in `range` are guaranteed to be
+/// sorted.
 pub(super) fn by_pattern(
     ctx: &mut Ctx<'_, '_>,
     elements: Vec<Element>,
@@ -67,7 +68,7 @@ fn by_number(mut weighted: Vec<(f64, Element)>, options: &Options<'_>, range: &R
     weighted.into_iter().map(|(_, e)| e).collect()
 }
 
-/// Puts the right items into the places of `range`: all are sorted, or with a small LIMIT only the first ones.
+/// Sorts enough of `items` to make the positions in `range` correct. With a small LIMIT, only a prefix is sorted.
 fn arrange<T>(
     items: &mut [T],
     range: &Range<usize>,
@@ -92,10 +93,10 @@ fn arrange<T>(
     }
 }
 
-/// How the text of an element or of a weight becomes a number.
+/// A function that parses an element or a weight as a number.
 pub(super) type ReadNumber = fn(&[u8]) -> Result<f64, CmdError>;
 
-/// A number as clients may sort by it: the whole text is one.
+/// Parses a number for a SORT sent by a client. The entire text must be a number.
 pub(super) fn strict_number(text: &[u8]) -> Result<f64, CmdError> {
     numeric::parse_f64(text).ok_or_else(no_number)
 }
@@ -104,8 +105,8 @@ fn no_number() -> CmdError {
     CmdError::msg("ERR One or more scores can't be converted into double")
 }
 
-/// A number as Redis 7 reads it, whose log may ask for such a SORT: leading white space is skipped, the text ends at a
-/// zero byte, nothing at all is 0.
+/// Parses a number as Redis 7 does, because a SORT in its log may depend on that. Leading whitespace is skipped, a zero
+/// byte ends the text, and an empty string is 0.
 pub(super) fn lenient_number(text: &[u8]) -> Result<f64, CmdError> {
     let end = text.iter().position(|&b| b == 0).unwrap_or(text.len());
     let text = &text[..end];

@@ -1,4 +1,4 @@
-//! The patterns of SORT's BY and GET: a key, or a field of a hash, with the element in the place of `*`.
+//! The BY and GET patterns of SORT. A pattern names a key or a hash field, with `*` replaced by the element.
 
 use holdfast_storage::data::Data;
 use holdfast_storage::value::ValueRef;
@@ -8,7 +8,7 @@ use holdfast_storage::value::ValueRef;
 pub(super) enum Pattern<'a> {
     /// `#`: the element itself.
     Element,
-    /// Without `*`: names no key.
+    /// A pattern without `*`, which names no key.
     Constant,
     /// `before*after` or `before*after->field`.
     Key {
@@ -27,7 +27,7 @@ impl<'a> Pattern<'a> {
             return Self::Constant;
         };
         let (before, after) = (&text[..star], &text[star + 1..]);
-        // An arrow at the very end is a part of the key.
+        // A trailing `->` is part of the key.
         let arrow = after
             .windows(2)
             .position(|w| w == b"->")
@@ -46,12 +46,13 @@ impl<'a> Pattern<'a> {
         }
     }
 
-    /// True if the text has a `*`, which alone makes BY sort.
+    /// Returns `true` if the pattern contains `*`. Otherwise BY does not sort.
     pub(super) fn depends_on_element(&self) -> bool {
         matches!(self, Self::Key { .. })
     }
 
-    /// Hands over what the pattern names for an element; None if there is no such key or field, or one of another type.
+    /// Calls `with` on the value that the pattern refers to for `element`. Passes `None` if the key or field is missing
+    /// or the type is wrong.
     pub(super) fn look_up<R>(
         &self,
         data: &mut Data<'_, '_>,

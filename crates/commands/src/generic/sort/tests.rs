@@ -1,4 +1,4 @@
-//! SORT: replies of redis-server 7.0.15, what is stored and what is told.
+//! Tests of SORT: replies (matching redis-server 7.0.15), stored results and events.
 
 use crate::testing::Fixture;
 

@@ -1,4 +1,4 @@
-//! What holds on all nodes: users, libraries, settings. Their texts are opaque here.
+//! Applies changes to cluster-wide users, libraries and settings. Their contents are opaque to this module.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use crate::state::{MAX_BLOB, MAX_BLOBS};
 impl ClusterState {
     pub(super) fn set_acl(&mut self, user: &Bytes, rules: Option<&Bytes>) -> Outcome {
         if self.acl.len() >= MAX_BLOBS && rules.is_some() && !self.acl.contains_key(user) {
-            // What is remembered of deleted users makes room for those that are.
+            // Evict a deleted user's tombstone to make space for a live user.
             let deleted = self.acl.iter().find(|(_, rules)| rules.is_empty());
             if let Some(name) = deleted.map(|(name, _)| name.clone()) {
                 self.acl.remove(&name);
@@ -24,7 +24,8 @@ impl ClusterState {
         })
     }
 
-    /// Functions that are said to be as they are become the cluster's as well: nodes drop what their files have beyond them.
+    /// Sets or deletes a library. Even a no-op makes the cluster's libraries authoritative, so nodes drop any extra
+    /// ones loaded from their files.
     pub(super) fn set_function(&mut self, index: u64, library: &Bytes, code: Option<&Bytes>) -> Outcome {
         set(&mut self.functions, library, code)?;
         self.functions_index = index;
@@ -56,7 +57,7 @@ impl ClusterState {
     }
 }
 
-/// Sets or deletes; whether that changed anything.
+/// Sets or deletes a value. Returns `true` if the map changed.
 fn set<K: Ord + Clone + AsRef<[u8]>>(
     map: &mut BTreeMap<K, Bytes>,
     name: &K,

@@ -1,5 +1,6 @@
-//! A Redis Cluster whose nodes have become these. Each tells what it was; when all have, roles and slots are as they were.
-//! None begins before: one that was away for long claims slots that another has served since.
+//! Conversion from a Redis Cluster. Each node reports its former role and slots, which are restored once all nodes have
+//! reported. No node serves before then, because a node that was down for a long time may claim slots that another has
+//! since taken over.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -9,7 +10,7 @@ use crate::slots::SlotSet;
 use crate::state::{Former, FormerCluster, MAX_NODES};
 
 impl ClusterState {
-    /// `others`: all nodes that this one knew.
+    /// Records a node's former role and slots. `others` lists all the nodes it knew.
     pub(super) fn tell_former(&mut self, node: NodeId, former: &Former, others: &[NodeId]) -> Outcome {
         if self.assigned() > 0 {
             return Err(Rejected::LaidOut);
@@ -30,7 +31,7 @@ impl ClusterState {
         self.restore_if_all_told()
     }
 
-    /// Nobody waits for this node any more.
+    /// Stops waiting for this node's report.
     pub(super) fn give_up(&mut self, node: NodeId) -> Outcome {
         if !self.former.awaited.remove(&node) {
             return Err(Rejected::UnknownNode(node));
@@ -46,7 +47,7 @@ impl ClusterState {
         }
         let owners = self.former_owners();
         if owners.is_empty() {
-            // An operator has to say who serves what.
+            // An operator must assign the slots.
             return Ok(changes);
         }
         let FormerCluster { told, .. } = std::mem::take(&mut self.former);
@@ -54,7 +55,7 @@ impl ClusterState {
             changes.extend(self.assign_slots(*id, slots)?);
         }
         for (id, former) in told.iter().filter(|(id, _)| !owners.contains_key(id)) {
-            // Who has lost all slots to another follows it, as do those who followed him.
+            // A node that lost all its slots to another becomes that node's replica, as do its former replicas.
             let before = former.primary.unwrap_or(*id);
             let primary = match owners.contains_key(&before) {
                 true => Some(before),
@@ -63,7 +64,8 @@ impl ClusterState {
                     .flatten()
                     .find_map(|former| self.main_owner(&former.slots))
                     .or_else(|| {
-                        // It had none. Its replica must not lose to it what only that one has.
+                        // The former primary had no slots. Do not reattach the replica if that would wipe keys that
+                        // only the replica has.
                         let known = told.get(&before)?;
                         let is_whole = known.keys > 0 || former.keys == 0;
                         (before != *id && is_whole && self.is_primary(before)).then_some(before)
@@ -74,7 +76,7 @@ impl ClusterState {
             }
         }
         for (id, former) in &told {
-            // Its replica may have taken its place.
+            // The node's replica may have replaced it.
             let is_heir =
                 |now: &NodeId| now == id || told.get(now).is_some_and(|heir| heir.primary == Some(*id));
             let Some(now) = self.shard_of(*id).map(|shard| shard.primary).filter(is_heir) else {
@@ -86,7 +88,7 @@ impl ClusterState {
                 .iter()
                 .filter(|(slot, _)| is_owner(**slot))
                 .collect();
-            // What does not fit any more is not on its way any more: the other end is gone, or has the slot.
+            // Drop migrations that no longer apply because the other node is gone or already owns the slot.
             for (slot, to) in leaving {
                 changes.extend(self.mark_migrating(*slot, Some(*to)).unwrap_or_default());
             }
@@ -97,14 +99,15 @@ impl ClusterState {
         Ok(changes)
     }
 
-    /// Who had which slots last, by the epochs; who has come without any key had them before everybody else.
+    /// Returns the most recent owner of each slot, judged by config epoch. Claims from nodes without any keys rank
+    /// last.
     fn former_owners(&self) -> BTreeMap<NodeId, SlotSet> {
         let told = &self.former.told;
         let mut claims = Vec::new();
         for (id, former) in told.iter().filter(|(id, _)| self.is_primary(**id)) {
             let primary = former.primary.unwrap_or(*id);
             if self.heir(primary) == Some(*id) {
-                // A primary knows best what it had.
+                // Prefer the primary's own report of its slots.
                 let known = told.get(&primary).filter(|known| known.primary.is_none());
                 claims.push((id, known.unwrap_or(former)));
             }
@@ -126,8 +129,8 @@ impl ClusterState {
         owners
     }
 
-    /// Who has the data of a former primary: itself, or the one of its replicas with most keys, if it is gone or has come without
-    /// any.
+    /// Returns the node that holds a former primary's data. This is the primary itself, unless it is gone or came back
+    /// empty, in which case it is the replica with the most keys.
     fn heir(&self, primary: NodeId) -> Option<NodeId> {
         let told = &self.former.told;
         let itself = told.get(&primary);
@@ -141,7 +144,7 @@ impl ClusterState {
         best.map(|(id, _)| *id).or(itself.map(|_| primary))
     }
 
-    /// The primary that has most of these slots.
+    /// Returns the primary that owns the largest share of these slots.
     fn main_owner(&self, slots: &SlotSet) -> Option<NodeId> {
         let mut counts: BTreeMap<NodeId, usize> = BTreeMap::new();
         for owner in slots.iter().filter_map(|slot| self.owner(slot)) {
@@ -164,7 +167,7 @@ mod tests {
     }
 
     impl Story {
-        /// A cluster of so many nodes that have known each other before.
+        /// Creates a cluster of `nodes` nodes that all knew each other in the former cluster.
         fn of(nodes: u8) -> Self {
             let mut state = founded();
             for n in 2..=nodes {
@@ -239,7 +242,8 @@ mod tests {
 
     #[test]
     fn who_was_replaced_while_it_was_away_follows_who_has_its_slots() {
-        // 1 was replaced by 2, and does not know it; 3 has followed 1 and was away with it. 4 has taken a slot of 1's.
+        // Node 2 replaced node 1, which does not know that. Node 3 was a replica of 1 and was down at the same time.
+        // Node 4 took one of 1's slots.
         let mut s = Story::of(4);
         s.tells(1, 3, &[(0, 100)], None).unwrap();
         s.tells(3, 0, &[], Some(1)).unwrap();
@@ -263,7 +267,7 @@ mod tests {
         s.tells_with(0, 2, 2, &[(8001, 16383)], Some(9)).unwrap();
         s.tells_with(7, 3, 2, &[(8001, 16383)], Some(9)).unwrap();
         assert_eq!(s.state.assigned(), 0);
-        // It was taken in, and does not tell any more what it was.
+        // Node 4 joined but never reports its former role.
         s.apply(&Entry::NodeLeave { node: node(4) }).unwrap();
         assert_eq!(s.state.slots_of(shard(3)).ranges(), [(8001, 16383)]);
         assert_eq!(s.primary_of(2), node(3));
@@ -327,7 +331,7 @@ mod tests {
             "a primary without slots has its replica"
         );
 
-        // The same where the owner's replica has its slots, as the owner has lost its keys.
+        // Repeat with an owner that has lost its keys, so that its replica gets the slots.
         let heir = Former {
             primary: Some(node(1)),
             leaving: BTreeMap::new(),
@@ -342,7 +346,7 @@ mod tests {
 
     #[test]
     fn a_successor_that_has_lost_everything_follows_who_has_something() {
-        // 2 has replaced 1 while that one was away, and comes back without keys.
+        // Node 2 replaced node 1 while 1 was down, but now comes back without keys.
         let mut s = Story::of(2);
         s.tells_with(9, 1, 3, &[(0, 16383)], None).unwrap();
         s.tells_with(0, 2, 7, &[(0, 16383)], None).unwrap();

@@ -1,5 +1,5 @@
-//! The first layout of a cluster: who is a primary of which slots, and who its replicas. One entry, so that it is made once
-//! and whole, whoever proposes it, and however many do.
+//! The initial layout of a cluster: its primaries, their slots and their replicas. It is a single entry, so it is
+//! applied atomically and only once, however many nodes propose it.
 
 use std::collections::BTreeSet;
 
@@ -7,8 +7,8 @@ use super::{ClusterState, NodeId, Outcome, Rejected};
 use crate::slots::{SLOTS, SlotSet};
 
 impl ClusterState {
-    /// `shards`: each primary with its replicas. The slots are divided among the primaries in their order, as redis-cli
-    /// divides them.
+    /// Applies the initial layout. `shards` lists each primary with its replicas. Slots are divided among the primaries
+    /// in order, as redis-cli does.
     pub(super) fn lay_out(&mut self, shards: &[(NodeId, Vec<NodeId>)]) -> Outcome {
         if self.assigned() > 0 {
             return Err(Rejected::LaidOut);
@@ -43,12 +43,12 @@ impl ClusterState {
     }
 }
 
-/// All slots in so many equal parts, of which each has at least one slot.
+/// Splits all slots into `parts` equal ranges of at least one slot each.
 fn shares(parts: usize) -> impl Iterator<Item = SlotSet> {
     let all = usize::from(SLOTS);
     (0..parts).map(move |n| {
         let ends = [n * all / parts, (n + 1) * all / parts];
-        // At most SLOTS, which fits.
+        // The values are at most SLOTS, so they fit in a u16.
         (ends[0] as u16..ends[1] as u16).collect()
     })
 }

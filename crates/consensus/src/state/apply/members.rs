@@ -1,4 +1,4 @@
-//! Nodes that come, go and move, and who votes.
+//! Applies membership changes: joins, removals, new addresses and new voters.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +6,8 @@ use super::{Change, ClusterState, NodeId, Outcome, Rejected};
 use crate::state::{Endpoint, MAX_NODES, Newcomer, Node, Shard};
 
 impl ClusterState {
-    /// A node joins. Sent twice by the same member it changes nothing; the same name with another log is taken.
+    /// Adds a node. A repeated join by the same Raft member is a no-op. An existing node ID with a different Raft ID is
+    /// rejected as taken.
     pub(super) fn join(&mut self, newcomer: &Newcomer) -> Outcome {
         if let Some(known) = self.nodes.get(&newcomer.id) {
             return if known.raft_id == newcomer.raft_id {
@@ -48,7 +49,7 @@ impl ClusterState {
         Ok(changes)
     }
 
-    /// A node leaves that owns no slots and has no replicas, and without which somebody still votes.
+    /// Removes a node. It must have no slots or replicas, and must not be the only voter.
     pub(super) fn leave(&mut self, id: NodeId) -> Outcome {
         let node = self.node(id)?;
         if self.nodes.len() == 1 {
@@ -110,9 +111,9 @@ impl ClusterState {
         Ok(changes)
     }
 
-    /// A new shard with the smallest free number. The caller has checked that the name is free.
+    /// Adds a node group with the smallest free number. The caller must have checked that the ID is unused.
     pub(super) fn add_shard(&mut self, id: crate::ids::ShardId, primary: NodeId) {
-        // Mostly none is free in between.
+        // Usually the numbers have no gaps.
         let dense = self.numbers.len() as u16;
         let is_dense = self
             .numbers
@@ -138,8 +139,8 @@ impl ClusterState {
         );
     }
 
-    /// Takes a node out of its shard, and the shard away if it was its primary. The caller has checked that such a
-    /// shard has neither slots nor other members.
+    /// Removes a node from its node group. If the node was the primary, also removes the group; the caller must have
+    /// checked that the group has no slots or other members.
     pub(super) fn take_out(&mut self, id: NodeId) {
         let Some(shard_id) = self.nodes.get(&id).map(|node| node.shard) else {
             return;
@@ -157,7 +158,7 @@ impl ClusterState {
         }
     }
 
-    /// Marks and migrations must not name a shard that is gone.
+    /// Clears the SETSLOT marks and cancels the migrations that refer to a removed node group.
     fn forget_marks(&mut self, gone: crate::ids::ShardId) {
         let running: Vec<_> = self
             .migrations

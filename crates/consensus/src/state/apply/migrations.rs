@@ -1,5 +1,5 @@
-//! Atomic migrations of slots. A failover of either side cancels them (see `shards`), so that one commit never meets
-//! two primaries of a shard.
+//! Atomic slot migrations. A failover on either side cancels the migration (see `shards`), so a commit never involves
+//! two different primaries of one node group.
 
 use super::{Change, ClusterState, Fence, Outcome, Rejected};
 use crate::ids::MigrationId;

@@ -1,5 +1,5 @@
-//! Validation and change: one function for each entry, by family. An entry is checked whole before anything changes, so
-//! a rejected one leaves the state as it was. Must not know: who proposed it, or why.
+//! Validates and applies entries, with one function per entry kind, grouped by topic. An entry is fully validated
+//! first, so a rejected entry leaves the state unchanged. Must not know: which node proposed it, or why.
 
 mod cluster_wide;
 mod former;
@@ -15,10 +15,10 @@ use crate::ids::{NodeId, RaftId, ShardId};
 type Outcome = Result<Vec<Change>, Rejected>;
 
 impl ClusterState {
-    /// Applies the entry at this place of the log. The index advances also when the entry is rejected.
+    /// Applies the entry at log index `index`. The index advances even if the entry is rejected.
     ///
     /// # Errors
-    /// Why the entry does not hold; the state is then as before.
+    /// Returns the reason if the entry is invalid. The state is otherwise unchanged.
     pub fn apply(&mut self, index: u64, entry: &Entry) -> Result<Applied, Rejected> {
         self.index = self.index.max(index);
         let changes = match entry {
@@ -56,10 +56,11 @@ impl ClusterState {
         Ok(Applied { index, changes })
     }
 
-    /// Applies a node's proposal unless it was applied before. `number` counts the proposals of this origin.
+    /// Applies a node's proposal unless it was already applied. `number` is the proposal's sequence number within
+    /// `origin`.
     ///
     /// # Errors
-    /// As [`ClusterState::apply`], and [`Rejected::Duplicate`].
+    /// Returns any error from [`ClusterState::apply`], or [`Rejected::Duplicate`].
     pub fn apply_proposal(
         &mut self,
         index: u64,
@@ -93,7 +94,7 @@ impl ClusterState {
         self.shards.get(&id).ok_or(Rejected::UnknownShard(id))
     }
 
-    /// The shard of a node that must be its primary.
+    /// Returns a node's node group, or an error if the node is not its primary.
     pub(super) fn primary_shard(&self, id: NodeId) -> Result<&Shard, Rejected> {
         let shard = self.shard(self.node(id)?.shard)?;
         if shard.primary == id {
@@ -122,7 +123,7 @@ impl ClusterState {
 }
 
 impl super::Window {
-    /// Notes a number; false if it was noted before, or is too old to tell.
+    /// Records a proposal number. Returns `false` if it was already recorded or is older than the window.
     fn note(&mut self, number: u64) -> bool {
         if number > self.last {
             let ahead = number - self.last;
@@ -137,7 +138,7 @@ impl super::Window {
         true
     }
 
-    /// Whether a number was noted, or is too old to tell.
+    /// Returns `true` if the number was recorded or is older than the window.
     pub(crate) fn has(&self, number: u64) -> bool {
         match self.last.checked_sub(number) {
             Some(behind) => behind >= 64 || self.bits >> behind & 1 == 1,

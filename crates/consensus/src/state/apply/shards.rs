@@ -1,4 +1,4 @@
-//! Roles: who is primary, who is replica, who is in sync.
+//! Applies changes to primary and replica roles and to in-sync sets.
 
 use super::{Change, ClusterState, Fence, NodeId, Outcome, Rejected, ShardId};
 use crate::state::{FailoverKind, Phase};
@@ -25,7 +25,7 @@ impl ClusterState {
         } else {
             vec![node]
         };
-        // Replicas first: the old shard goes with its primary.
+        // Remove the replicas first, because removing the primary deletes the old node group.
         for member in moved.iter().rev() {
             self.take_out(*member);
         }
@@ -75,8 +75,8 @@ impl ClusterState {
         Ok(vec![Change::InSync(fence.shard)])
     }
 
-    /// The other in-sync replicas stay so: they have every acknowledged write, and the new primary acknowledges none
-    /// without them until it has taken them out. The deposed primary may have writes that nobody was told of, so it
+    /// Promotes a replica. The other in-sync replicas stay in sync: they have every acknowledged write, and the new
+    /// primary waits for them until it removes them from the set. The old primary may have unacknowledged writes, so it
     /// is in sync again only when the new primary says so.
     pub(super) fn failover(&mut self, fence: Fence, to: NodeId, kind: FailoverKind, life: u64) -> Outcome {
         let shard = self.fenced(fence)?;
@@ -84,7 +84,7 @@ impl ClusterState {
             return Err(Rejected::NotReplica(to));
         }
         match kind {
-            // One that the leader did not know to be whole may have restarted with nothing.
+            // Unless the leader confirmed that the replica's data is complete, it may have restarted empty.
             FailoverKind::Automatic | FailoverKind::Manual if life == 0 || !shard.in_sync.contains(&to) => {
                 return Err(Rejected::NotInSync(to));
             }
@@ -101,7 +101,7 @@ impl ClusterState {
         shard.in_sync.remove(&to);
         shard.replicas.insert(from);
         if kind == FailoverKind::Forced {
-            // It may lack what they have: they are no measure of it any more, nor it of them.
+            // The new primary may lack writes that the other replicas have, so they are not in sync with it.
             shard.in_sync.clear();
         }
         let mut changes = vec![Change::Promoted {

@@ -1,4 +1,4 @@
-//! Who owns slots, and the marks of CLUSTER SETSLOT.
+//! Applies changes to slot ownership and CLUSTER SETSLOT marks.
 
 use std::collections::BTreeMap;
 
@@ -23,8 +23,9 @@ impl ClusterState {
         Ok(self.give_without_keys(slots, Some(shard)))
     }
 
-    /// Slots that were on their way have keys in two shards. Who is not the owner now keeps its own, and a mark: `redis-cli --cluster
-    /// fix` gives such a slot to one of the two, and moves the other's keys there afterwards.
+    /// Reassigns slots without moving keys. A migrating slot has keys in two node groups, and the group that is not the
+    /// new owner keeps its keys and an importing mark. This supports `redis-cli --cluster fix`, which assigns such a
+    /// slot to one group and then moves the other group's keys there.
     fn give_without_keys(&mut self, slots: &SlotSet, to: Option<ShardId>) -> Vec<Change> {
         let marked = self.open_slots.iter().filter(|(slot, _)| slots.contains(**slot));
         let keys_elsewhere: Vec<_> = marked
@@ -125,14 +126,14 @@ impl ClusterState {
         vec![Change::Marks]
     }
 
-    /// Writes the owner of these slots, takes their marks away, and tells from whom they went to whom. Slots that the
-    /// shard had before are not told.
+    /// Sets the owner of these slots, clears their marks, and appends the ownership changes to `changes`. Slots that
+    /// the node group already owned are not reported.
     pub(super) fn give(&mut self, slots: &SlotSet, to: Option<ShardId>, changes: &mut Vec<Change>) {
         let number = to
             .and_then(|id| self.shards.get(&id))
             .map_or(0, |shard| shard.number);
         if to.is_some() {
-            // What was before does not matter any more.
+            // The former Redis Cluster's layout is now irrelevant.
             self.former = FormerCluster::default();
         }
         let mut lost: BTreeMap<Option<ShardId>, SlotSet> = BTreeMap::new();
@@ -150,7 +151,8 @@ impl ClusterState {
         );
     }
 
-    /// No slot of these may be on its way: its copy would be thrown away, or be taken for the truth.
+    /// Checks that none of these slots is migrating. Otherwise the target's copy would be discarded or mistaken for the
+    /// authoritative one.
     pub(super) fn none_travels(&self, slots: &SlotSet) -> Result<(), Rejected> {
         let busy = self
             .migrations

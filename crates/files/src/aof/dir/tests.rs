@@ -1,4 +1,4 @@
-//! The steps, cut off and made to fail at each of their operations.
+//! Tests that inject a crash or an error at every file operation of each directory change.
 
 use std::io::{BufReader, Write};
 
@@ -23,13 +23,13 @@ fn disk() -> MemoryFs {
     fs
 }
 
-/// One command that says its number.
+/// Returns a command with `n` as its argument.
 fn command(n: u32) -> Vec<u8> {
     let digits = n.to_string();
     format!("*2\r\n$1\r\nN\r\n${}\r\n{digits}\r\n", digits.len()).into_bytes()
 }
 
-/// The numbers that a restart finds.
+/// Returns the command numbers that a restart would load.
 fn found(fs: &MemoryFs) -> Vec<u32> {
     let dir = open(fs).expect("what is there can be loaded");
     let mut numbers = Vec::new();
@@ -44,7 +44,7 @@ fn found(fs: &MemoryFs) -> Vec<u32> {
     numbers
 }
 
-/// Writes numbers, rewrites twice while it goes on, and notes what was acknowledged.
+/// Writes numbered commands, with two rewrites along the way, and counts the acknowledged ones.
 fn campaign(fs: Arc<dyn Fs>, acknowledged: &mut u32) -> Result<(), AofDirError> {
     let io = |path: &str| {
         let path = PathBuf::from(path);
@@ -108,7 +108,7 @@ fn nothing_acknowledged_is_lost_at_any_point() {
             let numbers = found(&fs.after_crash(survives));
             let expected: Vec<u32> = (0..numbers.len() as u32).collect();
             assert_eq!(numbers, expected, "operation {stop}, {survives:?}");
-            // The command that was being written may be there; more may not.
+            // At most one extra command may be present: the one that was being written.
             assert!(
                 (acknowledged..=acknowledged + 1).contains(&(numbers.len() as u32)),
                 "operation {stop}, {survives:?}: {} of {acknowledged}",
@@ -225,7 +225,7 @@ fn parts_without_a_manifest_are_left_alone() {
     }
 }
 
-/// A manifest that was cut short, or is older than the parts.
+/// Covers a truncated or outdated manifest.
 #[test]
 fn parts_that_the_manifest_lacks_are_neither_changed_nor_replaced() {
     let dir = Path::new(ROOT).join("appendonlydir");
@@ -298,7 +298,7 @@ fn increments_of_many_starts_are_joined_and_lose_nothing_at_any_point() {
     let fs = FailingFs::new(disk(), u64::MAX, Fault::Stop);
     many_starts(&(Arc::new(fs.clone()) as Arc<dyn Fs>), &mut 0).unwrap();
     let files = fs.list(&Path::new(ROOT).join("appendonlydir")).unwrap();
-    assert!(files.len() <= JOINED_COUNT + 1, "{files:?}");
+    assert!(files.len() <= MIN_MERGE_FILES + 1, "{files:?}");
     for fault in [Fault::Stop, Fault::Full] {
         for stop in 0..fs.operations() {
             let disk = disk();
@@ -322,7 +322,7 @@ fn increments_of_many_starts_are_joined_and_lose_nothing_at_any_point() {
     }
 }
 
-/// The parts that are begun before their base is there are of no use without it.
+/// Incremental files started before their base exists are useless without it.
 #[test]
 fn what_was_begun_without_a_base_is_removed_by_the_next_start() {
     let fs = disk();
@@ -369,7 +369,7 @@ fn an_error_leaves_what_there_was_and_the_next_attempt_works() {
     }
 }
 
-/// Bases are as large as the data.
+/// A leftover base would waste as much space as the data set.
 #[test]
 fn a_base_that_cannot_be_named_does_not_stay() {
     for fault in [Fault::Full, Fault::Error(io::ErrorKind::Other)] {

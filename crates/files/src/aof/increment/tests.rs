@@ -1,4 +1,4 @@
-//! What is found of an increment after a crash at every moment, and after what others do with it.
+//! Tests recovery of an incremental file after a crash at any point, and after changes by other programs.
 
 use std::io::BufReader;
 
@@ -6,21 +6,21 @@ use super::*;
 use crate::aof::{AofReader, Item};
 use crate::fs::{FailingFs, Fault, MemoryFs, Survives};
 
-/// So many small groups are appended before there is room.
-const APPENDED: u32 = 2;
+/// Number of small groups appended before preallocation starts.
+const APPENDED_GROUPS: u32 = 2;
 
 fn path() -> &'static Path {
     Path::new("increment")
 }
 
-/// A command that says its number, of about so many bytes.
+/// Returns a command of about `size` bytes that carries the number `n`.
 fn command(n: u32, size: usize) -> Vec<u8> {
     let (digits, filler) = (n.to_string(), "*#\r\n".repeat(size / 4));
     let (len, size) = (digits.len(), filler.len());
     format!("*3\r\n$1\r\nN\r\n${len}\r\n{digits}\r\n${size}\r\n{filler}\r\n").into_bytes()
 }
 
-/// The numbers that a restart finds, after it has cut off what is torn.
+/// Returns the command numbers that a restart would load after truncating a torn tail.
 fn found(fs: &MemoryFs) -> Vec<u32> {
     match ending(fs, path()).unwrap() {
         Some(Ending::Room(at) | Ending::Torn(at)) => fs.truncate(path(), at).unwrap(),
@@ -35,20 +35,21 @@ fn found(fs: &MemoryFs) -> Vec<u32> {
                 numbers.push(std::str::from_utf8(&args[1]).unwrap().parse().unwrap())
             }
             Ok(Some(Item::Time(_))) => {}
-            // What was appended may be torn, as ever.
+            // Appended data may be torn, as in any AOF.
             Ok(None) | Err(crate::aof::AofError::Truncated { .. }) => return numbers,
             Err(error) => panic!("{error}"),
         }
     }
 }
 
-/// Small and large groups, with and without somebody who waits. How many were synced, and how many written.
+/// Writes small and large groups, with and without a waiting client. Counts how many were synced and how many were
+/// written.
 fn campaign(fs: &dyn Fs, synced: &mut u32, written: &mut u32) -> io::Result<()> {
     let mut increment = Increment::new(fs.create(path())?);
     fs.sync_dir(Path::new("."))?;
     for n in 0..16 {
         let (size, waits) = match n {
-            7 => (MOST as usize + 1, true),
+            7 => (MAX_GROUP_BYTES as usize + 1, true),
             12 => (100, false),
             _ => (n as usize * 331 % 2000, true),
         };
@@ -95,11 +96,11 @@ fn what_was_synced_is_found_wherever_the_machine_stops_and_nothing_half() {
     }
 }
 
-/// A file with room in which so many groups are.
+/// Creates a file with `groups` groups in its preallocated space.
 fn with_room(groups: u32) -> (MemoryFs, Increment) {
     let fs = MemoryFs::new();
     let mut increment = Increment::new(fs.create(path()).unwrap());
-    for n in 0..APPENDED + groups {
+    for n in 0..APPENDED_GROUPS + groups {
         increment.write(&[command(n, 1500)], true).unwrap();
         increment.sync().unwrap();
     }
@@ -139,7 +140,7 @@ fn any_sectors_of_the_last_group_may_be_missing() {
 fn what_had_been_synced_is_not_cut_off_if_it_has_changed() {
     let (fs, _) = with_room(3);
     let good = fs.content(path()).unwrap();
-    let second = command(APPENDED + 1, 1500);
+    let second = command(APPENDED_GROUPS + 1, 1500);
     let place = good
         .windows(second.len())
         .position(|bytes| bytes == second)
@@ -154,7 +155,7 @@ fn what_had_been_synced_is_not_cut_off_if_it_has_changed() {
             "{found:?}"
         );
     }
-    // A copy that was made meanwhile lacks a part of a block, and has what came behind it.
+    // A concurrent copy misses part of a block but includes the data after it.
     let mut bytes = good.clone();
     let from = good[..place]
         .windows(GROUP.len())
@@ -171,11 +172,11 @@ fn what_had_been_synced_is_not_cut_off_if_it_has_changed() {
 fn others_may_change_the_file() {
     let (fs, _) = with_room(3);
     let good = fs.content(path()).unwrap();
-    // Redis goes on behind the end.
+    // Redis appends after the padding.
     put(&fs, &[&good[..], &command(5, 10)].concat());
     assert_eq!(ending(&fs, path()).unwrap(), None);
     assert_eq!(found(&fs), [0, 1, 2, 3, 4, 5]);
-    // Somebody takes a command out.
+    // An operator removes a command.
     let second = command(1, 1500);
     let place = good
         .windows(second.len())
@@ -217,12 +218,13 @@ fn at_every_place_the_rest_of_the_room_is_passed_over() {
     }
 }
 
-/// A copy is made from the front, and commands come while it is: it has room that has been filled since, and what came behind.
+/// Copies a file from front to back while commands are being written. The copy contains padding that was later
+/// overwritten, followed by newer data.
 #[test]
 fn a_copy_that_was_made_meanwhile_ends_where_it_has_a_hole() {
     let (fs, mut increment) = with_room(20);
     let (before, at) = (fs.content(path()).unwrap(), increment.len());
-    let mut next = APPENDED + 20;
+    let mut next = APPENDED_GROUPS + 20;
     for more in [10, 1500] {
         for _ in 0..more {
             increment.write(&[command(next, 1500)], true).unwrap();
@@ -234,7 +236,7 @@ fn a_copy_that_was_made_meanwhile_ends_where_it_has_a_hole() {
             put(&fs, &[&before[..copied], &after[copied..]].concat());
             let numbers = found(&fs);
             assert!(
-                numbers.iter().copied().eq(0..APPENDED + 20),
+                numbers.iter().copied().eq(0..APPENDED_GROUPS + 20),
                 "{more}, {copied}: {numbers:?}"
             );
         }
@@ -247,9 +249,9 @@ fn a_client_cannot_write_room() {
     let (fs, mut increment) = with_room(1);
     increment.leave_room().unwrap();
     let own = fs.content(path()).unwrap();
-    let len = (own.len() as u64 + 2 * LINE).next_multiple_of(LINE);
+    let len = (own.len() as u64 + 2 * PADDING_LINE_BYTES).next_multiple_of(PADDING_LINE_BYTES);
     for id in [0, 7] {
-        let last = &room(len - 2 * LINE, len, id)[LINE as usize..];
+        let last = &room(len - 2 * PADDING_LINE_BYTES, len, id)[PADDING_LINE_BYTES as usize..];
         let filler = len as usize - own.len() - last.len();
         put(&fs, &[&own[..], &vec![b'v'; filler], last].concat());
         assert!(last_line(last, len).is_some());
@@ -262,7 +264,7 @@ fn zeros_at_the_end_were_never_written() {
     let (fs, mut increment) = with_room(1);
     increment.leave_room().unwrap();
     let own = fs.content(path()).unwrap();
-    for zeros in [LINE, ROOM - 1, 2 * ROOM + 5] {
+    for zeros in [PADDING_LINE_BYTES, ROOM - 1, 2 * ROOM + 5] {
         put(&fs, &[&own[..], &vec![0; zeros as usize]].concat());
         assert_eq!(ending(&fs, path()).unwrap(), Some(Ending::Torn(own.len() as u64)));
     }
@@ -272,7 +274,7 @@ fn zeros_at_the_end_were_never_written() {
     assert_eq!(ending(&fs, path()).unwrap(), None);
 }
 
-/// A disk that has no room for more than a few commands.
+/// A disk with space for only a few commands.
 #[derive(Debug)]
 struct Tight(Box<dyn WriteFile>);
 
@@ -315,7 +317,7 @@ fn room_follows_on_room_and_a_disk_that_is_nearly_full_has_none() {
         let mut written = 0;
         while increment.len() < 3 * ROOM {
             increment
-                .write(&[command(written, SMALL as usize - 200)], true)
+                .write(&[command(written, MAX_AVERAGE_GROUP_BYTES as usize - 200)], true)
                 .unwrap();
             increment.sync().unwrap();
             written += 1;
@@ -325,7 +327,7 @@ fn room_follows_on_room_and_a_disk_that_is_nearly_full_has_none() {
             if tight {
                 room == 0
             } else {
-                (LINE..ROOM + BLOCK).contains(&room)
+                (PADDING_LINE_BYTES..ROOM + BLOCK).contains(&room)
             },
             "{room}"
         );

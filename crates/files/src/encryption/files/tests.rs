@@ -1,4 +1,4 @@
-//! Files through the layer: what is on the disk, what is read, what a crash leaves.
+//! Tests of the encryption layer: on-disk contents, reads and crash recovery.
 
 use super::*;
 use crate::aof::{AofDir, AofError, AofReader, Item};
@@ -18,7 +18,7 @@ fn disk() -> (MemoryFs, EncryptedFs) {
     (disk, fs)
 }
 
-/// What another process sees, which has written nothing.
+/// Returns the file system as a newly started process would see it.
 fn restarted(disk: &MemoryFs, keys: Option<KeyRing>) -> EncryptedFs {
     EncryptedFs::new(Arc::new(disk.clone()), keys)
 }
@@ -55,7 +55,8 @@ fn plain_files_are_read_and_the_next_ones_are_encrypted() {
         assert_eq!(disk.content(path()).unwrap(), text);
         fs.set_keys(ring(ONE));
         if text == b"H" {
-            // The beginning of the magic: it cannot be told from a header that was cut off, and is no file of ours.
+            // A prefix of the magic number is indistinguishable from a truncated header, and is not a valid Holdfast
+            // file anyway.
             assert!(read(&fs).is_err());
         } else {
             assert_eq!(read(&fs).unwrap(), text);
@@ -101,7 +102,7 @@ fn a_file_that_was_written_here_keeps_its_key_until_it_is_replaced_or_gone() {
         assert!(!fs.is_blank(path()).unwrap());
         fs.truncate(path(), 2).unwrap();
         assert_eq!(read(&fs).unwrap(), b"te");
-        // What was cut within a block has been written anew, with the keys of now.
+        // Truncating inside a block rewrote the file with the current keys.
         assert_eq!(
             read(&restarted(&disk, fs.keys().as_deref().cloned())).unwrap(),
             b"te"
@@ -192,7 +193,7 @@ fn every_changed_bit_is_an_error_and_the_file_stays() {
         changed[bit / 8] ^= 1 << (bit % 8);
         disk.create(path()).unwrap().write_all(&changed).unwrap();
         match read_whole(&fs) {
-            // Without its magic it is a file like any other; what is in it makes no sense to who reads it.
+            // With a corrupt magic number, the file is treated as plaintext and reads as garbage.
             Ok(text) => assert!(bit < 64 && text == changed, "bit {bit}"),
             Err(error) => assert!(
                 matches!(
@@ -223,7 +224,7 @@ fn an_encrypted_file_is_not_appended_to() {
     assert_eq!(read(&fs).unwrap(), b"plain text");
     fs.set_keys(ring(ONE));
     assert!(fs.append(path()).is_err());
-    // A file that is no data stays plain.
+    // A file without user data stays unencrypted.
     fs.create_plain(path()).unwrap().write_all(b"plain").unwrap();
     assert_eq!(disk.content(path()).unwrap(), b"plain");
 }
@@ -253,7 +254,7 @@ fn a_file_is_cut_to_any_length() {
             assert_eq!(disk.list(Path::new("/data")).unwrap().len(), 1);
         }
     }
-    // Not even the header is whole.
+    // Truncate inside the header.
     let (disk, fs) = disk();
     for len in 1..46 {
         drop(fs.create(path()).unwrap());
@@ -284,7 +285,7 @@ fn a_full_disk_loses_nothing_that_was_taken() {
     assert_eq!(read_whole(&fs).unwrap(), b"firstsecondthird");
 }
 
-/// Commands in an append-only directory, written and found again through the layer; the last part is cut off anywhere.
+/// Writes AOF commands through the layer and reads them back, with the last file truncated at every offset.
 #[test]
 fn an_append_only_file_ends_where_its_last_whole_block_does() {
     const COMMAND: &[u8] = b"*1\r\n$4\r\nPING\r\n";
@@ -338,7 +339,7 @@ fn an_append_only_file_ends_where_its_last_whole_block_does() {
     }
 }
 
-/// One command that says its number.
+/// Returns a command with `n` as its argument.
 fn command(n: u32) -> Vec<u8> {
     let digits = n.to_string();
     format!("*2\r\n$1\r\nN\r\n${}\r\n{digits}\r\n", digits.len()).into_bytes()
@@ -348,7 +349,7 @@ fn open_dir(fs: &Arc<dyn Fs>) -> AofDir {
     AofDir::open(Arc::clone(fs), Path::new("/data"), "aof", "appendonly.aof").expect("what is there is whole")
 }
 
-/// The numbers that a restart finds: a torn end is allowed in the last part alone.
+/// Returns the command numbers that a restart would load. Only the last file may have a torn tail.
 fn numbers(fs: &Arc<dyn Fs>) -> Vec<u32> {
     let dir = open_dir(fs);
     let parts: Vec<_> = dir.parts().collect();
@@ -369,7 +370,7 @@ fn numbers(fs: &Arc<dyn Fs>) -> Vec<u32> {
     numbers
 }
 
-/// Starts as a server does, mends the last part if it is torn, and writes two commands into a new one.
+/// Starts up like a server, repairs the last file if it is torn, and writes two commands to a new file.
 fn run_and_write(fs: &Arc<dyn Fs>, acknowledged: &mut u32) -> io::Result<()> {
     let mut dir = AofDir::open(Arc::clone(fs), Path::new("/data"), "aof", "appendonly.aof")
         .map_err(io::Error::other)?;
@@ -397,7 +398,7 @@ fn run_and_write(fs: &Arc<dyn Fs>, acknowledged: &mut u32) -> io::Result<()> {
     Ok(())
 }
 
-/// A machine that stops at each operation, is started again, and stops at each operation of that.
+/// Crashes the machine at every operation, then again at every operation of the restart.
 #[test]
 fn an_encrypted_log_survives_stops_at_any_operation() {
     let layered =

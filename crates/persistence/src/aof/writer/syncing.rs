@@ -1,4 +1,4 @@
-//! When the increment is synced, and what is safe after that: `appendfsync`.
+//! Implements `appendfsync`: when the incremental file is synced, and which data then counts as safe.
 //!
 //! Must not know: what is written.
 
@@ -7,47 +7,47 @@ use std::time::{Duration, Instant};
 
 use holdfast_config::Appendfsync;
 
-use super::{Failure, IDLE, Message, Writer};
+use super::{Failure, MAX_IDLE_SLEEP, Message, Writer};
 use crate::aof::Place;
 use crate::aof::sync::Done;
 
-/// With `everysec`: the time between two syncs.
-const SECOND: Duration = Duration::from_secs(1);
-/// With `everysec`, so many bytes are not kept waiting for the second.
-const SYNC_EARLY: u64 = 16 << 20;
-/// A sync that takes longer than this is late; as in Redis, writers then wait.
-const LATE: Duration = Duration::from_secs(2);
+/// Interval between syncs under `everysec`.
+const SYNC_INTERVAL: Duration = Duration::from_secs(1);
+/// Amount of unsynced data that triggers an early sync under `everysec`, in bytes.
+const EARLY_SYNC_BYTES: u64 = 16 << 20;
+/// Duration after which a sync counts as late. Writers then wait, as in Redis.
+const LATE_SYNC_THRESHOLD: Duration = Duration::from_secs(2);
 
 impl Writer {
     pub(in crate::aof) fn policy(&self) -> Appendfsync {
         let config = &self.persistence.engine.config;
-        // The disk is left to the snapshot, if that is wanted.
+        // If configured, skip syncs while a snapshot is using the disk.
         if config.no_appendfsync_on_rewrite() && self.persistence.snapshots.running().is_some() {
             return Appendfsync::No;
         }
         config.appendfsync()
     }
 
-    /// Syncs if it is time. For how long there is nothing to do.
+    /// Syncs if a sync is due. Returns how long to sleep.
     pub(super) fn sync_as_due(&mut self) -> Result<Duration, Failure> {
         match self.policy() {
             Appendfsync::No => {
                 if self.syncing.is_none() {
                     self.leave_unsynced();
                 }
-                Ok(IDLE)
+                Ok(MAX_IDLE_SLEEP)
             }
             Appendfsync::Always => {
                 if self.written != self.safe || self.is_unsynced {
                     self.sync_now()?;
                 }
-                Ok(IDLE)
+                Ok(MAX_IDLE_SLEEP)
             }
             Appendfsync::EverySecond => self.sync_each_second(),
         }
     }
 
-    /// With `no`: what is written counts as safe.
+    /// Marks written data as safe without a sync, for `appendfsync no`.
     pub(in crate::aof) fn leave_unsynced(&mut self) {
         self.is_unsynced |= self.written != self.safe;
         self.make_safe(self.written);
@@ -55,7 +55,7 @@ impl Writer {
 
     fn sync_each_second(&mut self) -> Result<Duration, Failure> {
         if let Some((since, counted)) = &mut self.syncing {
-            let left = LATE.saturating_sub(since.elapsed());
+            let left = LATE_SYNC_THRESHOLD.saturating_sub(since.elapsed());
             if left.is_zero() && !*counted {
                 *counted = true;
                 self.persistence.aof.note_late(&self.persistence, true);
@@ -64,29 +64,29 @@ impl Writer {
                      slow down the server."
                 );
             }
-            return Ok(if left.is_zero() { IDLE } else { left });
+            return Ok(if left.is_zero() { MAX_IDLE_SLEEP } else { left });
         }
         if self.written == self.safe && !self.is_unsynced {
-            return Ok(IDLE);
+            return Ok(MAX_IDLE_SLEEP);
         }
-        let left = SECOND.saturating_sub(self.last_sync.elapsed());
-        if !left.is_zero() && self.written.offset - self.safe.offset < SYNC_EARLY {
+        let left = SYNC_INTERVAL.saturating_sub(self.last_sync.elapsed());
+        if !left.is_zero() && self.written.offset - self.safe.offset < EARLY_SYNC_BYTES {
             return Ok(left);
         }
         let file = self
             .file
             .as_mut()
             .ok_or_else(|| io::Error::other("the increment is closed after an error"))?;
-        // Who syncs beside it might be told of a failure that concerns what is in the room.
+        // Otherwise the background sync might receive an error that concerns data in the preallocated space.
         file.leave_room()?;
         self.syncer.begin(file, self.written)?;
         self.syncing = Some((Instant::now(), false));
         self.persistence.aof.note_syncing(true);
         self.last_sync = Instant::now();
-        Ok(SECOND)
+        Ok(SYNC_INTERVAL)
     }
 
-    /// The other thread has synced, or tried to.
+    /// Handles the result of a background sync.
     pub(super) fn synced(&mut self, done: Done) {
         if let Some((_, counted)) = self.syncing.take() {
             self.persistence.aof.note_syncing(false);
@@ -116,7 +116,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Waits until the other thread has nothing to do.
+    /// Waits until the sync thread is idle.
     pub(super) fn wait_for_syncer(&mut self) {
         while self.syncing.is_some() {
             match self.inbox.recv() {
@@ -132,7 +132,7 @@ impl Writer {
     }
 
     pub(in crate::aof) fn make_safe(&mut self, place: Place) {
-        // Once something has gone wrong with a file, nothing that is heard of it is trusted.
+        // After an error on a file, later results for that file are not trusted.
         if self.file.is_none() || place.offset < self.safe.offset {
             return;
         }

@@ -1,4 +1,4 @@
-//! ACL LOAD, ACL SAVE: the users' own file.
+//! ACL LOAD and ACL SAVE: read and write the ACL file.
 
 use std::sync::Arc;
 

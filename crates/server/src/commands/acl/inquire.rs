@@ -1,4 +1,4 @@
-//! ACL CAT, DRYRUN, GENPASS, WHOAMI: what changes nothing.
+//! ACL CAT, DRYRUN, GENPASS, WHOAMI: read-only subcommands.
 
 use holdfast_acl::{Catalog, Denied};
 use holdfast_commands::args::Args;
@@ -79,9 +79,9 @@ pub(super) const ACL_WHOAMI: ServerCommand = ServerCommand {
     }),
 };
 
-/// Bits of a password.
-const MOST_BITS: i64 = 4096;
-const USUAL_BITS: i64 = 256;
+/// Maximum and default size of a generated password, in bits.
+const MAX_PASSWORD_BITS: i64 = 4096;
+const DEFAULT_PASSWORD_BITS: i64 = 256;
 
 fn categories(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let names: Vec<&str> = match args.len() {
@@ -145,13 +145,13 @@ fn dry_run(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
 
 fn generate_password(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let bits = match args.len() {
-        2 => USUAL_BITS,
+        2 => DEFAULT_PASSWORD_BITS,
         3 => args.int(2)?,
         _ => return Err(wrong_subcommand(call.entry, args)),
     };
-    if !(1..=MOST_BITS).contains(&bits) {
+    if !(1..=MAX_PASSWORD_BITS).contains(&bits) {
         return Err(ServerError(format!(
-            "ERR ACL GENPASS argument must be the number of bits for the output password, a positive number up to {MOST_BITS}"
+            "ERR ACL GENPASS argument must be the number of bits for the output password, a positive number up to {MAX_PASSWORD_BITS}"
         )));
     }
     let digits = (bits as usize).div_ceil(4);

@@ -23,8 +23,8 @@ pub(super) const ACL_LOG: ServerCommand = ServerCommand {
     run: Action::Server(log),
 };
 
-/// Entries that are shown unless told otherwise.
-const USUAL_COUNT: usize = 10;
+/// Default number of entries returned.
+const DEFAULT_COUNT: usize = 10;
 
 fn log(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     if args.len() > 3 {
@@ -35,7 +35,7 @@ fn log(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         return call.ok();
     }
     let count = match args.opt(2) {
-        None => USUAL_COUNT,
+        None => DEFAULT_COUNT,
         Some(_) => usize::try_from(args.int(2)?).unwrap_or(0),
     };
     let log = call.server.engine.acl.log.lock();

@@ -1,5 +1,5 @@
-//! ACL: <https://redis.io/docs/latest/operate/oss_and_stack/management/security/acl/>. The rules themselves are in
-//! [`holdfast_acl`], their meaning for connections in [`crate::acl`].
+//! ACL: <https://redis.io/docs/latest/operate/oss_and_stack/management/security/acl/>. [`holdfast_acl`] implements the
+//! rules, and [`crate::acl`] applies them to connections.
 
 mod file;
 mod inquire;
@@ -12,7 +12,7 @@ use holdfast_commands::spec::{Group, Spec};
 use super::{Call, ServerCommand, ServerError, ServerResult, help};
 use crate::commands::Action;
 
-/// The family.
+/// The commands declared in this module.
 pub const COMMANDS: &[&ServerCommand] = &[
     &ACL,
     &ACL_HELP,

@@ -137,7 +137,7 @@ fn get_user(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         return Ok(Flow::Continue);
     };
     let user = account.user();
-    // The field is Valkey's: only who uses its rule gets to see it.
+    // `databases` is a Valkey field, shown only for selectors that have a database rule.
     let fields = |selector: &Selector| 3 + usize::from(selector.databases_text().is_some());
     reply.map(3 + fields(user.root()));
     reply.bulk(b"flags");
@@ -161,7 +161,7 @@ fn get_user(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     Ok(Flow::Continue)
 }
 
-/// Three pairs of a map, or four.
+/// Writes a selector as three map entries, or four if it restricts databases.
 fn write_selector(call: &mut Call<'_, '_>, selector: &Selector) {
     let reply = &mut call.w.reply;
     reply.bulk(b"commands");

@@ -1,6 +1,6 @@
-//! FUNCTION LOAD, DELETE, FLUSH and RESTORE in a cluster. A library that another node has loaded counts as new to the first
-//! client that loads the same here, and one that was deleted elsewhere as there to the first that deletes it: clients go
-//! from node to node with both. Must not know: what a library does.
+//! FUNCTION LOAD, DELETE, FLUSH and RESTORE in a cluster. Clients repeat loads and deletes on every node. So if the
+//! change was already made through another node, the first identical load or delete on this node still succeeds. Must
+//! not know: what a library does.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use super::{Answer, later, propose};
 use crate::commands::{Call, ServerResult};
 use crate::server::Server;
 
-/// Puts an [`AddError`] into the words of the command.
+/// Formats an [`AddError`] as the command's error message.
 pub(in super::super) type Words = fn(AddError) -> String;
 
 pub(in super::super) fn load(
@@ -64,7 +64,7 @@ pub(in super::super) fn flush(call: &mut Call<'_, '_>) -> ServerResult {
     })
 }
 
-/// These libraries and no others.
+/// Replaces all libraries with the given ones.
 pub(in super::super) fn restore_alone(
     call: &mut Call<'_, '_>,
     libraries: Vec<Library>,
@@ -85,7 +85,7 @@ pub(in super::super) fn restore_alone(
     })
 }
 
-/// These libraries beside those that are there. All fit, or none is taken.
+/// Adds the libraries to the existing ones. If any conflicts, none is added.
 pub(in super::super) fn restore(
     call: &mut Call<'_, '_>,
     libraries: Vec<Library>,
@@ -117,7 +117,7 @@ fn put(library: Library) -> Change {
     }
 }
 
-/// Whether the library is to be added; false: the same came from another node.
+/// Returns `true` if the library must be added, or `false` if an identical one was loaded through another node.
 fn is_new(server: &Server, library: &Library, replace: bool) -> Result<bool, AddError> {
     let set = server.engine.scripts.libraries.get();
     if let Some(here) = set.library(&library.name)

@@ -1,5 +1,6 @@
-//! Commands whose changes hold on all nodes of a cluster: they are agreed on first, and answered when they are in force
-//! here. Their client waits, its thread does not. Without a cluster, and for commands of a log, nothing of this applies.
+//! Commands with cluster-wide effect. The change is committed first, and the reply is sent once it has been applied on
+//! this node. The client blocks, but its thread does not. None of this applies outside cluster mode or to commands
+//! replayed from a log.
 //!
 //! ```text
 //! users   ACL SETUSER, DELUSER, LOAD      functions   FUNCTION LOAD, DELETE, FLUSH, RESTORE      settings   CONFIG SET
@@ -26,7 +27,7 @@ use holdfast_resp::Reply;
 use super::{Call, ServerError, ServerResult};
 use crate::server::Server;
 
-/// What a client is told in the end.
+/// The reply sent when the change succeeds.
 #[derive(Debug)]
 pub(super) enum Answer {
     Ok,
@@ -34,14 +35,14 @@ pub(super) enum Answer {
     Int(i64),
 }
 
-/// The answer, or the error reply with its code word.
+/// The reply, or an error message including its error code.
 pub(super) type Outcome = Result<Answer, String>;
 type Work = Pin<Box<dyn Future<Output = Outcome> + Send>>;
 
-/// Whether the command is to be agreed on.
+/// Returns `true` if the command must be committed cluster-wide.
 ///
 /// # Errors
-/// It is part of a transaction, which cannot wait.
+/// Returns an error inside a transaction, which cannot wait.
 pub(super) fn applies(call: &Call<'_, '_>) -> Result<bool, ServerError> {
     if call.server.cluster.get().is_none() || call.w.source != Source::Clients {
         return Ok(false);
@@ -55,12 +56,13 @@ pub(super) fn applies(call: &Call<'_, '_>) -> Result<bool, ServerError> {
     Ok(true)
 }
 
-/// Whether the command came from a primary, in a cluster that tells its nodes itself.
+/// Returns `true` if the command came from a primary in cluster mode, where the control plane delivers the change
+/// instead.
 pub(super) fn is_told_otherwise(call: &Call<'_, '_>) -> bool {
     call.server.cluster.get().is_some() && call.w.source == Source::Mirror
 }
 
-/// Does the work in this client's turn and answers with what it gives.
+/// Runs `work` when it is this client's turn and replies with the result.
 pub(super) fn later<F>(call: &mut Call<'_, '_>, work: F) -> ServerResult
 where
     F: Future<Output = Outcome> + Send + 'static,
@@ -84,7 +86,7 @@ where
     Ok(blocked)
 }
 
-/// Where there is no runtime (in tests) nothing can be waited for.
+/// Completes the work without waiting, for tests that have no runtime.
 fn at_once(call: &mut Call<'_, '_>, in_turn: impl Future<Output = (Outcome, bool)>) -> ServerResult {
     let Some((outcome, ends)) = in_turn.now_or_never() else {
         return Err(ServerError::new("ERR nobody can wait here"));
@@ -119,10 +121,10 @@ fn write(reply: &mut Reply, outcome: Outcome) {
     }
 }
 
-/// Has a change agreed on, and follows it.
+/// Commits a change and applies it on this node.
 ///
 /// # Errors
-/// The error reply.
+/// Returns the error reply if the proposal fails.
 pub(super) async fn propose(server: &Arc<Server>, change: Change) -> Result<(), String> {
     let Some(cluster) = server.cluster.get() else {
         return Ok(());
@@ -136,7 +138,7 @@ pub(super) async fn propose(server: &Arc<Server>, change: Change) -> Result<(), 
     Ok(())
 }
 
-/// Whoever is told that something was agreed on finds it in force.
+/// Applies the current view, so that a committed change is in effect before the client gets its reply.
 pub(super) async fn follow(server: &Server) {
     let Some(cluster) = server.cluster.get().cloned() else {
         return;

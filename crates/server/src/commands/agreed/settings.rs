@@ -1,4 +1,4 @@
-//! CONFIG SET in a cluster, of directives that hold on all nodes. Must not know: what they do.
+//! CONFIG SET for cluster-wide directives. Must not know: what they do.
 
 use std::sync::Arc;
 
@@ -7,7 +7,8 @@ use holdfast_consensus::state::Entry as Change;
 use super::{Answer, later, propose, users};
 use crate::commands::{Call, ServerResult};
 
-/// Sets these directives, which are known to be valid, on all nodes. `default_changed`: so has the password of `default`.
+/// Sets already validated directives on all nodes. `default_changed` is true if the password of the `default` user has
+/// also changed.
 pub(in super::super) fn set(
     call: &mut Call<'_, '_>,
     wide: Vec<(String, Vec<u8>)>,

@@ -1,5 +1,5 @@
-//! ACL SETUSER, DELUSER and LOAD in a cluster. What is agreed on is the whole of a user's rules, with hashes for passwords.
-//! Must not know: what rules mean.
+//! ACL SETUSER, DELUSER and LOAD in a cluster. Each change commits a user's complete rules, with passwords hashed. Must
+//! not know: what rules mean.
 
 use std::sync::Arc;
 
@@ -40,7 +40,7 @@ pub(in super::super) fn delete(call: &mut Call<'_, '_>, names: Vec<Vec<u8>>) -> 
     })
 }
 
-/// The users of this node's file become all nodes'.
+/// Applies the users in this node's ACL file to all nodes.
 pub(in super::super) fn load(call: &mut Call<'_, '_>) -> ServerResult {
     let server = Arc::clone(call.server);
     later(call, async move { load_file(&server).await })
@@ -73,10 +73,11 @@ async fn load_file(server: &Arc<Server>) -> Outcome {
     Ok(Answer::Ok)
 }
 
-/// The password of `default` has changed by `requirepass`. That is each node's own, unless the cluster has a word on `default`.
+/// Propagates a `requirepass` change if `default` is a cluster-wide user. Otherwise the password stays local to this
+/// node.
 ///
 /// # Errors
-/// The error reply.
+/// Returns the error reply if the proposal fails.
 pub(super) async fn default_has_changed(server: &Arc<Server>) -> Result<(), String> {
     let name = b"default";
     let is_wide = |cluster: &Arc<holdfast_cluster::Cluster>| cluster.view().state.acl.contains_key(&name[..]);

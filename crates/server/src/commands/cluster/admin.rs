@@ -1,5 +1,5 @@
-//! The subcommands that change the cluster. Each looks at the view first, so that a mistake is answered as Redis answers
-//! it; whether the change may be is decided where all agree on it.
+//! The subcommands that change the cluster. Each validates against the local view first, so that errors match those of
+//! Redis. The control plane makes the final decision.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -14,12 +14,12 @@ use holdfast_engine::routing::plane::{Pending, PlaneError};
 use super::super::{ServerError, wrong_subcommand};
 use super::job::{Ask, Then};
 
-/// How long it may take until a replica's data are gone.
-const EMPTIED: Duration = Duration::from_secs(30);
+/// Timeout for flushing a former replica's data.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(30);
 
 type Outcome = Result<Then, ServerError>;
 
-/// OK, once all of these are agreed on, one after the other.
+/// Proposes the entries one at a time and replies OK once all are committed.
 fn propose(ask: &Ask<'_, '_>, entries: Vec<Entry>) -> Then {
     let Some(first) = entries.first() else {
         return later_ok();
@@ -35,14 +35,14 @@ fn propose(ask: &Ask<'_, '_>, entries: Vec<Entry>) -> Then {
     }))
 }
 
-/// OK, once this is agreed on.
+/// Proposes the entry and returns OK once it is committed.
 async fn agree(cluster: &Cluster, entry: Entry) -> Result<String, PlaneError> {
     cluster.plane().propose(entry).await?;
 
     Ok("OK".to_owned())
 }
 
-/// OK, without anything to agree on.
+/// Replies OK without proposing anything.
 fn later_ok() -> Then {
     Then::Later(Box::pin(std::future::ready(Ok("OK".to_owned()))))
 }
@@ -63,7 +63,7 @@ fn text(word: &[u8]) -> std::borrow::Cow<'_, str> {
 }
 
 impl Ask<'_, '_> {
-    /// The node with this name.
+    /// Looks up a node by id.
     pub(super) fn node(&self, name: &[u8]) -> Option<&Node> {
         let id = NodeId::parse(std::str::from_utf8(name).ok()?)?;
         self.view.state.nodes.get(&id)
@@ -100,7 +100,8 @@ fn slot(word: &[u8]) -> Result<u16, ServerError> {
         .ok_or_else(|| ServerError::new("ERR Invalid or out of range slot"))
 }
 
-/// Slots that a command names; each must be named once, and be taken or free if `taken` says so.
+/// Collects a command's slots and rejects duplicates. If `taken` is set, each slot must be assigned (`true`) or
+/// unassigned (`false`).
 fn named(
     ask: &Ask<'_, '_>,
     slots: impl Iterator<Item = Result<u16, ServerError>>,
@@ -142,7 +143,7 @@ fn in_ranges(ask: &Ask<'_, '_>, taken: Option<bool>) -> Result<SlotSet, ServerEr
                 "start slot number {first} is greater than end slot number {last}"
             )));
         }
-        // A list that names a slot again is refused below; it need not be written out for that.
+        // A list this long contains a duplicate and is rejected below, so stop expanding it.
         if all.len() > usize::from(SLOTS) {
             break;
         }
@@ -162,10 +163,12 @@ fn unassign(ask: &Ask<'_, '_>, slots: SlotSet) -> Outcome {
     }
     let cluster = Arc::clone(ask.cluster);
     Ok(Then::Later(Box::pin(async move {
-        // Another node may have been told just now that it is the owner: `redis-cli --cluster fix` goes from one to the next.
+        // Catch up first: another node may just have become the owner, because `redis-cli --cluster fix` visits the
+        // nodes in turn.
         cluster.plane().propose(Entry::Barrier).await?;
         let view = cluster.view();
-        // Who has keys of a slot that are about to go to the owner says no more than that it is not the owner itself.
+        // On a node whose keys are about to be moved to the slot's owner, the command only means that this node is not
+        // the owner.
         let is_elsewhere = |slot: &u16| matches!(view.route(*slot), Route::Elsewhere { importing: true, .. });
         let slots: SlotSet = slots.iter().filter(|slot| !is_elsewhere(slot)).collect();
         if !slots.is_empty() {
@@ -178,7 +181,8 @@ fn unassign(ask: &Ask<'_, '_>, slots: SlotSet) -> Outcome {
     })))
 }
 
-/// CLUSTER DELSLOTS and ADDSLOTS of the same slots, one behind the other in a transaction: at no moment has nobody them.
+/// Handles CLUSTER DELSLOTS directly followed by ADDSLOTS of the same slots in a transaction, so that the slots are
+/// never unassigned.
 pub fn take_slots(ask: &mut Ask<'_, '_>) -> Outcome {
     let slots = named(ask, ask.args.from(2).map(slot), None)?;
     let node = ask.view.me;
@@ -245,7 +249,7 @@ pub fn set_slot(ask: &mut Ask<'_, '_>) -> Outcome {
     }
 }
 
-/// The primary that a slot travels to, or comes from.
+/// Resolves the primary that a slot is migrating to or being imported from.
 fn partner(ask: &Ask<'_, '_>, name: &[u8]) -> Result<NodeId, ServerError> {
     let node = ask
         .node(name)
@@ -275,7 +279,7 @@ fn importing(ask: &Ask<'_, '_>, slot: u16, name: &[u8]) -> Outcome {
     }
     partner(ask, name)?;
     let importer = Some(ask.view.me);
-    // That the slot was lost may not be noted yet.
+    // The loss of the slot may not have been recorded yet.
     react::to_view(ask.cluster);
     let cluster = Arc::clone(ask.cluster);
     Ok(Then::Later(Box::pin(async move {
@@ -306,7 +310,7 @@ fn give(ask: &Ask<'_, '_>, slot: u16, name: &[u8]) -> Outcome {
     let mut hold = None;
     if ask.owns(slot) && to != ask.view.me {
         let keyspace = &ask.server.engine.keyspace;
-        // What was written after the count would be lost with the slot.
+        // Pause writes, because keys written after the count would be lost with the slot.
         hold = Some(ask.cluster.routing.handoff.hold(keyspace, moved.clone()));
         let locked = keyspace.lock_one(keyspace.shard_of(slot));
         if slots::count(keyspace, &locked, slot) > 0 {
@@ -340,14 +344,14 @@ fn give(ask: &Ask<'_, '_>, slot: u16, name: &[u8]) -> Outcome {
     })))
 }
 
-/// CLUSTER BUMPEPOCH: epochs are the group's to give; none is drawn for the asking.
+/// CLUSTER BUMPEPOCH: never bumps the epoch, because only the Raft group assigns epochs.
 pub fn bump_epoch(ask: &mut Ask<'_, '_>) -> Outcome {
     let epoch = ask.view.my_shard().map_or(0, |shard| shard.epoch);
     ask.reply.simple(&format!("STILL {epoch}"));
     Ok(Then::Answered)
 }
 
-/// CLUSTER SET-CONFIG-EPOCH epoch: checked and left alone, for the same reason.
+/// CLUSTER SET-CONFIG-EPOCH epoch: validated and then ignored, because only the Raft group assigns epochs.
 pub fn set_config_epoch(ask: &mut Ask<'_, '_>) -> Outcome {
     let epoch = ask.args.int(2)?;
     if epoch < 0 {
@@ -390,7 +394,7 @@ pub fn meet(ask: &mut Ask<'_, '_>) -> Outcome {
     Ok(ok_after(ask.cluster.plane().meet(ip, port, bus_port)))
 }
 
-/// CLUSTER FORGET node-id. A dead node is forgotten with the slots that no other member of its shard could have.
+/// CLUSTER FORGET node-id. A dead node's slots become unassigned if no other member of its node group can take them.
 pub fn forget(ask: &mut Ask<'_, '_>) -> Outcome {
     let name = ask.args.get(2);
     let Some(node) = ask.node(name).map(|node| node.id) else {
@@ -404,11 +408,11 @@ pub fn forget(ask: &mut Ask<'_, '_>) -> Outcome {
             return Ok(later_ok());
         }
         if id.is_some() && ask.locked.is_none() {
-            // It may have gone from the view a moment ago, and not be noted.
+            // The node may have just left the view, with its departure not recorded yet.
             react::to_view(ask.cluster);
         }
         if id.is_some_and(has_departed) {
-            // redis-cli tells every node to forget it; the first has told them all.
+            // redis-cli sends FORGET to every node, but the first one already removed the node cluster-wide.
             return Ok(later_ok());
         }
         return Err(error(format_args!("Unknown node {}", text(name))));
@@ -426,7 +430,7 @@ pub fn forget(ask: &mut Ask<'_, '_>) -> Outcome {
             agree(&cluster, release).await?;
         }
         match agree(&cluster, Entry::NodeLeave { node }).await {
-            // Another node was quicker.
+            // Another node may have removed it first.
             Ok(_) | Err(PlaneError::Rejected(Rejected::UnknownNode(_))) => Ok("OK".to_owned()),
             Err(PlaneError::Rejected(Rejected::HasSlots(node))) => Err(PlaneError::Failed(format!(
                 "Node {node} owns slots: move them away first"
@@ -436,8 +440,8 @@ pub fn forget(ask: &mut Ask<'_, '_>) -> Outcome {
     })))
 }
 
-/// What must be agreed on before a dead primary can leave: one of its replicas takes its place, or, if it is the last member of its
-/// shard, its slots are unassigned. None: nothing.
+/// Returns the entry, if any, that must be committed before a dead primary can be removed. It promotes a replica, or
+/// unassigns the slots if the primary is the last member of its node group.
 fn release_shard(ask: &Ask<'_, '_>, node: NodeId) -> Result<Option<Entry>, ServerError> {
     let is_dead = |id: &NodeId| *id != ask.view.me && ask.cluster.plane().peer(*id).failed;
     let shard = ask.view.state.shard_of(node);
@@ -449,7 +453,7 @@ fn release_shard(ask: &Ask<'_, '_>, node: NodeId) -> Result<Option<Entry>, Serve
             "Node {node} has the replica {alive}, which can take its place: send CLUSTER FAILOVER TAKEOVER to that replica first"
         )));
     }
-    // All are dead. One that comes back after all brings the data.
+    // All replicas are dead. Promote one anyway, because it has the data if it ever returns.
     if let Some(heir) = shard.in_sync.first().or(shard.replicas.first()) {
         return Ok(Some(Entry::Failover {
             fence: Fence {
@@ -549,7 +553,8 @@ pub fn reset(ask: &mut Ask<'_, '_>) -> Outcome {
         Some(word) if &word[..] == b"hard" => true,
         Some(_) => return Err(ServerError::new("ERR syntax error")),
     };
-    // They may be on their way out: those of a replica that was made to leave a moment ago, as redis-cli does before this.
+    // The keys may be about to be flushed: this node may be a replica that was just removed from its cluster, which
+    // redis-cli does before a reset.
     let has_keys = ask.view.is_primary() && ask.has_keys();
     let cluster = Arc::clone(ask.cluster);
     Ok(Then::Later(Box::pin(async move {
@@ -565,18 +570,18 @@ pub fn reset(ask: &mut Ask<'_, '_>) -> Outcome {
         cluster.stop_converting(&cluster.engine.config);
         cluster.plane().reset(hard).await?;
 
-        // A replica's data go with it.
+        // Resetting a replica also flushes its data.
         data_left_behind(&cluster).await?;
         Ok("OK".to_owned())
     })))
 }
 
-/// Done when a node that has left its cluster as a replica has no data of it any more.
+/// Waits until a replica that has left its cluster has flushed that cluster's data.
 async fn data_left_behind(cluster: &Arc<Cluster>) -> Result<(), PlaneError> {
     let following = Arc::clone(cluster);
     let followed = holdfast_threads::blocking(move || react::to_view(&following)).await;
     followed.map_err(|error| PlaneError::Failed(error.to_string()))?;
-    let deadline = Instant::now() + EMPTIED;
+    let deadline = Instant::now() + FLUSH_TIMEOUT;
     while cluster.is_emptying() {
         if Instant::now() >= deadline {
             return Err(PlaneError::Failed(
@@ -588,7 +593,7 @@ async fn data_left_behind(cluster: &Arc<Cluster>) -> Result<(), PlaneError> {
     Ok(())
 }
 
-/// CLUSTER SAVECONFIG: what was agreed on is on the disk before it counts.
+/// CLUSTER SAVECONFIG: a no-op, because every change is on disk before it takes effect.
 pub fn save_config(ask: &mut Ask<'_, '_>) -> Outcome {
     ask.reply.ok();
     Ok(Then::Answered)

@@ -1,6 +1,6 @@
-//! How CLUSTER subcommands run: each handler answers at once, or tells what must be agreed on first. Then its client
-//! waits, and its thread does not. A transaction of nothing but CLUSTER subcommands, as redis-cli sends them, is such a
-//! job as a whole.
+//! Runs CLUSTER subcommands. A handler either replies immediately or returns a change that must be committed first. In
+//! that case the client blocks, but its thread does not. A transaction containing only CLUSTER subcommands, as sent by
+//! redis-cli, runs as a single such job.
 
 use std::sync::Arc;
 
@@ -21,13 +21,13 @@ use super::{admin, keys, migration, show};
 use crate::commands::agreed::follow;
 use crate::server::Server;
 
-/// What a handler may use.
+/// The context passed to a subcommand handler.
 pub struct Ask<'a, 'k> {
     /// The server.
     pub server: &'a Arc<Server>,
     /// Its cluster.
     pub cluster: &'a Arc<Cluster>,
-    /// The view that the answer is about.
+    /// The view that the reply is based on.
     pub view: Arc<View>,
     /// The subcommand itself.
     pub entry: &'static Entry,
@@ -35,26 +35,26 @@ pub struct Ask<'a, 'k> {
     pub args: Args<'a>,
     /// The client's database.
     pub db: u32,
-    /// The client speaks TLS.
+    /// True if the client uses TLS.
     pub tls: bool,
-    /// All shards, inside EXEC and scripts.
+    /// The locks on all shards, when running inside EXEC or a script.
     pub locked: Option<&'a Locked<'k>>,
-    /// Where the answer goes.
+    /// The reply buffer.
     pub reply: &'a mut Reply,
 }
 
-/// What becomes of a subcommand.
+/// The outcome of a subcommand handler.
 pub enum Then {
-    /// It has been answered.
+    /// The reply has been written.
     Answered,
-    /// It is answered when this is done: with a simple string.
+    /// The reply is the simple string that this future returns.
     Later(Pending<String>),
-    /// The same with any reply, as bytes that both protocols have.
+    /// The reply is the raw bytes that this future returns, which must be valid in both RESP2 and RESP3.
     LaterReply(Pending<Vec<u8>>),
 }
 
 impl Then {
-    /// The reply that comes later; None: it is there.
+    /// Returns the deferred reply, or `None` if the reply has already been written.
     fn pending(self) -> Option<Pending<Vec<u8>>> {
         match self {
             Self::Answered => None,
@@ -66,10 +66,10 @@ impl Then {
     }
 }
 
-/// A subcommand.
+/// A subcommand handler.
 pub type Handler = fn(&mut Ask<'_, '_>) -> Result<Then, ServerError>;
 
-/// A subcommand that must be agreed on, or does more than look.
+/// Subcommands that need a commit or otherwise change state.
 const ADMINISTRATIVE: &[(&str, Handler)] = &[
     ("addslots", admin::add_slots),
     ("addslotsrange", admin::add_slots_range),
@@ -90,8 +90,8 @@ const ADMINISTRATIVE: &[(&str, Handler)] = &[
     ("setslot", admin::set_slot),
 ];
 
-/// The others.
-const LOOKING: &[(&str, Handler)] = &[
+/// Read-only subcommands.
+const READ_ONLY_SUBCOMMANDS: &[(&str, Handler)] = &[
     ("count-failure-reports", show::count_failure_reports),
     ("countkeysinslot", keys::count_keys),
     ("getkeysinslot", keys::get_keys),
@@ -114,7 +114,7 @@ fn handler(entry: &Entry) -> Option<Handler> {
     let name = entry.short_name();
     let found = ADMINISTRATIVE
         .iter()
-        .chain(LOOKING)
+        .chain(READ_ONLY_SUBCOMMANDS)
         .find(|(known, _)| *known == name);
     found.map(|(_, handler)| *handler)
 }
@@ -166,7 +166,7 @@ pub fn run(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     })
 }
 
-/// Where there is no runtime (in tests) nothing can be waited for.
+/// Completes the job without waiting, for tests that have no runtime.
 fn at_once(call: &mut Call<'_, '_>, cluster: &Arc<Cluster>, pending: Pending<Vec<u8>>) -> ServerResult {
     match pending.now_or_never() {
         None => Err(ServerError::new("ERR nobody can wait here")),
@@ -184,7 +184,7 @@ fn refuse(reply: &mut Reply, text: &str) {
     reply.error(text);
 }
 
-/// Whether EXEC is to run this queue as a job.
+/// Returns `true` if EXEC should run this queue as a job.
 pub fn takes(server: &Server, queue: &[(&'static Entry, OwnedFrame)]) -> bool {
     server.cluster.get().is_some()
         && tokio::runtime::Handle::try_current().is_ok()
@@ -231,7 +231,7 @@ pub fn run_queue(call: &mut Call<'_, '_>, queue: Vec<(&'static Entry, OwnedFrame
     })
 }
 
-/// Whether the queue goes on with DELSLOTS, and ADDSLOTS of the same: that is one change.
+/// Returns `true` if the queue starts with DELSLOTS followed by ADDSLOTS of the same slots, which count as one change.
 fn is_taken_next(queue: &[(&'static Entry, OwnedFrame)]) -> bool {
     let [(first, these), (second, those), ..] = queue else {
         return false;

@@ -1,4 +1,4 @@
-//! The subcommands about keys and what they cost: KEYSLOT, COUNTKEYSINSLOT, GETKEYSINSLOT, SLOT-STATS.
+//! The subcommands for keys and per-slot statistics: KEYSLOT, COUNTKEYSINSLOT, GETKEYSINSLOT, SLOT-STATS.
 
 use holdfast_cluster::slots;
 use holdfast_config::Param;
@@ -54,7 +54,7 @@ pub fn get_keys(ask: &mut Ask<'_, '_>) -> Outcome {
     Ok(Then::Answered)
 }
 
-/// One figure of SLOT-STATS.
+/// A SLOT-STATS metric.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Metric {
     Keys,
@@ -70,7 +70,7 @@ const METRICS: [(&str, Metric); 4] = [
     ("network-bytes-out", Metric::Out),
 ];
 
-/// The figures of one slot, in the order of [`METRICS`].
+/// A slot and its metric values, in the order of [`METRICS`].
 type Figures = (u16, [u64; 4]);
 
 /// CLUSTER SLOT-STATS SLOTSRANGE first last, or ORDERBY metric [LIMIT n] [ASC|DESC]: as Valkey 8 and Redis 8.2 document
@@ -117,7 +117,7 @@ pub fn slot_stats(ask: &mut Ask<'_, '_>) -> Outcome {
             }
         }
         let mut all = figures(ask, 0..=SLOTS - 1);
-        // Slots of equal cost by their numbers.
+        // The sort is stable, so ties stay in slot order.
         all.sort_by(|(_, a), (_, b)| {
             let order = a[metric].cmp(&b[metric]);
             if ascending { order } else { order.reverse() }
@@ -141,7 +141,7 @@ pub fn slot_stats(ask: &mut Ask<'_, '_>) -> Outcome {
     Ok(Then::Answered)
 }
 
-/// The figures of those of the slots that this node's shard has.
+/// Returns the metrics of the slots in `range` that this node group owns.
 fn figures(ask: &Ask<'_, '_>, range: std::ops::RangeInclusive<u16>) -> Vec<Figures> {
     let keyspace = &ask.server.engine.keyspace;
     let counts = match ask.locked {

@@ -1,8 +1,8 @@
-//! CLUSTER subcommands about slots that travel with their keys: Valkey's MIGRATESLOTS, GETSLOTMIGRATIONS and
-//! CANCELSLOTMIGRATIONS (<https://valkey.io/topics/atomic-slot-migration>), Redis's MIGRATION
-//! (<https://redis.io/commands/cluster-migration>), and SYNCSLOTS, which nodes say to each other.
+//! CLUSTER subcommands for atomic slot migration: Valkey's MIGRATESLOTS, GETSLOTMIGRATIONS and CANCELSLOTMIGRATIONS
+//! (<https://valkey.io/topics/atomic-slot-migration>), Redis's MIGRATION
+//! (<https://redis.io/commands/cluster-migration>), and the node-to-node SYNCSLOTS.
 //!
-//! Must not know: how slots travel.
+//! Must not know: how slots are transferred.
 
 mod report;
 mod sync;
@@ -29,7 +29,7 @@ use sync::CLUSTER_SYNCSLOTS;
 
 type Outcome = Result<Then, ServerError>;
 
-/// The family.
+/// The commands declared in this module.
 pub const COMMANDS: &[&ServerCommand] = &[
     &CLUSTER_CANCELSLOTMIGRATIONS,
     &CLUSTER_GETSLOTMIGRATIONS,
@@ -136,7 +136,7 @@ fn number(word: &[u8]) -> Result<u16, ServerError> {
         .ok_or_else(|| ServerError::new("ERR Invalid or out of range slot"))
 }
 
-/// Adds a range to a set that has none of it.
+/// Adds a slot range to the set, rejecting overlaps.
 fn add_range(slots: &mut SlotSet, first: &[u8], last: &[u8]) -> Result<(), ServerError> {
     let (first, last) = (number(first)?, number(last)?);
     if first > last {
@@ -164,13 +164,13 @@ fn new_id() -> MigrationId {
     MigrationId::from_bytes(rand::rng().random())
 }
 
-/// This node's shard, of which it must be the primary.
+/// Returns this node's node group, or an error if this node is not its primary.
 fn as_primary<'a>(ask: &'a Ask<'_, '_>) -> Result<&'a Shard, ServerError> {
     let shard = ask.view.my_shard().filter(|_| ask.view.is_primary());
     shard.ok_or_else(|| ServerError::new("ERR Slot migration can only be used on primary nodes."))
 }
 
-/// Every slot has this owner and does not travel yet.
+/// Checks that every slot belongs to `owner` and is not already migrating.
 fn may_travel(ask: &Ask<'_, '_>, slots: &SlotSet, owner: &Shard) -> Result<(), ServerError> {
     let state = &ask.view.state;
     let other = slots
@@ -237,7 +237,7 @@ pub fn migrate_slots(ask: &mut Ask<'_, '_>) -> Outcome {
     })))
 }
 
-/// The shard of a node that may be a target.
+/// Validates a target node and returns its node group.
 fn target<'a>(ask: &'a Ask<'_, '_>, name: &[u8]) -> Result<&'a Shard, ServerError> {
     let shown = String::from_utf8_lossy(name).into_owned();
     let id = NodeId::parse(&shown).filter(|id| ask.view.state.nodes.contains_key(id));
@@ -246,7 +246,7 @@ fn target<'a>(ask: &'a Ask<'_, '_>, name: &[u8]) -> Result<&'a Shard, ServerErro
     shard.ok_or_else(|| error(format_args!("Node {shown} is not a primary")))
 }
 
-/// All of these begin, or none goes on.
+/// Starts all the migrations. If one fails to start, cancels those already started.
 async fn begin_all(server: &Arc<Server>, entries: Vec<Entry>) -> Result<(), PlaneError> {
     let mut begun = Vec::new();
     for entry in entries {
@@ -258,7 +258,7 @@ async fn begin_all(server: &Arc<Server>, entries: Vec<Entry>) -> Result<(), Plan
         };
         let id = *id;
         if let Err(error) = cluster.plane().propose(entry).await {
-            // One whose fate is not known is given up, too.
+            // Cancel this one too, because its outcome may be unknown.
             begun.push(id);
             let reason = "another one of the same command could not begin";
             for id in begun {
@@ -277,7 +277,7 @@ async fn begin_all(server: &Arc<Server>, entries: Vec<Entry>) -> Result<(), Plan
     Ok(())
 }
 
-/// Gives these up. Returns how many were running still.
+/// Cancels the migrations. Returns how many were still running.
 async fn cancel_all(server: &Arc<Server>, ids: Vec<MigrationId>) -> Result<usize, PlaneError> {
     let mut count = 0;
     for id in ids {
@@ -366,7 +366,7 @@ fn import(ask: &mut Ask<'_, '_>) -> Outcome {
     })))
 }
 
-/// What `ID id` or `ALL` names, of migrations that this node has a part in.
+/// Returns the migrations selected by `ID id` or `ALL`, among those that this node takes part in.
 fn named(ask: &Ask<'_, '_>) -> Result<Vec<Migration>, ServerError> {
     let state = &ask.view.state;
     let all = state.migrations.values().chain(&state.finished_migrations);

@@ -1,10 +1,10 @@
-//! CLUSTER: <https://redis.io/commands/?group=cluster>, and ASKING, READONLY, READWRITE. An instance with cluster support
-//! off answers all of them with one error.
+//! CLUSTER: <https://redis.io/commands/?group=cluster>, and ASKING, READONLY, READWRITE. With cluster mode disabled,
+//! they all return the same error.
 //!
 //! ```text
-//! nodes, slots   declarations                 show    what shows the cluster
-//! job            how subcommands run          admin   what changes it        keys   what is about keys
-//! migration      slots that travel with their keys
+//! nodes, slots   declarations                 show    cluster inspection
+//! job            how subcommands run          admin   cluster changes        keys   key lookups and statistics
+//! migration      atomic slot migration
 //! ```
 
 mod admin;
@@ -25,7 +25,7 @@ use holdfast_engine::client::flag;
 use super::{Call, ServerCommand, ServerError, ServerResult};
 use crate::commands::Action;
 
-/// The commands; those of the other files are listed there.
+/// The commands declared in this file. Submodules have their own lists.
 pub const COMMANDS: &[&ServerCommand] = &[
     &ASKING,
     &CLUSTER,
@@ -122,10 +122,10 @@ const READWRITE: ServerCommand = ServerCommand {
     run: Action::Server(|call, _| set_readonly(call, false)),
 };
 
-/// Every subcommand of CLUSTER.
+/// The entry point shared by the CLUSTER subcommands.
 const RUN: Action = Action::Server(job::run);
 
-/// The answer where cluster support is off.
+/// Returns the error for when cluster mode is disabled.
 fn off() -> ServerError {
     ServerError::new("ERR This instance has cluster support disabled")
 }

@@ -6,7 +6,7 @@ use holdfast_commands::spec::{Arg, Deprecated, Group, Spec};
 use super::RUN;
 use crate::commands::ServerCommand;
 
-/// The family.
+/// The commands declared in this module.
 pub const COMMANDS: &[&ServerCommand] = &[
     &CLUSTER_BUMPEPOCH,
     &CLUSTER_COUNT_FAILURE_REPORTS,

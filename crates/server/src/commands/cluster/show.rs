@@ -1,5 +1,5 @@
-//! The subcommands that show the cluster: INFO, NODES, SLOTS, SHARDS, REPLICAS, LINKS, MYID and their kin, in the forms of
-//! 7.0.15 and 7.2.
+//! The subcommands that inspect the cluster: INFO, NODES, SLOTS, SHARDS, REPLICAS, LINKS, MYID and others, in the
+//! formats of 7.0.15 and 7.2.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -49,7 +49,8 @@ pub fn my_shard_id(ask: &mut Ask<'_, '_>) -> Outcome {
     Ok(Then::Answered)
 }
 
-/// CLUSTER COUNT-FAILURE-REPORTS node-id: nobody reports; the group's leader knows by itself.
+/// CLUSTER COUNT-FAILURE-REPORTS node-id. There are no failure reports, because the Raft leader detects failures
+/// directly.
 pub fn count_failure_reports(ask: &mut Ask<'_, '_>) -> Outcome {
     let node = ask.known_node(ask.args.get(2))?.id;
     let failed = ask.peer(node).failed;
@@ -103,7 +104,7 @@ pub fn info(ask: &mut Ask<'_, '_>) -> Outcome {
     let leader = group.leader.map(|id| id.to_string()).unwrap_or_default();
     line("cluster_raft_leader", &leader);
     line("cluster_raft_term", &group.term);
-    // What is applied here was agreed on, whenever the other number was read.
+    // The commit index may have been read earlier, but every applied entry is committed.
     line("cluster_raft_committed", &group.committed.max(state.index));
     line("cluster_raft_applied", &state.index);
     line("cluster_raft_last_term", &group.last.0);
@@ -113,7 +114,7 @@ pub fn info(ask: &mut Ask<'_, '_>) -> Outcome {
     let voters: Vec<String> = state.voters().map(|node| node.id.to_string()).collect();
     line("cluster_raft_voters", &voters.len());
     line("cluster_raft_voter_ids", &voters.join(","));
-    // How many nodes could take this one's place without an operator.
+    // The number of nodes that could replace this one automatically.
     let in_sync = ask.view.my_shard().map_or(0, |shard| shard.in_sync.len());
     line("cluster_in_sync_replicas", &in_sync);
     ask.reply.verbatim("txt", out.as_bytes());
@@ -185,7 +186,7 @@ fn node_line(ask: &Ask<'_, '_>, node: &Node, slots: &BTreeMap<ShardId, SlotSet>)
     line
 }
 
-/// ` [slot->-target]` and ` [slot-<-source]` of this node's slots that are open.
+/// Returns the ` [slot->-target]` and ` [slot-<-source]` markers for this node's migrating and importing slots.
 fn marks(ask: &Ask<'_, '_>, me: &Node) -> Vec<String> {
     let state = &ask.view.state;
     let primary = |shard: ShardId| state.shards.get(&shard).map(|shard| shard.primary);

@@ -1,5 +1,5 @@
-//! DEBUG DIGEST and DIGEST-VALUE: equal data give the digests that Redis gives. The algorithm is
-//! [`holdfast_storage::digest`]; here our types are taken apart for it.
+//! DEBUG DIGEST and DIGEST-VALUE, which return the same digests as Redis for the same data. This module feeds our types
+//! to the algorithm in [`holdfast_storage::digest`].
 
 use holdfast_commands::args::Args;
 use holdfast_storage::data::Data;
@@ -11,7 +11,7 @@ use holdfast_storage::value::{Kind, ValueRef};
 use super::DONE;
 use crate::commands::{Call, ServerResult};
 
-/// Keys whose time is over count until they are removed, as in Redis.
+/// Handles DEBUG DIGEST. As in Redis, expired keys are included until they are removed.
 pub(super) fn all(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     let digest = call.with_all(|locked, _| dataset(locked));
     call.w.reply.simple(&digest.to_string());
@@ -37,7 +37,7 @@ pub(super) fn values(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     DONE
 }
 
-/// The digest of everything in the locked shards.
+/// Returns the digest of all data in the locked shards.
 fn dataset(locked: &mut Locked<'_>) -> Digest {
     let mut sum = DatasetDigest::default();
     for db in 0..locked.keyspace().databases() {

@@ -1,5 +1,5 @@
-//! DEBUG: what tests and people who look inside need. One command whose first argument chooses a row of [`ROWS`];
-//! HELP is derived from the rows. Gated by `enable-debug-command` in [`crate::server::Server::is_protected`].
+//! DEBUG: subcommands for testing and inspecting internals. The first argument selects a row of [`ROWS`], and HELP is
+//! generated from the rows. Gated by `enable-debug-command` in [`crate::server::Server::is_protected`].
 
 mod digest;
 mod object;
@@ -16,7 +16,7 @@ use holdfast_engine::session::Flow;
 use super::{Call, ServerCommand, ServerHandler, ServerResult, wrong_subcommand};
 use crate::commands::Action;
 
-/// The family.
+/// The commands declared in this module.
 pub const COMMANDS: &[&ServerCommand] = &[&DEBUG];
 
 const DEBUG: ServerCommand = ServerCommand {
@@ -39,12 +39,12 @@ struct Row {
     /// Arguments after the name, as HELP shows them.
     usage: &'static str,
     help: &'static str,
-    /// How many arguments it takes after its name: least and most.
+    /// Minimum and maximum number of arguments after the name.
     takes: (usize, usize),
     run: ServerHandler,
 }
 
-/// As many as the client likes.
+/// No limit on the number of arguments.
 const ANY: usize = usize::MAX;
 
 const fn row(
@@ -63,7 +63,7 @@ const fn row(
     }
 }
 
-/// Every subcommand, in order of their names.
+/// All subcommands, sorted by name.
 const ROWS: &[Row] = &[
     row(
         "ASSERT",
@@ -305,12 +305,12 @@ fn help(call: &mut Call<'_, '_>) -> ServerResult {
     super::help(call, "DEBUG", &lines)
 }
 
-/// For switches of things that do not exist here.
+/// Accepts and ignores a switch for a feature that Holdfast does not have.
 fn accept(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     call.ok()
 }
 
-/// Text as a number the way C's `atoi` reads it: as far as it goes, else 0.
+/// Parses a leading integer like C's `atoi`, returning 0 if there is none.
 fn leading_int(text: &[u8]) -> i64 {
     let digits = text
         .iter()
@@ -320,7 +320,7 @@ fn leading_int(text: &[u8]) -> i64 {
     holdfast_storage::numeric::parse_i64(&text[..digits]).unwrap_or(0)
 }
 
-/// Ends a handler that has written its reply.
+/// The result of a handler that has already written its reply.
 const DONE: ServerResult = Ok(Flow::Continue);
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! DEBUG OBJECT, LISTPACK, QUICKLIST: how one value is kept.
+//! DEBUG OBJECT, LISTPACK, QUICKLIST: show how a value is stored.
 
 use holdfast_commands::args::Args;
 use holdfast_commands::error::CmdError;
@@ -13,7 +13,7 @@ use holdfast_storage::value::ValueRef;
 use super::DONE;
 use crate::commands::{Call, ServerError, ServerResult};
 
-/// Calls `f` with the entry of the key in argument 2, and with the clock of accesses in ms.
+/// Calls `f` with the entry for the key in argument 2 and the access clock in ms.
 fn with_entry<R>(
     call: &mut Call<'_, '_>,
     args: Args<'_>,
@@ -118,14 +118,14 @@ fn node_bytes(list: &List) -> usize {
         .sum()
 }
 
-/// Bytes that the value takes in an RDB file of version 11 without compression.
+/// Returns the value's size in bytes in an uncompressed version 11 RDB file.
 fn serialized_length(value: ValueRef<'_>) -> usize {
     let items = |len: usize, each: usize| prefix(len) + each;
     match value {
         ValueRef::Int(i) => integer(i),
         ValueRef::Str { bytes, .. } => text(bytes),
         ValueRef::Heap(heap) => text(heap.as_slice()),
-        // Every node: its form, and its bytes as a string.
+        // Each node is stored as its container type followed by its bytes as a string.
         ValueRef::List(list) => {
             let nodes = list.nodes().map(|node| {
                 1 + match node {
@@ -161,9 +161,10 @@ fn serialized_length(value: ValueRef<'_>) -> usize {
     }
 }
 
-/// Every node with its first id, the stream's numbers, and its groups with what is pending.
+/// Returns a stream's serialized size: each node with its first id, the metadata, and the consumer groups with their
+/// pending entries.
 fn stream_length(stream: &Stream) -> usize {
-    /// An id as bytes; an id and the time and number of its delivery.
+    /// Size of a raw stream id, in bytes. A pending entry adds its delivery time and count.
     const ID: usize = 16;
     let number = |n: u64| prefix(usize::try_from(n).unwrap_or(usize::MAX));
     let id = |id: StreamId| number(id.ms) + number(id.seq);
@@ -195,7 +196,7 @@ fn stream_length(stream: &Stream) -> usize {
     prefix(stream.node_count()) + nodes + numbers + ids + prefix(stream.group_count()) + groups
 }
 
-/// Bytes of an intset's member, if it were the widest.
+/// Returns the intset element width needed for `i`, in bytes.
 fn int_width(i: i64) -> usize {
     if i16::try_from(i).is_ok() {
         2
@@ -206,7 +207,7 @@ fn int_width(i: i64) -> usize {
     }
 }
 
-/// Bytes of a length in front of a string or of elements.
+/// Returns the size of an RDB length prefix, in bytes.
 fn prefix(len: usize) -> usize {
     match len {
         0..0x40 => 1,
@@ -216,7 +217,7 @@ fn prefix(len: usize) -> usize {
     }
 }
 
-/// Bytes of a string: short texts of small integers are kept as integers.
+/// Returns a string's serialized size in bytes. Strings that hold small integers are encoded as integers.
 fn text(bytes: &[u8]) -> usize {
     match holdfast_storage::numeric::parse_i64(bytes) {
         Some(i) if bytes.len() <= 11 => integer(i),

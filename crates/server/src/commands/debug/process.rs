@@ -13,14 +13,14 @@ use tikv_jemalloc_ctl as jemalloc;
 use super::{DONE, leading_int};
 use crate::commands::{Call, ServerError, ServerResult, wrong_subcommand};
 
-/// Longest sleep: the thread cannot be woken before its time.
-const LONGEST_SLEEP: Duration = Duration::from_secs(3600);
+/// Maximum duration of DEBUG SLEEP, which cannot be interrupted.
+const MAX_SLEEP: Duration = Duration::from_secs(3600);
 
-/// Holds every shard, so that everybody stops at the next command on data, as in Redis.
+/// Sleeps with every shard locked, so that all clients stall at their next data command, as in Redis.
 pub(super) fn sleep(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let seconds = numeric::parse_f64(args.get(2)).unwrap_or(0.0);
     let time = Duration::try_from_secs_f64(seconds).unwrap_or_default();
-    call.with_all(|_, _| std::thread::sleep(time.min(LONGEST_SLEEP)));
+    call.with_all(|_, _| std::thread::sleep(time.min(MAX_SLEEP)));
     call.ok()
 }
 
@@ -41,12 +41,12 @@ pub(super) fn skip_checksum(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerRe
     let server = call.server;
     server.engine.skip_checksum.store(on, Ordering::Relaxed);
     server.engine.config.renew();
-    // Commands that stand behind this one in a pipeline belong to the same batch.
+    // Update the worker's copy too, because later commands in the pipeline run in the same batch.
     call.w.limits.skip_checksum = on;
     call.ok()
 }
 
-/// On a replica nothing happens, as in 7.0.15.
+/// Handles DEBUG REPLICATE. Does nothing on a replica, as in 7.0.15.
 pub(super) fn replicate(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let words: Vec<&[u8]> = args.from(2).collect();
     let mut command = Vec::new();
@@ -69,7 +69,7 @@ pub(super) fn error(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     DONE
 }
 
-/// Sizes up to 4 GB are taken; 0 restores Redis's default there.
+/// Accepts and ignores sizes up to 4 GB. In Redis, 0 restores the default.
 pub(super) fn packed_threshold(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     match holdfast_config::parse_memory(args.get(2)) {
         Some(size) if size < 4 << 30 => call.ok(),
@@ -115,7 +115,7 @@ pub(super) fn config_rewrite(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResu
     }
 }
 
-/// The allocator's figures that can be read without danger.
+/// Replies with one of the allocator's numeric values that are safe to read.
 pub(super) fn mallctl(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     if args.len() > 3 {
         return Err(ServerError::new("ERR Operation not permitted"));
@@ -137,7 +137,7 @@ pub(super) fn mallctl(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     DONE
 }
 
-/// The allocator's texts that can be read without danger.
+/// Replies with one of the allocator's string values that are safe to read.
 pub(super) fn mallctl_str(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     if args.len() > 3 {
         return Err(ServerError::new("ERR Operation not permitted"));
@@ -157,7 +157,7 @@ pub(super) fn change_repl_id(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResu
     call.ok()
 }
 
-// ---- ends of the process, as asked for ----
+// ---- deliberate crashes ----
 
 fn end(how: &str) -> ! {
     tracing::error!("ending the process, as DEBUG {how} asked");

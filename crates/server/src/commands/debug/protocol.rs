@@ -11,7 +11,7 @@ type Write = fn(&mut Reply);
 /// A double with few digits, as Redis sends it.
 const DOUBLE: f64 = 3141.0 / 1000.0;
 
-/// The types in the order of the error's text.
+/// The reply types, in the order that the error message lists them.
 const TYPES: &[(&str, Write)] = &[
     ("string", |r| r.bulk(b"Hello World")),
     ("integer", |r| r.int(12345)),

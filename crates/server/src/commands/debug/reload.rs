@@ -1,5 +1,5 @@
-//! DEBUG RELOAD: saves, forgets everything and loads it again, in one step for everybody else, as all shards are held. DEBUG
-//! LOADAOF: the same with the append-only file; who comes meanwhile is told that the data are being loaded.
+//! DEBUG RELOAD saves, flushes and reloads the data. It holds all shards, so it is atomic for other clients. DEBUG
+//! LOADAOF reloads from the append-only file, and other clients get a LOADING error meanwhile.
 
 use std::sync::Arc;
 
@@ -32,7 +32,7 @@ pub(super) fn reload(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         .claim(Purpose::Save)
         .ok_or_else(|| ServerError::new("ERR Background save already in progress"))?;
     call.with_all(|locked, w| {
-        // The changes of this pipeline are in the file.
+        // Count this pipeline's changes now, because the saved file includes them.
         server.engine.stats.add(w.id, &mut w.counters);
         if save {
             saving::save_locked(&server.persistence, locked).map_err(|_| ServerError::new("ERR"))?;
@@ -42,7 +42,7 @@ pub(super) fn reload(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             let mut libraries = server.engine.scripts.libraries.change();
             libraries.set.clear();
             libraries.commit(|| {});
-            // Whoever follows this server has the data already.
+            // Do not replicate the flush: replicas already have the data.
             w.effects.dirty = 0;
         }
         let unreadable = "ERR Error trying to load the RDB dump, check server logs.";
@@ -67,7 +67,7 @@ pub(super) fn load_aof(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
             "ERR DEBUG LOADAOF is not possible inside a transaction",
         ));
     }
-    // No rewrite changes the parts meanwhile.
+    // Prevent a rewrite from changing the AOF files during the load.
     let claim = server
         .persistence
         .snapshots
@@ -76,13 +76,13 @@ pub(super) fn load_aof(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     server.engine.set_loading(true);
     let loaded = call.with_all(|locked, w| {
         server.engine.stats.add(w.id, &mut w.counters);
-        // If that fails nothing has been lost.
+        // Nothing has been flushed yet, so a failure here loses no data.
         server.persistence.aof.settle(&server.persistence)?;
         Data::new(locked, 0, w.now_ms, &mut w.effects, &mut w.rng).flush(None);
         let mut libraries = server.engine.scripts.libraries.change();
         libraries.set.clear();
         libraries.commit(|| {});
-        // The file has them.
+        // Do not log the flush: the AOF already has the data.
         w.effects.dirty = 0;
         server
             .persistence

@@ -9,7 +9,7 @@ use holdfast_storage::value::ValueRef;
 use super::DONE;
 use crate::commands::{Call, ServerError, ServerResult};
 
-/// Keys that exist already stay as they are.
+/// Handles DEBUG POPULATE. Existing keys are left unchanged.
 pub(super) fn populate(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let not_negative = |i: usize| args.int(i).ok().filter(|n| *n >= 0).ok_or(CmdError::NotPositive);
     let count = not_negative(2)?;
@@ -45,8 +45,8 @@ pub(super) fn populate(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult 
     call.ok()
 }
 
-/// Buckets and entries of all shards' tables of a database together. Expiries are part of the entries here, so the
-/// second table has no size of its own.
+/// Replies with a database's bucket and entry counts, summed over all shards. Expiry times are stored in the entries,
+/// so the expires table has no size of its own.
 pub(super) fn of_database(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let db = args.int(2)?;
     if !(0..i64::from(call.server.engine.keyspace.databases())).contains(&db) {
@@ -98,7 +98,7 @@ pub(super) fn of_value(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult 
     DONE
 }
 
-/// `buckets` 0: not known.
+/// Formats hash table statistics. `buckets` is 0 if unknown.
 fn table_text(buckets: usize, len: usize) -> String {
     let mut text = "Hash table 0 stats (main hash table):\n".to_owned();
     if len == 0 {

@@ -1,15 +1,15 @@
-//! What MEMORY DOCTOR says: rules over the figures, nothing else.
+//! The MEMORY DOCTOR report: a set of rules evaluated on memory statistics.
 
 use std::fmt::Write;
 
-/// The figures, in bytes.
+/// Memory statistics, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct State {
     pub used: u64,
     pub peak: u64,
-    /// What the kernel counts.
+    /// Resident set size, as reported by the kernel.
     pub rss: u64,
-    /// What the allocator counts: in allocations, in pages with allocations, in physical pages.
+    /// Allocator statistics: bytes in allocations, in pages that contain allocations, and in physical pages.
     pub allocated: u64,
     pub active: u64,
     pub resident: u64,
@@ -17,14 +17,14 @@ pub(super) struct State {
     pub client_memory: u64,
 }
 
-/// Below this there is nothing to judge.
-const LITTLE: u64 = 5 << 20;
-/// Differences below this are of no interest, whatever their share.
-const NOTICEABLE: u64 = 10 << 20;
-/// Memory of a client that is much.
-const BIG_CLIENT: u64 = 200 << 10;
+/// Minimum memory usage needed for a diagnosis, in bytes.
+const MIN_USED_BYTES: u64 = 5 << 20;
+/// Minimum difference worth reporting regardless of the ratio, in bytes.
+const MIN_DIFFERENCE_BYTES: u64 = 10 << 20;
+/// Threshold for high memory usage per client, in bytes.
+const BIG_CLIENT_BYTES: u64 = 200 << 10;
 
-/// A finding: when it holds, and what is said then.
+/// A diagnostic rule: its condition and its message.
 type Rule = (fn(&State) -> bool, &'static str);
 
 const RULES: &[Rule] = &[
@@ -53,20 +53,21 @@ const RULES: &[Rule] = &[
          has not taken back yet.",
     ),
     (
-        |s| s.clients > 0 && s.client_memory / s.clients > BIG_CLIENT,
+        |s| s.clients > 0 && s.client_memory / s.clients > BIG_CLIENT_BYTES,
         "Clients: they hold over 200 KB each on average. CLIENT LIST shows which of them do not read their replies, or send \
          long pipelines; client-output-buffer-limit and maxmemory-clients bound them.",
     ),
 ];
 
-/// True if `whole` is over `tenths` tenths of `part`, and noticeably larger.
+/// Returns `true` if `whole` exceeds `part * tenths / 10` and the absolute difference is significant.
 fn exceeds(whole: u64, part: u64, tenths: u64) -> bool {
-    u128::from(whole) * 10 > u128::from(part) * u128::from(tenths) && whole.saturating_sub(part) > NOTICEABLE
+    u128::from(whole) * 10 > u128::from(part) * u128::from(tenths)
+        && whole.saturating_sub(part) > MIN_DIFFERENCE_BYTES
 }
 
-/// The report.
+/// Returns the MEMORY DOCTOR report.
 pub(super) fn report(state: &State) -> String {
-    if state.used < LITTLE {
+    if state.used < MIN_USED_BYTES {
         return "There is very little memory in use: nothing can be told yet.\n".to_owned();
     }
     let mut text = String::new();

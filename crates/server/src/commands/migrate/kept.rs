@@ -1,5 +1,5 @@
-//! Connections of MIGRATE that stay open for a while, as in Redis: who moves slots calls it again and again, and to connect takes longer
-//! than to send ten small keys. Each thread has its own.
+//! A per-thread cache of MIGRATE connections, which stay open for a while as in Redis. Resharding calls MIGRATE
+//! repeatedly, and connecting takes longer than sending ten small keys.
 //!
 //! Must not know: keys.
 
@@ -9,18 +9,18 @@ use std::time::{Duration, Instant};
 
 use super::target::{Address, Target, TargetError};
 
-/// How long one stays open that nobody uses.
-const IDLE: Duration = Duration::from_secs(10);
-/// How often they are looked at.
-const LOOK: Duration = Duration::from_secs(1);
-/// Connections that a thread keeps at most.
-const MOST: usize = 16;
+/// How long an unused connection stays open.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Interval between checks for idle connections.
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum number of cached connections per thread.
+const MAX_CACHED_CONNECTIONS: usize = 16;
 
 #[derive(Debug, Default)]
 struct Kept {
-    /// Who was used last is last.
+    /// Idle connections, most recently used last.
     idle: Vec<(Address, Target, Instant)>,
-    /// A task of this thread closes them when it is time.
+    /// True while this thread's task for closing idle connections is running.
     watched: bool,
 }
 
@@ -28,10 +28,10 @@ thread_local! {
     static KEPT: RefCell<Kept> = RefCell::default();
 }
 
-/// Those of all threads.
+/// Number of cached connections across all threads.
 static OPEN: AtomicI64 = AtomicI64::new(0);
 
-/// Connections that are open and that nobody uses.
+/// Returns the number of idle cached connections.
 pub fn open() -> i64 {
     OPEN.load(Ordering::Relaxed)
 }
@@ -45,10 +45,10 @@ fn with_kept<R>(f: impl FnOnce(&mut Kept) -> R) -> R {
     })
 }
 
-/// A connection to there, perhaps one that was open.
+/// Returns a connection to `address`, reusing a cached one if possible.
 ///
 /// # Errors
-/// As for [`Target::open`].
+/// Returns the same errors as [`Target::open`].
 pub async fn connect(address: &Address) -> Result<Target, TargetError> {
     let open = with_kept(|kept| {
         let same = |(other, ..): &(Address, Target, Instant)| other.is_same(address);
@@ -60,13 +60,13 @@ pub async fn connect(address: &Address) -> Result<Target, TargetError> {
     }
 }
 
-/// Keeps a connection, unless it was given up in the middle of something. To be called within the thread's runtime.
+/// Caches a connection, unless it was abandoned mid-request. Must be called inside the thread's runtime.
 pub fn keep(address: &Address, target: Target) {
     let Some(target) = target.again(address.patience) else {
         return;
     };
     let watched = with_kept(|kept| {
-        if kept.idle.len() >= MOST {
+        if kept.idle.len() >= MAX_CACHED_CONNECTIONS {
             kept.idle.remove(0);
         }
         kept.idle.push((address.clone(), target, Instant::now()));
@@ -79,9 +79,9 @@ pub fn keep(address: &Address, target: Target) {
 
 async fn close_idle() {
     loop {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(IDLE_CHECK_INTERVAL).await;
         let ended = with_kept(|kept| {
-            kept.idle.retain(|(.., since)| since.elapsed() < IDLE);
+            kept.idle.retain(|(.., since)| since.elapsed() < IDLE_TIMEOUT);
             kept.watched = !kept.idle.is_empty();
             !kept.watched
         });

@@ -1,9 +1,9 @@
-//! MIGRATE: keys go to another server. <https://redis.io/commands/migrate>
+//! MIGRATE: moves keys to another server. <https://redis.io/commands/migrate>
 //!
-//! Redis stands still until the target has answered. Here only the client waits: the keys are packed under their locks,
-//! and their shards note what changes while they travel. What has changed is sent again, and what has gone here is deleted
-//! there, so that nothing that was acknowledged is lost. As long as a key travels, this server answers for it, even in a slot
-//! that migrates. Inside EXEC everything stands still, as in Redis.
+//! Redis blocks the whole server until the target replies. Here only the calling client blocks. The keys are serialized
+//! under their locks, and their shards track changes while the keys are in flight. Modified keys are resent and deleted
+//! keys are deleted on the target, so no acknowledged write is lost. This server keeps serving a key while it is in
+//! flight, even in a migrating slot. Inside EXEC the whole server blocks, as in Redis.
 
 mod kept;
 mod target;
@@ -36,7 +36,7 @@ use crate::server::Server;
 
 pub use kept::open as open_connections;
 
-/// The family.
+/// The commands declared in this module.
 pub const COMMANDS: &[&ServerCommand] = &[&MIGRATE];
 
 const MIGRATE: ServerCommand = ServerCommand {
@@ -95,16 +95,16 @@ const MIGRATE: ServerCommand = ServerCommand {
     run: Action::Server(migrate),
 };
 
-/// Patience where the client asks for none.
-const DEFAULT_PATIENCE: Duration = Duration::from_secs(1);
-/// How often keys that change while they travel are sent again.
-const ROUNDS: usize = 16;
+/// Timeout used if the client does not specify one.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Maximum number of rounds for sending keys that change while in flight.
+const MAX_SEND_ROUNDS: usize = 16;
 
-/// What the client asked for.
+/// The parsed MIGRATE request.
 #[derive(Clone, Debug)]
 struct Plan {
     address: Address,
-    /// Database that the keys are taken from.
+    /// The source database.
     from_db: u32,
     copy: bool,
     replace: bool,
@@ -156,7 +156,7 @@ impl Plan {
                 db,
                 patience: match u64::try_from(patience_ms) {
                     Ok(ms @ 1..) => Duration::from_millis(ms),
-                    Ok(0) | Err(_) => DEFAULT_PATIENCE,
+                    Ok(0) | Err(_) => DEFAULT_TIMEOUT,
                 },
                 auth,
                 asking: limits.cluster,
@@ -179,8 +179,9 @@ impl Plan {
         shards
     }
 
-    /// Whether it is this server that says what becomes of the keys, whose shards are locked. While they were not, it may have
-    /// become a replica, or their slot another node's: then others have changed what is at the target.
+    /// Checks that this server is still responsible for the keys. Their shards must be locked. While they were
+    /// unlocked, this server may have become a replica or lost the slot, and others may then have modified the keys on
+    /// the target.
     fn permit(&self, engine: &Engine) -> Result<(), MigrateError> {
         if engine.is_read_only() {
             return Err(MigrateError::Replica);
@@ -203,7 +204,8 @@ fn shard_of(keyspace: &Keyspace, key: &[u8]) -> u16 {
     keyspace.shard_of(keyspace.hash(key).slot)
 }
 
-/// With what TLS is spoken to the target, if it is: as in Redis `tls-cluster` decides, in cluster mode or not.
+/// Returns the TLS configuration for connecting to the target, if any. As in Redis, `tls-cluster` controls this even
+/// outside cluster mode.
 fn tls(server: &Server) -> Result<Option<Arc<ClientConfig>>, TargetError> {
     if !server.engine.config.flag(Param::TlsCluster) {
         return Ok(None);
@@ -216,7 +218,7 @@ fn migrate(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let server = Arc::clone(call.server);
     let tls = tls(&server).map_err(ServerError::new)?;
     let plan = Plan::parse(args, call.session.db, &call.w.limits, tls)?;
-    // Inside EXEC and scripts the command is over when it returns; so it is where nobody would take the job over.
+    // Run synchronously inside EXEC and scripts, and when there is no runtime for a background job.
     if call.locked.is_some() || tokio::runtime::Handle::try_current().is_err() {
         return call.with_all(|locked, w| standing_still(&plan, locked, w));
     }
@@ -246,11 +248,11 @@ fn no_key(reply: &mut Reply) -> ServerResult {
     Ok(Flow::Continue)
 }
 
-/// Packs those of the keys that are there, if they may leave. Their shards are locked.
+/// Checks that the keys may be migrated and serializes those that exist. Their shards must be locked.
 fn pack_first(plan: &Plan, locked: &mut Locked<'_>, w: &mut Worker) -> Result<Vec<Parcel>, MigrateError> {
     plan.permit(&w.engine)?;
     let shard = |key| locked.look(shard_of(locked.keyspace(), key));
-    // The other MIGRATE would find deleted what this one has moved, and delete it at the target.
+    // A concurrent MIGRATE would see a key moved by this one as deleted, and delete it on the target.
     if !plan.copy && plan.keys.iter().any(|key| shard(key).travels(plan.from_db, key)) {
         return Err(MigrateError::Travels);
     }
@@ -259,7 +261,7 @@ fn pack_first(plan: &Plan, locked: &mut Locked<'_>, w: &mut Worker) -> Result<Ve
     Ok(parcels)
 }
 
-/// Packs the keys as they are now. Their shards are locked.
+/// Serializes the current values of the keys. Their shards must be locked.
 fn pack(plan: &Plan, keys: &[Box<[u8]>], locked: &mut Locked<'_>, w: &mut Worker) -> Vec<Parcel> {
     let now_ms = w.now_ms;
     let mut data = Data::new(locked, plan.from_db, now_ms, &mut w.effects, &mut w.rng);
@@ -278,19 +280,19 @@ fn pack(plan: &Plan, keys: &[Box<[u8]>], locked: &mut Locked<'_>, w: &mut Worker
             payload,
         });
     }
-    // Keys whose time was over have been removed on the way.
+    // The lookups above may have removed expired keys.
     execute::log_removals(w);
     execute::report_changes(w, locked);
     parcels
 }
 
-/// What became of parcels.
+/// The result of sending a set of parcels.
 struct Sent {
-    /// Indices of those that arrived.
+    /// Indices of the parcels that the target accepted.
     arrived: Vec<usize>,
-    /// The first answer that was an error.
+    /// The first error reply.
     refused: Option<TargetError>,
-    /// Whether all were answered.
+    /// `Ok` if every parcel got a reply.
     ended: Result<(), TargetError>,
 }
 
@@ -325,8 +327,8 @@ fn standing_still(plan: &Plan, locked: &mut Locked<'_>, w: &mut Worker) -> Serve
     }
 }
 
-/// Sends while all locks are in hand: this thread waits. The sockets are another thread's, as this one is
-/// in the middle of its own.
+/// Sends the parcels, blocking this thread with all locks held. The I/O runs on a helper thread, because this one is
+/// already inside its own event loop.
 fn send_standing_still(plan: &Plan, parcels: &[Parcel]) -> Result<Sent, ServerError> {
     let failed = |_| ServerError::new("ERR no thread could be started");
     std::thread::scope(|scope| {
@@ -350,11 +352,12 @@ fn send_standing_still(plan: &Plan, parcels: &[Parcel]) -> Result<Sent, ServerEr
     })
 }
 
-/// Keys on their way while everybody else works on.
+/// A background MIGRATE, during which other clients keep running.
 struct Journey {
     server: Arc<Server>,
     plan: Plan,
-    /// What is to be sent, or has been and is not settled. Their shards know that these keys travel, unless they are copied.
+    /// Parcels that are unsent, or sent but not yet settled. Unless COPY was given, their shards mark these keys as in
+    /// flight.
     parcels: Vec<Parcel>,
 }
 
@@ -395,19 +398,20 @@ impl Journey {
             return Err(MigrateError::Here);
         }
         self.travel(&mut target).await?;
-        // Who has refused a key may not be the one that is wanted: it is looked for anew.
+        // Cache the connection only on success. A server that refused a key may be the wrong one, so the next call
+        // reconnects.
         kept::keep(&self.plan.address, target);
         Ok(())
     }
 
     async fn travel(&mut self, target: &mut Target) -> Result<(), MigrateError> {
         let (mut replace, mut refused) = (self.plan.replace, None);
-        for round in 0..ROUNDS {
+        for round in 0..MAX_SEND_ROUNDS {
             let began = Instant::now();
             let mut sent = send(target, &self.parcels, replace).await;
             let is_lost = sent.ended.is_err() && sent.arrived.is_empty() && sent.refused.is_none();
             if round == 0 && is_lost && target.is_old() && began.elapsed() < self.plan.address.patience {
-                // The other side had closed it, and that had not been heard yet.
+                // The target had closed the cached connection, but we had not noticed yet.
                 *target = Target::open(&self.plan.address).await?;
                 sent = send(target, &self.parcels, replace).await;
             }
@@ -418,18 +422,18 @@ impl Journey {
                     .or(sent.ended.err())
                     .map_or(Ok(()), |error| Err(error.into()));
             }
-            // What is there now is what this command brought.
+            // The keys now on the target came from this command, so it is safe to overwrite them.
             replace = true;
         }
-        // They stay here, and nothing older than they are may stay there.
+        // The keys stay here, so delete their stale copies on the target.
         self.parcels.iter_mut().for_each(|parcel| parcel.payload = None);
         let sent = send(target, &self.parcels, replace).await;
         let failed = refused.or(sent.refused).or(sent.ended.err());
         Err(failed.map_or(MigrateError::Restless, Into::into))
     }
 
-    /// Deletes the keys that have arrived as they are here, and packs those again that have changed since. What was refused
-    /// stays here.
+    /// Deletes the keys that arrived and have not changed since, and serializes the changed ones again. Refused keys
+    /// stay here.
     fn settle(&mut self, arrived: &[usize]) -> Result<(), MigrateError> {
         if self.plan.copy {
             self.parcels.clear();
@@ -472,7 +476,7 @@ impl Journey {
 }
 
 impl Drop for Journey {
-    /// However it has ended, the keys travel no more.
+    /// Clears the keys' in-flight marks, whatever the outcome.
     fn drop(&mut self) {
         for parcel in self.parcels.iter().filter(|_| !self.plan.copy) {
             let shard = shard_of(&self.server.engine.keyspace, &parcel.key);
@@ -482,7 +486,7 @@ impl Drop for Journey {
     }
 }
 
-/// Why not all keys have gone.
+/// The reason some keys were not migrated.
 #[derive(Debug, thiserror::Error)]
 enum MigrateError {
     #[error(transparent)]

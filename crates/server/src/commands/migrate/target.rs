@@ -1,4 +1,4 @@
-//! The other end of MIGRATE: a connection to another server over which keys are sent with RESTORE, and deleted.
+//! The connection to a MIGRATE target, used to send keys with RESTORE and to delete them.
 //!
 //! Must not know: our data.
 
@@ -18,41 +18,41 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_util::either::Either;
 
-/// The longest line that the target may answer.
+/// Maximum length of a reply line from the target, in bytes.
 const MAX_LINE: usize = 64 << 10;
 
-/// A key as it is to be at the target.
+/// The desired state of one key on the target.
 #[derive(Debug)]
 pub struct Parcel {
     /// The key.
     pub key: Box<[u8]>,
-    /// How long it lives, in milliseconds; 0: for ever.
+    /// Time to live in ms, or 0 for no expiry.
     pub ttl_ms: i64,
-    /// What DUMP would return; None: it is deleted there.
+    /// The DUMP payload, or `None` to delete the key on the target.
     pub payload: Option<Vec<u8>>,
 }
 
-/// Where keys go.
+/// The target's address and connection options.
 #[derive(Clone, Debug)]
 pub struct Address {
-    /// Name or number.
+    /// Host name or IP address.
     pub host: String,
     /// Port, as the client gave it.
     pub port: String,
     /// Database.
     pub db: i64,
-    /// How long connecting, writing and reading may each take.
+    /// Timeout for each connect, write and read.
     pub patience: Duration,
-    /// AUTH with these words, if any.
+    /// The arguments for AUTH, if any.
     pub auth: Vec<Vec<u8>>,
-    /// Both are nodes of a cluster: the slot is still on its way there.
+    /// True if both servers are cluster nodes, where the target is still importing the slot.
     pub asking: bool,
-    /// TLS is spoken, with these certificates.
+    /// The TLS configuration, if TLS is used.
     pub tls: Option<Arc<ClientConfig>>,
 }
 
 impl Address {
-    /// Whether a connection to one is as good as one to the other.
+    /// Returns `true` if connections to the two addresses are interchangeable.
     pub fn is_same(&self, other: &Self) -> bool {
         let tls = match (&self.tls, &other.tls) {
             (None, None) => true,
@@ -67,16 +67,16 @@ impl Address {
 /// Why keys could not be sent.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TargetError {
-    /// The name means nothing, or it does not speak TLS.
+    /// The address could not be resolved, or TLS setup failed.
     #[error("IOERR error or timeout connecting to the client")]
     Connect,
-    /// It does not take what is sent.
+    /// Writing to the target failed or timed out.
     #[error("IOERR error or timeout writing to target instance")]
     Write,
-    /// It does not answer.
+    /// Reading from the target failed or timed out.
     #[error("IOERR error or timeout reading from target instance")]
     Read,
-    /// It answered with an error.
+    /// The target replied with an error.
     #[error("ERR Target instance replied with error: {0}")]
     Refused(String),
 }
@@ -87,11 +87,11 @@ pub struct Target {
     stream: Either<TcpStream, Box<TlsStream<TcpStream>>>,
     patience: Duration,
     asking: bool,
-    /// Answers are due.
+    /// True while replies are outstanding.
     busy: bool,
-    /// It has served another command before.
+    /// True if an earlier command used this connection.
     is_old: bool,
-    /// What has come and was not read, from `taken` on.
+    /// The receive buffer. Unread data starts at `taken`.
     input: Vec<u8>,
     taken: usize,
 }
@@ -106,7 +106,7 @@ impl Target {
             Ok(Ok(places)) => places.collect(),
             Ok(Err(_)) | Err(_) => return Err(TargetError::Connect),
         };
-        // Redis connects without waiting, so its error is that of the first write.
+        // Redis uses a non-blocking connect, so it reports a failed connect as a write error.
         let stream = timeout(patience, TcpStream::connect(&places[..]));
         let stream = stream.await.map_err(|_| TargetError::Write)?;
         let stream = stream.map_err(|_| TargetError::Write)?;
@@ -133,22 +133,22 @@ impl Target {
         }
         encode_command(&mut greeting, &[b"SELECT", address.db.to_string().as_bytes()]);
         target.write(&greeting).await?;
-        // Nothing is sent before both are answered, or keys might end up in another database.
+        // Wait for the AUTH and SELECT replies before sending keys, or they might end up in the wrong database.
         for _ in 0..1 + usize::from(!address.auth.is_empty()) {
             target.reply().await?.map_err(TargetError::Refused)?;
         }
         Ok(target)
     }
 
-    /// The same connection for another command; None if answers are due, or the other side has closed it or says something that
-    /// nobody asked for.
+    /// Prepares the connection for reuse. Returns `None` if replies are outstanding, or if the target has closed it or
+    /// sent unexpected data.
     pub fn again(mut self, patience: Duration) -> Option<Self> {
         let silent = self.tcp().peek(&mut [0]).now_or_never().is_none();
         (self.patience, self.is_old) = (patience, true);
         (silent && !self.busy && self.taken == self.input.len()).then_some(self)
     }
 
-    /// The address of the other side, if it is on this machine.
+    /// Returns the target's address if it is on this machine.
     pub fn address_here(&self) -> Option<SocketAddr> {
         let stream = self.tcp();
         let (theirs, mine) = (stream.peer_addr().ok()?, stream.local_addr().ok()?);
@@ -162,12 +162,12 @@ impl Target {
         }
     }
 
-    /// Whether the other side may have gone before this command began.
+    /// Returns `true` if the connection was reused, so the target may have closed it before this command started.
     pub fn is_old(&self) -> bool {
         self.is_old
     }
 
-    /// Sends keys and hands the answer for each to `each`, in order. After an error nothing is known of those that
+    /// Sends the keys and passes each reply to `each`, in order. After an error, the outcome is unknown for keys that
     /// `each` has not seen.
     pub async fn deliver(
         &mut self,
@@ -175,21 +175,21 @@ impl Target {
         replace: bool,
         mut each: impl FnMut(usize, Result<(), String>),
     ) -> Result<(), TargetError> {
-        // One after another in groups, so that neither side has to hold all at once.
-        const GROUP: usize = 1 << 20;
+        // Send in batches of this many bytes, so that neither side has to buffer everything.
+        const BATCH_BYTES: usize = 1 << 20;
         self.busy = true;
         let mut answered = 0;
         while answered < parcels.len() {
             let mut bytes = Vec::new();
             let mut sent = answered;
-            while sent < parcels.len() && bytes.len() < GROUP {
+            while sent < parcels.len() && bytes.len() < BATCH_BYTES {
                 self.encode(&mut bytes, &parcels[sent], replace);
                 sent += 1;
             }
             self.write(&bytes).await?;
             for (i, parcel) in parcels.iter().enumerate().take(sent).skip(answered) {
                 if self.asking && parcel.payload.is_none() {
-                    // ASKING has an answer of its own; that to DEL tells enough.
+                    // Skip the reply to ASKING. Only the reply to DEL matters.
                     let _asked = self.reply().await?;
                 }
                 each(i, self.reply().await?);
@@ -229,14 +229,14 @@ impl Target {
                 Ok(Err(_)) | Err(_) => return Err(TargetError::Write),
             }
         }
-        // TLS keeps something back until then.
+        // TLS buffers data until it is flushed.
         match timeout(self.patience, self.stream.flush()).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(_)) | Err(_) => Err(TargetError::Write),
         }
     }
 
-    /// The next reply, a line: an error's text, or nothing.
+    /// Reads the next single-line reply. The inner result holds the message of an error reply.
     async fn reply(&mut self) -> Result<Result<(), String>, TargetError> {
         let line = match timeout(self.patience, self.line()).await {
             Ok(Ok(line)) => line,

@@ -15,7 +15,7 @@ use super::{ANY_READ, ANY_USE, number_of_keys};
 use crate::commands::{Action, Call, ServerCommand, ServerError, ServerResult};
 use crate::server::Server;
 
-/// The family.
+/// The commands declared in this module.
 pub const COMMANDS: &[&ServerCommand] = &[&EVAL, &EVALSHA, &EVAL_RO, &EVALSHA_RO];
 
 const EVAL: ServerCommand = ServerCommand {
@@ -203,7 +203,7 @@ fn run_loaded(
     })
 }
 
-/// Compiles a source and makes it known to all threads.
+/// Compiles a script and adds it to the cache shared by all threads.
 pub(super) fn load(
     server: &Server,
     local: &mut Local,

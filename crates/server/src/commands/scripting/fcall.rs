@@ -13,10 +13,10 @@ use holdfast_scripting::{ScriptError, ScriptFlags};
 use super::{ANY_READ, ANY_USE, number_of_keys};
 use crate::commands::{Action, Call, ServerCommand, ServerError, ServerResult};
 
-/// The family.
+/// The commands declared in this module.
 pub const COMMANDS: &[&ServerCommand] = &[&FCALL, &FCALL_RO];
 
-/// What a `_RO` command answers for a script that may write.
+/// The error that a `_RO` command returns for a script that may write.
 pub(super) const WRITES: &str = "ERR Can not execute a script with write flag using *_ro command.";
 
 const FCALL: ServerCommand = ServerCommand {

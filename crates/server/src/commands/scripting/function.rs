@@ -1,4 +1,4 @@
-//! FUNCTION: libraries of functions, beside DUMP and RESTORE.
+//! The FUNCTION subcommands, except DUMP and RESTORE.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -22,7 +22,7 @@ use crate::server::Server;
 
 pub(super) use holdfast_engine::scripting::run::read_library;
 
-/// The family.
+/// The commands declared in this module.
 pub const COMMANDS: &[&ServerCommand] = &[&FUNCTION, &DELETE, &FLUSH, &HELP, &KILL, &LIST, &LOAD, &STATS];
 
 const FUNCTION: ServerCommand = ServerCommand {
@@ -319,11 +319,11 @@ fn load(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     Ok(Flow::Continue)
 }
 
-/// Begins a change of the libraries, during which the role stays as it is: what was checked before may not hold any more, this
-/// does.
+/// Begins a change to the libraries, during which the server's role cannot change. Checks the role again, because the
+/// earlier check may be stale.
 ///
 /// # Errors
-/// This server has become a replica meanwhile.
+/// Returns an error if this server has become a replica in the meantime.
 pub(super) fn begin_change<'s>(call: &Call<'_, '_>, server: &'s Server) -> Result<Change<'s>, ServerError> {
     let change = server.engine.scripts.libraries.change();
     if call.w.source == Source::Clients && server.engine.role.is_replica() && server.engine.is_read_only() {
@@ -334,7 +334,7 @@ pub(super) fn begin_change<'s>(call: &Call<'_, '_>, server: &'s Server) -> Resul
 
 fn stats(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     let scripts = &call.server.engine.scripts;
-    // A busy script has nothing to do with functions, so it is none of their statistics.
+    // A busy EVAL script is not a function, so FUNCTION STATS cannot report on it.
     if scripts.busy.flag.load(Ordering::Relaxed) && scripts.busy.oldest(Kind::Function).is_none() {
         return Err(ServerError::new(BUSY_SCRIPT));
     }

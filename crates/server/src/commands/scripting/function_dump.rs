@@ -1,4 +1,4 @@
-//! FUNCTION DUMP and FUNCTION RESTORE: all libraries as one string of RDB.
+//! FUNCTION DUMP and FUNCTION RESTORE: all libraries as one RDB-encoded string.
 
 use std::sync::Arc;
 
@@ -15,12 +15,12 @@ use holdfast_rdb::write::Writer;
 use super::function::{begin_change, read_library};
 use crate::commands::{Action, Call, ServerCommand, ServerError, ServerResult, agreed, wrong_subcommand};
 
-/// The family.
+/// The commands declared in this module.
 pub const COMMANDS: &[&ServerCommand] = &[&DUMP, &RESTORE];
 
-/// In front of each library.
+/// The RDB opcode that precedes each library.
 const OPCODE_FUNCTION: u8 = 245;
-/// The same as candidates of 7.0 wrote it, with other fields.
+/// The library opcode of the 7.0 release candidates, whose format had different fields.
 const OPCODE_FUNCTION_PRE_GA: u8 = 246;
 /// The version of RDB that 7.0 writes and reads.
 const VERSION: u16 = 10;
@@ -82,7 +82,7 @@ fn dump(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     Ok(Flow::Continue)
 }
 
-/// What happens to the libraries that are there.
+/// How FUNCTION RESTORE treats existing libraries.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Policy {
     Flush,

@@ -1,4 +1,5 @@
-//! EVAL and FCALL with their kin, SCRIPT, FUNCTION: arguments and replies. What they do is in [`crate::scripting`].
+//! Argument parsing and replies for the EVAL and FCALL families, SCRIPT and FUNCTION. The implementation is in
+//! [`crate::scripting`].
 
 pub mod eval;
 pub mod fcall;
@@ -10,12 +11,12 @@ use holdfast_commands::args::Args;
 
 use super::ServerError;
 
-/// Note of key specs that a script may do anything with.
+/// The key spec note for scripts that may read and write their keys.
 const ANY_USE: &str = "a script may do anything with its keys, so reading and writing are assumed";
-/// The same for read-only calls.
+/// The key spec note for read-only scripts.
 const ANY_READ: &str = "a script may do anything with its keys, so every kind of reading is assumed";
 
-/// The number of keys at argument 2. `not_a_number` words the error for what is no number.
+/// Parses the number of keys in argument 2. `not_a_number` is the error message for a non-numeric value.
 fn number_of_keys(args: &Args<'_>, not_a_number: &str) -> Result<usize, ServerError> {
     let number = args.int(2).map_err(|_| ServerError::new(not_a_number))?;
     if number > args.len() as i64 - 3 {

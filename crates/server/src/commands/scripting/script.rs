@@ -1,4 +1,4 @@
-//! SCRIPT: the cache of scripts, and the end of one that runs too long.
+//! SCRIPT: manages the script cache and kills long-running scripts.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use holdfast_engine::session::Flow;
 use super::eval;
 use crate::commands::{Action, Call, ServerCommand, ServerError, ServerResult, help};
 
-/// The family.
+/// The commands declared in this module.
 pub const COMMANDS: &[&ServerCommand] = &[&SCRIPT, &DEBUG, &EXISTS, &FLUSH, &HELP, &KILL, &LOAD, &SHOW];
 
 const SCRIPT: ServerCommand = ServerCommand {

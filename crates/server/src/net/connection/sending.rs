@@ -1,7 +1,7 @@
-//! Replies and mail on their way to the socket: what waits for the gate, what the socket does not take, and how much of it
-//! there may be.
+//! Sends replies and mailbox messages. Buffers output that waits for the reply gate or the socket, and enforces output
+//! limits.
 //!
-//! Must not know: which commands the replies are of.
+//! Must not know: which commands produced the replies.
 
 use std::io;
 use std::sync::atomic::Ordering;
@@ -11,33 +11,33 @@ use holdfast_engine::client::flag;
 use holdfast_engine::gate::Open;
 use holdfast_engine::stats::Counters;
 use holdfast_engine::worker::Worker;
-use holdfast_persistence::aof::commit::CROWD;
+use holdfast_persistence::aof::commit::COMMIT_THRESHOLD_CLIENTS;
 
-use super::{Connection, KEEP_BUFFER};
+use super::{Connection, MAX_KEPT_BUFFER_BYTES};
 use crate::server::Server;
 
-/// Output from which on a connection does not execute further commands until the client has read: 64 MiB, or 1 MiB when
-/// many connections hold output. What the client has sent meanwhile is kept, up to `client-query-buffer-limit`.
+/// Pending output, in bytes, above which a connection stops executing commands until the client reads: 64 MiB, or 1 MiB
+/// when many connections have pending output. Further input is buffered up to `client-query-buffer-limit`.
 const OUTPUT_HIGH: usize = 64 << 20;
 const OUTPUT_HIGH_CROWDED: usize = 1 << 20;
-/// Bytes of output that may wait for a client that has to log in and has not. What the system's socket buffer holds comes on top.
+/// Maximum pending output for a client that has yet to authenticate, in bytes. Excludes the kernel's socket buffer.
 const UNAUTHENTICATED_OUTPUT: usize = 4 << 10;
 
-/// What a reply waits for.
+/// The condition for sending a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Awaits {
     Nothing,
-    /// An offset of the log. `wrote`: the reply tells of a write.
+    /// The reply waits for a log offset. `wrote` is set if it reflects a write.
     Offset {
         offset: u64,
         wrote: bool,
     },
-    /// It never leaves: the role of this server has changed, and what it tells of may be lost.
+    /// The reply must never be sent, because the server's role has changed and the data it reflects may be lost.
     Void,
 }
 
 impl Awaits {
-    /// `open`: for the client and the era of the reply.
+    /// Determines the condition for a reply. `open` is the gate's state for the reply's client and era.
     fn new(open: Open, offset: u64, wrote: bool) -> Self {
         match open.lets_through(offset, wrote) {
             true => Self::Nothing,
@@ -48,7 +48,7 @@ impl Awaits {
 }
 
 impl Connection {
-    /// Sends the worker's reply buffer; what the socket does not take is kept.
+    /// Sends the worker's reply buffer and keeps any bytes that the socket does not accept.
     pub(super) fn send_reply(&mut self, w: &mut Worker, cx: &mut Context<'_>) {
         let saw = w.take_saw();
         if w.reply.take_cut() {
@@ -84,14 +84,14 @@ impl Connection {
             }
         }
         if done < w.reply.len() {
-            if w.reply.len() > KEEP_BUFFER && self.pending() == 0 {
+            if w.reply.len() > MAX_KEPT_BUFFER_BYTES && self.pending() == 0 {
                 self.out.adopt(w.reply.take(), done);
             } else {
                 self.out.buffer().extend_from_slice(&w.reply.as_bytes()[done..]);
             }
             self.mark(awaits, w.era);
         }
-        if w.reply.len() > KEEP_BUFFER {
+        if w.reply.len() > MAX_KEPT_BUFFER_BYTES {
             drop(w.reply.take());
         } else {
             w.reply.clear();
@@ -102,8 +102,8 @@ impl Connection {
             .store(self.pending(), Ordering::Relaxed);
     }
 
-    /// What the worker's reply waits for: what this client has written, and what others had written of the data that it has
-    /// seen (`saw`, see [`Worker::saw`]).
+    /// Returns the condition for sending the worker's reply. It covers this client's writes and other clients' writes
+    /// to the data it has read (`saw`, see [`Worker::saw`]).
     #[inline]
     fn awaits(&mut self, w: &Worker, saw: Option<u64>) -> Awaits {
         let mail = self.mail.take();
@@ -112,7 +112,8 @@ impl Connection {
             return Awaits::Nothing;
         }
         let offset = match saw {
-            // Mail may tell of any write, and a replica does not note what its primary writes where.
+            // Use the latest change: mailbox messages may reflect any write, and a replica does not track write offsets
+            // per shard.
             _ if mail.is_some() || engine.role.is_replica() => engine.log.changed_to(),
             Some(logged_to) => engine.gate.depends_on(logged_to),
             None => return Awaits::Nothing,
@@ -121,7 +122,7 @@ impl Connection {
         Awaits::new(open, offset, mail == Some(true) || w.logged)
     }
 
-    /// Notes what the bytes wait for that were appended to the output last.
+    /// Records the condition for sending the most recently appended output.
     fn mark(&mut self, awaits: Awaits, era: u64) {
         match awaits {
             Awaits::Nothing => self.out.settle(),
@@ -135,13 +136,14 @@ impl Connection {
         }
     }
 
-    /// Ends the connection instead of a reply: whether its writes count is not known.
+    /// Closes the connection instead of replying, because it is unknown whether its writes survived.
     fn end_void(&self) {
         self.session.client.set_flag(flag::MAIL_IS_VOID, true);
         self.session.client.kill();
     }
 
-    /// The worker's reply has got mail. `tells_of_writes`: see [`Client::take_mail`](crate::client::Client::take_mail).
+    /// Records that mailbox messages were added to the worker's reply. For `tells_of_writes`, see
+    /// [`Client::take_mail`](crate::client::Client::take_mail).
     pub(super) fn note_mail(&mut self, tells_of_writes: bool) {
         self.mail = Some(tells_of_writes || self.mail == Some(true));
     }
@@ -151,7 +153,7 @@ impl Connection {
         self.hold(tells_of_writes);
     }
 
-    /// What others have put into the output may tell of what they wrote just now, or of what they have seen.
+    /// Holds output from other threads at the reply gate, because it may reflect data that they just wrote or read.
     pub(super) fn hold(&mut self, tells_of_writes: bool) {
         let engine = &self.session.engine;
         let era = engine.gate.era();
@@ -175,7 +177,7 @@ impl Connection {
                     return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
                 }
                 self.out.advance(n);
-                // Who has waited long for this is not idle: `timeout` begins anew.
+                // Reset the idle `timeout`, because a client that was waiting for this output is not idle.
                 let steady_ms = self.session.engine.steady_ms();
                 self.session
                     .client
@@ -188,15 +190,15 @@ impl Connection {
                 return Poll::Ready(Ok(()));
             }
             if open.is_over {
-                // What is left tells of writes that may be lost.
+                // The remaining output reflects writes that may be lost.
                 return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
             }
             if self.session.client.let_go_in.load(Ordering::Relaxed) != 0 {
-                // The gate may have closed again since it let this client go: it is to be asked again.
+                // The gate may have closed again since it released this client, so register again.
                 self.out.ask_again();
             }
             match self.out.to_ask() {
-                // An era that ended just now has woken those that had asked before.
+                // Recheck the era, because an era that just ended woke only the clients already registered.
                 Some(offset) if self.wait_at_gate(offset) && self.session.engine.gate.era() == self.era => {
                     return Poll::Pending;
                 }
@@ -206,13 +208,13 @@ impl Connection {
         }
     }
 
-    /// Has the connection woken when the gate is open for an offset. False: it is.
+    /// Registers the connection to be woken when the gate reaches `offset`. Returns `false` if it already has.
     fn wait_at_gate(&self, offset: u64) -> bool {
         let engine = &self.session.engine;
         let lane = Worker::with(|w, _| w.id);
         let waits = engine.gate.wait(lane, offset, &self.session.client);
-        if engine.gate.times_asked(lane) >= CROWD {
-            // This thread has no time to sleep, and its clients do not wait for that.
+        if engine.gate.times_asked(lane) >= COMMIT_THRESHOLD_CLIENTS {
+            // This thread is too busy to sleep, so commit now instead of keeping its clients waiting.
             commit_asked(&self.server, lane);
         }
         waits
@@ -267,16 +269,16 @@ impl Connection {
     }
 }
 
-/// Has done what the thread's clients wait for, as far as it is this thread's business. Called when the thread has nothing
-/// else to do.
+/// Commits the log that this thread's clients are waiting for, as far as this thread is responsible for it. Called when
+/// the thread is idle.
 pub fn before_sleep(server: &Server, lane: usize) {
-    // They are slower than they would be if they had the core that serves them to themselves: up to two syncs' time.
+    // Wait for up to two sync durations, because clients return more slowly when they share a core with this thread.
     if server
         .engine
         .gate
         .lingers(lane, 2 * server.persistence.aof.usual_sync(&server.persistence))
     {
-        // Those who are waited for may want this core.
+        // The awaited clients may need this core.
         std::thread::yield_now();
     } else {
         commit_asked(server, lane);

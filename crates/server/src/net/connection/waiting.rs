@@ -26,7 +26,8 @@ pub(super) enum Waiting {
     Pause {
         frame: OwnedFrame,
         timer: Pin<Box<Sleep>>,
-        /// Clients are held back, and it may go on when they are let go; if not, it tries again after the time.
+        /// True if the client is paused or throttled and resumes when that ends. Otherwise it retries when the timer
+        /// fires.
         held: bool,
     },
 }
@@ -42,7 +43,7 @@ impl Connection {
         let engine = &self.session.engine;
         let ms = match engine.pause_left_ms() {
             _ if !held => 1,
-            // Who is held back by a throttle is woken at its end; he looks by himself, too.
+            // A throttled client is woken when throttling ends, but it also polls.
             0 if engine.throttle.is_on() => engine.throttle.tick_ms(),
             ms => ms.max(1),
         };
@@ -53,13 +54,13 @@ impl Connection {
         };
     }
 
-    /// True if the connection may go on.
+    /// Returns `true` if the connection may resume.
     pub(super) fn poll_waiting(&mut self, cx: &mut Context<'_>) -> bool {
         match &mut self.waiting {
             Waiting::Nothing => true,
             Waiting::Keys { waiter, timer } => {
                 if waiter.is_done() {
-                    // Served: the reply was put into the mailbox before, under the same locks.
+                    // The client was served. Its reply was already put in the mailbox, under the same locks.
                     self.take_mail();
                     self.waiting = Waiting::Nothing;
                     cx.waker().wake_by_ref();

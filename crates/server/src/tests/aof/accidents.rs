@@ -1,4 +1,4 @@
-//! What other hands, other threads and an end without order do to the file.
+//! Tests how the file copes with external changes, thread races and unclean shutdowns.
 
 use std::path::PathBuf;
 use std::time::Instant;
@@ -10,13 +10,13 @@ const WRITTEN_ONLY: &[&str] = &["--appendonly", "yes", "--appendfsync", "no"];
 fn until(what: &str, mut is_so: impl FnMut() -> bool) {
     let began = Instant::now();
     while !is_so() {
-        assert!(began.elapsed() < LONG, "{what}");
+        assert!(began.elapsed() < TEST_TIMEOUT, "{what}");
         std::thread::yield_now();
     }
 }
 
 impl Run {
-    /// Waits until everything is in the file, synced if that is wanted now.
+    /// Waits until everything is written, and synced if the current policy requires it.
     fn settled(&self) {
         let server = &self.desk.server;
         until("it is written", || {

@@ -1,4 +1,4 @@
-//! Slots that leave this node, or come back: what scripts, waiting clients and listeners see of it.
+//! Tests how scripts, blocked clients and subscribers are affected when slots leave this node or return.
 
 use std::thread;
 
@@ -55,7 +55,8 @@ impl Node {
         });
     }
 
-    /// Runs a CLUSTER subcommand as the server does: another task answers it. What happens before that is `meanwhile`'s.
+    /// Runs a CLUSTER subcommand whose reply comes from another task, as in the real server. Calls `meanwhile` before
+    /// that task runs.
     fn run_job(&mut self, s: &mut Session, line: &str, meanwhile: impl FnOnce(&mut Self)) -> String {
         Worker::install(Worker::new(Arc::clone(&self.desk.server.engine), 0));
         let runtime = tokio::runtime::Builder::new_current_thread().build();
@@ -81,7 +82,7 @@ fn mail(s: &Session) -> String {
     String::from_utf8_lossy(&mail).replace("\r\n", " ")
 }
 
-/// The lease ends after each number of looks at it.
+/// Expires the lease after 0, 1, 2, ... checks.
 #[test]
 fn a_script_writes_all_or_nothing_whenever_the_lease_ends() {
     const SCRIPT: &str = "EVAL redis.call('set',KEYS[1],1);return(redis.call('set',KEYS[2],1)) 2 a {a}x";
@@ -108,7 +109,7 @@ fn a_script_writes_all_or_nothing_whenever_the_lease_ends() {
 
 #[test]
 fn slots_are_handed_over_once_a_script_has_come_to_its_end() {
-    // It goes on when somebody listens to `go`.
+    // The script continues once a client subscribes to `go`.
     const SCRIPT: &str = "redis.call('set', KEYS[1], 1) redis.call('publish', 'begun', '') \
                           repeat until redis.call('pubsub', 'numsub', 'go')[2] > 0 \
                           return redis.call('set', KEYS[2], 1)";
@@ -147,7 +148,7 @@ fn who_waits_for_a_key_takes_nothing_of_a_slot_that_is_handed_over() {
     let mut node = Node::new();
     let (mut waits, mut s) = (node.desk.session(), node.desk.session());
     node.check(&mut waits, &[("BLPOP a 0", "")]);
-    // A push that is done; its thread is about to serve those who wait.
+    // Complete a push, but stop just before its thread serves the blocked clients.
     let entry = Registry::get().find(b"rpush").expect("it is there");
     let Run::Data(handler) = entry.run else {
         panic!("a command about data")
@@ -175,7 +176,7 @@ fn who_waits_for_a_key_takes_nothing_of_a_slot_that_is_handed_over() {
     node.cron();
     assert_eq!(mail(&waits), "");
     node.check(&mut s, &[("LLEN a", ":1 ")]);
-    // Nothing came of it.
+    // The slot stays on this node after all.
     drop(hold);
     node.cron();
     assert_eq!(mail(&waits), "*2 $1 a $1 1 ");
@@ -258,7 +259,7 @@ fn nothing_is_written_to_an_empty_slot_that_is_given_away() {
     assert!(!node.handoff().is_on());
 }
 
-/// A replica that would not be promoted does not answer for one that would.
+/// An acknowledgement from a replica that cannot be promoted must not stand in for one that can.
 #[test]
 fn only_replicas_in_sync_are_asked_what_they_have() {
     let mut node = Node::new();
@@ -300,7 +301,7 @@ fn only_replicas_in_sync_are_asked_what_they_have() {
 fn who_subscribes_while_the_slot_leaves_is_sent_away_as_well() {
     let mut node = Node::new();
     let mut s = node.desk.session();
-    // The look at the door, and then the slot leaves.
+    // The admission check passes, and then the slot moves away.
     node.check(&mut s, &[("GET a", "$-1 ")]);
     node.give(A, node.other);
     let entry = Registry::get().find(b"ssubscribe").expect("it is there");

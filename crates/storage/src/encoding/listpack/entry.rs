@@ -1,5 +1,4 @@
-//! One entry of a listpack: how a value becomes bytes and how the bytes are read back. It knows nothing of the
-//! listpack around it.
+//! Encodes and decodes a single listpack entry. Knows nothing of the surrounding listpack.
 //!
 //! ```text
 //!   head (1 to 9 bytes)               body             backlen (1 to 5 bytes)
@@ -11,10 +10,9 @@
 //!   11110000 + 4 bytes of length      l bytes           longer string, length little-endian
 //! ```
 //!
-//! `backlen` is the length of head and body in groups of 7 bits, written so that it can be read from its last byte
-//! towards the first: the last byte holds the lowest bits, and a set high bit says that one more byte stands to the
-//! left. Source: the public description of the listpack format (antirez/listpack), checked against what `DUMP` of
-//! redis-server 7.0.15 returns.
+//! `backlen` is the length of head plus body in 7-bit groups, laid out to be read backwards. The last byte holds the
+//! lowest bits, and a set high bit means that another byte precedes it. Source: the public description of the listpack
+//! format (antirez/listpack), checked against the `DUMP` output of redis-server 7.0.15.
 
 use std::borrow::Cow;
 
@@ -42,7 +40,7 @@ pub enum Item<'a> {
 }
 
 impl<'a> Item<'a> {
-    /// Whether the value is exactly `value`.
+    /// Returns `true` if the value is exactly `value`.
     pub fn eq_bytes(&self, value: &[u8]) -> bool {
         match self {
             Self::Int(int) => parse_i64(value) == Some(*int),
@@ -66,7 +64,7 @@ impl<'a> Item<'a> {
         }
     }
 
-    /// The value's bytes; allocated only for an integer.
+    /// Returns the value's bytes. Allocates only for an integer.
     pub fn to_cow(&self) -> Cow<'a, [u8]> {
         match self {
             Self::Int(_) => Cow::Owned(self.to_vec()),
@@ -74,14 +72,14 @@ impl<'a> Item<'a> {
         }
     }
 
-    /// A copy of the value's bytes.
+    /// Returns a copy of the value's bytes.
     pub fn to_vec(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(self.byte_len());
         self.write_to(&mut out);
         out
     }
 
-    /// Length of the value in bytes.
+    /// Returns the length of the value in bytes.
     pub fn byte_len(&self) -> usize {
         match self {
             Self::Int(int) => itoa::Buffer::new().format(*int).len(),
@@ -90,7 +88,7 @@ impl<'a> Item<'a> {
     }
 }
 
-/// A value to compare many items with: whether it is an integer is found out once.
+/// A search value for comparison with many items. It is parsed as an integer only once.
 #[derive(Clone, Copy, Debug)]
 pub struct Needle<'a> {
     bytes: &'a [u8],
@@ -106,7 +104,7 @@ impl<'a> Needle<'a> {
         }
     }
 
-    /// Whether `item` is this value.
+    /// Returns `true` if `item` is this value.
     #[inline]
     pub fn matches(&self, item: &Item<'_>) -> bool {
         match item {
@@ -116,7 +114,7 @@ impl<'a> Needle<'a> {
     }
 }
 
-/// A value as an entry has it: the head and the body, ready to be written or compared.
+/// An encoded entry's head and body, ready to be written or compared.
 #[derive(Clone, Copy)]
 pub(super) struct Encoded<'a> {
     head: [u8; 9],
@@ -125,7 +123,7 @@ pub(super) struct Encoded<'a> {
 }
 
 impl<'a> Encoded<'a> {
-    /// The entry of `value`: as an integer where its bytes are the canonical text of one.
+    /// Encodes `value`, as an integer if it is a canonical integer string.
     pub(super) fn of(value: &'a [u8]) -> Self {
         match parse_i64(value) {
             Some(int) => Self::of_int(int),
@@ -133,7 +131,7 @@ impl<'a> Encoded<'a> {
         }
     }
 
-    /// The entry of a value; text that spells an integer becomes one.
+    /// Encodes an item. Integer strings are encoded as integers.
     pub(super) fn of_item(item: Item<'a>) -> Self {
         match item {
             Item::Int(int) => Self::of_int(int),
@@ -141,7 +139,7 @@ impl<'a> Encoded<'a> {
         }
     }
 
-    /// The entry of an integer.
+    /// Encodes an integer.
     pub(super) fn of_int(int: i64) -> Self {
         let le = int.to_le_bytes();
         match int {
@@ -175,12 +173,12 @@ impl<'a> Encoded<'a> {
         }
     }
 
-    /// Length of head and body.
+    /// Returns the length of head and body.
     fn data_len(&self) -> usize {
         usize::from(self.head_len) + self.body.len()
     }
 
-    /// Length of the whole entry.
+    /// Returns the length of the whole entry.
     pub(super) fn span(&self) -> usize {
         self.data_len() + backlen_size(self.data_len())
     }
@@ -195,13 +193,13 @@ impl<'a> Encoded<'a> {
         self.span()
     }
 
-    /// First byte of the head: entries with another one hold another value.
+    /// Returns the first byte of the head. Entries with different first bytes hold different values.
     pub(super) fn first(&self) -> u8 {
         self.head[0]
     }
 
-    /// Whether `entry`, which begins with [`Encoded::first`], holds this value. Each value has one encoding, so that is
-    /// a comparison of bytes.
+    /// Returns `true` if `entry`, which must start with [`Encoded::first`], holds this value. Comparing bytes is
+    /// enough, because each value has only one encoding.
     #[inline]
     pub(super) fn matches(&self, entry: &[u8]) -> bool {
         let head_len = usize::from(self.head_len);
@@ -209,7 +207,7 @@ impl<'a> Encoded<'a> {
         let Some(data) = entry.get(..data_len) else {
             return false;
         };
-        // Names that share a length mostly differ in the last byte, which is cheaper to look at than to call memcmp.
+        // Names of equal length usually differ in the last byte, and checking it is cheaper than calling memcmp.
         match self.body.last() {
             Some(last) if data[data_len - 1] != *last => false,
             _ => data[1..head_len] == self.head[1..head_len] && data[head_len..] == *self.body,
@@ -217,7 +215,7 @@ impl<'a> Encoded<'a> {
     }
 }
 
-/// Length of the whole entry by its first byte, 0 where the first byte does not tell.
+/// Total entry length, indexed by the first byte. 0 if the first byte does not determine it.
 const SPANS: [u8; 256] = {
     let mut spans = [0; 256];
     let mut first = 0;
@@ -237,7 +235,7 @@ const SPANS: [u8; 256] = {
     spans
 };
 
-/// Length of every entry that begins with `first`, where that is one length.
+/// Returns the length of an entry that starts with `first`, if that byte determines it.
 #[inline]
 pub(super) fn span_of_first(first: u8) -> Option<usize> {
     match SPANS[usize::from(first)] {
@@ -246,7 +244,7 @@ pub(super) fn span_of_first(first: u8) -> Option<usize> {
     }
 }
 
-/// Length of the whole entry at `pos` of a valid listpack.
+/// Returns the length of the whole entry at `pos` of a valid listpack.
 #[inline]
 pub(super) fn span_at(buf: &[u8], pos: usize) -> usize {
     match SPANS[usize::from(buf[pos])] {
@@ -258,7 +256,7 @@ pub(super) fn span_at(buf: &[u8], pos: usize) -> usize {
     }
 }
 
-/// Lengths of head and body of a string whose length is not in the first byte.
+/// Returns the head and body lengths of a string whose length does not fit in the first byte.
 fn long_string(buf: &[u8], pos: usize) -> Option<(usize, usize)> {
     let first = *buf.get(pos)?;
     if first & 0xF0 == HEAD_STR12 {
@@ -272,7 +270,7 @@ fn long_string(buf: &[u8], pos: usize) -> Option<(usize, usize)> {
     None
 }
 
-/// The value of the entry at `pos` of a valid listpack.
+/// Returns the value of the entry at `pos` of a valid listpack.
 #[inline]
 pub(super) fn item_at(buf: &[u8], pos: usize) -> Item<'_> {
     let first = buf[pos];
@@ -305,10 +303,10 @@ pub(super) fn item_at(buf: &[u8], pos: usize) -> Item<'_> {
     }
 }
 
-/// Start of the entry that ends right before `end` in a valid listpack.
+/// Returns the start of the entry that ends right before `end` in a valid listpack.
 #[inline]
 pub(super) fn start_before(buf: &[u8], end: usize) -> usize {
-    // Nearly all are one group.
+    // Nearly all backlens are a single byte.
     let last = buf[end - 1];
     if last & 0x80 == 0 {
         return end - 1 - usize::from(last);
@@ -325,8 +323,8 @@ pub(super) fn start_before(buf: &[u8], end: usize) -> usize {
     }
 }
 
-/// Checks the entry at `pos` of bytes that may be anything: that it lies before `end` as a whole, and that its backlen
-/// tells its length. Returns its length and whether it is the one encoding that we would write for its value.
+/// Validates the entry at `pos` in untrusted bytes: it must lie entirely before `end`, and its backlen must match its
+/// length. Returns the length and whether the encoding is canonical.
 pub(super) fn check_at(buf: &[u8], pos: usize, end: usize) -> Option<(usize, bool)> {
     let buf = buf.get(..end)?;
     let first = *buf.get(pos)?;
@@ -339,7 +337,7 @@ pub(super) fn check_at(buf: &[u8], pos: usize, end: usize) -> Option<(usize, boo
     };
     let entry = buf.get(pos..pos.checked_add(span)?)?;
     let mut backlen = [0; 5];
-    // The backlen's own size follows from the length of the data, and that from the whole by trying the five sizes.
+    // The backlen's size depends on the data length, but only the total is known here, so try all five sizes.
     let backlen_len = (1..=5).find(|&n| n < span && backlen_size(span - n) == n)?;
     write_backlen(span - backlen_len, &mut backlen);
     if entry[span - backlen_len..] != backlen[..backlen_len] {
@@ -349,8 +347,8 @@ pub(super) fn check_at(buf: &[u8], pos: usize, end: usize) -> Option<(usize, boo
     Some((span, canonical.span() == span && canonical.first() == first))
 }
 
-/// Size of the backlen of an entry whose head and body take `data_len` bytes. The limits are one less than the groups
-/// of bits could hold, except the first: so it is in every file that Redis wrote.
+/// Returns the backlen size for `data_len` bytes of head and body. Every limit except the first is one less than the
+/// 7-bit groups could hold, to match the files that Redis writes.
 const fn backlen_size(data_len: usize) -> usize {
     match data_len {
         0..=0x7F => 1,

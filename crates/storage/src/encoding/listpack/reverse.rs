@@ -1,11 +1,11 @@
-//! A listpack's entries in the opposite order.
+//! Reversal of a listpack's entries.
 
 use super::entry::span_at;
 use super::{Format, HEADER, Iter, Listpack, Position};
 use crate::encoding::thin::ThinFormat;
 
 impl Listpack {
-    /// The same entries from the last to the first.
+    /// Returns a copy with the entries in reverse order.
     pub fn reversed(&self) -> Self {
         let mut reversed = self.clone();
         let (bytes, end) = (self.as_bytes(), self.end());
@@ -20,7 +20,7 @@ impl Listpack {
         reversed
     }
 
-    /// The values before the entry at `end`.
+    /// Returns the values before the entry at `end`.
     pub fn iter_before(&self, end: Position) -> Iter<'_> {
         Iter {
             back: end.offset(),

@@ -1,4 +1,4 @@
-//! The listpack against a vector of byte strings, against Redis's bytes and against damaged bytes.
+//! Tests the listpack against a vector model, against Redis's bytes and on corrupt input.
 
 use proptest::prelude::*;
 
@@ -16,7 +16,7 @@ fn contents(pack: &Listpack) -> Vec<Vec<u8>> {
     pack.iter().map(|item| item.to_vec()).collect()
 }
 
-/// Short and long strings around the limits of the heads, and integers around the limits of theirs.
+/// Generates strings and integers near the boundaries between encodings.
 fn value() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![
         4 => prop::sample::select(vec!["a", "b", "ab", "", "7", "-7", "07", "field"]).prop_map(Vec::from),
@@ -29,7 +29,7 @@ fn value() -> impl Strategy<Value = Vec<u8>> {
 
 #[test]
 fn bytes_are_those_of_redis() {
-    // DUMP of HSET h f <value> on redis-server 7.0.15, the entry of the value alone.
+    // The value's entry from DUMP after `HSET h f <value>` on redis-server 7.0.15.
     for (value, entry) in [
         ("0", &b"\x00\x01"[..]),
         ("127", b"\x7f\x01"),
@@ -77,7 +77,7 @@ fn back_lengths_are_those_of_redis() {
         let head = if data_len - 2 < 4096 { 2 } else { 5 };
         let pack = pack_of([vec![b'x'; data_len - head]]);
         let bytes = pack.as_bytes();
-        assert_eq!(bytes.len(), EMPTY + data_len + backlen.len());
+        assert_eq!(bytes.len(), EMPTY_BYTES + data_len + backlen.len());
         assert_eq!(&bytes[6 + data_len..bytes.len() - 1], backlen, "{data_len}");
         assert_eq!(pack.last(), pack.first());
         assert_eq!(Listpack::from_bytes(bytes).unwrap(), pack);
@@ -104,7 +104,7 @@ fn a_count_of_65535_or_more_is_counted() {
     assert_eq!((pack.len(), pack.count_field()), (65534, 65534));
     pack.push_back(b"x");
     pack.push_back(b"y");
-    assert_eq!((pack.len(), pack.count_field()), (65536, UNKNOWN));
+    assert_eq!((pack.len(), pack.count_field()), (65536, UNKNOWN_COUNT));
     assert_eq!(pack.get(65535), Some(Item::Bytes(b"y")));
     assert_eq!(pack.get(-2), Some(Item::Bytes(b"x")));
     assert_eq!(pack.get(65536), None);
@@ -173,7 +173,7 @@ fn op() -> impl Strategy<Value = Op> {
 }
 
 fn apply(op: Op, pack: &mut Listpack, model: &mut Vec<Vec<u8>>) {
-    // Numbers above the length are taken modulo it.
+    // Indexes are taken modulo the length.
     let at = |index: usize, pack: &Listpack| {
         let index = index.checked_rem(pack.len())?;
         Some((index, pack.seek(index as i64)?))
@@ -280,7 +280,7 @@ proptest! {
         prop_assert_eq!(item.eq_bytes(&other), value == other);
         prop_assert_eq!(Needle::new(&other).matches(&item), value == other);
         prop_assert!(Needle::new(&value).matches(&item));
-        prop_assert!(pack.total_bytes() - EMPTY <= Listpack::entry_bound(value.len()));
+        prop_assert!(pack.total_bytes() - EMPTY_BYTES <= Listpack::entry_bound(value.len()));
     }
 
     #[test]

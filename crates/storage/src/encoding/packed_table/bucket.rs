@@ -1,5 +1,5 @@
-//! One bucket of the packed table: a few entries in one exact-size allocation. Knows the bytes and the tags,
-//! never the hash function, the directory or which bucket it is.
+//! A bucket of the packed table: a few entries in one exactly sized allocation. Knows the bytes and tags, but not the
+//! hash function, the directory or its own index.
 //!
 //! ```text
 //! blob   | count u16 | tag 0 .. tag n-1 | record 0 .. record n-1 | data n-1 .. data 0 |
@@ -7,10 +7,10 @@
 //! data   | field | value |
 //! ```
 //!
-//! Tags and lengths stand together in the first cache line; data grows from the end, so the walk over the
-//! lengths up to an entry finds its data, too. An entry of [`LARGE`] bytes or more keeps its data in an allocation
-//! of its own (`Mixed`), so that no edit of a neighbour ever moves it. Flag bit 1 is kept free for a field's expiry
-//! (8 bytes before the field).
+//! Tags and lengths are stored together in the first cache line. Data grows from the end, so summing the lengths up to
+//! an entry also locates its data. An entry of [`LARGE_ENTRY_BYTES`] bytes or more stores its data in a separate allocation
+//! (`Mixed`), so editing a neighbor never moves it. Flag bit 1 is reserved for a field expiry (8 bytes before the
+//! field).
 
 use std::hint::black_box;
 
@@ -18,8 +18,8 @@ use super::super::prefetch::prefetch;
 
 use smallvec::SmallVec;
 
-/// Entries whose field and value have this many bytes together leave the blob.
-pub(super) const LARGE: usize = 1024;
+/// Size in bytes (field plus value) at which an entry is stored outside the blob.
+pub(super) const LARGE_ENTRY_BYTES: usize = 1024;
 
 const COUNT_BYTES: usize = 2;
 const FLAG_LARGE: u8 = 1;
@@ -27,21 +27,21 @@ const FLAG_LARGE: u8 = 1;
 /// An entry of the table: its field (or member) and its value (empty in sets).
 pub type Entry<'a> = (&'a [u8], &'a [u8]);
 
-/// 16 bytes: a fat pointer to the blob, or a thin one to a blob with companions.
+/// A 16-byte bucket: a fat pointer to the blob, or a thin pointer to a blob plus its large entries.
 #[derive(Clone)]
 pub(super) enum Bucket {
     Packed(Box<[u8]>),
     Mixed(Box<Mixed>),
 }
 
-/// A blob some of whose entries are large: `large[k]` holds field and value of the k-th of these.
+/// A blob with some large entries. `large[k]` holds the field and value of the k-th large entry.
 #[derive(Clone, Default)]
 pub(super) struct Mixed {
     blob: Box<[u8]>,
     large: Vec<Box<[u8]>>,
 }
 
-/// Where one entry stands: offsets into the blob, valid until the next edit.
+/// An entry's location as offsets into the blob. Valid until the next edit.
 #[derive(Clone, Copy)]
 pub(super) struct Place {
     index: usize,
@@ -98,7 +98,7 @@ impl Bucket {
         }
     }
 
-    /// Asks for the lines with tags and lengths, and one in the middle of the data.
+    /// Prefetches the tags and lengths, plus one cache line in the middle of the data.
     #[inline]
     pub(super) fn prefetch(&self) {
         match self {
@@ -110,7 +110,7 @@ impl Bucket {
         }
     }
 
-    /// Adds an entry whose field is not there yet.
+    /// Adds an entry. The field must not already exist.
     pub(super) fn push<const VALUES: bool>(&mut self, tag: u8, field: &[u8], value: &[u8]) {
         let view = self.view::<VALUES>();
         let (count, tags) = (view.len(), view.tags());
@@ -119,7 +119,7 @@ impl Bucket {
             .blob
             .get(COUNT_BYTES + tags.len() + records.len()..)
             .unwrap_or_default();
-        let large = field.len() + value.len() >= LARGE;
+        let large = field.len() + value.len() >= LARGE_ENTRY_BYTES;
         let record = encode_record::<VALUES>(field.len(), value.len(), large);
         let inline = if large { [&[][..], &[]] } else { [field, value] };
         let blob = concat(&[
@@ -136,7 +136,7 @@ impl Bucket {
         self.edit(blob, |companions| companions.extend(own));
     }
 
-    /// Takes an entry out.
+    /// Removes an entry.
     pub(super) fn remove<const VALUES: bool>(&mut self, place: &Place) {
         let view = self.view::<VALUES>();
         let count = view.len();
@@ -161,10 +161,10 @@ impl Bucket {
         });
     }
 
-    /// Gives an entry another value. In place where the length stays.
+    /// Replaces an entry's value, in place if the length is unchanged.
     pub(super) fn set_value<const VALUES: bool>(&mut self, place: &Place, value: &[u8]) {
         let old = place.lengths;
-        let large = old.field + value.len() >= LARGE;
+        let large = old.field + value.len() >= LARGE_ENTRY_BYTES;
         if !old.large && old.value == value.len() {
             let start = place.data + old.field;
             self.blob_mut()[start..start + value.len()].copy_from_slice(value);
@@ -197,7 +197,7 @@ impl Bucket {
         });
     }
 
-    /// Parts the entries: those for which `moves(field)` holds leave for the bucket returned.
+    /// Moves the entries for which `moves(field)` is true into a new bucket and returns it.
     pub(super) fn split<const VALUES: bool>(&mut self, mut moves: impl FnMut(&[u8]) -> bool) -> Bucket {
         let view = self.view::<VALUES>();
         let (mut stay, mut leave): (Parts<VALUES>, Parts<VALUES>) = Default::default();
@@ -222,7 +222,7 @@ impl Bucket {
         Bucket::from_parts(blobs.1, large_leave)
     }
 
-    /// Takes over all entries of `other`, whose fields are not here.
+    /// Moves all entries of `other` into this bucket. The two must have no fields in common.
     pub(super) fn absorb<const VALUES: bool>(&mut self, mut other: Bucket) {
         let (ours, theirs) = (self.view::<VALUES>(), other.view::<VALUES>());
         if ours.len() == 0 {
@@ -243,7 +243,7 @@ impl Bucket {
         *self = Bucket::from_parts(blob, large);
     }
 
-    /// Bytes allocated for the blob and, apart from it, for large entries and their number.
+    /// Returns the blob's size, and the total size and number of the large entries. Sizes are in bytes.
     pub(super) fn sizes(&self) -> Sizes {
         match self {
             Bucket::Packed(blob) => Sizes {
@@ -290,7 +290,7 @@ impl Bucket {
     }
 }
 
-/// What a bucket has allocated.
+/// A bucket's allocation sizes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Sizes {
     pub(super) packed: usize,
@@ -306,9 +306,9 @@ impl<'a, const VALUES: bool> View<'a, VALUES> {
         }
     }
 
-    /// The entry with this field. Compares tags eight at a time, then lengths, then bytes.
+    /// Finds the entry with this field. Compares tags eight at a time, then lengths, then bytes.
     pub(super) fn find(&self, tag: u8, field: &[u8]) -> Option<Place> {
-        // Asks for the line where the data probably is, while the first one is still on its way.
+        // Start loading the cache line that probably holds the data while the first line is still in flight.
         black_box(self.blob.get(self.blob.len() / 2 + 32).copied());
         let count = self.len();
         let mut places = self.places();
@@ -328,7 +328,7 @@ impl<'a, const VALUES: bool> View<'a, VALUES> {
         None
     }
 
-    /// The entry at `index`, counted from 0 in order of arrival.
+    /// Returns the entry at the zero-based `index`, in insertion order.
     pub(super) fn nth(&self, index: usize) -> Option<Place> {
         (index < self.len())
             .then(|| self.places().advance_to(index))
@@ -422,7 +422,7 @@ impl<const VALUES: bool> Iterator for Places<'_, VALUES> {
 
 type Parts<'a, const VALUES: bool> = SmallVec<[(View<'a, VALUES>, Place); 32]>;
 
-/// A blob of the given entries, in this order.
+/// Builds a blob from the given entries, in order.
 fn assemble<const VALUES: bool>(parts: &[(View<'_, VALUES>, Place)]) -> Box<[u8]> {
     if parts.is_empty() {
         return Box::default();
@@ -446,21 +446,22 @@ fn assemble<const VALUES: bool>(parts: &[(View<'_, VALUES>, Place)]) -> Box<[u8]
     blob.into_boxed_slice()
 }
 
-/// One exact allocation with the parts behind each other.
+/// Concatenates the parts into one exactly sized allocation.
 fn concat(parts: &[&[u8]]) -> Box<[u8]> {
     parts.concat().into_boxed_slice()
 }
 
-/// The count as stored. A bucket never comes near 65,535 entries: the table splits at an average of some ten, and
-/// 64-bit seeded hashes spread them; the assertion is there for a hash function that is broken.
+/// Encodes the entry count. A bucket never approaches 65,535 entries, because the table splits at an average of about
+/// ten and seeded 64-bit hashes spread them evenly. The assertion guards against a broken hash function.
 fn count_bytes(count: usize) -> [u8; COUNT_BYTES] {
     u16::try_from(count)
         .expect("seeded hashes keep a bucket under 65,536 entries")
         .to_le_bytes()
 }
 
-/// Which of the up to eight bytes at `start` equal `tag`: the top bit of each byte of the word, none past `limit`.
-/// A false hit is possible above a true one (the carry of the subtraction); the caller compares anyway.
+/// Compares up to eight bytes at `start` with `tag`, ignoring those past `limit`. Returns a word with the top bit set
+/// in each matching byte. The subtraction's borrow can cause a false match above a true one, but the caller compares
+/// the fields anyway.
 #[inline]
 fn matches_in_word(blob: &[u8], start: usize, limit: usize, tag: u8) -> u64 {
     const LOW: u64 = 0x0101_0101_0101_0101;
@@ -518,7 +519,7 @@ fn write_varint(out: &mut SmallVec<[u8; 24]>, mut number: u64) {
     out.push(number as u8);
 }
 
-/// The number at the start and its bytes.
+/// Decodes the varint at the start of `bytes`. Returns its value and its length in bytes.
 #[inline]
 fn read_varint(bytes: &[u8]) -> (u64, usize) {
     if bytes[0] < 0x80 {
@@ -536,7 +537,7 @@ fn read_varint(bytes: &[u8]) -> (u64, usize) {
 
 #[cfg(test)]
 pub(super) mod tests_support {
-    /// A record's lengths after encoding and decoding.
+    /// Returns a record's lengths after encoding and decoding.
     pub(in super::super) fn round_trip(field: usize, value: usize, large: bool) -> (usize, usize, bool) {
         let record = super::encode_record::<true>(field, value, large);
         let lengths = super::decode_record::<true>(&record);

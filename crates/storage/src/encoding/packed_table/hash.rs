@@ -9,7 +9,7 @@ use foldhash::fast::SeedableRandomState;
 
 static STATE: OnceLock<SeedableRandomState> = OnceLock::new();
 
-/// The 64-bit hash of a field or member; the same for equal bytes as long as the process lives.
+/// Returns the 64-bit hash of a field or member. It is stable for the lifetime of the process.
 #[inline]
 pub fn hash(bytes: &[u8]) -> u64 {
     let mut hasher = STATE.get_or_init(SeedableRandomState::random).build_hasher();
@@ -17,7 +17,7 @@ pub fn hash(bytes: &[u8]) -> u64 {
     hasher.finish()
 }
 
-/// The byte kept beside each entry: bits that choose no bucket before a table has 2^56 of them.
+/// Returns the tag byte stored with each entry. Its bits are not used for bucket selection below 2^56 buckets.
 #[inline]
 pub(super) fn tag(hash: u64) -> u8 {
     (hash >> 56) as u8

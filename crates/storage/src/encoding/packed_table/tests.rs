@@ -23,7 +23,7 @@ fn steps(fields: u16, count: usize) -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(step, 0..count)
 }
 
-/// Fields of all lengths around the limits of one- and two-byte records and of large entries.
+/// Generates fields with lengths near the boundaries of one-byte records, two-byte records and large entries.
 fn field(number: u16) -> Vec<u8> {
     let text = format!("field-{number}");
     let length = match number % 32 {
@@ -121,7 +121,7 @@ proptest! {
         prop_assert_eq!(table.iter().map(|entry| entry.0.to_vec()).collect::<BTreeSet<_>>(), model);
     }
 
-    /// The promise of SCAN: what stays is seen, whatever comes and goes between the calls.
+    /// The SCAN guarantee: an entry that is present throughout is visited, regardless of other changes between calls.
     #[test]
     fn scan_sees_all_that_stays(
         stay in 0..300u16,
@@ -151,7 +151,7 @@ proptest! {
             let member = format!("stay-{number}");
             prop_assert!(seen.contains(member.as_bytes()), "{}", member);
         }
-        // A cursor that nobody handed out ends too.
+        // A scan from an arbitrary cursor also terminates.
         let mut cursor = any_cursor;
         for _ in 0..=table.buckets {
             cursor = table.scan(cursor, |_| ());
@@ -264,7 +264,7 @@ fn random_is_fair() {
             .entry(table.random(&mut rng).unwrap().0.to_vec())
             .or_default() += 1;
     }
-    // 1000 expected each, standard deviation 31.5: six of these.
+    // Expect 1000 each, within six standard deviations of 31.5.
     assert_eq!(drawn.len(), 100);
     assert!(
         drawn.values().all(|count| (810..1190).contains(count)),
@@ -299,7 +299,7 @@ fn sample_is_fair_and_distinct() {
     assert_eq!(table.sample(51, &mut rng).len(), 50);
 }
 
-/// A generator that always says the same.
+/// A generator that always returns the same value.
 struct Stuck(u64);
 
 impl RngCore for Stuck {

@@ -1,21 +1,21 @@
-//! The elements of a quicklist, or of a single listpack as if it were one, in one direction.
+//! One-directional iteration over a quicklist or a single listpack.
 
 use std::collections::vec_deque;
 
 use super::{End, Node};
 use crate::encoding::listpack::{self, Item, Needle};
 
-/// Where the rest of a node's elements is.
+/// The remaining elements of the current node.
 #[derive(Clone, Debug)]
 pub(super) enum NodeIter<'a> {
     Packed(listpack::Iter<'a>),
-    /// From the last entry to the first.
+    /// A node stored in reverse order.
     Reversed(listpack::Iter<'a>),
     Plain(&'a [u8]),
     Done,
 }
 
-/// The elements of a list or of a part of it, in one direction.
+/// A one-directional iterator over all or part of a list.
 #[derive(Clone, Debug)]
 pub struct Iter<'a> {
     pub(super) nodes: vec_deque::Iter<'a, Node>,
@@ -25,7 +25,7 @@ pub struct Iter<'a> {
 }
 
 impl<'a> Iter<'a> {
-    /// The `left` next values of a single listpack, starting at `end`.
+    /// Creates an iterator over the next `left` values of a single listpack, starting from `end`.
     pub(crate) fn of_pack(pack: listpack::Iter<'a>, left: usize, end: End) -> Self {
         Self {
             nodes: vec_deque::Iter::default(),
@@ -35,8 +35,8 @@ impl<'a> Iter<'a> {
         }
     }
 
-    /// Number of the first element that equals `value`, counted from where the iterator stands; the iterator then stands
-    /// behind it.
+    /// Advances past the first element equal to `value` and returns its index relative to the iterator's starting
+    /// position.
     pub fn position_of(&mut self, value: &[u8]) -> Option<usize> {
         let needle = Needle::new(value);
         self.position(|item| needle.matches(&item))

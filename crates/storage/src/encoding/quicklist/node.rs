@@ -1,5 +1,4 @@
-//! One node of a quicklist: a listpack, or one large element, and how large either may be. It knows nothing of its
-//! neighbours.
+//! A quicklist node (a listpack or one large element) and its size limits. It knows nothing of its neighbors.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -9,9 +8,9 @@ use super::End;
 use super::iter::NodeIter;
 use crate::encoding::listpack::{Item, Listpack, Position};
 
-/// Bytes that a node counted by entries may not pass.
+/// Maximum node size in bytes when the configured limit is an entry count.
 const SAFETY_BYTES: usize = 8 * 1024;
-/// Most entries of a node, whatever the configuration says.
+/// Maximum entries per node, regardless of configuration.
 const MAX_NODE_ENTRIES: usize = (1 << 15) - 1;
 
 /// How large a node may get: `list-max-listpack-size`.
@@ -32,7 +31,7 @@ impl Default for ListLimits {
 }
 
 impl ListLimits {
-    /// Most bytes of a node.
+    /// Returns the maximum node size in bytes.
     pub(crate) fn max_bytes(self) -> usize {
         match self.max_listpack_size {
             0.. => SAFETY_BYTES,
@@ -40,25 +39,25 @@ impl ListLimits {
         }
     }
 
-    /// Most entries of a node, where entries are what is counted.
+    /// Returns the maximum entries per node, if the limit is an entry count.
     pub(crate) fn max_entries(self) -> Option<usize> {
         usize::try_from(self.max_listpack_size)
             .ok()
             .map(|entries| entries.clamp(1, MAX_NODE_ENTRIES))
     }
 
-    /// Whether a node of this many bytes and entries is within the limit.
+    /// Returns `true` if a node of this many bytes and entries is within the limit.
     pub(crate) fn allows(self, bytes: usize, entries: usize) -> bool {
         bytes <= self.max_bytes() && self.max_entries().is_none_or(|max| entries <= max)
     }
 
-    /// Whether an element of `len` bytes is a node of its own.
+    /// Returns `true` if an element of `len` bytes needs its own node.
     pub(super) fn is_large(self, len: usize) -> bool {
         len > self.max_bytes()
     }
 }
 
-/// A part of a big list, as RDB stores it too.
+/// A node of a big list. RDB stores lists as the same nodes.
 #[derive(Clone, Debug)]
 pub struct Node {
     pub(super) inner: Inner,
@@ -69,16 +68,16 @@ pub struct Node {
 #[derive(Clone, Debug)]
 pub(super) enum Inner {
     Packed(Listpack),
-    /// The elements from the last to the first: what is pushed at the front is appended, and nothing moves.
+    /// Elements stored in reverse, so that a front push is an append and moves nothing.
     Reversed(Listpack),
     Plain(Box<[u8]>),
-    /// The same, and a snapshot holds it, too: copied by the first change.
+    /// A listpack shared with a snapshot. It is copied on the first change.
     SharedPacked(Arc<Listpack>),
     SharedPlain(Arc<Box<[u8]>>),
 }
 
 impl Inner {
-    /// Of its own again, and in order.
+    /// Makes the content unshared and puts it in normal order.
     pub(super) fn own(&mut self) -> &mut Self {
         match self {
             Self::Reversed(pack) => *self = Self::Packed(pack.reversed()),
@@ -90,7 +89,7 @@ impl Inner {
     }
 }
 
-/// What a node holds.
+/// A node's content.
 #[derive(Clone, Debug)]
 pub enum NodeRef<'a> {
     /// Several elements.
@@ -99,7 +98,7 @@ pub enum NodeRef<'a> {
     Plain(&'a [u8]),
 }
 
-/// What a node holds, as it is.
+/// A node's content as stored, possibly reversed.
 enum Content<'a> {
     Packed(&'a Listpack),
     Reversed(&'a Listpack),
@@ -107,7 +106,7 @@ enum Content<'a> {
 }
 
 impl Node {
-    /// A node of several elements. Empty ones are dropped when a list is built of them.
+    /// Creates a packed node. Empty nodes are dropped when a list is built.
     pub fn packed(pack: Listpack) -> Self {
         let count = pack.len() as u32;
         Self {
@@ -116,7 +115,7 @@ impl Node {
         }
     }
 
-    /// A node of one element.
+    /// Creates a single-element node.
     pub fn plain(element: impl Into<Box<[u8]>>) -> Self {
         Self {
             inner: Inner::Plain(element.into()),
@@ -133,7 +132,7 @@ impl Node {
         Self::packed(pack)
     }
 
-    /// A first node of one element, which others will be put before.
+    /// Creates a head node with one element, prepared for further front pushes.
     pub(super) fn of_first(value: &[u8], limits: ListLimits) -> Self {
         let mut node = Self::of_value(value, limits);
         if let Inner::Packed(pack) = &mut node.inner {
@@ -142,7 +141,7 @@ impl Node {
         node
     }
 
-    /// What it holds; a copy if the elements are in the opposite order.
+    /// Returns the node's content in normal order. This makes a copy if the node is reversed.
     pub fn view(&self) -> NodeRef<'_> {
         match &self.inner {
             Inner::Packed(pack) => NodeRef::Packed(Cow::Borrowed(pack)),
@@ -153,14 +152,14 @@ impl Node {
         }
     }
 
-    /// Puts the elements in order, now that others stand before them.
+    /// Converts a reversed node to normal order, for when it is no longer the head.
     pub(super) fn straighten(&mut self) {
         if let Inner::Reversed(_) = self.inner {
             self.inner.own();
         }
     }
 
-    /// A second owner of the same content, which neither of the two changes for the other.
+    /// Returns a copy of the node that shares its content copy-on-write.
     pub(super) fn fork(&mut self) -> Self {
         self.straighten();
         match std::mem::replace(&mut self.inner, Inner::Plain(Box::default())) {
@@ -173,7 +172,7 @@ impl Node {
         self.clone()
     }
 
-    /// Number of elements.
+    /// Returns the number of elements.
     pub(super) fn count(&self) -> usize {
         self.count as usize
     }
@@ -193,7 +192,7 @@ impl Node {
         }
     }
 
-    /// The elements from number `entry` on.
+    /// Iterates over the elements starting at index `entry`.
     pub(super) fn iter_from(&self, entry: usize) -> NodeIter<'_> {
         match self.content() {
             _all if entry == 0 => self.iter(),
@@ -227,7 +226,8 @@ impl Node {
         }
     }
 
-    /// Puts `value` before element number `entry` (at the end if there is none) if the node has room for it.
+    /// Inserts `value` before index `entry`, or appends it if there is no such element. Returns `false` if it does not
+    /// fit.
     pub(super) fn try_insert(&mut self, entry: usize, value: &[u8], limits: ListLimits) -> bool {
         let count = self.count as usize;
         if entry > 0 {
@@ -259,7 +259,7 @@ impl Node {
         true
     }
 
-    /// Removes the elements `range`.
+    /// Removes the elements in `range`.
     pub(super) fn remove(&mut self, range: Range<usize>) {
         if let Inner::Reversed(pack) = &mut self.inner
             && range.start == 0
@@ -291,8 +291,8 @@ impl Node {
         }
     }
 
-    /// Takes the elements of `next`, the following node, if both together fill at most three quarters of the limit, so
-    /// that the next insert does not cut them again. Gives `next` back if not.
+    /// Merges the following node `next` into this one if the result fills at most three quarters of the limit, so that
+    /// the next insert does not split it again. Otherwise returns `next`.
     pub(super) fn try_join(&mut self, next: Self, limits: ListLimits) -> Option<Self> {
         let (NodeRef::Packed(pack), NodeRef::Packed(tail)) = (self.view(), next.view()) else {
             return Some(next);
@@ -308,7 +308,7 @@ impl Node {
         None
     }
 
-    /// Cuts the node before element `entry` and returns what follows.
+    /// Splits the node before element `entry` and returns the tail.
     pub(super) fn split_off(&mut self, entry: usize) -> Self {
         let Inner::Packed(pack) = self.inner.own() else {
             return Self::packed(Listpack::new());
@@ -322,12 +322,12 @@ impl Node {
         }
     }
 
-    /// Removes elements that equal `value`: at most `most`, the first ones from `end` on. Returns how many.
+    /// Removes up to `most` elements equal to `value`, starting from `end`. Returns the number removed.
     pub(super) fn remove_equal(&mut self, end: End, value: &[u8], most: usize) -> usize {
         if let Inner::SharedPacked(pack) = &self.inner
             && !pack.iter().any(|item| item.eq_bytes(value))
         {
-            // Not to copy what is shared for nothing.
+            // Avoid copying a shared node that has no match.
             return 0;
         }
         match self.inner.own() {
@@ -345,7 +345,7 @@ impl Node {
     }
 }
 
-/// Removes entries that equal `value` from a listpack: at most `most`, the first ones from `end` on. Returns how many.
+/// Removes up to `most` entries equal to `value` from a listpack, starting from `end`. Returns the number removed.
 pub fn remove_equal(pack: &mut Listpack, end: End, value: &[u8], most: usize) -> usize {
     let mut hits: Vec<Position> = Vec::new();
     let mut from = pack.first();

@@ -1,23 +1,23 @@
-//! The nodes of the score tree: how entries move when a node fills or empties.
+//! Score tree nodes, and how they split and merge.
 //!
-//! It must not know ranks beyond a node's own subtree. All leaves have one depth; a node other than the root is never
-//! empty, and holds at least a quarter of its capacity except along the edges that grew by appending.
+//! It must not know ranks beyond a node's own subtree. All leaves are at the same depth. A non-root node is never
+//! empty, and is at least a quarter full except along edges that grew by appending.
 
-use super::search::LINE;
+use super::search::SCORES_PER_LINE;
 use super::{Entry, Search};
 
-/// Entries of a leaf: 12 bytes each, a spare score and a length fill 768 bytes, a size of the allocator.
-const LEAF: usize = 63;
-/// Children of an inner node: 32 bytes each, a spare score and a length fill 1024 bytes.
-const INNER: usize = 31;
+/// Entries per leaf. At 12 bytes each, plus a spare score and a length, they fill the allocator's 768-byte size class.
+const LEAF_CAPACITY: usize = 63;
+/// Children per inner node. At 32 bytes each, plus a spare score and a length, they fill 1024 bytes.
+const INNER_CAPACITY: usize = 31;
 
-/// Room for scores: whole cache lines, the last place always vacant.
-const LEAF_SCORES: usize = LEAF.next_multiple_of(LINE);
-const INNER_SCORES: usize = INNER.next_multiple_of(LINE);
+/// Length of the score arrays, rounded up to whole cache lines. The last slot is always vacant.
+const LEAF_SCORES: usize = LEAF_CAPACITY.next_multiple_of(SCORES_PER_LINE);
+const INNER_SCORES: usize = INNER_CAPACITY.next_multiple_of(SCORES_PER_LINE);
 
 const _: () = assert!(size_of::<Leaf>() <= 768 && size_of::<Inner>() <= 1024);
 
-/// How many nodes there are.
+/// The tree's node counts.
 #[derive(Debug, Clone)]
 pub(super) struct Totals {
     pub(super) leaves: usize,
@@ -46,9 +46,9 @@ pub(super) enum Node {
 
 #[derive(Debug, Clone)]
 pub(super) struct Leaf {
-    /// Vacant ones are NaN, for which no comparison holds.
+    /// Vacant slots hold NaN, which fails every comparison.
     scores: [f64; LEAF_SCORES],
-    ids: [u32; LEAF],
+    ids: [u32; LEAF_CAPACITY],
     len: u16,
 }
 
@@ -56,13 +56,13 @@ pub(super) struct Leaf {
 pub(super) struct Inner {
     /// First scores, first ids and counts of the children; vacant scores are NaN.
     scores: [f64; INNER_SCORES],
-    ids: [u32; INNER],
-    counts: [u32; INNER],
-    children: [Option<Node>; INNER],
+    ids: [u32; INNER_CAPACITY],
+    counts: [u32; INNER_CAPACITY],
+    children: [Option<Node>; INNER_CAPACITY],
     len: u16,
 }
 
-/// What an inner node knows of a child.
+/// The summary that an inner node stores for each child.
 #[derive(Debug, Clone, Copy, PartialEq)]
 struct Head {
     first: Entry,
@@ -81,7 +81,7 @@ impl Node {
         Node::Inner(inner)
     }
 
-    /// Adds an entry; a node split off to the right is returned.
+    /// Inserts an entry. Returns the new right sibling if the node split.
     pub(super) fn insert<S: Search>(
         &mut self,
         entry: Entry,
@@ -103,7 +103,7 @@ impl Node {
         }
     }
 
-    /// Removes at most `most` entries of one leaf, from `rank` on; returns how many. The rank must exist.
+    /// Removes up to `most` entries from one leaf, starting at `rank`, which must exist. Returns the number removed.
     pub(super) fn remove_run<F: FnMut(Entry)>(
         &mut self,
         rank: usize,
@@ -160,8 +160,8 @@ impl Node {
 
     fn is_underfull(&self) -> bool {
         match self {
-            Node::Leaf(leaf) => leaf.len() < LEAF / 4,
-            Node::Inner(inner) => inner.len() < INNER / 4,
+            Node::Leaf(leaf) => leaf.len() < LEAF_CAPACITY / 4,
+            Node::Inner(inner) => inner.len() < INNER_CAPACITY / 4,
         }
     }
 }
@@ -185,25 +185,25 @@ impl Leaf {
     fn empty() -> Self {
         Self {
             scores: [f64::NAN; LEAF_SCORES],
-            ids: [0; LEAF],
+            ids: [0; LEAF_CAPACITY],
             len: 0,
         }
     }
 
     fn insert<S: Search>(&mut self, entry: Entry, edge: Edge, search: &mut S) -> Option<Box<Leaf>> {
         let at = self.rank(search);
-        if self.len() < LEAF {
+        if self.len() < LEAF_CAPACITY {
             self.insert_at(at, entry);
             return None;
         }
         let keep = match edge {
-            Edge { last: true, .. } if at == LEAF => LEAF,
+            Edge { last: true, .. } if at == LEAF_CAPACITY => LEAF_CAPACITY,
             Edge { first: true, .. } if at == 0 => 0,
-            Edge { .. } => LEAF / 2,
+            Edge { .. } => LEAF_CAPACITY / 2,
         };
         let mut right = Box::new(Leaf::empty());
         self.move_tail(keep, &mut right);
-        if at <= keep && keep < LEAF {
+        if at <= keep && keep < LEAF_CAPACITY {
             self.insert_at(at, entry);
         } else {
             right.insert_at(at - keep, entry);
@@ -235,7 +235,7 @@ impl Leaf {
         self.len -= (to - from) as u16;
     }
 
-    /// Moves the entries from `from` on to the front of `right`.
+    /// Moves the entries `from..` to the front of `right`.
     fn move_tail(&mut self, from: usize, right: &mut Leaf) {
         let (len, moved, held) = (self.len(), self.len() - from, right.len());
         right.scores.copy_within(..held, moved);
@@ -247,7 +247,7 @@ impl Leaf {
         right.len += moved as u16;
     }
 
-    /// Moves the first `moved` entries of `right` behind these.
+    /// Moves the first `moved` entries of `right` to the end of this leaf.
     fn move_head(&mut self, right: &mut Leaf, moved: usize) {
         let len = self.len();
         self.scores[len..len + moved].copy_from_slice(&right.scores[..moved]);
@@ -258,16 +258,16 @@ impl Leaf {
 }
 
 impl Inner {
-    /// The child in which a search goes on.
+    /// Returns the index of the child that the search descends into.
     #[inline]
     pub(super) fn child_towards<S: Search>(&self, search: &mut S) -> usize {
-        // What stands before the first child's first entry goes to the first child too.
+        // A position before the first child's first entry also belongs to the first child.
         search
             .place(&self.scores, &self.ids[..self.len()])
             .saturating_sub(1)
     }
 
-    /// The child that holds a rank of this subtree, and the rank within it. The rank must exist.
+    /// Returns the child that holds a rank of this subtree, and the rank within it. The rank must exist.
     pub(super) fn child_at_rank(&self, mut rank: usize) -> (usize, usize) {
         let mut at = 0;
         while rank >= self.counts[at] as usize {
@@ -296,9 +296,9 @@ impl Inner {
     fn empty() -> Self {
         Self {
             scores: [f64::NAN; INNER_SCORES],
-            ids: [0; INNER],
-            counts: [0; INNER],
-            children: [const { None }; INNER],
+            ids: [0; INNER_CAPACITY],
+            counts: [0; INNER_CAPACITY],
+            children: [const { None }; INNER_CAPACITY],
             len: 0,
         }
     }
@@ -347,18 +347,18 @@ impl Inner {
     }
 
     fn insert_or_split(&mut self, at: usize, child: Node, edge: Edge) -> Option<Box<Inner>> {
-        if self.len() < INNER {
+        if self.len() < INNER_CAPACITY {
             self.insert_child(at, child);
             return None;
         }
         let keep = match edge {
-            Edge { last: true, .. } if at == INNER => INNER,
+            Edge { last: true, .. } if at == INNER_CAPACITY => INNER_CAPACITY,
             Edge { first: true, .. } if at == 1 => 1,
-            Edge { .. } => INNER / 2,
+            Edge { .. } => INNER_CAPACITY / 2,
         };
         let mut right = Box::new(Inner::empty());
         self.move_tail(keep, &mut right);
-        if at <= keep && keep < INNER {
+        if at <= keep && keep < INNER_CAPACITY {
             self.insert_child(at, child);
         } else {
             right.insert_child(at - keep, child);
@@ -393,7 +393,7 @@ impl Inner {
         let merged = match (&mut left[at], &mut right[0]) {
             (Some(Node::Leaf(left)), Some(Node::Leaf(right))) => {
                 let half = (left.len() + right.len()) / 2;
-                if left.len() + right.len() <= LEAF {
+                if left.len() + right.len() <= LEAF_CAPACITY {
                     left.move_head(right, right.len());
                 } else if left.len() > half {
                     left.move_tail(half, right);
@@ -404,7 +404,7 @@ impl Inner {
             }
             (Some(Node::Inner(left)), Some(Node::Inner(right))) => {
                 let half = (left.len() + right.len()) / 2;
-                if left.len() + right.len() <= INNER {
+                if left.len() + right.len() <= INNER_CAPACITY {
                     left.move_head(right, right.len());
                 } else if left.len() > half {
                     left.move_tail(half, right);
@@ -447,7 +447,7 @@ impl Inner {
         self.cut(at, at + 1);
     }
 
-    /// Closes the gap of children that have been taken.
+    /// Closes the gap left by removed children.
     fn cut(&mut self, from: usize, to: usize) {
         let len = self.len();
         self.scores.copy_within(to..len, from);
@@ -458,7 +458,7 @@ impl Inner {
         self.len -= (to - from) as u16;
     }
 
-    /// Moves the children from `from` on to the front of `right`.
+    /// Moves the children `from..` to the front of `right`.
     fn move_tail(&mut self, from: usize, right: &mut Inner) {
         let (len, moved, held) = (self.len(), self.len() - from, right.len());
         right.scores.copy_within(..held, moved);
@@ -474,7 +474,7 @@ impl Inner {
         right.len += moved as u16;
     }
 
-    /// Moves the first `moved` children of `right` behind these.
+    /// Moves the first `moved` children of `right` to the end of this node.
     fn move_head(&mut self, right: &mut Inner, moved: usize) {
         let len = self.len();
         self.scores[len..len + moved].copy_from_slice(&right.scores[..moved]);
@@ -488,7 +488,7 @@ impl Inner {
 
 #[cfg(test)]
 impl Node {
-    /// Asserts what an inner node knows of its children, returns the depth and counts the nodes.
+    /// Checks each inner node's child summaries, counts the nodes and returns the depth.
     pub(super) fn audit(&self, totals: &mut Totals) -> usize {
         match self {
             Node::Leaf(leaf) => {

@@ -1,23 +1,23 @@
-//! Where a search goes in the sorted entries of one node.
+//! Searches the sorted entries of one node.
 //!
-//! It must not know nodes. A search by score looks at the last score of every cache line at once, then at one line: the
-//! loads do not wait for each other, which measures better than the dependent cache misses of a search that halves.
+//! It must not know nodes. A search by score first checks the last score of every cache line, then scans one line.
+//! These loads are independent, which measured faster than the dependent cache misses of a binary search.
 
 use super::MemberId;
 
-/// What a tree is searched for: a place, with entries before it and entries not before it.
+/// A search target: a position that divides the entries into those before it and the rest.
 pub(crate) trait Search {
-    /// How many of these entries, which stand in the tree's order, are before the place. There are more scores
-    /// than ids: those behind are NaN, so a search by score compares a fixed number of them and asks for no length.
+    /// Returns how many of these sorted entries precede the position. `scores` is longer than `ids` and padded with
+    /// NaN, so a search by score compares a fixed number of scores and needs no length.
     fn place(&mut self, scores: &[f64], ids: &[MemberId]) -> usize;
 }
 
-/// The place behind all lower scores and, among equal scores, behind the ids for which `tie` holds.
+/// The position after all lower scores and, among equal scores, after the ids for which `tie` is true.
 #[derive(Debug)]
 pub(crate) struct ByScore<F> {
     /// Not NaN.
     pub(crate) score: f64,
-    /// Must hold for the first so many of the equal entries, and for no others.
+    /// Must be true for a prefix of the entries with an equal score, and false for the rest.
     pub(crate) tie: F,
 }
 
@@ -36,21 +36,26 @@ impl<F: FnMut(MemberId) -> bool> Search for ByScore<F> {
     }
 }
 
-/// Scores of a cache line. Nodes hold a multiple of them.
-pub(super) const LINE: usize = 8;
+/// Scores per cache line. A node's score array is a multiple of this length.
+pub(super) const SCORES_PER_LINE: usize = 8;
 
-/// For how many scores `holds`: the first so many, and no others.
+/// Counts the scores for which `holds` is true. They must form a prefix.
 #[inline]
 fn count(scores: &[f64], holds: impl Fn(f64) -> bool) -> usize {
-    let (lines, _) = scores.as_chunks::<LINE>();
-    let whole: usize = lines.iter().map(|line| usize::from(holds(line[LINE - 1]))).sum();
+    let (lines, _) = scores.as_chunks::<SCORES_PER_LINE>();
+    let whole: usize = lines
+        .iter()
+        .map(|line| usize::from(holds(line[SCORES_PER_LINE - 1])))
+        .sum();
     match lines.get(whole) {
-        Some(line) => whole * LINE + line.iter().map(|&score| usize::from(holds(score))).sum::<usize>(),
+        Some(line) => {
+            whole * SCORES_PER_LINE + line.iter().map(|&score| usize::from(holds(score))).sum::<usize>()
+        }
         None => scores.len(),
     }
 }
 
-/// The place behind the ids for which the predicate holds, whatever the scores.
+/// The position after the ids for which the predicate is true, regardless of score.
 #[derive(Debug)]
 pub(crate) struct ById<F>(pub(crate) F);
 

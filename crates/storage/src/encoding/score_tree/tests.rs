@@ -1,4 +1,4 @@
-//! The tree against a sorted vector.
+//! Tests the tree against a sorted vector.
 
 use super::*;
 use proptest::prelude::*;
@@ -23,7 +23,7 @@ fn same(tree: &ScoreTree, model: &[Entry]) {
     assert!(tree.iter(0..usize::MAX).rev().eq(model.iter().rev().copied()));
 }
 
-/// Counts the nodes and checks each inner node's knowledge of its children.
+/// Counts the nodes and checks each inner node's child summaries.
 fn audit(tree: &ScoreTree) {
     let mut totals = Totals { leaves: 0, inners: 0 };
     tree.root.audit(&mut totals);
@@ -65,7 +65,7 @@ proptest! {
                 }
                 8 if !model.is_empty() => {
                     let rank = pick as usize % model.len();
-                    // A little more than before keeps the place, as ids decide among equals.
+                    // Raise the score only slightly to keep the rank, because ties are ordered by id.
                     let next = model.get(rank + 1).map_or(f64::INFINITY, |entry| entry.score);
                     let score = (model[rank].score + 0.25).min(next);
                     if score < next {

@@ -1,9 +1,9 @@
-//! Fields and their values: a listpack while they are few, a packed table above. Knows limits and encodings, never
-//! that fields may expire.
+//! Hash fields and values, stored in a listpack while small and in a packed table otherwise. Knows limits and
+//! encodings, but not field expiry.
 //!
-//! Rules of Redis (`hash-max-listpack-entries`, `hash-max-listpack-value`; OBJECT ENCODING): the conversion goes one
-//! way, and a removal converts nothing. In a listpack fields stand in the order of their arrival, and one that gets
-//! another value keeps its place.
+//! Encodings follow Redis (`hash-max-listpack-entries`, `hash-max-listpack-value`; OBJECT ENCODING): conversion is
+//! one-way, and a removal never converts. A listpack keeps fields in insertion order, and an updated field keeps its
+//! position.
 
 use rand::Rng;
 
@@ -13,7 +13,7 @@ use crate::encoding::prefetch::Stage;
 use crate::encoding::sample::select;
 use crate::encoding::tagged::{OneOf2, Tagged2};
 
-/// What a pair takes in a listpack beside its bytes, at most.
+/// Maximum listpack overhead per field/value pair, in bytes.
 const LISTPACK_PAIR_OVERHEAD: usize = 28;
 
 use super::{HashLimits, Pair};
@@ -39,13 +39,13 @@ impl std::fmt::Debug for Fields {
 }
 
 impl Fields {
-    /// An empty hash.
+    /// Creates an empty hash.
     pub fn new() -> Self {
         Fields::of_listpack(Listpack::new())
     }
 
-    /// A hash of a listpack's entries, field and value in turn, converted if these are above the limit. None if a
-    /// field has no value or is there twice.
+    /// Creates a hash from a listpack of alternating fields and values, converting it if it exceeds the limit. Returns
+    /// `None` if a field is duplicated or has no value.
     pub fn from_listpack(pack: Listpack, limits: &HashLimits) -> Option<Self> {
         if !pack.len().is_multiple_of(2) {
             return None;
@@ -64,15 +64,15 @@ impl Fields {
         })
     }
 
-    /// Prepares for a command that sets up to `additions` fields: more than the limit need no listpack at first.
-    /// Redis 7.2 decides by this count, before duplicates are known.
+    /// Prepares for setting up to `additions` fields, converting to a table up front if that exceeds the listpack
+    /// limit. Redis 7.2 also decides on this count, before duplicates are known.
     pub fn expect(&mut self, additions: usize, limits: &HashLimits) {
         if additions > limits.max_listpack_entries {
             self.become_table();
         }
     }
 
-    /// The value of a field.
+    /// Returns the value of a field.
     pub fn get(&self, field: &[u8]) -> Option<Item<'_>> {
         match self.0.as_ref() {
             OneOf2::A(pack) => value_position(pack, field).map(|position| pack.at(position)),
@@ -80,12 +80,12 @@ impl Fields {
         }
     }
 
-    /// Length in bytes of the value of a field.
+    /// Returns the length in bytes of the value of a field.
     pub fn value_len(&self, field: &[u8]) -> Option<usize> {
         self.get(field).map(|value| value.byte_len())
     }
 
-    /// Whether a field is there.
+    /// Returns `true` if the field exists.
     pub fn contains(&self, field: &[u8]) -> bool {
         match self.0.as_ref() {
             OneOf2::A(pack) => pack.find_first(field, 1).is_some(),
@@ -93,7 +93,7 @@ impl Fields {
         }
     }
 
-    /// Sets the value of a field. True if the field is new.
+    /// Sets the value of a field. Returns `true` if the field is new.
     pub fn set(&mut self, field: &[u8], value: &[u8], limits: &HashLimits) -> bool {
         match self.0.as_mut() {
             OneOf2::A(pack)
@@ -115,7 +115,7 @@ impl Fields {
         }
     }
 
-    /// Takes a field out. True if it was there.
+    /// Removes a field. Returns `true` if it existed.
     pub fn remove(&mut self, field: &[u8]) -> bool {
         match self.0.as_mut() {
             OneOf2::A(pack) => match pack.find_first(field, 1) {
@@ -129,7 +129,7 @@ impl Fields {
         }
     }
 
-    /// Number of fields.
+    /// Returns the number of fields.
     pub fn len(&self) -> usize {
         match self.0.as_ref() {
             OneOf2::A(pack) => pack.len() / 2,
@@ -137,7 +137,7 @@ impl Fields {
         }
     }
 
-    /// Whether there is no field.
+    /// Returns `true` if there are no fields.
     pub fn is_empty(&self) -> bool {
         match self.0.as_ref() {
             OneOf2::A(pack) => pack.is_empty(),
@@ -145,7 +145,7 @@ impl Fields {
         }
     }
 
-    /// All fields with their values: by arrival in a listpack, in no order in a table.
+    /// Iterates over the fields and values, in insertion order for a listpack and in arbitrary order for a table.
     pub fn iter(&self) -> Iter<'_> {
         Iter(match self.0.as_ref() {
             OneOf2::A(pack) => Source::Listpack(Pairs(pack.iter())),
@@ -153,7 +153,7 @@ impl Fields {
         })
     }
 
-    /// One field with its value, all equally likely.
+    /// Returns a uniformly random field with its value.
     pub fn random<R: Rng + ?Sized>(&self, rng: &mut R) -> Option<Pair<'_>> {
         match self.0.as_ref() {
             OneOf2::A(pack) if pack.is_empty() => None,
@@ -165,8 +165,8 @@ impl Fields {
         }
     }
 
-    /// `count` different fields (all, if there are fewer) with their values, all choices equally likely. Their order
-    /// is that of the encoding or of the draw: no secret, and not itself random.
+    /// Returns a uniform sample of `count` distinct fields with their values, or all fields if there are fewer. They
+    /// come in storage or draw order, which is not necessarily random.
     pub fn sample<R: Rng + ?Sized>(&self, count: usize, rng: &mut R) -> Vec<Pair<'_>> {
         match self.0.as_ref() {
             OneOf2::A(pack) => select(Pairs(pack.iter()), self.len(), count, rng),
@@ -174,11 +174,11 @@ impl Fields {
         }
     }
 
-    /// Visits some fields with their values and answers the next cursor, 0 at the end. Start with cursor 0; any
-    /// number is valid.
+    /// Visits some fields and values and returns the next cursor, or 0 at the end. Start with cursor 0; any number is
+    /// valid.
     ///
-    /// Of a table it visits whole buckets until `count` fields or more were visited; a listpack it visits at once.
-    /// A field that stays from a scan's first call to its last is visited at least once, perhaps twice.
+    /// A table is scanned in whole buckets until at least `count` fields have been visited. A listpack is scanned in a
+    /// single call. A field that is present for the whole scan is visited at least once, and possibly twice.
     pub fn scan(&self, cursor: u64, count: usize, mut visit: impl FnMut(Item<'_>, Item<'_>)) -> u64 {
         match self.0.as_ref() {
             OneOf2::A(pack) => {
@@ -191,7 +191,7 @@ impl Fields {
         }
     }
 
-    /// What OBJECT ENCODING says.
+    /// Returns the name reported by OBJECT ENCODING.
     pub fn encoding(&self) -> &'static str {
         match self.0.as_ref() {
             OneOf2::A(_) => "listpack",
@@ -199,7 +199,8 @@ impl Fields {
         }
     }
 
-    /// Bytes on the heap, without what the allocator adds. Exact, so that `samples` of MEMORY USAGE is not needed.
+    /// Returns the heap usage in bytes, excluding allocator overhead. The result is exact, so the `samples` argument of
+    /// MEMORY USAGE is ignored.
     pub fn memory_usage(&self, _samples: usize) -> usize {
         match self.0.as_ref() {
             OneOf2::A(pack) => pack.total_bytes(),
@@ -207,7 +208,7 @@ impl Fields {
         }
     }
 
-    /// Asks for what a look-up of the field reads.
+    /// Prefetches the memory that a lookup of the field reads.
     #[inline]
     pub(crate) fn prefetch(&self, field: &[u8], stage: Stage) {
         match self.0.as_ref() {
@@ -216,7 +217,7 @@ impl Fields {
         }
     }
 
-    /// Allocations to free, which is what dropping the hash costs.
+    /// Returns the number of allocations, which measures the cost of dropping the hash.
     pub fn free_effort(&self) -> usize {
         match self.0.as_ref() {
             OneOf2::A(_) => 1,
@@ -224,7 +225,7 @@ impl Fields {
         }
     }
 
-    /// The listpack, if it is one: its bytes are what RDB stores.
+    /// Returns the listpack if that is the encoding. RDB stores its bytes verbatim.
     pub fn as_listpack(&self) -> Option<&Listpack> {
         match self.0.as_ref() {
             OneOf2::A(pack) => Some(pack),
@@ -232,7 +233,7 @@ impl Fields {
         }
     }
 
-    /// The table, if it is one.
+    /// Returns the table if that is the encoding.
     pub(super) fn as_table(&self) -> Option<&HashTable> {
         match self.0.as_ref() {
             OneOf2::B(table) => Some(table),
@@ -240,7 +241,7 @@ impl Fields {
         }
     }
 
-    /// The table, if it is one.
+    /// Returns a mutable reference to the table if that is the encoding.
     pub(super) fn as_table_mut(&mut self) -> Option<&mut HashTable> {
         match self.0.as_mut() {
             OneOf2::B(table) => Some(table),
@@ -256,7 +257,7 @@ impl Fields {
         Fields(Tagged2::from_b(Box::new(table)))
     }
 
-    /// Makes it a table, if it is none, and lends that.
+    /// Converts to the table encoding if necessary and returns the table.
     fn become_table(&mut self) -> &mut HashTable {
         if let OneOf2::A(pack) = self.0.as_ref() {
             let mut table = HashTable::new();
@@ -290,7 +291,7 @@ enum Source<'a> {
     Table(packed_table::Iter<'a, true>),
 }
 
-/// Takes a listpack two by two.
+/// An iterator over a listpack's entries in pairs.
 #[derive(Clone)]
 struct Pairs<'a>(listpack::Iter<'a>);
 

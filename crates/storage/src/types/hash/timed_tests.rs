@@ -1,4 +1,4 @@
-//! Hashes whose fields expire, against a model.
+//! Tests hashes with expiring fields against a model.
 
 use std::collections::BTreeMap;
 
@@ -76,7 +76,7 @@ fn apply(hash: &mut Hash, model: &mut Model, step: &Step, limits: &HashLimits) {
     }
 }
 
-/// The hash is what the model says, as it is and with everything hidden that was due at `now`.
+/// Checks the hash against the model, both with and without hiding the fields that are expired at `now`.
 fn compare(hash: &mut Hash, model: &Model, now: i64) {
     let all: Model = hash
         .iter_all()

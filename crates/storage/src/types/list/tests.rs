@@ -1,4 +1,4 @@
-//! The list against a deque of byte strings, and its encodings at their limits.
+//! Tests the list against a deque of byte strings, and its encodings at their limits.
 
 use std::collections::VecDeque;
 
@@ -40,7 +40,7 @@ fn encodings_change_at_the_limit_and_at_half_of_it() {
         (list.encoding(), list.len(), list.node_count()),
         ("quicklist", 9, 2)
     );
-    // Two nodes, however small, stay a quicklist; one node goes back at half the limit.
+    // Two nodes stay a quicklist however small they are. A single node converts back to a listpack at half the limit.
     list.trim(0, 4, &limits);
     assert_eq!((list.encoding(), list.node_count()), ("quicklist", 2));
     assert_eq!(list.pop_front(&limits).as_deref(), Some(&b"x"[..]));
@@ -159,7 +159,7 @@ fn a_million_short_elements_take_20_bytes_each() {
     let bytes = list.memory_usage(0);
     assert!(bytes <= 20_400_000, "{bytes}");
     assert!(list.memory_usage(5).abs_diff(bytes) < bytes / 50);
-    // In the middle, one node changes and the others stand.
+    // A change in the middle affects only one node.
     let nodes = list.node_count();
     for k in 0..1000 {
         assert!(list.set(500_000 - k, b"replaced", &DEFAULT));
@@ -183,7 +183,7 @@ enum Op {
     Limits(i32),
 }
 
-/// Few values, so that pivots are found; some around and above the smallest limit.
+/// Generates few distinct values, so that pivots are found. Some are near or above the smallest size limit.
 fn value() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![
         6 => prop::sample::select(vec!["a", "b", "c", "1", "-5", "300", "", "long enough"]).prop_map(Vec::from),
@@ -291,7 +291,7 @@ fn apply(op: Op, list: &mut List, model: &mut VecDeque<Vec<u8>>, limits: &mut Li
     }
 }
 
-/// What holds after every change: the parts are the list, none is empty.
+/// Checks the invariants after a change: the nodes add up to the list, and none is empty.
 fn check(list: &List, model: &VecDeque<Vec<u8>>) {
     assert_eq!(list.len(), model.len());
     assert_eq!(list.is_empty(), model.is_empty());

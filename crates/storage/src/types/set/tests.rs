@@ -69,7 +69,7 @@ fn a_word_makes_an_intset_a_listpack_or_a_table() {
     assert_eq!((full.encoding(), full.len()), ("hashtable", 129));
     assert_eq!((fits.encoding(), fits.len()), ("listpack", 128));
 
-    // The longest integer counts as text.
+    // The length limit also applies to the longest integer's text.
     let short = SetLimits {
         max_listpack_value: 4,
         ..DEFAULT

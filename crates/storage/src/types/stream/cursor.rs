@@ -1,4 +1,4 @@
-//! A walk over a stream's entries between two ids, from either end.
+//! Double-ended iteration over a stream's entries between two ids.
 
 use super::Nodes;
 use super::id::StreamId;
@@ -6,7 +6,7 @@ use super::node::{Entry, NodeIter};
 use crate::encoding::block_map::Iter;
 use crate::encoding::listpack::Listpack;
 
-/// The entries between two ids, deleted ones left out.
+/// An iterator over the live entries between two ids.
 #[derive(Clone, Debug)]
 pub struct Range<'a> {
     from: StreamId,
@@ -40,7 +40,7 @@ impl<'a> Range<'a> {
 }
 
 impl<'a> Range<'a> {
-    /// There is nothing more at either end.
+    /// Marks the iterator as exhausted at both ends.
     fn finish(&mut self) -> Option<Entry<'a>> {
         self.nodes = Iter::default();
         self.front = None;
@@ -59,7 +59,7 @@ impl<'a> Iterator for Range<'a> {
             {
                 self.front = Some(NodeIter::new(first, pack));
             }
-            // The last node is in the hands of the other end, if that has come so far.
+            // The back cursor may already hold the last remaining node.
             let node = self.front.as_mut().or(self.back.as_mut())?;
             match node.find(|raw| !raw.deleted && raw.entry.id >= self.from) {
                 Some(raw) if raw.entry.id <= self.to => return Some(raw.entry),

@@ -1,18 +1,18 @@
-//! Messages that producers send again: the ids that they gave their last messages, and under which stream id each was
-//! added. Bounded by number and by age for each producer; who has sent nothing for that long is forgotten.
+//! Deduplication of resent messages. Maps each producer's recent message ids to the stream ids they were added under.
+//! Each producer's history is limited by count and age, and a producer that is idle past the age limit is dropped.
 //!
-//! Source: the pages of XADD (IDMP), XCFGSET and "Idempotent message processing".
+//! Source: the documentation of XADD (IDMP), XCFGSET and "Idempotent message processing".
 
 use std::collections::{HashMap, VecDeque};
 
 use super::id::StreamId;
 
-/// How long and how many message ids are kept.
+/// Retention limits for message ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DedupLimits {
     /// Seconds for which an id is kept, 1 to 86400.
     pub duration_s: u32,
-    /// Ids of one producer, 1 to 10000.
+    /// Maximum ids kept per producer, 1 to 10000.
     pub max_size: u32,
 }
 
@@ -26,18 +26,18 @@ impl Default for DedupLimits {
 }
 
 impl DedupLimits {
-    /// What `duration_s` may be.
+    /// Valid range of `duration_s`.
     pub const DURATION_S: std::ops::RangeInclusive<u32> = 1..=86_400;
-    /// What `max_size` may be.
+    /// Valid range of `max_size`.
     pub const MAX_SIZE: std::ops::RangeInclusive<u32> = 1..=10_000;
 }
 
-/// The memory of a stream for messages that came before.
+/// A stream's record of recently seen messages.
 #[derive(Clone, Debug, Default)]
 pub struct Dedup {
     limits: DedupLimits,
     producers: HashMap<Box<[u8]>, Producer, foldhash::fast::RandomState>,
-    /// Producers are looked through for those that have been silent for too long when there are so many.
+    /// Number of producers at which idle producers are next swept.
     sweep_at: usize,
     added: u64,
     duplicates: u64,
@@ -46,7 +46,7 @@ pub struct Dedup {
 #[derive(Clone, Debug, Default)]
 struct Producer {
     by_id: HashMap<Box<[u8]>, StreamId, foldhash::fast::RandomState>,
-    /// When each came, the oldest first.
+    /// Arrival time and id of each message, oldest first.
     order: VecDeque<(i64, Box<[u8]>)>,
 }
 
@@ -65,12 +65,12 @@ impl Producer {
 }
 
 impl Dedup {
-    /// The limits.
+    /// Returns the limits.
     pub fn limits(&self) -> DedupLimits {
         self.limits
     }
 
-    /// Sets the limits. Others than before forget everything.
+    /// Sets the limits. Changing them clears all tracked ids.
     pub fn set_limits(&mut self, limits: DedupLimits) {
         if limits != self.limits {
             self.limits = limits;
@@ -78,22 +78,22 @@ impl Dedup {
         }
     }
 
-    /// Producers that are remembered.
+    /// Returns the number of tracked producers.
     pub fn producers(&self) -> usize {
         self.producers.len()
     }
 
-    /// Message ids that are remembered.
+    /// Returns the number of tracked message ids.
     pub fn remembered(&self) -> usize {
         self.producers.values().map(|producer| producer.order.len()).sum()
     }
 
-    /// Message ids that were ever added.
+    /// Returns the number of message ids ever added.
     pub fn added(&self) -> u64 {
         self.added
     }
 
-    /// Messages that were recognised as having come before.
+    /// Returns the number of duplicates detected.
     pub fn duplicates(&self) -> u64 {
         self.duplicates
     }
@@ -102,7 +102,7 @@ impl Dedup {
         now_ms.saturating_sub(i64::from(self.limits.duration_s) * 1000)
     }
 
-    /// Under which id the message was added, if it came before.
+    /// Returns the stream id that the message was added under, if it has been seen before.
     pub fn find(&mut self, producer: &[u8], message: &[u8], now_ms: i64) -> Option<StreamId> {
         let before_ms = self.oldest_ms(now_ms);
         let producer = self.producers.get_mut(producer)?;
@@ -110,7 +110,7 @@ impl Dedup {
         producer.by_id.get(message).copied()
     }
 
-    /// A message came again.
+    /// Increments the duplicate counter.
     pub fn count_duplicate(&mut self) {
         self.duplicates = self.duplicates.saturating_add(1);
     }

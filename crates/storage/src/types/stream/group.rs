@@ -1,5 +1,5 @@
-//! A consumer group: how far it has read, what it has delivered and not yet seen acknowledged (the pending entries
-//! list), and to whom. Knows nothing of the stream's entries.
+//! A consumer group: its read position, its delivered but unacknowledged entries (the pending entries list), and their
+//! consumers. Knows nothing of the stream's entries.
 
 use std::collections::BTreeMap;
 use std::ops::RangeBounds;
@@ -7,92 +7,92 @@ use std::ops::RangeBounds;
 use super::id::StreamId;
 use crate::encoding::block_map::BlockMap;
 
-/// A consumer within its group; stays the same while the consumer exists.
+/// A consumer's id within its group, stable for the consumer's lifetime.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConsumerId(u32);
 
-/// Highest number of deliveries that is kept: commands and files hold it as a signed number.
+/// Maximum delivery count, which commands and files represent as a signed number.
 pub const MAX_DELIVERIES: u64 = i64::MAX as u64;
 
-/// What was delivered and not acknowledged.
+/// An entry that was delivered but not acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pending {
-    /// When it was delivered last, Unix time in milliseconds. For entries that were given back it is a small number that
-    /// grows with each: they are in this order for the next reader.
+    /// Time of the last delivery, in Unix ms. For entries released back to the group, this is instead a small sequence
+    /// number that orders them for the next reader.
     pub delivered_ms: i64,
-    /// How often it was delivered, at most [`MAX_DELIVERIES`].
+    /// Delivery count, at most [`MAX_DELIVERIES`].
     pub deliveries: u64,
-    /// To whom it was delivered last; None once it was given back to the group (XNACK).
+    /// The consumer that last received the entry, or `None` if it was released back to the group (XNACK).
     pub owner: Option<ConsumerId>,
 }
 
-/// Ids, ascending.
+/// An ordered set of stream ids.
 #[derive(Clone, Debug, Default)]
 pub struct IdSet(BlockMap<StreamId, (), 256>);
 
 impl IdSet {
-    /// How many.
+    /// Returns the number of ids.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// True if there is none.
+    /// Returns `true` if the set is empty.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// All of them.
+    /// Iterates over all ids in ascending order.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = StreamId> {
         self.range(..)
     }
 
-    /// Those within a range.
+    /// Iterates over the ids in a range.
     pub fn range(&self, range: impl RangeBounds<StreamId>) -> impl DoubleEndedIterator<Item = StreamId> {
         self.0.range(range).map(|(id, ())| id)
     }
 }
 
-/// Who reads on behalf of a group.
+/// A consumer in a group.
 #[derive(Clone, Debug)]
 pub struct Consumer {
     name: Box<[u8]>,
-    /// When it was named last in a command, Unix time in milliseconds.
+    /// Time at which a command last named this consumer, in Unix ms.
     pub seen_ms: i64,
-    /// When it was given entries last.
+    /// Time at which this consumer last received entries.
     pub active_ms: Option<i64>,
     pending: IdSet,
 }
 
 impl Consumer {
-    /// Its name.
+    /// Returns the consumer's name.
     pub fn name(&self) -> &[u8] {
         &self.name
     }
 
-    /// Ids of the entries that it was given and has not acknowledged, ascending.
+    /// Returns the ids of the consumer's unacknowledged entries, in ascending order.
     pub fn pending(&self) -> &IdSet {
         &self.pending
     }
 }
 
-/// A group.
+/// A consumer group.
 #[derive(Clone, Debug)]
 pub struct Group {
     /// The last id that was delivered.
     pub last_id: StreamId,
-    /// How many entries the group has read of all that were ever added; None if that cannot be told.
+    /// Number of entries the group has read, out of all entries ever added. `None` if unknown.
     pub entries_read: Option<u64>,
     pending: BlockMap<StreamId, Pending, 256>,
     names: BTreeMap<Box<[u8]>, ConsumerId>,
     consumers: Vec<Option<Consumer>>,
-    /// The places of consumers that are gone, to be used again.
+    /// Reusable slots of deleted consumers.
     free: Vec<ConsumerId>,
-    /// Number of entries that were given back, ever.
+    /// Total number of entries ever released back to the group.
     given_back: i64,
 }
 
 impl Group {
-    /// A group without consumers.
+    /// Creates a group without consumers.
     pub fn new(last_id: StreamId, entries_read: Option<u64>) -> Self {
         Self {
             last_id,
@@ -107,32 +107,32 @@ impl Group {
 
     // ---- consumers ----
 
-    /// The consumer of this name.
+    /// Finds a consumer by name.
     pub fn find_consumer(&self, name: &[u8]) -> Option<ConsumerId> {
         self.names.get(name).copied()
     }
 
-    /// A consumer.
+    /// Returns the consumer with this id.
     ///
     /// # Panics
-    /// If it does not exist any more.
+    /// Panics if the consumer no longer exists.
     pub fn consumer(&self, id: ConsumerId) -> &Consumer {
         self.consumers[id.0 as usize]
             .as_ref()
             .expect("a consumer's id is used only while the consumer exists")
     }
 
-    /// The same, to change its times.
+    /// Returns a mutable reference to a consumer, for updating its timestamps.
     ///
     /// # Panics
-    /// As [`Group::consumer`].
+    /// Panics if the consumer no longer exists.
     pub fn consumer_mut(&mut self, id: ConsumerId) -> &mut Consumer {
         self.consumers[id.0 as usize]
             .as_mut()
             .expect("a consumer's id is used only while the consumer exists")
     }
 
-    /// Creates a consumer; None if there is one of this name.
+    /// Creates a consumer. Returns `None` if the name is taken.
     pub fn create_consumer(&mut self, name: &[u8], seen_ms: i64) -> Option<ConsumerId> {
         if self.names.contains_key(name) {
             return None;
@@ -153,7 +153,8 @@ impl Group {
         Some(id)
     }
 
-    /// Removes a consumer with what it has pending, and tells how much that was. None if there is none of this name.
+    /// Removes a consumer and its pending entries. Returns the number of those entries, or `None` if the consumer does
+    /// not exist.
     pub fn remove_consumer(&mut self, name: &[u8]) -> Option<usize> {
         let id = self.names.remove(name)?;
         let consumer = self.consumers[id.0 as usize].take()?;
@@ -167,30 +168,30 @@ impl Group {
         Some(consumer.pending.len())
     }
 
-    /// The consumers, by name.
+    /// Iterates over the consumers in name order.
     pub fn consumers(&self) -> impl ExactSizeIterator<Item = (ConsumerId, &Consumer)> {
         self.names.values().map(|&id| (id, self.consumer(id)))
     }
 
-    // ---- what is pending ----
+    // ---- pending entries ----
 
-    /// Number of entries that are pending.
+    /// Returns the number of entries that are pending.
     pub fn pending_len(&self) -> usize {
         self.pending.len()
     }
 
-    /// Number of entries that were given back and have no owner.
+    /// Returns the number of released entries, which have no owner.
     pub fn unowned_len(&self) -> usize {
         let owned: usize = self.consumers().map(|(_, consumer)| consumer.pending.len()).sum();
         self.pending.len() - owned
     }
 
-    /// What is pending of an id.
+    /// Returns the pending entry with this id.
     pub fn pending(&self, id: StreamId) -> Option<&Pending> {
         self.pending.get(&id)
     }
 
-    /// Everything that is pending within a range of ids, ascending.
+    /// Iterates over the pending entries in a range of ids, in ascending order.
     pub fn pending_range(
         &self,
         range: impl RangeBounds<StreamId>,
@@ -198,10 +199,10 @@ impl Group {
         self.pending.range(range)
     }
 
-    /// The entry is pending for this consumer from now on, whoever had it before.
+    /// Makes the entry pending for `owner`, replacing any previous owner.
     ///
     /// # Panics
-    /// If the consumer does not exist.
+    /// Panics if the consumer does not exist.
     pub fn assign(&mut self, id: StreamId, owner: ConsumerId, delivered_ms: i64, deliveries: u64) {
         let pending = Pending {
             delivered_ms,
@@ -218,7 +219,7 @@ impl Group {
         self.consumer_mut(owner).pending.0.insert(id, ());
     }
 
-    /// The entry is pending for nobody in particular from now on.
+    /// Releases the entry back to the group, leaving it pending without an owner.
     pub fn give_back(&mut self, id: StreamId, deliveries: u64) {
         let pending = Pending {
             delivered_ms: self.given_back,
@@ -231,7 +232,7 @@ impl Group {
         }
     }
 
-    /// Changes when and how often a pending entry was delivered.
+    /// Updates a pending entry's delivery time and count.
     pub fn redeliver(&mut self, id: StreamId, delivered_ms: i64, deliveries: u64) {
         if let Some(pending) = self.pending.get_mut(&id) {
             pending.delivered_ms = delivered_ms;
@@ -239,7 +240,7 @@ impl Group {
         }
     }
 
-    /// The entry is not pending any more; false if it was not.
+    /// Removes an entry from the pending list. Returns `false` if it was not pending.
     pub fn acknowledge(&mut self, id: StreamId) -> bool {
         let Some(pending) = self.pending.remove(&id) else {
             return false;
@@ -250,13 +251,14 @@ impl Group {
         true
     }
 
-    // ---- out of a file ----
+    // ---- loading ----
 
-    /// Adds a pending entry whose owner is told by [`Group::restore_owner`]; false if the id is pending already.
+    /// Adds a pending entry whose owner is set later by [`Group::restore_owner`]. Returns `false` if the id is already
+    /// pending.
     pub fn restore_pending(&mut self, id: StreamId, delivered_ms: i64, deliveries: u64) -> bool {
-        /// Nothing was delivered as early as this, in 2004: the entry was given back.
-        const GIVEN_BACK_MS: i64 = 1 << 40;
-        if delivered_ms < GIVEN_BACK_MS {
+        /// Delivery times before this Unix ms value (in 2004) cannot be real, so they identify released entries.
+        const MIN_REAL_DELIVERY_MS: i64 = 1 << 40;
+        if delivered_ms < MIN_REAL_DELIVERY_MS {
             self.given_back = self.given_back.max(delivered_ms + 1);
         }
         let pending = Pending {
@@ -267,7 +269,7 @@ impl Group {
         self.pending.insert(id, pending).is_none()
     }
 
-    /// Tells who owns a restored pending entry; false if it is not pending, or has an owner.
+    /// Sets the owner of a restored pending entry. Returns `false` if the entry is not pending or already has an owner.
     pub fn restore_owner(&mut self, id: StreamId, owner: ConsumerId) -> bool {
         match self.pending.get_mut(&id) {
             Some(pending) if pending.owner.is_none() => {
@@ -280,7 +282,7 @@ impl Group {
 
     // ---- sizes ----
 
-    /// Estimated bytes on the heap: the tree of names counts as two thirds full.
+    /// Estimates the heap usage in bytes, assuming that the name tree is two thirds full.
     pub(super) fn memory_usage(&self) -> usize {
         let pending = self.pending.memory_usage();
         let consumers: usize = self
@@ -296,7 +298,7 @@ impl Group {
         pending + consumers + places
     }
 
-    /// Allocations, roughly.
+    /// Returns the approximate number of allocations to free.
     pub(super) fn free_effort(&self) -> usize {
         1 + 2 * self.pending.allocations() + 2 * self.names.len()
     }

@@ -7,12 +7,12 @@ use std::fmt;
 pub struct StreamId {
     /// Unix time in milliseconds, or whatever number the client chose.
     pub ms: u64,
-    /// Number among the ids of one millisecond.
+    /// Sequence number within the millisecond.
     pub seq: u64,
 }
 
 impl StreamId {
-    /// `0-0`: no entry has it.
+    /// The id `0-0`, which no entry can have.
     pub const ZERO: Self = Self { ms: 0, seq: 0 };
     /// The greatest id.
     pub const MAX: Self = Self {
@@ -20,17 +20,17 @@ impl StreamId {
         seq: u64::MAX,
     };
 
-    /// An id of its two parts.
+    /// Creates an id from its two parts.
     pub const fn new(ms: u64, seq: u64) -> Self {
         Self { ms, seq }
     }
 
-    /// Whether it is `0-0`.
+    /// Returns `true` if the id is `0-0`.
     pub fn is_zero(self) -> bool {
         self == Self::ZERO
     }
 
-    /// The least id that is greater; none after the greatest.
+    /// Returns the next id, or `None` for the maximum id.
     pub fn next(self) -> Option<Self> {
         match self.seq.checked_add(1) {
             Some(seq) => Some(Self { seq, ..self }),
@@ -38,7 +38,7 @@ impl StreamId {
         }
     }
 
-    /// The greatest id that is less; none before `0-0`.
+    /// Returns the previous id, or `None` for `0-0`.
     pub fn prev(self) -> Option<Self> {
         match self.seq.checked_sub(1) {
             Some(seq) => Some(Self { seq, ..self }),
@@ -46,7 +46,7 @@ impl StreamId {
         }
     }
 
-    /// The 16 bytes under which RDB stores it: both parts big endian, so that bytes sort as ids do.
+    /// Returns the 16-byte RDB encoding. Both parts are big-endian, so the bytes sort in id order.
     pub fn to_bytes(self) -> [u8; 16] {
         let mut bytes = [0; 16];
         bytes[..8].copy_from_slice(&self.ms.to_be_bytes());

@@ -1,15 +1,15 @@
-//! How far a group is behind: the arithmetic of `entries-read` and `lag`. Both are exact only where no entry was
-//! deleted by itself behind the group; where one was, they are unknown until the group has passed it.
+//! Computes a group's `entries-read` and `lag`. Both are exact only if no entry after the group's position was
+//! explicitly deleted. Otherwise they are unknown until the group has read past the deletion.
 //!
-//! Source: the page of XINFO GROUPS, and what Redis 8.8 and Valkey 9.1 answer.
+//! Source: the XINFO GROUPS page, and the replies of Redis 8.8 and Valkey 9.1.
 
 use super::Stream;
 use super::group::Group;
 use super::id::StreamId;
 
 impl Stream {
-    /// How many entries a group has read that stands at `id`, counted from the first entry that ever was; None if
-    /// deleted entries make that unknowable.
+    /// Returns the entries-read counter for a group positioned at `id`, counted from the first entry ever added.
+    /// Returns `None` if deletions make it impossible to determine.
     pub fn entries_read_at(&self, id: StreamId) -> Option<u64> {
         let inner = &*self.0;
         let added = inner.entries_added;
@@ -37,15 +37,15 @@ impl Stream {
         None
     }
 
-    /// Whether an entry from `from` on was deleted by itself, among those that are there.
+    /// Returns `true` if an explicit deletion left a gap among the current entries, at or after `from`.
     pub fn has_holes_from(&self, from: StreamId) -> bool {
         let inner = &*self.0;
         let is_inside = inner.first_id <= inner.max_deleted_id;
         inner.len > 0 && is_inside && from <= inner.max_deleted_id
     }
 
-    /// How many entries a group has not been given yet; None if that cannot be told.
-    /// Negative if the group was told that it has read more than there ever was.
+    /// Returns the number of entries not yet delivered to a group, or `None` if unknown. The result is negative if the
+    /// group's entries-read counter was set above the number of entries ever added.
     pub fn lag(&self, group: &Group) -> Option<i64> {
         let added = self.0.entries_added;
         if added == 0 {
@@ -58,8 +58,8 @@ impl Stream {
         Some(added.wrapping_sub(read) as i64)
     }
 
-    /// The number of entries that a group has read once it is given the entry `id`. Before, it had read `read` entries
-    /// and stood at `last_id`; `id` is the next entry after that.
+    /// Returns a group's entries-read counter after it receives entry `id`. `read` and `last_id` are its previous
+    /// counter and position, and `id` is the next entry after `last_id`.
     pub fn entries_read_after(&self, read: Option<u64>, last_id: StreamId, id: StreamId) -> Option<u64> {
         let added = self.0.entries_added;
         match read {

@@ -1,6 +1,5 @@
-//! One macro node of a stream: a listpack of entries whose ids are kept as differences to the id of the node's first
-//! entry and whose fields, where they are those of that entry, are not repeated. The layout is that of Redis 5 to 7.2,
-//! so that RDB files carry it as it is.
+//! A stream macro node: a listpack of entries. Ids are stored as deltas from the node's first entry, and field names
+//! are omitted if they match that entry's. The layout is that of Redis 5 to 7.2, so RDB files store it verbatim.
 //!
 //! ```text
 //!   master     | live | deleted | fields n | field 1 | ... | field n | 0 |
@@ -8,8 +7,8 @@
 //!   other      | flags | ms - first.ms | seq - first.seq | m | field 1 | value 1 | ... | value m | 2m + 4 |
 //! ```
 //!
-//! flags: 1 deleted, 2 the fields are those of the master entry. The last number of an entry counts its items before
-//! it, for whoever comes from behind. A deleted entry stays until the whole node goes.
+//! Flag 1 means deleted, and flag 2 means that the fields match the master entry. Each entry ends with the count of its
+//! preceding items, which allows backward iteration. A deleted entry remains until the whole node is removed.
 
 use smallvec::SmallVec;
 
@@ -19,10 +18,10 @@ use crate::encoding::listpack::{Item, Iter, Listpack, Position};
 const DELETED: i64 = 1;
 const SAME_FIELDS: i64 = 2;
 
-/// Items of an entry beside fields and values, without the last one.
+/// Number of items in an entry other than fields, values and the trailing count.
 const FIXED_ITEMS: usize = 3;
 
-/// Why a node's bytes cannot be trusted.
+/// The error for a node that fails validation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("stream node is damaged")]
 pub struct DamagedNode;
@@ -30,7 +29,7 @@ pub struct DamagedNode;
 /// The items of an entry that is being written.
 type Items<'a> = SmallVec<[Item<'a>; 16]>;
 
-/// An entry as it is read.
+/// A decoded stream entry.
 #[derive(Clone, Debug)]
 pub struct Entry<'a> {
     /// Its id.
@@ -39,10 +38,10 @@ pub struct Entry<'a> {
     pub fields: Fields<'a>,
 }
 
-/// The fields of an entry with their values, in the order in which they came.
+/// An iterator over an entry's fields and values, in their original order.
 #[derive(Clone, Debug)]
 pub struct Fields<'a> {
-    /// The names, where they are those of the master entry.
+    /// The master entry's field names, if this entry shares them.
     names: Option<Iter<'a>>,
     items: Iter<'a>,
     left: usize,
@@ -71,14 +70,14 @@ impl<'a> Iterator for Fields<'a> {
 
 impl ExactSizeIterator for Fields<'_> {}
 
-/// The numbers of a master entry.
+/// The live and deleted entry counts stored in a master entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Counts {
     pub(super) live: u64,
     pub(super) deleted: u64,
 }
 
-/// A node whose first entry has these fields.
+/// Creates a node whose first entry has these fields.
 pub(super) fn create<'f>(fields: impl Iterator<Item = &'f [u8]>) -> Listpack {
     let mut items: Items<'_> = SmallVec::new();
     items.extend([Item::Int(0), Item::Int(0), Item::Int(0)]);
@@ -90,7 +89,7 @@ pub(super) fn create<'f>(fields: impl Iterator<Item = &'f [u8]>) -> Listpack {
     pack
 }
 
-/// The numbers in front of the fields. Those of a valid node are never negative.
+/// Reads the entry counts from the master entry. They are never negative in a valid node.
 pub(super) fn counts(pack: &Listpack) -> Counts {
     let mut items = pack.iter();
     Counts {
@@ -99,7 +98,7 @@ pub(super) fn counts(pack: &Listpack) -> Counts {
     }
 }
 
-/// Appends an entry, whose id is greater than all others of the node that begins with `first`.
+/// Appends an entry to the node that starts at `first`. `id` must be greater than all other ids in the node.
 pub(super) fn push<'f>(
     pack: &mut Listpack,
     first: StreamId,
@@ -135,13 +134,13 @@ pub(super) fn push<'f>(
     set_count(pack, 0, live + 1);
 }
 
-/// Marks the entry at `position` (its flags) as deleted; the node's numbers are the caller's to change.
+/// Marks the entry whose flags are at `position` as deleted. The caller must update the node's counts.
 pub(super) fn mark(pack: &mut Listpack, position: Position) {
     let flags = signed(Some(pack.at(position)));
     pack.replace_int(position, flags | DELETED);
 }
 
-/// Moves `marked` entries from the live ones to the deleted ones.
+/// Moves `marked` entries from the live count to the deleted count.
 pub(super) fn count_deleted(pack: &mut Listpack, marked: u64) {
     let counts = counts(pack);
     set_count(pack, 1, counts.deleted + marked);
@@ -155,16 +154,16 @@ fn set_count(pack: &mut Listpack, which: i64, count: u64) {
     pack.replace_int(position, i64::try_from(count).unwrap_or(i64::MAX));
 }
 
-/// An entry as it stands in the node.
+/// An entry as stored in the node, possibly deleted.
 #[derive(Clone, Debug)]
 pub(super) struct RawEntry<'a> {
     pub(super) entry: Entry<'a>,
     pub(super) deleted: bool,
-    /// Where its flags are.
+    /// Position of the entry's flags.
     pub(super) position: Position,
 }
 
-/// The entries of a node, deleted ones too, from either end.
+/// A double-ended iterator over a node's entries, including deleted ones.
 #[derive(Clone, Debug)]
 pub(super) struct NodeIter<'a> {
     first: StreamId,
@@ -188,7 +187,7 @@ impl<'a> NodeIter<'a> {
         }
     }
 
-    /// Reads the entry at the front of `items` and passes over it. None if that is none.
+    /// Reads and consumes the entry at the front of `items`. Returns `None` if there is no entry.
     fn read(&self, items: &mut Iter<'a>) -> Option<RawEntry<'a>> {
         let position = Iter::position(items)?;
         let flags = signed(items.next());
@@ -237,11 +236,11 @@ impl DoubleEndedIterator for NodeIter<'_> {
     }
 }
 
-/// Checks a node of any origin: that its numbers agree with its entries, that the ids of those which are not deleted
-/// ascend from `first` on. Returns its numbers and the greatest of these ids, `first` if there is none.
+/// Validates an untrusted node: its counts must match its entries, and the live ids must ascend from `first`. Returns
+/// the counts and the greatest live id, or `first` if there is none.
 ///
 /// # Errors
-/// Something disagrees.
+/// Returns an error if the node is inconsistent.
 pub(super) fn check(first: StreamId, pack: &Listpack) -> Result<(Counts, StreamId), DamagedNode> {
     let mut items = pack.iter();
     let live = number(items.next())?;
@@ -265,7 +264,7 @@ pub(super) fn check(first: StreamId, pack: &Listpack) -> Result<(Counts, StreamI
             seq: first.seq.wrapping_add(integer(items.next())? as u64),
         };
         any = true;
-        // XSETID can take the last id back behind deleted entries, so that lesser ones follow them.
+        // XSETID can move the last id below deleted entries, so smaller ids may follow them.
         if flags & DELETED as u64 == 0 {
             if id < first || last.is_some_and(|last| id <= last) {
                 return Err(DamagedNode);
@@ -309,7 +308,7 @@ fn number(item: Option<Item<'_>>) -> Result<u64, DamagedNode> {
     u64::try_from(integer(item)?).map_err(|_| DamagedNode)
 }
 
-/// An integer of a node that was checked or made here.
+/// Reads an integer from a node that was validated or created locally.
 fn signed(item: Option<Item<'_>>) -> i64 {
     integer(item).unwrap_or(0)
 }

@@ -1,4 +1,4 @@
-//! What becomes of entries that groups still have pending when the entries are deleted.
+//! Handling of deleted entries that are still pending in consumer groups.
 
 use super::Stream;
 use super::id::StreamId;
@@ -6,31 +6,31 @@ use super::id::StreamId;
 /// How a deletion treats groups that have the entry pending.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum References {
-    /// It stays pending there (KEEPREF).
+    /// The entry stays pending in its groups (KEEPREF).
     #[default]
     Keep,
-    /// It is pending nowhere any more (DELREF).
+    /// The entry is removed from every pending list (DELREF).
     Delete,
     /// Only an entry that every group has read and acknowledged is deleted (ACKED).
     Acknowledged,
 }
 
-/// What became of an entry that was to be deleted.
+/// The outcome of an attempt to delete an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Deleted {
-    /// There is none of this id.
+    /// No entry has this id.
     Missing,
-    /// It is gone.
+    /// The entry was deleted.
     Gone,
-    /// A group has not acknowledged it.
+    /// A group has not acknowledged the entry.
     Referenced,
 }
 
 impl Stream {
-    /// Deletes an entry as `references` says. Calls `forgot` with the name of each group in which the entry was pending
-    /// and is not any more.
+    /// Deletes an entry according to `references`. Calls `forgot` with the name of each group whose pending list the
+    /// entry is removed from.
     ///
-    /// An id without an entry can be [`Deleted::Referenced`], too: as long as a group has yet to read or acknowledge it.
+    /// Even an id with no entry can be [`Deleted::Referenced`], if a group has yet to read or acknowledge it.
     pub fn remove_with(
         &mut self,
         id: StreamId,
@@ -53,7 +53,7 @@ impl Stream {
         }
     }
 
-    /// Whether every group has read and acknowledged the entry.
+    /// Returns `true` if every group has read and acknowledged the entry.
     pub fn is_acknowledged(&self, id: StreamId) -> bool {
         self.groups()
             .all(|(_, group)| group.last_id >= id && group.pending(id).is_none())

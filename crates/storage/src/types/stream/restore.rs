@@ -1,4 +1,4 @@
-//! A stream built out of what a file or another server sent: everything is checked, nothing is believed.
+//! Rebuilds a stream from a file or from another server's data. All input is validated.
 
 use super::id::StreamId;
 use super::{Group, Stream, node};
@@ -7,42 +7,42 @@ use crate::encoding::listpack::{Listpack, ListpackError};
 /// Why a stored stream cannot be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Damaged {
-    /// A node is no listpack.
+    /// A node is not a valid listpack.
     #[error("stream node: {0}")]
     Listpack(#[from] ListpackError),
-    /// A node's entries do not agree with its numbers.
+    /// A node's entries do not match its counts.
     #[error("stream node is damaged")]
     Node,
-    /// Nodes do not ascend, or overlap.
+    /// Nodes are out of order or overlap.
     #[error("stream nodes are out of order")]
     Order,
-    /// The stream's numbers do not agree with its nodes.
+    /// The stream's metadata does not match its nodes.
     #[error("stream numbers do not match its entries")]
     Numbers,
-    /// Two groups, consumers or pending entries of one name.
+    /// A group, consumer or pending entry is duplicated.
     #[error("stream group is there twice")]
     Twice,
 }
 
-/// The numbers of a stream beside its nodes; the first entry's id is found in them. RDB files before version 10 lack the last two: see
-/// [`Stream::restore_old`].
+/// A stream's stored metadata. The first entry's id is derived from the nodes. RDB files before version 10 lack the
+/// last two fields; see [`Stream::restore_old`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Restore {
     /// Number of entries.
     pub len: u64,
-    /// The greatest id that ever was.
+    /// The greatest id ever used.
     pub last_id: StreamId,
-    /// The greatest id that was deleted by itself.
+    /// The greatest id deleted explicitly, as opposed to trimmed.
     pub max_deleted_id: StreamId,
-    /// Entries that were ever added.
+    /// Number of entries ever added.
     pub entries_added: u64,
 }
 
 impl Stream {
-    /// Adds a macro node behind all others; `first` is the id that it is stored under.
+    /// Appends a macro node stored under the id `first`.
     ///
     /// # Errors
-    /// The bytes are no node, or it does not come after the others.
+    /// Returns an error if the bytes are not a valid node or the node does not sort after the existing ones.
     pub fn restore_node(&mut self, first: StreamId, bytes: &[u8]) -> Result<(), Damaged> {
         let pack = Listpack::from_bytes(bytes)?;
         let (counts, last) = node::check(first, &pack).map_err(|_| Damaged::Node)?;
@@ -57,10 +57,10 @@ impl Stream {
         Ok(())
     }
 
-    /// Sets the numbers once all nodes are there.
+    /// Sets the metadata after all nodes have been added.
     ///
     /// # Errors
-    /// They do not agree with the nodes.
+    /// Returns an error if the metadata does not match the nodes.
     pub fn restore_numbers(&mut self, numbers: &Restore) -> Result<(), Damaged> {
         if numbers.len != self.0.len || (self.0.len > 0 && numbers.last_id < self.last_entry_id()) {
             return Err(Damaged::Numbers);
@@ -73,11 +73,11 @@ impl Stream {
         Ok(())
     }
 
-    /// As [`Stream::restore_numbers`] for files that know only length and last id: as many entries were added as are
-    /// there.
+    /// Sets the metadata like [`Stream::restore_numbers`], for files that store only the length and last id. The
+    /// entries-added counter is set to the length.
     ///
     /// # Errors
-    /// They do not agree with the nodes.
+    /// Returns an error if the metadata does not match the nodes.
     pub fn restore_old(&mut self, len: u64, last_id: StreamId) -> Result<(), Damaged> {
         self.restore_numbers(&Restore {
             len,
@@ -87,11 +87,11 @@ impl Stream {
         })
     }
 
-    /// Adds a group, which is filled with [`Group::restore_pending`], [`Group::create_consumer`] and
+    /// Adds a group, to be populated with [`Group::restore_pending`], [`Group::create_consumer`] and
     /// [`Group::restore_owner`].
     ///
     /// # Errors
-    /// There is one of this name.
+    /// Returns an error if the name is taken.
     pub fn restore_group(
         &mut self,
         name: &[u8],

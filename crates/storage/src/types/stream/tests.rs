@@ -104,7 +104,7 @@ fn ids_ascend() {
     assert_eq!(stream.last_entry_id(), StreamId::MAX);
 }
 
-/// XSETID takes the last id back behind a deleted entry, which stays in its node.
+/// XSETID moves the last id below a deleted entry that is still in its node.
 #[test]
 fn a_deleted_entry_may_be_greater_than_those_behind_it() {
     let mut stream = Stream::new();
@@ -171,7 +171,7 @@ fn exact_trimming_takes_what_is_asked() {
     }
 }
 
-/// 1 to 10; the group g has 2 and 3 pending and has read up to 8.
+/// Builds a stream with entries 1 to 10. Group g has read up to 8 and has 2 and 3 pending.
 fn read_by_a_group() -> Stream {
     let mut stream = numbered(10);
     let mut group = Group::new(id(8, 0), None);
@@ -371,7 +371,7 @@ proptest! {
                 }
             }
         }
-        // What is stored comes back.
+        // The stream survives a save and restore.
         let mut copy = Stream::new();
         for (first, pack) in stream.nodes() {
             copy.restore_node(first, pack.as_bytes()).unwrap();
@@ -386,7 +386,7 @@ proptest! {
         prop_assert!(copy.iter().map(pairs).eq(stream.iter().map(pairs)));
     }
 
-    /// Bytes of any origin are refused or give a stream that can be walked and changed.
+    /// Arbitrary bytes are either rejected or produce a stream that can be iterated and modified.
     #[test]
     fn damaged_nodes_do_no_harm(at in any::<prop::sample::Index>(), byte in any::<u8>(), cut in 0..4_usize) {
         let stream = numbered(4);

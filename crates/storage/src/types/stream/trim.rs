@@ -1,34 +1,34 @@
-//! Trimming: entries leave at the front, by number or by id. Approximately, only whole nodes leave, which costs little;
-//! exactly, the entries of one more node are marked.
+//! Trimming removes entries from the front, by count or by id. Approximate trimming removes only whole nodes, which is
+//! cheap. Exact trimming also marks entries in the next node as deleted.
 
 use super::id::StreamId;
 use super::refs::References;
 use super::{Inner, Stream, node};
 
-/// What stays.
+/// The entries to keep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bound {
-    /// At most so many entries.
+    /// Keep at most this many entries.
     MaxLen(u64),
-    /// The entries from this id on.
+    /// Keep entries with this id or greater.
     MinId(StreamId),
 }
 
-/// A trimming.
+/// The parameters of a trim operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Trim {
-    /// What stays.
+    /// The entries to keep.
     pub bound: Bound,
-    /// Whole nodes only.
+    /// True to remove only whole nodes.
     pub approximate: bool,
-    /// At most so many entries leave; None: any number.
+    /// Maximum number of entries to remove, or `None` for no limit.
     pub limit: Option<u64>,
-    /// What becomes of those that are pending in groups.
+    /// How entries that are pending in groups are handled.
     pub references: References,
 }
 
 impl Stream {
-    /// Trims, and tells how many entries have left.
+    /// Trims the stream and returns the number of entries removed.
     pub fn trim(&mut self, trim: &Trim) -> u64 {
         let removed = match trim.references {
             References::Keep => self.trim_nodes(trim, |_| {}),
@@ -90,8 +90,8 @@ impl Stream {
         removed
     }
 
-    /// Removes those entries within the bound that every group has read and acknowledged; the others stay, and those
-    /// behind them may still leave.
+    /// Trims only entries that every group has read and acknowledged. Other entries are skipped, and later ones may
+    /// still be removed.
     fn trim_acknowledged(&mut self, trim: &Trim) -> u64 {
         let surplus = match trim.bound {
             Bound::MaxLen(max) => self.0.len.saturating_sub(max),
@@ -136,7 +136,7 @@ impl Stream {
     }
 }
 
-/// Marks entries at the front of the node that begins with `first`, not all of which leave.
+/// Partially trims the node that starts at `first` by marking its leading entries as deleted.
 fn trim_inside(inner: &mut Inner, first: StreamId, bound: Bound, leaves: &mut impl FnMut(StreamId)) -> u64 {
     let surplus = match bound {
         Bound::MaxLen(max) => inner.len.saturating_sub(max),
@@ -161,7 +161,8 @@ fn trim_inside(inner: &mut Inner, first: StreamId, bound: Bound, leaves: &mut im
         node::mark(pack, *position);
     }
     let marked = marks.len() as u64;
-    // A node whose last entry was deleted before may be left without any: it goes with a later trimming, as in Redis.
+    // If the node's last entry was already deleted, it may now have no live entries. A later trim removes it, as in
+    // Redis.
     if marked > 0 {
         node::count_deleted(pack, marked);
     }

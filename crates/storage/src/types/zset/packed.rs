@@ -1,23 +1,23 @@
-//! The small sorted set: one listpack of (member, score) pairs, in order.
+//! The small sorted set encoding: one listpack of sorted (member, score) pairs.
 //!
-//! Knows nothing of limits. Scores are integers where they are whole and have up to 17 digits, and else their shortest
-//! text, as in the listpacks of Redis 7.2's RDB files. So -0 becomes 0, as it does there.
+//! Knows nothing of limits. Whole-number scores of up to 17 digits are stored as integers and others as their shortest
+//! text, matching the listpacks in Redis 7.2 RDB files. As in Redis, -0 therefore becomes 0.
 
 use std::ops::Range;
 
 use crate::encoding::listpack::{Item, Iter, Listpack, Position};
 
-/// Whole scores below this are kept as integers: those that C's `%.17g` writes in full.
+/// Magnitude below which whole-number scores are stored as integers. C's `%.17g` prints these without an exponent.
 const INT_SCORE_LIMIT: f64 = 1e17;
 
-/// A pair and where it stands.
+/// A member and score, with their listpack position.
 pub(super) struct Pair<'a> {
     pub(super) at: Position,
     pub(super) member: Item<'a>,
     pub(super) score: f64,
 }
 
-/// The pairs from the lowest on.
+/// Iterates over the pairs in ascending order.
 pub(super) fn pairs(pack: &Listpack) -> impl Iterator<Item = Pair<'_>> {
     let mut items = pack.iter();
     std::iter::from_fn(move || {
@@ -28,7 +28,7 @@ pub(super) fn pairs(pack: &Listpack) -> impl Iterator<Item = Pair<'_>> {
     })
 }
 
-/// Where a member stands, with its score.
+/// Returns a member's position and score.
 pub(super) fn find(pack: &Listpack, member: &[u8]) -> Option<(Position, f64)> {
     let at = pack.find_first(member, 1)?;
     let score = score_of(pack.at(pack.next(at)?))?;
@@ -39,7 +39,7 @@ pub(super) fn find(pack: &Listpack, member: &[u8]) -> Option<(Position, f64)> {
 pub(super) fn insert(pack: &mut Listpack, member: &[u8], score: f64) {
     let mut buffer = ScoreText::new();
     let text = buffer.format(score);
-    // Members that come in order need no walk.
+    // Members that arrive in order are appended without a scan.
     let last = pack.last().and_then(|text| pair_at(pack, pack.prev(text)?));
     if last.is_none_or(|pair| stands_before(&pair, score, member)) {
         pack.push_back_pair(member, text);
@@ -75,7 +75,7 @@ pub(super) fn update(pack: &mut Listpack, at: Position, member: &[u8], score: f6
     }
 }
 
-/// How many pairs stand before: the first one for which `before` does not hold, or all.
+/// Counts the leading pairs for which `before` is true.
 pub(super) fn count(pack: &Listpack, mut before: impl FnMut(&Pair<'_>) -> bool) -> usize {
     pairs(pack).take_while(|pair| before(pair)).count()
 }
@@ -89,12 +89,12 @@ fn pair_at(pack: &Listpack, at: Position) -> Option<Pair<'_>> {
     })
 }
 
-/// The order: by score, then by bytes.
+/// Returns `true` if `pair` sorts before (`score`, `member`), comparing scores and then bytes.
 pub(super) fn stands_before(pair: &Pair<'_>, score: f64, member: &[u8]) -> bool {
     pair.score < score || (pair.score == score && pair.member.with_bytes(|bytes| bytes < member))
 }
 
-/// The score that an item stands for; `None` if it is none.
+/// Parses an item as a score. Returns `None` if it is not a valid score.
 pub(super) fn score_of(item: Item<'_>) -> Option<f64> {
     match item {
         Item::Int(int) => Some(int as f64),
@@ -105,7 +105,7 @@ pub(super) fn score_of(item: Item<'_>) -> Option<f64> {
     }
 }
 
-/// A score's text in the listpack, without an allocation.
+/// A buffer for formatting a listpack score without allocating.
 struct ScoreText {
     int: itoa::Buffer,
     float: ryu::Buffer,
@@ -128,7 +128,7 @@ impl ScoreText {
     }
 }
 
-/// Iterator over the pairs with some ranks. Pairs outside are passed over only when a step needs it.
+/// An iterator over the pairs in a rank range. Pairs outside the range are skipped lazily.
 #[derive(Debug, Clone)]
 pub(super) struct PackedIter<'a> {
     items: Iter<'a>,
@@ -138,7 +138,7 @@ pub(super) struct PackedIter<'a> {
 }
 
 impl<'a> PackedIter<'a> {
-    /// `len` is the number of pairs.
+    /// Creates an iterator over `ranks`. `len` is the number of pairs in `pack`.
     pub(super) fn new(pack: &'a Listpack, ranks: Range<usize>, len: usize) -> Self {
         let end = ranks.end.min(len);
         Self {

@@ -1,16 +1,16 @@
-//! Bounds of ranges by score and by member. Knows nothing of encodings: each bound only says on which side a score
-//! or a member stands.
+//! Bounds of score and member ranges. Knows nothing of encodings: a bound only reports which side of it a score or
+//! member is on.
 
 /// A range of scores, as ZRANGEBYSCORE and its family take it. Infinities stand for open ends.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct ScoreRange {
     /// The lowest score.
     pub min: f64,
-    /// Whether `min` itself is outside.
+    /// True if `min` is exclusive.
     pub min_excl: bool,
     /// The highest score.
     pub max: f64,
-    /// Whether `max` itself is outside.
+    /// True if `max` is exclusive.
     pub max_excl: bool,
 }
 
@@ -23,7 +23,7 @@ impl ScoreRange {
         max_excl: false,
     };
 
-    /// Whether a score lies before the range.
+    /// Returns `true` if `score` is below the range.
     pub(super) fn starts_after(&self, score: f64) -> bool {
         if self.min_excl {
             score <= self.min
@@ -32,7 +32,7 @@ impl ScoreRange {
         }
     }
 
-    /// Whether a score does not lie behind the range.
+    /// Returns `true` if `score` satisfies the upper bound.
     pub(super) fn ends_after(&self, score: f64) -> bool {
         if self.max_excl {
             score < self.max
@@ -47,16 +47,16 @@ impl ScoreRange {
 pub enum LexBound<'a> {
     /// `-`: before every member.
     NegInf,
-    /// `+`: behind every member.
+    /// `+`: after every member.
     PosInf,
-    /// `[bytes`: this member is inside.
+    /// `[bytes`: an inclusive bound.
     Incl(&'a [u8]),
-    /// `(bytes`: this member is outside.
+    /// `(bytes`: an exclusive bound.
     Excl(&'a [u8]),
 }
 
 impl LexBound<'_> {
-    /// Whether, as a minimum, it leaves out a member.
+    /// Returns `true` if this bound, used as a minimum, excludes `member`.
     pub(super) fn starts_after(&self, member: &[u8]) -> bool {
         match self {
             LexBound::NegInf => false,
@@ -66,7 +66,7 @@ impl LexBound<'_> {
         }
     }
 
-    /// Whether, as a maximum, it lets a member in.
+    /// Returns `true` if this bound, used as a maximum, includes `member`.
     pub(super) fn ends_after(&self, member: &[u8]) -> bool {
         match self {
             LexBound::NegInf => false,

@@ -1,4 +1,4 @@
-//! The sorted set against a sorted vector, in both encodings and across the change from one to the other.
+//! Tests the sorted set against a sorted vector, in both encodings and across the conversion.
 
 use super::*;
 use proptest::prelude::*;
@@ -6,7 +6,7 @@ use rand::SeedableRng;
 use rand::rngs::SmallRng;
 use std::collections::BTreeSet;
 
-/// Always a listpack, soon a big set, at once a big set.
+/// Limits under which a set converts to the large encoding never, soon, or immediately.
 const LIMITS: [ZsetLimits; 3] = [
     ZsetLimits {
         max_listpack_entries: 100_000,
@@ -309,7 +309,7 @@ fn a_listpack_holds_whole_scores_as_integers_and_others_as_text() {
     assert_eq!(items, expected);
 }
 
-/// The listpack in what DUMP of redis-server 7.0.15 answers for the same ZADD.
+/// The expected listpack comes from DUMP on redis-server 7.0.15 after the same ZADD.
 #[test]
 fn a_listpack_has_the_bytes_of_redis() {
     let members = [

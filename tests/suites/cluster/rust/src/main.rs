@@ -1,4 +1,4 @@
-//! redis-rs's cluster client.
+//! Tests the redis-rs cluster client.
 
 use std::collections::HashMap;
 use std::io::Read;

@@ -1,4 +1,4 @@
-//! The crate `redis`.
+//! Tests the `redis` crate.
 
 use redis::{Commands, RedisResult, Script, Value, streams::StreamRangeReply};
 

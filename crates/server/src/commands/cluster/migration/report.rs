@@ -1,6 +1,6 @@
-//! What is told of migrations of slots: CLUSTER MIGRATION STATUS, CLUSTER GETSLOTMIGRATIONS.
+//! Slot migration status: CLUSTER MIGRATION STATUS and CLUSTER GETSLOTMIGRATIONS.
 //!
-//! Must not know: how slots travel.
+//! Must not know: how slots are transferred.
 
 use std::sync::Arc;
 
@@ -59,7 +59,7 @@ pub(super) fn status(ask: &mut Ask<'_, '_>) -> Outcome {
 /// CLUSTER GETSLOTMIGRATIONS
 pub fn get_slot_migrations(ask: &mut Ask<'_, '_>) -> Outcome {
     let state = &ask.view.state;
-    // The newest first, as they are looked for.
+    // List the newest first, because those are of most interest.
     let all = state
         .migrations
         .values()

@@ -1,6 +1,6 @@
-//! CLUSTER SYNCSLOTS, which nodes say to each other while slots travel.
+//! CLUSTER SYNCSLOTS, the node-to-node command used during slot migration.
 //!
-//! Must not know: who may begin a migration.
+//! Must not know: what is allowed to start a migration.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,8 +20,8 @@ use super::error;
 use crate::commands::{Action, Call, ServerCommand, ServerError, ServerResult};
 use crate::server::Server;
 
-/// How often it is looked at what replicas have acknowledged, while writers wait.
-const LOOK: Duration = Duration::from_millis(1);
+/// Polling interval for replica acknowledgements while writes are paused.
+const ACK_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 pub(super) const CLUSTER_SYNCSLOTS: ServerCommand = ServerCommand {
     spec: &Spec {
@@ -75,8 +75,8 @@ fn brings_none() -> ServerError {
     error("this connection brings no slots")
 }
 
-/// Answered with the number of replicas in sync that lack something of what the connection has brought: once there is none, or
-/// when the time is over. WAIT would count replicas that are not promoted, too.
+/// Replies with the number of in-sync replicas that still lack data imported by this connection, once that number is
+/// zero or the timeout expires. WAIT is unsuitable because it also counts replicas that cannot be promoted.
 fn replicas(call: &mut Call<'_, '_>, server: &Arc<Server>, patience: Duration) -> ServerResult {
     if call.session.importing.is_none() {
         return Err(brings_none());
@@ -94,20 +94,21 @@ fn replicas(call: &mut Call<'_, '_>, server: &Arc<Server>, patience: Duration) -
             cluster.map_or(0, |cluster| in_sync::lacking(cluster, &cluster.view(), offset))
         };
         while lacking() > 0 && began.elapsed() < patience {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(ACK_POLL_INTERVAL).await;
         }
         format!(":{}\r\n", lacking()).into_bytes()
     })
 }
 
-/// The connection brings the keys of a migration from now on. Answered when those of earlier tries are gone.
+/// Turns the connection into an import session for a migration. Replies once the keys from earlier attempts are
+/// removed.
 fn begin(call: &mut Call<'_, '_>, server: &Arc<Server>, id: MigrationId) -> ServerResult {
     let cluster = server.cluster.get().ok_or_else(off)?;
     if call.session.importing.is_some() || tokio::runtime::Handle::try_current().is_err() {
         return Err(error("a connection brings the slots of one migration, once"));
     }
     let importing = import::begin(cluster, id).map_err(ServerError::new)?;
-    // Whoever may say this has the right to change everything; what comes has been let in at the source.
+    // Permission to run this command implies full write access. The source has already authorized the incoming writes.
     if !call.session.log_in(Acl::own_account(&server.engine.config)) {
         return Err(error("no account for a migration"));
     }
