@@ -4,7 +4,7 @@
 
 use holdfast_commands::flags;
 use holdfast_commands::key_positions::{Argv, KeyRef, KeyRefs, find_keys};
-use holdfast_commands::spec::{Flags, Group, KeyFlags, Spec};
+use holdfast_commands::spec::{CommandGroup, Flags, KeyFlags, Spec};
 use holdfast_resp::parse_i64;
 use holdfast_storage::glob;
 
@@ -119,7 +119,7 @@ impl Selector {
                 return Err(Denied::Key(key.index as usize));
             }
         }
-        if !self.all_channels && spec.group == Group::Pubsub {
+        if !self.all_channels && spec.group == CommandGroup::Pubsub {
             let (places, is_pattern) = channels(spec, argv);
             for place in places {
                 if !self.allows_channel(argv.arg(place), is_pattern) {

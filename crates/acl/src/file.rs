@@ -61,13 +61,13 @@ pub fn parse_file(path: &str, text: &[u8], defaults: &Defaults<'_>) -> Result<Ve
                 name: (*name).into(),
                 user,
             }),
-            Err(Fault::Open) => faults.push(format!(
+            Err(AclLineFault::Open) => faults.push(format!(
                 "{path}:{number}: Unmatched parenthesis in selector definition. "
             )),
-            Err(Fault::Rule(rule, error)) if error.is_public() => faults.push(format!(
+            Err(AclLineFault::Rule(rule, error)) if error.is_public() => faults.push(format!(
                 "{path}:{number}: Error in applying operation '{rule}': {error}. "
             )),
-            Err(Fault::Rule(_, error)) => faults.push(format!("{path}:{number}: {error}. ")),
+            Err(AclLineFault::Rule(_, error)) => faults.push(format!("{path}:{number}: {error}. ")),
         }
     }
     if faults.is_empty() {
@@ -85,17 +85,17 @@ pub fn print_file<'a>(users: impl IntoIterator<Item = (&'a [u8], Vec<u8>)>) -> V
     users.into_iter().flat_map(line).collect()
 }
 
-enum Fault {
+enum AclLineFault {
     Open,
     Rule(String, RuleError),
 }
 
-fn user(rules: &[&[u8]], defaults: &Defaults<'_>) -> Result<User, Fault> {
+fn user(rules: &[&[u8]], defaults: &Defaults<'_>) -> Result<User, AclLineFault> {
     let mut user = User::new(defaults);
     let words = rules.iter().map(|word| word.trim_ascii());
-    for rule in join_selectors(words).map_err(|_| Fault::Open)? {
+    for rule in join_selectors(words).map_err(|_| AclLineFault::Open)? {
         user.apply(&rule, defaults)
-            .map_err(|error| Fault::Rule(String::from_utf8_lossy(&rule).into_owned(), error))?;
+            .map_err(|error| AclLineFault::Rule(String::from_utf8_lossy(&rule).into_owned(), error))?;
     }
     Ok(user)
 }

@@ -40,7 +40,7 @@ pub struct Incident {
 
 /// One line of the log.
 #[derive(Clone, Debug)]
-pub struct Entry {
+pub struct AclLogEntry {
     /// The denial.
     pub incident: Incident,
     /// Number of occurrences.
@@ -58,7 +58,7 @@ pub struct Entry {
 /// A bounded list of ACL denials, newest first.
 #[derive(Debug, Default)]
 pub struct AclLog {
-    entries: VecDeque<Entry>,
+    entries: VecDeque<AclLogEntry>,
     next_id: u64,
 }
 
@@ -77,7 +77,8 @@ impl AclLog {
                 *text = text[..MAX_TEXT_BYTES].into();
             }
         }
-        let same = |known: &Entry| known.incident == incident && now_ms - known.updated_ms <= MERGE_WINDOW_MS;
+        let same =
+            |known: &AclLogEntry| known.incident == incident && now_ms - known.updated_ms <= MERGE_WINDOW_MS;
         let at = self.entries.iter().take(MAX_SEARCHED_ENTRIES).position(same);
         if let Some(mut known) = at.and_then(|at| self.entries.remove(at)) {
             known.count += 1;
@@ -85,7 +86,7 @@ impl AclLog {
             known.client = client;
             self.entries.push_front(known);
         } else {
-            self.entries.push_front(Entry {
+            self.entries.push_front(AclLogEntry {
                 incident,
                 count: 1,
                 client,
@@ -104,7 +105,7 @@ impl AclLog {
     }
 
     /// Returns the entries, newest first.
-    pub fn entries(&self) -> impl ExactSizeIterator<Item = &Entry> {
+    pub fn entries(&self) -> impl ExactSizeIterator<Item = &AclLogEntry> {
         self.entries.iter()
     }
 

@@ -3,7 +3,7 @@
 use std::sync::OnceLock;
 
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Flags, Group, KeySpec, Spec};
+use holdfast_commands::spec::{CommandGroup, Flags, KeySpec, Spec};
 
 use crate::catalog::{Catalog, Defaults};
 use crate::user::User;
@@ -20,7 +20,7 @@ const fn command(name: &'static str, arity: i16, flags: Flags, keys: &'static [K
 
 const fn pubsub(name: &'static str) -> Spec {
     Spec {
-        group: Group::Pubsub,
+        group: CommandGroup::Pubsub,
         ..command(name, -2, Flags::PUBSUB, &[])
     }
 }

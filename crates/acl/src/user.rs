@@ -8,12 +8,12 @@ use crate::selector::Selector;
 
 /// SHA-256 of a password.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub struct Digest([u8; 32]);
+pub struct PasswordHash([u8; 32]);
 
 /// Maximum total number of passwords, patterns, first arguments, rules and selectors per user.
 const MAX_ITEMS: usize = 10_000;
 
-impl Digest {
+impl PasswordHash {
     /// Hashes a password.
     pub fn of(password: &[u8]) -> Self {
         Self(Sha256::digest(password).into())
@@ -38,7 +38,7 @@ impl Digest {
     }
 }
 
-impl std::fmt::Debug for Digest {
+impl std::fmt::Debug for PasswordHash {
     /// Omits the digest to keep it out of logs.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Digest")
@@ -63,7 +63,7 @@ pub struct User {
     enabled: bool,
     no_password: bool,
     sanitize: Sanitize,
-    passwords: Vec<Digest>,
+    passwords: Vec<PasswordHash>,
     root: Selector,
     selectors: Vec<Selector>,
 }
@@ -121,10 +121,10 @@ impl User {
             };
         } else {
             match rule {
-                [b'>', password @ ..] => self.add_password(Digest::of(password)),
-                [b'#', hash @ ..] => self.add_password(Digest::parse(hash)?),
-                [b'<', password @ ..] => self.remove_password(Digest::of(password))?,
-                [b'!', hash @ ..] => self.remove_password(Digest::parse(hash)?)?,
+                [b'>', password @ ..] => self.add_password(PasswordHash::of(password)),
+                [b'#', hash @ ..] => self.add_password(PasswordHash::parse(hash)?),
+                [b'<', password @ ..] => self.remove_password(PasswordHash::of(password))?,
+                [b'!', hash @ ..] => self.remove_password(PasswordHash::parse(hash)?)?,
                 [b'(', .., b')'] => self.selectors.push(Selector::parse(rule, defaults)?),
                 _ => self.root.apply(rule, defaults.catalog)?,
             }
@@ -135,14 +135,14 @@ impl User {
         Ok(())
     }
 
-    fn add_password(&mut self, digest: Digest) {
+    fn add_password(&mut self, digest: PasswordHash) {
         self.no_password = false;
         if !self.passwords.contains(&digest) {
             self.passwords.push(digest);
         }
     }
 
-    fn remove_password(&mut self, digest: Digest) -> Result<(), RuleError> {
+    fn remove_password(&mut self, digest: PasswordHash) -> Result<(), RuleError> {
         let at = self.passwords.iter().position(|known| *known == digest);
         self.passwords.remove(at.ok_or(RuleError::NoSuchPassword)?);
         Ok(())
@@ -171,11 +171,11 @@ impl User {
     /// Returns `true` if the user may log in with this password. Compares digests, so timing reveals nothing about the
     /// password.
     pub fn accepts(&self, password: &[u8]) -> bool {
-        self.enabled && (self.no_password || self.passwords.contains(&Digest::of(password)))
+        self.enabled && (self.no_password || self.passwords.contains(&PasswordHash::of(password)))
     }
 
     /// Returns the password digests.
-    pub fn passwords(&self) -> &[Digest] {
+    pub fn passwords(&self) -> &[PasswordHash] {
         &self.passwords
     }
 

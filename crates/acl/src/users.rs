@@ -28,7 +28,7 @@ const MAX_USERS: usize = 100_000;
 
 /// Why ACL SETUSER changed nothing. The texts are those of redis-server 7.0.15.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum SetError {
+pub enum SetUserError {
     /// The name cannot be stored in an ACL file.
     #[error("Usernames can't contain spaces or null characters")]
     Name,
@@ -221,9 +221,9 @@ impl Users {
         name: &[u8],
         rules: impl IntoIterator<Item = &'a [u8]>,
         defaults: &Defaults<'_>,
-    ) -> Result<Arc<Account>, SetError> {
+    ) -> Result<Arc<Account>, SetUserError> {
         check_name(name)?;
-        let rules = join_selectors(rules).map_err(|word| SetError::Open(shown(word)))?;
+        let rules = join_selectors(rules).map_err(|word| SetUserError::Open(shown(word)))?;
         let mut by_name = self.by_name.write();
         let user = changed(by_name.get(name).map(|account| &**account), &rules, defaults)?;
         self.insert(&mut by_name, name, user, defaults)
@@ -238,9 +238,9 @@ impl Users {
         name: &[u8],
         rules: impl IntoIterator<Item = &'a [u8]>,
         defaults: &Defaults<'_>,
-    ) -> Result<User, SetError> {
+    ) -> Result<User, SetUserError> {
         check_name(name)?;
-        let rules = join_selectors(rules).map_err(|word| SetError::Open(shown(word)))?;
+        let rules = join_selectors(rules).map_err(|word| SetUserError::Open(shown(word)))?;
         changed(self.get(name).as_deref(), &rules, defaults)
     }
 
@@ -248,7 +248,12 @@ impl Users {
     ///
     /// # Errors
     /// Returns an error if the name is invalid or there are too many users.
-    pub fn put(&self, name: &[u8], user: User, defaults: &Defaults<'_>) -> Result<Arc<Account>, SetError> {
+    pub fn put(
+        &self,
+        name: &[u8],
+        user: User,
+        defaults: &Defaults<'_>,
+    ) -> Result<Arc<Account>, SetUserError> {
         check_name(name)?;
         self.insert(&mut self.by_name.write(), name, user, defaults)
     }
@@ -259,13 +264,13 @@ impl Users {
         name: &[u8],
         user: User,
         defaults: &Defaults<'_>,
-    ) -> Result<Arc<Account>, SetError> {
+    ) -> Result<Arc<Account>, SetUserError> {
         if let Some(account) = by_name.get(name) {
             self.replace(account, user, defaults);
             return Ok(Arc::clone(account));
         }
         if by_name.len() >= MAX_USERS {
-            return Err(SetError::TooManyUsers);
+            return Err(SetUserError::TooManyUsers);
         }
         let account = Account::new(name, user, defaults);
         by_name.insert(name.into(), Arc::clone(&account));
@@ -339,13 +344,13 @@ fn changed(
     account: Option<&Account>,
     rules: &[Cow<'_, [u8]>],
     defaults: &Defaults<'_>,
-) -> Result<User, SetError> {
+) -> Result<User, SetUserError> {
     let mut user = match account {
         Some(account) => User::clone(&account.user()),
         None => User::new(defaults),
     };
     for rule in rules {
-        user.apply(rule, defaults).map_err(|error| SetError::Rule {
+        user.apply(rule, defaults).map_err(|error| SetUserError::Rule {
             rule: shown(rule),
             error,
         })?;
@@ -357,12 +362,12 @@ fn changed(
 ///
 /// # Errors
 /// Returns an error if the name is too long or cannot be stored in an ACL file.
-pub fn check_name(name: &[u8]) -> Result<(), SetError> {
+pub fn check_name(name: &[u8]) -> Result<(), SetUserError> {
     if has_space(name) {
-        return Err(SetError::Name);
+        return Err(SetUserError::Name);
     }
     if name.len() > MAX_NAME_BYTES {
-        return Err(SetError::LongName);
+        return Err(SetUserError::LongName);
     }
     Ok(())
 }

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_consensus::state::{Entry, Route, View};
+use holdfast_consensus::state::{ClusterEntry, Route, View};
 use holdfast_consensus::{SLOTS, SlotSet};
 
 use super::{migration, react, slots};
@@ -82,7 +82,7 @@ async fn claim(cluster: &Arc<Cluster>, counts: &[u64]) {
             Route::Elsewhere { importing: false, .. } => {
                 others += 1;
                 let importer = Some(me);
-                changes.push(Entry::MarkImporting { slot, importer });
+                changes.push(ClusterEntry::MarkImporting { slot, importer });
             }
         }
     }
@@ -96,7 +96,7 @@ async fn claim(cluster: &Arc<Cluster>, counts: &[u64]) {
             "I have keys for {} unassigned slots. Taking responsibility for them.",
             free.len()
         );
-        changes.push(Entry::AssignSlots {
+        changes.push(ClusterEntry::AssignSlots {
             node: me,
             slots: free,
         });
@@ -116,7 +116,7 @@ async fn abandon_travelled(cluster: Arc<Cluster>) {
     loop {
         tokio::select! {
             () = cluster.engine.shutdown.cancelled() => return,
-            known = cluster.plane().propose(Entry::Barrier) => {
+            known = cluster.plane().propose(ClusterEntry::Barrier) => {
                 if known.is_ok() {
                     let slots = travelled(&cluster.view());
                     if !slots.is_empty() {

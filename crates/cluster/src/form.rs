@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 
 use holdfast_config::Param;
 use holdfast_consensus::NodeId;
-use holdfast_consensus::state::{ClusterState, Entry, Node};
+use holdfast_consensus::state::{ClusterEntry, ClusterState, Node};
 
 use crate::Cluster;
 
@@ -26,13 +26,13 @@ pub fn form(cluster: &Arc<Cluster>) {
     }
     let is_there = |node: &Node| node.id == view.me || is_there(cluster, node.id);
     let replicas = count(Param::ClusterReplicasPerPrimary);
-    let Some(shards) = plan(&view.state, primaries, replicas, is_there) else {
+    let Some(node_groups) = plan(&view.state, primaries, replicas, is_there) else {
         return;
     };
     if cluster.forming.swap(true, Ordering::AcqRel) {
         return;
     }
-    let pending = cluster.plane().propose(Entry::Layout { shards });
+    let pending = cluster.plane().propose(ClusterEntry::Layout { node_groups });
     let cluster = Arc::clone(cluster);
     tokio::spawn(async move {
         match pending.await {
@@ -60,8 +60,8 @@ fn plan(
 ) -> Option<Vec<(NodeId, Vec<NodeId>)>> {
     let alone = |node: &&Node| {
         state
-            .shard_of(node.id)
-            .is_some_and(|shard| shard.primary == node.id && shard.replicas.is_empty())
+            .node_group_of(node.id)
+            .is_some_and(|node_group| node_group.primary == node.id && node_group.replicas.is_empty())
     };
     let mut nodes: Vec<&Node> = state
         .nodes
@@ -84,22 +84,22 @@ fn plan(
     }
     // Spread the primaries over as many hosts as possible.
     let mut rest: Vec<&Node> = nodes[..wanted].to_vec();
-    let mut shards: Vec<Vec<&Node>> = Vec::new();
+    let mut node_groups: Vec<Vec<&Node>> = Vec::new();
     for _ in 0..primaries {
-        let taken: Vec<&str> = shards.iter().map(|shard| host(shard[0])).collect();
-        shards.push(vec![take(&mut rest, |node| !taken.contains(&host(node)))]);
+        let taken: Vec<&str> = node_groups.iter().map(|node_group| host(node_group[0])).collect();
+        node_groups.push(vec![take(&mut rest, |node| !taken.contains(&host(node)))]);
     }
     for _ in 0..replicas {
-        for shard in &mut shards {
-            let hosts: Vec<&str> = shard.iter().map(|node| host(node)).collect();
-            shard.push(take(&mut rest, |node| !hosts.contains(&host(node))));
+        for node_group in &mut node_groups {
+            let hosts: Vec<&str> = node_group.iter().map(|node| host(node)).collect();
+            node_group.push(take(&mut rest, |node| !hosts.contains(&host(node))));
         }
     }
-    let ids = |shard: Vec<&Node>| {
-        let mut ids = shard.into_iter().map(|node| node.id);
+    let ids = |node_group: Vec<&Node>| {
+        let mut ids = node_group.into_iter().map(|node| node.id);
         ids.next().map(|primary| (primary, ids.collect()))
     };
-    shards.into_iter().map(ids).collect()
+    node_groups.into_iter().map(ids).collect()
 }
 
 /// Removes and returns the first preferred node, or else the first node. `nodes` must not be empty.
@@ -126,7 +126,7 @@ pub fn warn(cluster: &Cluster) {
 #[cfg(test)]
 mod tests {
     use holdfast_consensus::state::{Endpoint, Newcomer};
-    use holdfast_consensus::{ClusterId, ShardId, SlotSet};
+    use holdfast_consensus::{ClusterId, NodeGroupId, SlotSet};
 
     use super::*;
 
@@ -140,7 +140,7 @@ mod tests {
                 bus_port: 16379,
                 ..Endpoint::default()
             },
-            shard: ShardId::from_bytes([n; 20]),
+            node_group: NodeGroupId::from_bytes([n; 20]),
             slots: SlotSet::new(),
         }
     }
@@ -152,7 +152,7 @@ mod tests {
             ClusterState::founded(ClusterId::from_bytes([9; 20]), newcomer(n, ip)).expect("a cluster");
         for (ip, n) in ips {
             state
-                .apply(u64::from(n), &Entry::NodeJoin(newcomer(n, ip)))
+                .apply(u64::from(n), &ClusterEntry::NodeJoin(newcomer(n, ip)))
                 .expect("it joins");
         }
         state
@@ -201,7 +201,7 @@ mod tests {
         assert_eq!(plan(&three, 2, 1, |_| true), None);
         assert_eq!(plan(&three, 3, 0, |node| node.endpoint.ip != "10.0.0.2"), None);
         assert_eq!(plan(&three, usize::MAX, usize::MAX, |_| true), None);
-        let set = Entry::SetReplica {
+        let set = ClusterEntry::SetReplica {
             node: NodeId::from_bytes([2; 20]),
             primary: NodeId::from_bytes([1; 20]),
         };

@@ -8,13 +8,17 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use holdfast_config::Param;
-use holdfast_consensus::engine::{self, Address, Event, Founding, ProposeError, Report, Seeds};
-use holdfast_consensus::runtime::{self, ClusterHandle, Options, Published, Security, StartError};
-use holdfast_consensus::state::{Applied, Endpoint, Entry, Shard, View, ViewCell};
+use holdfast_consensus::engine::{
+    self, BusAddress, ConsensusEvent, DataPlaneReport, Founding, ProposeError, Seeds,
+};
+use holdfast_consensus::runtime::{
+    self, ClusterHandle, Published, RuntimeOptions, RuntimeStartError, Security,
+};
+use holdfast_consensus::state::{Applied, ClusterEntry, Endpoint, NodeGroup, View, ViewCell};
 use holdfast_consensus::storage::StoreError;
-use holdfast_consensus::{NodeId, ShardId};
+use holdfast_consensus::{NodeGroupId, NodeId};
 use holdfast_engine::Engine;
-use holdfast_engine::routing::plane::{ControlPlane, GroupStatus, Link, PeerStatus, Pending, PlaneError};
+use holdfast_engine::routing::plane::{BusLink, ControlPlane, GroupStatus, PeerStatus, Pending, PlaneError};
 use holdfast_engine::routing::{endpoint, failover_time};
 use holdfast_wire::{bind, tls};
 use rand::Rng;
@@ -29,14 +33,14 @@ const SNAPSHOT_INTERVAL_ENTRIES: u64 = 10_000;
 
 /// The Raft-based control plane.
 #[derive(Debug)]
-pub struct Group {
+pub struct RaftControlPlane {
     handle: Arc<ClusterHandle>,
     /// How long a failover takes, in ms.
     failover_ms: i64,
     started: Instant,
 }
 
-impl Group {
+impl RaftControlPlane {
     /// Starts this node's member of the Raft group. `told` receives its events and must not block. `conversion` is the
     /// node's former Redis Cluster configuration, if any.
     ///
@@ -46,7 +50,7 @@ impl Group {
         engine: &Arc<Engine>,
         path: &Path,
         conversion: Option<&Conversion>,
-        told: impl Fn(&Event) + Send + 'static,
+        told: impl Fn(&ConsensusEvent) + Send + 'static,
     ) -> Result<Self, String> {
         let config = &engine.config;
         let mut rng = rand::rng();
@@ -59,8 +63,8 @@ impl Group {
         let bus_port = config
             .cluster_bus_port()
             .ok_or("there is no port for the cluster bus: set cluster-port")?;
-        let options = Options {
-            engine: engine::Config {
+        let options = RuntimeOptions {
+            engine: engine::ConsensusConfig {
                 endpoint,
                 failover_ms: failover_time(config).as_millis() as u64,
                 max_voters: MAX_VOTERS,
@@ -70,7 +74,7 @@ impl Group {
             },
             founding: Founding {
                 node: conversion.map_or_else(|| NodeId::from_bytes(rng.random()), Conversion::me),
-                shard: ShardId::from_bytes(rng.random()),
+                node_group: NodeGroupId::from_bytes(rng.random()),
                 created_ms: engine.started_ms as u64,
             },
             path: path.to_owned(),
@@ -107,25 +111,25 @@ fn published(engine: &Arc<Engine>) -> Published {
     })
 }
 
-fn start_error(error: &StartError, path: &Path) -> String {
+fn start_error(error: &RuntimeStartError, path: &Path) -> String {
     let path = path.display();
     match error {
-        StartError::Store(StoreError::InUse) => format!(
+        RuntimeStartError::Store(StoreError::InUse) => format!(
             "Sorry, the cluster configuration file {path} is already used by a different cluster node. Please make sure \
              that different nodes use different cluster configuration files."
         ),
-        StartError::Store(StoreError::Foreign) => format!(
+        RuntimeStartError::Store(StoreError::Foreign) => format!(
             "The cluster configuration file {path}: neither Holdfast nor a node of a Redis Cluster has written it, or it is \
              damaged. Each node needs a file of its own."
         ),
-        StartError::Store(StoreError::Damaged(_)) | StartError::Malformed(_) => format!(
+        RuntimeStartError::Store(StoreError::Damaged(_)) | RuntimeStartError::Malformed(_) => format!(
             "The cluster configuration file {path}: {error}. Put back a copy that was taken while the node was stopped. Without \
              one, move the file away: this node starts as a new one then (docs/cluster.md, \"Setting one up\")."
         ),
-        StartError::Store(StoreError::Database(_)) => {
+        RuntimeStartError::Store(StoreError::Database(_)) => {
             format!("The cluster configuration file {path}: {error}")
         }
-        StartError::Io(_) | StartError::Tls(_) => error.to_string(),
+        RuntimeStartError::Io(_) | RuntimeStartError::Tls(_) => error.to_string(),
     }
 }
 
@@ -149,7 +153,7 @@ fn security(engine: &Engine) -> Result<Security, String> {
     }
     let pems = tls::pems(config).map_err(|error| format!("tls-cluster: {error}"))?;
     let client = engine.tls.current().client;
-    let tls = runtime::Tls {
+    let tls = runtime::BusTls {
         authority: pems.authorities,
         certificate: pems.certificate,
         key: pems.key,
@@ -158,7 +162,7 @@ fn security(engine: &Engine) -> Result<Security, String> {
     Ok(Security::Mutual(tls, secret))
 }
 
-impl Group {
+impl RaftControlPlane {
     /// Computes [`PeerStatus::suspected`]. While there is no leader, every node talks to the voters directly.
     fn suspects(&self, view: &View, node: NodeId, heard_ms: i64) -> bool {
         let is_voter = view.state.nodes.get(&node).is_some_and(|node| node.voter);
@@ -172,12 +176,12 @@ impl Group {
     }
 }
 
-impl ControlPlane for Group {
+impl ControlPlane for RaftControlPlane {
     fn view(&self) -> &Arc<ViewCell> {
         self.handle.view()
     }
 
-    fn propose(&self, entry: Entry) -> Pending<Applied> {
+    fn propose(&self, entry: ClusterEntry) -> Pending<Applied> {
         let handle = Arc::clone(&self.handle);
         Box::pin(async move {
             handle.propose(entry).await.map_err(|error| match error {
@@ -196,7 +200,7 @@ impl ControlPlane for Group {
         };
         Box::pin(async move {
             let host = ip.to_string();
-            let met = handle.meet(Address { host, port }).await;
+            let met = handle.meet(BusAddress { host, port }).await;
             met.map_err(|error| PlaneError::Failed(format!("the nodes did not meet: {error}")))
         })
     }
@@ -208,12 +212,12 @@ impl ControlPlane for Group {
     fn reset(&self, hard: bool) -> Pending<()> {
         let handle = Arc::clone(&self.handle);
         Box::pin(async move {
-            let (node, shard) = {
+            let (node, node_group) = {
                 let mut rng = rand::rng();
                 let node = hard.then(|| NodeId::from_bytes(rng.random()));
-                (node, ShardId::from_bytes(rng.random()))
+                (node, NodeGroupId::from_bytes(rng.random()))
             };
-            handle.reset(node, shard).await;
+            handle.reset(node, node_group).await;
             Ok(())
         })
     }
@@ -235,13 +239,20 @@ impl ControlPlane for Group {
         // Followers learn the status of other nodes from the leader.
         let told = || contact_ms(&self.handle).filter(|_| !peer.down).unwrap_or(0);
         let view = self.handle.view().get();
-        let shard = view.state.shard_of(node).filter(|shard| shard.primary != node);
-        let lacks_data = |shard: &Shard| !peer.readable.unwrap_or_else(|| shard.in_sync.contains(&node));
+        let node_group = view
+            .state
+            .node_group_of(node)
+            .filter(|node_group| node_group.primary != node);
+        let lacks_data = |node_group: &NodeGroup| {
+            !peer
+                .readable
+                .unwrap_or_else(|| node_group.in_sync.contains(&node))
+        };
         PeerStatus {
             heard_ms: told().max(peer.heard_ms as i64),
             failed: peer.down,
             suspected: self.suspects(&view, node, peer.heard_ms as i64),
-            lacks_data: shard.is_some_and(lacks_data),
+            lacks_data: node_group.is_some_and(lacks_data),
             // Nodes talk to the leader, which tells them which other nodes are alive.
             linked: peer.outbound_ms.is_some()
                 || peer.inbound_ms.is_some()
@@ -250,14 +261,14 @@ impl ControlPlane for Group {
         }
     }
 
-    fn links(&self) -> Vec<Link> {
+    fn links(&self) -> Vec<BusLink> {
         let view = self.handle.view().get();
         let mut links = Vec::new();
         for node in view.state.nodes.keys().filter(|node| **node != view.me) {
             let peer = self.handle.peer(*node);
             let mut link = |since: Option<u64>, inbound: bool| {
                 if let Some(created) = since {
-                    links.push(Link {
+                    links.push(BusLink {
                         node: *node,
                         inbound,
                         created_ms: created as i64,
@@ -287,7 +298,7 @@ impl ControlPlane for Group {
     }
 
     fn report(&self, offset: u64, ready: bool, priority: u32) {
-        self.handle.report(Report {
+        self.handle.report(DataPlaneReport {
             offset,
             ready,
             priority,
@@ -298,8 +309,8 @@ impl ControlPlane for Group {
         self.handle.loaded(kept);
     }
 
-    fn hand_over(&self, epoch: u64, offset: u64) {
-        self.handle.hand_over(epoch, offset);
+    fn manual_failover(&self, epoch: u64, offset: u64) {
+        self.handle.manual_failover(epoch, offset);
     }
 
     fn publish(&self, channel: &[u8], message: &[u8], sharded: bool) {
@@ -314,8 +325,8 @@ impl ControlPlane for Group {
         self.handle.offer(to);
     }
 
-    fn resign(&self) {
-        self.handle.resign();
+    fn step_down(&self) {
+        self.handle.step_down();
     }
 
     fn set_endpoint(&self, endpoint: Endpoint) {

@@ -10,39 +10,40 @@ use std::sync::Arc;
 
 use holdfast_consensus::NodeId;
 use holdfast_consensus::state::View;
-use holdfast_replication::primary::{Attached, Stage};
+use holdfast_replication::primary::{AttachedReplica, ReplicaStage};
 
 use crate::Cluster;
 
 /// Returns the number of in-sync replicas that have not acknowledged the log up to `offset`.
 pub fn lacking(cluster: &Cluster, view: &View, offset: u64) -> usize {
-    let Some(shard) = view.my_shard() else {
+    let Some(node_group) = view.my_node_group() else {
         return 0;
     };
-    let connected = connected(cluster, &shard.in_sync);
+    let connected = connected(cluster, &node_group.in_sync);
     let have = connected
         .iter()
         .filter(|(_, replica)| replica.acked() >= offset)
         .count();
-    shard.in_sync.len() - have
+    node_group.in_sync.len() - have
 }
 
 /// Returns the connected in-sync replicas, most up to date first.
 pub fn nearest(cluster: &Cluster, view: &View) -> Vec<NodeId> {
-    let Some(shard) = view.my_shard().filter(|_| view.is_primary()) else {
+    let Some(node_group) = view.my_node_group().filter(|_| view.is_primary()) else {
         return Vec::new();
     };
-    let mut connected = connected(cluster, &shard.in_sync);
+    let mut connected = connected(cluster, &node_group.in_sync);
     connected.sort_by_cached_key(|(node, replica)| (std::cmp::Reverse(replica.acked()), *node));
     connected.into_iter().map(|(node, _)| node).collect()
 }
 
 /// Returns the connections of the given replicas that are currently streaming the log.
-fn connected(cluster: &Cluster, replicas: &BTreeSet<NodeId>) -> Vec<(NodeId, Arc<Attached>)> {
+fn connected(cluster: &Cluster, replicas: &BTreeSet<NodeId>) -> Vec<(NodeId, Arc<AttachedReplica>)> {
     let follows = |node: &NodeId| {
         let replica = cluster.replication.primary.replica(*node)?;
         // A replica does not count until it has its snapshot, however small the dataset is.
-        let has_data = replica.stage() == Stage::Online && replica.has_acked() && !replica.client.is_killed();
+        let has_data =
+            replica.stage() == ReplicaStage::Online && replica.has_acked() && !replica.client.is_killed();
         has_data.then_some((*node, replica))
     };
     replicas.iter().filter_map(follows).collect()

@@ -5,12 +5,12 @@
 //! in_sync    replicas that have all acknowledged writes
 //! route      routes a command by its slots                check    routing for a session, with access to the data
 //! endpoint   addresses advertised to clients              react    applies a new view
-//! handover   manual failover
+//! failover   manual failover
 //! slots      the keys of a slot                           claim    claims slots for loaded keys
 //! form       automatic cluster formation                  convert  conversion from a Redis Cluster
 //! wide       cluster-wide users, functions, settings
 //! migration  moves slots with their keys                  strays   removes keys of lost slots
-//! trouble    why this node is not serving
+//! down_reason why this node is not serving
 //! ```
 //!
 //! Must not know: how nodes agree.
@@ -19,19 +19,19 @@
 
 pub mod claim;
 pub mod convert;
+pub mod failover;
 pub mod form;
 mod group;
-pub mod handover;
 pub mod in_sync;
 pub mod migration;
 pub mod react;
 pub mod slots;
 pub mod strays;
 
+mod down_reason;
 mod seeds;
 mod start;
 pub mod testing;
-mod trouble;
 pub mod wide;
 
 use std::collections::BTreeMap;
@@ -48,7 +48,7 @@ use holdfast_persistence::Persistence;
 use holdfast_replication::Replication;
 use parking_lot::Mutex;
 
-use handover::HandOver;
+use failover::ManualFailover;
 
 pub use start::{attach, start};
 
@@ -83,7 +83,7 @@ pub struct Cluster {
     /// The replicas that replies wait for.
     pub in_sync: in_sync::watch::Watch,
     /// Manual failover state.
-    pub hand_over: Arc<HandOver>,
+    pub manual_failover: Arc<ManualFailover>,
     /// True if the data must be flushed because this node has left the cluster in which it was a replica.
     to_empty: AtomicBool,
     /// True while a proposal for the initial layout, or a report that it is built from, is in flight.
@@ -119,7 +119,7 @@ impl Cluster {
         replication: &Arc<Replication>,
         settings: Weak<dyn ApplySetting>,
         plane: Box<dyn ControlPlane>,
-        hand_over: Arc<HandOver>,
+        manual_failover: Arc<ManualFailover>,
     ) -> Self {
         Self {
             engine: Arc::clone(&replication.engine),
@@ -136,7 +136,7 @@ impl Cluster {
             migrations: migration::Migrations::default(),
             departed: Mutex::default(),
             in_sync: in_sync::watch::Watch::default(),
-            hand_over,
+            manual_failover,
             to_empty: AtomicBool::new(false),
             forming: AtomicBool::new(false),
             conversion: Mutex::default(),
@@ -163,17 +163,17 @@ impl Cluster {
         let view = self.view();
         let mut dead = self.dead_owners.lock();
         let is_dead = |owner| owner != view.me && self.plane().peer(owner).failed;
-        let shards = view.state.shards.values();
-        *dead = shards
-            .filter(|shard| is_dead(shard.primary) && view.state.has_slots(shard.id))
-            .map(|shard| {
-                let since = dead.get(&shard.primary).copied().unwrap_or(now_ms);
-                (shard.primary, since)
+        let node_groups = view.state.node_groups.values();
+        *dead = node_groups
+            .filter(|node_group| is_dead(node_group.primary) && view.state.has_slots(node_group.id))
+            .map(|node_group| {
+                let since = dead.get(&node_group.primary).copied().unwrap_or(now_ms);
+                (node_group.primary, since)
             })
             .collect();
-        let patience = config.int(Param::ClusterNodeTimeout);
-        let deserted = dead.values().any(|since| now_ms - since >= patience);
-        self.routing.set_deserted(deserted);
+        let time_limit = config.int(Param::ClusterNodeTimeout);
+        let has_dead_owner = dead.values().any(|since| now_ms - since >= time_limit);
+        self.routing.set_dead_owner(has_dead_owner);
         self.tell_state(config, &view);
     }
 

@@ -16,7 +16,7 @@ use holdfast_engine::registry::{Registry, Run};
 use holdfast_engine::routing::endpoint;
 use holdfast_engine::routing::waiters::{has, redirection};
 use holdfast_engine::worker::Worker;
-use holdfast_replication::{Role, replica};
+use holdfast_replication::{ConfiguredRole, replica};
 use holdfast_resp::OwnedFrame;
 use holdfast_storage::keyspace::ShardSet;
 use holdfast_storage::slot::key_slot;
@@ -51,7 +51,7 @@ pub fn to_view(cluster: &Arc<Cluster>) {
     );
     if let Some(before) = &before {
         note_departed(cluster, before, &view);
-        let was_replica = before.my_shard().is_some() && !before.is_primary();
+        let was_replica = before.my_node_group().is_some() && !before.is_primary();
         if was_replica && before.state.cluster != view.state.cluster && view.is_primary() {
             cluster.to_empty.store(true, Ordering::Release);
         }
@@ -82,7 +82,7 @@ pub fn to_view(cluster: &Arc<Cluster>) {
 
 /// Starts replicating from the node group's primary, or stops replicating if this node is the primary.
 fn to_role(cluster: &Arc<Cluster>, before: Option<&View>, view: &View) {
-    let Some(shard) = view.my_shard() else {
+    let Some(shard) = view.my_node_group() else {
         return;
     };
     let by_tls = cluster.engine.config.flag(Param::TlsReplication);
@@ -91,7 +91,7 @@ fn to_role(cluster: &Arc<Cluster>, before: Option<&View>, view: &View) {
         .nodes
         .get(&shard.primary)
         .filter(|node| node.id != view.me);
-    let wanted = primary.map_or(Role::Primary, |node| Role::Replica {
+    let wanted = primary.map_or(ConfiguredRole::Primary, |node| ConfiguredRole::Replica {
         host: node.endpoint.ip.clone(),
         port: endpoint::port(&node.endpoint, by_tls),
         node: Some(node.id),
@@ -102,20 +102,20 @@ fn to_role(cluster: &Arc<Cluster>, before: Option<&View>, view: &View) {
     let mut all = cluster.engine.keyspace.lock(&ShardSet::All);
     let functions = cluster.engine.scripts.libraries.change();
     match wanted {
-        Role::Primary => {
+        ConfiguredRole::Primary => {
             if replica::unfollow(&cluster.replication, &mut all, &functions) {
                 // This must precede any reply, because the other in-sync replicas may lack data that this node has.
                 in_sync::watch::refresh(cluster);
                 tracing::info!("I'm the primary of my shard now");
             }
         }
-        Role::Replica { host, port, node } => {
+        ConfiguredRole::Replica { host, port, node } => {
             tracing::info!(
                 "This node is a replica of node {} ({host}:{port}) now",
                 shard.primary
             );
             if before
-                .and_then(View::my_shard)
+                .and_then(View::my_node_group)
                 .is_some_and(|before| before.id != shard.id)
             {
                 cluster.replication.follower.forget_data(&mut all);
@@ -281,7 +281,7 @@ fn empty(cluster: &Arc<Cluster>, w: &mut Worker) {
 /// returns.
 fn remove_strays(cluster: &Arc<Cluster>, w: &mut Worker) {
     let view = cluster.view();
-    let follows = view.my_shard().is_some() && !view.is_primary();
+    let follows = view.my_node_group().is_some() && !view.is_primary();
     if !follows && !cluster.plane().lease_holds() {
         return; // what this node knows may be old
     }

@@ -1,13 +1,13 @@
 //! Parses the directive `cluster-seeds`.
 
 use holdfast_config::{Config, Param};
-use holdfast_consensus::engine::Address;
+use holdfast_consensus::engine::BusAddress;
 
 /// Parses `cluster-seeds`.
 ///
 /// # Errors
 /// Returns a message for the operator.
-pub fn seeds(config: &Config) -> Result<Vec<Address>, String> {
+pub fn seeds(config: &Config) -> Result<Vec<BusAddress>, String> {
     let text = String::from_utf8_lossy(&config.text(Param::ClusterSeeds)).into_owned();
     text.split([',', ' '])
         .filter(|word| !word.is_empty())
@@ -21,7 +21,7 @@ pub fn seeds(config: &Config) -> Result<Vec<Address>, String> {
             let port = port
                 .checked_add(holdfast_engine::routing::BUS_OFFSET)
                 .ok_or_else(|| format!("cluster-seeds: the bus port of '{word}' would be above 65535"))?;
-            Ok(Address {
+            Ok(BusAddress {
                 host: host.trim_matches(['[', ']']).to_owned(),
                 port,
             })

@@ -4,15 +4,15 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use holdfast_config::Param;
-use holdfast_consensus::engine::Event;
+use holdfast_consensus::engine::ConsensusEvent;
 use holdfast_engine::changes::{ChangeContext, ChangeListener};
 use holdfast_engine::routing::failover_time;
 use holdfast_engine::routing::plane::ControlPlane;
-use holdfast_replication::primary::Attached;
+use holdfast_replication::primary::AttachedReplica;
 use holdfast_replication::{ClusterHooks, Replication};
 use tokio::sync::Notify;
 
-use super::handover::{self, HandOver, Wish};
+use super::failover::{self, FailoverRequest, ManualFailover};
 use super::{ApplySetting, Cluster, convert, form, group, in_sync, react};
 
 /// Maximum interval between data status reports to the control plane.
@@ -39,24 +39,25 @@ pub fn start(
     let path = std::path::absolute(&name)
         .map_err(|error| format!("The cluster configuration file {name}: {error}"))?;
     let changed = Arc::new(Notify::new());
-    let hand_over = Arc::<HandOver>::default();
-    let (notify, wishes) = (Arc::clone(&changed), Arc::clone(&hand_over));
-    let told = move |event: &Event| match event {
-        Event::HandOver { to, epoch, offset } => wishes.asked(Wish {
+    let manual_failover = Arc::<ManualFailover>::default();
+    let (notify, requests) = (Arc::clone(&changed), Arc::clone(&manual_failover));
+    let told = move |event: &ConsensusEvent| match event {
+        ConsensusEvent::ManualFailover { to, epoch, offset } => requests.asked(FailoverRequest {
             to: *to,
             epoch: *epoch,
             offset: *offset,
         }),
-        Event::Offer { epoch } => wishes.offered(*epoch),
+        ConsensusEvent::Offer { epoch } => requests.offered(*epoch),
         _ => notify.notify_one(),
     };
     let conversion = convert::begin(&path)?;
-    let plane = group::Group::start(engine, &path, conversion.as_ref(), told).inspect_err(|_| {
-        if let Some(conversion) = &conversion {
-            conversion.undo(&path);
-        }
-    })?;
-    let cluster = attach(replication, settings, Box::new(plane), hand_over);
+    let plane =
+        group::RaftControlPlane::start(engine, &path, conversion.as_ref(), told).inspect_err(|_| {
+            if let Some(conversion) = &conversion {
+                conversion.undo(&path);
+            }
+        })?;
+    let cluster = attach(replication, settings, Box::new(plane), manual_failover);
     *cluster.conversion.lock() = conversion.map(Arc::new);
     form::warn(&cluster);
     follow(&cluster, changed)?;
@@ -71,9 +72,9 @@ pub fn attach(
     replication: &Arc<Replication>,
     settings: Weak<dyn ApplySetting>,
     plane: Box<dyn ControlPlane>,
-    hand_over: Arc<HandOver>,
+    manual_failover: Arc<ManualFailover>,
 ) -> Arc<Cluster> {
-    let cluster = Arc::new(Cluster::new(replication, settings, plane, hand_over));
+    let cluster = Arc::new(Cluster::new(replication, settings, plane, manual_failover));
     let is_first = cluster.engine.routing.set(Arc::clone(&cluster.routing)).is_ok()
         && replication.hooks.set(Arc::<Cluster>::downgrade(&cluster)).is_ok();
     assert!(is_first, "a server is a node of one cluster");
@@ -89,7 +90,7 @@ impl ChangeListener for Cluster {
 }
 
 impl ClusterHooks for Cluster {
-    fn acknowledged(&self, replica: &Arc<Attached>) {
+    fn acknowledged(&self, replica: &Arc<AttachedReplica>) {
         in_sync::watch::acknowledged(self, replica);
     }
 
@@ -107,7 +108,7 @@ fn follow(cluster: &Arc<Cluster>, changed: Arc<Notify>) -> Result<(), String> {
             return; // cron follows the view, too, if later
         };
         runtime.block_on(async {
-            let hand_over = &cluster.hand_over;
+            let manual_failover = &cluster.manual_failover;
             let mut reports =
                 tokio::time::interval(MAX_REPORT_INTERVAL.min(failover_time(&cluster.engine.config) / 20));
             reports.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -116,12 +117,12 @@ fn follow(cluster: &Arc<Cluster>, changed: Arc<Notify>) -> Result<(), String> {
                     _ = reports.tick() => {
                         in_sync::watch::look(&cluster);
                         react::report(&cluster);
-                        handover::look(&cluster);
+                        failover::look(&cluster);
                     }
-                    () = hand_over.changed.notified() => handover::look(&cluster),
+                    () = manual_failover.changed.notified() => failover::look(&cluster),
                     () = changed.notified() => {
                         react::to_view(&cluster);
-                        handover::look(&cluster);
+                        failover::look(&cluster);
                     }
                     () = cluster.engine.shutdown.cancelled() => return,
                 }

@@ -54,7 +54,7 @@ fn remove(engine: &Engine, w: &mut Worker, found: &mut Found, wanted: impl Fn(u1
         .map(|(_, key)| &**key)
         .filter(|key| !wanted(key_slot(key)))
         .collect();
-    w.note_trackers();
+    w.collect_changed_keys();
     execute::delete_keys(w, db, &keys, &mut locked);
     drop(locked);
     execute::react(w);

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use holdfast_consensus::engine::Seeds;
-use holdfast_consensus::state::{Applied, ClusterState, Endpoint, Entry, Newcomer, View, ViewCell};
-use holdfast_consensus::{ClusterId, NodeId, ShardId, SlotSet};
-use holdfast_engine::routing::plane::{ControlPlane, GroupStatus, Link, PeerStatus, Pending, PlaneError};
+use holdfast_consensus::state::{Applied, ClusterEntry, ClusterState, Endpoint, Newcomer, View, ViewCell};
+use holdfast_consensus::{ClusterId, NodeGroupId, NodeId, SlotSet};
+use holdfast_engine::routing::plane::{BusLink, ControlPlane, GroupStatus, PeerStatus, Pending, PlaneError};
 use parking_lot::Mutex;
 use rand::Rng;
 
@@ -44,7 +44,7 @@ impl Agreed {
         Self::new(me, state, Arc::new(AtomicU64::new(EVER)))
     }
 
-    fn change(&self, entry: &Entry) -> Result<Applied, PlaneError> {
+    fn change(&self, entry: &ClusterEntry) -> Result<Applied, PlaneError> {
         let _one_at_a_time = self.changing.lock();
         let view = self.view.get();
         let mut state = (*view.state).clone();
@@ -64,7 +64,7 @@ fn found(id: Option<NodeId>) -> (NodeId, ClusterState) {
         id: me,
         raft_id: rng.random_range(1..=u64::MAX),
         endpoint: Endpoint::default(),
-        shard: ShardId::from_bytes(rng.random()),
+        node_group: NodeGroupId::from_bytes(rng.random()),
         slots: SlotSet::new(),
     };
     let state = ClusterState::founded(ClusterId::from_bytes(rng.random()), founder)
@@ -81,7 +81,7 @@ impl ControlPlane for Agreed {
         &self.view
     }
 
-    fn propose(&self, entry: Entry) -> Pending<Applied> {
+    fn propose(&self, entry: ClusterEntry) -> Pending<Applied> {
         now(self.change(&entry))
     }
 
@@ -110,7 +110,7 @@ impl ControlPlane for Agreed {
         PeerStatus::default()
     }
 
-    fn links(&self) -> Vec<Link> {
+    fn links(&self) -> Vec<BusLink> {
         Vec::new()
     }
 
@@ -143,7 +143,7 @@ impl ControlPlane for Agreed {
             .is_ok()
     }
 
-    fn hand_over(&self, _: u64, _: u64) {}
+    fn manual_failover(&self, _: u64, _: u64) {}
 
     fn publish(&self, _: &[u8], _: &[u8], _: bool) {}
 
@@ -153,7 +153,7 @@ impl ControlPlane for Agreed {
 
     fn offer(&self, _: NodeId) {}
 
-    fn resign(&self) {}
+    fn step_down(&self) {}
 
     fn set_endpoint(&self, _: Endpoint) {}
 

@@ -84,19 +84,19 @@ impl<'a> Args<'a> {
     }
 
     /// Returns a cursor at argument `i`.
-    pub fn cursor(&self, i: usize) -> Cursor<'a> {
-        Cursor { frame: self.0, at: i }
+    pub fn cursor(&self, i: usize) -> ArgCursor<'a> {
+        ArgCursor { frame: self.0, at: i }
     }
 }
 
 /// Reads arguments one by one.
 #[derive(Clone, Debug)]
-pub struct Cursor<'a> {
+pub struct ArgCursor<'a> {
     frame: Frame<'a>,
     at: usize,
 }
 
-impl<'a> Cursor<'a> {
+impl<'a> ArgCursor<'a> {
     /// Returns the index of the next argument.
     pub fn at(&self) -> usize {
         self.at
@@ -146,7 +146,7 @@ impl<'a> Cursor<'a> {
     }
 }
 
-impl<'a> Iterator for Cursor<'a> {
+impl<'a> Iterator for ArgCursor<'a> {
     type Item = &'a [u8];
     fn next(&mut self) -> Option<&'a [u8]> {
         let a = self.frame.get(self.at)?;

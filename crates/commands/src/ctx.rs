@@ -31,12 +31,12 @@ pub enum Outcome {
     /// The handler wrote its reply.
     Done,
     /// The handler wrote nothing and the client blocks. The command runs again when one of the keys is created.
-    Block(Wait),
+    Block(KeyWait),
 }
 
 /// The condition that a blocked client waits for.
 #[derive(Debug, PartialEq)]
-pub struct Wait {
+pub struct KeyWait {
     /// Argument indices of the keys to block on.
     pub keys: std::ops::Range<usize>,
     /// Time until the client receives `on_timeout`, in ms. `None` waits forever.
@@ -54,8 +54,8 @@ pub struct Wait {
     pub retry_ms: Option<u64>,
 }
 
-impl Wait {
-    /// The [`Wait::needs`] of a command that is satisfied by any value of the right type.
+impl KeyWait {
+    /// The [`KeyWait::needs`] of a command that is satisfied by any value of the right type.
     pub const ANY_VALUE: u64 = 0;
 }
 

@@ -6,12 +6,12 @@
 use std::fmt::Write as _;
 
 use crate::introspect::Listed;
-use crate::spec::{Group, Spec};
+use crate::spec::{CommandGroup, Spec};
 
 /// Renders docs/commands.md for `commands`, with one table per group. Commands are sorted by name, and subcommands
 /// appear under their container.
 pub fn commands_page(commands: &[Listed<'_>]) -> String {
-    let mut groups: Vec<Group> = commands.iter().map(|listed| listed.spec.group).collect();
+    let mut groups: Vec<CommandGroup> = commands.iter().map(|listed| listed.spec.group).collect();
     groups.sort();
     groups.dedup();
     let total: usize = commands.iter().map(|listed| 1 + listed.subcommands.len()).sum();
@@ -69,21 +69,21 @@ mod tests {
             name: "get",
             arity: 2,
             flags: flags!(Flags: READONLY, FAST),
-            group: Group::String,
+            group: CommandGroup::String,
             summary: "Returns a string.",
             ..Spec::DEFAULT
         };
         let container = Spec {
             name: "client",
             arity: -2,
-            group: Group::Connection,
+            group: CommandGroup::Connection,
             summary: "Container.",
             ..Spec::DEFAULT
         };
         let sub = Spec {
             name: "client|id",
             arity: 2,
-            group: Group::Connection,
+            group: CommandGroup::Connection,
             since: "5.0.0",
             summary: "Returns the id.",
             deprecated: Some(Deprecated {

@@ -9,7 +9,7 @@ pub mod command;
 use holdfast_resp::Reply;
 
 use crate::key_positions::{Argv, KeyRefs, find_keys};
-use crate::spec::{Arg, ArgKind, Begin, Find, Flags, KeyFlags, KeySpec, Spec};
+use crate::spec::{Arg, ArgKind, BeginSearch, Find, Flags, KeyFlags, KeySpec, Spec};
 
 /// A command with its subcommands.
 #[derive(Debug, Clone)]
@@ -50,7 +50,7 @@ pub fn legacy_range(keys: &[KeySpec]) -> (i64, i64, i64) {
     let mut joined: Option<(i64, i64, i64)> = None;
     for key in keys {
         let (
-            Begin::Index(first),
+            BeginSearch::Index(first),
             Find::Range {
                 last,
                 step,
@@ -120,8 +120,8 @@ fn write_key_spec(reply: &mut Reply, key: &KeySpec) {
     write_names(reply, key.flags.names());
     reply.bulk(b"begin_search");
     match key.begin {
-        Begin::Index(index) => write_spec_type(reply, "index", &[("index", i64::from(index))]),
-        Begin::Keyword(word, from) => {
+        BeginSearch::Index(index) => write_spec_type(reply, "index", &[("index", i64::from(index))]),
+        BeginSearch::Keyword(word, from) => {
             reply.map(2);
             text(reply, "type", "keyword");
             reply.bulk(b"spec");
@@ -129,7 +129,7 @@ fn write_key_spec(reply: &mut Reply, key: &KeySpec) {
             text(reply, "keyword", word);
             int(reply, "startfrom", i64::from(from));
         }
-        Begin::Unknown => write_spec_type(reply, "unknown", &[]),
+        BeginSearch::Unknown => write_spec_type(reply, "unknown", &[]),
     }
     reply.bulk(b"find_keys");
     match key.find {

@@ -9,7 +9,7 @@ use holdfast_resp::{Frame, parse_i64};
 use smallvec::SmallVec;
 
 use crate::flags;
-use crate::spec::{Begin, Find, Flags, KeyFlags, KeySpec, Spec};
+use crate::spec::{BeginSearch, Find, Flags, KeyFlags, KeySpec, Spec};
 
 /// A command's arguments, including the command and subcommand names, independent of their memory layout.
 pub trait Argv {
@@ -83,7 +83,7 @@ pub fn find_keys<V: Argv + ?Sized>(spec: &Spec, argv: &V, keys: &mut KeyRefs) ->
         [
             KeySpec {
                 flags,
-                begin: Begin::Index(first),
+                begin: BeginSearch::Index(first),
                 find: Find::Range { last: 0, .. },
                 ..
             },
@@ -159,10 +159,10 @@ fn find_by_spec<V: Argv + ?Sized>(
     }
 }
 
-fn begin_of<V: Argv + ?Sized>(begin: Begin, argv: &V) -> Option<usize> {
+fn begin_of<V: Argv + ?Sized>(begin: BeginSearch, argv: &V) -> Option<usize> {
     match begin {
-        Begin::Index(index) => Some(usize::from(index)),
-        Begin::Keyword(word, from) => {
+        BeginSearch::Index(index) => Some(usize::from(index)),
+        BeginSearch::Keyword(word, from) => {
             let is_word = |&i: &usize| argv.arg(i).eq_ignore_ascii_case(word.as_bytes());
             let argc = argv.argc();
             let found = if from >= 0 {
@@ -175,7 +175,7 @@ fn begin_of<V: Argv + ?Sized>(begin: Begin, argv: &V) -> Option<usize> {
             // No key can follow a keyword that is the last argument.
             found.map(|i| i + 1).filter(|&i| i < argc)
         }
-        Begin::Unknown => None,
+        BeginSearch::Unknown => None,
     }
 }
 

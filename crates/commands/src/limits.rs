@@ -40,8 +40,8 @@ pub struct Limits {
 
 impl Limits {
     /// Returns the limits that determine the encoding of a value decoded from RDB.
-    pub fn rdb(&self) -> holdfast_rdb::Limits {
-        holdfast_rdb::Limits {
+    pub fn rdb(&self) -> holdfast_rdb::EncodingLimits {
+        holdfast_rdb::EncodingLimits {
             list: self.list,
             set: self.set,
             hash: self.hash,

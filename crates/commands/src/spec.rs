@@ -19,7 +19,7 @@ pub struct Spec {
     /// Positions of the keys in the arguments.
     pub keys: &'static [KeySpec],
     /// The group shown by COMMAND DOCS.
-    pub group: Group,
+    pub group: CommandGroup,
     /// First Redis version with this command.
     pub since: &'static str,
     /// A one-sentence description.
@@ -222,7 +222,7 @@ macro_rules! flags {
 /// Group of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[allow(missing_docs)]
-pub enum Group {
+pub enum CommandGroup {
     Bitmap,
     Cluster,
     Connection,
@@ -242,7 +242,7 @@ pub enum Group {
     Transactions,
 }
 
-impl Group {
+impl CommandGroup {
     /// Returns the name that COMMAND DOCS uses.
     pub const fn name(self) -> &'static str {
         match self {
@@ -275,14 +275,14 @@ pub struct KeySpec {
     /// How the command accesses these keys.
     pub flags: KeyFlags,
     /// Where the search begins.
-    pub begin: Begin,
+    pub begin: BeginSearch,
     /// How keys are found from there.
     pub find: Find,
 }
 
 /// The starting point of the search for keys.
 #[derive(Debug, Clone, Copy)]
-pub enum Begin {
+pub enum BeginSearch {
     /// At this argument (the command's name is 0).
     Index(u8),
     /// After the given keyword, which is searched for from the given index. A negative index searches backward from the
@@ -473,7 +473,7 @@ impl KeySpec {
         Self {
             notes: "",
             flags,
-            begin: Begin::Index(first),
+            begin: BeginSearch::Index(first),
             find: Find::Range { last, step, limit: 0 },
         }
     }
@@ -482,7 +482,7 @@ impl KeySpec {
         Self {
             notes: "",
             flags,
-            begin: Begin::Index(num),
+            begin: BeginSearch::Index(num),
             find: Find::KeyNum {
                 num: 0,
                 first: 1,
@@ -500,7 +500,7 @@ impl Spec {
         flags: Flags::NONE,
         acl: Acl::NONE,
         keys: &[],
-        group: Group::Generic,
+        group: CommandGroup::Generic,
         since: "1.0.0",
         summary: "",
         complexity: "",

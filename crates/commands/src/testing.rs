@@ -7,7 +7,7 @@
 
 #![allow(dead_code, reason = "a tool box: not every tool is in use at every time")]
 
-use holdfast_resp::{OwnedFrame, Proto, Reply, Value, decode_value, encode_command, split_args};
+use holdfast_resp::{OwnedFrame, Proto, Reply, RespValue, decode_value, encode_command, split_args};
 use holdfast_storage::data::{Data, OnExpired};
 use holdfast_storage::effects::{Class, Effects};
 use holdfast_storage::keyspace::{Keyspace, ShardSet};
@@ -15,7 +15,7 @@ use rand::SeedableRng;
 use rand::rngs::SmallRng;
 
 use crate::args::Args;
-use crate::ctx::{Command, Ctx, Outcome, Propagation, Wait};
+use crate::ctx::{Command, Ctx, KeyWait, Outcome, Propagation};
 use crate::error::CmdError;
 use crate::key_positions::{KeyRefs, find_keys, needs_all_shards};
 use crate::limits::Limits;
@@ -51,7 +51,7 @@ pub(crate) enum Ran {
     /// The bytes of its reply.
     Replied(Vec<u8>),
     /// The client waits.
-    Waits(Wait),
+    Waits(KeyWait),
 }
 
 impl Fixture {
@@ -111,7 +111,7 @@ impl Fixture {
     }
 
     /// Runs a line and decodes its reply.
-    pub(crate) fn value(&mut self, line: &str) -> Value {
+    pub(crate) fn value(&mut self, line: &str) -> RespValue {
         let argv = split_args(line.as_bytes()).expect("balanced quotes");
         let argv: Vec<&[u8]> = argv.iter().map(Vec::as_slice).collect();
         match self.execute(&argv) {
@@ -122,13 +122,13 @@ impl Fixture {
 
     /// Runs a line that replies with an array or set, and returns the strings sorted.
     pub(crate) fn sorted(&mut self, line: &str) -> Vec<String> {
-        let (Value::Array(elements) | Value::Set(elements)) = self.value(line) else {
+        let (RespValue::Array(elements) | RespValue::Set(elements)) = self.value(line) else {
             panic!("{line:?} answers no array");
         };
         let mut texts: Vec<String> = elements
             .into_iter()
             .map(|element| match element {
-                Value::Bulk(bytes) => bytes.escape_ascii().to_string(),
+                RespValue::Bulk(bytes) => bytes.escape_ascii().to_string(),
                 other => other.to_string(),
             })
             .collect();
@@ -163,11 +163,11 @@ impl Fixture {
         let bytes = std::mem::take(&mut self.log);
         let (mut rest, mut lines) = (&bytes[..], Vec::new());
         while let Some((value, len)) = decode_value(rest).expect("commands") {
-            let Value::Array(words) = value else {
+            let RespValue::Array(words) = value else {
                 panic!("a command is an array");
             };
-            let word = |w: &Value| match w {
-                Value::Bulk(bytes) => bytes.escape_ascii().to_string(),
+            let word = |w: &RespValue| match w {
+                RespValue::Bulk(bytes) => bytes.escape_ascii().to_string(),
                 other => panic!("a word is a string, not {other:?}"),
             };
             lines.push(words.iter().map(word).collect::<Vec<_>>().join(" "));

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 
 use super::choices::*;
-use super::composite::{self, ClientClass, OutputLimit, SavePoint};
+use super::composite::{self, OutputClass, OutputLimit, SavePoint};
 use super::{Config, Param};
 
 macro_rules! flags {
@@ -103,7 +103,7 @@ impl Config {
     }
 
     /// Returns the output buffer limits for a client class, without taking a lock.
-    pub fn client_output_limit(&self, class: ClientClass) -> OutputLimit {
+    pub fn client_output_limit(&self, class: OutputClass) -> OutputLimit {
         let cells = &self.limits[class as usize];
         OutputLimit {
             hard_bytes: cells[0].load(Ordering::Relaxed),

@@ -8,7 +8,7 @@ use std::io::Read;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-use super::file::{LoadError, Settings, UserCheck};
+use super::file::{ConfigError, Settings, UserCheck};
 use super::{Config, words};
 
 /// The action requested on the command line.
@@ -36,7 +36,7 @@ pub fn parse_command_line(
     args: &[OsString],
     stdin: &mut dyn Read,
     user_check: UserCheck,
-) -> Result<Invocation, LoadError> {
+) -> Result<Invocation, ConfigError> {
     match args.first().map(|arg| arg.as_bytes()) {
         Some(b"-v" | b"--version") => return Ok(Invocation::Version),
         Some(b"-h" | b"--help") => return Ok(Invocation::Help),

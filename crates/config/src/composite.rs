@@ -3,7 +3,7 @@
 //! Each is stored as its canonical text (as CONFIG GET prints it). The parsers accept both that text and arguments from
 //! a configuration file.
 
-use super::value::{Value, ValueError, memory, print_memory, strict_integer};
+use super::value::{ConfigValue, ValueError, memory, print_memory, strict_integer};
 use super::words;
 
 /// A rule to save a snapshot once `changes` keys have changed and `seconds` have passed since the last one.
@@ -28,7 +28,7 @@ pub struct OutputLimit {
 
 /// The client classes, each with its own output limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ClientClass {
+pub enum OutputClass {
     /// Clients that are neither replicas nor subscribers.
     Normal,
     /// Replicas of this server.
@@ -37,15 +37,15 @@ pub enum ClientClass {
     Pubsub,
 }
 
-impl ClientClass {
+impl OutputClass {
     /// Every class, in the order of CONFIG GET.
-    pub const ALL: [ClientClass; 3] = [ClientClass::Normal, ClientClass::Replica, ClientClass::Pubsub];
+    pub const ALL: [OutputClass; 3] = [OutputClass::Normal, OutputClass::Replica, OutputClass::Pubsub];
 
     fn find(word: &[u8]) -> Option<Self> {
         match word.to_ascii_lowercase().as_slice() {
-            b"normal" => Some(ClientClass::Normal),
-            b"slave" | b"replica" => Some(ClientClass::Replica),
-            b"pubsub" => Some(ClientClass::Pubsub),
+            b"normal" => Some(OutputClass::Normal),
+            b"slave" | b"replica" => Some(OutputClass::Replica),
+            b"pubsub" => Some(OutputClass::Pubsub),
             _ => None,
         }
     }
@@ -106,7 +106,7 @@ pub fn save_lines(text: &[u8]) -> Vec<Vec<u8>> {
         .collect()
 }
 
-/// Parses output limits from canonical text, in the order of [`ClientClass::ALL`].
+/// Parses output limits from canonical text, in the order of [`OutputClass::ALL`].
 pub fn output_limits(text: &[u8]) -> [OutputLimit; 3] {
     let mut limits = [OutputLimit::default(); 3];
     // Canonical text always parses. If it did not, the result would be no limits.
@@ -115,10 +115,10 @@ pub fn output_limits(text: &[u8]) -> [OutputLimit; 3] {
 }
 
 /// Applies the four-argument groups in `args` to `current` and returns the canonical text.
-pub fn merge_limits(current: &Value, args: &[&[u8]]) -> Result<Vec<u8>, ValueError> {
+pub fn merge_limits(current: &ConfigValue, args: &[&[u8]]) -> Result<Vec<u8>, ValueError> {
     let mut limits = match current {
-        Value::Text(text) => output_limits(text),
-        Value::Int(_) => Default::default(),
+        ConfigValue::Text(text) => output_limits(text),
+        ConfigValue::Int(_) => Default::default(),
     };
     if !matches!(args, [b""]) {
         apply_limits(&mut limits, args)?;
@@ -142,7 +142,7 @@ fn apply_limits(limits: &mut [OutputLimit; 3], args: &[&[u8]]) -> Result<(), Val
         return Err(ValueError::LimitWordCount);
     }
     for quadruple in args.chunks_exact(4) {
-        let class = ClientClass::find(quadruple[0]).ok_or(ValueError::LimitClass)?;
+        let class = OutputClass::find(quadruple[0]).ok_or(ValueError::LimitClass)?;
         let bytes = |word| memory(word).ok_or(ValueError::LimitValue);
         let seconds = number(quadruple[3]).filter(|&seconds| seconds <= i64::MAX as u64);
         limits[class as usize] = OutputLimit {

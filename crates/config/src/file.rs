@@ -12,9 +12,9 @@ use holdfast_storage::glob;
 
 use super::composite;
 use super::params::{DROPPED, Param};
-use super::row::Kind;
+use super::row::DirectiveKind;
 use super::set::split_argument;
-use super::value::{self, Value};
+use super::value::{self, ConfigValue};
 
 /// Checks the words of a `user` directive. The caller supplies it, because the rules name commands.
 pub type UserCheck = fn(&[Vec<u8>]) -> Result<(), String>;
@@ -28,7 +28,7 @@ const BAD_DIRECTIVE: &str = "Bad directive or wrong number of arguments";
 
 /// The reason the configuration could not be read. Its display text is meant for standard error.
 #[derive(Debug, thiserror::Error)]
-pub enum LoadError {
+pub enum ConfigError {
     /// A file could not be read.
     #[error("Fatal error, can't open config file '{}': {reason}", path.display())]
     Unreadable {
@@ -64,8 +64,8 @@ pub enum LoadError {
 /// The merged settings from files and the command line, from which a `Config` is built.
 pub struct Settings {
     pub(super) user_check: Option<UserCheck>,
-    pub(super) values: Vec<Value>,
-    pub(super) defaults: Vec<Value>,
+    pub(super) values: Vec<ConfigValue>,
+    pub(super) defaults: Vec<ConfigValue>,
     pub(super) lines: Vec<(Param, Vec<Vec<u8>>)>,
     pub(super) included: Vec<Param>,
     pub(super) file: Option<PathBuf>,
@@ -92,7 +92,7 @@ impl Default for Settings {
 
 impl Settings {
     /// Creates initial settings from previously computed defaults.
-    pub(super) fn starting_with(defaults: Vec<Value>) -> Self {
+    pub(super) fn starting_with(defaults: Vec<ConfigValue>) -> Self {
         Settings {
             user_check: None,
             values: defaults.clone(),
@@ -107,18 +107,18 @@ impl Settings {
 }
 
 /// Returns the parsed default of a directive.
-fn default_value(param: Param) -> Value {
+fn default_value(param: Param) -> ConfigValue {
     let row = param.row();
     let empty = if row.kind.is_number() {
-        Value::Int(0)
+        ConfigValue::Int(0)
     } else {
-        Value::text(Vec::new())
+        ConfigValue::text(Vec::new())
     };
     let text = row.default_text();
     let args = split_argument(row.kind.takes_words(), text.as_bytes());
     // A test ensures that every default parses, but the startup directory may no longer exist. In that case, keep the
     // default as written.
-    value::parse(row, &args, &empty).unwrap_or_else(|_| Value::text(text.as_bytes()))
+    value::parse(row, &args, &empty).unwrap_or_else(|_| ConfigValue::text(text.as_bytes()))
 }
 
 impl Settings {
@@ -126,7 +126,7 @@ impl Settings {
     ///
     /// # Errors
     /// Returns the same errors as [`Settings::read_file`].
-    pub(super) fn read_text_of(&mut self, path: &Path, text: &[u8]) -> Result<(), LoadError> {
+    pub(super) fn read_text_of(&mut self, path: &Path, text: &[u8]) -> Result<(), ConfigError> {
         self.open
             .push(std::fs::canonicalize(path).unwrap_or_else(|_| path.to_path_buf()));
         let read = self.read_text(&format!("configuration file {}", path.display()), text);
@@ -138,7 +138,7 @@ impl Settings {
     ///
     /// # Errors
     /// Returns an error if the file or an included file cannot be read or has an invalid line.
-    pub fn read_file(&mut self, path: &Path) -> Result<(), LoadError> {
+    pub fn read_file(&mut self, path: &Path) -> Result<(), ConfigError> {
         let path = std::path::absolute(path).unwrap_or_else(|_| path.to_path_buf());
         self.file = Some(path.clone());
         self.read_path(&path)
@@ -148,7 +148,7 @@ impl Settings {
     ///
     /// # Errors
     /// Returns an error if the stream cannot be read or has an invalid line.
-    pub fn read_stream(&mut self, stream: &mut dyn Read) -> Result<(), LoadError> {
+    pub fn read_stream(&mut self, stream: &mut dyn Read) -> Result<(), ConfigError> {
         let text = read_all(stream, Path::new("-"))?;
         self.read_text("standard input", &text)
     }
@@ -157,14 +157,14 @@ impl Settings {
     ///
     /// # Errors
     /// Returns an error if a line is invalid.
-    pub fn read_text(&mut self, source_name: &str, text: &[u8]) -> Result<(), LoadError> {
+    pub fn read_text(&mut self, source_name: &str, text: &[u8]) -> Result<(), ConfigError> {
         for (index, line) in text.split(|&byte| byte == b'\n').enumerate() {
             let line = line.trim_ascii();
             if line.is_empty() || line[0] == b'#' {
                 continue;
             }
             self.read_line(line).map_err(|fault| match fault {
-                Fault::Line(reason) => LoadError::Line {
+                Fault::Line(reason) => ConfigError::Line {
                     source_name: source_name.to_owned(),
                     line: index + 1,
                     text: line.to_vec(),
@@ -180,19 +180,19 @@ impl Settings {
     ///
     /// # Errors
     /// Returns an error if settings conflict.
-    pub fn check(&self) -> Result<(), LoadError> {
-        let cluster = self.values[Param::ClusterEnabled as usize] == Value::Int(1);
-        let replica = self.values[Param::Replicaof as usize] != Value::text(Vec::new());
+    pub fn check(&self) -> Result<(), ConfigError> {
+        let cluster = self.values[Param::ClusterEnabled as usize] == ConfigValue::Int(1);
+        let replica = self.values[Param::Replicaof as usize] != ConfigValue::text(Vec::new());
         if cluster && replica {
-            return Err(LoadError::Contradiction {
+            return Err(ConfigError::Contradiction {
                 reason: "replicaof directive not allowed in cluster mode",
             });
         }
         Ok(())
     }
 
-    fn read_path(&mut self, path: &Path) -> Result<(), LoadError> {
-        let unreadable = |error: std::io::Error| LoadError::Unreadable {
+    fn read_path(&mut self, path: &Path) -> Result<(), ConfigError> {
+        let unreadable = |error: std::io::Error| ConfigError::Unreadable {
             path: path.to_path_buf(),
             reason: error_text(&error),
         };
@@ -217,7 +217,7 @@ impl Settings {
         let Some(param) = Param::find(name) else {
             return unknown(name, args.len());
         };
-        if let Kind::Lines { min_words, max_words } = param.row().kind {
+        if let DirectiveKind::Lines { min_words, max_words } = param.row().kind {
             if args.len() < min_words || args.len() > max_words {
                 return Err(Fault::line(BAD_DIRECTIVE));
             }
@@ -270,15 +270,17 @@ impl Settings {
     }
 
     /// Appends save points to those from earlier lines. An empty value clears them.
-    fn add_save_points(&mut self, new: Value, bare: bool) -> Result<Value, Fault> {
+    fn add_save_points(&mut self, new: ConfigValue, bare: bool) -> Result<ConfigValue, Fault> {
         if bare {
             return Err(Fault::line("wrong number of arguments"));
         }
         let known = &self.values[Param::Save as usize];
         let joined = match (known, &new) {
-            (Value::Text(old), Value::Text(new)) if self.save_seen && !old.is_empty() && !new.is_empty() => {
+            (ConfigValue::Text(old), ConfigValue::Text(new))
+                if self.save_seen && !old.is_empty() && !new.is_empty() =>
+            {
                 let points = [composite::save_points(old), composite::save_points(new)].concat();
-                Value::text(composite::save_text(&points))
+                ConfigValue::text(composite::save_text(&points))
             }
             _ => new,
         };
@@ -288,8 +290,8 @@ impl Settings {
 
     fn include(&mut self, pattern: &[u8]) -> Result<(), Fault> {
         let base = match &self.values[Param::Dir as usize] {
-            Value::Text(dir) => PathBuf::from(OsStr::from_bytes(dir)),
-            Value::Int(_) => PathBuf::new(),
+            ConfigValue::Text(dir) => PathBuf::from(OsStr::from_bytes(dir)),
+            ConfigValue::Int(_) => PathBuf::new(),
         };
         for path in expand(&base, pattern) {
             let real = std::fs::canonicalize(&path).unwrap_or_else(|_| path.clone());
@@ -309,7 +311,7 @@ impl Settings {
 /// An error in a line, or in a file that the line includes.
 enum Fault {
     Line(String),
-    Inner(Box<LoadError>),
+    Inner(Box<ConfigError>),
 }
 
 impl Fault {
@@ -331,8 +333,8 @@ fn unknown(name: &[u8], args: usize) -> Result<(), Fault> {
     Err(Fault::line(BAD_DIRECTIVE))
 }
 
-fn read_all(stream: &mut dyn Read, path: &Path) -> Result<Vec<u8>, LoadError> {
-    let unreadable = |reason: String| LoadError::Unreadable {
+fn read_all(stream: &mut dyn Read, path: &Path) -> Result<Vec<u8>, ConfigError> {
+    let unreadable = |reason: String| ConfigError::Unreadable {
         path: path.to_path_buf(),
         reason,
     };

@@ -8,14 +8,14 @@ use proptest::prelude::*;
 
 use super::*;
 
-fn read(text: &[u8]) -> Result<Config, LoadError> {
+fn read(text: &[u8]) -> Result<Config, ConfigError> {
     let mut settings = Settings::default();
     settings.read_text("test", text)?;
     settings.check()?;
     Ok(Config::from_settings(settings))
 }
 
-fn command_line(args: &[&str], stdin: &str) -> Result<Config, LoadError> {
+fn command_line(args: &[&str], stdin: &str) -> Result<Config, ConfigError> {
     let args: Vec<OsString> = args.iter().map(OsString::from).collect();
     match parse_command_line(&args, &mut stdin.as_bytes(), |_| Ok(()))? {
         Invocation::Run { config } => Ok(*config),
@@ -28,9 +28,9 @@ fn print(config: &Config, name: &str) -> String {
 }
 
 /// Extracts the line number, line text and reason from an error. Expected values come from redis-server 7.0.15.
-fn fault(result: Result<Config, LoadError>) -> (usize, String, String) {
+fn fault(result: Result<Config, ConfigError>) -> (usize, String, String) {
     match result.unwrap_err() {
-        LoadError::Line {
+        ConfigError::Line {
             line, text, reason, ..
         } => (line, String::from_utf8_lossy(&text).into_owned(), reason),
         other => panic!("{other}"),
@@ -241,7 +241,10 @@ fn includes_take_wildcards_and_relative_paths_and_end() {
     let config = read(main.as_bytes()).unwrap();
     assert_eq!((config.int(Param::Hz), config.int(Param::Timeout)), (2, 3));
     let main = format!("dir {}\ninclude nope.conf", dir.path().display());
-    assert!(matches!(read(main.as_bytes()), Err(LoadError::Unreadable { .. })));
+    assert!(matches!(
+        read(main.as_bytes()),
+        Err(ConfigError::Unreadable { .. })
+    ));
 
     let here = dir.path().display();
     write("one.conf", &format!("include {here}/two.conf"));
@@ -429,7 +432,7 @@ proptest! {
             text = config.rewritten(&text, None).unwrap();
             let again = read(&text).unwrap_or_else(|error| match error {
                 // Random input can enable both conflicting settings, which a real server never does.
-                LoadError::Contradiction { .. } => {
+                ConfigError::Contradiction { .. } => {
                     let mut settings = Settings::default();
                     settings.read_text("test", &text).unwrap();
                     Config::from_settings(settings)

@@ -47,15 +47,15 @@ pub use choices::{
     SHUTDOWN_SAVE, Sanitize, Supervised, SyslogFacility, TlsAuthClients,
 };
 pub use command_line::{Invocation, help_text, parse_command_line, version_line};
-pub use composite::{ClientClass, OutputLimit, SavePoint, events};
-pub use file::{LoadError, Settings, UserCheck};
+pub use composite::{OutputClass, OutputLimit, SavePoint, events};
+pub use file::{ConfigError, Settings, UserCheck};
 pub use params::{PARAMS, Param};
 pub use rewrite::replace_file;
 pub use rewrite::{RewriteError, UserLine};
-pub use row::{Choice, Kind, Mutability, Row, Rule, Status};
+pub use row::{Choice, Directive, DirectiveKind, Mutability, Rule, Status};
 pub use sample::sample_conf;
 pub use set::SetError;
-pub use value::{Value, ValueError, memory as parse_memory};
+pub use value::{ConfigValue, ValueError, memory as parse_memory};
 
 /// The current configuration values, shared by all threads through an `Arc`.
 ///
@@ -71,7 +71,7 @@ pub struct Config {
     /// File-only directives such as `rename-command` and `user`. Fixed at startup.
     lines: Vec<(Param, Vec<Vec<u8>>)>,
     /// The values before any file was read; `dir` is where the process started.
-    defaults: Vec<Value>,
+    defaults: Vec<ConfigValue>,
     /// Absolute path of the file the server was started with.
     file: Option<PathBuf>,
     version: AtomicU64,
@@ -222,11 +222,11 @@ impl Config {
     }
 
     /// A copy of the stored value.
-    fn value(&self, param: Param) -> Value {
+    fn value(&self, param: Param) -> ConfigValue {
         if param.row().kind.is_number() {
-            Value::Int(self.int(param))
+            ConfigValue::Int(self.int(param))
         } else {
-            Value::Text(self.text(param))
+            ConfigValue::Text(self.text(param))
         }
     }
 
@@ -236,10 +236,10 @@ impl Config {
     }
 
     /// Stores a value without incrementing the version.
-    fn put(&self, param: Param, value: &Value) {
+    fn put(&self, param: Param, value: &ConfigValue) {
         match value {
-            Value::Int(int) => self.ints[param as usize].store(*int, Ordering::Relaxed),
-            Value::Text(text) => {
+            ConfigValue::Int(int) => self.ints[param as usize].store(*int, Ordering::Relaxed),
+            ConfigValue::Text(text) => {
                 if param == Param::ClientOutputBufferLimit {
                     self.put_limits(&composite::output_limits(text));
                 }

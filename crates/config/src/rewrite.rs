@@ -11,10 +11,10 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 use super::Config;
-use super::file::{LoadError, MAX_FILE_BYTES, Settings, error_text};
+use super::file::{ConfigError, MAX_FILE_BYTES, Settings, error_text};
 use super::params::Param;
-use super::row::Kind;
-use super::value::{self, Value};
+use super::row::DirectiveKind;
+use super::value::{self, ConfigValue};
 use super::words::quote_if_needed;
 
 /// The marker written once, above the first appended line.
@@ -34,7 +34,7 @@ pub enum RewriteError {
     TooLarge,
     /// The file or one of its includes has become invalid since startup.
     #[error("ERR Rewriting config file: it no longer reads as a configuration")]
-    Unreadable(#[from] LoadError),
+    Unreadable(#[from] ConfigError),
 }
 
 /// An ACL user as a file declares it.
@@ -96,8 +96,8 @@ impl Config {
     }
 
     /// Returns the rewritten version of `old`.
-    pub(super) fn rewritten(&self, old: &[u8], users: Option<&[UserLine]>) -> Result<Vec<u8>, LoadError> {
-        let mut lines = Lines::parse(old);
+    pub(super) fn rewritten(&self, old: &[u8], users: Option<&[UserLine]>) -> Result<Vec<u8>, ConfigError> {
+        let mut lines = ConfigLines::parse(old);
         for &param in Param::ALL {
             self.rewrite_rows(&mut lines, param);
         }
@@ -120,7 +120,7 @@ impl Config {
 
     /// Returns `text` with a line appended for each directive that it lacks.
     fn with_all_rows(&self, text: &[u8]) -> Vec<u8> {
-        let mut lines = Lines::parse(text);
+        let mut lines = ConfigLines::parse(text);
         for &param in Param::ALL {
             if !param.row().kind.is_file_only() && !lines.mentions(param) {
                 for line in written_lines(param, &self.value(param)) {
@@ -132,28 +132,28 @@ impl Config {
     }
 
     /// Replaces a directive's lines, unless they already specify its current value exactly once.
-    fn rewrite_rows(&self, lines: &mut Lines, param: Param) {
+    fn rewrite_rows(&self, lines: &mut ConfigLines, param: Param) {
         let row = param.row();
         let places = lines.places(param);
         if places.is_empty() || row.kind.is_file_only() {
             return;
         }
         let value = self.value(param);
-        let several = matches!(row.kind, Kind::Save | Kind::OutputLimits);
+        let several = matches!(row.kind, DirectiveKind::Save | DirectiveKind::OutputLimits);
         let said = self.read_back(&lines.text_of(&places)).ok();
         let is_said = said.is_some_and(|settings| settings.values[param as usize] == value);
         if is_said && (several || places.len() == 1) {
             return;
         }
         let new = match (&row.kind, &value) {
-            (Kind::ReplicaOf, Value::Text(text)) if text.is_empty() => Vec::new(),
+            (DirectiveKind::ReplicaOf, ConfigValue::Text(text)) if text.is_empty() => Vec::new(),
             _ => written_lines(param, &value),
         };
         lines.replace(&places, new);
     }
 
     /// Parses `text` as the next startup will, relative to this process's initial directory.
-    fn read_back(&self, text: &[u8]) -> Result<Settings, LoadError> {
+    fn read_back(&self, text: &[u8]) -> Result<Settings, ConfigError> {
         let mut settings = Settings::starting_with(self.defaults.clone());
         settings.read_text_of(self.file.as_deref().unwrap_or(Path::new("-")), text)?;
         Ok(settings)
@@ -161,7 +161,7 @@ impl Config {
 }
 
 /// Returns the complete configuration lines that set a value.
-fn written_lines(param: Param, value: &Value) -> Vec<Vec<u8>> {
+fn written_lines(param: Param, value: &ConfigValue) -> Vec<Vec<u8>> {
     let line = |words: Vec<u8>| [param.name().as_bytes(), b" ", &words].concat();
     value::file_lines(param.row(), value)
         .into_iter()
@@ -170,7 +170,7 @@ fn written_lines(param: Param, value: &Value) -> Vec<Vec<u8>> {
 }
 
 /// A configuration file, line by line.
-struct Lines {
+struct ConfigLines {
     lines: Vec<Line>,
 }
 
@@ -184,13 +184,13 @@ struct Line {
     first_word: Vec<u8>,
 }
 
-impl Lines {
+impl ConfigLines {
     fn parse(text: &[u8]) -> Self {
         let text = text.strip_suffix(b"\n").unwrap_or(text);
         if text.is_empty() {
-            return Lines { lines: Vec::new() };
+            return ConfigLines { lines: Vec::new() };
         }
-        Lines {
+        ConfigLines {
             lines: text.split(|&byte| byte == b'\n').map(Line::parse).collect(),
         }
     }
@@ -233,10 +233,12 @@ impl Lines {
     }
 
     /// Appends lines that change the value from `said` (as parsed so far) to `value`.
-    fn append_value(&mut self, param: Param, value: &Value, said: &Value) {
+    fn append_value(&mut self, param: Param, value: &ConfigValue, said: &ConfigValue) {
         match (&param.row().kind, value) {
             // Save points accumulate, so first clear those from included files.
-            (Kind::Save, Value::Text(text)) if !text.is_empty() && *said != Value::text(Vec::new()) => {
+            (DirectiveKind::Save, ConfigValue::Text(text))
+                if !text.is_empty() && *said != ConfigValue::text(Vec::new()) =>
+            {
                 self.append(b"save \"\"".to_vec());
             }
             _ => {}

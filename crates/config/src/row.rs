@@ -8,13 +8,13 @@ pub type Rule = fn(&[u8]) -> Result<(), &'static str>;
 
 /// One directive of the configuration.
 #[derive(Debug, Clone, Copy)]
-pub struct Row {
+pub struct Directive {
     /// Name as CONFIG GET prints it, lower case.
     pub name: &'static str,
     /// An older name for the directive (`slave-priority`, `hash-max-ziplist-entries`).
     pub alias: Option<&'static str>,
     /// The value type.
-    pub kind: Kind,
+    pub kind: DirectiveKind,
     /// The default in configuration file syntax, with arguments separated by single spaces.
     pub default: &'static str,
     /// A default that depends on the machine; `default` then only documents it.
@@ -68,7 +68,7 @@ pub struct Choice {
 
 /// The value type of a directive.
 #[derive(Debug, Clone, Copy)]
-pub enum Kind {
+pub enum DirectiveKind {
     /// `yes` or `no`; stored as 1 or 0.
     Bool,
     /// A decimal integer in `min..=max`, written strictly (no sign `+`, no leading zero).
@@ -128,65 +128,70 @@ pub enum Kind {
     },
 }
 
-impl Kind {
+impl DirectiveKind {
     /// Returns `true` if the directive takes several arguments in a file, so CONFIG SET splits its value at spaces.
     pub const fn takes_words(&self) -> bool {
         match self {
-            Kind::Flags(_)
-            | Kind::Words { .. }
-            | Kind::ReplicaOf
-            | Kind::Save
-            | Kind::OutputLimits
-            | Kind::OomScores
-            | Kind::Percentiles
-            | Kind::Lines { .. } => true,
-            Kind::Bool
-            | Kind::Int { .. }
-            | Kind::Memory { .. }
-            | Kind::MemoryOrPercent
-            | Kind::Octal { .. }
-            | Kind::Choice(_)
-            | Kind::Text
-            | Kind::Secret
-            | Kind::Directory
-            | Kind::Notify => false,
+            DirectiveKind::Flags(_)
+            | DirectiveKind::Words { .. }
+            | DirectiveKind::ReplicaOf
+            | DirectiveKind::Save
+            | DirectiveKind::OutputLimits
+            | DirectiveKind::OomScores
+            | DirectiveKind::Percentiles
+            | DirectiveKind::Lines { .. } => true,
+            DirectiveKind::Bool
+            | DirectiveKind::Int { .. }
+            | DirectiveKind::Memory { .. }
+            | DirectiveKind::MemoryOrPercent
+            | DirectiveKind::Octal { .. }
+            | DirectiveKind::Choice(_)
+            | DirectiveKind::Text
+            | DirectiveKind::Secret
+            | DirectiveKind::Directory
+            | DirectiveKind::Notify => false,
         }
     }
 
     /// Returns `true` if the value is stored as a number.
     pub const fn is_number(&self) -> bool {
         match self {
-            Kind::Bool
-            | Kind::Int { .. }
-            | Kind::Memory { .. }
-            | Kind::MemoryOrPercent
-            | Kind::Octal { .. }
-            | Kind::Choice(_)
-            | Kind::Flags(_)
-            | Kind::Notify => true,
-            Kind::Text
-            | Kind::Secret
-            | Kind::Directory
-            | Kind::Words { .. }
-            | Kind::ReplicaOf
-            | Kind::Save
-            | Kind::OutputLimits
-            | Kind::OomScores
-            | Kind::Percentiles
-            | Kind::Lines { .. } => false,
+            DirectiveKind::Bool
+            | DirectiveKind::Int { .. }
+            | DirectiveKind::Memory { .. }
+            | DirectiveKind::MemoryOrPercent
+            | DirectiveKind::Octal { .. }
+            | DirectiveKind::Choice(_)
+            | DirectiveKind::Flags(_)
+            | DirectiveKind::Notify => true,
+            DirectiveKind::Text
+            | DirectiveKind::Secret
+            | DirectiveKind::Directory
+            | DirectiveKind::Words { .. }
+            | DirectiveKind::ReplicaOf
+            | DirectiveKind::Save
+            | DirectiveKind::OutputLimits
+            | DirectiveKind::OomScores
+            | DirectiveKind::Percentiles
+            | DirectiveKind::Lines { .. } => false,
         }
     }
 
     /// Returns `true` if the directive is valid only in a file and is unknown to CONFIG GET and SET.
     pub const fn is_file_only(&self) -> bool {
-        matches!(self, Kind::Lines { .. })
+        matches!(self, DirectiveKind::Lines { .. })
     }
 }
 
-impl Row {
+impl Directive {
     /// Creates a row that is mutable, visible, not ignored and has no alias.
-    pub const fn new(name: &'static str, kind: Kind, default: &'static str, doc: &'static str) -> Self {
-        Row {
+    pub const fn new(
+        name: &'static str,
+        kind: DirectiveKind,
+        default: &'static str,
+        doc: &'static str,
+    ) -> Self {
+        Directive {
             name,
             alias: None,
             kind,

@@ -1,9 +1,9 @@
 //! The sample configuration file, derived from the table.
 
 use super::params::Param;
-use super::row::{Choice, Kind, Mutability, Row, Status};
+use super::row::{Choice, Directive, DirectiveKind, Mutability, Status};
 use super::value::{file_lines, print_memory};
-use super::{Config, Value};
+use super::{Config, ConfigValue};
 
 /// Width of the comments.
 const COLUMNS: usize = 100;
@@ -63,7 +63,8 @@ fn add_row(text: &mut String, param: Param, defaults: &Config) {
         text.push_str(&format!("#{} {words}\n", row.name));
         return;
     }
-    let silent = row.default.is_empty() && !matches!(row.kind, Kind::Notify) || row.computed.is_some();
+    let silent =
+        row.default.is_empty() && !matches!(row.kind, DirectiveKind::Notify) || row.computed.is_some();
     for words in default_lines(row, &defaults.value(param)) {
         text.push_str(if silent { "#" } else { "" });
         text.push_str(&format!("{} {words}\n", row.name));
@@ -71,8 +72,8 @@ fn add_row(text: &mut String, param: Param, defaults: &Config) {
 }
 
 /// Returns the default in file syntax. For `dir` this is the literal default, not this process's directory.
-fn default_lines(row: &Row, value: &Value) -> Vec<String> {
-    if matches!(row.kind, Kind::Directory) {
+fn default_lines(row: &Directive, value: &ConfigValue) -> Vec<String> {
+    if matches!(row.kind, DirectiveKind::Directory) {
         return vec![row.default.to_owned()];
     }
     if row.computed.is_some() {
@@ -84,38 +85,38 @@ fn default_lines(row: &Row, value: &Value) -> Vec<String> {
         .collect()
 }
 
-fn describe(row: &Row) -> String {
+fn describe(row: &Directive) -> String {
     let mut text = row.doc.to_owned();
     let (min, max) = (i64::from(i32::MIN), i64::from(i32::MAX));
     match row.kind {
-        Kind::Choice(choices) => text.push_str(&format!(" One of: {}.", names(choices))),
-        Kind::Flags(choices) => text.push_str(&format!(" Any of: {}.", names(choices))),
-        Kind::Int {
+        DirectiveKind::Choice(choices) => text.push_str(&format!(" One of: {}.", names(choices))),
+        DirectiveKind::Flags(choices) => text.push_str(&format!(" Any of: {}.", names(choices))),
+        DirectiveKind::Int {
             min: least,
             max: most,
         } if most < max && least > min => {
             text.push_str(&format!(" Range: {least} to {most}."));
         }
-        Kind::Memory { min: least, .. } if least > 1 => {
+        DirectiveKind::Memory { min: least, .. } if least > 1 => {
             let least = print_memory(i64::try_from(least).unwrap_or(i64::MAX));
             text.push_str(&format!(" At least {least}."));
         }
-        Kind::Int { .. }
-        | Kind::Memory { .. }
-        | Kind::Bool
-        | Kind::MemoryOrPercent
-        | Kind::Octal { .. }
-        | Kind::Text
-        | Kind::Secret
-        | Kind::Directory
-        | Kind::Words { .. }
-        | Kind::ReplicaOf
-        | Kind::Save
-        | Kind::OutputLimits
-        | Kind::Notify
-        | Kind::OomScores
-        | Kind::Percentiles
-        | Kind::Lines { .. } => {}
+        DirectiveKind::Int { .. }
+        | DirectiveKind::Memory { .. }
+        | DirectiveKind::Bool
+        | DirectiveKind::MemoryOrPercent
+        | DirectiveKind::Octal { .. }
+        | DirectiveKind::Text
+        | DirectiveKind::Secret
+        | DirectiveKind::Directory
+        | DirectiveKind::Words { .. }
+        | DirectiveKind::ReplicaOf
+        | DirectiveKind::Save
+        | DirectiveKind::OutputLimits
+        | DirectiveKind::Notify
+        | DirectiveKind::OomScores
+        | DirectiveKind::Percentiles
+        | DirectiveKind::Lines { .. } => {}
     }
     if let Some(alias) = row.alias {
         text.push_str(&format!(" Also: {alias}."));

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use super::params::Param;
 use super::row::Mutability;
-use super::value::{self, Value};
+use super::value::{self, ConfigValue};
 use super::{Config, Guard};
 
 /// The reason CONFIG SET failed. The text is the complete error reply, matching 7.0.15.
@@ -24,7 +24,7 @@ pub enum SetError {
 }
 
 /// A list of directives and their values.
-type Values = Vec<(Param, Value)>;
+type Values = Vec<(Param, ConfigValue)>;
 
 impl SetError {
     /// Creates the error for a directive that could not be set.
@@ -120,7 +120,7 @@ impl Config {
         Ok((before, after))
     }
 
-    fn put_all(&self, values: &[(Param, Value)]) {
+    fn put_all(&self, values: &[(Param, ConfigValue)]) {
         for (param, value) in values {
             self.put(*param, value);
         }

@@ -385,7 +385,7 @@ fn typed_access() {
         soft_bytes: 64 << 20,
         soft_seconds: 60,
     };
-    assert_eq!(config.client_output_limit(ClientClass::Replica), replica);
+    assert_eq!(config.client_output_limit(OutputClass::Replica), replica);
     assert_eq!(config.bind(), [("*".to_owned(), false), ("::*".to_owned(), true)]);
     assert_eq!(config.latency_percentiles(), [50.0, 99.0, 99.9]);
     assert_eq!(config.cluster_bus_port(), Some(16379));

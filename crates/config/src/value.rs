@@ -7,22 +7,22 @@ use std::borrow::Cow;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::row::{Choice, Kind, Row, Rule};
+use super::row::{Choice, Directive, DirectiveKind, Rule};
 use super::{composite, words};
 
 /// A value as it is stored.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Value {
+pub enum ConfigValue {
     /// Numbers, booleans, choices, flags.
     Int(i64),
     /// Everything else, as CONFIG GET prints it.
     Text(Arc<[u8]>),
 }
 
-impl Value {
+impl ConfigValue {
     /// A text value.
     pub fn text(bytes: impl Into<Vec<u8>>) -> Self {
-        Value::Text(Arc::from(bytes.into()))
+        ConfigValue::Text(Arc::from(bytes.into()))
     }
 }
 
@@ -90,7 +90,7 @@ fn list(choices: &[Choice]) -> String {
 ///
 /// The `current` value is needed because `client-output-buffer-limit` updates only part of it, and a relative `dir` is
 /// resolved against it.
-pub fn parse(row: &Row, args: &[&[u8]], current: &Value) -> Result<Value, ValueError> {
+pub fn parse(row: &Directive, args: &[&[u8]], current: &ConfigValue) -> Result<ConfigValue, ValueError> {
     let value = parse_kind(&row.kind, args, current)?;
     if let Some(rule) = row.check {
         run_rule(rule, &value)?;
@@ -99,105 +99,114 @@ pub fn parse(row: &Row, args: &[&[u8]], current: &Value) -> Result<Value, ValueE
 }
 
 /// Runs the directive's CONFIG SET validator, if it has one.
-pub fn check_set(row: &Row, value: &Value) -> Result<(), ValueError> {
+pub fn check_set(row: &Directive, value: &ConfigValue) -> Result<(), ValueError> {
     row.check_set.map_or(Ok(()), |rule| run_rule(rule, value))
 }
 
-fn run_rule(rule: Rule, value: &Value) -> Result<(), ValueError> {
+fn run_rule(rule: Rule, value: &ConfigValue) -> Result<(), ValueError> {
     let text: Cow<'_, [u8]> = match value {
-        Value::Int(int) => int.to_string().into_bytes().into(),
-        Value::Text(text) => Cow::Borrowed(text),
+        ConfigValue::Int(int) => int.to_string().into_bytes().into(),
+        ConfigValue::Text(text) => Cow::Borrowed(text),
     };
     rule(&text).map_err(ValueError::Rule)
 }
 
-fn parse_kind(kind: &Kind, args: &[&[u8]], current: &Value) -> Result<Value, ValueError> {
+fn parse_kind(
+    kind: &DirectiveKind,
+    args: &[&[u8]],
+    current: &ConfigValue,
+) -> Result<ConfigValue, ValueError> {
     if !kind.takes_words() && args.len() != 1 {
         return Err(ValueError::WordCount);
     }
     let word = args.first().copied().unwrap_or_default();
     Ok(match *kind {
-        Kind::Bool => Value::Int(i64::from(yes_no(word)?)),
-        Kind::Int { min, max } => Value::Int(integer(word, min, max)?),
-        Kind::Memory { min, max } => {
+        DirectiveKind::Bool => ConfigValue::Int(i64::from(yes_no(word)?)),
+        DirectiveKind::Int { min, max } => ConfigValue::Int(integer(word, min, max)?),
+        DirectiveKind::Memory { min, max } => {
             let bytes = memory(word).ok_or(ValueError::NotMemory)?;
             if bytes < min || bytes > max {
                 return Err(out_of_range(min, max));
             }
-            Value::Int(i64::try_from(bytes).unwrap_or(i64::MAX))
+            ConfigValue::Int(i64::try_from(bytes).unwrap_or(i64::MAX))
         }
-        Kind::MemoryOrPercent => Value::Int(memory_or_percent(word)?),
-        Kind::Octal { max } => Value::Int(octal(word, max)?),
-        Kind::Choice(choices) => Value::Int(choose(choices, word)?),
-        Kind::Flags(choices) => Value::Int(flags(choices, args)?),
-        Kind::Text => {
+        DirectiveKind::MemoryOrPercent => ConfigValue::Int(memory_or_percent(word)?),
+        DirectiveKind::Octal { max } => ConfigValue::Int(octal(word, max)?),
+        DirectiveKind::Choice(choices) => ConfigValue::Int(choose(choices, word)?),
+        DirectiveKind::Flags(choices) => ConfigValue::Int(flags(choices, args)?),
+        DirectiveKind::Text => {
             no_nul(word)?;
-            Value::text(word)
+            ConfigValue::text(word)
         }
-        Kind::Secret => Value::text(word),
-        Kind::Directory => Value::text(directory(word, current)?),
-        Kind::Words { max } => Value::text(words_of(args, max)?),
-        Kind::ReplicaOf => Value::text(composite::replicaof_text(args)?),
-        Kind::Save => Value::text(composite::save_text(&composite::parse_save(args)?)),
-        Kind::OutputLimits => Value::text(composite::merge_limits(current, args)?),
-        Kind::Notify => Value::Int(composite::parse_events(word)?),
-        Kind::OomScores => Value::text(composite::oom_text(args)?),
-        Kind::Percentiles => Value::text(composite::percentiles_text(args)?),
-        Kind::Lines { .. } => Value::text(Vec::new()),
+        DirectiveKind::Secret => ConfigValue::text(word),
+        DirectiveKind::Directory => ConfigValue::text(directory(word, current)?),
+        DirectiveKind::Words { max } => ConfigValue::text(words_of(args, max)?),
+        DirectiveKind::ReplicaOf => ConfigValue::text(composite::replicaof_text(args)?),
+        DirectiveKind::Save => ConfigValue::text(composite::save_text(&composite::parse_save(args)?)),
+        DirectiveKind::OutputLimits => ConfigValue::text(composite::merge_limits(current, args)?),
+        DirectiveKind::Notify => ConfigValue::Int(composite::parse_events(word)?),
+        DirectiveKind::OomScores => ConfigValue::text(composite::oom_text(args)?),
+        DirectiveKind::Percentiles => ConfigValue::text(composite::percentiles_text(args)?),
+        DirectiveKind::Lines { .. } => ConfigValue::text(Vec::new()),
     })
 }
 
 /// The value as CONFIG GET prints it.
-pub fn print(row: &Row, value: &Value) -> Vec<u8> {
+pub fn print(row: &Directive, value: &ConfigValue) -> Vec<u8> {
     match value {
-        Value::Text(text) => text.to_vec(),
-        Value::Int(int) => print_int(&row.kind, *int).into_bytes(),
+        ConfigValue::Text(text) => text.to_vec(),
+        ConfigValue::Int(int) => print_int(&row.kind, *int).into_bytes(),
     }
 }
 
-fn print_int(kind: &Kind, int: i64) -> String {
+fn print_int(kind: &DirectiveKind, int: i64) -> String {
     match kind {
-        Kind::Bool => if int != 0 { "yes" } else { "no" }.to_owned(),
-        Kind::Octal { .. } => format!("{int:o}"),
-        Kind::MemoryOrPercent if int < 0 => format!("{}%", int.unsigned_abs()),
-        Kind::Choice(choices) => name_of(choices, int).to_owned(),
-        Kind::Flags(choices) => print_flags(choices, int),
-        Kind::Notify => composite::print_events(int),
-        Kind::Int { .. }
-        | Kind::Memory { .. }
-        | Kind::MemoryOrPercent
-        | Kind::Text
-        | Kind::Secret
-        | Kind::Directory
-        | Kind::Words { .. }
-        | Kind::ReplicaOf
-        | Kind::Save
-        | Kind::OutputLimits
-        | Kind::OomScores
-        | Kind::Percentiles
-        | Kind::Lines { .. } => int.to_string(),
+        DirectiveKind::Bool => if int != 0 { "yes" } else { "no" }.to_owned(),
+        DirectiveKind::Octal { .. } => format!("{int:o}"),
+        DirectiveKind::MemoryOrPercent if int < 0 => format!("{}%", int.unsigned_abs()),
+        DirectiveKind::Choice(choices) => name_of(choices, int).to_owned(),
+        DirectiveKind::Flags(choices) => print_flags(choices, int),
+        DirectiveKind::Notify => composite::print_events(int),
+        DirectiveKind::Int { .. }
+        | DirectiveKind::Memory { .. }
+        | DirectiveKind::MemoryOrPercent
+        | DirectiveKind::Text
+        | DirectiveKind::Secret
+        | DirectiveKind::Directory
+        | DirectiveKind::Words { .. }
+        | DirectiveKind::ReplicaOf
+        | DirectiveKind::Save
+        | DirectiveKind::OutputLimits
+        | DirectiveKind::OomScores
+        | DirectiveKind::Percentiles
+        | DirectiveKind::Lines { .. } => int.to_string(),
     }
 }
 
 /// Formats a value as configuration file arguments, quoted where needed. Returns one element per line, because some
 /// composite directives take several lines.
-pub fn file_lines(row: &Row, value: &Value) -> Vec<Vec<u8>> {
+pub fn file_lines(row: &Directive, value: &ConfigValue) -> Vec<Vec<u8>> {
     match (&row.kind, value) {
-        (Kind::Memory { .. } | Kind::MemoryOrPercent, Value::Int(bytes)) if *bytes > 0 => {
+        (DirectiveKind::Memory { .. } | DirectiveKind::MemoryOrPercent, ConfigValue::Int(bytes))
+            if *bytes > 0 =>
+        {
             vec![print_memory(*bytes).into_bytes()]
         }
-        (Kind::Save, Value::Text(text)) => composite::save_lines(text),
-        (Kind::OutputLimits, Value::Text(text)) => composite::limit_lines(text),
-        (Kind::Words { .. } | Kind::OomScores | Kind::Percentiles, Value::Text(text)) => {
+        (DirectiveKind::Save, ConfigValue::Text(text)) => composite::save_lines(text),
+        (DirectiveKind::OutputLimits, ConfigValue::Text(text)) => composite::limit_lines(text),
+        (
+            DirectiveKind::Words { .. } | DirectiveKind::OomScores | DirectiveKind::Percentiles,
+            ConfigValue::Text(text),
+        ) => {
             let words: Vec<_> = text
                 .split(|&byte| byte == b' ')
                 .map(words::quote_if_needed)
                 .collect();
             vec![words.join(&b' ')]
         }
-        (Kind::ReplicaOf, Value::Text(text)) => vec![composite::replicaof_line(text)],
-        (Kind::Notify, value) => vec![words::quote(&print(row, value))],
-        (_, Value::Text(text)) => vec![words::quote_if_needed(text)],
+        (DirectiveKind::ReplicaOf, ConfigValue::Text(text)) => vec![composite::replicaof_line(text)],
+        (DirectiveKind::Notify, value) => vec![words::quote(&print(row, value))],
+        (_, ConfigValue::Text(text)) => vec![words::quote_if_needed(text)],
         (_, value) => vec![print(row, value)],
     }
 }
@@ -357,7 +366,7 @@ fn no_nul(word: &[u8]) -> Result<(), ValueError> {
 }
 
 /// Returns the absolute path of an existing directory. A relative path is resolved against the current `dir`.
-fn directory(word: &[u8], current: &Value) -> Result<Vec<u8>, ValueError> {
+fn directory(word: &[u8], current: &ConfigValue) -> Result<Vec<u8>, ValueError> {
     use std::os::unix::ffi::{OsStrExt, OsStringExt};
     no_nul(word)?;
     let wrong = |error: nix::errno::Errno| ValueError::Directory(error.desc().to_owned());
@@ -365,8 +374,8 @@ fn directory(word: &[u8], current: &Value) -> Result<Vec<u8>, ValueError> {
         return Err(wrong(nix::errno::Errno::ENOENT));
     }
     let base = match current {
-        Value::Text(base) => base.clone(),
-        Value::Int(_) => Arc::from(&b""[..]),
+        ConfigValue::Text(base) => base.clone(),
+        ConfigValue::Int(_) => Arc::from(&b""[..]),
     };
     let path = Path::new(std::ffi::OsStr::from_bytes(&base)).join(std::ffi::OsStr::from_bytes(word));
     let errno = |error: std::io::Error| wrong(nix::errno::Errno::from_raw(error.raw_os_error().unwrap_or(0)));

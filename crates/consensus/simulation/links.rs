@@ -5,11 +5,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use holdfast_consensus::state::Entry;
-use holdfast_consensus::{NodeId, ShardId};
+use holdfast_consensus::state::ClusterEntry;
+use holdfast_consensus::{NodeGroupId, NodeId};
 use rand::Rng;
 
-use super::scenes::two_shards;
+use super::scenes::two_node_groups;
 use super::story::all_served;
 use super::world::World;
 
@@ -22,7 +22,7 @@ const FAULTS_PER_RUN: usize = 8;
 /// # Errors
 /// Returns a description of the check that failed.
 pub fn run(seed: u64) -> Result<(), String> {
-    let mut world = two_shards(seed)?;
+    let mut world = two_node_groups(seed)?;
     // Let the latest changes reach all nodes.
     world.run(SECOND);
     for fault in 0..FAULTS_PER_RUN {
@@ -58,17 +58,17 @@ fn pair(world: &mut World) -> Result<(usize, usize), String> {
 }
 
 /// Returns the primary and epoch of each node group.
-fn primaries(world: &World, node: usize) -> BTreeMap<ShardId, (NodeId, u64)> {
-    let shards = world.engine(node).map(|engine| &engine.state().shards);
-    let shards = shards.into_iter().flatten();
-    shards
-        .map(|(id, shard)| (*id, (shard.primary, shard.epoch)))
+fn primaries(world: &World, node: usize) -> BTreeMap<NodeGroupId, (NodeId, u64)> {
+    let node_groups = world.engine(node).map(|engine| &engine.state().node_groups);
+    let node_groups = node_groups.into_iter().flatten();
+    node_groups
+        .map(|(id, node_group)| (*id, (node_group.primary, node_group.epoch)))
         .collect()
 }
 
 fn nobody_notices(world: &mut World, lasts: u64, ends: &[usize]) -> Result<(), String> {
     let (before, leader, end) = (primaries(world, 0), world.leader(), world.now + lasts);
-    let entry = |n: usize| Entry::Setting {
+    let entry = |n: usize| ClusterEntry::Setting {
         name: format!("s{n}"),
         value: Some(Bytes::from_static(b"1")),
     };
@@ -119,8 +119,8 @@ fn silence_around_a_primary(world: &mut World) -> Result<(), String> {
     };
     let deaf = world.server_of(slot).ok_or("a primary")?;
     world.until(20 * SECOND, "its replicas are in sync", |world| {
-        let shard = world.engine(deaf).and_then(|engine| engine.state().owner(slot));
-        shard.is_some_and(|shard| !shard.in_sync.is_empty())
+        let node_group = world.engine(deaf).and_then(|engine| engine.state().owner(slot));
+        node_group.is_some_and(|node_group| !node_group.in_sync.is_empty())
     })?;
     // Its replicas still receive its data, so it has no reason to remove them from the in-sync set.
     world.machines[deaf].asked_in_sync = u64::MAX / 2;

@@ -1,7 +1,7 @@
 //! Measures failover time and network traffic in large clusters.
 
 use holdfast_consensus::SlotSet;
-use holdfast_consensus::state::Entry;
+use holdfast_consensus::state::ClusterEntry;
 
 use super::world::World;
 
@@ -41,7 +41,7 @@ pub fn run(nodes: usize, seed: u64) -> Result<Figures, String> {
         };
         let slots = SlotSet::from_ranges([((node * share) as u16, last as u16)]).expect("a range");
         let id = world.id(node);
-        world.propose(node, Entry::AssignSlots { node: id, slots });
+        world.propose(node, ClusterEntry::AssignSlots { node: id, slots });
     }
     world.run(SECOND);
     for node in 1..nodes {
@@ -56,13 +56,13 @@ pub fn run(nodes: usize, seed: u64) -> Result<Figures, String> {
     world.run(3 * SECOND);
     for node in primaries..nodes {
         let (id, primary) = (world.id(node), world.id(node - primaries));
-        world.propose(node, Entry::SetReplica { node: id, primary });
+        world.propose(node, ClusterEntry::SetReplica { node: id, primary });
     }
     let in_sync = |world: &World| {
         world.engine(0).is_some_and(|engine| {
-            let served = engine.state().shards.values();
+            let served = engine.state().node_groups.values();
             served
-                .filter(|shard| !shard.replicas.is_empty())
+                .filter(|node_group| !node_group.replicas.is_empty())
                 .filter(|s| !s.in_sync.is_empty())
                 .count()
                 >= nodes - primaries

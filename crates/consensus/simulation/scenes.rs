@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use holdfast_consensus::SlotSet;
-use holdfast_consensus::state::Entry;
+use holdfast_consensus::state::ClusterEntry;
 use rand::Rng;
 use rand::seq::SliceRandom;
 
@@ -35,7 +35,7 @@ pub fn lose_the_majority(seed: u64) -> Result<(), String> {
     let id = world.id(2);
     world.propose(
         2,
-        Entry::AssignSlots {
+        ClusterEntry::AssignSlots {
             node: id,
             slots: SlotSet::all(),
         },
@@ -59,7 +59,7 @@ pub fn lose_the_majority(seed: u64) -> Result<(), String> {
 }
 
 /// Builds a healthy five-node cluster with two primaries and three replicas.
-pub(super) fn two_shards(seed: u64) -> Result<World, String> {
+pub(super) fn two_node_groups(seed: u64) -> Result<World, String> {
     let mut world = World::new(seed);
     (0..5).for_each(|_| {
         world.add();
@@ -68,7 +68,7 @@ pub(super) fn two_shards(seed: u64) -> Result<World, String> {
     for (node, range) in [(0, (0, 8000)), (1, (8001, 16383))] {
         let slots = SlotSet::from_ranges([range]).expect("a range");
         let id = world.id(node);
-        world.propose(node, Entry::AssignSlots { node: id, slots });
+        world.propose(node, ClusterEntry::AssignSlots { node: id, slots });
     }
     world.run(SECOND / 2);
     (1..5).for_each(|node| world.meet(node, 0));
@@ -80,15 +80,15 @@ pub(super) fn two_shards(seed: u64) -> Result<World, String> {
     world.until(60 * SECOND, "five voters", voting)?;
     for (node, primary) in [(2, 0), (3, 0), (4, 1)] {
         let (id, primary) = (world.id(node), world.id(primary));
-        world.propose(node, Entry::SetReplica { node: id, primary });
+        world.propose(node, ClusterEntry::SetReplica { node: id, primary });
     }
     let in_sync = |world: &World| {
-        let replicas = |engine: &holdfast_consensus::engine::Engine| -> usize {
+        let replicas = |engine: &holdfast_consensus::engine::ConsensusEngine| -> usize {
             engine
                 .state()
-                .shards
+                .node_groups
                 .values()
-                .map(|shard| shard.in_sync.len())
+                .map(|node_group| node_group.in_sync.len())
                 .sum()
         };
         (0..5).all(|n| world.engine(n).is_some_and(|engine| replicas(engine) == 3))
@@ -105,7 +105,7 @@ pub(super) fn two_shards(seed: u64) -> Result<World, String> {
 /// # Errors
 /// Returns a description of the check that failed.
 pub fn lose_the_data_of_the_leader(seed: u64) -> Result<(), String> {
-    let mut world = two_shards(seed)?;
+    let mut world = two_node_groups(seed)?;
     for machine in &mut world.machines {
         machine.persists = false;
     }
@@ -147,9 +147,9 @@ pub fn lose_the_data_of_the_leader(seed: u64) -> Result<(), String> {
 
 /// Returns `true` if every replica is in sync.
 fn is_whole(world: &World) -> bool {
-    let whole = |engine: &holdfast_consensus::engine::Engine| {
-        let mut shards = engine.state().shards.values();
-        shards.all(|shard| shard.in_sync == shard.replicas)
+    let whole = |engine: &holdfast_consensus::engine::ConsensusEngine| {
+        let mut node_groups = engine.state().node_groups.values();
+        node_groups.all(|node_group| node_group.in_sync == node_group.replicas)
     };
     (0..5).all(|n| world.engine(n).is_some_and(whole))
 }
@@ -160,11 +160,11 @@ fn is_whole(world: &World) -> bool {
 /// # Errors
 /// Returns a description of the check that failed.
 pub fn fill_the_leaders_disk(seed: u64) -> Result<(), String> {
-    let mut world = two_shards(seed)?;
+    let mut world = two_node_groups(seed)?;
     let leader = world.leader().ok_or("somebody leads")?;
     world.fill_disk(leader);
     // Force a write, or the full disk would go unnoticed.
-    let entry = Entry::Setting {
+    let entry = ClusterEntry::Setting {
         name: "a".into(),
         value: Some(Bytes::from_static(b"1")),
     };
@@ -191,7 +191,7 @@ pub fn fill_the_leaders_disk(seed: u64) -> Result<(), String> {
 }
 
 /// Builds a healthy cluster of three primaries with one replica each. No node knows its own address.
-fn three_shards(seed: u64) -> Result<World, String> {
+fn three_node_groups(seed: u64) -> Result<World, String> {
     let mut world = World::new(seed);
     world.hides_addresses = true;
     (0..6).for_each(|_| {
@@ -201,7 +201,7 @@ fn three_shards(seed: u64) -> Result<World, String> {
     for (node, range) in [(0, (0, 5460)), (1, (5461, 10922)), (2, (10923, 16383))] {
         let slots = SlotSet::from_ranges([range]).expect("a range");
         let id = world.id(node);
-        world.propose(node, Entry::AssignSlots { node: id, slots });
+        world.propose(node, ClusterEntry::AssignSlots { node: id, slots });
     }
     world.run(SECOND / 2);
     (1..6).for_each(|node| world.meet(node, 0));
@@ -212,7 +212,7 @@ fn three_shards(seed: u64) -> Result<World, String> {
     world.until(60 * SECOND, "six nodes, five voters", voting)?;
     for node in 3..6 {
         let (id, primary) = (world.id(node), world.id(node - 3));
-        world.propose(node, Entry::SetReplica { node: id, primary });
+        world.propose(node, ClusterEntry::SetReplica { node: id, primary });
     }
     world.until(60 * SECOND, "all replicas in sync", has_three_replicas)?;
     world.until(10 * SECOND, "all slots served", all_served)?;
@@ -226,8 +226,11 @@ fn three_shards(seed: u64) -> Result<World, String> {
 fn has_three_replicas(world: &World) -> bool {
     (0..6).all(|node| {
         world.engine(node).is_some_and(|engine| {
-            let shards = engine.state().shards.values();
-            shards.map(|shard| shard.in_sync.len()).sum::<usize>() == 3
+            let node_groups = engine.state().node_groups.values();
+            node_groups
+                .map(|node_group| node_group.in_sync.len())
+                .sum::<usize>()
+                == 3
         })
     })
 }
@@ -238,7 +241,7 @@ fn has_three_replicas(world: &World) -> bool {
 /// # Errors
 /// Returns a description of the check that failed.
 pub fn swap_addresses(seed: u64) -> Result<(), String> {
-    let mut world = three_shards(seed)?;
+    let mut world = three_node_groups(seed)?;
     for round in 0..3 {
         let mut order: Vec<usize> = (0..6).collect();
         order.iter().for_each(|node| world.kill(*node));

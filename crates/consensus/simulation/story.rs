@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use holdfast_consensus::engine::{ProposeError, Token};
-use holdfast_consensus::state::{Entry, FailoverKind, Fence, Phase};
-use holdfast_consensus::{MigrationId, ShardId, SlotSet};
+use holdfast_consensus::state::{ClusterEntry, FailoverKind, Fence, MigrationPhase};
+use holdfast_consensus::{MigrationId, NodeGroupId, SlotSet};
 use rand::Rng;
 
 use super::checks::PROBES;
@@ -78,7 +78,8 @@ impl Story {
         for (node, range) in ranges.into_iter().enumerate() {
             let slots = SlotSet::from_ranges([range]).expect("a range");
             let id = self.world.id(node);
-            self.world.propose(node, Entry::AssignSlots { node: id, slots });
+            self.world
+                .propose(node, ClusterEntry::AssignSlots { node: id, slots });
         }
         self.world.run(SECOND / 2);
         for node in 1..nodes {
@@ -94,7 +95,8 @@ impl Story {
             })?;
         for node in 3..nodes {
             let (id, primary) = (self.world.id(node), self.world.id(node % 3));
-            self.world.propose(node, Entry::SetReplica { node: id, primary });
+            self.world
+                .propose(node, ClusterEntry::SetReplica { node: id, primary });
         }
         self.world
             .until(20 * SECOND, "all slots served after forming", all_served)?;
@@ -117,7 +119,7 @@ impl Story {
             let value = Some(Bytes::from_static(b"1"));
             let token = self.world.propose(
                 node,
-                Entry::Setting {
+                ClusterEntry::Setting {
                     name: name.clone(),
                     value,
                 },
@@ -260,17 +262,17 @@ impl Story {
             let other = self.any();
             return self.world.meet(node, other);
         }
-        let shards: Vec<_> = state.shards.values().cloned().collect();
+        let node_groups: Vec<_> = state.node_groups.values().cloned().collect();
         let nodes: Vec<_> = state.nodes.keys().copied().collect();
         let random = &mut self.world.random;
-        let shard = &shards[random.random_range(0..shards.len())];
-        let other = &shards[random.random_range(0..shards.len())];
+        let node_group = &node_groups[random.random_range(0..node_groups.len())];
+        let other = &node_groups[random.random_range(0..node_groups.len())];
         let some_node = nodes[random.random_range(0..nodes.len())];
-        let fence = |shard: &holdfast_consensus::state::Shard| Fence {
-            shard: shard.id,
-            epoch: shard.epoch,
+        let fence = |node_group: &holdfast_consensus::state::NodeGroup| Fence {
+            node_group: node_group.id,
+            epoch: node_group.epoch,
         };
-        let owned = state.slots_of(shard.id);
+        let owned = state.slots_of(node_group.id);
         let slots: SlotSet = match owned.ranges().first() {
             Some((first, last)) => {
                 SlotSet::from_ranges([(*first, (*first + 2000).min(*last))]).expect("a range")
@@ -278,51 +280,53 @@ impl Story {
             None => SlotSet::new(),
         };
         let entry = match random.random_range(0..8) {
-            0 => Entry::MoveSlots {
+            0 => ClusterEntry::MoveSlots {
                 to: other.primary,
                 slots,
-                fences: vec![fence(shard)],
+                fences: vec![fence(node_group)],
             },
-            1 => Entry::MigrationBegin {
+            1 => ClusterEntry::MigrationBegin {
                 id: MigrationId::from_bytes(random.random()),
-                from: fence(shard),
+                from: fence(node_group),
                 to: fence(other),
                 slots,
             },
             2 | 3 => match state.migrations.values().next() {
-                Some(migration) if migration.phase == Phase::Running => match random.random_bool(0.8) {
-                    true => Entry::MigrationCommit { id: migration.id },
-                    false => Entry::MigrationCancel {
-                        id: migration.id,
-                        reason: "by hand".to_owned(),
-                    },
-                },
-                Some(_) | None => Entry::Barrier,
+                Some(migration) if migration.phase == MigrationPhase::Running => {
+                    match random.random_bool(0.8) {
+                        true => ClusterEntry::MigrationCommit { id: migration.id },
+                        false => ClusterEntry::MigrationCancel {
+                            id: migration.id,
+                            reason: "by hand".to_owned(),
+                        },
+                    }
+                }
+                Some(_) | None => ClusterEntry::Barrier,
             },
-            4 => match shard.replicas.first() {
-                Some(to) => Entry::Failover {
-                    fence: fence(shard),
+            4 => match node_group.replicas.first() {
+                Some(to) => ClusterEntry::Failover {
+                    fence: fence(node_group),
                     to: *to,
                     kind: FailoverKind::Manual,
                     life: 0,
                 },
-                None => Entry::SetReplica {
+                None => ClusterEntry::SetReplica {
                     node: some_node,
-                    primary: shard.primary,
+                    primary: node_group.primary,
                 },
             },
-            5 => Entry::SetReplica {
+            5 => ClusterEntry::SetReplica {
                 node: some_node,
-                primary: shard.primary,
+                primary: node_group.primary,
             },
-            6 => Entry::NodeLeave { node: some_node },
-            7 => Entry::Detach {
+            6 => ClusterEntry::NodeLeave { node: some_node },
+            7 => ClusterEntry::Detach {
                 node: some_node,
-                shard: ShardId::from_bytes(random.random()),
+                node_group: NodeGroupId::from_bytes(random.random()),
             },
-            _ => Entry::Detach {
+            _ => ClusterEntry::Detach {
                 node: some_node,
-                shard: ShardId::from_bytes(random.random()),
+                node_group: NodeGroupId::from_bytes(random.random()),
             },
         };
         self.world.say(|| format!("n{node} is asked for {entry:?}"));
@@ -343,13 +347,13 @@ impl Story {
                 continue;
             };
             let state = engine.state();
-            let shard = state.shard_of(engine.node_id());
+            let node_group = state.node_group_of(engine.node_id());
             text.push_str(&format!(
-                "n{node} {:?} of {:?}: {:?}\n  {shard:?} slots {:?}\n  {}\n",
+                "n{node} {:?} of {:?}: {:?}\n  {node_group:?} slots {:?}\n  {}\n",
                 engine.node_id(),
                 engine.cluster_id(),
                 engine.status(),
-                shard.map(|shard| state.slots_of(shard.id)),
+                node_group.map(|node_group| state.slots_of(node_group.id)),
                 engine.explain(self.world.clock(node)),
             ));
         }

@@ -4,13 +4,14 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
 use holdfast_consensus::engine::{
-    Address, Config, Engine, Event, Founding, Input, Output, ProposeError, Report, Token, recover_alone,
+    BusAddress, ConsensusConfig, ConsensusEngine, ConsensusEvent, ConsensusInput, ConsensusOutput,
+    DataPlaneReport, Founding, ProposeError, Token, recover_alone,
 };
 use holdfast_consensus::proto::Envelope;
 use holdfast_consensus::proto::envelope::Payload;
-use holdfast_consensus::state::{Applied, Endpoint, Entry, Fence, Shard};
+use holdfast_consensus::state::{Applied, ClusterEntry, Endpoint, Fence, NodeGroup};
 use holdfast_consensus::storage::{MemoryStore, Store};
-use holdfast_consensus::{ClusterId, NodeId, ShardId};
+use holdfast_consensus::{ClusterId, NodeGroupId, NodeId};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
@@ -44,7 +45,7 @@ impl Default for Network {
 
 /// A node and the machine that it runs on.
 pub struct Machine {
-    pub engine: Option<Engine>,
+    pub engine: Option<ConsensusEngine>,
     pub store: MemoryStore,
     /// The engine's incarnation number. Events for an earlier incarnation are dropped.
     pub life: u64,
@@ -60,10 +61,10 @@ pub struct Machine {
     /// Writes waiting for disk space: the sequence number of each, and whether it needs a sync.
     unwritten: Vec<(u64, bool)>,
     /// Inputs that arrived while the node was paused.
-    held: Vec<Input>,
+    held: Vec<ConsensusInput>,
     pub offset: u64,
     /// The node group whose data this node holds.
-    pub data: Option<ShardId>,
+    pub data: Option<NodeGroupId>,
     /// True if the node's data survives a crash.
     pub persists: bool,
     /// True if the node has synchronized with a primary since it last started.
@@ -145,7 +146,7 @@ pub struct World {
     pub disk_us: (u64, u64),
     pub refusals: Vec<String>,
     /// Nodes that have received a manual failover request from a replica.
-    pub asked_to_give_way: BTreeSet<usize>,
+    pub failover_requested: BTreeSet<usize>,
     /// Number of seed nodes (`cluster-seeds`). With seeds, nodes know the host names of the first machines but not
     /// their own addresses, which may change.
     pub seeds: usize,
@@ -174,7 +175,7 @@ impl World {
             failover_ms: 1000,
             disk_us: (100, 3_000),
             refusals: Vec::new(),
-            asked_to_give_way: BTreeSet::new(),
+            failover_requested: BTreeSet::new(),
             seeds: 0,
             hides_addresses: false,
             trace: std::env::var_os("SIMULATION_TRACE").is_some(),
@@ -272,8 +273,8 @@ impl World {
         }
     }
 
-    fn seed(node: usize) -> Address {
-        Address {
+    fn seed(node: usize) -> BusAddress {
+        BusAddress {
             host: format!("n{node}"),
             port: 17000,
         }
@@ -310,7 +311,7 @@ impl World {
     /// Starts a node from its disk.
     pub fn start(&mut self, node: usize) {
         let random = self.random.random();
-        let config = Config {
+        let config = ConsensusConfig {
             endpoint: self.endpoint(node),
             failover_ms: self.machines[node].failover_ms,
             max_voters: 5,
@@ -320,13 +321,13 @@ impl World {
         };
         let founding = Founding {
             node: NodeId::from_bytes(self.random.random()),
-            shard: ShardId::from_bytes(self.random.random()),
+            node_group: NodeGroupId::from_bytes(self.random.random()),
             created_ms: self.now / 1000,
         };
         let restored = self.machines[node].store.load().expect("a disk in memory");
         let now_ms = self.clock(node);
-        let (engine, output) =
-            Engine::start(config, restored, founding, now_ms).expect("the disk has what was written");
+        let (engine, output) = ConsensusEngine::start(config, restored, founding, now_ms)
+            .expect("the disk has what was written");
         let machine = &mut self.machines[node];
         machine.life += 1;
         machine.down.clear();
@@ -340,7 +341,7 @@ impl World {
         self.say(|| format!("n{node} starts"));
         self.perform(node, output);
         let kept = self.machines[node].data.is_some();
-        self.input(node, Input::Loaded { kept });
+        self.input(node, ConsensusInput::Loaded { kept });
         self.report(node);
         let delay = self.random.random_range(0..25_000);
         self.later(delay, node, Happening::Tick(life));
@@ -403,7 +404,7 @@ impl World {
         self.machines[node].engine.is_some()
     }
 
-    pub fn engine(&self, node: usize) -> Option<&Engine> {
+    pub fn engine(&self, node: usize) -> Option<&ConsensusEngine> {
         self.machines[node].engine.as_ref()
     }
 
@@ -434,27 +435,27 @@ impl World {
         (0..self.machines.len()).find(|node| self.serves(*node, slot))
     }
 
-    pub fn propose(&mut self, node: usize, entry: Entry) -> Token {
+    pub fn propose(&mut self, node: usize, entry: ClusterEntry) -> Token {
         self.next_token += 1;
         let token = self.next_token;
-        self.input(node, Input::Propose { token, entry });
+        self.input(node, ConsensusInput::Propose { token, entry });
         token
     }
 
     pub fn meet(&mut self, node: usize, other: usize) {
-        let address = Address {
+        let address = BusAddress {
             host: self.ip(other),
             port: 17000,
         };
-        self.input(node, Input::Meet(address));
+        self.input(node, ConsensusInput::Meet(address));
     }
 
-    pub fn input(&mut self, node: usize, input: Input) {
+    pub fn input(&mut self, node: usize, input: ConsensusInput) {
         let now_ms = self.clock(node);
         let machine = &mut self.machines[node];
         let Some(engine) = &mut machine.engine else { return };
         if machine.paused_until > self.now {
-            if machine.held.len() < 100_000 && !matches!(input, Input::Tick) {
+            if machine.held.len() < 100_000 && !matches!(input, ConsensusInput::Tick) {
                 machine.held.push(input);
             }
             return;
@@ -480,7 +481,7 @@ impl World {
         self.later(at - self.now, node, what);
     }
 
-    fn perform(&mut self, node: usize, output: Output) {
+    fn perform(&mut self, node: usize, output: ConsensusOutput) {
         let life = self.machines[node].life;
         if let Some(until) = output.lease_until_ms {
             self.machines[node].lease_until = until;
@@ -531,30 +532,30 @@ impl World {
         }
         for event in output.events {
             match event {
-                Event::Answer { token, result } => {
+                ConsensusEvent::Answer { token, result } => {
                     if let Some(engine) = &self.machines[node].engine {
                         self.agreed_in.insert(token, engine.cluster_id());
                     }
                     self.answers.insert(token, result);
                 }
-                Event::Down(nodes) => self.machines[node].down = nodes.into_iter().collect(),
-                Event::JoinRefused { reason, .. } => self.refusals.push(reason),
-                Event::Leader(leader) => {
+                ConsensusEvent::Down(nodes) => self.machines[node].down = nodes.into_iter().collect(),
+                ConsensusEvent::JoinRefused { reason, .. } => self.refusals.push(reason),
+                ConsensusEvent::Leader(leader) => {
                     let leader = leader.and_then(|id| self.node_of(id));
                     self.say(|| format!("n{node} follows {leader:?}"));
                 }
-                Event::Changed { index, changes } => {
+                ConsensusEvent::Changed { index, changes } => {
                     self.say(|| format!("n{node} applied {index}: {changes:?}"));
                 }
-                Event::Refused(why) => self.say(|| format!("n{node} refuses: {why}")),
-                Event::Replaced => self.say(|| format!("n{node} has another state")),
-                Event::Halted(why) => self.refusals.push(format!("n{node} halts: {why}")),
-                Event::Met { .. }
-                | Event::Readable(_)
-                | Event::JoinUnanswered { .. }
-                | Event::Offer { .. } => {}
-                Event::HandOver { .. } => {
-                    self.asked_to_give_way.insert(node);
+                ConsensusEvent::Refused(why) => self.say(|| format!("n{node} refuses: {why}")),
+                ConsensusEvent::Replaced => self.say(|| format!("n{node} has another state")),
+                ConsensusEvent::Halted(why) => self.refusals.push(format!("n{node} halts: {why}")),
+                ConsensusEvent::Met { .. }
+                | ConsensusEvent::Readable(_)
+                | ConsensusEvent::JoinUnanswered { .. }
+                | ConsensusEvent::Offer { .. } => {}
+                ConsensusEvent::ManualFailover { .. } => {
+                    self.failover_requested.insert(node);
                 }
             }
         }
@@ -566,15 +567,15 @@ impl World {
         };
         let follows = engine
             .state()
-            .shard_of(engine.node_id())
-            .is_some_and(|shard| shard.primary != engine.node_id());
+            .node_group_of(engine.node_id())
+            .is_some_and(|node_group| node_group.primary != engine.node_id());
         let machine = &self.machines[node];
-        let report = Report {
+        let report = DataPlaneReport {
             offset: machine.offset,
             ready: !follows || machine.whole,
             priority: 100,
         };
-        self.input(node, Input::Report(report));
+        self.input(node, ConsensusInput::Report(report));
     }
 
     /// Returns `true` if the node holds a lease as the primary of its node group.
@@ -589,30 +590,30 @@ impl World {
 
     /// Makes the data of a primary that holds a lease the node group's data from now on. Checks that no replica in the
     /// latest committed in-sync set still holds the group's data.
-    fn begin_to_serve(&mut self, node: usize, shard: &Shard) {
+    fn begin_to_serve(&mut self, node: usize, node_group: &NodeGroup) {
         let has = |id: &NodeId| {
             let other = self.ids.get(id).copied()?;
-            (self.machines[other].data == Some(shard.id)).then_some(other)
+            (self.machines[other].data == Some(node_group.id)).then_some(other)
         };
-        let cluster = self.engine(node).map(Engine::cluster_id);
+        let cluster = self.engine(node).map(ConsensusEngine::cluster_id);
         let engines = (0..self.machines.len()).filter_map(|n| self.engine(n));
         let newest = engines
             .filter(|engine| Some(engine.cluster_id()) == cluster)
             .max_by_key(|engine| engine.state().index)
-            .and_then(|engine| engine.state().shards.get(&shard.id));
-        let shard = newest.unwrap_or(shard).clone();
-        if let Some(other) = shard.in_sync.iter().find_map(has)
+            .and_then(|engine| engine.state().node_groups.get(&node_group.id));
+        let node_group = newest.unwrap_or(node_group).clone();
+        if let Some(other) = node_group.in_sync.iter().find_map(has)
             && !self.checks.off
         {
             let what = format!(
                 "at {:.3} s: n{node} serves shard {:?} without its data, which n{other} has",
                 self.now as f64 / 1e6,
-                shard.id
+                node_group.id
             );
             self.checks.violation.get_or_insert(what);
         }
-        self.machines[node].data = Some(shard.id);
-        self.say(|| format!("n{node} begins shard {:?} anew", shard.id));
+        self.machines[node].data = Some(node_group.id);
+        self.say(|| format!("n{node} begins shard {:?} anew", node_group.id));
     }
 
     /// Simulates the server around the engine: replicates from the primary, reports the offset, and maintains the
@@ -624,24 +625,26 @@ impl World {
         };
         let state = std::sync::Arc::clone(engine.state());
         let me = engine.node_id();
-        let Some(shard) = state.shard_of(me) else { return };
-        if shard.primary != me {
-            let primary = self.node_of(shard.primary);
+        let Some(node_group) = state.node_group_of(me) else {
+            return;
+        };
+        if node_group.primary != me {
+            let primary = self.node_of(node_group.primary);
             if let Some(primary) = primary.filter(|n| self.has_lease(*n) && self.linked(*n, node))
-                && self.machines[primary].data == Some(shard.id)
+                && self.machines[primary].data == Some(node_group.id)
             {
-                let has = self.machines[node].data == Some(shard.id) && self.machines[node].whole;
+                let has = self.machines[node].data == Some(node_group.id) && self.machines[node].whole;
                 // A full synchronization takes a while. The old data is discarded when it completes.
                 if has || self.random.random_range(0..4) == 0 {
                     let offset = self.machines[primary].offset;
                     let machine = &mut self.machines[node];
-                    (machine.data, machine.whole, machine.offset) = (Some(shard.id), true, offset);
+                    (machine.data, machine.whole, machine.offset) = (Some(node_group.id), true, offset);
                 }
             }
         } else {
             if self.has_lease(node) {
-                if self.machines[node].data != Some(shard.id) {
-                    self.begin_to_serve(node, shard);
+                if self.machines[node].data != Some(node_group.id) {
+                    self.begin_to_serve(node, node_group);
                 }
                 self.machines[node].offset += 10;
             }
@@ -654,25 +657,25 @@ impl World {
                             let its = it
                                 .engine
                                 .as_ref()
-                                .map(Engine::state)
-                                .and_then(|state| state.shard_of(*id));
+                                .map(ConsensusEngine::state)
+                                .and_then(|state| state.node_group_of(*id));
                             let follows = its.is_some_and(|its| its.primary == me);
-                            follows && it.whole && it.data == Some(shard.id) && self.linked(node, other)
+                            follows && it.whole && it.data == Some(node_group.id) && self.linked(node, other)
                         })
                 };
-                let add: Vec<NodeId> = shard
+                let add: Vec<NodeId> = node_group
                     .replicas
-                    .difference(&shard.in_sync)
+                    .difference(&node_group.in_sync)
                     .copied()
                     .filter(|id| up(id))
                     .collect();
-                let remove: Vec<NodeId> = shard.in_sync.iter().copied().filter(|id| !up(id)).collect();
+                let remove: Vec<NodeId> = node_group.in_sync.iter().copied().filter(|id| !up(id)).collect();
                 if !add.is_empty() || !remove.is_empty() {
                     let fence = Fence {
-                        shard: shard.id,
-                        epoch: shard.epoch,
+                        node_group: node_group.id,
+                        epoch: node_group.epoch,
                     };
-                    self.propose(node, Entry::InSync { fence, add, remove });
+                    self.propose(node, ClusterEntry::InSync { fence, add, remove });
                 }
             }
         }
@@ -689,19 +692,19 @@ impl World {
         match next.what {
             Happening::Tick(life) => {
                 if self.machines[node].life == life && self.alive(node) {
-                    self.input(node, Input::Tick);
+                    self.input(node, ConsensusInput::Tick);
                     self.serve(node);
                     let tick = self.machines[node].tick_us;
                     self.later(tick, node, Happening::Tick(life));
                 }
             }
-            Happening::Deliver(envelope) => self.input(node, Input::Message(envelope)),
+            Happening::Deliver(envelope) => self.input(node, ConsensusInput::Message(envelope)),
             Happening::Written(life, number, sync) => {
                 if self.machines[node].life == life && self.alive(node) {
                     if sync {
                         self.machines[node].store.sync(number);
                     }
-                    self.input(node, Input::Persisted(number));
+                    self.input(node, ConsensusInput::Persisted(number));
                 }
             }
             Happening::Resume => {

@@ -52,7 +52,7 @@ hex_id! {
 }
 hex_id! {
     /// The ID of a node group, which is one primary and its replicas (CLUSTER MYSHARDID).
-    ShardId
+    NodeGroupId
 }
 hex_id! {
     /// The ID of an atomic slot migration (CLUSTER GETSLOTMIGRATIONS).

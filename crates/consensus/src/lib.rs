@@ -23,5 +23,5 @@ pub mod state;
 pub mod storage;
 
 pub use codec::Malformed;
-pub use ids::{ClusterId, ID_LEN, MigrationId, NodeId, RaftId, ShardId};
+pub use ids::{ClusterId, ID_LEN, MigrationId, NodeGroupId, NodeId, RaftId};
 pub use slots::{SLOTS, SlotSet};

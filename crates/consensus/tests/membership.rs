@@ -5,8 +5,8 @@
 mod simulation;
 
 use holdfast_consensus::SlotSet;
-use holdfast_consensus::engine::Input;
-use holdfast_consensus::state::Entry;
+use holdfast_consensus::engine::ConsensusInput;
+use holdfast_consensus::state::ClusterEntry;
 use holdfast_consensus::storage::MemoryStore;
 use simulation::world::World;
 
@@ -59,7 +59,7 @@ fn the_only_voter_can_be_forgotten() {
     let mut world = formed(1, 2);
     let leader = world.leader().unwrap();
     let node = world.id(leader);
-    let asked = world.propose(1 - leader, Entry::NodeLeave { node });
+    let asked = world.propose(1 - leader, ClusterEntry::NodeLeave { node });
     world.run(8 * SECOND);
     assert!(world.answers[&asked].is_ok(), "{:?}", world.answers[&asked]);
     assert_eq!(known(&world, 1 - leader), 1);
@@ -75,7 +75,7 @@ fn a_leader_that_is_forgotten_hands_over_to_who_lives() {
             world.kill(others[dies]);
             world.run(3 * SECOND);
             let node = world.id(leader);
-            let asked = world.propose(others[1 - dies], Entry::NodeLeave { node });
+            let asked = world.propose(others[1 - dies], ClusterEntry::NodeLeave { node });
             world.run(8 * SECOND);
             let answer = world.answers.get(&asked);
             assert!(matches!(answer, Some(Ok(_))), "seed {seed}, {dies}: {answer:?}");
@@ -91,7 +91,7 @@ fn what_a_deposed_leader_did_not_get_agreed_is_not_proposed_when_it_leads_again(
     let stays = (leader + 2) % 5;
     part(&mut world, &[leader, asks], 5);
     let node = world.id(stays);
-    let asked = world.propose(asks, Entry::NodeLeave { node });
+    let asked = world.propose(asks, ClusterEntry::NodeLeave { node });
     world.run(10 * SECOND);
     assert!(
         world.answers[&asked].is_err(),
@@ -125,13 +125,13 @@ fn who_loses_slots_and_is_forgotten_serves_them_no_longer_than_its_lease() {
             .unwrap();
         let (node, to) = (world.id(loses), world.id(gains));
         let slots = SlotSet::all;
-        world.propose(loses, Entry::AssignSlots { node, slots: slots() });
+        world.propose(loses, ClusterEntry::AssignSlots { node, slots: slots() });
         world
             .until(10 * SECOND, "they are served", |world| world.serves(loses, 5))
             .unwrap();
         world.run(SECOND);
         part(&mut world, &[loses], 7);
-        let moved = Entry::MoveSlots {
+        let moved = ClusterEntry::MoveSlots {
             to,
             slots: slots(),
             fences: Vec::new(),
@@ -142,7 +142,7 @@ fn who_loses_slots_and_is_forgotten_serves_them_no_longer_than_its_lease() {
                 world.answers.contains_key(&moved)
             })
             .unwrap();
-        world.propose(gains, Entry::NodeLeave { node });
+        world.propose(gains, ClusterEntry::NodeLeave { node });
         for _ in 0..800 {
             world.run(1_000);
             assert!(!(world.serves(loses, 5) && world.serves(gains, 5)), "seed {seed}");
@@ -262,10 +262,10 @@ fn replicated(world: World) -> World {
 fn replicated_by(mut world: World, serves: usize, follows: usize) -> World {
     let (primary, replica) = (world.id(serves), world.id(follows));
     let slots = SlotSet::all();
-    world.propose(serves, Entry::AssignSlots { node: primary, slots });
+    world.propose(serves, ClusterEntry::AssignSlots { node: primary, slots });
     world.propose(
         follows,
-        Entry::SetReplica {
+        ClusterEntry::SetReplica {
             node: replica,
             primary,
         },
@@ -273,8 +273,8 @@ fn replicated_by(mut world: World, serves: usize, follows: usize) -> World {
     world
         .until(20 * SECOND, "the replica is in sync", |world| {
             let engine = world.engine(serves).expect("it runs");
-            let shard = engine.state().shard_of(engine.node_id());
-            shard.is_some_and(|shard| !shard.in_sync.is_empty()) && world.serves(serves, 5)
+            let node_group = engine.state().node_group_of(engine.node_id());
+            node_group.is_some_and(|node_group| !node_group.in_sync.is_empty()) && world.serves(serves, 5)
         })
         .expect("it comes to that");
     world.run(SECOND);
@@ -301,7 +301,7 @@ fn a_primary_is_replaced_also_if_too_many_proposals_wait_at_that_moment() {
         while world.engine(leader).unwrap().status().pending < 4096 {
             number += 1;
             let name = format!("s{number}");
-            world.propose(leader, Entry::Setting { name, value: None });
+            world.propose(leader, ClusterEntry::Setting { name, value: None });
         }
     }
     world
@@ -315,7 +315,7 @@ fn who_resigns_costs_nobody_a_moment() {
         let mut world = with_a_replica(seed);
         let leader = world.leader().unwrap();
         while world.leader() == Some(leader) {
-            world.input(leader, Input::Resign);
+            world.input(leader, ConsensusInput::StepDown);
             world.run(1_000);
             assert!(world.serves(0, 5), "seed {seed}");
         }
@@ -336,7 +336,7 @@ fn a_replica_that_has_started_again_reaches_a_primary_that_did_not_know_its_own_
         // Leadership alternates between the two remaining nodes.
         for _ in 0..10 {
             if let Some(leader) = world.leader().filter(|leader| *leader != 2) {
-                world.input(leader, Input::Resign);
+                world.input(leader, ConsensusInput::StepDown);
             }
             world.run(SECOND);
         }
@@ -344,10 +344,10 @@ fn a_replica_that_has_started_again_reaches_a_primary_that_did_not_know_its_own_
         world.start(1);
         world.run(5 * SECOND);
         let replica = world.engine(1).unwrap();
-        let epoch = replica.state().shard_of(replica.node_id()).unwrap().epoch;
-        world.input(1, Input::HandOver { epoch, offset: 0 });
+        let epoch = replica.state().node_group_of(replica.node_id()).unwrap().epoch;
+        world.input(1, ConsensusInput::ManualFailover { epoch, offset: 0 });
         world.run(SECOND);
-        assert!(world.asked_to_give_way.contains(&0), "seed {seed}");
+        assert!(world.failover_requested.contains(&0), "seed {seed}");
     }
 }
 
@@ -439,7 +439,7 @@ fn a_primary_that_only_a_leader_before_took_for_dead_stays() {
     for seed in 1..=6 {
         let mut world = replicated(formed(seed, 5));
         while let Some(leader) = world.leader().filter(|leader| *leader < 2) {
-            world.input(leader, Input::Resign);
+            world.input(leader, ConsensusInput::StepDown);
             world.run(SECOND);
         }
         let leader = world.leader().unwrap();
@@ -469,7 +469,7 @@ fn what_is_proposed_again_and_again_by_a_node_whose_disk_is_full_is_one_entry() 
     world.fill_disk(asks);
     let before = last_index(&world, leader);
     let name = "a".to_owned();
-    world.propose(asks, Entry::Setting { name, value: None });
+    world.propose(asks, ClusterEntry::Setting { name, value: None });
     world.run(4 * SECOND);
     assert_eq!(last_index(&world, leader), before + 1);
 }

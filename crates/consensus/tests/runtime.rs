@@ -9,10 +9,12 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use holdfast_consensus::engine::{Address, Config, Event, Founding, ProposeError, Report};
-use holdfast_consensus::runtime::{ClusterHandle, MeetError, Options, Published, Security, start};
-use holdfast_consensus::state::{Endpoint, Entry, Fence, Rejected};
-use holdfast_consensus::{NodeId, ShardId, SlotSet};
+use holdfast_consensus::engine::{
+    BusAddress, ConsensusConfig, ConsensusEvent, DataPlaneReport, Founding, ProposeError,
+};
+use holdfast_consensus::runtime::{ClusterHandle, MeetError, Published, RuntimeOptions, Security, start};
+use holdfast_consensus::state::{ClusterEntry, Endpoint, Fence, Rejected};
+use holdfast_consensus::{NodeGroupId, NodeId, SlotSet};
 
 /// Generous timeout for every wait. These tests do not check timing.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -61,16 +63,16 @@ impl Nodes {
         nodes
     }
 
-    fn start(&mut self, node: usize, seeds: Vec<Address>) {
+    fn start(&mut self, node: usize, seeds: Vec<BusAddress>) {
         self.start_as(node, self.ports[node], seeds);
     }
 
     /// Starts a node that advertises `announced` as its bus port.
-    fn start_as(&mut self, node: usize, announced: u16, seeds: Vec<Address>) {
+    fn start_as(&mut self, node: usize, announced: u16, seeds: Vec<BusAddress>) {
         let port = self.ports[node];
         let happens = self.happens.clone();
-        let options = Options {
-            engine: Config {
+        let options = RuntimeOptions {
+            engine: ConsensusConfig {
                 endpoint: Endpoint {
                     ip: "127.0.0.1".into(),
                     port: 1,
@@ -85,19 +87,19 @@ impl Nodes {
             },
             founding: Founding {
                 node: NodeId::from_bytes([node as u8 + 1; 20]),
-                shard: ShardId::from_bytes([node as u8 + 1; 20]),
+                node_group: NodeGroupId::from_bytes([node as u8 + 1; 20]),
                 created_ms: node as u64,
             },
             path: self.path(node),
             listen: vec![TcpListener::bind(("127.0.0.1", port)).expect("the port is free")],
             security: self.security.clone(),
-            observer: Box::new(move |_: &Event| {
+            observer: Box::new(move |_: &ConsensusEvent| {
                 let _ = happens.send(());
             }),
             published: Arc::clone(&self.published),
         };
         let handle = start(options).unwrap();
-        handle.report(Report {
+        handle.report(DataPlaneReport {
             offset: 1,
             ready: true,
             priority: 100,
@@ -117,14 +119,14 @@ impl Nodes {
         self.node(node).view().get().me
     }
 
-    fn address(&self, node: usize) -> Address {
-        Address {
+    fn address(&self, node: usize) -> BusAddress {
+        BusAddress {
             host: "127.0.0.1".into(),
             port: self.ports[node],
         }
     }
 
-    fn propose(&self, node: usize, entry: Entry) -> Result<(), ProposeError> {
+    fn propose(&self, node: usize, entry: ClusterEntry) -> Result<(), ProposeError> {
         self.runtime.block_on(self.node(node).propose(entry)).map(|_| ())
     }
 
@@ -155,7 +157,7 @@ fn nodes_meet_fail_over_and_come_back() {
     nodes
         .propose(
             0,
-            Entry::AssignSlots {
+            ClusterEntry::AssignSlots {
                 node: nodes.id(0),
                 slots: SlotSet::all(),
             },
@@ -170,16 +172,16 @@ fn nodes_meet_fail_over_and_come_back() {
     nodes
         .propose(
             3,
-            Entry::SetReplica {
+            ClusterEntry::SetReplica {
                 node: nodes.id(3),
                 primary: nodes.id(0),
             },
         )
         .unwrap();
-    let shard = nodes.node(3).view().get().my_shard().unwrap().clone();
+    let node_group = nodes.node(3).view().get().my_node_group().unwrap().clone();
     let fence = Fence {
-        shard: shard.id,
-        epoch: shard.epoch,
+        node_group: node_group.id,
+        epoch: node_group.epoch,
     };
     nodes.until("the primary serves", |nodes| nodes.serves(0, 5));
     // The leader ignores a primary's in-sync updates until a status shows that the primary holds a lease.
@@ -187,7 +189,7 @@ fn nodes_meet_fail_over_and_come_back() {
         let add = vec![nodes.id(3)];
         let proposed = nodes.propose(
             0,
-            Entry::InSync {
+            ClusterEntry::InSync {
                 fence,
                 add: add.clone(),
                 remove: vec![],
@@ -195,21 +197,22 @@ fn nodes_meet_fail_over_and_come_back() {
         );
         assert_eq!(proposed, Ok(()));
         let view = nodes.node(0).view().get();
-        view.my_shard().is_some_and(|shard| shard.in_sync.iter().eq(&add))
+        view.my_node_group()
+            .is_some_and(|node_group| node_group.in_sync.iter().eq(&add))
     });
     nodes.until("three vote", |nodes| {
         nodes.node(1).view().get().state.voters().count() == 3
     });
     let busy = nodes.propose(
         2,
-        Entry::AssignSlots {
+        ClusterEntry::AssignSlots {
             node: nodes.id(2),
             slots: SlotSet::all(),
         },
     );
     assert_eq!(busy, Err(ProposeError::Rejected(Rejected::SlotBusy(0))));
 
-    let setting = Entry::Setting {
+    let setting = ClusterEntry::Setting {
         name: "maxmemory".into(),
         value: Some(Bytes::from_static(b"100mb")),
     };
@@ -225,8 +228,8 @@ fn nodes_meet_fail_over_and_come_back() {
         "the deposed primary is a replica and has what all agreed on",
         |nodes| {
             let view = nodes.node(0).view().get();
-            view.my_shard()
-                .is_some_and(|shard| shard.replicas.contains(&view.me))
+            view.my_node_group()
+                .is_some_and(|node_group| node_group.replicas.contains(&view.me))
                 && view.state.settings.contains_key("maxmemory")
         },
     );
@@ -252,7 +255,7 @@ fn strangers_are_refused() {
 #[test]
 fn who_is_not_reached_at_the_announced_port_does_not_join() {
     let mut nodes = Nodes::new(2, Security::Open);
-    let served = Entry::AssignSlots {
+    let served = ClusterEntry::AssignSlots {
         node: nodes.id(0),
         slots: SlotSet::all(),
     };
@@ -287,14 +290,14 @@ fn who_is_not_reached_at_the_announced_port_does_not_join() {
 fn who_is_met_by_another_address_than_its_own_answers_all_the_same() {
     let nodes = Nodes::new(2, Security::Open);
     for node in 0..2 {
-        let served = Entry::AssignSlots {
+        let served = ClusterEntry::AssignSlots {
             node: nodes.id(node),
             slots: SlotSet::all(),
         };
         nodes.propose(node, served).unwrap();
     }
     for host in ["127.0.0.1", "localhost"] {
-        let address = Address {
+        let address = BusAddress {
             host: host.into(),
             port: nodes.ports[0],
         };
@@ -310,7 +313,7 @@ fn who_is_met_by_another_address_than_its_own_answers_all_the_same() {
 #[test]
 fn nodes_find_each_other_by_their_seeds() {
     let mut nodes = Nodes::new(3, Security::Open);
-    let seeds: Vec<Address> = (0..3).map(|node| nodes.address(node)).collect();
+    let seeds: Vec<BusAddress> = (0..3).map(|node| nodes.address(node)).collect();
     for node in 0..3 {
         nodes.handles[node].take().unwrap().stop();
         nodes.start(node, seeds.clone());
@@ -320,7 +323,7 @@ fn nodes_find_each_other_by_their_seeds() {
     });
     let served = nodes.propose(
         2,
-        Entry::AssignSlots {
+        ClusterEntry::AssignSlots {
             node: nodes.id(1),
             slots: SlotSet::all(),
         },
@@ -348,9 +351,9 @@ fn a_message_that_many_listen_to_keeps_its_node_from_nothing() {
         nodes.node(0).publish(b"channel", b"message", false);
         heard.try_recv().is_ok()
     });
-    let decided = nodes
-        .runtime
-        .block_on(async { tokio::time::timeout(TIMEOUT, nodes.node(1).propose(Entry::Barrier)).await });
+    let decided = nodes.runtime.block_on(async {
+        tokio::time::timeout(TIMEOUT, nodes.node(1).propose(ClusterEntry::Barrier)).await
+    });
     drop(takes_long);
     assert!(matches!(decided, Ok(Ok(_))), "{decided:?}");
 }

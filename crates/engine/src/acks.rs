@@ -39,7 +39,7 @@ pub struct InSync {
 
 /// The condition that a WAIT or WAITAOF client waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Need {
+pub struct AckCondition {
     /// Log offset at the end of the client's last write.
     pub offset: u64,
     /// Number of replicas required.
@@ -51,7 +51,7 @@ pub struct Need {
 
 /// Number of local append-only files and of replicas that have reached an offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Count {
+pub struct AckCount {
     local: i64,
     replicas: i64,
 }
@@ -81,18 +81,18 @@ type Kind = (i64, Option<i64>);
 /// waiters it answers, plus one per kind.
 type Waiters = BTreeMap<Kind, BTreeMap<(u64, u64), Arc<Waiter>>>;
 
-impl Need {
+impl AckCondition {
     fn kind(&self) -> Kind {
         (self.replicas, self.local)
     }
 
     /// Returns `true` if `count` satisfies the condition.
-    pub fn is_met(&self, count: Count) -> bool {
+    pub fn is_met(&self, count: AckCount) -> bool {
         count.replicas >= self.replicas && self.local.is_none_or(|local| count.local >= local)
     }
 
     /// Writes the client's reply, whether or not the condition is met.
-    pub fn reply(&self, reply: &mut Reply, count: Count) {
+    pub fn reply(&self, reply: &mut Reply, count: AckCount) {
         if self.local.is_some() {
             reply.array(2);
             reply.int(count.local);
@@ -103,7 +103,7 @@ impl Need {
 
 impl Acks {
     /// Counts the replicas and local append-only files that have reached the required offset.
-    pub fn count(&self, need: &Need) -> Count {
+    pub fn count(&self, need: &AckCondition) -> AckCount {
         let has = |received: u64, synced: u64| match need.local {
             None => received >= need.offset,
             Some(_) => synced >= need.offset,
@@ -117,14 +117,14 @@ impl Acks {
             }
         };
         let local = self.local.load(Ordering::Acquire);
-        Count {
+        AckCount {
             local: i64::from(local > 0 && local >= need.offset),
             replicas: replicas as i64,
         }
     }
 
     /// Removes a waiter whose wait is ending.
-    pub fn leave(&self, need: &Need, client: u64) {
+    pub fn leave(&self, need: &AckCondition, client: u64) {
         let mut waiters = self.waiters.lock();
         if let Some(same_kind) = waiters.get_mut(&need.kind()) {
             same_kind.remove(&(need.offset, client));
@@ -146,7 +146,7 @@ impl Acks {
 }
 
 /// Builds the reply for a client that timed out, using the current counts.
-pub fn reply_now(acks: &Acks, need: &Need, proto: Proto) -> Vec<u8> {
+pub fn reply_now(acks: &Acks, need: &AckCondition, proto: Proto) -> Vec<u8> {
     let mut reply = Reply::new(Vec::new(), proto);
     need.reply(&mut reply, acks.count(need));
     reply.into_inner()

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize};
 use holdfast_resp::Frame;
 
 use crate::client::Clients;
-use crate::registry::{Entry, Registry};
+use crate::registry::{CommandEntry, Registry};
 
 /// Maximum number of key bytes shown in a report.
 const KEY_BYTES: usize = 64;
@@ -14,7 +14,7 @@ const KEY_BYTES: usize = 64;
 /// One thread's current activity. Only that thread writes to it.
 #[repr(align(128))]
 #[derive(Debug, Default)]
-struct Row {
+struct ThreadActivity {
     /// Number of the running batch, or 0 if idle.
     batch: AtomicU64,
     /// Id of the client that sent the batch.
@@ -30,7 +30,7 @@ struct Row {
 /// The current activity of all threads.
 #[derive(Debug)]
 pub struct Activity {
-    rows: Box<[Row]>,
+    rows: Box<[ThreadActivity]>,
     /// Number of batches that took longer than [`LONG_BATCH`].
     stalls: AtomicU64,
 }
@@ -39,7 +39,7 @@ impl Activity {
     /// Creates the state for `rows` threads.
     pub fn new(rows: usize) -> Self {
         Self {
-            rows: (0..rows).map(|_| Row::default()).collect(),
+            rows: (0..rows).map(|_| ThreadActivity::default()).collect(),
             stalls: AtomicU64::new(0),
         }
     }
@@ -57,7 +57,7 @@ impl Activity {
     }
 
     /// Records the start of a potentially slow command.
-    pub fn note_command(&self, row: usize, entry: &Entry, frame: &Frame<'_>) {
+    pub fn note_command(&self, row: usize, entry: &CommandEntry, frame: &Frame<'_>) {
         let row = &self.rows[row];
         row.command.store(0, Relaxed);
         let Some(key) = entry.first_key().and_then(|i| frame.get(i)) else {

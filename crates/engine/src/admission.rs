@@ -7,13 +7,13 @@ mod checks;
 
 use std::borrow::Cow;
 
-use holdfast_resp::{Frame, Mark, OwnedFrame};
+use holdfast_resp::{Frame, OwnedFrame, ReplyMark};
 use holdfast_scripting::ScriptFlags;
 use holdfast_storage::keyspace::{KeyHash, Locked};
 
 use crate::acl::{self, Origin};
 use crate::blocking::Waiter;
-use crate::registry::Entry;
+use crate::registry::CommandEntry;
 use crate::routing::check;
 use crate::routing::route::Redirect;
 use crate::session::Session;
@@ -41,7 +41,7 @@ pub enum Requester<'a> {
     /// A client's command, and the hash of its only key. Routing computes the hash if it is missing.
     Client(&'a mut Session, &'a mut Option<KeyHash>),
     /// EXEC, for its whole queue.
-    Exec(&'a mut Session, &'a [(&'static Entry, OwnedFrame)]),
+    Exec(&'a mut Session, &'a [(&'static CommandEntry, OwnedFrame)]),
     /// One command of the queue that EXEC is running.
     Queued(&'a mut Session),
     /// A script or function that is about to start.
@@ -95,7 +95,7 @@ pub fn admit(
     moment: Moment<'_, '_>,
     mut requester: Requester<'_>,
     w: &mut Worker,
-    entry: &'static Entry,
+    entry: &'static CommandEntry,
     frame: &Frame<'_>,
 ) -> Result<(), Denial> {
     use Moment::{BeforeLock, Done, Locked, Run};
@@ -145,7 +145,13 @@ pub fn admit(
 }
 
 /// Runs the checks of [`Moment::Done`]. If one fails, its error replaces the reply that starts at `mark`.
-pub fn confirm_reply(w: &mut Worker, entry: &'static Entry, frame: &Frame<'_>, mark: Mark, wrote: bool) {
+pub fn confirm_reply(
+    w: &mut Worker,
+    entry: &'static CommandEntry,
+    frame: &Frame<'_>,
+    mark: ReplyMark,
+    wrote: bool,
+) {
     if let Err(denial) = admit(Moment::Done { wrote }, Requester::Any, w, entry, frame) {
         w.reply.truncate_to(mark);
         denial.reply(w);

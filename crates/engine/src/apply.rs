@@ -22,7 +22,7 @@ use holdfast_storage::keyspace::{Keyspace, Locked, ShardSet};
 use crate::acl::Acl;
 use crate::client::Client;
 use crate::execute::{self, Caller, add_shards_of_queue};
-use crate::registry::{Entry, LookupError, Registry, Run, wants_all};
+use crate::registry::{CommandEntry, LookupError, Registry, Run, wants_all};
 use crate::session::{ServerCommands, Session};
 use crate::worker::Worker;
 use crate::{Engine, blocking};
@@ -61,8 +61,8 @@ const SKIPPED_LOG_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A transaction that is being received.
 #[derive(Debug, Default)]
-struct Queue {
-    commands: Vec<(&'static Entry, OwnedFrame)>,
+struct LoggedTransaction {
+    commands: Vec<(&'static CommandEntry, OwnedFrame)>,
     memory: usize,
     /// The error for the first command that could not be queued.
     failed: Option<ApplyError>,
@@ -75,7 +75,7 @@ struct Queue {
 pub struct Applier {
     w: Worker,
     session: Session,
-    queue: Option<Queue>,
+    queue: Option<LoggedTransaction>,
     in_batch: usize,
     /// Set, with all shards locked, when replication from this log stops.
     stop: Option<Arc<AtomicBool>>,
@@ -228,7 +228,12 @@ impl Applier {
         self.w.end_batch();
     }
 
-    fn dispatch(&mut self, entry: &'static Entry, frame: Frame<'_>, raw: &[u8]) -> Result<(), ApplyError> {
+    fn dispatch(
+        &mut self,
+        entry: &'static CommandEntry,
+        frame: Frame<'_>,
+        raw: &[u8],
+    ) -> Result<(), ApplyError> {
         match entry.spec.name {
             "multi" => self.multi(raw),
             "exec" => self.exec(raw),
@@ -266,7 +271,7 @@ impl Applier {
 
     /// Skips a command that does not belong in a log. Skipping a write command is an error, because the data may now
     /// differ from the log writer's.
-    fn skip(&mut self, entry: &Entry, raw: &[u8]) -> Result<(), ApplyError> {
+    fn skip(&mut self, entry: &CommandEntry, raw: &[u8]) -> Result<(), ApplyError> {
         match entry.run {
             Run::Container => return self.leave_out(wrong_arity(entry), raw),
             Run::Data(_) | Run::Server(_) if entry.is(Flags::WRITE) => {
@@ -312,7 +317,7 @@ impl Applier {
             queue.raw.extend_from_slice(raw);
             return Err(failed("multi", "ERR MULTI calls can not be nested"));
         }
-        let mut queue = Queue::default();
+        let mut queue = LoggedTransaction::default();
         if self.w.source == Source::Mirror {
             queue.raw.extend_from_slice(raw);
         }
@@ -320,7 +325,12 @@ impl Applier {
         Ok(())
     }
 
-    fn enqueue(&mut self, entry: &'static Entry, frame: Frame<'_>, raw: &[u8]) -> Result<(), ApplyError> {
+    fn enqueue(
+        &mut self,
+        entry: &'static CommandEntry,
+        frame: Frame<'_>,
+        raw: &[u8],
+    ) -> Result<(), ApplyError> {
         let mirror = self.w.source == Source::Mirror;
         let Some(queue) = &mut self.queue else {
             return Ok(());
@@ -359,7 +369,7 @@ impl Applier {
     }
 
     /// Runs a transaction's commands. Returns the first error, if any.
-    fn run_queue(&mut self, queue: &Queue, locked: &mut Locked<'_>) -> Result<(), ApplyError> {
+    fn run_queue(&mut self, queue: &LoggedTransaction, locked: &mut Locked<'_>) -> Result<(), ApplyError> {
         let mut result = Ok(());
         for (entry, owned) in &queue.commands {
             let Some(frame) = owned.frame() else { continue };
@@ -373,7 +383,7 @@ impl Applier {
         result
     }
 
-    fn shards_of(&self, queue: &Queue) -> ShardSet {
+    fn shards_of(&self, queue: &LoggedTransaction) -> ShardSet {
         let set = add_shards_of_queue(&self.w.engine.keyspace, &queue.commands, ShardSet::none());
         self.at_least_one(set)
     }
@@ -390,7 +400,12 @@ impl Applier {
         set
     }
 
-    fn run_data(&mut self, entry: &'static Entry, frame: Frame<'_>, raw: &[u8]) -> Result<(), ApplyError> {
+    fn run_data(
+        &mut self,
+        entry: &'static CommandEntry,
+        frame: Frame<'_>,
+        raw: &[u8],
+    ) -> Result<(), ApplyError> {
         let engine = Arc::clone(&self.w.engine);
         let shards = execute::shards_of(&engine.keyspace, entry, &frame);
         let mut locked = engine.keyspace.lock(&self.at_least_one(shards));
@@ -406,7 +421,7 @@ impl Applier {
 
     fn run_locked(
         &mut self,
-        entry: &'static Entry,
+        entry: &'static CommandEntry,
         frame: Frame<'_>,
         locked: &mut Locked<'_>,
     ) -> Result<(), ApplyError> {
@@ -427,7 +442,12 @@ impl Applier {
         self.judge(entry)
     }
 
-    fn run_server(&mut self, entry: &'static Entry, frame: Frame<'_>, raw: &[u8]) -> Result<(), ApplyError> {
+    fn run_server(
+        &mut self,
+        entry: &'static CommandEntry,
+        frame: Frame<'_>,
+        raw: &[u8],
+    ) -> Result<(), ApplyError> {
         if self.w.source != Source::Mirror {
             let result = self.serve(entry, frame, None);
             self.react();
@@ -451,7 +471,7 @@ impl Applier {
 
     fn serve(
         &mut self,
-        entry: &'static Entry,
+        entry: &'static CommandEntry,
         frame: Frame<'_>,
         locked: Option<&mut Locked<'_>>,
     ) -> Result<(), ApplyError> {
@@ -468,7 +488,7 @@ impl Applier {
     }
 
     /// Consumes the reply and returns an error if it is an error reply.
-    fn judge(&mut self, entry: &Entry) -> Result<(), ApplyError> {
+    fn judge(&mut self, entry: &CommandEntry) -> Result<(), ApplyError> {
         let reply = self.w.reply.as_bytes();
         let result = match reply.first() {
             Some(b'-' | b'!') => {
@@ -517,7 +537,7 @@ impl Drop for Applier {
     }
 }
 
-fn find(frame: &Frame<'_>) -> Result<&'static Entry, ApplyError> {
+fn find(frame: &Frame<'_>) -> Result<&'static CommandEntry, ApplyError> {
     let unknown = || ApplyError::Unknown(String::from_utf8_lossy(&shown(frame)).into_owned());
     let entry = match Registry::get().resolve_logged(frame) {
         Ok(entry) => entry,
@@ -536,7 +556,7 @@ fn shown(frame: &Frame<'_>) -> Vec<u8> {
     name[..name.len().min(MAX_NAME_BYTES)].to_vec()
 }
 
-fn wrong_arity(entry: &Entry) -> ApplyError {
+fn wrong_arity(entry: &CommandEntry) -> ApplyError {
     failed(entry.spec.name, "ERR wrong number of arguments")
 }
 

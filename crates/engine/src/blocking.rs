@@ -3,8 +3,8 @@
 //! A waiter is queued on each of its keys. The queue lives in the key's shard and is protected by the shard's lock, so
 //! clients blocked on different keys are independent. The `serve` module answers waiters when their keys change.
 //!
-//! Lock order: shards, then a waiter's `fate`, then the acknowledgement and alarm tables. Only the thread that holds a
-//! waiter's `fate` lock may run its command or answer it.
+//! Lock order: shards, then a waiter's `wait_state`, then the acknowledgement and alarm tables. Only the thread that holds a
+//! waiter's `wait_state` lock may run its command or answer it.
 
 mod alarms;
 mod serve;
@@ -15,17 +15,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
 
 use holdfast_commands::args::Args;
-use holdfast_commands::ctx::{TimeoutReply, Wait};
-use holdfast_commands::spec::{Flags, Group};
+use holdfast_commands::ctx::{KeyWait, TimeoutReply};
+use holdfast_commands::spec::{CommandGroup, Flags};
 use holdfast_resp::{OwnedFrame, Proto, Reply};
-use holdfast_storage::keyspace::{Keyspace, Locked, Place, ShardSet, Waiting};
+use holdfast_storage::keyspace::{Keyspace, Locked, ShardSet, WaitTicket, Waiting};
 use holdfast_storage::slot::key_slot;
 use holdfast_storage::value::Kind;
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::acks::{self, Acks, Need};
+use crate::acks::{self, AckCondition, Acks};
 use crate::client::{Client, Clients, flag};
-use crate::registry::Entry;
+use crate::registry::CommandEntry;
 use alarms::Alarms;
 
 pub use serve::{cron, serve_ready};
@@ -39,7 +39,7 @@ pub struct Waiter {
     /// The client that is blocked.
     pub client: Arc<Client>,
     /// The blocking command.
-    pub entry: &'static Entry,
+    pub entry: &'static CommandEntry,
     /// The command's arguments.
     pub frame: OwnedFrame,
     /// The selected database.
@@ -51,24 +51,24 @@ pub struct Waiter {
     /// True if replies are turned off (CLIENT REPLY).
     pub muted: bool,
     /// The required acknowledgements, if the client waits for those instead of keys.
-    pub need: Option<Need>,
+    pub need: Option<AckCondition>,
     acks: Option<Arc<Acks>>,
     /// Argument indices of the awaited keys.
     key_arguments: Range<usize>,
     /// The waiter's position in the queues of its keys.
-    place: Place,
+    place: WaitTicket,
     /// Shards of all keys of the command.
     shards: ShardSet,
     /// Steady clock time at which to retry the command even if no key changes, in ms. 0 means never.
     alarm_ms: AtomicI64,
     /// Locked while the command runs for the waiter, and by the thread that ends the wait.
-    fate: Mutex<Fate>,
+    wait_state: Mutex<WaitState>,
     done: AtomicBool,
 }
 
 /// Whether a wait can still get a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
+enum WaitState {
     Open,
     Sealed,
 }
@@ -77,7 +77,7 @@ impl Waiter {
     /// Creates a waiter with no keys or condition yet.
     fn new(
         client: &Arc<Client>,
-        entry: &'static Entry,
+        entry: &'static CommandEntry,
         frame: OwnedFrame,
         proto: Proto,
         muted: bool,
@@ -93,10 +93,10 @@ impl Waiter {
             need: None,
             acks: None,
             key_arguments: 0..0,
-            place: Place::default(),
+            place: WaitTicket::default(),
             shards: ShardSet::none(),
             alarm_ms: AtomicI64::new(0),
-            fate: Mutex::new(Fate::Open),
+            wait_state: Mutex::new(WaitState::Open),
             done: AtomicBool::new(false),
         }
     }
@@ -128,7 +128,7 @@ impl Waiter {
 #[derive(Clone, Copy, Debug)]
 pub struct Blocked<'a> {
     /// The command.
-    pub entry: &'static Entry,
+    pub entry: &'static CommandEntry,
     /// Its arguments.
     pub args: Args<'a>,
     /// The database that it works on.
@@ -138,7 +138,7 @@ pub struct Blocked<'a> {
     /// True if replies are turned off (CLIENT REPLY).
     pub muted: bool,
     /// The condition to wait for.
-    pub wait: &'a Wait,
+    pub wait: &'a KeyWait,
     /// Steady clock in ms.
     pub steady_ms: i64,
 }
@@ -147,11 +147,11 @@ pub struct Blocked<'a> {
 #[derive(Clone, Copy, Debug)]
 pub struct ForAcks<'a> {
     /// The command.
-    pub entry: &'static Entry,
+    pub entry: &'static CommandEntry,
     /// Its arguments.
     pub args: Args<'a>,
     /// The required acknowledgements.
-    pub need: Need,
+    pub need: AckCondition,
     /// The protocol of its reply.
     pub proto: Proto,
     /// True if replies are turned off (CLIENT REPLY).
@@ -184,7 +184,7 @@ impl Blocking {
             wait,
             steady_ms: _,
         } = *blocked;
-        let place = Place {
+        let place = WaitTicket {
             class: class(entry, wait.needs),
             // The keys are locked, so clients blocked on the same key get their tickets in arrival order.
             ticket: self.tickets.fetch_add(1, Ordering::Relaxed),
@@ -216,7 +216,7 @@ impl Blocking {
     pub fn enter_job(
         &self,
         client: &Arc<Client>,
-        entry: &'static Entry,
+        entry: &'static CommandEntry,
         db: u32,
         proto: Proto,
         muted: bool,
@@ -230,12 +230,12 @@ impl Blocking {
         })
     }
 
-    /// Ends a wait with a possibly empty reply. `fate` is the caller's lock on the waiter. `locked` holds the shards of
+    /// Ends a wait with a possibly empty reply. `wait_state` is the caller's lock on the waiter. `locked` holds the shards of
     /// the waiter's keys; if it is `None`, the caller must hold no shards.
     fn finish(
         &self,
         waiter: &Waiter,
-        mut fate: MutexGuard<'_, Fate>,
+        mut wait_state: MutexGuard<'_, WaitState>,
         keyspace: &Keyspace,
         mut locked: Option<&mut Locked<'_>>,
         reply: &[u8],
@@ -246,9 +246,9 @@ impl Blocking {
         if let (Some(need), Some(acks)) = (&waiter.need, &waiter.acks) {
             acks.leave(need, waiter.client.id);
         }
-        *fate = Fate::Sealed;
+        *wait_state = WaitState::Sealed;
         // From now on no thread serves the waiter, although it briefly remains in the queues.
-        drop(fate);
+        drop(wait_state);
         self.alarms.clear(waiter);
         for key in waiter.keys() {
             let shard = keyspace.shard_of(key_slot(key));
@@ -314,8 +314,8 @@ fn resolved(args: Args<'_>, resolved: &[(usize, Box<[u8]>)]) -> OwnedFrame {
     OwnedFrame::from_args(words)
 }
 
-/// Returns a command's class in the queues of its keys. For `needs`, see [`holdfast_commands::ctx::Wait::needs`].
-fn class(entry: &Entry, needs: u64) -> u64 {
+/// Returns a command's class in the queues of its keys. For `needs`, see [`holdfast_commands::ctx::KeyWait::needs`].
+fn class(entry: &CommandEntry, needs: u64) -> u64 {
     let kind = match awaited_kind(entry) {
         Some(Kind::List) => 0,
         Some(Kind::Zset) => 1,
@@ -326,16 +326,16 @@ fn class(entry: &Entry, needs: u64) -> u64 {
 }
 
 /// Returns `true` if the command fails when its key is deleted, instead of continuing to wait.
-fn needs_key(entry: &Entry) -> bool {
+fn needs_key(entry: &CommandEntry) -> bool {
     entry.spec.name == "xreadgroup"
 }
 
 /// Returns the type that a blocking command waits for.
-fn awaited_kind(entry: &Entry) -> Option<Kind> {
+fn awaited_kind(entry: &CommandEntry) -> Option<Kind> {
     match entry.spec.group {
-        Group::List => Some(Kind::List),
-        Group::SortedSet => Some(Kind::Zset),
-        Group::Stream => Some(Kind::Stream),
+        CommandGroup::List => Some(Kind::List),
+        CommandGroup::SortedSet => Some(Kind::Zset),
+        CommandGroup::Stream => Some(Kind::Stream),
         _ => None,
     }
 }

@@ -143,7 +143,7 @@ pub struct Client {
     /// Steady clock time when the connection was created, in ms.
     pub created_ms: i64,
     /// The [reply gate](crate::gate) round that last released this client, or 0. Cleared when the client waits again.
-    pub let_go_in: AtomicU32,
+    pub released_in: AtomicU32,
     /// Client name, user name and library information.
     pub names: Mutex<Names>,
     account: Mutex<Option<Arc<Account>>>,
@@ -215,7 +215,7 @@ impl Client {
             laddr,
             fd,
             created_ms: steady_ms,
-            let_go_in: AtomicU32::new(0),
+            released_in: AtomicU32::new(0),
             names: Mutex::new(Names {
                 user: "default".into(),
                 ..Names::default()

@@ -12,12 +12,12 @@ pub struct Clock {
     started: Instant,
     started_ms: i64,
     /// Clock offsets applied by a test.
-    pub turned: Turned,
+    pub turned: ClockOffset,
 }
 
 /// Milliseconds by which a test has turned the clocks forward.
 #[derive(Debug, Default)]
-pub struct Turned {
+pub struct ClockOffset {
     /// Offset of both clocks, in ms.
     pub both_ms: AtomicI64,
     /// Offset of the wall clock only, in ms.
@@ -29,7 +29,7 @@ impl Default for Clock {
         Self {
             started: Instant::now(),
             started_ms: unix_ms(),
-            turned: Turned::default(),
+            turned: ClockOffset::default(),
         }
     }
 }
@@ -56,16 +56,16 @@ fn unix_ms() -> i64 {
 /// A per-thread steady clock derived from the wall clock, which the thread reads anyway. It resynchronizes with the
 /// real steady clock once a second and whenever the wall clock jumps.
 #[derive(Debug, Default)]
-pub struct Follower {
+pub struct SteadyClock {
     unix_ms: i64,
     steady_ms: i64,
 }
 
-/// Interval at which a [`Follower`] resynchronizes with the real clock, in ms. A smaller wall clock jump skews the
+/// Interval at which a [`SteadyClock`] resynchronizes with the real clock, in ms. A smaller wall clock jump skews the
 /// follower until then.
 const RESYNC_INTERVAL_MS: i64 = 1000;
 
-impl Follower {
+impl SteadyClock {
     /// Returns the steady clock time in ms that corresponds to the wall clock time `unix_ms`.
     #[inline]
     pub fn at(&mut self, unix_ms: i64, clock: &Clock) -> i64 {
@@ -82,7 +82,7 @@ mod tests {
 
     #[test]
     fn a_follower_counts_on_when_the_time_of_day_is_set() {
-        let (clock, mut follower) = (Clock::default(), Follower::default());
+        let (clock, mut follower) = (Clock::default(), SteadyClock::default());
         let began_ms = clock.unix_ms();
         let first = follower.at(began_ms, &clock);
         for jump_ms in [-3_600_000, 3_600_000, -500, 0] {

@@ -55,7 +55,7 @@ pub fn contain<R>(job: impl FnOnce() -> R) -> Result<R, String> {
 /// Where DEBUG PANIC makes a later command or job panic, in debug builds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-pub enum Phase {
+pub enum PanicPhase {
     /// No panic is armed.
     None,
     /// In the next write, after the data has changed but before it is logged.
@@ -70,19 +70,19 @@ pub enum Phase {
     Save,
 }
 
-static ARMED: AtomicU8 = AtomicU8::new(Phase::None as u8);
+static ARMED: AtomicU8 = AtomicU8::new(PanicPhase::None as u8);
 
 /// Makes the first thread that reaches `phase` panic.
-pub fn arm(phase: Phase) {
+pub fn arm(phase: PanicPhase) {
     ARMED.store(phase as u8, Ordering::Relaxed);
 }
 
 /// Marks a point where [`arm`] can make a thread panic. Costs nothing in release builds.
 #[inline]
-pub fn point(phase: Phase) {
+pub fn point(phase: PanicPhase) {
     if cfg!(debug_assertions)
         && ARMED.load(Ordering::Relaxed) == phase as u8
-        && ARMED.swap(Phase::None as u8, Ordering::Relaxed) == phase as u8
+        && ARMED.swap(PanicPhase::None as u8, Ordering::Relaxed) == phase as u8
     {
         panic!("as DEBUG PANIC asked for, in phase {phase:?}");
     }

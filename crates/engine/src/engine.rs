@@ -17,7 +17,7 @@ mod refusals;
 mod settings;
 
 pub use output::TOTAL_OUTPUT_HIGH_BYTES;
-pub use pause::{Hold, PauseMode};
+pub use pause::{PauseMode, WritePause};
 pub use refusals::{READONLY, STALE};
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64, Ordering};
@@ -146,7 +146,7 @@ pub struct Engine {
     pub tls: Tls,
     pause_until_ms: AtomicI64,
     pause_all: AtomicBool,
-    /// The reasons why writes are paused, as bits of [`Hold`].
+    /// The reasons why writes are paused, as bits of [`WritePause`].
     holds: AtomicU8,
     attack_logged_ms: AtomicI64,
     evicting: AtomicBool,

@@ -6,24 +6,24 @@
 use std::sync::atomic::Ordering;
 
 use holdfast_commands::args::Args;
-use holdfast_commands::ctx::{Ctx, Handler, Outcome, Wait};
+use holdfast_commands::ctx::{Ctx, Handler, KeyWait, Outcome};
 use holdfast_commands::key_positions::{KeyRefs, find_keys, needs_all_shards};
 use holdfast_commands::spec::{Flags, KeyFlags};
 use holdfast_config::Param;
-use holdfast_log::Record;
+use holdfast_log::LogRecord;
 use holdfast_resp::{Frame, OwnedFrame, encode_command};
 use holdfast_storage::data::{Data, OnExpired};
-use holdfast_storage::effects::Gone;
+use holdfast_storage::effects::RemovalCause;
 use holdfast_storage::keyspace::{KeyHash, Keyspace, Locked, ShardSet};
 use smallvec::SmallVec;
 
 use crate::admission::{Moment, Requester, admit};
 use crate::blocking;
 use crate::changes::ChangeContext;
-use crate::crash::{self, Phase};
-use crate::observe::latency::Event;
-use crate::observe::{self, Ended};
-use crate::registry::{Entry, KeyPlan, wants_all};
+use crate::crash::{self, PanicPhase};
+use crate::observe::latency::LatencyEvent;
+use crate::observe::{self, CommandEnd};
+use crate::registry::{CommandEntry, KeyPlan, wants_all};
 use crate::worker::{Source, Transaction, Worker};
 
 /// The caller's context for a data command.
@@ -41,7 +41,7 @@ pub struct Caller {
 
 /// Returns the shards that a command needs. If its keys cannot be determined, the set is empty and the handler reports
 /// the error.
-pub fn shards_of(keyspace: &Keyspace, entry: &Entry, frame: &Frame<'_>) -> ShardSet {
+pub fn shards_of(keyspace: &Keyspace, entry: &CommandEntry, frame: &Frame<'_>) -> ShardSet {
     let mut set = ShardSet::none();
     match entry.keys {
         KeyPlan::None => {}
@@ -72,17 +72,17 @@ pub fn shards_of(keyspace: &Keyspace, entry: &Entry, frame: &Frame<'_>) -> Shard
 pub fn run_locked(
     w: &mut Worker,
     caller: &Caller,
-    entry: &'static Entry,
+    entry: &'static CommandEntry,
     handler: Handler,
     args: Args<'_>,
     locked: &mut Locked<'_>,
-) -> Option<Wait> {
+) -> Option<KeyWait> {
     let began = observe::begin(w);
     let (mark, logged_before) = (w.reply.mark(), w.written_to);
     w.propagation.clear();
     if let Err(denial) = admit(Moment::Run, Requester::Any, w, entry, &args.frame()) {
         denial.reply(w);
-        let ended = Ended {
+        let ended = CommandEnd {
             entry,
             args,
             db: caller.db,
@@ -91,7 +91,7 @@ pub fn run_locked(
         observe::end(w, began, &ended);
         return None;
     }
-    w.note_trackers();
+    w.collect_changed_keys();
     if entry.is(Flags::WRITE)
         && let Some((_, hash)) = caller.known
     {
@@ -133,7 +133,7 @@ pub fn run_locked(
         }
     };
     if !w.effects.is_clean() {
-        crash::point(Phase::Changed);
+        crash::point(PanicPhase::Changed);
         propagate(w, caller.db, args, entry.is(Flags::WRITE));
     }
     if w.written_to != logged_before {
@@ -151,7 +151,7 @@ pub fn run_locked(
     if w.tracker.is_some() && entry.is(Flags::READONLY) {
         remember_read(w, entry, &args.frame(), locked);
     }
-    let ended = Ended {
+    let ended = CommandEnd {
         entry,
         args,
         db: caller.db,
@@ -165,7 +165,7 @@ pub fn run_locked(
 }
 
 #[cold]
-fn remember_read(w: &mut Worker, entry: &Entry, frame: &Frame<'_>, locked: &Locked<'_>) {
+fn remember_read(w: &mut Worker, entry: &CommandEntry, frame: &Frame<'_>, locked: &Locked<'_>) {
     // Send invalidations for earlier changes (in the same transaction, or by expiry) first, because they do not apply
     // to this read.
     notify_listeners(w, locked, w.client_id);
@@ -248,9 +248,9 @@ pub fn log_removals(w: &mut Worker) {
     for i in 0..w.effects.removals.len() {
         let removal = &w.effects.removals[i];
         match removal.why {
-            Gone::Expired => w.counters.expired += 1,
-            Gone::Evicted => w.counters.evicted += 1,
-            Gone::Emptied => {}
+            RemovalCause::Expired => w.counters.expired += 1,
+            RemovalCause::Evicted => w.counters.evicted += 1,
+            RemovalCause::Emptied => {}
         }
         w.log_buf.clear();
         encode_command(&mut w.log_buf, &[b"DEL", &removal.key]);
@@ -283,13 +283,13 @@ fn append(w: &mut Worker, db: u32, count: usize) {
     }
     match &mut w.transaction {
         None => {
-            w.written_to = w.engine.log.append(Record {
+            w.written_to = w.engine.log.append(LogRecord {
                 db,
                 commands: &w.log_buf,
             });
             w.saw(w.written_to);
             w.logged = true;
-            crash::point(Phase::Logged);
+            crash::point(PanicPhase::Logged);
         }
         Some(transaction) => {
             transaction.count += count;
@@ -381,7 +381,7 @@ pub fn react(w: &mut Worker) {
 
 /// Handles effects like [`react`], but leaves blocked clients for later, so the caller may hold shards.
 pub fn after_unlock(w: &mut Worker) {
-    crash::point(Phase::Unlocked);
+    crash::point(PanicPhase::Unlocked);
     if w.logged && !w.in_batch() {
         w.notify_log();
     }
@@ -423,7 +423,7 @@ pub fn evict(w: &mut Worker, db: u32, key: &[u8]) -> bool {
 /// Returns `false` while expired keys and fields must be kept: on a replica, in import mode, or while clients are
 /// paused.
 pub fn may_expire(w: &Worker) -> bool {
-    !w.import_mode && !w.engine.role.is_replica() && !w.engine.stands_still_at(w.steady_ms)
+    !w.import_mode && !w.engine.role.is_replica() && !w.engine.is_frozen_at(w.steady_ms)
 }
 
 /// Removes a key if it has expired, unless clients are paused. No lock may be held.
@@ -436,7 +436,9 @@ pub fn expire(w: &mut Worker, db: u32, key: &[u8]) {
         data.expire_if_due(key);
         true
     });
-    w.engine.observe.end_event(Event::ExpireDel, began, w.now_ms);
+    w.engine
+        .observe
+        .end_event(LatencyEvent::ExpireDel, began, w.now_ms);
 }
 
 /// Removes up to [`EXPIRE_BATCH`] expired keys from one table chunk. No lock may be held.
@@ -457,7 +459,7 @@ pub fn expire_chunk(w: &mut Worker, db: u32, shard: u16, chunk: usize) -> ChunkS
     let removes = !due.is_empty();
     if removes {
         let began = engine.observe.begin_event(&engine.config);
-        w.note_trackers();
+        w.collect_changed_keys();
         let mut data = Data::new(&mut locked, db, w.now_ms, &mut w.effects, &mut w.rng);
         due.iter().for_each(|key| data.expire_if_due(key));
         log_removals(w);
@@ -468,7 +470,7 @@ pub fn expire_chunk(w: &mut Worker, db: u32, shard: u16, chunk: usize) -> ChunkS
         if !w.effects.ready.is_empty() {
             blocking::serve_ready(w);
         }
-        engine.observe.end_event(Event::ExpireDel, began, w.now_ms);
+        engine.observe.end_event(LatencyEvent::ExpireDel, began, w.now_ms);
     }
     if complete || !removes {
         ChunkState::Clean
@@ -528,7 +530,7 @@ fn remove_one(
     let engine = std::sync::Arc::clone(&w.engine);
     let shard = engine.keyspace.shard_of(engine.keyspace.hash(key).slot);
     let mut locked = engine.keyspace.lock_one(shard);
-    w.note_trackers();
+    w.collect_changed_keys();
     let mut data = Data::new(&mut locked, db, w.now_ms, &mut w.effects, &mut w.rng);
     crash::begin_change();
     let done = how(&mut data, key);
@@ -585,7 +587,7 @@ fn notify_listeners(w: &mut Worker, locked: &Locked<'_>, client_id: u64) {
 /// Adds the shards of queued commands to a set.
 pub fn add_shards_of_queue(
     keyspace: &Keyspace,
-    queue: &[(&'static Entry, OwnedFrame)],
+    queue: &[(&'static CommandEntry, OwnedFrame)],
     mut all: ShardSet,
 ) -> ShardSet {
     for (entry, owned) in queue {

@@ -30,7 +30,7 @@ use round::Round;
 
 /// A consumer of the log that must catch up before a reply is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Source {
+pub enum GateSource {
     /// This server's append-only file: synced with `appendfsync always`, written with the other policies.
     AppendOnlyFile,
     /// The replicas that are in sync.
@@ -41,7 +41,7 @@ const SOURCES: usize = 2;
 /// Bit position of the era number in [`Gate::state`].
 const ERA_SHIFT: u32 = 8;
 
-const fn bit(source: Source) -> u64 {
+const fn bit(source: GateSource) -> u64 {
     1 << source as u8
 }
 
@@ -117,7 +117,7 @@ impl Gate {
     }
 
     /// Returns `true` if replies wait for this source.
-    pub fn counts(&self, source: Source) -> bool {
+    pub fn counts(&self, source: GateSource) -> bool {
         self.state.load(Ordering::Acquire) & bit(source) != 0
     }
 
@@ -135,7 +135,7 @@ impl Gate {
     }
 
     /// Returns `true` if replies wait for `source`.
-    pub fn waits_for(&self, source: Source) -> bool {
+    pub fn waits_for(&self, source: GateSource) -> bool {
         self.state.load(Ordering::Acquire) & bit(source) != 0
     }
 
@@ -182,7 +182,7 @@ impl Gate {
         let sources = if waits {
             state
         } else {
-            state & !bit(Source::InSyncReplicas)
+            state & !bit(GateSource::InSyncReplicas)
         };
         let stuck = u64::from(self.stuck.load(Ordering::Acquire));
         let wrote = self.least(sources);
@@ -209,20 +209,20 @@ impl Gate {
     }
 
     /// Enables a source that has the log up to `offset`.
-    pub fn turn_on(&self, source: Source, offset: u64) {
+    pub fn turn_on(&self, source: GateSource, offset: u64) {
         self.has[source as usize].store(offset, Ordering::Release);
         self.state.fetch_or(bit(source), Ordering::AcqRel);
     }
 
     /// Disables a source.
-    pub fn turn_off(&self, source: Source) {
+    pub fn turn_off(&self, source: GateSource) {
         self.state.fetch_and(!bit(source), Ordering::AcqRel);
         self.stuck.fetch_and(!(bit(source) as u8), Ordering::AcqRel);
         self.wake();
     }
 
     /// Records that a source has the log up to `offset`.
-    pub fn advance(&self, source: Source, offset: u64) {
+    pub fn advance(&self, source: GateSource, offset: u64) {
         if self.counts(source) {
             self.has[source as usize].fetch_max(offset, Ordering::AcqRel);
             self.wake();
@@ -233,20 +233,20 @@ impl Gate {
     /// closed. All shards must be locked.
     pub fn end_era(&self) {
         let state = self.state.load(Ordering::Acquire);
-        let settled = self.least(state & bit(Source::InSyncReplicas));
+        let settled = self.least(state & bit(GateSource::InSyncReplicas));
         self.settled.store(settled, Ordering::Release);
         // Update both atomically, so that a waiting reply never sees the source disabled within its own era.
-        let next = |state: u64| Some((state & !bit(Source::InSyncReplicas)) + (1 << ERA_SHIFT));
+        let next = |state: u64| Some((state & !bit(GateSource::InSyncReplicas)) + (1 << ERA_SHIFT));
         let _always = self.state.fetch_update(Ordering::AcqRel, Ordering::Acquire, next);
-        self.set_stuck_source(Source::InSyncReplicas, false);
+        self.set_stuck_source(GateSource::InSyncReplicas, false);
         self.wake_all();
     }
 
     /// Closes the connections whose replies are waiting for replicas, because the replicas may never reach those
     /// offsets.
     pub fn end_waiting(&self) {
-        if self.counts(Source::InSyncReplicas) {
-            let has = self.has[Source::InSyncReplicas as usize].load(Ordering::Acquire);
+        if self.counts(GateSource::InSyncReplicas) {
+            let has = self.has[GateSource::InSyncReplicas as usize].load(Ordering::Acquire);
             let waits = |offset, client: &Client| offset > has && !client.has_flag(flag::NO_REPLICATION_ACKS);
             self.take(waits).iter().for_each(|client| client.kill());
         }
@@ -255,7 +255,7 @@ impl Gate {
     /// Wakes all waiting clients. Each rechecks the gate and registers again if it still has to wait.
     fn wake_all(&self) {
         for client in self.take(|_, _| true) {
-            client.let_go_in.store(u32::MAX, Ordering::Relaxed);
+            client.released_in.store(u32::MAX, Ordering::Relaxed);
             client.waker.wake();
         }
     }
@@ -274,11 +274,11 @@ impl Gate {
     /// Sets whether the append-only file is currently unwritable. While it is, write replies wait but read-only replies
     /// do not. Clients already waiting with read-only replies are woken.
     pub fn set_stuck(&self, stuck: bool) {
-        self.set_stuck_source(Source::AppendOnlyFile, stuck);
+        self.set_stuck_source(GateSource::AppendOnlyFile, stuck);
     }
 
     /// Sets whether a source is stuck. Read-only replies do not wait for a stuck source.
-    pub fn set_stuck_source(&self, source: Source, stuck: bool) {
+    pub fn set_stuck_source(&self, source: GateSource, stuck: bool) {
         let bit = bit(source) as u8;
         let before = match stuck {
             true => self.stuck.fetch_or(bit, Ordering::AcqRel),
@@ -286,7 +286,7 @@ impl Gate {
         };
         match (before & bit != 0, stuck) {
             // Read-only replies are sent now, so only write replies stay in the lists. See `end_waiting`.
-            (false, true) if source == Source::InSyncReplicas => self.wake_all(),
+            (false, true) if source == GateSource::InSyncReplicas => self.wake_all(),
             (false, true) | (true, false) => self.wake(),
             (false, false) | (true, true) => {}
         }
@@ -302,9 +302,9 @@ impl Gate {
     pub fn wait(&self, lane: usize, offset: u64, client: &Arc<Client>) -> bool {
         let lane = &self.lanes[lane];
         lane.waiting.lock().push((offset, Arc::clone(client)));
-        let let_go_in = client.let_go_in.swap(0, Ordering::Relaxed);
-        if let_go_in != 0 {
-            lane.round.lock().came(let_go_in);
+        let released_in = client.released_in.swap(0, Ordering::Relaxed);
+        if released_in != 0 {
+            lane.round.lock().came(released_in);
         }
         lane.asked.fetch_max(offset, Ordering::Relaxed);
         lane.times.fetch_add(1, Ordering::Relaxed);
@@ -355,7 +355,7 @@ impl Gate {
     pub async fn serve(&self, lane: usize) {
         std::future::poll_fn(|cx| {
             self.lanes[lane].waker.register(cx.waker());
-            self.let_go(lane);
+            self.released(lane);
             if self.lanes[lane].lingers.swap(false, Ordering::Relaxed) {
                 // Yielding makes the runtime poll for events, without blocking, before it runs this task again.
                 let _pending = pin!(tokio::task::yield_now()).poll(cx);
@@ -373,7 +373,7 @@ impl Gate {
         }
     }
 
-    fn let_go(&self, lane: usize) {
+    fn released(&self, lane: usize) {
         let state = self.state.load(Ordering::Acquire);
         let (all, without_replicas) = (self.open_now(state, true), self.open_now(state, false));
         let is_free = |offset: u64, client: &Client| {
@@ -390,7 +390,7 @@ impl Gate {
             if !free.is_empty() {
                 let number = self.lanes[lane].round.lock().begin(free.len(), Instant::now());
                 for client in &free {
-                    client.let_go_in.store(number, Ordering::Relaxed);
+                    client.released_in.store(number, Ordering::Relaxed);
                 }
             }
             if self.is_stuck() {
@@ -418,66 +418,66 @@ mod tests {
         let gate = Gate::new(2);
         assert!(gate.is_wide_open(0));
         assert_eq!(gate.open_to(), u64::MAX);
-        gate.turn_on(Source::AppendOnlyFile, 10);
-        gate.turn_on(Source::InSyncReplicas, 20);
+        gate.turn_on(GateSource::AppendOnlyFile, 10);
+        gate.turn_on(GateSource::InSyncReplicas, 20);
         assert_eq!(gate.open_to(), 10);
-        gate.advance(Source::AppendOnlyFile, 30);
-        gate.advance(Source::AppendOnlyFile, 25);
+        gate.advance(GateSource::AppendOnlyFile, 30);
+        gate.advance(GateSource::AppendOnlyFile, 25);
         assert_eq!(gate.open_to(), 20);
-        gate.turn_off(Source::InSyncReplicas);
+        gate.turn_off(GateSource::InSyncReplicas);
         assert_eq!(gate.open_to(), 30);
-        gate.advance(Source::InSyncReplicas, 5);
-        gate.turn_off(Source::AppendOnlyFile);
+        gate.advance(GateSource::InSyncReplicas, 5);
+        gate.turn_off(GateSource::AppendOnlyFile);
         assert_eq!(gate.open_to(), u64::MAX);
     }
 
     #[test]
     fn who_waits_is_let_go_in_time_and_once() {
         let gate = Gate::new(2);
-        gate.turn_on(Source::AppendOnlyFile, 0);
+        gate.turn_on(GateSource::AppendOnlyFile, 0);
         let (a, b) = (client(1), client(2));
         assert!(gate.wait(0, 5, &a));
         assert!(gate.wait(0, 9, &b));
         assert!(gate.wait(1, 7, &a));
         assert_eq!(gate.waiting(), 3);
-        gate.advance(Source::AppendOnlyFile, 5);
-        gate.let_go(0);
-        gate.let_go(1);
+        gate.advance(GateSource::AppendOnlyFile, 5);
+        gate.released(0);
+        gate.released(1);
         assert_eq!(gate.waiting(), 2);
         assert!(!gate.wait(0, 5, &a), "it is open already");
         gate.set_stuck(true);
-        gate.let_go(0);
+        gate.released(0);
         assert_eq!(gate.waiting(), 2, "who is woken to look stays in the list");
         assert!(!gate.wait(0, 9, &a), "a reply that only reads does not wait");
-        gate.turn_off(Source::AppendOnlyFile);
-        gate.let_go(0);
+        gate.turn_off(GateSource::AppendOnlyFile);
+        gate.released(0);
         assert_eq!(gate.waiting(), 1, "each thread lets go its own");
-        gate.let_go(1);
+        gate.released(1);
         assert_eq!(gate.waiting(), 0);
     }
 
     #[test]
     fn a_client_that_opted_out_waits_for_the_disk_alone() {
         let gate = Gate::new(1);
-        gate.turn_on(Source::AppendOnlyFile, 10);
-        gate.turn_on(Source::InSyncReplicas, 5);
+        gate.turn_on(GateSource::AppendOnlyFile, 10);
+        gate.turn_on(GateSource::InSyncReplicas, 5);
         let (waits, opted_out) = (client(1), client(2));
         opted_out.set_flag(flag::NO_REPLICATION_ACKS, true);
         assert_eq!(gate.open_for(&waits, 0).wrote, 5);
         assert_eq!(gate.open_for(&opted_out, 0).wrote, 10);
         assert!(gate.wait(0, 8, &waits));
         assert!(!gate.wait(0, 8, &opted_out));
-        gate.let_go(0);
+        gate.released(0);
         assert_eq!(gate.waiting(), 1);
-        gate.advance(Source::InSyncReplicas, 8);
-        gate.let_go(0);
+        gate.advance(GateSource::InSyncReplicas, 8);
+        gate.released(0);
         assert_eq!(gate.waiting(), 0);
     }
 
     #[test]
     fn what_waits_when_the_role_changes_never_leaves() {
         let gate = Gate::new(1);
-        gate.turn_on(Source::InSyncReplicas, 5);
+        gate.turn_on(GateSource::InSyncReplicas, 5);
         let waits = client(1);
         assert!(gate.wait(0, 9, &waits));
         gate.end_era();
@@ -496,10 +496,10 @@ mod tests {
     #[test]
     fn without_enough_replicas_reads_go_on_and_writes_end() {
         let gate = Gate::new(1);
-        gate.turn_on(Source::InSyncReplicas, 5);
+        gate.turn_on(GateSource::InSyncReplicas, 5);
         let (writes, reads) = (client(1), client(2));
         assert!(gate.wait(0, 9, &writes) && gate.wait(0, 9, &reads));
-        gate.set_stuck_source(Source::InSyncReplicas, true);
+        gate.set_stuck_source(GateSource::InSyncReplicas, true);
         assert_eq!(gate.waiting(), 0, "both look again");
         assert!(gate.open_for(&reads, 0).lets_through(9, false));
         assert!(!gate.open_for(&writes, 0).lets_through(9, true));
@@ -518,7 +518,7 @@ mod tests {
     #[test]
     fn a_lane_knows_what_it_was_asked_for() {
         let gate = Gate::new(2);
-        gate.turn_on(Source::AppendOnlyFile, 0);
+        gate.turn_on(GateSource::AppendOnlyFile, 0);
         assert_eq!(gate.take_asked(0), None);
         for offset in [5, 9, 7] {
             assert!(gate.wait(0, offset, &client(1)));
@@ -531,7 +531,7 @@ mod tests {
     #[tokio::test]
     async fn a_lane_is_woken_once_for_all_and_misses_nothing() {
         let gate = Arc::new(Gate::new(1));
-        gate.turn_on(Source::AppendOnlyFile, 0);
+        gate.turn_on(GateSource::AppendOnlyFile, 0);
         let lane = tokio::spawn({
             let gate = Arc::clone(&gate);
             async move { gate.serve(0).await }
@@ -541,7 +541,7 @@ mod tests {
             assert!(waits);
             let opener = std::thread::spawn({
                 let gate = Arc::clone(&gate);
-                move || gate.advance(Source::AppendOnlyFile, offset)
+                move || gate.advance(GateSource::AppendOnlyFile, offset)
             });
             while gate.waiting() > 0 {
                 tokio::task::yield_now().await;

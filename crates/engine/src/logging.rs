@@ -59,7 +59,7 @@ pub fn start(logfile: &str, level: LogLevel) -> io::Result<()> {
         Sink::open(&path)?;
         Sink::File(path)
     };
-    let layer = Lines {
+    let layer = LineLayer {
         sink: Mutex::new(sink),
     };
     // A second server in the same process (in tests) keeps using the first one's logger.
@@ -88,11 +88,11 @@ impl Sink {
     }
 }
 
-struct Lines {
+struct LineLayer {
     sink: Mutex<Sink>,
 }
 
-impl<S: Subscriber> Layer<S> for Lines {
+impl<S: Subscriber> Layer<S> for LineLayer {
     fn enabled(&self, metadata: &Metadata<'_>, _: Context<'_, S>) -> bool {
         // Hide messages from dependencies below warning level, such as cluster bus frames. They only help those
         // libraries' authors.

@@ -6,7 +6,7 @@ use tikv_jemalloc_ctl::{Access, AsName, arenas, epoch, stats, stats_print};
 
 /// Allocator statistics.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Figures {
+pub struct AllocatorStats {
     /// Bytes allocated by the program.
     pub allocated: u64,
     /// Bytes in pages that contain allocations.
@@ -22,9 +22,9 @@ pub struct Figures {
 }
 
 /// Reads the allocator statistics. Takes a few microseconds.
-pub fn figures() -> Figures {
+pub fn figures() -> AllocatorStats {
     let _advanced = epoch::advance();
-    Figures {
+    AllocatorStats {
         allocated: stats::allocated::read().unwrap_or(0) as u64,
         active: stats::active::read().unwrap_or(0) as u64,
         resident: stats::resident::read().unwrap_or(0) as u64,

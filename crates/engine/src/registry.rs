@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::sync::OnceLock;
 
 use holdfast_commands::ctx::Handler;
-use holdfast_commands::spec::{Arg, Begin, Find, Flags, Group, Spec};
+use holdfast_commands::spec::{Arg, BeginSearch, CommandGroup, Find, Flags, Spec};
 use holdfast_resp::Frame;
 
 /// How a command is run.
@@ -36,7 +36,7 @@ pub enum KeyPlan {
 
 /// One command, or one subcommand.
 #[derive(Debug)]
-pub struct Entry {
+pub struct CommandEntry {
     /// Its declaration.
     pub spec: &'static Spec,
     /// How it runs.
@@ -50,10 +50,10 @@ pub struct Entry {
     /// Dense id for statistics, starting at 0.
     pub id: usize,
     /// Subcommands, sorted by name.
-    pub subs: Vec<&'static Entry>,
+    pub subs: Vec<&'static CommandEntry>,
 }
 
-impl Entry {
+impl CommandEntry {
     /// True if the declaration has the flag.
     #[inline]
     pub fn is(&self, flag: Flags) -> bool {
@@ -64,8 +64,8 @@ impl Entry {
     pub fn first_key(&self) -> Option<usize> {
         let spec = self.spec.keys.first()?;
         match (spec.begin, spec.find) {
-            (Begin::Index(first), Find::Range { .. }) => Some(first.into()),
-            (Begin::Index(begin), Find::KeyNum { first, .. }) => Some(usize::from(begin + first)),
+            (BeginSearch::Index(first), Find::Range { .. }) => Some(first.into()),
+            (BeginSearch::Index(begin), Find::KeyNum { first, .. }) => Some(usize::from(begin + first)),
             _ => None,
         }
     }
@@ -96,7 +96,7 @@ pub enum LookupError {
     UnknownSub(&'static str),
 }
 
-type Names = HashMap<&'static [u8], &'static Entry, foldhash::fast::FixedState>;
+type Names = HashMap<&'static [u8], &'static CommandEntry, foldhash::fast::FixedState>;
 
 /// Why a `rename-command` directive is invalid.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -123,9 +123,9 @@ pub struct Registry {
     /// Commands by client-visible name, if any have been renamed.
     renamed: OnceLock<Names>,
     /// Top-level commands, sorted by name.
-    top: Vec<&'static Entry>,
+    top: Vec<&'static CommandEntry>,
     /// Commands and subcommands, indexed by id.
-    by_id: Vec<&'static Entry>,
+    by_id: Vec<&'static CommandEntry>,
 }
 
 /// Maximum length of a command name in bytes, including names from `rename-command`.
@@ -175,9 +175,9 @@ impl Registry {
             .collect();
         specs.extend(server_commands);
         specs.sort_by_key(|(s, _)| s.name);
-        let mut by_id: Vec<&'static Entry> = Vec::new();
+        let mut by_id: Vec<&'static CommandEntry> = Vec::new();
         let mut entry = |spec: &'static Spec, run, subs| {
-            let entry = &*Box::leak(Box::new(Entry {
+            let entry = &*Box::leak(Box::new(CommandEntry {
                 spec,
                 run,
                 keys: key_plan(spec),
@@ -211,12 +211,12 @@ impl Registry {
     }
 
     /// Returns the top-level commands.
-    pub fn top(&self) -> &[&'static Entry] {
+    pub fn top(&self) -> &[&'static CommandEntry] {
         &self.top
     }
 
     /// Returns all commands and subcommands.
-    pub fn all(&self) -> impl Iterator<Item = &'static Entry> {
+    pub fn all(&self) -> impl Iterator<Item = &'static CommandEntry> {
         self.top
             .iter()
             .flat_map(|e| std::iter::once(*e).chain(e.subs.iter().copied()))
@@ -228,13 +228,13 @@ impl Registry {
     }
 
     /// Returns the command or subcommand with this id.
-    pub fn by_id(&self, id: usize) -> Option<&'static Entry> {
+    pub fn by_id(&self, id: usize) -> Option<&'static CommandEntry> {
         self.by_id.get(id).copied()
     }
 
     /// Returns the commands and subcommands that clients may call.
-    pub fn offered(&self) -> impl Iterator<Item = &'static Entry> {
-        let is_called = |e: &&&'static Entry| self.called().values().any(|called| called.id == e.id);
+    pub fn offered(&self) -> impl Iterator<Item = &'static CommandEntry> {
+        let is_called = |e: &&&'static CommandEntry| self.called().values().any(|called| called.id == e.id);
         self.top
             .iter()
             .filter(is_called)
@@ -242,12 +242,12 @@ impl Registry {
     }
 
     /// Finds a top-level command by its declared name, ignoring case.
-    pub fn find(&self, name: &[u8]) -> Option<&'static Entry> {
+    pub fn find(&self, name: &[u8]) -> Option<&'static CommandEntry> {
         look(&self.by_name, name)
     }
 
     /// Finds a command by `name` or `container|sub`.
-    pub fn find_full(&self, name: &[u8]) -> Option<&'static Entry> {
+    pub fn find_full(&self, name: &[u8]) -> Option<&'static CommandEntry> {
         match name.iter().position(|&b| b == b'|') {
             None => self.find(name),
             Some(at) => find_sub(self.find(&name[..at])?, &name[at + 1..]),
@@ -256,14 +256,14 @@ impl Registry {
 
     /// Returns the command or subcommand that a client's frame calls.
     #[inline]
-    pub fn resolve(&self, frame: &Frame<'_>) -> Result<&'static Entry, LookupError> {
+    pub fn resolve(&self, frame: &Frame<'_>) -> Result<&'static CommandEntry, LookupError> {
         resolve_in(self.called(), frame)
     }
 
     /// Resolves a frame from a file or a primary. Accepts both names, because client commands are logged as they were
     /// called and others under their declared name.
     #[inline]
-    pub fn resolve_logged(&self, frame: &Frame<'_>) -> Result<&'static Entry, LookupError> {
+    pub fn resolve_logged(&self, frame: &Frame<'_>) -> Result<&'static CommandEntry, LookupError> {
         resolve_in(self.called(), frame).or_else(|_| resolve_in(&self.by_name, frame))
     }
 }
@@ -286,7 +286,7 @@ fn rename_one(called: &mut Names, old: &[u8], new: &[u8]) -> Result<(), RenameEr
 }
 
 #[inline]
-fn look(names: &Names, name: &[u8]) -> Option<&'static Entry> {
+fn look(names: &Names, name: &[u8]) -> Option<&'static CommandEntry> {
     let mut lower = [0u8; MAX_NAME_BYTES];
     let lower = lower.get_mut(..name.len())?;
     lower.copy_from_slice(name);
@@ -295,7 +295,7 @@ fn look(names: &Names, name: &[u8]) -> Option<&'static Entry> {
 }
 
 #[inline]
-fn resolve_in(names: &Names, frame: &Frame<'_>) -> Result<&'static Entry, LookupError> {
+fn resolve_in(names: &Names, frame: &Frame<'_>) -> Result<&'static CommandEntry, LookupError> {
     let entry = look(names, frame.name()).ok_or(LookupError::Unknown)?;
     if entry.subs.is_empty() {
         return Ok(entry);
@@ -309,7 +309,7 @@ fn resolve_in(names: &Names, frame: &Frame<'_>) -> Result<&'static Entry, Lookup
     }
 }
 
-fn find_sub(container: &'static Entry, name: &[u8]) -> Option<&'static Entry> {
+fn find_sub(container: &'static CommandEntry, name: &[u8]) -> Option<&'static CommandEntry> {
     container
         .subs
         .iter()
@@ -319,7 +319,10 @@ fn find_sub(container: &'static Entry, name: &[u8]) -> Option<&'static Entry> {
 
 /// Returns the argument index of the first element that a command looks up, based on the declared argument names.
 fn element(spec: &Spec) -> Option<u8> {
-    let collection = matches!(spec.group, Group::Hash | Group::Set | Group::SortedSet);
+    let collection = matches!(
+        spec.group,
+        CommandGroup::Hash | CommandGroup::Set | CommandGroup::SortedSet
+    );
     let at = |args: &[Arg], names: &[&str]| match args {
         [_, Arg { name, .. }, ..] if names.contains(name) => Some(2),
         [
@@ -351,7 +354,7 @@ fn key_plan(spec: &Spec) -> KeyPlan {
     match spec.keys {
         [] => KeyPlan::None,
         [k] => match (k.begin, k.find) {
-            (Begin::Index(i), Find::Range { last: 0, .. }) => KeyPlan::One(i),
+            (BeginSearch::Index(i), Find::Range { last: 0, .. }) => KeyPlan::One(i),
             _ => KeyPlan::Specs,
         },
         _ => KeyPlan::Specs,
@@ -360,7 +363,7 @@ fn key_plan(spec: &Spec) -> KeyPlan {
 
 /// Returns `true` if the command needs all shards. Server commands may access any data (INFO, DEBUG, MEMORY), except
 /// for a few that are known not to.
-pub fn wants_all(entry: &Entry) -> bool {
+pub fn wants_all(entry: &CommandEntry) -> bool {
     match (entry.run, entry.keys) {
         (Run::Server(_), _) => !matches!(
             entry.spec.name,

@@ -27,7 +27,7 @@ use holdfast_storage::keyspace::{KeyHash, WatchFlag};
 use crate::Engine;
 use crate::blocking::Waiter;
 use crate::client::{Client, flag};
-use crate::registry::{Entry, LookupError};
+use crate::registry::{CommandEntry, LookupError};
 use crate::routing::import::Importing;
 use crate::worker::Worker;
 
@@ -89,13 +89,13 @@ pub enum Arrival {
     /// A command started waiting at this steady clock time, in ms.
     AwaitedSince(i64),
     /// A command's wait has timed out.
-    InVain,
+    TimedOut,
 }
 
 /// Lookup results computed before a command runs.
 #[derive(Debug)]
 struct Plan {
-    found: Result<&'static Entry, LookupError>,
+    found: Result<&'static CommandEntry, LookupError>,
     /// The key's hash, for a single-key command.
     hash: Option<KeyHash>,
 }
@@ -138,7 +138,7 @@ pub struct Session {
     /// MONITOR.
     pub is_monitor: bool,
     /// Steady clock time when the client was last released from a pause or throttle, in ms.
-    pub let_go_ms: i64,
+    pub released_at_ms: i64,
     /// True if the parked command is waiting for a pause or the throttle. Other parked commands retry shortly.
     pub is_held: bool,
     /// Whether commands have waited for a slot that is migrating to this node. Reset on each socket read.
@@ -178,7 +178,7 @@ impl Session {
             patterns: BTreeSet::new(),
             shard_channels: BTreeSet::new(),
             is_monitor: false,
-            let_go_ms: i64::MIN / 2,
+            released_at_ms: i64::MIN / 2,
             is_held: false,
             arrival: Arrival::NotAwaited,
             introduction: None,

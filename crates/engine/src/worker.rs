@@ -9,12 +9,12 @@ use holdfast_commands::limits::Limits;
 use holdfast_resp::{DecodeLimits, DecodeScratch, Proto, Reply};
 use holdfast_storage::access::AccessPolicy;
 use holdfast_storage::effects::Effects;
-use holdfast_storage::evict::{Policy, Pool};
+use holdfast_storage::evict::{EvictionPolicy, Pool};
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 
 use crate::client::Client;
-use crate::clock::Follower;
+use crate::clock::SteadyClock;
 use crate::observe::Meter;
 use crate::routing::router::Router;
 use crate::stats::Counters;
@@ -77,7 +77,7 @@ pub struct Worker {
     pub now_ms: i64,
     /// The steady clock time corresponding to `now_ms`, for durations. See [`crate::clock`].
     pub steady_ms: i64,
-    steady: Follower,
+    steady: SteadyClock,
     /// Configured size limits for handlers.
     pub limits: Limits,
     /// Configured protocol limits.
@@ -97,7 +97,7 @@ pub struct Worker {
     /// Number of error replies since the thread started.
     pub errors: u64,
     /// `maxmemory-policy`.
-    pub policy: Policy,
+    pub policy: EvictionPolicy,
     /// Candidates for eviction.
     pub pool: Pool,
     /// Counters not yet added to the server's.
@@ -160,7 +160,7 @@ impl Worker {
             scratch: DecodeScratch::new(),
             now_ms: 0,
             steady_ms: 0,
-            steady: Follower::default(),
+            steady: SteadyClock::default(),
             limits: Limits::default(),
             decode_limits: DecodeLimits::default(),
             access: AccessPolicy::default(),
@@ -170,7 +170,7 @@ impl Worker {
             import_source: false,
             imports_slots: false,
             errors: 0,
-            policy: Policy::NoEviction,
+            policy: EvictionPolicy::NoEviction,
             pool: Pool::default(),
             counters: Counters::default(),
             meter: Meter::default(),
@@ -272,7 +272,7 @@ impl Worker {
 
     /// Checks whether changed keys must be recorded for tracking clients. The shards about to change must be locked.
     #[inline]
-    pub fn note_trackers(&mut self) {
+    pub fn collect_changed_keys(&mut self) {
         self.effects.want_touched = self.source != Source::Replay && self.engine.listeners.want_keys();
     }
 

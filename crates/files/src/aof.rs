@@ -11,6 +11,6 @@ mod read;
 
 pub use commands::{Commands, write_commands};
 pub use dir::{AofDir, AofDirError, Unnamed};
-pub use increment::{Ending, Increment, ending};
-pub use manifest::{Manifest, ManifestError, Part, PartKind};
-pub use read::{AofError, AofReader, Item, Note};
+pub use increment::{Increment, IncrementTail, ending};
+pub use manifest::{AofPart, Manifest, ManifestError, PartKind};
+pub use read::{AofError, AofItem, AofReader, Note};

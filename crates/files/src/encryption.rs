@@ -28,7 +28,7 @@ mod write;
 
 pub use files::EncryptedFs;
 pub use keys::{KeyFileError, KeyRing};
-pub use read::{DecryptReader, End};
+pub use read::{AllowedEnd, DecryptReader};
 pub use write::EncryptWriter;
 
 use aes_gcm::Aes256Gcm;

@@ -13,7 +13,7 @@ use std::fmt::Debug;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
-pub use failing::{FailingFs, Fault};
+pub use failing::{FailingFs, InjectedFault};
 pub use memory::{MemoryFs, Survives};
 pub use real::RealFs;
 

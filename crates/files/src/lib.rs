@@ -3,10 +3,10 @@
 #![forbid(unsafe_code)]
 
 pub mod aof;
-mod behind;
 pub mod encryption;
 pub mod fs;
 pub mod rdb;
+mod writeback;
 
 /// The `appendfsync` policy: when the append-only file is synced to disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

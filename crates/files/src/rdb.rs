@@ -6,12 +6,12 @@ use std::io::{self, Read};
 use std::path::Path;
 use std::time::Duration;
 
-use holdfast_rdb::Limits;
+use holdfast_rdb::EncodingLimits;
 use holdfast_rdb::file::{FileError, FileReader, FileWriter};
-use holdfast_storage::snapshot::{Progress, SnapshotError, Walker};
+use holdfast_storage::snapshot::{SnapshotError, WalkProgress, Walker};
 
-use crate::behind::Behind;
 use crate::fs::{Fs, replace};
+use crate::writeback::Writeback;
 
 /// Number of bytes buffered before each write.
 const WRITE_BUFFER_BYTES: usize = 256 << 10;
@@ -32,7 +32,7 @@ pub enum SaveError {
 
 /// Why a file could not be opened.
 #[derive(Debug, thiserror::Error)]
-pub enum OpenError {
+pub enum RdbOpenError {
     /// The disk failed.
     #[error(transparent)]
     Io(#[from] io::Error),
@@ -72,7 +72,7 @@ pub fn save(
     let mut failed = None;
     let mut bytes = 0;
     let written = replace(fs, path, temporary, |out| {
-        let mut out = Behind::new(out, watcher.in_pieces());
+        let mut out = Writeback::new(out, watcher.in_pieces());
         let mut before = 0;
         loop {
             let progress = match walker.step(&mut file) {
@@ -94,7 +94,7 @@ pub fn save(
                     );
                 }
             }
-            if progress == Progress::Done {
+            if progress == WalkProgress::Done {
                 break;
             }
             if file.pending() >= WRITE_BUFFER_BYTES {
@@ -126,7 +126,7 @@ pub fn save_all(
     mut fill: impl FnMut(&mut FileWriter) -> bool,
 ) -> io::Result<()> {
     replace(fs, path, temporary, |out| {
-        let mut out = Behind::new(out, true);
+        let mut out = Writeback::new(out, true);
         while fill(&mut file) {
             if file.pending() >= WRITE_BUFFER_BYTES {
                 file.drain(|bytes| out.write(bytes))?;
@@ -141,7 +141,12 @@ pub fn save_all(
 ///
 /// # Errors
 /// Returns an error if the file is unreadable or is not an RDB file of a known version.
-pub fn open(fs: &dyn Fs, path: &Path, limits: &Limits, check: bool) -> Result<Option<Reader>, OpenError> {
+pub fn open(
+    fs: &dyn Fs,
+    path: &Path,
+    limits: &EncodingLimits,
+    check: bool,
+) -> Result<Option<Reader>, RdbOpenError> {
     let file = match fs.open_whole(path) {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),

@@ -72,7 +72,7 @@ pub struct History {
 
 /// A replica's request: `PSYNC <id> <offset>`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ask {
+pub enum PsyncRequest {
     /// A full synchronization: `PSYNC ? -1`, or SYNC.
     Everything,
     /// A partial resynchronization.
@@ -86,7 +86,7 @@ pub enum Ask {
 
 /// The primary's response to a PSYNC request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum PsyncAnswer {
     /// The log from this offset on.
     Continue(u64),
     /// A snapshot, and the log after it.
@@ -160,9 +160,9 @@ impl History {
     }
 
     /// Chooses between partial and full resynchronization, given that the log holds the bytes from `first` to `end`.
-    pub fn answer(&self, ask: Ask, first: u64, end: u64) -> Answer {
-        let Ask::Rest { id, offset: wanted } = ask else {
-            return Answer::Full(Why::Asked);
+    pub fn answer(&self, ask: PsyncRequest, first: u64, end: u64) -> PsyncAnswer {
+        let PsyncRequest::Rest { id, offset: wanted } = ask else {
+            return PsyncAnswer::Full(Why::Asked);
         };
         // Convert to a log offset: the number of bytes before the requested one.
         let place = wanted.checked_sub(1).and_then(|at| u64::try_from(at).ok());
@@ -171,16 +171,16 @@ impl History {
                 Some(second) if id == Some(second.id) => {
                     if place.is_some_and(|place| place > second.end) {
                         let end = second.end + 1;
-                        return Answer::Full(Why::PastSecond { wanted, end });
+                        return PsyncAnswer::Full(Why::PastSecond { wanted, end });
                     }
                 }
-                Some(_) | None => return Answer::Full(Why::OtherHistory),
+                Some(_) | None => return PsyncAnswer::Full(Why::OtherHistory),
             }
         }
         match place {
-            Some(place) if place > end => Answer::Full(Why::NotYet { wanted }),
-            Some(place) if place >= first => Answer::Continue(place),
-            Some(_) | None => Answer::Full(Why::NotKept { wanted }),
+            Some(place) if place > end => PsyncAnswer::Full(Why::NotYet { wanted }),
+            Some(place) if place >= first => PsyncAnswer::Continue(place),
+            Some(_) | None => PsyncAnswer::Full(Why::NotKept { wanted }),
         }
     }
 }
@@ -198,8 +198,8 @@ mod tests {
         ReplId::new([n; 20])
     }
 
-    fn rest(n: u8, offset: i64) -> Ask {
-        Ask::Rest {
+    fn rest(n: u8, offset: i64) -> PsyncRequest {
+        PsyncRequest::Rest {
             id: Some(id(n)),
             offset,
         }
@@ -218,21 +218,21 @@ mod tests {
     fn what_is_kept_can_be_had() {
         let history = History::new(id(1));
         for (offset, answer) in [
-            (101, Answer::Continue(100)),
-            (201, Answer::Continue(200)),
-            (100, Answer::Full(Why::NotKept { wanted: 100 })),
-            (0, Answer::Full(Why::NotKept { wanted: 0 })),
-            (-1, Answer::Full(Why::NotKept { wanted: -1 })),
-            (i64::MIN, Answer::Full(Why::NotKept { wanted: i64::MIN })),
-            (202, Answer::Full(Why::NotYet { wanted: 202 })),
+            (101, PsyncAnswer::Continue(100)),
+            (201, PsyncAnswer::Continue(200)),
+            (100, PsyncAnswer::Full(Why::NotKept { wanted: 100 })),
+            (0, PsyncAnswer::Full(Why::NotKept { wanted: 0 })),
+            (-1, PsyncAnswer::Full(Why::NotKept { wanted: -1 })),
+            (i64::MIN, PsyncAnswer::Full(Why::NotKept { wanted: i64::MIN })),
+            (202, PsyncAnswer::Full(Why::NotYet { wanted: 202 })),
         ] {
             assert_eq!(history.answer(rest(1, offset), 100, 200), answer, "{offset}");
         }
-        let other = Answer::Full(Why::OtherHistory);
+        let other = PsyncAnswer::Full(Why::OtherHistory);
         assert_eq!(history.answer(rest(2, 150), 100, 200), other);
         assert_eq!(
             history.answer(
-                Ask::Rest {
+                PsyncRequest::Rest {
                     id: None,
                     offset: 150
                 },
@@ -242,8 +242,8 @@ mod tests {
             other
         );
         assert_eq!(
-            history.answer(Ask::Everything, 100, 200),
-            Answer::Full(Why::Asked)
+            history.answer(PsyncRequest::Everything, 100, 200),
+            PsyncAnswer::Full(Why::Asked)
         );
     }
 
@@ -251,11 +251,11 @@ mod tests {
     fn the_older_history_counts_up_to_the_promotion() {
         let mut history = History::new(id(1));
         history.promoted(id(2), 150);
-        assert_eq!(history.answer(rest(2, 201), 100, 200), Answer::Continue(200));
-        assert_eq!(history.answer(rest(1, 151), 100, 200), Answer::Continue(150));
+        assert_eq!(history.answer(rest(2, 201), 100, 200), PsyncAnswer::Continue(200));
+        assert_eq!(history.answer(rest(1, 151), 100, 200), PsyncAnswer::Continue(150));
         assert_eq!(
             history.answer(rest(1, 152), 100, 200),
-            Answer::Full(Why::PastSecond {
+            PsyncAnswer::Full(Why::PastSecond {
                 wanted: 152,
                 end: 151
             })
@@ -266,7 +266,7 @@ mod tests {
         assert_eq!(history.second(), Some(Second { id: id(2), end: 180 }));
         assert_eq!(
             history.answer(rest(1, 151), 100, 200),
-            Answer::Full(Why::OtherHistory)
+            PsyncAnswer::Full(Why::OtherHistory)
         );
         history.replaced(id(4));
         assert_eq!(history, History::new(id(4)));

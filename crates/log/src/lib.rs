@@ -5,15 +5,15 @@
 
 #![forbid(unsafe_code)]
 
-mod door;
 mod history;
 mod log;
 mod peer;
 mod position;
 pub mod replica;
+mod sync_throttle;
 
-pub use door::{Door, Look};
-pub use history::{Answer, Ask, History, ReplId, Second, Why, first_wanted};
-pub use log::{Chunk, Extent, Gone, LogReader, Record, ReplicationLog};
-pub use peer::{Content, Introduction, Misfit, Said};
-pub use position::{LogPlace, MAX_OFFSET};
+pub use history::{History, PsyncAnswer, PsyncRequest, ReplId, Second, Why, first_wanted};
+pub use log::{Extent, LogChunk, LogReader, LogRecord, OffsetGone, ReplicationLog};
+pub use peer::{Introduction, Misfit, Said, SnapshotContent};
+pub use position::{LogPosition, MAX_OFFSET};
+pub use sync_throttle::{FullSyncThrottle, ThrottleSample};

@@ -7,7 +7,7 @@
 
 /// The contents of the snapshot sent to a replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub enum Content {
+pub enum SnapshotContent {
     /// All data.
     #[default]
     All,
@@ -31,7 +31,7 @@ pub struct Introduction {
     /// True if the replica wants only a snapshot, without the stream (`rdb-only 1`).
     pub rdb_only: bool,
     /// The requested snapshot contents (`rdb-filter-only`).
-    pub content: Content,
+    pub content: SnapshotContent,
     /// The replica's node ID, in cluster mode (`set-cluster-node-id`, as in Valkey 9).
     pub node: Option<String>,
     /// ID of the node that the replica intends to replicate from (`cluster-primary-id`).
@@ -112,12 +112,12 @@ impl Introduction {
                 }
             }
             b"rdb-filter-only" => {
-                let mut content = Content::Nothing;
+                let mut content = SnapshotContent::Nothing;
                 for word in value.split(|b| *b == b' ').filter(|word| !word.is_empty()) {
                     if !word.eq_ignore_ascii_case(b"functions") {
                         return Err(Misfit::Filter(String::from_utf8_lossy(word).into_owned()));
                     }
-                    content = Content::Functions;
+                    content = SnapshotContent::Functions;
                 }
                 self.content = content;
             }
@@ -169,7 +169,7 @@ mod tests {
             eof: true,
             psync2: true,
             rdb_only: true,
-            content: Content::Functions,
+            content: SnapshotContent::Functions,
             node: Some("1a".repeat(20)),
             primary: Some("2b".repeat(20)),
         };
@@ -180,7 +180,7 @@ mod tests {
         assert_eq!(hear(&mut who, "getack", "*"), Ok(Said::AckWanted));
         hear(&mut who, "rdb-filter-only", "").unwrap();
         hear(&mut who, "ip-address", "").unwrap();
-        assert_eq!((who.content, who.ip), (Content::Nothing, None));
+        assert_eq!((who.content, who.ip), (SnapshotContent::Nothing, None));
     }
 
     #[test]

@@ -9,8 +9,12 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use holdfast_log::replica::{Greeting, Handshake, Lines, Next, Refusal, Wanted};
-use holdfast_log::{Answer, Ask, History, LogReader, Record, ReplId, ReplicationLog, Second};
+use holdfast_log::replica::{
+    Greeting, HandshakeRefusal, HandshakeStep, LineBuffer, ReplicaHandshake, ResumePoint,
+};
+use holdfast_log::{
+    History, LogReader, LogRecord, PsyncAnswer, PsyncRequest, ReplId, ReplicationLog, Second,
+};
 
 const NODES: usize = 5;
 
@@ -160,7 +164,7 @@ impl World {
         // A reader pins the written bytes, however small the backlog is.
         let reader = node.log.reader(node.log.end_offset()).expect("the end is there");
         let db = u32::from(len.is_multiple_of(7));
-        node.log.append(Record { db, commands: &bytes });
+        node.log.append(LogRecord { db, commands: &bytes });
         let logged = reader.read(usize::MAX).expect("it was written just now");
         node.data.apply(&logged.pieces.concat());
     }
@@ -296,19 +300,19 @@ impl World {
         let node = &self.nodes[n];
         let (id, end) = (node.history.id(), node.log.end_offset());
         let wanted = if self.chance.below(50) == 0 {
-            Wanted::Everything
+            ResumePoint::Everything
         } else {
-            Wanted::Rest { id, end }
+            ResumePoint::Rest { id, end }
         };
-        let (mut handshake, mut sent) = Handshake::begin(Greeting {
+        let (mut handshake, mut sent) = ReplicaHandshake::begin(Greeting {
             cluster: None,
             auth: None,
             port: 6379,
             ip: None,
             wanted,
-            gives_way: false,
+            fails_over: false,
         });
-        let (mut lines, mut reader) = (Lines::default(), None);
+        let (mut lines, mut reader) = (LineBuffer::default(), None);
         loop {
             let answer = if contains(&sent, b"PSYNC") {
                 let (text, from) = self.psync(of, wanted);
@@ -321,7 +325,7 @@ impl World {
                     .into_bytes()
             };
             sent.clear();
-            let mut next = Next::Wait;
+            let mut next = HandshakeStep::Wait;
             let mut at = 0;
             while at < answer.len() {
                 let piece = (at + 1 + self.chance.below(30)).min(answer.len());
@@ -329,7 +333,7 @@ impl World {
                 while let Some(line) = lines.next(&mut input).expect("lines are short") {
                     next = match handshake.line(&line) {
                         Ok(next) => next,
-                        Err(Refusal::NotNow(_)) => {
+                        Err(HandshakeRefusal::NotNow(_)) => {
                             self.counts.refused += 1;
                             return Link::Down;
                         }
@@ -339,9 +343,9 @@ impl World {
                 at = piece;
             }
             match next {
-                Next::Send(bytes) => sent = bytes,
-                Next::Wait => panic!("all was answered"),
-                Next::Full { id, offset } => {
+                HandshakeStep::Send(bytes) => sent = bytes,
+                HandshakeStep::Wait => panic!("all was answered"),
+                HandshakeStep::Full { id, offset } => {
                     return Link::Transfer {
                         id,
                         offset,
@@ -350,7 +354,7 @@ impl World {
                         reader: reader.expect("a primary that answers so holds its log"),
                     };
                 }
-                Next::Continue { id } => {
+                HandshakeStep::Continue { id } => {
                     self.counts.partial += 1;
                     let node = &mut self.nodes[n];
                     if let Some(id) = id
@@ -367,7 +371,7 @@ impl World {
     }
 
     /// Handles PSYNC on the primary. Returns the reply and the log reader for the replica.
-    fn psync(&self, of: usize, wanted: Wanted) -> (Vec<u8>, Option<LogReader>) {
+    fn psync(&self, of: usize, wanted: ResumePoint) -> (Vec<u8>, Option<LogReader>) {
         let primary = &self.nodes[of];
         if let Role::Replica { link, .. } = &primary.role
             && !matches!(link, Link::Up(_))
@@ -378,8 +382,8 @@ impl World {
             );
         }
         let ask = match wanted {
-            Wanted::Everything => Ask::Everything,
-            Wanted::Rest { id, end } => Ask::Rest {
+            ResumePoint::Everything => PsyncRequest::Everything,
+            ResumePoint::Rest { id, end } => PsyncRequest::Rest {
                 id: Some(id),
                 offset: end as i64 + 1,
             },
@@ -387,12 +391,12 @@ impl World {
         let extent = primary.log.extent();
         let id = primary.history.id();
         match primary.history.answer(ask, extent.first, extent.end) {
-            Answer::Continue(offset) => {
+            PsyncAnswer::Continue(offset) => {
                 let reader = primary.log.reader(offset);
                 assert!(reader.is_some(), "what was promised is kept");
                 (format!("+CONTINUE {id}\r\n").into_bytes(), reader)
             }
-            Answer::Full(_) => {
+            PsyncAnswer::Full(_) => {
                 let answer = format!("+FULLRESYNC {id} {}\r\n", extent.end);
                 (answer.into_bytes(), primary.log.reader(extent.end))
             }

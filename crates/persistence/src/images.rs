@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use holdfast_config::Param;
 use holdfast_engine::memory;
 use holdfast_engine::throttle::Throttle;
-use holdfast_storage::snapshot::{Cut, Pressure, PressureWatcher};
+use holdfast_storage::snapshot::{Pressure, PressureWatcher, SnapshotCut};
 use parking_lot::Mutex;
 
 use crate::Persistence;
@@ -31,19 +31,19 @@ const USED_MEMORY_DIVISOR: u64 = 25;
 /// Pre-image memory accounting for the running snapshot.
 #[derive(Debug, Default)]
 pub struct Images {
-    current: Mutex<Option<Arc<Cut>>>,
+    current: Mutex<Option<Arc<SnapshotCut>>>,
     full_since: Arc<Mutex<Option<Instant>>>,
     given_up: AtomicU64,
 }
 
 /// Throttles writers on behalf of a snapshot.
 #[derive(Debug)]
-struct Brake {
+struct SnapshotThrottle {
     throttle: Arc<Throttle>,
     full_since: Arc<Mutex<Option<Instant>>>,
 }
 
-impl PressureWatcher for Brake {
+impl PressureWatcher for SnapshotThrottle {
     fn set(&self, pressure: Pressure) {
         self.throttle.set_snapshot(pressure);
         *self.full_since.lock() = (pressure == Pressure::Full).then(Instant::now);
@@ -52,8 +52,8 @@ impl PressureWatcher for Brake {
 
 impl Images {
     /// Starts monitoring the pre-images of `cut`.
-    pub fn begin(&self, persistence: &Persistence, cut: &Arc<Cut>) {
-        let brake = Brake {
+    pub fn begin(&self, persistence: &Persistence, cut: &Arc<SnapshotCut>) {
+        let brake = SnapshotThrottle {
             throttle: Arc::clone(&persistence.engine.throttle),
             full_since: Arc::clone(&self.full_since),
         };

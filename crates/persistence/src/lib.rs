@@ -5,11 +5,11 @@
 #![forbid(unsafe_code)]
 
 pub mod aof;
+pub mod directory_lock;
 pub mod encryption;
 pub mod images;
 pub mod leftovers;
 pub mod loading;
-pub mod neighbours;
 pub mod saving;
 pub mod snapshots;
 pub mod testing;
@@ -23,7 +23,7 @@ use holdfast_engine::Engine;
 use holdfast_engine::changes::{ChangeContext, ChangeListener};
 use holdfast_engine::session::ServerCommands;
 use holdfast_files::fs::{Fs, RealFs};
-use holdfast_log::LogPlace;
+use holdfast_log::LogPosition;
 use holdfast_storage::keyspace::Locked;
 
 use aof::Aof;
@@ -71,9 +71,9 @@ pub trait HistoryKeeper {
     /// Called at startup after the snapshot file is loaded. `loaded` is `None` if there is no file.
     fn after_snapshot_load(&self, all: &Locked<'_>, loaded: Option<&Loaded>);
     /// Called at startup with the position that the last line of the append-only file records.
-    fn restore_place(&self, all: &Locked<'_>, place: LogPlace);
+    fn restore_place(&self, all: &Locked<'_>, place: LogPosition);
     /// Returns the position to record at shutdown, or `None` if no other server knows this history.
-    fn place(&self, all: &Locked<'_>) -> Option<LogPlace>;
+    fn place(&self, all: &Locked<'_>) -> Option<LogPosition>;
 }
 
 impl Default for DiskOptions {

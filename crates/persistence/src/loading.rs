@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use holdfast_engine::scripting::run::read_library;
 use holdfast_engine::worker::Worker;
-use holdfast_files::rdb::OpenError;
+use holdfast_files::rdb::RdbOpenError;
 use holdfast_rdb::file::FileError;
 use holdfast_storage::keyspace::Locked;
 use parking_lot::Mutex;
@@ -18,7 +18,7 @@ mod queue;
 mod stream;
 
 pub use progress::LoadProgress;
-pub(crate) use progress::{Brake, Teller};
+pub(crate) use progress::{LoadDelay, ProgressLogger};
 pub use stream::{LoadOptions, Loaded, load_locked, load_stream};
 
 /// Why an RDB could not be loaded. Keys read before the error stay in the keyspace.
@@ -26,7 +26,7 @@ pub use stream::{LoadOptions, Loaded, load_locked, load_stream};
 pub enum LoadError {
     /// The file could not be opened or read.
     #[error(transparent)]
-    Open(#[from] OpenError),
+    Open(#[from] RdbOpenError),
     /// The file is corrupt or unsupported.
     #[error(transparent)]
     File(#[from] FileError),
@@ -46,12 +46,12 @@ pub enum LoadError {
 
 impl From<std::io::Error> for LoadError {
     fn from(error: std::io::Error) -> Self {
-        Self::Open(OpenError::Io(error))
+        Self::Open(RdbOpenError::Io(error))
     }
 }
 
-impl From<insert::Failure> for LoadError {
-    fn from(failure: insert::Failure) -> Self {
+impl From<insert::LoadFailure> for LoadError {
+    fn from(failure: insert::LoadFailure) -> Self {
         failure.error
     }
 }
@@ -83,11 +83,11 @@ impl Loading {
     }
 
     /// Registers a load. INFO shows it until the returned guard is dropped.
-    pub fn show(&self, mut progress: LoadProgress) -> Shown<'_> {
+    pub fn show(&self, mut progress: LoadProgress) -> VisibleLoad<'_> {
         progress.key_delay = Arc::clone(&self.key_delay);
         let progress = Arc::new(progress);
         *self.current.lock() = Some(Arc::clone(&progress));
-        Shown {
+        VisibleLoad {
             loading: self,
             progress,
         }
@@ -115,13 +115,13 @@ impl Loading {
 
 /// A guard that keeps a load visible in INFO.
 #[derive(Debug)]
-pub struct Shown<'l> {
+pub struct VisibleLoad<'l> {
     loading: &'l Loading,
     /// The load's progress.
     pub progress: Arc<LoadProgress>,
 }
 
-impl Drop for Shown<'_> {
+impl Drop for VisibleLoad<'_> {
     fn drop(&mut self) {
         let mut current = self.loading.current.lock();
         if current

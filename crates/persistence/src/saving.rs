@@ -9,15 +9,15 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::Instant;
 
 use holdfast_config::Param;
-use holdfast_engine::crash::{self, Phase};
+use holdfast_engine::crash::{self, PanicPhase};
 use holdfast_files::encryption::EncryptedFs;
 use holdfast_files::fs::Fs;
 use holdfast_files::rdb::{self, SaveError};
 use holdfast_storage::keyspace::Locked;
 
 use crate::Persistence;
-use crate::neighbours::Neighbours;
-use crate::snapshots::{self, Claim, Notes, Progress, Purpose};
+use crate::directory_lock::Neighbours;
+use crate::snapshots::{self, Claim, HeaderOptions, Progress, Purpose};
 
 /// Minimum delay before a save point retries after a failed save, in seconds.
 const RETRY_S: i64 = 5;
@@ -50,7 +50,7 @@ pub struct Saving {
     /// Number of successful saves.
     saves: AtomicU64,
     /// Set at shutdown if remaining changes must be saved once all workers have stopped.
-    save_at_end: AtomicBool,
+    saved_for_shutdown: AtomicBool,
 }
 
 impl Saving {
@@ -68,7 +68,7 @@ impl Saving {
             last_failed: AtomicBool::new(false),
             last_took_s: AtomicI64::new(-1),
             saves: AtomicU64::new(0),
-            save_at_end: AtomicBool::new(false),
+            saved_for_shutdown: AtomicBool::new(false),
         }
     }
 
@@ -94,7 +94,7 @@ impl Saving {
 
     /// Records whether the shutdown has saved a snapshot. If so, [`save_the_rest`] saves any later changes.
     pub fn set_saved_for_shutdown(&self, saved: bool) {
-        self.save_at_end.store(saved, Ordering::Relaxed);
+        self.saved_for_shutdown.store(saved, Ordering::Relaxed);
     }
 }
 
@@ -139,7 +139,7 @@ pub fn begin_in_background(persistence: &Arc<Persistence>, claim: Claim) -> Resu
         holdfast_threads::spawn("bgsave", move || {
             let began = Instant::now();
             let saved = crash::contain(|| {
-                crash::point(Phase::Save);
+                crash::point(PanicPhase::Save);
                 save(&persistence, &claim, || {
                     let _asker_waits = cut.send(());
                 })
@@ -187,8 +187,8 @@ pub fn save(persistence: &Persistence, claim: &Claim, cut_made: impl FnOnce()) -
         .store(persistence.engine.steady_ms(), Ordering::Relaxed);
     // Resolve the path first, because a client may change the directory as soon as it learns that the save has started.
     let path = path(persistence);
-    let cut =
-        snapshots::cut(persistence, claim, Notes::default()).map_err(|e| NotSaved::Failed(e.to_string()))?;
+    let cut = snapshots::cut(persistence, claim, HeaderOptions::default())
+        .map_err(|e| NotSaved::Failed(e.to_string()))?;
     cut_made();
     let (walker, file, dirty) = (cut.walker, cut.file, cut.dirty);
     let watcher = Progress(persistence);
@@ -214,7 +214,7 @@ pub fn save(persistence: &Persistence, claim: &Claim, cut_made: impl FnOnce()) -
 /// Fails for the same reasons as [`save`].
 pub fn save_locked(persistence: &Persistence, locked: &mut Locked<'_>) -> Result<(), String> {
     let libraries = persistence.engine.scripts.libraries.get();
-    let file = snapshots::begin_file(persistence, locked, &libraries, Notes::default());
+    let file = snapshots::begin_file(persistence, locked, &libraries, HeaderOptions::default());
     let mut places = locked_places(locked).into_iter();
     let path = path(persistence);
     let saved = rdb::save_all(&*persistence.saving.fs, &path, &temporary(&path), file, |file| {
@@ -308,7 +308,7 @@ pub fn cron(persistence: &Arc<Persistence>) {
 /// all work has stopped. Also removes the useless temporary file of a cancelled save that may still be waiting for the
 /// disk.
 pub fn save_the_rest(persistence: &Persistence) {
-    if persistence.saving.save_at_end.load(Ordering::Relaxed)
+    if persistence.saving.saved_for_shutdown.load(Ordering::Relaxed)
         && changes(persistence) > 0
         && let Some(claim) = persistence.snapshots.claim(Purpose::Save)
     {

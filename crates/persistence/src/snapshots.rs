@@ -13,9 +13,9 @@ use std::time::{Duration, Instant};
 use holdfast_config::Param;
 use holdfast_engine::{REDIS_VERSION, VERSION, memory};
 use holdfast_files::rdb::Watcher;
-use holdfast_log::Content;
+use holdfast_log::SnapshotContent;
 use holdfast_rdb::file::{Clocks, FileWriter};
-use holdfast_storage::evict::Policy;
+use holdfast_storage::evict::EvictionPolicy;
 use holdfast_storage::keyspace::{Locked, ShardSet};
 use holdfast_storage::snapshot::Walker;
 use parking_lot::{Condvar, Mutex};
@@ -180,11 +180,11 @@ impl Snapshots {
 /// The error when another snapshot is still using the pre-images.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("another snapshot is under way")]
-pub struct UnderWay;
+pub struct SnapshotInProgress;
 
 /// A snapshot point, from which a scan starts.
 #[derive(Debug)]
-pub struct Cut<'k> {
+pub struct SnapshotPoint<'k> {
     /// The iterator over the data as of the snapshot point.
     pub walker: Walker<'k>,
     /// A file that already contains everything preceding the keys.
@@ -201,11 +201,11 @@ pub struct Cut<'k> {
 
 /// Header information for a snapshot file, beyond the standard fields.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Notes {
+pub struct HeaderOptions {
     /// True if the file is an AOF base.
     pub aof_base: bool,
     /// The content to include. Keys are scanned only if everything is requested.
-    pub content: Content,
+    pub content: SnapshotContent,
     /// The log offset, and the database selected at that offset.
     pub place: Option<(u64, u32)>,
 }
@@ -213,8 +213,12 @@ pub struct Notes {
 /// Takes a snapshot point. No lock may be held.
 ///
 /// # Errors
-/// Returns [`UnderWay`] if an earlier snapshot still needs its pre-images.
-pub fn cut<'k>(persistence: &'k Persistence, claim: &Claim, notes: Notes) -> Result<Cut<'k>, UnderWay> {
+/// Returns [`SnapshotInProgress`] if an earlier snapshot still needs its pre-images.
+pub fn cut<'k>(
+    persistence: &'k Persistence,
+    claim: &Claim,
+    notes: HeaderOptions,
+) -> Result<SnapshotPoint<'k>, SnapshotInProgress> {
     cut_then(persistence, claim, notes, |_, _| {})
 }
 
@@ -226,23 +230,23 @@ pub fn cut<'k>(persistence: &'k Persistence, claim: &Claim, notes: Notes) -> Res
 pub fn cut_then<'k>(
     persistence: &'k Persistence,
     _claim: &Claim,
-    notes: Notes,
+    notes: HeaderOptions,
     at_cut: impl FnOnce(u64, Option<u32>),
-) -> Result<Cut<'k>, UnderWay> {
+) -> Result<SnapshotPoint<'k>, SnapshotInProgress> {
     let mut locked = persistence.engine.keyspace.lock(&ShardSet::All);
-    let walker = Walker::begin(&mut locked).ok_or(UnderWay)?;
+    let walker = Walker::begin(&mut locked).ok_or(SnapshotInProgress)?;
     persistence.snapshots.images.begin(persistence, walker.cut());
     let dirty = persistence.engine.totals().dirty;
     // Lock the libraries too, because function changes are logged without locking shards.
     let libraries = persistence.engine.scripts.libraries.change();
     let (offset, selected) = persistence.engine.log.cut();
-    let notes = Notes {
+    let notes = HeaderOptions {
         place: (!notes.aof_base).then_some((offset, selected.unwrap_or(0))),
         ..notes
     };
     at_cut(offset, selected);
     let file = begin_file(persistence, &mut locked, &libraries.set, notes);
-    Ok(Cut {
+    Ok(SnapshotPoint {
         walker,
         file,
         offset,
@@ -257,14 +261,14 @@ pub fn begin_file(
     persistence: &Persistence,
     locked: &mut Locked<'_>,
     libraries: &holdfast_engine::scripting::libraries::LibrarySet,
-    notes: Notes,
+    notes: HeaderOptions,
 ) -> FileWriter {
     let policy = persistence.engine.policy();
     let clocks = Clocks {
         now_ms: persistence.engine.steady_ms(),
         lfu: policy.is_lfu(),
         lfu_decay_minutes: persistence.engine.config.int(Param::LfuDecayTime) as u32,
-        lru: matches!(policy, Policy::AllKeysLru | Policy::VolatileLru),
+        lru: matches!(policy, EvictionPolicy::AllKeysLru | EvictionPolicy::VolatileLru),
     };
     let config = &persistence.engine.config;
     let mut file = FileWriter::new(
@@ -296,13 +300,13 @@ pub fn begin_file(
     }
     file.aux("aof-base", if notes.aof_base { b"1" } else { b"0" });
     file.aux("holdfast-ver", VERSION.as_bytes());
-    if notes.content == Content::Nothing {
+    if notes.content == SnapshotContent::Nothing {
         return file;
     }
     for library in libraries.iter() {
         file.function(&library.code);
     }
-    if notes.content == Content::Functions {
+    if notes.content == SnapshotContent::Functions {
         return file;
     }
     let mut total = 0;

@@ -18,7 +18,7 @@ mod tests;
 mod write;
 
 pub use raw::{Decoded, Raw, RawBatch, RawValue};
-pub use read::{FileError, FileReader, Item, Record};
+pub use read::{FileError, FileReader, RdbItem, RdbRecord};
 pub use write::{Clocks, FileWriter};
 
 mod op {

@@ -13,18 +13,18 @@ use holdfast_storage::encoding::listpack::{Item, Listpack};
 use holdfast_storage::types::hash::{FIELD_EXPIRY_MAX_MS, Hash, HashLimits};
 
 use crate::error::RdbError;
-use crate::input::Input;
+use crate::input::RdbInput;
 use crate::read;
 use crate::types::{Dialect, Type};
 use crate::value::{count, pack, read_listpack};
-use crate::write::Writer;
+use crate::write::RdbWriter;
 use crate::ziplist::Ziplist;
 use crate::zipmap::Zipmap;
 
 /// Valkey's expiry time for a field that does not expire.
 pub(crate) const NEVER: i64 = -1;
 
-pub(crate) fn write<W: Write>(w: &mut Writer<W>, hash: &Hash, dialect: Dialect) -> io::Result<()> {
+pub(crate) fn write<W: Write>(w: &mut RdbWriter<W>, hash: &Hash, dialect: Dialect) -> io::Result<()> {
     if let Some(pack) = hash.as_listpack() {
         return w.string(pack.as_bytes());
     }
@@ -43,7 +43,7 @@ pub(crate) fn write<W: Write>(w: &mut Writer<W>, hash: &Hash, dialect: Dialect) 
 
 /// Writes a hash with expiring fields. Expired fields are included, because the loader is better placed to know the
 /// current time.
-fn write_timed<W: Write>(w: &mut Writer<W>, hash: &Hash, earliest: i64) -> io::Result<()> {
+fn write_timed<W: Write>(w: &mut RdbWriter<W>, hash: &Hash, earliest: i64) -> io::Result<()> {
     w.millis(earliest)?;
     w.len(hash.iter_all().count() as u64)?;
     hash.iter_all().try_for_each(|(field, value, at_ms)| {
@@ -54,7 +54,7 @@ fn write_timed<W: Write>(w: &mut Writer<W>, hash: &Hash, earliest: i64) -> io::R
     })
 }
 
-fn write_timed_for_valkey<W: Write>(w: &mut Writer<W>, hash: &Hash) -> io::Result<()> {
+fn write_timed_for_valkey<W: Write>(w: &mut RdbWriter<W>, hash: &Hash) -> io::Result<()> {
     w.len(hash.iter_all().count() as u64)?;
     hash.iter_all().try_for_each(|(field, value, at_ms)| {
         w.item(field)?;
@@ -63,7 +63,7 @@ fn write_timed_for_valkey<W: Write>(w: &mut Writer<W>, hash: &Hash) -> io::Resul
     })
 }
 
-pub(crate) fn read(input: &mut impl Input, ty: Type, limits: &HashLimits) -> Result<Hash, RdbError> {
+pub(crate) fn read(input: &mut impl RdbInput, ty: Type, limits: &HashLimits) -> Result<Hash, RdbError> {
     match ty {
         Type::HashListpack => of_listpack(read_listpack(input)?, limits),
         Type::HashZiplist => {
@@ -126,7 +126,7 @@ pub(crate) fn read(input: &mut impl Input, ty: Type, limits: &HashLimits) -> Res
 }
 
 /// Reads fields one by one. `one` reads a field and its value and returns the expiry time.
-fn read_fields<I: Input>(
+fn read_fields<I: RdbInput>(
     input: &mut I,
     limits: &HashLimits,
     one: impl Fn(&mut I, &mut Vec<u8>, &mut Vec<u8>) -> Result<Option<u64>, RdbError>,

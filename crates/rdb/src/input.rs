@@ -10,7 +10,7 @@ use crate::error::RdbError;
 const READ_CHUNK_BYTES: usize = 64 << 10;
 
 /// A source of bytes.
-pub trait Input {
+pub trait RdbInput {
     /// Fills `buf`.
     ///
     /// # Errors
@@ -24,7 +24,7 @@ pub trait Input {
     fn append(&mut self, len: u64, out: &mut Vec<u8>) -> Result<(), RdbError>;
 }
 
-impl Input for &[u8] {
+impl RdbInput for &[u8] {
     fn fill(&mut self, buf: &mut [u8]) -> Result<(), RdbError> {
         let (taken, rest) = self.split_at_checked(buf.len()).ok_or(RdbError::Truncated)?;
         buf.copy_from_slice(taken);
@@ -132,7 +132,7 @@ impl<R> std::fmt::Debug for StreamInput<R> {
     }
 }
 
-impl<R: Read> Input for StreamInput<R> {
+impl<R: Read> RdbInput for StreamInput<R> {
     fn fill(&mut self, buf: &mut [u8]) -> Result<(), RdbError> {
         let mut rest = buf;
         while !rest.is_empty() {

@@ -33,4 +33,4 @@ mod zset;
 
 pub use error::RdbError;
 pub use types::{Dialect, Type};
-pub use value::{Limits, read_value, type_of, version_of, write_value};
+pub use value::{EncodingLimits, read_value, type_of, version_of, write_value};

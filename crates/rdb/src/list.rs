@@ -3,14 +3,14 @@
 use std::io::{self, Write};
 
 use holdfast_storage::encoding::listpack::Listpack;
-use holdfast_storage::types::list::{List, ListLimits, Node, NodeRef};
+use holdfast_storage::types::list::{List, ListLimits, ListNode, NodeRef};
 
 use crate::error::RdbError;
-use crate::input::Input;
+use crate::input::RdbInput;
 use crate::read;
 use crate::types::Type;
 use crate::value::{count, pack, packed_bytes};
-use crate::write::Writer;
+use crate::write::RdbWriter;
 use crate::ziplist::Ziplist;
 
 /// A node that is one large element.
@@ -18,7 +18,7 @@ const PLAIN: u64 = 1;
 /// A node that is a listpack.
 const PACKED: u64 = 2;
 
-pub(crate) fn write<W: Write>(w: &mut Writer<W>, list: &List) -> io::Result<()> {
+pub(crate) fn write<W: Write>(w: &mut RdbWriter<W>, list: &List) -> io::Result<()> {
     w.len(list.node_count() as u64)?;
     for node in list.nodes() {
         match node {
@@ -32,18 +32,18 @@ pub(crate) fn write<W: Write>(w: &mut Writer<W>, list: &List) -> io::Result<()> 
     Ok(())
 }
 
-fn write_node<W: Write>(w: &mut Writer<W>, pack: &[u8]) -> io::Result<()> {
+fn write_node<W: Write>(w: &mut RdbWriter<W>, pack: &[u8]) -> io::Result<()> {
     w.len(PACKED)?;
     w.string(pack)
 }
 
 /// Writes a list of one listpack.
-pub(crate) fn write_packed<W: Write>(w: &mut Writer<W>, pack: &[u8]) -> io::Result<()> {
+pub(crate) fn write_packed<W: Write>(w: &mut RdbWriter<W>, pack: &[u8]) -> io::Result<()> {
     w.len(1)?;
     write_node(w, pack)
 }
 
-pub(crate) fn read(input: &mut impl Input, ty: Type, limits: &ListLimits) -> Result<List, RdbError> {
+pub(crate) fn read(input: &mut impl RdbInput, ty: Type, limits: &ListLimits) -> Result<List, RdbError> {
     let list = match ty {
         Type::ListQuicklist => of_nodes(input, limits, ziplist_node)?,
         Type::ListQuicklist2 => of_nodes(input, limits, node)?,
@@ -71,10 +71,10 @@ pub(crate) fn read(input: &mut impl Input, ty: Type, limits: &ListLimits) -> Res
     Ok(list)
 }
 
-fn of_nodes<I: Input>(
+fn of_nodes<I: RdbInput>(
     input: &mut I,
     limits: &ListLimits,
-    read: impl Fn(&mut I) -> Result<Option<Node>, RdbError>,
+    read: impl Fn(&mut I) -> Result<Option<ListNode>, RdbError>,
 ) -> Result<List, RdbError> {
     let mut nodes = Vec::new();
     for _ in 0..count(input)? {
@@ -84,30 +84,30 @@ fn of_nodes<I: Input>(
 }
 
 /// Reads a ziplist node. Returns `None` for an empty node, which Redis skips.
-fn ziplist_node(input: &mut impl Input) -> Result<Option<Node>, RdbError> {
+fn ziplist_node(input: &mut impl RdbInput) -> Result<Option<ListNode>, RdbError> {
     let bytes = read::string(input)?;
     match pack(Ziplist::new(&bytes)?) {
-        Ok(pack) => Ok(Some(Node::packed(pack))),
+        Ok(pack) => Ok(Some(ListNode::packed(pack))),
         Err(RdbError::Empty) => Ok(None),
         Err(error) => Err(error),
     }
 }
 
-fn node(input: &mut impl Input) -> Result<Option<Node>, RdbError> {
+fn node(input: &mut impl RdbInput) -> Result<Option<ListNode>, RdbError> {
     match read::len(input)? {
         PLAIN => {
             let element = read::string(input)?;
             if !element.is_empty() {
-                return Ok(Some(Node::plain(element)));
+                return Ok(Some(ListNode::plain(element)));
             }
             // Redis rejects empty plain nodes, so convert this one to avoid writing it back out.
             let mut pack = Listpack::new();
             pack.push_back(&element);
-            Ok(Some(Node::packed(pack)))
+            Ok(Some(ListNode::packed(pack)))
         }
         PACKED => {
             let pack = Listpack::from_bytes(&packed_bytes(input)?)?;
-            Ok((!pack.is_empty()).then(|| Node::packed(pack)))
+            Ok((!pack.is_empty()).then(|| ListNode::packed(pack)))
         }
         other => Err(RdbError::Container(other)),
     }

@@ -12,8 +12,8 @@ use holdfast_storage::value::{Value, ValueRef};
 use crate::crc64::checksum;
 use crate::error::RdbError;
 use crate::types::{Dialect, Type};
-use crate::value::{Limits, read_value, type_of, version_of, write_value};
-use crate::write::Writer;
+use crate::value::{EncodingLimits, read_value, type_of, version_of, write_value};
+use crate::write::RdbWriter;
 
 /// Size of the footer (version and checksum) in bytes.
 const FOOTER_BYTES: usize = 10;
@@ -36,7 +36,7 @@ pub enum PayloadError {
 /// Returns the DUMP payload of a value, compressing long strings if `compress` is set. Uses the lowest RDB version of
 /// `dialect` that can represent the value.
 pub fn dump(value: ValueRef<'_>, compress: bool, dialect: Dialect) -> Vec<u8> {
-    let mut w = Writer::new(Vec::new(), compress);
+    let mut w = RdbWriter::new(Vec::new(), compress);
     w.byte(type_of(value, dialect).code())
         .and_then(|()| write_value(&mut w, value, dialect))
         .expect("memory takes what is written to it");
@@ -76,7 +76,7 @@ pub fn open(payload: &[u8], skip_checksum: bool) -> Result<(&[u8], u16), Payload
 ///
 /// # Errors
 /// Returns an error if the footer or the body is invalid.
-pub fn restore(payload: &[u8], skip_checksum: bool, limits: &Limits) -> Result<Value, PayloadError> {
+pub fn restore(payload: &[u8], skip_checksum: bool, limits: &EncodingLimits) -> Result<Value, PayloadError> {
     let (mut body, version) = open(payload, skip_checksum)?;
     let code = crate::read::byte(&mut body)?;
     Ok(read_value(&mut body, Type::new(code, version)?, limits)?)

@@ -13,7 +13,7 @@ use holdfast_storage::encoding::integer::{MAX_INTEGER_TEXT, parse_canonical};
 use holdfast_storage::numeric::parse_f64;
 
 use crate::error::RdbError;
-use crate::input::Input;
+use crate::input::RdbInput;
 use crate::lzf;
 
 /// Maximum string length in bytes. Equal to the key size limit, because any string may be a key.
@@ -26,7 +26,7 @@ enum Length {
     Special(u8),
 }
 
-fn length(input: &mut impl Input) -> Result<Length, RdbError> {
+fn length(input: &mut impl RdbInput) -> Result<Length, RdbError> {
     let first = byte(input)?;
     let low = first & 0x3F;
     Ok(match first >> 6 {
@@ -40,19 +40,19 @@ fn length(input: &mut impl Input) -> Result<Length, RdbError> {
 }
 
 /// Reads `N` bytes.
-pub fn bytes<const N: usize>(input: &mut impl Input) -> Result<[u8; N], RdbError> {
+pub fn bytes<const N: usize>(input: &mut impl RdbInput) -> Result<[u8; N], RdbError> {
     let mut bytes = [0; N];
     input.fill(&mut bytes)?;
     Ok(bytes)
 }
 
 /// Reads one byte.
-pub fn byte(input: &mut impl Input) -> Result<u8, RdbError> {
+pub fn byte(input: &mut impl RdbInput) -> Result<u8, RdbError> {
     Ok(bytes::<1>(input)?[0])
 }
 
 /// Reads a length or a number.
-pub fn len(input: &mut impl Input) -> Result<u64, RdbError> {
+pub fn len(input: &mut impl RdbInput) -> Result<u64, RdbError> {
     match length(input)? {
         Length::Plain(len) => Ok(len),
         Length::Special(_) => Err(RdbError::Length),
@@ -60,18 +60,18 @@ pub fn len(input: &mut impl Input) -> Result<u64, RdbError> {
 }
 
 /// Reads an expiry time in milliseconds: 8 bytes, little-endian.
-pub fn millis(input: &mut impl Input) -> Result<i64, RdbError> {
+pub fn millis(input: &mut impl RdbInput) -> Result<i64, RdbError> {
     Ok(i64::from_le_bytes(bytes(input)?))
 }
 
 /// Reads a score in the newer format: an 8-byte little-endian double.
-pub fn binary_double(input: &mut impl Input) -> Result<f64, RdbError> {
+pub fn binary_double(input: &mut impl RdbInput) -> Result<f64, RdbError> {
     Ok(f64::from_le_bytes(bytes(input)?))
 }
 
 /// Reads a score in the older format: a length byte followed by text. Three reserved lengths encode NaN and the
 /// infinities.
-pub fn text_double(input: &mut impl Input) -> Result<f64, RdbError> {
+pub fn text_double(input: &mut impl RdbInput) -> Result<f64, RdbError> {
     let mut text = [0; 252];
     Ok(match byte(input)? {
         255 => f64::NEG_INFINITY,
@@ -86,7 +86,7 @@ pub fn text_double(input: &mut impl Input) -> Result<f64, RdbError> {
 }
 
 /// Reads a string.
-pub fn string(input: &mut impl Input) -> Result<Vec<u8>, RdbError> {
+pub fn string(input: &mut impl RdbInput) -> Result<Vec<u8>, RdbError> {
     let mut out = Vec::new();
     string_into(input, &mut out)?;
     Ok(out)
@@ -94,17 +94,17 @@ pub fn string(input: &mut impl Input) -> Result<Vec<u8>, RdbError> {
 
 /// A string as stored in the RDB: an integer or raw bytes.
 #[derive(Debug)]
-pub(crate) enum Text {
+pub(crate) enum EncodedString {
     Int(i64),
     Bytes(Vec<u8>),
 }
 
 /// Reads a string without turning integers into text.
-pub(crate) fn text(input: &mut impl Input) -> Result<Text, RdbError> {
+pub(crate) fn text(input: &mut impl RdbInput) -> Result<EncodedString, RdbError> {
     let mut out = Vec::new();
     Ok(match text_into(input, &mut out)? {
-        Some(int) => Text::Int(int),
-        None => Text::Bytes(out),
+        Some(int) => EncodedString::Int(int),
+        None => EncodedString::Bytes(out),
     })
 }
 
@@ -124,7 +124,7 @@ pub(crate) fn short_text<'b>(input: &mut &'b [u8]) -> Option<&'b [u8]> {
 }
 
 /// Reads a string into `out`, replacing its contents.
-pub fn string_into(input: &mut impl Input, out: &mut Vec<u8>) -> Result<(), RdbError> {
+pub fn string_into(input: &mut impl RdbInput, out: &mut Vec<u8>) -> Result<(), RdbError> {
     if let Some(int) = text_into(input, out)? {
         out.extend_from_slice(itoa::Buffer::new().format(int).as_bytes());
     }
@@ -132,7 +132,7 @@ pub fn string_into(input: &mut impl Input, out: &mut Vec<u8>) -> Result<(), RdbE
 }
 
 /// Reads a string into `out`. If it is integer-encoded, returns the integer instead and leaves `out` empty.
-fn text_into(input: &mut impl Input, out: &mut Vec<u8>) -> Result<Option<i64>, RdbError> {
+fn text_into(input: &mut impl RdbInput, out: &mut Vec<u8>) -> Result<Option<i64>, RdbError> {
     out.clear();
     let encoding = match length(input)? {
         Length::Plain(len) => {
@@ -163,7 +163,7 @@ fn text_into(input: &mut impl Input, out: &mut Vec<u8>) -> Result<Option<i64>, R
 }
 
 /// Reads a string's header and returns the number of bytes that follow.
-pub(crate) fn string_size(input: &mut impl Input) -> Result<u64, RdbError> {
+pub(crate) fn string_size(input: &mut impl RdbInput) -> Result<u64, RdbError> {
     match length(input)? {
         Length::Plain(len) => {
             check_size(len)?;

@@ -6,13 +6,13 @@ use holdfast_storage::encoding::intset::Intset;
 use holdfast_storage::types::set::{Set, SetLimits};
 
 use crate::error::RdbError;
-use crate::input::Input;
+use crate::input::RdbInput;
 use crate::read;
 use crate::types::Type;
 use crate::value::{count, read_listpack};
-use crate::write::Writer;
+use crate::write::RdbWriter;
 
-pub(crate) fn write<W: Write>(w: &mut Writer<W>, set: &Set) -> io::Result<()> {
+pub(crate) fn write<W: Write>(w: &mut RdbWriter<W>, set: &Set) -> io::Result<()> {
     if let Some(ints) = set.as_intset() {
         return w.string(ints.as_bytes());
     }
@@ -20,7 +20,7 @@ pub(crate) fn write<W: Write>(w: &mut Writer<W>, set: &Set) -> io::Result<()> {
     set.iter().try_for_each(|member| w.item(member))
 }
 
-pub(crate) fn read(input: &mut impl Input, ty: Type, limits: &SetLimits) -> Result<Set, RdbError> {
+pub(crate) fn read(input: &mut impl RdbInput, ty: Type, limits: &SetLimits) -> Result<Set, RdbError> {
     match ty {
         Type::SetIntset => {
             let ints = Intset::from_bytes(&read::string(input)?)?;

@@ -4,7 +4,7 @@
 //! Must not know: what the bytes mean. Corruption inside them is detected during decoding.
 
 use crate::error::RdbError;
-use crate::input::Input;
+use crate::input::RdbInput;
 use crate::read;
 use crate::types::Type;
 use crate::value::module_name;
@@ -17,7 +17,7 @@ pub(crate) struct Tee<'a, I> {
     full: bool,
 }
 
-impl<'a, I: Input> Tee<'a, I> {
+impl<'a, I: RdbInput> Tee<'a, I> {
     /// Copies at most `room` bytes to `out`.
     pub(crate) fn new(input: &'a mut I, out: &'a mut Vec<u8>, room: usize) -> Self {
         Self {
@@ -54,7 +54,7 @@ impl<'a, I: Input> Tee<'a, I> {
     }
 }
 
-impl<I: Input> Input for Tee<'_, I> {
+impl<I: RdbInput> RdbInput for Tee<'_, I> {
     fn fill(&mut self, buf: &mut [u8]) -> Result<(), RdbError> {
         let from = self.out.len();
         self.take(buf.len() as u64)?;
@@ -76,7 +76,7 @@ pub(crate) struct Chain<'a, I> {
     pub(crate) then: &'a mut I,
 }
 
-impl<I: Input> Input for Chain<'_, I> {
+impl<I: RdbInput> RdbInput for Chain<'_, I> {
     fn fill(&mut self, buf: &mut [u8]) -> Result<(), RdbError> {
         let (head, tail) = buf.split_at_mut(buf.len().min(self.first.len()));
         self.first.fill(head)?;
@@ -92,7 +92,7 @@ impl<I: Input> Input for Chain<'_, I> {
 
 /// A part of an element.
 #[derive(Clone, Copy)]
-enum Part {
+enum ElementPart {
     Text,
     Number,
     /// A fixed number of bytes.
@@ -106,9 +106,9 @@ enum Part {
 /// # Errors
 /// Returns an error if the input is truncated, a length is invalid, the copy limit is reached, or the value belongs to
 /// a module.
-pub(crate) fn skim<I: Input>(from: &mut Tee<'_, I>, ty: Type) -> Result<(), RdbError> {
-    use Part::{Bytes, Number, Text, TextScore};
-    let (before, element): (u64, &[Part]) = match ty {
+pub(crate) fn skim<I: RdbInput>(from: &mut Tee<'_, I>, ty: Type) -> Result<(), RdbError> {
+    use ElementPart::{Bytes, Number, Text, TextScore};
+    let (before, element): (u64, &[ElementPart]) = match ty {
         Type::String
         | Type::HashZipmap
         | Type::ListZiplist
@@ -139,20 +139,20 @@ pub(crate) fn skim<I: Input>(from: &mut Tee<'_, I>, ty: Type) -> Result<(), RdbE
 }
 
 /// Copies a count followed by that many elements.
-fn each<I: Input>(from: &mut Tee<'_, I>, element: &[Part]) -> Result<(), RdbError> {
+fn each<I: RdbInput>(from: &mut Tee<'_, I>, element: &[ElementPart]) -> Result<(), RdbError> {
     for _ in 0..read::len(from)? {
         parts(from, element)?;
     }
     Ok(())
 }
 
-fn parts<I: Input>(from: &mut Tee<'_, I>, parts: &[Part]) -> Result<(), RdbError> {
+fn parts<I: RdbInput>(from: &mut Tee<'_, I>, parts: &[ElementPart]) -> Result<(), RdbError> {
     for part in parts {
         match part {
-            Part::Text => from.string()?,
-            Part::Number => _ = read::len(from)?,
-            Part::Bytes(len) => from.take(*len)?,
-            Part::TextScore => match read::byte(from)? {
+            ElementPart::Text => from.string()?,
+            ElementPart::Number => _ = read::len(from)?,
+            ElementPart::Bytes(len) => from.take(*len)?,
+            ElementPart::TextScore => match read::byte(from)? {
                 253..=255 => {}
                 len => from.take(u64::from(len))?,
             },
@@ -161,8 +161,8 @@ fn parts<I: Input>(from: &mut Tee<'_, I>, parts: &[Part]) -> Result<(), RdbError
     Ok(())
 }
 
-fn stream<I: Input>(from: &mut Tee<'_, I>, ty: Type) -> Result<(), RdbError> {
-    use Part::{Bytes, Number, Text};
+fn stream<I: RdbInput>(from: &mut Tee<'_, I>, ty: Type) -> Result<(), RdbError> {
+    use ElementPart::{Bytes, Number, Text};
     let counters = ty != Type::StreamListpacks;
     each(from, &[Text, Text])?;
     // Entry count and last id; with counters, also the first id, the greatest deleted id and the number of entries

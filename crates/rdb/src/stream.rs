@@ -10,14 +10,14 @@
 
 use std::io::{self, Write};
 
-use holdfast_storage::types::stream::{Damaged, Group, Pending, Restore, Stream, StreamId};
+use holdfast_storage::types::stream::{ConsumerGroup, Damaged, PendingEntry, Restore, Stream, StreamId};
 
 use crate::error::RdbError;
-use crate::input::Input;
+use crate::input::RdbInput;
 use crate::read;
 use crate::types::Type;
 use crate::value::packed_bytes;
-use crate::write::Writer;
+use crate::write::RdbWriter;
 
 /// Sentinels for an unknown entries-read counter and for the time of an event that never happened.
 const UNKNOWN: u64 = u64::MAX;
@@ -36,7 +36,7 @@ const PLACEHOLDER_CONSUMER: (&[u8], i64) = (b"", 0);
 const RELEASED_DELIVERY_MS: i64 = 0;
 
 /// Writes a stream in the Redis 7.0 format, which omits the consumers' active times.
-pub(crate) fn write<W: Write>(w: &mut Writer<W>, stream: &Stream) -> io::Result<()> {
+pub(crate) fn write<W: Write>(w: &mut RdbWriter<W>, stream: &Stream) -> io::Result<()> {
     w.len(stream.node_count() as u64)?;
     for (first, pack) in stream.nodes() {
         w.string(&first.to_bytes())?;
@@ -54,7 +54,7 @@ pub(crate) fn write<W: Write>(w: &mut Writer<W>, stream: &Stream) -> io::Result<
     })
 }
 
-fn write_group<W: Write>(w: &mut Writer<W>, group: &Group) -> io::Result<()> {
+fn write_group<W: Write>(w: &mut RdbWriter<W>, group: &ConsumerGroup) -> io::Result<()> {
     put_id(w, group.last_id)?;
     w.len(group.entries_read.unwrap_or(UNKNOWN))?;
     w.len(group.pending_len() as u64)?;
@@ -91,17 +91,17 @@ fn write_group<W: Write>(w: &mut Writer<W>, group: &Group) -> io::Result<()> {
     Ok(())
 }
 
-fn write_unowned<W: Write>(w: &mut Writer<W>, group: &Group) -> io::Result<()> {
+fn write_unowned<W: Write>(w: &mut RdbWriter<W>, group: &ConsumerGroup) -> io::Result<()> {
     let mut unowned = group.pending_range(..).filter(|(_, p)| p.owner.is_none());
     unowned.try_for_each(|(id, _)| w.raw(&id.to_bytes()))
 }
 
-fn put_id<W: Write>(w: &mut Writer<W>, id: StreamId) -> io::Result<()> {
+fn put_id<W: Write>(w: &mut RdbWriter<W>, id: StreamId) -> io::Result<()> {
     w.len(id.ms)?;
     w.len(id.seq)
 }
 
-pub(crate) fn read(input: &mut impl Input, ty: Type) -> Result<Stream, RdbError> {
+pub(crate) fn read(input: &mut impl RdbInput, ty: Type) -> Result<Stream, RdbError> {
     let counters = ty != Type::StreamListpacks;
     let times = ty == Type::StreamListpacks3;
     let mut stream = Stream::new();
@@ -135,7 +135,7 @@ pub(crate) fn read(input: &mut impl Input, ty: Type) -> Result<Stream, RdbError>
     Ok(stream)
 }
 
-fn read_group(input: &mut impl Input, group: &mut Group, times: bool) -> Result<(), RdbError> {
+fn read_group(input: &mut impl RdbInput, group: &mut ConsumerGroup, times: bool) -> Result<(), RdbError> {
     for _ in 0..read::len(input)? {
         let id = StreamId::from_bytes(read::bytes(input)?);
         let (delivered_ms, deliveries) = (read::millis(input)?, read::len(input)?);
@@ -158,7 +158,7 @@ fn read_group(input: &mut impl Input, group: &mut Group, times: bool) -> Result<
         group.consumer_mut(consumer).active_ms = Some(active_ms).filter(|&ms| ms != NEVER);
         for _ in 0..read::len(input)? {
             let id = StreamId::from_bytes(read::bytes(input)?);
-            let given_back = |p: &Pending| p.owner.is_none() && p.delivered_ms == RELEASED_DELIVERY_MS;
+            let given_back = |p: &PendingEntry| p.owner.is_none() && p.delivered_ms == RELEASED_DELIVERY_MS;
             if name == PLACEHOLDER_CONSUMER.0 && group.pending(id).is_some_and(given_back) {
                 nobodys += 1;
             } else if !group.restore_owner(id, consumer) {
@@ -172,7 +172,7 @@ fn read_group(input: &mut impl Input, group: &mut Group, times: bool) -> Result<
     Ok(())
 }
 
-fn id(input: &mut impl Input) -> Result<StreamId, RdbError> {
+fn id(input: &mut impl RdbInput) -> Result<StreamId, RdbError> {
     Ok(StreamId::new(read::len(input)?, read::len(input)?))
 }
 
@@ -194,7 +194,7 @@ mod tests {
             stream.append(StreamId::new(i, 2 * i), fields, &limits).unwrap();
         }
         stream.remove(StreamId::new(4, 8));
-        let mut group = Group::new(StreamId::new(6, 0), Some(5));
+        let mut group = ConsumerGroup::new(StreamId::new(6, 0), Some(5));
         let (a, b) = (
             group.create_consumer(b"a", 100).unwrap(),
             group.create_consumer(b"b", 200).unwrap(),
@@ -203,12 +203,12 @@ mod tests {
         group.assign(StreamId::new(2, 4), b, 1001, 3);
         group.assign(StreamId::new(3, 6), b, 1002, 1);
         stream.create_group(b"group", group);
-        stream.create_group(b"fresh", Group::new(StreamId::ZERO, None));
+        stream.create_group(b"fresh", ConsumerGroup::new(StreamId::ZERO, None));
         stream
     }
 
     fn written(stream: &Stream) -> Vec<u8> {
-        let mut w = Writer::new(Vec::new(), false);
+        let mut w = RdbWriter::new(Vec::new(), false);
         write(&mut w, stream).unwrap();
         w.into_inner()
     }

@@ -13,15 +13,15 @@ use holdfast_storage::types::zset::ZsetLimits;
 use holdfast_storage::value::{HeapStr, Value, ValueRef};
 
 use crate::error::RdbError;
-use crate::input::Input;
-use crate::read::{self, Text};
+use crate::input::RdbInput;
+use crate::read::{self, EncodedString};
 use crate::types::{Dialect, Type};
-use crate::write::Writer;
+use crate::write::RdbWriter;
 use crate::{hash, list, set, stream, zset};
 
 /// Configured size limits that determine the encodings of loaded values.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Limits {
+pub struct EncodingLimits {
     /// `list-max-listpack-size`.
     pub list: ListLimits,
     /// `set-max-*`.
@@ -67,7 +67,7 @@ pub fn version_of(value: ValueRef<'_>, dialect: Dialect) -> u16 {
 ///
 /// # Errors
 /// Returns any I/O error from the writer.
-pub fn write_value<W: Write>(w: &mut Writer<W>, value: ValueRef<'_>, dialect: Dialect) -> io::Result<()> {
+pub fn write_value<W: Write>(w: &mut RdbWriter<W>, value: ValueRef<'_>, dialect: Dialect) -> io::Result<()> {
     match value {
         ValueRef::Int(int) => w.int(int),
         ValueRef::Str { bytes, .. } => w.string(bytes),
@@ -84,7 +84,7 @@ pub fn write_value<W: Write>(w: &mut Writer<W>, value: ValueRef<'_>, dialect: Di
 ///
 /// # Errors
 /// Returns an error if the bytes are not a valid value of this type, or [`RdbError::Empty`] for an empty collection.
-pub fn read_value(input: &mut impl Input, ty: Type, limits: &Limits) -> Result<Value, RdbError> {
+pub fn read_value(input: &mut impl RdbInput, ty: Type, limits: &EncodingLimits) -> Result<Value, RdbError> {
     match ty {
         Type::String => read_string(input),
         Type::List | Type::ListZiplist | Type::ListQuicklist | Type::ListQuicklist2 => {
@@ -110,15 +110,15 @@ pub fn read_value(input: &mut impl Input, ty: Type, limits: &Limits) -> Result<V
     }
 }
 
-fn read_string(input: &mut impl Input) -> Result<Value, RdbError> {
+fn read_string(input: &mut impl RdbInput) -> Result<Value, RdbError> {
     Ok(match read::text(input)? {
-        Text::Int(int) => Value::Int(int),
-        Text::Bytes(text) if text.len() <= MAX_INTEGER_TEXT => match parse_canonical(&text) {
+        EncodedString::Int(int) => Value::Int(int),
+        EncodedString::Bytes(text) if text.len() <= MAX_INTEGER_TEXT => match parse_canonical(&text) {
             Some(int) => Value::Int(int),
             None => Value::Str(text.into()),
         },
-        Text::Bytes(text) if text.len() <= INLINE_MAX => Value::Str(text.into()),
-        Text::Bytes(text) => Value::Heap(Box::new(HeapStr::Shared(Bytes::from(text)))),
+        EncodedString::Bytes(text) if text.len() <= INLINE_MAX => Value::Str(text.into()),
+        EncodedString::Bytes(text) => Value::Heap(Box::new(HeapStr::Shared(Bytes::from(text)))),
     })
 }
 
@@ -131,7 +131,7 @@ pub(crate) fn module_name(id: u64) -> String {
 }
 
 /// Reads the bytes of an unvalidated listpack, enforcing the maximum listpack size.
-pub(crate) fn packed_bytes(input: &mut impl Input) -> Result<Vec<u8>, RdbError> {
+pub(crate) fn packed_bytes(input: &mut impl RdbInput) -> Result<Vec<u8>, RdbError> {
     let bytes = read::string(input)?;
     if bytes.len() > listpack::MAX_BYTES {
         return Err(RdbError::TooLarge(listpack::MAX_BYTES));
@@ -140,7 +140,7 @@ pub(crate) fn packed_bytes(input: &mut impl Input) -> Result<Vec<u8>, RdbError> 
 }
 
 /// Reads a listpack stored as a string. Returns [`RdbError::Empty`] if it has no entries.
-pub(crate) fn read_listpack(input: &mut impl Input) -> Result<Listpack, RdbError> {
+pub(crate) fn read_listpack(input: &mut impl RdbInput) -> Result<Listpack, RdbError> {
     let pack = Listpack::from_bytes(&packed_bytes(input)?)?;
     if pack.is_empty() {
         return Err(RdbError::Empty);
@@ -167,7 +167,7 @@ pub(crate) fn pack<'a>(items: impl Iterator<Item = Item<'a>>) -> Result<Listpack
 }
 
 /// Reads the element count that precedes a collection.
-pub(crate) fn count(input: &mut impl Input) -> Result<u64, RdbError> {
+pub(crate) fn count(input: &mut impl RdbInput) -> Result<u64, RdbError> {
     match read::len(input)? {
         0 => Err(RdbError::Empty),
         count => Ok(count),

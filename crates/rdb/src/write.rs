@@ -15,13 +15,13 @@ const MIN_SAVED_BYTES: usize = 4;
 const MAX_INT_TEXT: usize = 11;
 
 /// A writer of RDB primitives that optionally compresses strings. Nothing is written after an error.
-pub struct Writer<W> {
+pub struct RdbWriter<W> {
     out: W,
     compress: Option<Compressor>,
     scratch: Vec<u8>,
 }
 
-impl<W: Write> Writer<W> {
+impl<W: Write> RdbWriter<W> {
     /// Creates a writer. `compress` is the `rdbcompression` setting.
     pub fn new(out: W, compress: bool) -> Self {
         Self {
@@ -139,7 +139,7 @@ impl<W: Write> Writer<W> {
     }
 }
 
-impl<W> std::fmt::Debug for Writer<W> {
+impl<W> std::fmt::Debug for RdbWriter<W> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Writer")
             .field("compress", &self.compress.is_some())
@@ -154,8 +154,8 @@ mod tests {
     use super::*;
     use crate::read;
 
-    fn written(compress: bool, write: impl FnOnce(&mut Writer<Vec<u8>>) -> io::Result<()>) -> Vec<u8> {
-        let mut writer = Writer::new(Vec::new(), compress);
+    fn written(compress: bool, write: impl FnOnce(&mut RdbWriter<Vec<u8>>) -> io::Result<()>) -> Vec<u8> {
+        let mut writer = RdbWriter::new(Vec::new(), compress);
         write(&mut writer).unwrap();
         writer.into_inner()
     }

@@ -5,16 +5,16 @@ use std::io::{self, Write};
 use holdfast_storage::types::zset::{Zset, ZsetLimits};
 
 use crate::error::RdbError;
-use crate::input::Input;
+use crate::input::RdbInput;
 use crate::read;
 use crate::types::Type;
 use crate::value::{count, pack, read_listpack};
-use crate::write::Writer;
+use crate::write::RdbWriter;
 use crate::ziplist::Ziplist;
 
 /// Writes a sorted set with the highest score first, as Redis does, so that a loading Redis always inserts at the head
 /// of its skip list.
-pub(crate) fn write<W: Write>(w: &mut Writer<W>, zset: &Zset) -> io::Result<()> {
+pub(crate) fn write<W: Write>(w: &mut RdbWriter<W>, zset: &Zset) -> io::Result<()> {
     if let Some(pack) = zset.as_listpack() {
         return w.string(pack.as_bytes());
     }
@@ -25,7 +25,7 @@ pub(crate) fn write<W: Write>(w: &mut Writer<W>, zset: &Zset) -> io::Result<()> 
     })
 }
 
-pub(crate) fn read(input: &mut impl Input, ty: Type, limits: &ZsetLimits) -> Result<Zset, RdbError> {
+pub(crate) fn read(input: &mut impl RdbInput, ty: Type, limits: &ZsetLimits) -> Result<Zset, RdbError> {
     match ty {
         Type::ZsetListpack => Ok(Zset::from_listpack(read_listpack(input)?, limits)?),
         Type::ZsetZiplist => {
@@ -75,7 +75,7 @@ struct Members<'a, I> {
     error: Option<RdbError>,
 }
 
-impl<I: Input> Members<'_, I> {
+impl<I: RdbInput> Members<'_, I> {
     fn read(&mut self) -> Result<(Vec<u8>, f64), RdbError> {
         let member = read::string(self.input)?;
         let score = if self.text {
@@ -90,7 +90,7 @@ impl<I: Input> Members<'_, I> {
     }
 }
 
-impl<I: Input> Iterator for Members<'_, I> {
+impl<I: RdbInput> Iterator for Members<'_, I> {
     type Item = (Vec<u8>, f64);
 
     fn next(&mut self) -> Option<Self::Item> {

@@ -15,18 +15,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use holdfast_engine::Hold;
+use holdfast_engine::WritePause;
 use holdfast_engine::role::RoleOwner;
 use holdfast_storage::keyspace::ShardSet;
 use parking_lot::Mutex;
 
-use super::primary::{Attached, GETACK, Stage};
+use super::primary::{AttachedReplica, GETACK, ReplicaStage};
 use super::replica;
 use crate::Replication;
 
 /// The stage of a failover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum State {
+pub enum FailoverState {
     /// No failover is in progress.
     None,
     /// Writes are paused until a replica has caught up.
@@ -35,13 +35,13 @@ pub enum State {
     InProgress,
 }
 
-const STATES: [(State, &str); 3] = [
-    (State::None, "no-failover"),
-    (State::WaitingForSync, "waiting-for-sync"),
-    (State::InProgress, "failover-in-progress"),
+const STATES: [(FailoverState, &str); 3] = [
+    (FailoverState::None, "no-failover"),
+    (FailoverState::WaitingForSync, "waiting-for-sync"),
+    (FailoverState::InProgress, "failover-in-progress"),
 ];
 
-impl State {
+impl FailoverState {
     /// Returns the name shown in INFO.
     pub fn name(self) -> &'static str {
         STATES[self as usize].1
@@ -50,7 +50,7 @@ impl State {
 
 /// The options of a FAILOVER command.
 #[derive(Clone, Debug, Default)]
-pub struct Wish {
+pub struct FailoverOptions {
     /// The replica to promote, or `None` for the first one that catches up.
     pub target: Option<(String, u16)>,
     /// True to promote the target after the timeout even if it has not caught up.
@@ -79,17 +79,17 @@ const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 impl Failover {
     /// Returns the current stage of the failover.
-    pub fn state(&self) -> State {
+    pub fn state(&self) -> FailoverState {
         STATES[usize::from(self.state.load(Ordering::Acquire)) % STATES.len()].0
     }
 
-    fn set(&self, state: State) {
+    fn set(&self, state: FailoverState) {
         self.state.store(state as u8, Ordering::Release);
     }
 
     /// Returns `true` if PSYNC should ask the other server to take over, and counts the request.
     pub fn note_asked(&self) -> bool {
-        let asks = self.state() == State::InProgress;
+        let asks = self.state() == FailoverState::InProgress;
         if asks {
             self.times_asked.fetch_add(1, Ordering::Relaxed);
         }
@@ -108,7 +108,7 @@ impl Failover {
 
     /// Returns `true` while a FAILOVER is running, during which the log should not grow.
     pub fn is_running(&self) -> bool {
-        self.state() != State::None
+        self.state() != FailoverState::None
     }
 }
 
@@ -116,7 +116,7 @@ impl Failover {
 ///
 /// # Errors
 /// Returns the error reply, matching 7.0.15.
-pub fn begin(replication: &Arc<Replication>, wish: Wish) -> Result<(), &'static str> {
+pub fn begin(replication: &Arc<Replication>, options: FailoverOptions) -> Result<(), &'static str> {
     let failover = &replication.failover;
     let mut attempt = failover.attempt.lock();
     if failover.is_running() {
@@ -129,32 +129,34 @@ pub fn begin(replication: &Arc<Replication>, wish: Wish) -> Result<(), &'static 
     if replicas.is_empty() {
         return Err("ERR FAILOVER requires connected replicas.");
     }
-    if wish.force && (wish.timeout.is_none() || wish.target.is_none()) {
+    if options.force && (options.timeout.is_none() || options.target.is_none()) {
         return Err("ERR FAILOVER with force option requires both a timeout and target HOST and IP.");
     }
-    if wish.target.is_some() {
-        let found = replicas.iter().find(|replica| is_wanted(replica, &wish));
+    if options.target.is_some() {
+        let found = replicas.iter().find(|replica| is_wanted(replica, &options));
         match found.map(|replica| replica.stage()) {
             None => return Err("ERR FAILOVER target HOST and PORT is not a replica."),
-            Some(Stage::Online) => {}
-            Some(Stage::Waiting | Stage::Sending | Stage::Sent) => {
+            Some(ReplicaStage::Online) => {}
+            Some(ReplicaStage::Waiting | ReplicaStage::Sending | ReplicaStage::Sent) => {
                 return Err("ERR FAILOVER target replica is not online.");
             }
         }
     }
-    match &wish.target {
+    match &options.target {
         Some((host, port)) => tracing::info!("FAILOVER requested to {host}:{port}."),
         None => tracing::info!("FAILOVER requested."),
     }
     *attempt += 1;
     let number = *attempt;
     failover.times_asked.store(0, Ordering::Relaxed);
-    failover.set(State::WaitingForSync);
-    replication.engine.hold_writes(Hold::Failover, true);
+    failover.set(FailoverState::WaitingForSync);
+    replication.engine.hold_writes(WritePause::Failover, true);
     drop(attempt);
     let thread = {
         let replication = Arc::clone(replication);
-        holdfast_threads::spawn("failover", move || wait_for_target(&replication, &wish, number))
+        holdfast_threads::spawn("failover", move || {
+            wait_for_target(&replication, &options, number)
+        })
     };
     if let Err(error) = thread {
         tracing::warn!(%error, "no thread for FAILOVER");
@@ -179,7 +181,7 @@ pub fn abort(replication: &Arc<Replication>) -> Result<(), &'static str> {
 /// Handles the target's acceptance or rejection of `PSYNC ... FAILOVER`. The caller must hold no locks.
 pub fn answered(replication: &Arc<Replication>, answer: Result<(), &str>) {
     let failover = &replication.failover;
-    if failover.state() != State::InProgress {
+    if failover.state() != FailoverState::InProgress {
         return;
     }
     if let Err(refusal) = answer {
@@ -193,8 +195,8 @@ pub fn answered(replication: &Arc<Replication>, answer: Result<(), &str>) {
         }
     }
     *failover.attempt.lock() += 1;
-    failover.set(State::None);
-    replication.engine.hold_writes(Hold::Failover, false);
+    failover.set(FailoverState::None);
+    replication.engine.hold_writes(WritePause::Failover, false);
     tracing::info!("Failover completed: the target is the primary now.");
 }
 
@@ -203,32 +205,32 @@ fn end(replication: &Arc<Replication>, why: &str) {
     let failover = &replication.failover;
     let mut attempt = failover.attempt.lock();
     *attempt += 1;
-    if failover.state() == State::InProgress {
+    if failover.state() == FailoverState::InProgress {
         let mut all = replication.engine.keyspace.lock(&ShardSet::All);
         let functions = replication.engine.scripts.libraries.change();
         replica::unfollow(replication, &mut all, &functions);
     }
-    failover.set(State::None);
-    replication.engine.hold_writes(Hold::Failover, false);
+    failover.set(FailoverState::None);
+    replication.engine.hold_writes(WritePause::Failover, false);
     drop(attempt);
     tracing::warn!("Aborting failover: {why}");
 }
 
-fn is_wanted(replica: &Attached, wish: &Wish) -> bool {
-    match &wish.target {
+fn is_wanted(replica: &AttachedReplica, options: &FailoverOptions) -> bool {
+    match &options.target {
         Some((host, port)) => replica.is_at(host, *port),
         None => true,
     }
 }
 
 /// Waits until a replica has caught up, then fails over to it.
-fn wait_for_target(replication: &Arc<Replication>, wish: &Wish, number: u64) {
+fn wait_for_target(replication: &Arc<Replication>, options: &FailoverOptions, number: u64) {
     let failover = &replication.failover;
     // REPLICAOF checks for a failover while holding every shard. Taking one lock waits for any REPLICAOF that missed
     // this failover to finish.
     drop(replication.engine.keyspace.lock_one(0));
-    let deadline = wish.timeout.map(|timeout| Instant::now() + timeout);
-    let mut asked = Asked { begin: 0, end: 0 };
+    let deadline = options.timeout.map(|timeout| Instant::now() + timeout);
+    let mut asked = AckRequest { begin: 0, end: 0 };
     while *failover.attempt.lock() == number && !replication.engine.shutdown.is_cancelled() {
         if asked.end == 0 || replication.engine.log.end_offset() != asked.end {
             match ask(replication) {
@@ -238,23 +240,23 @@ fn wait_for_target(replication: &Arc<Replication>, wish: &Wish, number: u64) {
         }
         let replicas = replication.primary.replicas();
         let target = replicas.iter().find(|replica| {
-            is_wanted(replica, wish)
-                && replica.stage() == Stage::Online
+            is_wanted(replica, options)
+                && replica.stage() == ReplicaStage::Online
                 && replica.acked() >= asked.begin
                 && replica.place() >= asked.end
         });
         if let Some(target) = target {
             let port = u16::try_from(target.who.port).unwrap_or(0);
-            if give_way(replication, number, (target.ip(), port), Some(asked.end)) {
+            if step_down_for(replication, number, (target.ip(), port), Some(asked.end)) {
                 return;
             }
             continue;
         }
         if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
-            match &wish.target {
-                Some((host, port)) if wish.force => {
+            match &options.target {
+                Some((host, port)) if options.force => {
                     tracing::info!("Failover to {host}:{port} time out exceeded, failing over.");
-                    give_way(replication, number, (host, *port), None);
+                    step_down_for(replication, number, (host, *port), None);
                 }
                 Some(_) | None => end(replication, "Replica never caught up before timeout"),
             }
@@ -265,15 +267,15 @@ fn wait_for_target(replication: &Arc<Replication>, wish: &Wish, number: u64) {
 }
 
 /// The start and end offsets of a GETACK in the log.
-struct Asked {
+struct AckRequest {
     begin: u64,
     end: u64,
 }
 
-fn ask(replication: &Replication) -> Option<Asked> {
+fn ask(replication: &Replication) -> Option<AckRequest> {
     let end = replication.append_message(GETACK)?;
     replication.engine.log.notify();
-    Some(Asked {
+    Some(AckRequest {
         begin: end - GETACK.len() as u64,
         end,
     })
@@ -281,7 +283,7 @@ fn ask(replication: &Replication) -> Option<Asked> {
 
 /// Makes this server a replica of the target. `end` is the offset at which the log must end. Returns `false` if more
 /// was written in the meantime.
-fn give_way(
+fn step_down_for(
     replication: &Arc<Replication>,
     number: u64,
     (host, port): (&str, u16),
@@ -300,7 +302,7 @@ fn give_way(
     if end.is_some() {
         tracing::info!("Failover target {host}:{port} is synced, failing over.");
     }
-    failover.set(State::InProgress);
+    failover.set(FailoverState::InProgress);
     replica::follow(replication, &mut all, &functions, host.to_owned(), port, None);
     // Close the target's connection. It takes over, at the latest, once it has read everything sent.
     for replica in replication.primary.replicas() {

@@ -16,7 +16,9 @@ use std::sync::{Arc, OnceLock, Weak};
 use holdfast_consensus::NodeId;
 use holdfast_engine::Engine;
 use holdfast_engine::role::{RoleOwner, new_id};
-use holdfast_log::{Answer, Ask, History, LogPlace, LogReader, ReplId, ReplicationLog, Second, Why};
+use holdfast_log::{
+    History, LogPosition, LogReader, PsyncAnswer, PsyncRequest, ReplId, ReplicationLog, Second, Why,
+};
 use holdfast_persistence::loading::Loaded;
 use holdfast_persistence::{HistoryKeeper, Persistence};
 use holdfast_storage::keyspace::Locked;
@@ -27,7 +29,7 @@ use primary::Primary;
 
 /// This server's replication role.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Role {
+pub enum ConfiguredRole {
     /// Accepts writes.
     Primary,
     /// Replicates from another server.
@@ -50,7 +52,7 @@ pub struct Replication {
     pub persistence: Arc<Persistence>,
     /// The cluster layer. Set once, in cluster mode only.
     pub hooks: OnceLock<Weak<dyn ClusterHooks>>,
-    state: Mutex<State>,
+    state: Mutex<ReplicationState>,
     /// Our replicas.
     pub primary: Primary,
     /// The replica-side state.
@@ -60,20 +62,20 @@ pub struct Replication {
 }
 
 #[derive(Debug)]
-struct State {
-    role: Role,
+struct ReplicationState {
+    role: ConfiguredRole,
     history: History,
     /// True if non-write commands may no longer be appended, because the log must end at the offset recorded in a file.
-    at_end: bool,
+    is_shutting_down: bool,
     /// The position loaded from this server's files, if it has since started a new history that no replica knows about.
     /// Valid only until something is logged.
-    taken_up: Option<LogPlace>,
+    taken_up: Option<LogPosition>,
 }
 
-impl State {
+impl ReplicationState {
     /// Returns the dataset's position in the history that other servers know, if this server has only changed the
     /// replication id since.
-    fn known_place(&self, end: u64) -> Option<LogPlace> {
+    fn known_place(&self, end: u64) -> Option<LogPosition> {
         self.taken_up.filter(|place| place.offset == end)
     }
 }
@@ -81,7 +83,7 @@ impl State {
 /// The calls from a primary to the cluster layer, which implements this trait.
 pub trait ClusterHooks: Send + Sync {
     /// Called after `replica` has acknowledged an offset.
-    fn acknowledged(&self, replica: &Arc<primary::Attached>);
+    fn acknowledged(&self, replica: &Arc<primary::AttachedReplica>);
     /// Returns the oldest log offset that a running slot migration still needs.
     fn migration_offset(&self) -> Option<u64>;
 }
@@ -93,10 +95,10 @@ impl Replication {
             engine: Arc::clone(&persistence.engine),
             persistence: Arc::clone(persistence),
             hooks: OnceLock::new(),
-            state: Mutex::new(State {
-                role: Role::Primary,
+            state: Mutex::new(ReplicationState {
+                role: ConfiguredRole::Primary,
                 history: History::new(new_id()),
-                at_end: false,
+                is_shutting_down: false,
                 taken_up: None,
             }),
             primary: Primary::default(),
@@ -116,7 +118,7 @@ impl Replication {
     }
 
     /// Returns this server's role.
-    pub fn role(&self) -> Role {
+    pub fn role(&self) -> ConfiguredRole {
         self.state.lock().role.clone()
     }
 
@@ -124,17 +126,17 @@ impl Replication {
     ///
     /// # Errors
     /// Returns the reason ([`Why`]) that a full sync is needed instead.
-    pub fn answer(&self, log: &Arc<ReplicationLog>, ask: Ask) -> Result<LogReader, Why> {
+    pub fn answer(&self, log: &Arc<ReplicationLog>, ask: PsyncRequest) -> Result<LogReader, Why> {
         let mut state = self.state.lock();
         let extent = log.extent();
         match state.history.answer(ask, extent.first, extent.end) {
-            Answer::Continue(offset) => {
+            PsyncAnswer::Continue(offset) => {
                 state.taken_up = None; // it is told our id
                 log.reader(offset).ok_or(Why::NotKept {
                     wanted: holdfast_log::first_wanted(offset) as i64,
                 })
             }
-            Answer::Full(why) => Err(why),
+            PsyncAnswer::Full(why) => Err(why),
         }
     }
 
@@ -149,8 +151,8 @@ impl Replication {
 
     /// Stops or resumes appending non-write commands. Used at shutdown, so that the offset in the final file is the end
     /// of the log.
-    pub fn set_at_end(&self, on: bool) {
-        self.state.lock().at_end = on;
+    pub fn set_shutting_down(&self, on: bool) {
+        self.state.lock().is_shutting_down = on;
     }
 
     /// Returns the log's replication history.
@@ -172,14 +174,14 @@ impl Replication {
         assert!(all.holds_all(), "a role changes while nobody writes");
         let known = {
             let mut state = self.state.lock();
-            state.role = Role::Replica { host, port, node };
+            state.role = ConfiguredRole::Replica { host, port, node };
             self.engine.role.set_replica(true);
             let known = state.known_place(self.engine.log.end_offset());
             state.taken_up = None;
             known
         };
         if let Some(place) = known {
-            self.go_on(place);
+            self.resume(place);
             self.disconnect_replicas();
         }
         self.engine.note_role(true);
@@ -197,14 +199,14 @@ impl Replication {
         assert!(all.holds_all(), "a role changes while nobody writes");
         {
             let mut state = self.state.lock();
-            if state.role == Role::Primary {
+            if state.role == ConfiguredRole::Primary {
                 return false;
             }
             // The old primary's other replicas will connect soon.
             self.primary.note_alone(self);
             let end = self.engine.log.select_again();
             state.history.promoted(new_id(), end);
-            state.role = Role::Primary;
+            state.role = ConfiguredRole::Primary;
             self.engine.role.set_replica(false);
             // Replicas learn the new id when they reconnect, and resume from their offset. Disconnect them before
             // anything is appended, because they would attribute it to the old history.
@@ -255,7 +257,7 @@ impl Replication {
             return false;
         };
         let db = loaded.repl_stream_db.and_then(|db| u32::try_from(db).ok());
-        let place = LogPlace {
+        let place = LogPosition {
             id,
             offset,
             db: db.unwrap_or(0),
@@ -263,13 +265,13 @@ impl Replication {
         if self.engine.role.is_replica() || !loaded.is_logged {
             self.engine.log.start_at(offset);
         }
-        self.go_on(place);
+        self.resume(place);
         true
     }
 
     /// Resumes the history at `place`. The data must be loaded and the log already positioned.
-    fn go_on(&self, place: LogPlace) {
-        let LogPlace { id, offset, db } = place;
+    fn resume(&self, place: LogPosition) {
+        let LogPosition { id, offset, db } = place;
         if self.engine.role.is_replica() {
             self.state.lock().history = History::new(id);
             self.select_in_stream(db);
@@ -331,7 +333,8 @@ impl RoleOwner for Replication {
     /// another GETACK.
     fn append_message(&self, commands: &[u8]) -> Option<u64> {
         let state = self.state.lock();
-        let may_grow = state.role == Role::Primary && !state.at_end && !self.failover.holds_log();
+        let may_grow =
+            state.role == ConfiguredRole::Primary && !state.is_shutting_down && !self.failover.holds_log();
         may_grow.then(|| self.engine.log.append_aside(commands))
     }
 
@@ -367,24 +370,24 @@ impl HistoryKeeper for Replication {
 
     /// Restores the history from the position in the AOF's last line, like [`Self::restore`]. Must be called before
     /// anything is logged.
-    fn restore_place(&self, all: &Locked<'_>, place: LogPlace) {
+    fn restore_place(&self, all: &Locked<'_>, place: LogPosition) {
         assert!(all.holds_all(), "a cluster may change the role at any time");
         self.engine.log.start_at(place.offset);
         if !self.engine.role.is_replica() {
             self.primary.keep_backlog(self);
         }
-        self.go_on(place);
+        self.resume(place);
     }
 
     /// Returns the log's end position, from which replication can resume, or `None` if replication has never been used.
     /// The caller must hold all shards.
-    fn place(&self, all: &Locked<'_>) -> Option<LogPlace> {
+    fn place(&self, all: &Locked<'_>) -> Option<LogPosition> {
         assert!(all.holds_all(), "the place is of data that stand still");
         if !self.engine.role.is_replica() && !self.engine.role.has_backlog() {
             return None;
         }
         let (offset, selected) = self.engine.log.cut();
-        Some(LogPlace {
+        Some(LogPosition {
             id: self.id_at(offset),
             offset,
             db: selected.unwrap_or(0),

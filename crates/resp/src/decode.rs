@@ -16,7 +16,7 @@ pub use error::ProtocolError;
 use frame::Slot;
 pub use frame::{Frame, OwnedFrame};
 pub use inline::split_args;
-use partial::{Partial, Progress};
+use partial::{DecodeProgress, Partial};
 
 /// Limits on client input, in bytes. They may change between calls, for example after `CONFIG SET` or `AUTH`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -183,9 +183,9 @@ impl CommandDecoder {
                 }
             }
             match self.assemble(input, scratch, limits)? {
-                Progress::Starved => return Ok(None),
-                Progress::Complete => break,
-                Progress::Empty => self.recycle(scratch),
+                DecodeProgress::Starved => return Ok(None),
+                DecodeProgress::Complete => break,
+                DecodeProgress::Empty => self.recycle(scratch),
             }
         }
         Ok(self.partial.as_deref().map(Partial::frame))
@@ -244,7 +244,7 @@ impl CommandDecoder {
         input: &mut &[u8],
         scratch: &mut DecodeScratch,
         limits: &DecodeLimits,
-    ) -> Result<Progress, ProtocolError> {
+    ) -> Result<DecodeProgress, ProtocolError> {
         let partial = self
             .partial
             .get_or_insert_with(|| scratch.spare.take().unwrap_or_default());

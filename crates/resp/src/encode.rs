@@ -20,7 +20,7 @@ pub enum Proto {
 
 /// A position in a reply that [`Reply::truncate_to`] can roll back to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Mark(usize);
+pub struct ReplyMark(usize);
 
 /// A placeholder for a length that is not known yet. Complete it with one of `Reply::finish_*`.
 #[derive(Debug)]
@@ -126,12 +126,12 @@ impl Reply {
 
     /// Returns the current position.
     #[inline]
-    pub fn mark(&self) -> Mark {
-        Mark(self.buf.len())
+    pub fn mark(&self) -> ReplyMark {
+        ReplyMark(self.buf.len())
     }
 
     /// Discards everything written since `mark`, so that an error can replace a partial reply.
-    pub fn truncate_to(&mut self, mark: Mark) {
+    pub fn truncate_to(&mut self, mark: ReplyMark) {
         self.buf.truncate(mark.0);
     }
 

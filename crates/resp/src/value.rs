@@ -11,7 +11,7 @@ use crate::number::parse_i64;
 
 /// One reply, RESP2 or RESP3. `Display` prints it as `redis-cli` does on a terminal.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Value {
+pub enum RespValue {
     /// A status, `+`.
     Simple(Vec<u8>),
     /// An error, `-` or RESP3's `!`, without the type byte.
@@ -23,13 +23,13 @@ pub enum Value {
     /// No value: `$-1`, `*-1` and `_`.
     Null,
     /// `*`.
-    Array(Vec<Value>),
+    Array(Vec<RespValue>),
     /// `%`, in the order sent.
-    Map(Vec<(Value, Value)>),
+    Map(Vec<(RespValue, RespValue)>),
     /// `~`, in the order sent.
-    Set(Vec<Value>),
+    Set(Vec<RespValue>),
     /// An out-of-band push message, `>`.
-    Push(Vec<Value>),
+    Push(Vec<RespValue>),
     /// `,`.
     Double(f64),
     /// `#`.
@@ -39,12 +39,12 @@ pub enum Value {
     /// `(`: the digits of an integer of any size.
     BigNumber(Vec<u8>),
     /// `|`: attributes, and the reply that they belong to.
-    Attribute(Vec<(Value, Value)>, Box<Value>),
+    Attribute(Vec<(RespValue, RespValue)>, Box<RespValue>),
 }
 
 /// An error from decoding a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ValueError {
+pub enum RespValueError {
     /// The type byte is unknown.
     #[error("no reply type begins with byte 0x{0:02x}")]
     UnknownType(u8),
@@ -71,17 +71,17 @@ const MAX_LEN: usize = 1 << 30;
 /// Memory use depends on the bytes present, not on declared lengths.
 ///
 /// ```
-/// use holdfast_resp::{Value, decode_value};
+/// use holdfast_resp::{RespValue, decode_value};
 ///
 /// let (value, len) = decode_value(b"*2\r\n:1\r\n$1\r\na\r\n+OK\r\n")?.expect("whole");
 /// assert_eq!((value.to_string().as_str(), len), ("1) (integer) 1\n2) \"a\"", 15));
-/// # Ok::<(), holdfast_resp::ValueError>(())
+/// # Ok::<(), holdfast_resp::RespValueError>(())
 /// ```
 ///
 /// # Errors
 /// Returns an error if the bytes cannot be the start of a valid reply.
-pub fn decode_value(input: &[u8]) -> Result<Option<(Value, usize)>, ValueError> {
-    let mut reader = Reader { rest: input };
+pub fn decode_value(input: &[u8]) -> Result<Option<(RespValue, usize)>, RespValueError> {
+    let mut reader = RespParser { rest: input };
     match reader.value(0) {
         Ok(value) => Ok(Some((value, input.len() - reader.rest.len()))),
         Err(Stop::Starved) => Ok(None),
@@ -89,7 +89,7 @@ pub fn decode_value(input: &[u8]) -> Result<Option<(Value, usize)>, ValueError> 
     }
 }
 
-impl Value {
+impl RespValue {
     /// Encodes the value as a server would, downgrading types that `reply`'s protocol lacks.
     pub fn write(&self, reply: &mut Reply) {
         match self {
@@ -128,7 +128,7 @@ impl Value {
     }
 }
 
-fn write_pairs(pairs: &[(Value, Value)], reply: &mut Reply) {
+fn write_pairs(pairs: &[(RespValue, RespValue)], reply: &mut Reply) {
     for (key, value) in pairs {
         key.write(reply);
         value.write(reply);
@@ -138,77 +138,77 @@ fn write_pairs(pairs: &[(Value, Value)], reply: &mut Reply) {
 /// Why reading stopped.
 enum Stop {
     Starved,
-    Invalid(ValueError),
+    Invalid(RespValueError),
 }
 
-impl From<ValueError> for Stop {
-    fn from(error: ValueError) -> Self {
+impl From<RespValueError> for Stop {
+    fn from(error: RespValueError) -> Self {
         Self::Invalid(error)
     }
 }
 
-struct Reader<'i> {
+struct RespParser<'i> {
     rest: &'i [u8],
 }
 
-impl<'i> Reader<'i> {
-    fn value(&mut self, depth: usize) -> Result<Value, Stop> {
+impl<'i> RespParser<'i> {
+    fn value(&mut self, depth: usize) -> Result<RespValue, Stop> {
         if depth > MAX_DEPTH {
-            return Err(ValueError::TooDeep.into());
+            return Err(RespValueError::TooDeep.into());
         }
         let [kind, rest @ ..] = self.rest else {
             return Err(Stop::Starved);
         };
         self.rest = rest;
         Ok(match kind {
-            b'+' => Value::Simple(self.line()?.to_vec()),
-            b'-' => Value::Error(self.line()?.to_vec()),
-            b':' => Value::Int(parse_i64(self.line()?).ok_or(ValueError::InvalidNumber)?),
+            b'+' => RespValue::Simple(self.line()?.to_vec()),
+            b'-' => RespValue::Error(self.line()?.to_vec()),
+            b':' => RespValue::Int(parse_i64(self.line()?).ok_or(RespValueError::InvalidNumber)?),
             b'$' => match self.len()? {
-                Some(len) => Value::Bulk(self.bytes(len)?.to_vec()),
-                None => Value::Null,
+                Some(len) => RespValue::Bulk(self.bytes(len)?.to_vec()),
+                None => RespValue::Null,
             },
             b'!' => {
                 let len = self.some_len()?;
-                Value::Error(self.bytes(len)?.to_vec())
+                RespValue::Error(self.bytes(len)?.to_vec())
             }
             b'=' => self.verbatim()?,
             b'*' => match self.len()? {
-                Some(len) => Value::Array(self.elements(len, depth)?),
-                None => Value::Null,
+                Some(len) => RespValue::Array(self.elements(len, depth)?),
+                None => RespValue::Null,
             },
             b'~' => {
                 let len = self.some_len()?;
-                Value::Set(self.elements(len, depth)?)
+                RespValue::Set(self.elements(len, depth)?)
             }
             b'>' => {
                 let len = self.some_len()?;
-                Value::Push(self.elements(len, depth)?)
+                RespValue::Push(self.elements(len, depth)?)
             }
             b'%' => {
                 let len = self.some_len()?;
-                Value::Map(self.pairs(len, depth)?)
+                RespValue::Map(self.pairs(len, depth)?)
             }
             b'|' => {
                 let len = self.some_len()?;
-                Value::Attribute(self.pairs(len, depth)?, Box::new(self.value(depth + 1)?))
+                RespValue::Attribute(self.pairs(len, depth)?, Box::new(self.value(depth + 1)?))
             }
             b'_' => match self.line()? {
-                b"" => Value::Null,
-                _ => return Err(ValueError::InvalidLength.into()),
+                b"" => RespValue::Null,
+                _ => return Err(RespValueError::InvalidLength.into()),
             },
             b'#' => match self.line()? {
-                b"t" => Value::Bool(true),
-                b"f" => Value::Bool(false),
-                _ => return Err(ValueError::InvalidNumber.into()),
+                b"t" => RespValue::Bool(true),
+                b"f" => RespValue::Bool(false),
+                _ => return Err(RespValueError::InvalidNumber.into()),
             },
-            b',' => Value::Double(double(self.line()?)?),
-            b'(' => Value::BigNumber(big_number(self.line()?)?.to_vec()),
-            other => return Err(ValueError::UnknownType(*other).into()),
+            b',' => RespValue::Double(double(self.line()?)?),
+            b'(' => RespValue::BigNumber(big_number(self.line()?)?.to_vec()),
+            other => return Err(RespValueError::UnknownType(*other).into()),
         })
     }
 
-    fn elements(&mut self, len: usize, depth: usize) -> Result<Vec<Value>, Stop> {
+    fn elements(&mut self, len: usize, depth: usize) -> Result<Vec<RespValue>, Stop> {
         // Do not preallocate, because the declared length is untrusted.
         let mut elements = Vec::new();
         for _ in 0..len {
@@ -217,7 +217,7 @@ impl<'i> Reader<'i> {
         Ok(elements)
     }
 
-    fn pairs(&mut self, len: usize, depth: usize) -> Result<Vec<(Value, Value)>, Stop> {
+    fn pairs(&mut self, len: usize, depth: usize) -> Result<Vec<(RespValue, RespValue)>, Stop> {
         let mut pairs = Vec::new();
         for _ in 0..len {
             pairs.push((self.value(depth + 1)?, self.value(depth + 1)?));
@@ -225,11 +225,11 @@ impl<'i> Reader<'i> {
         Ok(pairs)
     }
 
-    fn verbatim(&mut self) -> Result<Value, Stop> {
+    fn verbatim(&mut self) -> Result<RespValue, Stop> {
         let len = self.some_len()?;
         match self.bytes(len)? {
-            [a, b, c, b':', text @ ..] => Ok(Value::Verbatim([*a, *b, *c], text.to_vec())),
-            _ => Err(ValueError::InvalidLength.into()),
+            [a, b, c, b':', text @ ..] => Ok(RespValue::Verbatim([*a, *b, *c], text.to_vec())),
+            _ => Err(RespValueError::InvalidLength.into()),
         }
     }
 
@@ -238,21 +238,21 @@ impl<'i> Reader<'i> {
         match parse_i64(self.line()?) {
             Some(-1) => Ok(None),
             Some(len) if (0..=MAX_LEN as i64).contains(&len) => Ok(Some(len as usize)),
-            Some(_) | None => Err(ValueError::InvalidLength.into()),
+            Some(_) | None => Err(RespValueError::InvalidLength.into()),
         }
     }
 
     fn some_len(&mut self) -> Result<usize, Stop> {
-        self.len()?.ok_or(Stop::Invalid(ValueError::InvalidLength))
+        self.len()?.ok_or(Stop::Invalid(RespValueError::InvalidLength))
     }
 
     fn line(&mut self) -> Result<&'i [u8], Stop> {
         let end = memchr(b'\n', self.rest).ok_or(Stop::Starved)?;
         let line = self.rest[..end]
             .strip_suffix(b"\r")
-            .ok_or(ValueError::MissingCrlf)?;
+            .ok_or(RespValueError::MissingCrlf)?;
         if line.contains(&b'\r') {
-            return Err(ValueError::MissingCrlf.into());
+            return Err(RespValueError::MissingCrlf.into());
         }
         self.rest = &self.rest[end + 1..];
         Ok(line)
@@ -266,22 +266,22 @@ impl<'i> Reader<'i> {
                 Ok(bytes)
             }
             [] | [b'\r'] => Err(Stop::Starved),
-            _ => Err(ValueError::MissingCrlf.into()),
+            _ => Err(RespValueError::MissingCrlf.into()),
         }
     }
 }
 
-fn double(text: &[u8]) -> Result<f64, ValueError> {
+fn double(text: &[u8]) -> Result<f64, RespValueError> {
     std::str::from_utf8(text)
         .ok()
         .and_then(|text| text.parse().ok())
-        .ok_or(ValueError::InvalidNumber)
+        .ok_or(RespValueError::InvalidNumber)
 }
 
-fn big_number(text: &[u8]) -> Result<&[u8], ValueError> {
+fn big_number(text: &[u8]) -> Result<&[u8], RespValueError> {
     let digits = text.strip_prefix(b"-").unwrap_or(text);
     if digits.is_empty() || !digits.iter().all(u8::is_ascii_digit) {
-        return Err(ValueError::InvalidNumber);
+        return Err(RespValueError::InvalidNumber);
     }
     Ok(text)
 }

@@ -12,7 +12,7 @@ use crate::args;
 use crate::host::{self, Called, LogLevel, Tick};
 use crate::library::{self, Registered};
 use crate::numbers::{Random, c_int, sha1_hex};
-use crate::reply::{self, Names};
+use crate::reply::{self, ReplyFieldNames};
 use crate::strings;
 
 /// Maximum time that a library's code may run during loading.
@@ -24,8 +24,8 @@ const MAX_KEPT_ARGV_BYTES: usize = 256 << 10;
 
 /// State shared between the callbacks and the owner of the Lua state.
 #[derive(Debug)]
-pub(crate) struct State {
-    pub(crate) names: Names,
+pub(crate) struct ApiState {
+    pub(crate) names: ReplyFieldNames,
     pub(crate) random: Random,
     /// The protocol that the script has chosen for replies.
     pub(crate) resp: Cell<Proto>,
@@ -42,10 +42,10 @@ pub(crate) struct State {
     argv: RefCell<OwnedFrame>,
 }
 
-impl State {
+impl ApiState {
     pub(crate) fn new(lua: &Lua) -> mlua::Result<Self> {
         Ok(Self {
-            names: Names::new(lua)?,
+            names: ReplyFieldNames::new(lua)?,
             random: Random::new(),
             resp: Cell::new(Proto::Resp2),
             dying: Cell::new(false),
@@ -87,7 +87,7 @@ impl State {
 
 /// An error that a function of the `redis` table raises; scripts see a table (see `plain` in `sandbox.lua`).
 #[derive(Clone, Debug)]
-pub(crate) struct Raised {
+pub(crate) struct RaisedError {
     /// The error message, including the error code.
     pub(crate) text: Vec<u8>,
     /// True if the error came from a command and has already been counted.
@@ -96,15 +96,15 @@ pub(crate) struct Raised {
     pub(crate) place: Option<(String, usize)>,
 }
 
-impl fmt::Display for Raised {
+impl fmt::Display for RaisedError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&String::from_utf8_lossy(&self.text))
     }
 }
 
-impl std::error::Error for Raised {}
+impl std::error::Error for RaisedError {}
 
-impl Raised {
+impl RaisedError {
     fn at(lua: &Lua, text: impl AsRef<[u8]>, counted: bool) -> mlua::Error {
         mlua::Error::external(Self {
             text: text.as_ref().to_vec(),
@@ -143,7 +143,7 @@ pub(crate) fn text_of(error: &mlua::Error) -> String {
 }
 
 fn stop() -> mlua::Error {
-    mlua::Error::external(Raised {
+    mlua::Error::external(RaisedError {
         text: b"ERR Script killed by user with SCRIPT KILL...".to_vec(),
         counted: false,
         place: None,
@@ -175,7 +175,7 @@ fn read_args(argv: &mut OwnedFrame, args: &[Value]) -> Result<(), &'static str> 
 }
 
 /// Creates the table `{err = text}`.
-fn error_table(lua: &Lua, names: &Names, text: impl AsRef<[u8]>) -> mlua::Result<Value> {
+fn error_table(lua: &Lua, names: &ReplyFieldNames, text: impl AsRef<[u8]>) -> mlua::Result<Value> {
     let table = lua.create_table_with_capacity(0, 1)?;
     table.raw_set(&names.err, lua.create_string(text)?)?;
     Ok(Value::Table(table))
@@ -184,7 +184,7 @@ fn error_table(lua: &Lua, names: &Names, text: impl AsRef<[u8]>) -> mlua::Result
 /// Runs `f` with the memory limit disabled. This is three times as fast, because `mlua` then needs no protected call
 /// for each string and table. A single reply is no larger than the one the server has already built. Replies that the
 /// script retains are checked against the limit afterwards.
-fn unlimited<R>(lua: &Lua, state: &State, f: impl FnOnce() -> mlua::Result<R>) -> mlua::Result<R> {
+fn unlimited<R>(lua: &Lua, state: &ApiState, f: impl FnOnce() -> mlua::Result<R>) -> mlua::Result<R> {
     lua.set_memory_limit(0)?;
     let mut result = f();
     let limit = state.memory_limit.get();
@@ -201,11 +201,11 @@ fn unlimited<R>(lua: &Lua, state: &State, f: impl FnOnce() -> mlua::Result<R>) -
 }
 
 /// Implements `redis.call` (if `raise` is set, errors are raised) and `redis.pcall`.
-fn call(lua: &Lua, state: &State, args: &[Value], raise: bool) -> mlua::Result<Value> {
+fn call(lua: &Lua, state: &ApiState, args: &[Value], raise: bool) -> mlua::Result<Value> {
     let mut argv = state.argv.borrow_mut();
     if let Err(text) = read_args(&mut argv, args) {
         return match raise {
-            true => Err(Raised::at(lua, text, false)),
+            true => Err(RaisedError::at(lua, text, false)),
             false => error_table(lua, &state.names, text),
         };
     }
@@ -214,7 +214,7 @@ fn call(lua: &Lua, state: &State, args: &[Value], raise: bool) -> mlua::Result<V
         let frame = argv.frame()?;
         let value = match host.call(frame, proto) {
             Called::Reply(bytes) => match reply::error_text(bytes) {
-                Some(text) if raise => Err(Raised::at(lua, text, true)),
+                Some(text) if raise => Err(RaisedError::at(lua, text, true)),
                 Some(_) | None => reply::to_lua(lua, &state.names, bytes, proto),
             },
             Called::Stop => {
@@ -231,7 +231,7 @@ fn call(lua: &Lua, state: &State, args: &[Value], raise: bool) -> mlua::Result<V
         *argv = OwnedFrame::default();
     }
     done.flatten().unwrap_or_else(|| {
-        Err(Raised::at(
+        Err(RaisedError::at(
             lua,
             "ERR a command was called outside of a script",
             false,
@@ -239,12 +239,12 @@ fn call(lua: &Lua, state: &State, args: &[Value], raise: bool) -> mlua::Result<V
     })
 }
 
-fn may_call(lua: &Lua, state: &State, args: &[Value]) -> mlua::Result<Value> {
+fn may_call(lua: &Lua, state: &ApiState, args: &[Value]) -> mlua::Result<Value> {
     let mut argv = state.argv.borrow_mut();
-    read_args(&mut argv, args).map_err(|text| Raised::at(lua, text, false))?;
+    read_args(&mut argv, args).map_err(|text| RaisedError::at(lua, text, false))?;
     match host::with(|host| argv.frame().and_then(|frame| host.may_call(frame))).flatten() {
         Some(allowed) => Ok(Value::Boolean(allowed)),
-        None => Err(Raised::at(
+        None => Err(RaisedError::at(
             lua,
             "ERR Invalid command passed to redis.acl_check_cmd()",
             false,
@@ -254,14 +254,14 @@ fn may_call(lua: &Lua, state: &State, args: &[Value]) -> mlua::Result<Value> {
 
 fn log(lua: &Lua, args: &[Value]) -> mlua::Result<()> {
     let [level, rest @ ..] = args else {
-        return Err(Raised::at(
+        return Err(RaisedError::at(
             lua,
             "ERR redis.log() requires two arguments or more.",
             false,
         ));
     };
     if rest.is_empty() {
-        return Err(Raised::at(
+        return Err(RaisedError::at(
             lua,
             "ERR redis.log() requires two arguments or more.",
             false,
@@ -269,13 +269,13 @@ fn log(lua: &Lua, args: &[Value]) -> mlua::Result<()> {
     }
     let level = lua
         .coerce_number(level.clone())?
-        .ok_or_else(|| Raised::at(lua, "ERR First argument must be a number (log level).", false))?;
+        .ok_or_else(|| RaisedError::at(lua, "ERR First argument must be a number (log level).", false))?;
     let level = match c_int(level) {
         0 => LogLevel::Debug,
         1 => LogLevel::Verbose,
         2 => LogLevel::Notice,
         3 => LogLevel::Warning,
-        _ => return Err(Raised::at(lua, "ERR Invalid debug level.", false)),
+        _ => return Err(RaisedError::at(lua, "ERR Invalid debug level.", false)),
     };
     let mut line: Vec<u8> = Vec::new();
     for part in rest {
@@ -291,7 +291,7 @@ fn log(lua: &Lua, args: &[Value]) -> mlua::Result<()> {
 }
 
 /// Implements `redis.error_reply` and `redis.status_reply`.
-fn reply_table(lua: &Lua, names: &Names, args: &[Value], error: bool) -> mlua::Result<Value> {
+fn reply_table(lua: &Lua, names: &ReplyFieldNames, args: &[Value], error: bool) -> mlua::Result<Value> {
     let [Value::String(text)] = args else {
         return error_table(lua, names, "ERR wrong number or type of arguments");
     };
@@ -311,7 +311,7 @@ fn reply_table(lua: &Lua, names: &Names, args: &[Value], error: bool) -> mlua::R
 
 fn sha1(lua: &Lua, args: &[Value]) -> mlua::Result<String> {
     let [value] = args else {
-        return Err(Raised::at(lua, "ERR wrong number of arguments", false));
+        return Err(RaisedError::at(lua, "ERR wrong number of arguments", false));
     };
     let text = lua.coerce_string(value.clone())?;
     Ok(sha1_hex(
@@ -319,9 +319,9 @@ fn sha1(lua: &Lua, args: &[Value]) -> mlua::Result<String> {
     ))
 }
 
-fn set_resp(lua: &Lua, state: &State, args: &[Value]) -> mlua::Result<()> {
+fn set_resp(lua: &Lua, state: &ApiState, args: &[Value]) -> mlua::Result<()> {
     let [version] = args else {
-        return Err(Raised::at(
+        return Err(RaisedError::at(
             lua,
             "ERR redis.setresp() requires one argument.",
             false,
@@ -332,7 +332,7 @@ fn set_resp(lua: &Lua, state: &State, args: &[Value]) -> mlua::Result<()> {
         .set(match lua.coerce_number(version.clone())?.map(c_int) {
             Some(2) => Proto::Resp2,
             Some(3) => Proto::Resp3,
-            Some(_) | None => return Err(Raised::at(lua, "ERR RESP version must be 2 or 3.", false)),
+            Some(_) | None => return Err(RaisedError::at(lua, "ERR RESP version must be 2 or 3.", false)),
         });
     Ok(())
 }
@@ -340,7 +340,7 @@ fn set_resp(lua: &Lua, state: &State, args: &[Value]) -> mlua::Result<()> {
 fn set_repl(lua: &Lua, args: &[Value]) -> mlua::Result<()> {
     const BITS: i32 = 3;
     let [flags] = args else {
-        return Err(Raised::at(
+        return Err(RaisedError::at(
             lua,
             "ERR redis.set_repl() requires two arguments.",
             false,
@@ -349,7 +349,7 @@ fn set_repl(lua: &Lua, args: &[Value]) -> mlua::Result<()> {
     let flags = lua.coerce_number(flags.clone())?.map_or(0, c_int);
     if flags & !BITS != 0 {
         let text = "ERR Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.";
-        return Err(Raised::at(lua, text, false));
+        return Err(RaisedError::at(lua, text, false));
     }
     host::with(|host| host.set_repl(flags as u8));
     Ok(())
@@ -376,7 +376,7 @@ fn place(lua: &Lua) -> Option<(String, usize)> {
 pub(crate) const SANDBOX_NAME: &str = "=sandbox";
 
 /// Builds the `native` table for `sandbox.lua`.
-pub(crate) fn natives(lua: &Lua, state: &Rc<State>) -> mlua::Result<Table> {
+pub(crate) fn natives(lua: &Lua, state: &Rc<ApiState>) -> mlua::Result<Table> {
     let native = lua.create_table()?;
     native.set("redis", redis_table(lua, state)?)?;
     let s = Rc::clone(state);
@@ -388,8 +388,8 @@ pub(crate) fn natives(lua: &Lua, state: &Rc<State>) -> mlua::Result<Table> {
             let Value::Error(error) = error else {
                 return Ok((false, lua.create_string(error.to_string()?)?, false, None, None));
             };
-            match Raised::find(&error) {
-                Some(Raised { text, counted, place }) => {
+            match RaisedError::find(&error) {
+                Some(RaisedError { text, counted, place }) => {
                     let (source, line) = place.clone().unzip();
                     Ok((true, lua.create_string(text)?, *counted, source, line))
                 }
@@ -410,14 +410,14 @@ pub(crate) fn natives(lua: &Lua, state: &Rc<State>) -> mlua::Result<Table> {
     native.set(
         "register",
         lua.create_function(move |lua, args: MultiValue| {
-            register(&s, args).map_err(|text| Raised::at(lua, format!("ERR {text}"), false))
+            register(&s, args).map_err(|text| RaisedError::at(lua, format!("ERR {text}"), false))
         })?,
     )?;
     Ok(native)
 }
 
 /// Builds the random number functions of `math`. As in Redis, they use a dedicated generator.
-fn math(lua: &Lua, state: &Rc<State>) -> mlua::Result<Table> {
+fn math(lua: &Lua, state: &Rc<ApiState>) -> mlua::Result<Table> {
     const EMPTY: &str = "interval is empty";
     let math = lua.create_table()?;
     let s = Rc::clone(state);
@@ -452,7 +452,7 @@ fn math(lua: &Lua, state: &Rc<State>) -> mlua::Result<Table> {
 }
 
 /// Builds the functions of the `redis` table.
-fn redis_table(lua: &Lua, state: &Rc<State>) -> mlua::Result<Table> {
+fn redis_table(lua: &Lua, state: &Rc<ApiState>) -> mlua::Result<Table> {
     let redis = lua.create_table()?;
     for (name, raise) in [("call", true), ("pcall", false)] {
         let s = Rc::clone(state);
@@ -495,7 +495,7 @@ fn redis_table(lua: &Lua, state: &Rc<State>) -> mlua::Result<Table> {
     Ok(redis)
 }
 
-fn register(state: &State, args: MultiValue) -> Result<(), &'static str> {
+fn register(state: &ApiState, args: MultiValue) -> Result<(), &'static str> {
     let function = library::read(args)?;
     let mut loading = state.loading.borrow_mut();
     let Some((_, functions)) = &mut *loading else {

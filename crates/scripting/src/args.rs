@@ -13,12 +13,12 @@ pub(crate) const MAX_RESULTS: usize = 7900;
 pub(crate) const SANDBOX: &str = "sandbox";
 
 /// The arguments of a library function call. They are numbered from 1, as in error messages.
-pub(crate) struct Args<'a> {
+pub(crate) struct LuaArgs<'a> {
     lua: &'a Lua,
     values: MultiValue,
 }
 
-impl<'a> Args<'a> {
+impl<'a> LuaArgs<'a> {
     pub(crate) fn new(lua: &'a Lua, values: MultiValue) -> Self {
         Self { lua, values }
     }
@@ -150,10 +150,10 @@ pub(crate) fn raise(lua: &Lua, message: &str) -> Error {
 /// Adds a function to a library's table.
 pub(crate) fn add<F, R>(lua: &Lua, table: &Table, name: &str, function: F) -> Result<()>
 where
-    F: Fn(&Args<'_>) -> Result<R> + 'static,
+    F: Fn(&LuaArgs<'_>) -> Result<R> + 'static,
     R: IntoLuaMulti,
 {
-    let function = lua.create_function(move |lua, values| function(&Args::new(lua, values)))?;
+    let function = lua.create_function(move |lua, values| function(&LuaArgs::new(lua, values)))?;
     table.raw_set(name, function)
 }
 

@@ -2,7 +2,7 @@
 
 use mlua::{Lua, Result, Table};
 
-use crate::args::{Args, add};
+use crate::args::{LuaArgs, add};
 
 /// Builds the `bit` table.
 pub(crate) fn table(lua: &Lua) -> Result<Table> {
@@ -27,26 +27,26 @@ pub(crate) fn table(lua: &Lua) -> Result<Table> {
 }
 
 /// Rounds the argument to the nearest integer (ties to even) and returns the low 32 bits.
-fn operand(args: &Args<'_>, number: usize) -> Result<u32> {
+fn operand(args: &LuaArgs<'_>, number: usize) -> Result<u32> {
     // Adding 2^52 + 2^51 leaves the integer in the low bits of the mantissa, in two's complement.
     const TO_MANTISSA: f64 = 6_755_399_441_055_744.0;
     Ok((args.number(number)? + TO_MANTISSA).to_bits() as u32)
 }
 
-fn fold(args: &Args<'_>, join: fn(u32, u32) -> u32) -> Result<i32> {
+fn fold(args: &LuaArgs<'_>, join: fn(u32, u32) -> u32) -> Result<i32> {
     let first = operand(args, 1)?;
     let all = (2..=args.len()).try_fold(first, |so_far, number| Ok(join(so_far, operand(args, number)?)));
     all.map(|bits: u32| bits as i32)
 }
 
-fn shift(args: &Args<'_>, shift: fn(u32, u32) -> u32) -> Result<i32> {
+fn shift(args: &LuaArgs<'_>, shift: fn(u32, u32) -> u32) -> Result<i32> {
     let bits = operand(args, 1)?;
     Ok(shift(bits, operand(args, 2)? & 31) as i32)
 }
 
 /// Returns the low hexadecimal digits of a number. The second argument is the digit count; a negative count selects
 /// upper case.
-fn to_hex(args: &Args<'_>) -> Result<String> {
+fn to_hex(args: &LuaArgs<'_>) -> Result<String> {
     let bits = operand(args, 1)?;
     let digits = if args.len() < 2 {
         8

@@ -33,7 +33,7 @@ pub fn uses_only_its_keys(source: &[u8], keys_of: KeysOf<'_>) -> bool {
     let Some(tokens) = tokens(source) else {
         return false;
     };
-    let mut script = Script {
+    let mut script = AnalyzedScript {
         tokens: &tokens,
         keys: HashSet::new(),
         others: HashSet::new(),
@@ -42,7 +42,7 @@ pub fn uses_only_its_keys(source: &[u8], keys_of: KeysOf<'_>) -> bool {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Token<'s> {
+enum LuaToken<'s> {
     /// A name or keyword.
     Name(&'s [u8]),
     /// A quoted string without escapes.
@@ -51,10 +51,10 @@ enum Token<'s> {
     Other(&'s [u8]),
 }
 
-use Token::{Name, Other, Text};
+use LuaToken::{Name, Other, Text};
 
 /// Splits the source into tokens. Returns `None` if this tokenizer cannot handle it.
-fn tokens(source: &[u8]) -> Option<Vec<Token<'_>>> {
+fn tokens(source: &[u8]) -> Option<Vec<LuaToken<'_>>> {
     let mut tokens = Vec::new();
     let mut rest = source;
     while let Some(&first) = rest.first() {
@@ -106,7 +106,7 @@ fn long_text(rest: &[u8]) -> Option<usize> {
     Some(len)
 }
 
-fn quoted(rest: &[u8]) -> Option<(Option<Token<'_>>, usize)> {
+fn quoted(rest: &[u8]) -> Option<(Option<LuaToken<'_>>, usize)> {
     let mut at = 1;
     while *rest.get(at)? != rest[0] {
         at += if rest[at] == b'\\' { 2 } else { 1 };
@@ -121,8 +121,8 @@ fn quoted(rest: &[u8]) -> Option<(Option<Token<'_>>, usize)> {
 }
 
 /// A tokenized script with its local variables classified. Methods return `None` when their check fails.
-struct Script<'s> {
-    tokens: &'s [Token<'s>],
+struct AnalyzedScript<'s> {
+    tokens: &'s [LuaToken<'s>],
     /// Variables that are assigned a key at least once.
     keys: HashSet<&'s [u8]>,
     /// Variables that are assigned a non-key value at least once.
@@ -134,7 +134,7 @@ const INDIRECT_ACCESS_NAMES: [&[u8]; 5] = [b"_G", b"load", b"loadstring", b"getf
 /// Names whose meaning the checks rely on.
 const RESERVED_NAMES: [&[u8]; 5] = [b"KEYS", b"redis", b"server", b"unpack", b"ipairs"];
 
-impl<'s> Script<'s> {
+impl<'s> AnalyzedScript<'s> {
     fn is(&self, at: usize, symbol: &str) -> bool {
         matches!(self.tokens.get(at), Some(Name(text) | Other(text)) if *text == symbol.as_bytes())
     }

@@ -29,21 +29,21 @@ mod lua_testing;
 mod numbers;
 #[cfg(test)]
 mod oracle;
-mod pace;
 mod patterns;
 mod reply;
 mod result;
+mod step_counter;
 mod strings;
 mod struct_lib;
 #[cfg(test)]
 mod tests;
 mod vm;
 
-pub use cjson::Settings as CjsonSettings;
+pub use cjson::CjsonSettings;
 pub use header::{HeaderError, LibraryHeader, ScriptFlags, ScriptHeader, library_header, script_header};
 pub use host::{Called, Host, LogLevel, Tick};
 pub use key_use::{KeyArgs, KeysOf, uses_only_its_keys};
 pub use libraries::install as install_libraries;
-pub use library::{LoadError, Registered};
+pub use library::{LibraryLoadError, Registered};
 pub use numbers::sha1_hex;
-pub use vm::{Answer, Compiled, ScriptError, Vm, VmOptions};
+pub use vm::{Compiled, ScriptError, ScriptReturn, Vm, VmOptions};

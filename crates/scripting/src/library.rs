@@ -18,7 +18,7 @@ pub struct Registered {
 
 /// Why a library could not be loaded. The messages match Redis's, without the error code.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum LoadError {
+pub enum LibraryLoadError {
     /// The code does not compile.
     #[error("Error compiling function: {0}")]
     Compile(String),

@@ -8,10 +8,10 @@ use std::cell::Cell;
 use memchr::memmem;
 use mlua::{Error, Lua, LuaString, MultiValue, Result, Table, Value};
 
-use crate::args::{Args, add};
+use crate::args::{LuaArgs, add};
 use crate::limits::MAX_OUTPUT;
 use crate::numbers::c_int;
-use crate::pace::Pace;
+use crate::step_counter::StepCounter;
 
 const MAX_CAPTURES: usize = 32;
 /// Maximum nesting depth of pattern items and captures, as in Lua 5.2.
@@ -29,7 +29,7 @@ pub(crate) fn install(lua: &Lua, table: &Table) -> Result<()> {
 }
 
 /// Implements `find` and `match`.
-fn search(args: &Args<'_>, is_find: bool) -> Result<MultiValue> {
+fn search(args: &LuaArgs<'_>, is_find: bool) -> Result<MultiValue> {
     let (text, pattern) = (args.string(1)?, args.string(2)?);
     let (text, pattern) = (text.as_bytes(), pattern.as_bytes());
     let start = start_of(args.integer_or(3, 1)?, text.len());
@@ -78,11 +78,11 @@ fn anchor(pattern: &[u8]) -> (bool, &[u8]) {
         .map_or((false, pattern), |rest| (true, rest))
 }
 
-fn gmatch(args: &Args<'_>) -> Result<Value> {
+fn gmatch(args: &LuaArgs<'_>) -> Result<Value> {
     let (text, pattern) = (args.string(1)?, args.string(2)?);
     let next = Cell::new(0);
     let step = args.lua().create_function(move |lua, values: MultiValue| {
-        let args = Args::new(lua, values);
+        let args = LuaArgs::new(lua, values);
         let (text, pattern) = (text.as_bytes(), pattern.as_bytes());
         if next.get() > text.len() {
             return Ok(MultiValue::new());
@@ -98,7 +98,7 @@ fn gmatch(args: &Args<'_>) -> Result<Value> {
 }
 
 /// Returns the position at which `gsub` continues after a match, or `None` at the end of the text.
-fn behind(found: Found, text: &[u8], kept: &mut Vec<u8>) -> Option<usize> {
+fn behind(found: MatchSpan, text: &[u8], kept: &mut Vec<u8>) -> Option<usize> {
     if found.end > found.begin {
         return Some(found.end);
     }
@@ -107,7 +107,7 @@ fn behind(found: Found, text: &[u8], kept: &mut Vec<u8>) -> Option<usize> {
 }
 
 /// Implements `gsub` with a string replacement. Returns the new string and the number of matches.
-fn gsub(args: &Args<'_>) -> Result<(LuaString, f64)> {
+fn gsub(args: &LuaArgs<'_>) -> Result<(LuaString, f64)> {
     let (text, pattern) = (args.string(1)?, args.string(2)?);
     let (text, pattern) = (text.as_bytes(), pattern.as_bytes());
     let most = match args.is_missing_or_nil(4) {
@@ -146,7 +146,7 @@ fn gsub(args: &Args<'_>) -> Result<(LuaString, f64)> {
 }
 
 /// Finds the next match starting at a position. Returns its start, end and captures, or no values if nothing matches.
-fn next_match(args: &Args<'_>) -> Result<MultiValue> {
+fn next_match(args: &LuaArgs<'_>) -> Result<MultiValue> {
     let (text, pattern) = (args.string(1)?, args.string(2)?);
     let (text, pattern) = (text.as_bytes(), pattern.as_bytes());
     let start = start_of(args.integer(3)?, text.len());
@@ -163,7 +163,7 @@ fn next_match(args: &Args<'_>) -> Result<MultiValue> {
 
 /// The byte range `begin..end` of a match.
 #[derive(Clone, Copy)]
-struct Found {
+struct MatchSpan {
     begin: usize,
     end: usize,
 }
@@ -185,14 +185,14 @@ enum Len {
 
 /// State for matching one pattern against one string.
 struct Matcher<'a> {
-    args: &'a Args<'a>,
+    args: &'a LuaArgs<'a>,
     text: &'a [u8],
     /// The pattern without its anchor. Reading past the end yields 0, which no pattern contains.
     pattern: &'a [u8],
     captures: [Capture; MAX_CAPTURES],
     level: usize,
     depth: usize,
-    pace: Pace<'a>,
+    pace: StepCounter<'a>,
 }
 
 /// The end position of a matched pattern item, or `None` for no match. Errors are boxed because this type is returned
@@ -200,7 +200,7 @@ struct Matcher<'a> {
 type Match = std::result::Result<Option<usize>, Box<Error>>;
 
 impl<'a> Matcher<'a> {
-    fn new(args: &'a Args<'a>, text: &'a [u8], pattern: &'a [u8]) -> Self {
+    fn new(args: &'a LuaArgs<'a>, text: &'a [u8], pattern: &'a [u8]) -> Self {
         let unused = Capture {
             begin: 0,
             len: Len::Open,
@@ -212,17 +212,17 @@ impl<'a> Matcher<'a> {
             captures: [unused; MAX_CAPTURES],
             level: 0,
             depth: 0,
-            pace: Pace::new(args.lua()),
+            pace: StepCounter::new(args.lua()),
         }
     }
 
     /// Returns the first match at or after `start`. An anchored pattern must match exactly at `start`.
-    fn first(&mut self, start: usize, is_anchored: bool) -> Result<Option<Found>> {
+    fn first(&mut self, start: usize, is_anchored: bool) -> Result<Option<MatchSpan>> {
         let last = if is_anchored { start } else { self.text.len() };
         for begin in start..=last {
             self.level = 0;
             if let Some(end) = self.matches(begin, 0).map_err(|error| *error)? {
-                return Ok(Some(Found { begin, end }));
+                return Ok(Some(MatchSpan { begin, end }));
             }
         }
         Ok(None)
@@ -473,7 +473,7 @@ impl<'a> Matcher<'a> {
     }
 
     /// Returns the value of capture `i`. If the pattern has no captures, index 0 is the whole match.
-    fn capture(&self, i: usize, found: Found) -> Result<Value> {
+    fn capture(&self, i: usize, found: MatchSpan) -> Result<Value> {
         let text = |begin: usize, end: usize| {
             let text = self.args.lua().create_string(&self.text[begin..end]);
             text.map(Value::String)
@@ -493,12 +493,12 @@ impl<'a> Matcher<'a> {
     }
 
     /// Returns all captures, or the whole match if there are none.
-    fn captures(&self, found: Found) -> Result<MultiValue> {
+    fn captures(&self, found: MatchSpan) -> Result<MultiValue> {
         (0..self.level.max(1)).map(|i| self.capture(i, found)).collect()
     }
 
     /// Appends a replacement. `%0` is the match, `%1` to `%9` are captures, and any other byte after `%` is literal.
-    fn expand(&self, replacement: &[u8], found: Found, out: &mut Vec<u8>) -> Result<()> {
+    fn expand(&self, replacement: &[u8], found: MatchSpan, out: &mut Vec<u8>) -> Result<()> {
         let mut rest = replacement;
         while let Some(at) = memchr::memchr(b'%', rest) {
             out.extend_from_slice(&rest[..at]);

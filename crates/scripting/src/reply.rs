@@ -5,7 +5,7 @@ use mlua::{Lua, LuaString, Table, Value};
 
 /// Cached field names. Creating these strings for each reply would cost more than the reply itself.
 #[derive(Debug)]
-pub(crate) struct Names {
+pub(crate) struct ReplyFieldNames {
     pub(crate) ok: LuaString,
     pub(crate) err: LuaString,
     pub(crate) double: LuaString,
@@ -18,7 +18,7 @@ pub(crate) struct Names {
     pub(crate) counted: LuaString,
 }
 
-impl Names {
+impl ReplyFieldNames {
     pub(crate) fn new(lua: &Lua) -> mlua::Result<Self> {
         Ok(Self {
             ok: lua.create_string("ok")?,
@@ -36,8 +36,8 @@ impl Names {
 }
 
 /// Converts a reply to a Lua value. `bytes` is one complete reply, written by our own encoder in protocol `proto`.
-pub(crate) fn to_lua(lua: &Lua, names: &Names, bytes: &[u8], proto: Proto) -> mlua::Result<Value> {
-    let mut reader = Reader {
+pub(crate) fn to_lua(lua: &Lua, names: &ReplyFieldNames, bytes: &[u8], proto: Proto) -> mlua::Result<Value> {
+    let mut reader = ReplyConverter {
         lua,
         names,
         rest: bytes,
@@ -52,9 +52,9 @@ pub(crate) fn error_text(bytes: &[u8]) -> Option<&[u8]> {
     Some(text.strip_suffix(b"\r\n").unwrap_or(text))
 }
 
-struct Reader<'r> {
+struct ReplyConverter<'r> {
     lua: &'r Lua,
-    names: &'r Names,
+    names: &'r ReplyFieldNames,
     rest: &'r [u8],
     proto: Proto,
 }
@@ -63,7 +63,7 @@ fn broken() -> mlua::Error {
     mlua::Error::runtime("the reply of a command is broken")
 }
 
-impl<'r> Reader<'r> {
+impl<'r> ReplyConverter<'r> {
     fn value(&mut self) -> mlua::Result<Value> {
         let (&kind, rest) = self.rest.split_first().ok_or_else(broken)?;
         self.rest = rest;

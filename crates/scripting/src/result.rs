@@ -5,7 +5,7 @@ use mlua::{Error, Result, Table, Value};
 
 use crate::args::truncate;
 use crate::limits::MAX_OUTPUT;
-use crate::reply::Names;
+use crate::reply::ReplyFieldNames;
 
 /// Maximum nesting depth of tables. Each level uses one of Lua's 8,000 stack slots.
 const MAX_DEPTH: usize = 4000;
@@ -22,7 +22,7 @@ const KEPT_STEPS: usize = 8;
 const BYTES_PER_STEP: usize = 64;
 
 /// An aggregate that is being written.
-enum Open {
+enum ResultFrame {
     Array {
         table: Table,
         /// Index of the next element.
@@ -36,13 +36,13 @@ enum Open {
 }
 
 /// The remaining size and work budget for a result.
-struct Budget {
+struct ResultBudget {
     /// Length of the reply buffer at which the result is too large.
     end: usize,
     steps: usize,
 }
 
-impl Budget {
+impl ResultBudget {
     fn spend(&mut self, steps: usize, reply: &Reply) -> Result<()> {
         match self.steps.checked_sub(steps) {
             Some(left) if reply.len() <= self.end => {
@@ -59,13 +59,19 @@ impl Budget {
 ///
 /// # Errors
 /// Returns an error if the result is too large. Part of it has already been written in that case.
-pub(crate) fn write(names: &Names, value: Value, resp: Proto, reply: &mut Reply, most: usize) -> Result<()> {
-    let mut budget = Budget {
+pub(crate) fn write(
+    names: &ReplyFieldNames,
+    value: Value,
+    resp: Proto,
+    reply: &mut Reply,
+    most: usize,
+) -> Result<()> {
+    let mut budget = ResultBudget {
         end: reply.len().saturating_add(most.min(MAX_OUTPUT)),
         steps: MAX_STEPS,
     };
     // Avoid recursion, because the script controls the nesting depth.
-    let mut open: Vec<Open> = Vec::new();
+    let mut open: Vec<ResultFrame> = Vec::new();
     let mut next = Some(value);
     loop {
         if let Some(value) = next.take() {
@@ -79,15 +85,15 @@ pub(crate) fn write(names: &Names, value: Value, resp: Proto, reply: &mut Reply,
         }
         match open.last_mut() {
             None => return budget.spend(0, reply),
-            Some(Open::Rest(values)) => match values.pop() {
+            Some(ResultFrame::Rest(values)) => match values.pop() {
                 Some(value) => next = Some(value),
                 None => drop(open.pop()),
             },
-            Some(Open::Array {
+            Some(ResultFrame::Array {
                 table, next: index, ..
             }) => match table.raw_get(*index)? {
                 Value::Nil => {
-                    if let Some(Open::Array {
+                    if let Some(ResultFrame::Array {
                         next, header, begin, ..
                     }) = open.pop()
                     {
@@ -106,12 +112,12 @@ pub(crate) fn write(names: &Names, value: Value, resp: Proto, reply: &mut Reply,
 
 /// Writes a value, or the header of an aggregate whose members come next.
 fn begin(
-    names: &Names,
+    names: &ReplyFieldNames,
     value: Value,
     resp: Proto,
     reply: &mut Reply,
-    budget: &mut Budget,
-) -> Result<Option<Open>> {
+    budget: &mut ResultBudget,
+) -> Result<Option<ResultFrame>> {
     match value {
         Value::String(text) => reply.bulk(&text.as_bytes()),
         Value::Integer(i) => reply.int(i),
@@ -127,7 +133,12 @@ fn begin(
     Ok(None)
 }
 
-fn begin_table(names: &Names, table: &Table, reply: &mut Reply, budget: &mut Budget) -> Result<Option<Open>> {
+fn begin_table(
+    names: &ReplyFieldNames,
+    table: &Table,
+    reply: &mut Reply,
+    budget: &mut ResultBudget,
+) -> Result<Option<ResultFrame>> {
     if let Value::String(text) = table.raw_get(&names.err)? {
         let bytes = text.as_bytes();
         reply.error_bytes(bytes.strip_prefix(b"-").unwrap_or(&bytes));
@@ -158,7 +169,7 @@ fn begin_table(names: &Names, table: &Table, reply: &mut Reply, budget: &mut Bud
         }
         reply.map(rest.len() / 2);
         rest.reverse();
-        return Ok(Some(Open::Rest(rest)));
+        return Ok(Some(ResultFrame::Rest(rest)));
     }
     if let Value::Table(set) = table.raw_get(&names.set)? {
         let mut members = Vec::new();
@@ -168,7 +179,7 @@ fn begin_table(names: &Names, table: &Table, reply: &mut Reply, budget: &mut Bud
         }
         reply.set(members.len());
         members.reverse();
-        return Ok(Some(Open::Rest(members)));
+        return Ok(Some(ResultFrame::Rest(members)));
     }
     if let Value::String(digits) = table.raw_get(&names.big_number)? {
         let digits: String = digits.to_string_lossy().replace(['\r', '\n'], " ");
@@ -184,7 +195,7 @@ fn begin_table(names: &Names, table: &Table, reply: &mut Reply, budget: &mut Bud
         }
     }
     let begin = reply.len();
-    Ok(Some(Open::Array {
+    Ok(Some(ResultFrame::Array {
         table: table.clone(),
         next: 1,
         header: reply.defer(),

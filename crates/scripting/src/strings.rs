@@ -5,13 +5,13 @@ use std::rc::Rc;
 
 use mlua::{Error, Lua, Result, Table};
 
-use crate::api::State;
-use crate::args::{Args, add};
+use crate::api::ApiState;
+use crate::args::{LuaArgs, add};
 use crate::numbers::c_int;
 use crate::patterns;
 
 /// Builds a table of the replacement functions, keyed by name.
-pub(crate) fn table(lua: &Lua, state: &Rc<State>) -> Result<Table> {
+pub(crate) fn table(lua: &Lua, state: &Rc<ApiState>) -> Result<Table> {
     let strings = lua.create_table()?;
     patterns::install(lua, &strings)?;
     let state = Rc::clone(state);
@@ -22,7 +22,7 @@ pub(crate) fn table(lua: &Lua, state: &Rc<State>) -> Result<Table> {
 }
 
 /// Implements `string.rep`. Fails before allocating if the result would exceed `limit` bytes (0 means no limit).
-fn repeat(args: &Args<'_>, limit: usize) -> Result<mlua::LuaString> {
+fn repeat(args: &LuaArgs<'_>, limit: usize) -> Result<mlua::LuaString> {
     let text = args.string(1)?;
     let times = usize::try_from(c_int(args.number(2)?)).unwrap_or(0);
     let text = text.as_bytes();

@@ -3,7 +3,7 @@
 
 use mlua::{Error, Lua, MultiValue, Result, Table, Value};
 
-use crate::args::{Args, MAX_RESULTS, add, truncate};
+use crate::args::{LuaArgs, MAX_RESULTS, add, truncate};
 
 /// Size of the widest integer, in bytes.
 const MAX_INTEGER: usize = 32;
@@ -22,15 +22,15 @@ pub(crate) fn table(lua: &Lua) -> Result<Table> {
 }
 
 /// A format string parser, with the current byte order and alignment.
-struct Format<'a> {
-    args: &'a Args<'a>,
+struct StructFormat<'a> {
+    args: &'a LuaArgs<'a>,
     rest: &'a [u8],
     big_endian: bool,
     align: usize,
 }
 
-impl<'a> Format<'a> {
-    fn new(args: &'a Args<'a>, text: &'a [u8]) -> Self {
+impl<'a> StructFormat<'a> {
+    fn new(args: &'a LuaArgs<'a>, text: &'a [u8]) -> Self {
         // The format is a C string, so it ends at the first NUL.
         let end = text.iter().position(|byte| *byte == 0).unwrap_or(text.len());
         Self {
@@ -115,10 +115,10 @@ impl<'a> Format<'a> {
     }
 }
 
-fn pack(args: &Args<'_>) -> Result<Value> {
+fn pack(args: &LuaArgs<'_>) -> Result<Value> {
     let text = args.string(1)?;
     let text = text.as_bytes();
-    let mut format = Format::new(args, &text);
+    let mut format = StructFormat::new(args, &text);
     let mut out = Vec::new();
     let mut number = 1;
     while let Some((option, size)) = format.next()? {
@@ -154,14 +154,14 @@ fn takes_value(option: u8) -> bool {
 }
 
 /// Returns a number argument to pack. A missing one is reported as `nil`, because Redis appends `nil` to the arguments.
-fn packed_number(args: &Args<'_>, number: usize) -> Result<f64> {
+fn packed_number(args: &LuaArgs<'_>, number: usize) -> Result<f64> {
     if number > args.len() {
         return Err(args.error(number, "number expected, got nil"));
     }
     args.number(number)
 }
 
-fn put_string(args: &Args<'_>, number: usize, option: u8, size: usize, out: &mut Vec<u8>) -> Result<()> {
+fn put_string(args: &LuaArgs<'_>, number: usize, option: u8, size: usize, out: &mut Vec<u8>) -> Result<()> {
     if number > args.len() {
         return Err(args.error(number, "string expected, got nil"));
     }
@@ -206,10 +206,10 @@ fn put<const N: usize>(out: &mut Vec<u8>, mut bytes: [u8; N], big_endian: bool) 
     out.extend_from_slice(&bytes);
 }
 
-fn size(args: &Args<'_>) -> Result<f64> {
+fn size(args: &LuaArgs<'_>) -> Result<f64> {
     let text = args.string(1)?;
     let text = text.as_bytes();
-    let mut format = Format::new(args, &text);
+    let mut format = StructFormat::new(args, &text);
     let mut total = 0usize;
     while let Some((option, size)) = format.next()? {
         let padding = format.padding(total, option, size);
@@ -226,7 +226,7 @@ fn size(args: &Args<'_>) -> Result<f64> {
     Ok(total as f64)
 }
 
-fn unpack(args: &Args<'_>) -> Result<MultiValue> {
+fn unpack(args: &LuaArgs<'_>) -> Result<MultiValue> {
     let text = args.string(1)?;
     let data = args.string(2)?;
     // Unsigned, as in Redis: a negative position ends up far past the end of the data.
@@ -236,7 +236,7 @@ fn unpack(args: &Args<'_>) -> Result<MultiValue> {
     }
     position -= 1;
     let (text, data) = (text.as_bytes(), data.as_bytes());
-    let mut format = Format::new(args, &text);
+    let mut format = StructFormat::new(args, &text);
     let mut results: Vec<Value> = Vec::new();
     let too_short = || args.error(2, "data string too short");
     while let Some((option, size)) = format.next()? {
@@ -279,7 +279,7 @@ fn unpack(args: &Args<'_>) -> Result<MultiValue> {
 }
 
 /// Creates a result string. Strings occupy mlua's value slots, which may run out before Lua's stack does.
-fn string(args: &Args<'_>, bytes: &[u8]) -> Result<Value> {
+fn string(args: &LuaArgs<'_>, bytes: &[u8]) -> Result<Value> {
     let string = args.lua().create_string(bytes).map_err(|error| match error {
         Error::StackError => args.raise(TOO_MANY_RESULTS),
         error => error,
@@ -288,7 +288,7 @@ fn string(args: &Args<'_>, bytes: &[u8]) -> Result<Value> {
 }
 
 /// Pops the number that precedes a `c0` option and returns it as the string length.
-fn length_before(args: &Args<'_>, results: &mut Vec<Value>) -> Result<usize> {
+fn length_before(args: &LuaArgs<'_>, results: &mut Vec<Value>) -> Result<usize> {
     let length = match results.last() {
         Some(last @ (Value::Number(_) | Value::String(_))) => args.lua().coerce_number(last.clone())?,
         _ => None,

@@ -10,11 +10,11 @@ use holdfast_resp::{Proto, Reply};
 use mlua::chunk::ChunkMode;
 use mlua::{Function, HookTriggers, Lua, LuaOptions, StdLib, Table, Value, VmState};
 
-use crate::api::{Raised, SANDBOX_NAME, State, natives, text_of};
-use crate::cjson::Settings as CjsonSettings;
+use crate::api::{ApiState, RaisedError, SANDBOX_NAME, natives, text_of};
+use crate::cjson::CjsonSettings;
 use crate::header::ScriptFlags;
 use crate::host::{self, Host};
-use crate::library::{LoadError, Registered};
+use crate::library::{LibraryLoadError, Registered};
 use crate::result;
 
 /// Number of instructions between clock checks, normally a few microseconds. A single instruction can take milliseconds
@@ -39,7 +39,7 @@ pub struct VmOptions {
 /// A sandboxed Lua state with its loaded library functions.
 pub struct Vm {
     lua: Lua,
-    state: Rc<State>,
+    state: Rc<ApiState>,
     env: Table,
     function_env: Table,
     run: Function,
@@ -66,7 +66,7 @@ pub struct Compiled(Function);
 
 /// A script's return value. [`Vm::write`] converts it to a reply.
 #[derive(Debug)]
-pub struct Answer {
+pub struct ScriptReturn {
     value: Value,
     resp: Proto,
 }
@@ -105,7 +105,7 @@ impl Vm {
         let libs = StdLib::TABLE | StdLib::STRING | StdLib::MATH;
         let lua = Lua::new_with(libs, LuaOptions::default())?;
         lua.set_app_data(options.cjson);
-        let state = Rc::new(State::new(&lua)?);
+        let state = Rc::new(ApiState::new(&lua)?);
         lua.set_app_data(Rc::clone(&state));
         let native = natives(&lua, &state)?;
         let made: Table = lua
@@ -180,7 +180,7 @@ impl Vm {
         argv: impl Iterator<Item = &'a [u8]>,
         memory_limit: usize,
         host: &mut dyn Host,
-    ) -> Result<Answer, ScriptError> {
+    ) -> Result<ScriptReturn, ScriptError> {
         self.enter(&self.run, &script.0, keys, argv, memory_limit, host)
     }
 
@@ -195,7 +195,7 @@ impl Vm {
         argv: impl Iterator<Item = &'a [u8]>,
         memory_limit: usize,
         host: &mut dyn Host,
-    ) -> Option<Result<Answer, ScriptError>> {
+    ) -> Option<Result<ScriptReturn, ScriptError>> {
         let (function, _) = self.functions.get(&name.to_ascii_lowercase())?;
         Some(self.enter(&self.call, function, keys, argv, memory_limit, host))
     }
@@ -208,7 +208,7 @@ impl Vm {
         argv: impl Iterator<Item = &'a [u8]>,
         memory_limit: usize,
         host: &mut dyn Host,
-    ) -> Result<Answer, ScriptError> {
+    ) -> Result<ScriptReturn, ScriptError> {
         self.state.resp.set(Proto::Resp2);
         self.state.dying.set(false);
         self.state.asked.set(None);
@@ -230,7 +230,7 @@ impl Vm {
             let _pending_error = self.lua.gc_collect();
         }
         match result {
-            Ok((true, value)) => Ok(Answer {
+            Ok((true, value)) => Ok(ScriptReturn {
                 value,
                 resp: self.state.resp.get(),
             }),
@@ -240,7 +240,7 @@ impl Vm {
     }
 
     /// Returns `true` if the script returned a command's error reply, which has already been counted.
-    pub fn is_counted(&self, answer: &Answer) -> bool {
+    pub fn is_counted(&self, answer: &ScriptReturn) -> bool {
         match &answer.value {
             Value::Table(t) => matches!(t.raw_get(&self.state.names.counted), Ok(Value::Boolean(true))),
             _ => false,
@@ -248,7 +248,7 @@ impl Vm {
     }
 
     /// Writes a script's result as a reply of at most `most` bytes; a larger one becomes an error.
-    pub fn write(&self, answer: Answer, reply: &mut Reply, most: usize) {
+    pub fn write(&self, answer: ScriptReturn, reply: &mut Reply, most: usize) {
         let mark = reply.mark();
         if let Err(error) = result::write(&self.state.names, answer.value, answer.resp, reply, most) {
             reply.truncate_to(mark);
@@ -260,16 +260,16 @@ impl Vm {
     /// available to [`Vm::call`].
     ///
     /// # Errors
-    /// See [`LoadError`].
+    /// See [`LibraryLoadError`].
     pub fn load_library(
         &self,
         body: &[u8],
         memory_limit: usize,
         host: &mut dyn Host,
-    ) -> Result<Vec<Registered>, LoadError> {
+    ) -> Result<Vec<Registered>, LibraryLoadError> {
         let code = self
             .compile_in(&self.function_env, "@user_function", body)
-            .map_err(LoadError::Compile)?;
+            .map_err(LibraryLoadError::Compile)?;
         self.state.dying.set(false);
         self.state.timed_out.set(false);
         *self.state.loading.borrow_mut() = Some((Instant::now(), Vec::new()));
@@ -278,20 +278,20 @@ impl Vm {
         self.limit(0);
         let functions = self.state.loading.borrow_mut().take();
         if self.state.timed_out.get() {
-            return Err(LoadError::Run("ERR FUNCTION LOAD timeout".into()));
+            return Err(LibraryLoadError::Run("ERR FUNCTION LOAD timeout".into()));
         }
         match result {
             Ok((true, _)) => match functions {
                 Some((_, functions)) if !functions.is_empty() => Ok(functions),
-                Some(_) | None => Err(LoadError::Empty),
+                Some(_) | None => Err(LibraryLoadError::Empty),
             },
             Ok((false, error)) => Err(self.load_failed(&self.raised(error))),
             Err(e) => Err(self.load_failed(&self.failed(&e))),
         }
     }
 
-    fn load_failed(&self, error: &ScriptError) -> LoadError {
-        LoadError::Run(String::from_utf8_lossy(&error.text).into_owned())
+    fn load_failed(&self, error: &ScriptError) -> LibraryLoadError {
+        LibraryLoadError::Run(String::from_utf8_lossy(&error.text).into_owned())
     }
 
     /// Removes the functions of all libraries.
@@ -318,7 +318,7 @@ impl Vm {
     fn raised(&self, error: Value) -> ScriptError {
         let text = |v: &Value| match v {
             Value::String(s) => s.as_bytes().to_vec(),
-            Value::Error(e) => Raised::text_of(e),
+            Value::Error(e) => RaisedError::text_of(e),
             other => format!("ERR {}", other.to_string().unwrap_or_default()).into_bytes(),
         };
         let mut made = ScriptError {
@@ -345,7 +345,7 @@ impl Vm {
 
     fn failed(&self, error: &mlua::Error) -> ScriptError {
         ScriptError {
-            text: Raised::text_of(error),
+            text: RaisedError::text_of(error),
             place: None,
             counted: false,
             stopped: self.state.dying.get(),

@@ -4,11 +4,11 @@ use std::ffi::OsString;
 use std::io::Read;
 use std::process::ExitCode;
 
-use holdfast_config::{self as config, Invocation, LoadError};
+use holdfast_config::{self as config, ConfigError, Invocation};
 use holdfast_engine::acl;
 
 use crate::commands;
-use crate::startup::{self, End};
+use crate::startup::{self, ExitReason};
 
 /// Runs the program. `args` starts with the name of the program.
 pub fn run(args: &[OsString]) -> ExitCode {
@@ -28,8 +28,8 @@ pub fn run(args: &[OsString]) -> ExitCode {
         Invocation::SampleConfig => print!("{}", config::sample_conf()),
         Invocation::Help => print!("{}", config::help_text()),
         Invocation::Run { config } => match startup::run(*config) {
-            Ok(End::Asked) => {}
-            Ok(End::Failed) => return ExitCode::FAILURE,
+            Ok(ExitReason::Asked) => {}
+            Ok(ExitReason::Failed) => return ExitCode::FAILURE,
             Err(error) => {
                 eprintln!("{error:#}");
                 return ExitCode::FAILURE;
@@ -43,7 +43,7 @@ pub fn run(args: &[OsString]) -> ExitCode {
 ///
 /// # Errors
 /// Returns an error that names the file and the line of an invalid directive.
-pub fn parse_command_line(args: &[OsString], stdin: &mut dyn Read) -> Result<Invocation, LoadError> {
+pub fn parse_command_line(args: &[OsString], stdin: &mut dyn Read) -> Result<Invocation, ConfigError> {
     commands::registry();
     config::parse_command_line(args, stdin, acl::check_declaration)
 }

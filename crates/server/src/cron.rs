@@ -7,15 +7,15 @@ use std::time::{Duration, Instant};
 use holdfast_cluster::{convert, form, react, wide};
 use holdfast_config::Param;
 use holdfast_engine::client::{ClientClass, flag};
-use holdfast_engine::crash::{self, Phase};
+use holdfast_engine::crash::{self, PanicPhase};
 use holdfast_engine::execute::{self, ChunkState};
-use holdfast_engine::observe::latency::Event;
+use holdfast_engine::observe::latency::LatencyEvent;
 use holdfast_engine::stats::Counters;
 use holdfast_engine::worker::Worker;
 use holdfast_engine::{Engine, TOTAL_OUTPUT_HIGH_BYTES, blocking, memory};
 use holdfast_persistence::aof::rewrite;
 use holdfast_persistence::{images, saving};
-use holdfast_storage::evict::Policy;
+use holdfast_storage::evict::EvictionPolicy;
 
 use crate::server::Server;
 
@@ -56,10 +56,10 @@ struct Cron {
     server: Arc<Server>,
     /// Shard at which the search for expired keys resumes.
     expire_shard: usize,
-    expire_pace: Pace,
+    expire_pace: TimeBudget,
     /// Shard at which the search for expired hash fields resumes.
     fields_shard: usize,
-    fields_pace: Pace,
+    fields_pace: TimeBudget,
     last_rates: Option<(Instant, Counters)>,
     last_repl_out: u64,
     last_repl_in: u64,
@@ -70,9 +70,9 @@ impl Cron {
         Self {
             server: Arc::clone(server),
             expire_shard: 0,
-            expire_pace: Pace::default(),
+            expire_pace: TimeBudget::default(),
             fields_shard: 0,
-            fields_pace: Pace::default(),
+            fields_pace: TimeBudget::default(),
             last_rates: None,
             last_repl_out: 0,
             last_repl_in: 0,
@@ -137,7 +137,7 @@ pub fn run(server: &Arc<Server>, row: usize) {
                     tracing::trace!(name, "periodic job");
                     // The preceding jobs may have taken a long time.
                     worker.read_clocks();
-                    crash::point(Phase::Cron);
+                    crash::point(PanicPhase::Cron);
                     job(&mut cron, &mut worker);
                 }
             }
@@ -156,7 +156,9 @@ fn active_expire(cron: &mut Cron, w: &mut Worker) {
     let began = Instant::now();
     let cycle = w.engine.observe.begin_event(&w.engine.config);
     let complete = remove_expired(cron, w, began);
-    w.engine.observe.end_event(Event::ExpireCycle, cycle, w.now_ms);
+    w.engine
+        .observe
+        .end_event(LatencyEvent::ExpireCycle, cycle, w.now_ms);
     let stats = &w.engine.stats;
     stats
         .expire_us
@@ -199,8 +201,8 @@ fn expire_fields(cron: &mut Cron, w: &mut Worker) {
     const BATCH: usize = 64;
     const MIN_BUDGET_PERMILLE: u32 = 50;
     let engine = Arc::clone(&w.engine);
-    let stands_still = !engine.active_expire.load(Ordering::Relaxed) || !execute::may_expire(w);
-    if stands_still || !engine.keyspace.has_timed_hashes() {
+    let is_frozen = !engine.active_expire.load(Ordering::Relaxed) || !execute::may_expire(w);
+    if is_frozen || !engine.keyspace.has_timed_hashes() {
         return;
     }
     let began = Instant::now();
@@ -235,11 +237,11 @@ fn expire_fields(cron: &mut Cron, w: &mut Worker) {
 /// A job's adaptive time budget. It doubles after each run that did not finish, up to three quarters of the period, and
 /// halves after each run that did.
 #[derive(Debug, Default)]
-struct Pace {
+struct TimeBudget {
     doublings: u32,
 }
 
-impl Pace {
+impl TimeBudget {
     /// Returns the time budget for the next run. `share` is the minimum, in thousandths of the period.
     fn budget(&self, period: Duration, share: u32) -> Duration {
         (period * share / 1000 * (1 << self.doublings)).min(period * 3 / 4)
@@ -278,7 +280,7 @@ fn evict(_: &mut Cron, w: &mut Worker) {
     engine.stats.peak_memory.fetch_max(used, Ordering::Relaxed);
     let over = w.maxmemory > 0 && engine.is_over(w.maxmemory);
     engine.stats.note_exceeded(over, w.steady_ms);
-    if w.maxmemory > 0 && w.policy != Policy::NoEviction {
+    if w.maxmemory > 0 && w.policy != EvictionPolicy::NoEviction {
         engine.make_room(w);
     }
 }

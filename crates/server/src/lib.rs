@@ -7,11 +7,11 @@
 mod cli;
 mod commands;
 mod cron;
-mod ending;
-mod info;
+pub mod info;
 mod net;
 mod panic_report;
 mod server;
+mod shutdown;
 mod startup;
 #[cfg(test)]
 mod tests;

@@ -23,9 +23,9 @@ pub fn watch(server: &Arc<Server>) {
 
 /// A guard that aborts the server if an essential task panics. The task holds it while it runs.
 #[derive(Debug)]
-pub struct Needed;
+pub struct AbortOnPanic;
 
-impl Drop for Needed {
+impl Drop for AbortOnPanic {
     fn drop(&mut self) {
         if std::thread::panicking() {
             tracing::error!("The server cannot do without this task, and ends.");

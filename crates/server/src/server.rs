@@ -17,8 +17,8 @@ use holdfast_storage::effects::Garbage;
 use parking_lot::Mutex;
 
 use crate::cron::Rates;
-use crate::ending::Ending;
 use crate::net::listener::WorkerHandle;
+use crate::shutdown::Shutdown;
 
 /// The channel on which the listener thread reports the result of a rebind.
 pub type RebindReply = std::sync::mpsc::Sender<Result<(), String>>;
@@ -35,7 +35,7 @@ pub struct Server {
     /// This node's part in a cluster. Set once, in cluster mode only.
     pub cluster: OnceLock<Arc<Cluster>>,
     /// The shutdown that is in progress, if any.
-    pub(crate) ending: Ending,
+    pub(crate) shutdown: Shutdown,
     /// An extra worker, started when a script keeps the other workers from serving new connections.
     pub(crate) spare: OnceLock<WorkerHandle>,
     /// The rates that INFO shows.
@@ -58,7 +58,7 @@ impl Server {
                 engine,
                 persistence,
                 cluster: OnceLock::new(),
-                ending: Ending::default(),
+                shutdown: Shutdown::default(),
                 spare: OnceLock::new(),
                 rates: Mutex::default(),
                 rebinds: OnceLock::new(),

@@ -18,9 +18,9 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::stat::{Mode, umask};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::ending::{self, Manner};
 use crate::net::listener::{self, WorkerHandle};
 use crate::server::{RebindReply, Server};
+use crate::shutdown::{self, ShutdownOptions};
 use crate::{cron, panic_report, watchdog};
 
 /// Number of file descriptors reserved for listeners, files and runtimes.
@@ -28,7 +28,7 @@ const RESERVED_FILES: u64 = 32;
 
 /// Why the server exited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum End {
+pub enum ExitReason {
     /// A shutdown was requested.
     Asked,
     /// An error occurred and has already been logged to standard output.
@@ -40,7 +40,7 @@ pub enum End {
 /// # Errors
 /// Returns an error if startup fails because a directory, file or address is unavailable. The message is for the
 /// operator, in case the log file goes unread.
-pub fn run(config: Config) -> anyhow::Result<End> {
+pub fn run(config: Config) -> anyhow::Result<ExitReason> {
     let dir = text(&config, Param::Dir);
     std::env::set_current_dir(&dir).with_context(|| format!("Can't chdir to '{dir}'"))?;
     if config.flag(Param::Daemonize) {
@@ -56,11 +56,11 @@ pub fn run(config: Config) -> anyhow::Result<End> {
     panic_report::install();
     banner(&config);
     match serve(config) {
-        Ok(()) => Ok(End::Asked),
+        Ok(()) => Ok(ExitReason::Asked),
         Err(error) => {
             tracing::error!("{}. Exiting.", format!("{error:#}").trim_end_matches('.'));
             if logfile.is_empty() {
-                Ok(End::Failed)
+                Ok(ExitReason::Failed)
             } else {
                 Err(error)
             }
@@ -149,11 +149,11 @@ fn serve(config: Config) -> anyhow::Result<()> {
             );
         }
         let mut loading = Some(load(&server)?);
-        let mut ends = Ends::new()?;
+        let mut ends = Signals::new()?;
         loop {
             tokio::select! {
                 why = ends.next(&server) => {
-                    if may_end(&server, why).await {
+                    if prepare_shutdown(&server, why).await {
                         return Ok(());
                     }
                 }
@@ -312,12 +312,12 @@ fn load(server: &Arc<Server>) -> io::Result<tokio::sync::oneshot::Receiver<Resul
 }
 
 /// Saves before shutdown, if required. Returns `false` if that fails and the server keeps running.
-async fn may_end(server: &Arc<Server>, why: Reason) -> bool {
+async fn prepare_shutdown(server: &Arc<Server>, why: ShutdownCause) -> bool {
     let flags = match why {
-        Reason::Asked => return true, // SHUTDOWN has saved
-        Reason::Signal(param) => server.engine.config.int(param),
+        ShutdownCause::Asked => return true, // SHUTDOWN has saved
+        ShutdownCause::Signal(param) => server.engine.config.int(param),
     };
-    let manner = Manner {
+    let options = ShutdownOptions {
         save: match (flags & SHUTDOWN_SAVE != 0, flags & SHUTDOWN_NOSAVE != 0) {
             (true, _) => Some(true),
             (_, true) => Some(false),
@@ -326,17 +326,17 @@ async fn may_end(server: &Arc<Server>, why: Reason) -> bool {
         now: flags & SHUTDOWN_NOW != 0,
         force: flags & SHUTDOWN_FORCE != 0,
     };
-    if !server.ending.begin(server, None) {
+    if !server.shutdown.begin(server, None) {
         return false; // who has begun it ends it
     }
     let ends = Arc::clone(server);
-    let ended = holdfast_threads::blocking(move || ending::go(&ends, manner)).await;
-    ended.unwrap_or(manner.force)
+    let ended = holdfast_threads::blocking(move || shutdown::prepare(&ends, options)).await;
+    ended.unwrap_or(options.force)
 }
 
 /// The cause of a shutdown.
 #[derive(Clone, Copy, Debug)]
-enum Reason {
+enum ShutdownCause {
     /// SHUTDOWN.
     Asked,
     /// A signal, with the directive that configures its shutdown options.
@@ -344,13 +344,13 @@ enum Reason {
 }
 
 /// The signal listeners. They stay registered, because a signal may arrive right after an earlier shutdown was aborted.
-struct Ends {
+struct Signals {
     term: Signal,
     int: Signal,
     hup: Signal,
 }
 
-impl Ends {
+impl Signals {
     fn new() -> io::Result<Self> {
         Ok(Self {
             term: signal(SignalKind::terminate())?,
@@ -360,21 +360,21 @@ impl Ends {
     }
 
     /// Waits for the next shutdown request. Cancel-safe: dropping the future loses no request.
-    async fn next(&mut self, server: &Server) -> Reason {
+    async fn next(&mut self, server: &Server) -> ShutdownCause {
         loop {
             tokio::select! {
                 _ = self.term.recv() => {
                     tracing::warn!("Received SIGTERM scheduling shutdown...");
-                    return Reason::Signal(Param::ShutdownOnSigterm);
+                    return ShutdownCause::Signal(Param::ShutdownOnSigterm);
                 }
                 _ = self.int.recv() => {
                     tracing::warn!("Received SIGINT scheduling shutdown...");
-                    return Reason::Signal(Param::ShutdownOnSigint);
+                    return ShutdownCause::Signal(Param::ShutdownOnSigint);
                 }
                 _ = self.hup.recv() => tracing::info!("ignoring SIGHUP: the log file is opened anew for every line"),
                 () = server.engine.shutdown.cancelled() => {
                     tracing::warn!("User requested shutdown...");
-                    return Reason::Asked;
+                    return ShutdownCause::Asked;
                 }
             }
         }

@@ -16,8 +16,8 @@ use holdfast_config::Param;
 use holdfast_engine::SPARE_ROW;
 use holdfast_engine::observe::runs_others;
 use holdfast_engine::registry::Registry;
-use holdfast_engine::scripting::busy::Kind;
-use holdfast_persistence::aof::State;
+use holdfast_engine::scripting::busy::ScriptKind;
+use holdfast_persistence::aof::AofState;
 use holdfast_persistence::saving;
 
 use crate::server::Server;
@@ -39,7 +39,7 @@ const CRON_ROW: usize = 1;
 
 /// The watchdog's last observation of one thread.
 #[derive(Debug)]
-struct Seen {
+struct ThreadWatch {
     row: usize,
     batch: u64,
     /// When the batch was first seen.
@@ -48,7 +48,7 @@ struct Seen {
     report_at: Duration,
 }
 
-impl Seen {
+impl ThreadWatch {
     fn new(row: usize, batch: u64) -> Self {
         Self {
             row,
@@ -107,7 +107,7 @@ pub fn run(server: &Arc<Server>) {
         server.engine.threads + CRON_ROW,
         server.engine.threads + SPARE_ROW,
     ]);
-    let mut seen: Vec<Seen> = rows.map(|row| Seen::new(row, 0)).collect();
+    let mut seen: Vec<ThreadWatch> = rows.map(|row| ThreadWatch::new(row, 0)).collect();
     loop {
         std::thread::sleep(CHECK_INTERVAL);
         let long: Vec<_> = seen
@@ -138,7 +138,7 @@ pub fn run(server: &Arc<Server>) {
 
 /// Returns `true` if shutdown has waited long enough for a thread that has been stuck for `took`.
 fn must_end_without(server: &Server, took: Duration) -> bool {
-    let is_kept = server.engine.shutdown.is_cancelled() || server.persistence.aof.state() == State::On;
+    let is_kept = server.engine.shutdown.is_cancelled() || server.persistence.aof.state() == AofState::On;
     let most = if is_kept {
         STUCK_WORKER_TIMEOUT
     } else {
@@ -150,7 +150,7 @@ fn must_end_without(server: &Server, took: Duration) -> bool {
 /// Flushes the append-only file and exits the process, although a thread is stuck.
 fn end_without(server: &Arc<Server>, row: usize) -> ! {
     let changes = saving::changes(&server.persistence);
-    let lost = if server.persistence.aof.state() == State::On {
+    let lost = if server.persistence.aof.state() == AofState::On {
         "Nothing that was acknowledged is lost".to_owned()
     } else if server.engine.shutdown.is_cancelled() {
         "What was to be saved has been saved".to_owned()
@@ -171,7 +171,7 @@ pub fn sync_log(server: &Arc<Server>) {
     let (done, synced) = std::sync::mpsc::channel();
     let ends = Arc::clone(server);
     let thread = holdfast_threads::spawn("last-sync", move || {
-        let _nobody_waits = done.send(ends.persistence.aof.stop(&ends.persistence));
+        let _receiver_gone = done.send(ends.persistence.aof.stop(&ends.persistence));
     });
     match thread.map(|_| synced.recv_timeout(FINAL_SYNC_TIMEOUT)) {
         Ok(Ok(Ok(()))) => {}
@@ -180,12 +180,12 @@ pub fn sync_log(server: &Arc<Server>) {
 }
 
 /// Returns the kind of script that a thread is running, if any.
-fn script_on(server: &Server, row: usize) -> Option<Kind> {
+fn script_on(server: &Server, row: usize) -> Option<ScriptKind> {
     let client = server.engine.clients.get(server.engine.activity.client(row))?;
     let entry = Registry::get().by_id(client.last_command.load(Relaxed))?;
     let kind = match entry.spec.name.starts_with("fcall") {
-        true => Kind::Function,
-        false => Kind::Script,
+        true => ScriptKind::Function,
+        false => ScriptKind::Script,
     };
     runs_others(entry).then_some(kind)
 }

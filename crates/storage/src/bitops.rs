@@ -29,7 +29,7 @@ pub fn set_bit(bytes: &mut [u8], offset: u64, bit: bool) -> bool {
 
 /// The unit of BITCOUNT and BITPOS indexes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Unit {
+pub enum IndexUnit {
     /// Bytes, the default.
     Byte,
     /// Bits, since Redis 7.
@@ -47,7 +47,7 @@ pub fn count(bytes: &[u8]) -> u64 {
 }
 
 /// Counts the set bits in an inclusive range (BITCOUNT). Negative indexes count from the end.
-pub fn count_range(bytes: &[u8], start: i64, end: i64, unit: Unit) -> u64 {
+pub fn count_range(bytes: &[u8], start: i64, end: i64, unit: IndexUnit) -> u64 {
     // Two negative indexes in reverse order give an empty range, even if both lie before the start of the string.
     if start < 0 && end < 0 && start > end {
         return 0;
@@ -58,7 +58,7 @@ pub fn count_range(bytes: &[u8], start: i64, end: i64, unit: Unit) -> u64 {
 /// Finds the first bit equal to `bit` in an inclusive range (BITPOS). Negative indexes count from the end. Without
 /// `end`, the string is treated as zero-padded, unless the range from `start` is empty. Returns the position from the
 /// start of the string, or -1.
-pub fn position(bytes: &[u8], bit: bool, start: i64, end: Option<i64>, unit: Unit) -> i64 {
+pub fn position(bytes: &[u8], bit: bool, start: i64, end: Option<i64>, unit: IndexUnit) -> i64 {
     let Some((first, last)) = resolve(bytes, start, end.unwrap_or(-1), unit) else {
         return -1;
     };
@@ -70,10 +70,10 @@ pub fn position(bytes: &[u8], bit: bool, start: i64, end: Option<i64>, unit: Uni
 }
 
 /// Converts command indexes to the first and last bit of the range. Returns `None` if the range is empty.
-fn resolve(bytes: &[u8], start: i64, end: i64, unit: Unit) -> Option<(u64, u64)> {
+fn resolve(bytes: &[u8], start: i64, end: i64, unit: IndexUnit) -> Option<(u64, u64)> {
     let scale = match unit {
-        Unit::Byte => 1,
-        Unit::Bit => 8,
+        IndexUnit::Byte => 1,
+        IndexUnit::Bit => 8,
     };
     let total = bytes.len() as i64 * scale;
     let from_end = |index: i64| if index < 0 { (total + index).max(0) } else { index };
@@ -84,8 +84,8 @@ fn resolve(bytes: &[u8], start: i64, end: i64, unit: Unit) -> Option<(u64, u64)>
     }
     let (first, last) = (first as u64, last as u64);
     Some(match unit {
-        Unit::Byte => (first * 8, last * 8 + 7),
-        Unit::Bit => (first, last),
+        IndexUnit::Byte => (first * 8, last * 8 + 7),
+        IndexUnit::Bit => (first, last),
     })
 }
 
@@ -273,22 +273,22 @@ mod tests {
     fn the_bitcount_page() {
         let text = b"foobar";
         assert_eq!(count(text), 26);
-        assert_eq!(count_range(text, 0, 0, Unit::Byte), 4);
-        assert_eq!(count_range(text, 1, 1, Unit::Byte), 6);
-        assert_eq!(count_range(text, 5, 30, Unit::Bit), 17);
-        assert_eq!(count_range(text, -1, -3, Unit::Byte), 0);
-        assert_eq!(count_range(text, i64::MIN, i64::MAX, Unit::Bit), 26);
+        assert_eq!(count_range(text, 0, 0, IndexUnit::Byte), 4);
+        assert_eq!(count_range(text, 1, 1, IndexUnit::Byte), 6);
+        assert_eq!(count_range(text, 5, 30, IndexUnit::Bit), 17);
+        assert_eq!(count_range(text, -1, -3, IndexUnit::Byte), 0);
+        assert_eq!(count_range(text, i64::MIN, i64::MAX, IndexUnit::Bit), 26);
     }
 
     #[test]
     fn the_bitpos_page() {
-        assert_eq!(position(b"\xff\xf0\x00", false, 0, None, Unit::Byte), 12);
-        assert_eq!(position(b"\x00\xff\xf0", true, 2, Some(-1), Unit::Byte), 16);
-        assert_eq!(position(b"\x00\xff\xf0", true, 7, Some(15), Unit::Bit), 8);
-        assert_eq!(position(b"\xff\xff\xff", false, 0, None, Unit::Byte), 24);
-        assert_eq!(position(b"\xff\xff\xff", false, 0, Some(-1), Unit::Byte), -1);
-        assert_eq!(position(b"\x00", true, 0, None, Unit::Byte), -1);
-        assert_eq!(position(b"", false, 0, None, Unit::Byte), -1);
+        assert_eq!(position(b"\xff\xf0\x00", false, 0, None, IndexUnit::Byte), 12);
+        assert_eq!(position(b"\x00\xff\xf0", true, 2, Some(-1), IndexUnit::Byte), 16);
+        assert_eq!(position(b"\x00\xff\xf0", true, 7, Some(15), IndexUnit::Bit), 8);
+        assert_eq!(position(b"\xff\xff\xff", false, 0, None, IndexUnit::Byte), 24);
+        assert_eq!(position(b"\xff\xff\xff", false, 0, Some(-1), IndexUnit::Byte), -1);
+        assert_eq!(position(b"\x00", true, 0, None, IndexUnit::Byte), -1);
+        assert_eq!(position(b"", false, 0, None, IndexUnit::Byte), -1);
     }
 
     #[test]
@@ -319,10 +319,10 @@ mod tests {
             let (first, last) = (a.min(b), a.max(b));
             let range = &all[first..=last];
             prop_assert_eq!(count(&bytes), all.iter().filter(|bit| **bit).count() as u64);
-            let counted = count_range(&bytes, first as i64, last as i64, Unit::Bit);
+            let counted = count_range(&bytes, first as i64, last as i64, IndexUnit::Bit);
             prop_assert_eq!(counted, range.iter().filter(|bit| **bit).count() as u64);
             let found = range.iter().position(|other| *other == bit).map_or(-1, |at| (first + at) as i64);
-            prop_assert_eq!(position(&bytes, bit, first as i64, Some(last as i64), Unit::Bit), found);
+            prop_assert_eq!(position(&bytes, bit, first as i64, Some(last as i64), IndexUnit::Bit), found);
         }
 
         #[test]

@@ -22,11 +22,11 @@ pub use text::raw_string;
 use rand::rngs::SmallRng;
 
 use crate::access::AccessPolicy;
-use crate::effects::{Class, Effects, Event, Garbage, Gone, Removal};
+use crate::effects::{Class, Effects, Event, Garbage, Removal, RemovalCause};
 use crate::encoding::entry::Entry;
 use crate::encoding::table::Pos;
 use crate::keyspace::{Db, KeyHash, Keyspace, Locked, Shard};
-use crate::snapshot::{self, Cut};
+use crate::snapshot::{self, SnapshotCut};
 use crate::value::{Kind, Value, ValueMut};
 
 /// The key holds a value of another type.
@@ -151,13 +151,13 @@ impl<'a, 'k> Data<'a, 'k> {
             OnExpired::Ignore => Some((s, pos)),
             OnExpired::Hide => None,
             OnExpired::Remove => {
-                self.remove_silently(db, s, pos, Gone::Expired, key);
+                self.remove_silently(db, s, pos, RemovalCause::Expired, key);
                 None
             }
         }
     }
 
-    fn remove_silently(&mut self, db: u32, s: u16, pos: Pos, why: Gone, key: &[u8]) {
+    fn remove_silently(&mut self, db: u32, s: u16, pos: Pos, why: RemovalCause, key: &[u8]) {
         let keyspace = self.keyspace();
         let shard = self.locked.shard(s);
         keep_state(shard, db, pos);
@@ -172,9 +172,9 @@ impl<'a, 'k> Data<'a, 'k> {
         });
         note_touched(self.effects, db, key);
         match why {
-            Gone::Expired => self.effects.event(db, Event::EXPIRED, key),
-            Gone::Evicted => self.effects.event(db, Event::EVICTED, key),
-            Gone::Emptied => self.tell_emptied(db, key),
+            RemovalCause::Expired => self.effects.event(db, Event::EXPIRED, key),
+            RemovalCause::Evicted => self.effects.event(db, Event::EVICTED, key),
+            RemovalCause::Emptied => self.tell_emptied(db, key),
         }
     }
 
@@ -293,7 +293,7 @@ impl<'a, 'k> Data<'a, 'k> {
         if let Some(big) = ValueMut::of(&mut value).into_undoable_open()
             && let Some(origin) = big.origin()
         {
-            Cut::of(origin).moved(origin.id, db, key);
+            SnapshotCut::of(origin).moved(origin.id, db, key);
         }
         let (s, pos) = self.insert_entry(db, key, value, expire_at_ms);
         if let Some(old_kind) = old_kind {
@@ -371,7 +371,7 @@ impl<'a, 'k> Data<'a, 'k> {
         if volatile_only && self.entry(s, pos).expire_at_ms().is_none() {
             return false;
         }
-        self.remove_silently(self.db, s, pos, Gone::Evicted, key);
+        self.remove_silently(self.db, s, pos, RemovalCause::Evicted, key);
         true
     }
 
@@ -396,7 +396,7 @@ impl<'a, 'k> Data<'a, 'k> {
             if self.keyspace().hidden.has(&key) {
                 break;
             }
-            self.remove_silently(db, s, pos, Gone::Expired, &key);
+            self.remove_silently(db, s, pos, RemovalCause::Expired, &key);
         }
         let fields = &self.locked.shard(s).dbs[db as usize].fields;
         let key: Option<Box<[u8]>> = fields.due(now_ms, 1).next().map(Into::into);
@@ -454,7 +454,7 @@ fn discard(effects: &mut Effects, mut value: Value) {
     if let Some(big) = ValueMut::of(&mut value).into_undoable_open()
         && let Some(origin) = big.origin().cloned()
     {
-        return Cut::of(&origin).removed(&origin, value);
+        return SnapshotCut::of(&origin).removed(&origin, value);
     }
     if value.free_effort() > MAX_INLINE_FREE_EFFORT
         || matches!(&value, Value::Heap(h) if h.as_slice().len() > 1 << 20)

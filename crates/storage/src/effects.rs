@@ -67,7 +67,7 @@ pub struct KeyEvent {
 
 /// The reason a key was removed without an explicit command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Gone {
+pub enum RemovalCause {
     /// The key expired.
     Expired,
     /// The key was evicted to free memory.
@@ -84,7 +84,7 @@ pub struct Removal {
     /// The key.
     pub key: Box<[u8]>,
     /// The reason for the removal.
-    pub why: Gone,
+    pub why: RemovalCause,
 }
 
 /// Expired hash fields. Logged as an HDEL before the command that triggered their removal.
@@ -104,7 +104,7 @@ pub enum Garbage {
     /// One value.
     Value(Value),
     /// All keys of one database in one shard.
-    Table(crate::encoding::table::Table),
+    Table(crate::encoding::table::KeyTable),
 }
 
 impl Garbage {

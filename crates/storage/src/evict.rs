@@ -11,7 +11,7 @@ use crate::keyspace::Keyspace;
 /// `maxmemory-policy`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs)]
-pub enum Policy {
+pub enum EvictionPolicy {
     NoEviction,
     AllKeysLru,
     AllKeysLfu,
@@ -22,7 +22,7 @@ pub enum Policy {
     VolatileTtl,
 }
 
-impl Policy {
+impl EvictionPolicy {
     /// Returns `true` if only keys with an expiry may be evicted.
     pub const fn volatile_only(self) -> bool {
         match self {
@@ -39,7 +39,7 @@ impl Policy {
 
 /// An eviction candidate. Higher scores are evicted first.
 #[derive(Clone, Debug)]
-pub struct Candidate {
+pub struct EvictionCandidate {
     /// Score: idle ms, or 255 - frequency, or closeness of the expiry.
     pub score: u64,
     /// Database.
@@ -56,7 +56,7 @@ const MAX_RANDOM_PROBES: usize = 64;
 #[derive(Debug, Default)]
 pub struct Pool {
     /// Candidates in ascending order of score.
-    best: Vec<Candidate>,
+    best: Vec<EvictionCandidate>,
 }
 
 impl Pool {
@@ -65,13 +65,13 @@ impl Pool {
     pub fn choose(
         &mut self,
         keyspace: &Keyspace,
-        policy: Policy,
+        policy: EvictionPolicy,
         samples: usize,
         lfu_decay_minutes: u32,
         now_ms: i64,
         rng: &mut impl Rng,
-    ) -> Option<Candidate> {
-        if policy == Policy::NoEviction {
+    ) -> Option<EvictionCandidate> {
+        if policy == EvictionPolicy::NoEviction {
             return None;
         }
         let shards = keyspace.shard_count();
@@ -97,7 +97,7 @@ impl Pool {
         &mut self,
         keyspace: &Keyspace,
         shard: u16,
-        policy: Policy,
+        policy: EvictionPolicy,
         lfu_decay_minutes: u32,
         now_ms: i64,
         rng: &mut impl Rng,
@@ -110,14 +110,20 @@ impl Pool {
             };
             found += 1;
             let score = match policy {
-                Policy::AllKeysLru | Policy::VolatileLru => access::lru_idle_ms(entry.access(), now_ms),
-                Policy::AllKeysLfu | Policy::VolatileLfu => {
+                EvictionPolicy::AllKeysLru | EvictionPolicy::VolatileLru => {
+                    access::lru_idle_ms(entry.access(), now_ms)
+                }
+                EvictionPolicy::AllKeysLfu | EvictionPolicy::VolatileLfu => {
                     255 - u64::from(access::lfu_counter(entry.access(), now_ms, lfu_decay_minutes))
                 }
-                Policy::VolatileTtl => u64::MAX - entry.expire_at_ms().unwrap_or(i64::MAX).max(0) as u64,
-                Policy::AllKeysRandom | Policy::VolatileRandom | Policy::NoEviction => rng.random(),
+                EvictionPolicy::VolatileTtl => {
+                    u64::MAX - entry.expire_at_ms().unwrap_or(i64::MAX).max(0) as u64
+                }
+                EvictionPolicy::AllKeysRandom
+                | EvictionPolicy::VolatileRandom
+                | EvictionPolicy::NoEviction => rng.random(),
             };
-            self.offer(Candidate {
+            self.offer(EvictionCandidate {
                 score,
                 db: db as u32,
                 key: entry.key().into(),
@@ -126,7 +132,7 @@ impl Pool {
         found
     }
 
-    fn offer(&mut self, c: Candidate) {
+    fn offer(&mut self, c: EvictionCandidate) {
         if self.best.iter().any(|b| b.db == c.db && b.key == c.key) {
             return;
         }

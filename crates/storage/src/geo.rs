@@ -42,12 +42,12 @@ impl Point {
 
     /// Returns the score under which GEOADD stores the point.
     pub fn score(self) -> f64 {
-        Cell::at(self, MAX_STEP, LATITUDE_LIMIT).bits() as f64
+        GeoCell::at(self, MAX_STEP, LATITUDE_LIMIT).bits() as f64
     }
 
     /// Decodes a score to the center of its cell, which is the stored point's effective position.
     pub fn from_score(score: f64) -> Point {
-        let area = Cell::from_bits(score as u64, MAX_STEP).area();
+        let area = GeoCell::from_bits(score as u64, MAX_STEP).area();
         let middle = |(min, max): (f64, f64), limit: f64| ((min + max) / 2.0).clamp(-limit, limit);
         Point {
             longitude: middle(area.longitude, LONGITUDE_LIMIT),
@@ -59,7 +59,7 @@ impl Point {
     /// bits only: the last character is always `0`.
     pub fn geohash(self) -> [u8; 11] {
         const ALPHABET: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
-        let bits = Cell::at(self, MAX_STEP, 90.0).bits();
+        let bits = GeoCell::at(self, MAX_STEP, 90.0).bits();
         std::array::from_fn(|n| match n {
             10 => ALPHABET[0],
             _ => ALPHABET[(bits >> (47 - 5 * n)) as usize & 31],
@@ -89,7 +89,7 @@ pub(crate) fn degrees(radians: f64) -> f64 {
 
 /// A unit of length.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Unit {
+pub enum DistanceUnit {
     /// `m`
     Metres,
     /// `km`
@@ -100,15 +100,15 @@ pub enum Unit {
     Miles,
 }
 
-impl Unit {
+impl DistanceUnit {
     /// Parses a unit in any case; `None` if Redis would answer `ERR unsupported unit provided. please use M, KM,
     /// FT, MI`.
-    pub fn parse(text: &[u8]) -> Option<Unit> {
+    pub fn parse(text: &[u8]) -> Option<DistanceUnit> {
         let units = [
-            ("m", Unit::Metres),
-            ("km", Unit::Kilometres),
-            ("ft", Unit::Feet),
-            ("mi", Unit::Miles),
+            ("m", DistanceUnit::Metres),
+            ("km", DistanceUnit::Kilometres),
+            ("ft", DistanceUnit::Feet),
+            ("mi", DistanceUnit::Miles),
         ];
         units
             .into_iter()
@@ -119,17 +119,17 @@ impl Unit {
     /// Returns the length of the unit in metres.
     pub fn metres(self) -> f64 {
         match self {
-            Unit::Metres => 1.0,
-            Unit::Kilometres => 1000.0,
-            Unit::Feet => 0.3048,
-            Unit::Miles => 1609.34,
+            DistanceUnit::Metres => 1.0,
+            DistanceUnit::Kilometres => 1000.0,
+            DistanceUnit::Feet => 0.3048,
+            DistanceUnit::Miles => 1609.34,
         }
     }
 }
 
 /// The area of a search, around a centre.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub enum Shape {
+pub enum GeoShape {
     /// BYRADIUS: all points within a distance.
     Radius {
         /// The distance in metres.
@@ -144,15 +144,15 @@ pub enum Shape {
     },
 }
 
-impl Shape {
+impl GeoShape {
     /// Returns the distance in metres of `point` from `centre` if it lies in the shape, edges included.
     pub fn distance_within(self, centre: Point, point: Point) -> Option<f64> {
         match self {
-            Shape::Radius { metres } => {
+            GeoShape::Radius { metres } => {
                 let distance = centre.distance_m(point);
                 (distance <= metres).then_some(distance)
             }
-            Shape::Box { width_m, height_m } => {
+            GeoShape::Box { width_m, height_m } => {
                 let north = EARTH_RADIUS_M * (radians(point.latitude) - radians(centre.latitude)).abs();
                 if north > height_m / 2.0 {
                     return None;
@@ -187,7 +187,7 @@ pub fn format_distance(distance: f64) -> String {
 
 /// A cell of the grid that halves the map `step` times each way.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Cell {
+pub(crate) struct GeoCell {
     /// Column from the west.
     pub lon: u32,
     /// Row from the south.
@@ -198,27 +198,27 @@ pub(crate) struct Cell {
 
 /// A cell's bounds in degrees, as (min, max).
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Area {
+pub(crate) struct CellBounds {
     pub longitude: (f64, f64),
     pub latitude: (f64, f64),
 }
 
-impl Cell {
+impl GeoCell {
     /// Returns the cell containing `point` on a map that extends to `latitude_limit`. A point exactly on the north or
     /// east edge maps to one row or column past the last, as in Redis.
-    pub fn at(point: Point, step: u32, latitude_limit: f64) -> Cell {
+    pub fn at(point: Point, step: u32, latitude_limit: f64) -> GeoCell {
         let cells = (1u64 << step) as f64;
         let index = |degrees: f64, limit: f64| ((degrees + limit) / (2.0 * limit) * cells) as u32;
         let lon = index(point.longitude, LONGITUDE_LIMIT);
-        Cell {
+        GeoCell {
             lon,
             lat: index(point.latitude, latitude_limit),
             step,
         }
     }
 
-    pub fn from_bits(bits: u64, step: u32) -> Cell {
-        Cell {
+    pub fn from_bits(bits: u64, step: u32) -> GeoCell {
+        GeoCell {
             lon: even_bits(bits >> 1),
             lat: even_bits(bits),
             step,
@@ -231,13 +231,13 @@ impl Cell {
     }
 
     /// Returns the cell's bounds in degrees.
-    pub fn area(self) -> Area {
+    pub fn area(self) -> CellBounds {
         let cells = (1u64 << self.step) as f64;
         let edges = |index: u32, limit: f64| {
             let edge = |index: u64| -limit + index as f64 / cells * (2.0 * limit);
             (edge(u64::from(index)), edge(u64::from(index) + 1))
         };
-        Area {
+        CellBounds {
             longitude: edges(self.lon, LONGITUDE_LIMIT),
             latitude: edges(self.lat, LATITUDE_LIMIT),
         }
@@ -245,7 +245,7 @@ impl Cell {
 
     /// Returns the cell `east` columns and `north` rows away, wrapping at the map's edges. A coordinate with a zero
     /// offset is unchanged, even if it lies past the edge.
-    pub fn moved(self, east: i32, north: i32) -> Cell {
+    pub fn moved(self, east: i32, north: i32) -> GeoCell {
         let mask = (1u32 << self.step) - 1;
         let moved = |index: u32, by: i32| {
             if by == 0 {
@@ -254,7 +254,7 @@ impl Cell {
                 index.wrapping_add_signed(by) & mask
             }
         };
-        Cell {
+        GeoCell {
             lon: moved(self.lon, east),
             lat: moved(self.lat, north),
             ..self
@@ -304,7 +304,7 @@ mod tests {
         assert_eq!(&catania.geohash(), b"sqdtr74hyu0");
         assert_eq!(format_distance(palermo.distance_m(catania)), "166274.1516");
         assert_eq!(
-            format_distance(palermo.distance_m(catania) / Unit::Miles.metres()),
+            format_distance(palermo.distance_m(catania) / DistanceUnit::Miles.metres()),
             "103.3182"
         );
     }
@@ -318,14 +318,14 @@ mod tests {
             let Point { longitude, latitude } = Point::from_score(score);
             assert!(Point::new(longitude, latitude).is_some(), "{score}");
         }
-        assert_eq!(Unit::parse(b"KM"), Some(Unit::Kilometres));
-        assert_eq!(Unit::parse(b"metres"), None);
+        assert_eq!(DistanceUnit::parse(b"KM"), Some(DistanceUnit::Kilometres));
+        assert_eq!(DistanceUnit::parse(b"metres"), None);
     }
 
     proptest! {
         #[test]
         fn a_score_stays_its_own(bits in 0u64..1 << 52) {
-            prop_assert_eq!(Cell::from_bits(bits, MAX_STEP).bits(), bits);
+            prop_assert_eq!(GeoCell::from_bits(bits, MAX_STEP).bits(), bits);
             prop_assert_eq!(Point::from_score(bits as f64).score(), bits as f64);
         }
 

@@ -12,7 +12,9 @@
 //!
 //! Source: the replies of Redis 7.0.15, including their order.
 
-use crate::geo::{Area, Cell, EARTH_RADIUS_M, LATITUDE_LIMIT, MAX_STEP, Point, Shape, degrees, radians};
+use crate::geo::{
+    CellBounds, EARTH_RADIUS_M, GeoCell, GeoShape, LATITUDE_LIMIT, MAX_STEP, Point, degrees, radians,
+};
 
 /// Half the length of the equator on the Web Mercator map, in metres.
 const MERCATOR_MAX_M: f64 = 20_037_726.37;
@@ -32,7 +34,7 @@ const NEIGHBOURS: [(i32, i32); 9] = [
 
 /// Scores from `min` up to but not including `max`.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct ScoreRange {
+pub struct GeohashRange {
     /// First score.
     pub min: f64,
     /// Exclusive upper bound.
@@ -40,18 +42,18 @@ pub struct ScoreRange {
 }
 
 /// Returns non-overlapping score ranges that cover all points of `shape` around `centre`. They also cover other points,
-/// so the caller filters with [`Shape::distance_within`].
-pub fn ranges(shape: Shape, centre: Point) -> Vec<ScoreRange> {
+/// so the caller filters with [`GeoShape::distance_within`].
+pub fn ranges(shape: GeoShape, centre: Point) -> Vec<GeohashRange> {
     let bounds = bounding_box(shape, centre);
     let radius = match shape {
-        Shape::Radius { metres } => metres,
-        Shape::Box { width_m, height_m } => (width_m * width_m / 4.0 + height_m * height_m / 4.0).sqrt(),
+        GeoShape::Radius { metres } => metres,
+        GeoShape::Box { width_m, height_m } => (width_m * width_m / 4.0 + height_m * height_m / 4.0).sqrt(),
     };
     let mut step = estimate_step(radius, centre.latitude);
-    if step > 1 && !covers(Cell::at(centre, step, LATITUDE_LIMIT), bounds) {
+    if step > 1 && !covers(GeoCell::at(centre, step, LATITUDE_LIMIT), bounds) {
         step -= 1;
     }
-    let cell = Cell::at(centre, step, LATITUDE_LIMIT);
+    let cell = GeoCell::at(centre, step, LATITUDE_LIMIT);
     let area = cell.area();
     // Skip the neighbors on any side where the center cell already covers the shape. On the coarsest grid, opposite
     // neighbors are the same cell.
@@ -81,11 +83,11 @@ const BOX_CELLS: u64 = 16;
 
 /// Returns non-overlapping score ranges that cover the box with the given south-west and north-east corners. They also
 /// cover points outside it.
-pub fn ranges_of_box(low: Point, high: Point) -> Vec<ScoreRange> {
+pub fn ranges_of_box(low: Point, high: Point) -> Vec<GeohashRange> {
     let corners = |step| {
         (
-            Cell::at(low, step, LATITUDE_LIMIT),
-            Cell::at(high, step, LATITUDE_LIMIT),
+            GeoCell::at(low, step, LATITUDE_LIMIT),
+            GeoCell::at(high, step, LATITUDE_LIMIT),
         )
     };
     let span = |from: u32, to: u32| u64::from(to.saturating_sub(from)) + 1;
@@ -102,25 +104,25 @@ pub fn ranges_of_box(low: Point, high: Point) -> Vec<ScoreRange> {
     // A corner exactly on the map's edge falls past the last cell, where there are no points.
     let last = (1u32 << step) - 1;
     (low.lat.min(last)..=high.lat.min(last))
-        .flat_map(|lat| (low.lon.min(last)..=high.lon.min(last)).map(move |lon| Cell { lon, lat, step }))
+        .flat_map(|lat| (low.lon.min(last)..=high.lon.min(last)).map(move |lon| GeoCell { lon, lat, step }))
         .map(score_range)
         .collect()
 }
 
-fn score_range(cell: Cell) -> ScoreRange {
+fn score_range(cell: GeoCell) -> GeohashRange {
     let shift = 2 * (MAX_STEP - cell.step);
     let bits = cell.bits();
-    ScoreRange {
+    GeohashRange {
         min: (bits << shift) as f64,
         max: ((bits + 1) << shift) as f64,
     }
 }
 
 /// Returns the shape's axis-aligned bounding box in degrees. It may extend beyond the map.
-fn bounding_box(shape: Shape, centre: Point) -> Area {
+fn bounding_box(shape: GeoShape, centre: Point) -> CellBounds {
     let (east_m, north_m) = match shape {
-        Shape::Radius { metres } => (metres, metres),
-        Shape::Box { width_m, height_m } => (width_m / 2.0, height_m / 2.0),
+        GeoShape::Radius { metres } => (metres, metres),
+        GeoShape::Box { width_m, height_m } => (width_m / 2.0, height_m / 2.0),
     };
     let lat = degrees(north_m / EARTH_RADIUS_M);
     // The edge nearer to the pole spans more degrees.
@@ -130,7 +132,7 @@ fn bounding_box(shape: Shape, centre: Point) -> Area {
         centre.latitude + lat
     };
     let lon = degrees(east_m / EARTH_RADIUS_M / radians(widest).cos());
-    Area {
+    CellBounds {
         longitude: (centre.longitude - lon, centre.longitude + lon),
         latitude: (centre.latitude - lat, centre.latitude + lat),
     }
@@ -160,7 +162,7 @@ fn estimate_step(radius_m: f64, latitude: f64) -> u32 {
 }
 
 /// Returns `true` if the cell's neighbors cover the box on all sides.
-fn covers(cell: Cell, bounds: Area) -> bool {
+fn covers(cell: GeoCell, bounds: CellBounds) -> bool {
     cell.moved(0, 1).area().latitude.1 >= bounds.latitude.1
         && cell.moved(0, -1).area().latitude.0 <= bounds.latitude.0
         && cell.moved(1, 0).area().longitude.1 >= bounds.longitude.1
@@ -172,20 +174,20 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn holds(ranges: &[ScoreRange], score: f64) -> bool {
+    fn holds(ranges: &[GeohashRange], score: f64) -> bool {
         ranges.iter().any(|range| (range.min..range.max).contains(&score))
     }
 
     #[test]
     fn extremes() {
         let centre = Point::new(0.0, 0.0).unwrap();
-        assert_eq!(ranges(Shape::Radius { metres: 1e9 }, centre).len(), 4);
-        assert!(!ranges(Shape::Radius { metres: 0.0 }, centre).is_empty());
-        assert!(!ranges(Shape::Radius { metres: 1e-300 }, centre).is_empty());
+        assert_eq!(ranges(GeoShape::Radius { metres: 1e9 }, centre).len(), 4);
+        assert!(!ranges(GeoShape::Radius { metres: 0.0 }, centre).is_empty());
+        assert!(!ranges(GeoShape::Radius { metres: 1e-300 }, centre).is_empty());
         let corner = Point::new(180.0, LATITUDE_LIMIT).unwrap();
         assert!(
             !ranges(
-                Shape::Box {
+                GeoShape::Box {
                     width_m: 1.0,
                     height_m: 1e6
                 },
@@ -208,9 +210,9 @@ mod tests {
         ) {
             let centre = Point { longitude, latitude };
             let shape = if square {
-                Shape::Box { width_m: 2.0 * metres, height_m: metres }
+                GeoShape::Box { width_m: 2.0 * metres, height_m: metres }
             } else {
-                Shape::Radius { metres }
+                GeoShape::Radius { metres }
             };
             let degree_m = radians(1.0) * EARTH_RADIUS_M;
             let point = Point {
@@ -253,7 +255,7 @@ mod tests {
             latitude in -85.05..85.05f64,
             metres in 0.0..3e7f64,
         ) {
-            let mut all = ranges(Shape::Radius { metres }, Point { longitude, latitude });
+            let mut all = ranges(GeoShape::Radius { metres }, Point { longitude, latitude });
             prop_assert!(!all.is_empty() && all.len() <= 9);
             all.sort_by(|a, b| a.min.total_cmp(&b.min));
             prop_assert!(all.windows(2).all(|pair| pair[0].max <= pair[1].min));

@@ -293,9 +293,9 @@ fn raise(hll: &mut Vec<u8>, index: usize, value: u8, sparse_max_bytes: usize) ->
     let changed = match encoding(hll)? {
         Encoding::Dense => raise_dense(&mut hll[HEADER_LEN..], index, value),
         Encoding::Sparse => match hllsparse::raise(hll, index, value, sparse_max_bytes)? {
-            hllsparse::Raised::No => false,
-            hllsparse::Raised::Yes => true,
-            hllsparse::Raised::TooLarge => {
+            hllsparse::RaiseOutcome::No => false,
+            hllsparse::RaiseOutcome::Yes => true,
+            hllsparse::RaiseOutcome::TooLarge => {
                 to_dense(hll)?;
                 raise_dense(&mut hll[HEADER_LEN..], index, value)
             }

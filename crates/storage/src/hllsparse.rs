@@ -26,7 +26,7 @@ const JOIN_SCAN: usize = 5;
 
 /// Consecutive registers with the same value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Run {
+pub(crate) struct RegisterRun {
     pub value: u8,
     /// Number of registers.
     pub len: u16,
@@ -34,7 +34,7 @@ pub(crate) struct Run {
 
 /// The outcome of [`raise`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Raised {
+pub(crate) enum RaiseOutcome {
     /// The register was already at least as high.
     No,
     /// The register was raised.
@@ -44,24 +44,24 @@ pub(crate) enum Raised {
 }
 
 /// Decodes the run at the start of `bytes`; returns its length in bytes too, or `None` if there is none.
-fn first_run(bytes: &[u8]) -> Option<(Run, usize)> {
+fn first_run(bytes: &[u8]) -> Option<(RegisterRun, usize)> {
     match *bytes {
         [byte, ..] if byte & 0x80 != 0 => Some((
-            Run {
+            RegisterRun {
                 value: (byte >> 2 & 31) + 1,
                 len: u16::from(byte & 3) + 1,
             },
             1,
         )),
         [high, low, ..] if high & 0x40 != 0 => Some((
-            Run {
+            RegisterRun {
                 value: 0,
                 len: (u16::from(high & 0x3f) << 8 | u16::from(low)) + 1,
             },
             2,
         )),
         [byte, ..] if byte & 0x40 == 0 => Some((
-            Run {
+            RegisterRun {
                 value: 0,
                 len: u16::from(byte) + 1,
             },
@@ -71,7 +71,7 @@ fn first_run(bytes: &[u8]) -> Option<(Run, usize)> {
     }
 }
 
-impl Run {
+impl RegisterRun {
     /// Appends the run, unless it is empty.
     fn push_to(self, out: &mut Vec<u8>) {
         let Some(last) = self.len.checked_sub(1) else {
@@ -93,7 +93,7 @@ impl Run {
 /// # Errors
 /// Returns an error unless the runs cover all registers exactly. `f` is never called for a run that extends past the
 /// last register.
-pub(crate) fn each_run(body: &[u8], mut f: impl FnMut(usize, Run)) -> Result<(), HllError> {
+pub(crate) fn each_run(body: &[u8], mut f: impl FnMut(usize, RegisterRun)) -> Result<(), HllError> {
     let mut rest = body;
     let mut first = 0;
     while !rest.is_empty() {
@@ -118,9 +118,9 @@ pub(crate) fn describe(body: &[u8]) -> Result<String, HllError> {
     let mut parts = Vec::new();
     each_run(body, |_, run| {
         parts.push(match run {
-            Run { value: 0, len } if len > MAX_SHORT_ZEROS => format!("Z:{len}"),
-            Run { value: 0, len } => format!("z:{len}"),
-            Run { value, len } => format!("v:{value},{len}"),
+            RegisterRun { value: 0, len } if len > MAX_SHORT_ZEROS => format!("Z:{len}"),
+            RegisterRun { value: 0, len } => format!("z:{len}"),
+            RegisterRun { value, len } => format!("v:{value},{len}"),
         });
     })?;
     Ok(parts.join(" "))
@@ -136,11 +136,11 @@ pub(crate) fn raise(
     index: usize,
     value: u8,
     max_bytes: usize,
-) -> Result<Raised, HllError> {
+) -> Result<RaiseOutcome, HllError> {
     if value > MAX_VALUE {
-        return Ok(Raised::TooLarge);
+        return Ok(RaiseOutcome::TooLarge);
     }
-    let Found {
+    let RunPosition {
         at,
         before,
         first,
@@ -148,42 +148,42 @@ pub(crate) fn raise(
         bytes,
     } = find(hll, index)?;
     if run.value >= value {
-        return Ok(Raised::No);
+        return Ok(RaiseOutcome::No);
     }
     let left = (index - first) as u16;
     let right = run.len - 1 - left;
     let mut runs = Vec::with_capacity(5);
-    Run { len: left, ..run }.push_to(&mut runs);
-    Run { value, len: 1 }.push_to(&mut runs);
-    Run { len: right, ..run }.push_to(&mut runs);
+    RegisterRun { len: left, ..run }.push_to(&mut runs);
+    RegisterRun { value, len: 1 }.push_to(&mut runs);
+    RegisterRun { len: right, ..run }.push_to(&mut runs);
     if runs.len() > bytes && hll.len() + runs.len() - bytes > max_bytes {
-        return Ok(Raised::TooLarge);
+        return Ok(RaiseOutcome::TooLarge);
     }
     hll.splice(at..at + bytes, runs);
     join(hll, before);
-    Ok(Raised::Yes)
+    Ok(RaiseOutcome::Yes)
 }
 
 /// The run that holds a register.
-struct Found {
+struct RunPosition {
     /// Byte offset of the run.
     at: usize,
     /// Byte offset of the previous run, or of this run if it is the first.
     before: usize,
     /// Index of its first register.
     first: usize,
-    run: Run,
+    run: RegisterRun,
     /// Its length in bytes.
     bytes: usize,
 }
 
-fn find(hll: &[u8], index: usize) -> Result<Found, HllError> {
+fn find(hll: &[u8], index: usize) -> Result<RunPosition, HllError> {
     let (mut at, mut before, mut first) = (HEADER_LEN, HEADER_LEN, 0);
     loop {
         let (run, bytes) = first_run(&hll[at..]).ok_or(HllError::Corrupted)?;
         let next = first + usize::from(run.len);
         if index < next {
-            return Ok(Found {
+            return Ok(RunPosition {
                 at,
                 before,
                 first,
@@ -205,7 +205,7 @@ fn join(hll: &mut Vec<u8>, mut at: usize) {
         match next {
             Some(next) if run.value > 0 && next.value == run.value && run.len + next.len <= MAX_VALUE_RUN => {
                 let mut joined = Vec::with_capacity(1);
-                Run {
+                RegisterRun {
                     len: run.len + next.len,
                     ..run
                 }
@@ -241,21 +241,25 @@ mod tests {
             (1, 5, "v:3,1 v:5,1 v:3,3 Z:95 v:3,1 Z:16283"),
             (16383, 32, "v:3,1 v:5,1 v:3,3 Z:95 v:3,1 Z:16282 v:32,1"),
         ] {
-            assert_eq!(raise(&mut hll, index, value, 3000), Ok(Raised::Yes), "{index}");
+            assert_eq!(
+                raise(&mut hll, index, value, 3000),
+                Ok(RaiseOutcome::Yes),
+                "{index}"
+            );
             assert_eq!(text(&hll), after, "{index}");
         }
-        assert_eq!(raise(&mut hll, 16383, 32, 3000), Ok(Raised::No));
-        assert_eq!(raise(&mut hll, 16383, 33, 3000), Ok(Raised::TooLarge));
+        assert_eq!(raise(&mut hll, 16383, 32, 3000), Ok(RaiseOutcome::No));
+        assert_eq!(raise(&mut hll, 16383, 33, 3000), Ok(RaiseOutcome::TooLarge));
     }
 
     #[test]
     fn grows_no_further_than_allowed() {
         let mut hll = new_sparse();
-        assert_eq!(raise(&mut hll, 100, 1, 20), Ok(Raised::TooLarge));
+        assert_eq!(raise(&mut hll, 100, 1, 20), Ok(RaiseOutcome::TooLarge));
         assert_eq!(hll, new_sparse());
-        assert_eq!(raise(&mut hll, 100, 1, 21), Ok(Raised::Yes));
+        assert_eq!(raise(&mut hll, 100, 1, 21), Ok(RaiseOutcome::Yes));
         assert_eq!(hll.len(), 21);
-        assert_eq!(raise(&mut hll, 100, 2, 0), Ok(Raised::Yes));
+        assert_eq!(raise(&mut hll, 100, 2, 0), Ok(RaiseOutcome::Yes));
     }
 
     proptest! {
@@ -267,7 +271,7 @@ mod tests {
             let mut hll = new_sparse();
             let mut naive = vec![0u8; REGISTERS];
             for (index, value) in steps {
-                let expected = if naive[base + index] < value { Raised::Yes } else { Raised::No };
+                let expected = if naive[base + index] < value { RaiseOutcome::Yes } else { RaiseOutcome::No };
                 prop_assert_eq!(raise(&mut hll, base + index, value, 20_000), Ok(expected));
                 naive[base + index] = naive[base + index].max(value);
             }

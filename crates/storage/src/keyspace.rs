@@ -20,13 +20,13 @@ pub use hidden::Hidden;
 pub use locks::{Extender, Locked, ShardSet};
 use parking_lot::Mutex;
 pub use shard::{Db, Shard, WatchFlag};
-pub use waiting::{Place, Queue, Waiting};
+pub use waiting::{WaitQueue, WaitTicket, Waiting};
 
-use crate::encoding::prefetch::Stage;
-use crate::encoding::table::Table;
+use crate::encoding::prefetch::PrefetchStage;
+use crate::encoding::table::KeyTable;
 use crate::encoding::undo::UndoLedger;
 use crate::slot;
-use crate::snapshot::Cut;
+use crate::snapshot::SnapshotCut;
 use crate::value::ValueRef;
 
 /// Hash slot and table hash of a key, computed once.
@@ -40,12 +40,12 @@ pub struct KeyHash {
 
 #[repr(align(128))]
 #[derive(Debug, Default)]
-struct Padded(Mutex<Shard>);
+struct PaddedShard(Mutex<Shard>);
 
 /// All data of the process.
 #[derive(Debug)]
 pub struct Keyspace {
-    shards: Box<[Padded]>,
+    shards: Box<[PaddedShard]>,
     hasher: foldhash::fast::RandomState,
     databases: u32,
     /// Number of lock attempts that found the lock held by another thread.
@@ -55,7 +55,7 @@ pub struct Keyspace {
     /// Slots that are being imported, whose keys are hidden.
     pub hidden: Hidden,
     /// The most recently started snapshot.
-    cut: Mutex<Weak<Cut>>,
+    cut: Mutex<Weak<SnapshotCut>>,
     /// Held by the one thread that may lock additional shards while already holding some. See [`Extender`].
     extender: Mutex<()>,
     /// True while the extender is locking additional shards. Threads waiting for a shard must then release the shards
@@ -76,7 +76,7 @@ impl Keyspace {
     /// Panics if `shards` is not a power of two from 1 to 16384.
     pub fn new(databases: u32, shards: usize) -> Self {
         assert!(shards.is_power_of_two() && shards <= slot::SLOTS as usize);
-        let shard = || Padded(Mutex::new(Shard::new(databases)));
+        let shard = || PaddedShard(Mutex::new(Shard::new(databases)));
         Self {
             shards: (0..shards).map(|_| shard()).collect(),
             hasher: foldhash::fast::RandomState::default(),
@@ -92,11 +92,11 @@ impl Keyspace {
     }
 
     /// Returns the running snapshot, if any.
-    pub(crate) fn running_cut(&self) -> Option<Arc<Cut>> {
+    pub(crate) fn running_cut(&self) -> Option<Arc<SnapshotCut>> {
         self.cut.lock().upgrade().filter(|cut| !cut.is_over())
     }
 
-    pub(crate) fn set_cut(&self, cut: &Arc<Cut>) {
+    pub(crate) fn set_cut(&self, cut: &Arc<SnapshotCut>) {
         *self.cut.lock() = Arc::downgrade(cut);
     }
 
@@ -130,7 +130,7 @@ impl Keyspace {
     }
 
     /// Empties one shard's part of a database and returns its key table.
-    pub(crate) fn take_table(&self, db: &mut Db) -> Table {
+    pub(crate) fn take_table(&self, db: &mut Db) -> KeyTable {
         let fields = std::mem::take(&mut db.fields);
         self.timed_hashes
             .fetch_sub(fields.len() as isize, Ordering::Relaxed);
@@ -193,7 +193,7 @@ impl Keyspace {
         let Some(entry) = table.find(hash.hash, key).map(|pos| table.get(pos)) else {
             return;
         };
-        for stage in [Stage::Slot, Stage::Element] {
+        for stage in [PrefetchStage::Slot, PrefetchStage::Element] {
             for element in elements.clone() {
                 match entry.value() {
                     ValueRef::Hash(hash) => hash.prefetch(element, stage),

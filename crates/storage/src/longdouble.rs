@@ -213,7 +213,7 @@ fn from_decimal(decimal: &Decimal<'_>) -> LongDouble {
     if let Some(value) = from_short_decimal(negative, &digits, exponent) {
         return value;
     }
-    let mut big = Big::from_digits(&digits);
+    let mut big = BigNatural::from_digits(&digits);
     let mut binary = exponent;
     let mut sticky = false;
     if exponent >= 0 {
@@ -249,7 +249,7 @@ fn from_short_decimal(negative: bool, digits: &[u8], exponent: i64) -> Option<Lo
 fn print(value: Finite) -> Vec<u8> {
     const DECIMALS: usize = 17;
     let mut digits = if value.exponent >= 0 {
-        let mut big = Big::from_u64(value.mantissa);
+        let mut big = BigNatural::from_u64(value.mantissa);
         big.shift_left(value.exponent as u64);
         big.into_digits()
     } else {
@@ -287,20 +287,20 @@ fn shift_right_to_even(value: u128, shift: u64) -> u128 {
 }
 
 /// A natural number of any size, least significant word first, without zero words at the top.
-struct Big(Vec<u64>);
+struct BigNatural(Vec<u64>);
 
 /// The largest power of five in a word, and its exponent.
 const FIVES: (u64, u64) = (5u64.pow(27), 27);
 /// The largest power of ten in a word, and its exponent.
 const TENS: (u64, usize) = (10u64.pow(19), 19);
 
-impl Big {
-    fn from_u64(value: u64) -> Big {
-        Big(if value == 0 { Vec::new() } else { vec![value] })
+impl BigNatural {
+    fn from_u64(value: u64) -> BigNatural {
+        BigNatural(if value == 0 { Vec::new() } else { vec![value] })
     }
 
-    fn from_digits(digits: &[u8]) -> Big {
-        let mut big = Big(Vec::with_capacity(digits.len() / 19 + 1));
+    fn from_digits(digits: &[u8]) -> BigNatural {
+        let mut big = BigNatural(Vec::with_capacity(digits.len() / 19 + 1));
         for chunk in digits.chunks(TENS.1) {
             let value = chunk
                 .iter()

@@ -8,13 +8,13 @@
 //!
 //! Each entry that existed at the snapshot point is therefore seen exactly once: either by the scan or as a pre-image
 //! saved by a writer. Entries created later start with the new epoch. There is no second copy of the data. The only
-//! extra memory is the queued pre-images, which [`Cut::waiting_bytes`] reports so that writers can be throttled.
+//! extra memory is the queued pre-images, which [`SnapshotCut::waiting_bytes`] reports so that writers can be throttled.
 //!
 //! A big collection is neither copied nor read in one step. It gets an `Undo` and is scanned in slices. Changing an
 //! element that the scan has not reached saves the element's pre-image in the `Undo`. A big list is shared node by
 //! node. No lock is held for longer than one slice, regardless of value size.
 //!
-//! Must not know: files, formats, the log. All output goes to a [`Sink`].
+//! Must not know: files, formats, the log. All output goes to a [`SnapshotSink`].
 
 mod cut;
 mod items;
@@ -23,9 +23,9 @@ mod pressure;
 mod tests;
 mod walker;
 
-pub use cut::Cut;
+pub use cut::SnapshotCut;
 pub(crate) use cut::keep;
-pub use items::{Element, Meta, SnapshotError};
+pub use items::{Element, KeyMeta, SnapshotError};
 pub use pressure::{Pressure, PressureWatcher};
 pub use walker::Walker;
 
@@ -34,12 +34,12 @@ use crate::keyspace::Shard;
 use crate::value::{Kind, ValueRef};
 
 /// The receiver of a snapshot's data. It is called with a shard locked, so it may only write to memory.
-pub trait Sink {
+pub trait SnapshotSink {
     /// Writes a whole value.
-    fn value(&mut self, meta: &Meta<'_>, value: ValueRef<'_>);
+    fn value(&mut self, meta: &KeyMeta<'_>, value: ValueRef<'_>);
     /// Starts a collection of exactly `len` elements, or a string of exactly `len` bytes. Set and hash elements follow
     /// in any order, including expired fields. Sorted set elements follow in nearly sorted order.
-    fn begin(&mut self, meta: &Meta<'_>, kind: Kind, len: usize);
+    fn begin(&mut self, meta: &KeyMeta<'_>, kind: Kind, len: usize);
     /// Writes the next element of the current value.
     fn element(&mut self, element: Element<'_>);
     /// Ends the current value.
@@ -50,7 +50,7 @@ pub trait Sink {
 
 /// Whether a snapshot has finished.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Progress {
+pub enum WalkProgress {
     /// More data remains to be scanned.
     More,
     /// All data has been scanned.
@@ -58,14 +58,14 @@ pub enum Progress {
 }
 
 /// Writes the current keys of one database in a locked shard, without taking a snapshot.
-pub fn write_all(shard: &Shard, db: u32, sink: &mut impl Sink) {
+pub fn write_all(shard: &Shard, db: u32, sink: &mut impl SnapshotSink) {
     for entry in shard.dbs[db as usize].table.iter() {
         sink.value(&meta_of(entry, db), entry.value());
     }
 }
 
-fn meta_of(entry: &Entry, db: u32) -> Meta<'_> {
-    Meta {
+fn meta_of(entry: &Entry, db: u32) -> KeyMeta<'_> {
+    KeyMeta {
         db,
         key: entry.key(),
         expire_at_ms: entry.expire_at_ms(),

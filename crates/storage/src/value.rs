@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::encoding::undo::{Origin, Undoable};
+use crate::encoding::undo::{UndoOrigin, Undoable};
 use crate::encoding::walked_str::WalkedStr;
 use crate::snapshot::Element;
 
@@ -102,7 +102,7 @@ impl Undoable for HeapStr {
         self.elements() >= MIN_SLICED_STRING_BYTES
     }
 
-    fn open(&mut self, origin: Arc<Origin>) {
+    fn open(&mut self, origin: Arc<UndoOrigin>) {
         let mut text = std::mem::replace(self, Self::Owned(Vec::new()));
         // Discard state left over from an aborted snapshot.
         if let Self::Walked(walked) = &mut text {
@@ -112,7 +112,7 @@ impl Undoable for HeapStr {
         *self = Self::Walked(Box::new(WalkedStr::new(text, origin)));
     }
 
-    fn origin(&self) -> Option<&Arc<Origin>> {
+    fn origin(&self) -> Option<&Arc<UndoOrigin>> {
         match self {
             Self::Walked(walked) => Some(&walked.origin).filter(|origin| !origin.cut.is_over()),
             Self::Shared(_) | Self::Owned(_) => None,

@@ -8,11 +8,11 @@ use std::time::Duration;
 use holdfast_storage::data::Data;
 use holdfast_storage::effects::{Class, Effects, Event};
 use holdfast_storage::keyspace::{Keyspace, ShardSet};
-use holdfast_storage::snapshot::{Element, Meta, Progress, Sink, Walker};
+use holdfast_storage::snapshot::{Element, KeyMeta, SnapshotSink, WalkProgress, Walker};
 use holdfast_storage::types::hash::{Hash, HashLimits};
 use holdfast_storage::types::list::{List, ListLimits};
 use holdfast_storage::types::set::{Set, SetLimits};
-use holdfast_storage::types::stream::{Group, Stream, StreamId, StreamLimits};
+use holdfast_storage::types::stream::{ConsumerGroup, Stream, StreamId, StreamLimits};
 use holdfast_storage::types::zset::{Zset, ZsetLimits};
 use holdfast_storage::value::{HeapStr, Kind, Value, ValueRef};
 use nix::time::{ClockId, clock_gettime};
@@ -41,8 +41,8 @@ impl Sum {
     }
 }
 
-impl Sink for Sum {
-    fn value(&mut self, _: &Meta<'_>, value: ValueRef<'_>) {
+impl SnapshotSink for Sum {
+    fn value(&mut self, _: &KeyMeta<'_>, value: ValueRef<'_>) {
         match value {
             ValueRef::Heap(text) => self.add(text.as_slice()),
             ValueRef::List(list) => list.iter().for_each(|item| self.add(&item.to_vec())),
@@ -59,7 +59,7 @@ impl Sink for Sum {
             other => panic!("{:?} comes in elements", other.kind()),
         }
     }
-    fn begin(&mut self, _: &Meta<'_>, _: Kind, _: usize) {}
+    fn begin(&mut self, _: &KeyMeta<'_>, _: Kind, _: usize) {}
     fn element(&mut self, element: Element<'_>) {
         match element {
             Element::Member(member) => self.add(member),
@@ -156,7 +156,7 @@ fn build(kind: &str, count: usize, bytes: usize) -> Value {
         }
         "stream" => {
             let mut stream = Stream::new();
-            let mut group = Group::new(StreamId::new(1, count as u64), None);
+            let mut group = ConsumerGroup::new(StreamId::new(1, count as u64), None);
             let owner = group.create_consumer(b"c", 1).expect("it is the first");
             for i in 1..=count as u64 {
                 let fields = [(&b"field"[..], &b"value"[..])];
@@ -245,7 +245,7 @@ fn walk(kind: &str, count: usize, changing: bool) -> (Sum, Times, Times) {
         let began = now();
         let progress = walker.step(&mut sum).expect("nothing is lost");
         steps.push(sum.ended.take().unwrap_or_else(now) - began);
-        if progress == Progress::Done {
+        if progress == WalkProgress::Done {
             return (sum, steps, changes);
         }
     }

@@ -15,21 +15,21 @@ use tikv_jemalloc_ctl::thread::{self, ThreadLocal};
 
 const ROWS: usize = 256;
 
-static TABLE: [Row; ROWS] = [const { Row::new() }; ROWS];
+static TABLE: [MemoryRow; ROWS] = [const { MemoryRow::new() }; ROWS];
 static FREE_ROWS: Mutex<[bool; ROWS]> = Mutex::new([true; ROWS]);
 /// High-water mark: rows at or above this index have never been used.
 static USED_ROWS: AtomicUsize = AtomicUsize::new(0);
 static REST: AtomicI64 = AtomicI64::new(0);
 
 #[repr(align(128))]
-struct Row {
+struct MemoryRow {
     /// Bytes that the thread has allocated, less those that it has freed.
     allocated: AtomicI64,
     /// Bytes of replies in the buffers of the thread's connections.
     unsent: AtomicI64,
 }
 
-impl Row {
+impl MemoryRow {
     const fn new() -> Self {
         Self {
             allocated: AtomicI64::new(0),
@@ -39,7 +39,7 @@ impl Row {
 }
 
 /// One thread's memory accounting state.
-struct Account {
+struct ThreadAccount {
     counters: Option<(ThreadLocal<u64>, ThreadLocal<u64>)>,
     /// The thread's row, or `None` if all rows were taken and the thread adds to [`REST`] instead.
     row: Option<usize>,
@@ -49,10 +49,10 @@ struct Account {
 }
 
 thread_local! {
-    static ACCOUNT: Account = Account::open();
+    static ACCOUNT: ThreadAccount = ThreadAccount::open();
 }
 
-impl Account {
+impl ThreadAccount {
     fn open() -> Self {
         let mut free = FREE_ROWS.lock();
         let row = free.iter().position(|is_free| *is_free);
@@ -91,7 +91,7 @@ impl Account {
     }
 }
 
-impl Drop for Account {
+impl Drop for ThreadAccount {
     fn drop(&mut self) {
         let Some(row) = self.row else {
             return self.publish();
@@ -108,7 +108,7 @@ impl Drop for Account {
 #[inline]
 pub fn publish() {
     // The account may already be destroyed if the thread is exiting.
-    let _closed = ACCOUNT.try_with(Account::publish);
+    let _closed = ACCOUNT.try_with(ThreadAccount::publish);
 }
 
 /// Adjusts the size of this thread's reply buffers by `bytes`, which may be negative. Takes effect at the next

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
 
-use holdfast_files::aof::{AofError, AofReader, Ending, Item, Manifest, PartKind, ending};
+use holdfast_files::aof::{AofError, AofItem, AofReader, IncrementTail, Manifest, PartKind, ending};
 use holdfast_files::encryption::{DecryptError, EncryptedFs};
 use holdfast_files::fs::Fs;
 
@@ -15,7 +15,7 @@ use crate::check_rdb::{self, Checked};
 use crate::cli::CheckAof;
 use crate::files::{at, file_system, hold_directory, manifests, read_small};
 use crate::log_keys::LogKeys;
-use crate::progress::Progress;
+use crate::progress::ProgressReporter;
 
 /// Maximum number of command names counted separately.
 const MAX_COMMAND_NAMES: usize = 256;
@@ -33,7 +33,7 @@ pub fn run(options: &CheckAof, answers: &mut dyn BufRead, out: &mut dyn Write) -
         options,
         answers,
         out,
-        counts: Counts::default(),
+        counts: AofCounts::default(),
     };
     let good = if is_manifest(&path, &fs)? {
         check.manifest(&path)
@@ -75,7 +75,7 @@ struct Check<'a> {
     options: &'a CheckAof,
     answers: &'a mut dyn BufRead,
     out: &'a mut dyn Write,
-    counts: Counts,
+    counts: AofCounts,
 }
 
 /// Writes a line of the report.
@@ -86,21 +86,21 @@ macro_rules! say {
 }
 
 /// A problem found after the valid prefix of a file.
-struct Fault {
+struct AofFault {
     what: String,
     /// True if truncation is a safe repair, because the preceding data is known to be valid.
     mendable: bool,
 }
 
 /// The result of reading a file.
-struct Found {
+struct AofFindings {
     /// End offset of the last complete command or transaction.
     good_to: u64,
     /// Number of the line after the valid prefix.
     line: u64,
     /// Offset of the first command after the requested timestamp.
     late_from: Option<u64>,
-    fault: Option<Fault>,
+    fault: Option<AofFault>,
 }
 
 impl Check<'_> {
@@ -225,18 +225,20 @@ impl Check<'_> {
 
     /// Reads the commands from offset `begin`. Also returns the file's size in bytes, which for an encrypted file
     /// covers only the readable part.
-    fn commands(&mut self, path: &Path, begin: u64, on_disk: u64) -> Result<(Found, u64), String> {
+    fn commands(&mut self, path: &Path, begin: u64, on_disk: u64) -> Result<(AofFindings, u64), String> {
         let (good_to, cut) = match ending(self.fs, path).map_err(at(path))? {
-            Some(Ending::Torn(at)) => (at, Some("the last commands are not whole")),
-            Some(Ending::Damaged(at)) => (at, Some("commands that have changed since they were written")),
-            Some(Ending::Room(_)) | None => (u64::MAX, None),
+            Some(IncrementTail::Torn(at)) => (at, Some("the last commands are not whole")),
+            Some(IncrementTail::Damaged(at)) => {
+                (at, Some("commands that have changed since they were written"))
+            }
+            Some(IncrementTail::Room(_)) | None => (u64::MAX, None),
         };
         let mut file = self.open(path)?.take(good_to);
         io::copy(&mut file.by_ref().take(begin), &mut io::sink()).map_err(at(path))?;
         let mut reader = AofReader::new(BufReader::with_capacity(READ_BUFFER_BYTES, file), begin);
-        let mut progress = Progress::new(on_disk);
+        let mut progress = ProgressReporter::new(on_disk);
         self.counts.keys.begin_part();
-        let mut read = Found {
+        let mut read = AofFindings {
             good_to: begin,
             line: 1,
             late_from: None,
@@ -251,7 +253,7 @@ impl Check<'_> {
                     }
                     self.counts.add(&item, reader.position() - before);
                     let to = self.options.truncate_to_timestamp;
-                    if let (Item::Time(time), Some(to)) = (&item, to)
+                    if let (AofItem::Time(time), Some(to)) = (&item, to)
                         && *time > to
                         && read.late_from.is_none()
                     {
@@ -271,7 +273,7 @@ impl Check<'_> {
             seen = on_disk;
         }
         if let Some(what) = cut {
-            read.fault = Some(Fault {
+            read.fault = Some(AofFault {
                 what: format!("{good_to:#18x}: {what}"),
                 mendable: true,
             });
@@ -282,7 +284,13 @@ impl Check<'_> {
         Ok((read, seen))
     }
 
-    fn truncate_to(&mut self, path: &Path, to: i64, read: &Found, is_last: bool) -> Result<bool, String> {
+    fn truncate_to(
+        &mut self,
+        path: &Path,
+        to: i64,
+        read: &AofFindings,
+        is_last: bool,
+    ) -> Result<bool, String> {
         let name = path.display();
         let Some(from) = read.late_from else {
             if let Some(fault) = &read.fault {
@@ -329,14 +337,14 @@ impl Check<'_> {
 }
 
 /// Classifies a read error as a fault in the file. Disk failures are returned as errors.
-fn fault(error: AofError, seen: u64) -> Result<Fault, io::Error> {
+fn fault(error: AofError, seen: u64) -> Result<AofFault, io::Error> {
     let what = error.to_string();
     match error {
-        AofError::Truncated { .. } => Ok(Fault {
+        AofError::Truncated { .. } => Ok(AofFault {
             what: format!("{seen:#18x}: {what}"),
             mendable: true,
         }),
-        AofError::Format { at, .. } => Ok(Fault {
+        AofError::Format { at, .. } => Ok(AofFault {
             what: format!("{at:#18x}: {what}"),
             mendable: true,
         }),
@@ -347,7 +355,7 @@ fn fault(error: AofError, seen: u64) -> Result<Fault, io::Error> {
                 Some(_) | None => return Err(error),
             };
             // If even the first block fails authentication, the key may be wrong.
-            Ok(Fault {
+            Ok(AofFault {
                 what,
                 mendable: block > 0,
             })
@@ -357,7 +365,7 @@ fn fault(error: AofError, seen: u64) -> Result<Fault, io::Error> {
 
 /// Statistics about the commands in the incremental files.
 #[derive(Debug, Default)]
-struct Counts {
+struct AofCounts {
     commands: u64,
     transactions: u64,
     /// Earliest and latest timestamp.
@@ -367,15 +375,15 @@ struct Counts {
     keys: LogKeys,
 }
 
-impl Counts {
-    fn add(&mut self, item: &Item, bytes: u64) {
+impl AofCounts {
+    fn add(&mut self, item: &AofItem, bytes: u64) {
         let args = match item {
-            Item::Time(time) => {
+            AofItem::Time(time) => {
                 let (first, last) = self.times.unwrap_or((*time, *time));
                 self.times = Some((first.min(*time), last.max(*time)));
                 return;
             }
-            Item::Command(args) => args,
+            AofItem::Command(args) => args,
         };
         self.commands += 1;
         let mut name = args[0].to_ascii_uppercase();

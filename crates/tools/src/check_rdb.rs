@@ -5,12 +5,12 @@ use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use holdfast_files::fs::Fs;
-use holdfast_rdb::Limits;
-use holdfast_rdb::file::{FileReader, Item};
+use holdfast_rdb::EncodingLimits;
+use holdfast_rdb::file::{FileReader, RdbItem};
 
 use crate::cli::CheckRdb;
 use crate::files::{at, file_system};
-use crate::progress::Progress;
+use crate::progress::ProgressReporter;
 use crate::summary::Summary;
 
 /// Maximum number of bytes shown for an AUX field.
@@ -56,11 +56,11 @@ pub fn check(file: impl Read, len: u64, path: &Path, out: &mut dyn Write) -> std
     let now_ms = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .map_or(0, |time| time.as_millis() as i64);
-    let mut reader = match FileReader::new(file, &Limits::default(), true) {
+    let mut reader = match FileReader::new(file, &EncodingLimits::default(), true) {
         Ok(reader) => reader,
         Err(error) => return damaged(out, 0, 0, &error.to_string(), &Summary::default()),
     };
-    let (mut summary, mut progress) = (Summary::default(), Progress::new(len));
+    let (mut summary, mut progress) = (Summary::default(), ProgressReporter::new(len));
     let mut database = None;
     loop {
         let before = reader.offset();
@@ -71,7 +71,7 @@ pub fn check(file: impl Read, len: u64, path: &Path, out: &mut dyn Write) -> std
         };
         let offset = reader.offset();
         match item {
-            Item::Aux(name, value) => {
+            RdbItem::Aux(name, value) => {
                 writeln!(
                     out,
                     "[offset {offset}] AUX FIELD {} = '{}'",
@@ -79,9 +79,9 @@ pub fn check(file: impl Read, len: u64, path: &Path, out: &mut dyn Write) -> std
                     shown(&value)
                 )?;
             }
-            Item::Resize { .. } => {}
-            Item::Function(_) => summary.functions += 1,
-            Item::Record(record) => {
+            RdbItem::Resize { .. } => {}
+            RdbItem::Function(_) => summary.functions += 1,
+            RdbItem::Record(record) => {
                 if database.replace(record.db) != Some(record.db) {
                     writeln!(out, "[offset {before}] Selecting DB ID {}", record.db)?;
                 }

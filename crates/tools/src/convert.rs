@@ -7,13 +7,13 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use holdfast_files::aof::{Ending, Manifest, ending};
-use holdfast_files::encryption::{DecryptReader, EncryptWriter, End, KeyRing, is_encrypted};
+use holdfast_files::aof::{IncrementTail, Manifest, ending};
+use holdfast_files::encryption::{AllowedEnd, DecryptReader, EncryptWriter, KeyRing, is_encrypted};
 use holdfast_files::fs::{RealFs, directory_of};
 
 use crate::cli::{Convert, GenerateKey};
 use crate::files::{at, keys, manifests, read_small};
-use crate::progress::Progress;
+use crate::progress::ProgressReporter;
 
 /// Number of bytes converted at a time.
 const CHUNK_BYTES: usize = 256 << 10;
@@ -123,14 +123,14 @@ fn convert_dir(from: &Path, target: &Path, to: To, keys: &KeyRing) -> Result<Vec
     made
 }
 
-struct Done {
+struct ConvertedFile {
     was_encrypted: bool,
     /// True if the file has an end marker.
     ended: bool,
     bytes: u64,
 }
 
-impl Done {
+impl ConvertedFile {
     fn say(&self, from: &Path, to: To) -> String {
         let what = match (to, self.was_encrypted) {
             (To::Encrypted, false) => "encrypted",
@@ -147,7 +147,7 @@ impl Done {
     }
 }
 
-fn convert_file(from: &Path, target: &Path, to: To, keys: &KeyRing) -> Result<Done, String> {
+fn convert_file(from: &Path, target: &Path, to: To, keys: &KeyRing) -> Result<ConvertedFile, String> {
     let source = File::open(from).map_err(at(from))?;
     let meta = source.metadata().map_err(at(from))?;
     if !meta.is_file() {
@@ -156,8 +156,8 @@ fn convert_file(from: &Path, target: &Path, to: To, keys: &KeyRing) -> Result<Do
     // Do not copy unused preallocated space.
     let good_to = match ending(&RealFs, from).map_err(at(from))? {
         None => meta.len(),
-        Some(Ending::Room(at)) => at,
-        Some(Ending::Torn(at) | Ending::Damaged(at)) => {
+        Some(IncrementTail::Room(at)) => at,
+        Some(IncrementTail::Torn(at) | IncrementTail::Damaged(at)) => {
             return Err(format!(
                 "{} is not whole behind byte {at}: mend it first with check-aof --fix",
                 from.display()
@@ -166,7 +166,7 @@ fn convert_file(from: &Path, target: &Path, to: To, keys: &KeyRing) -> Result<Do
     };
     let mode = meta.permissions().mode();
     make(target, mode, |file| {
-        let mut progress = Progress::new(good_to);
+        let mut progress = ProgressReporter::new(good_to);
         let source = source.take(good_to);
         let mut sink = BufWriter::with_capacity(CHUNK_BYTES, file);
         let done = match to {
@@ -189,8 +189,8 @@ fn transfer(
     mut source: impl Read,
     keys: &KeyRing,
     out: &mut dyn Write,
-    progress: &mut Progress,
-) -> io::Result<Done> {
+    progress: &mut ProgressReporter,
+) -> io::Result<ConvertedFile> {
     let mut beginning = Vec::new();
     Read::by_ref(&mut source).take(8).read_to_end(&mut beginning)?;
     let whole = io::Cursor::new(beginning.clone()).chain(source);
@@ -217,13 +217,13 @@ fn transfer(
     if !is_encrypted(&beginning) {
         let mut whole = whole;
         pump(&mut whole)?;
-        return Ok(Done {
+        return Ok(ConvertedFile {
             was_encrypted: false,
             ended: false,
             bytes,
         });
     }
-    let mut reader = DecryptReader::new(whole, keys, End::AnyBlock)?;
+    let mut reader = DecryptReader::new(whole, keys, AllowedEnd::AnyBlock)?;
     pump(&mut reader)?;
     let ended = reader.has_ended();
     if !ended && (first.starts_with(b"REDIS") || first.starts_with(b"VALKEY")) {
@@ -232,7 +232,7 @@ fn transfer(
             "the encrypted snapshot is cut off: its end is missing",
         ));
     }
-    Ok(Done {
+    Ok(ConvertedFile {
         was_encrypted: true,
         ended,
         bytes,

@@ -27,8 +27,8 @@ pub fn run(options: &Healthcheck, out: &mut dyn Write) -> Result<bool, String> {
 }
 
 fn ask(options: &Healthcheck) -> io::Result<String> {
-    let patience = Duration::from_millis(options.timeout_ms);
-    let deadline = Instant::now() + patience;
+    let time_limit = Duration::from_millis(options.timeout_ms);
+    let deadline = Instant::now() + time_limit;
     let left = || {
         deadline
             .saturating_duration_since(Instant::now())

@@ -8,13 +8,13 @@ const CALLS_PER_CLOCK_CHECK: u32 = 256;
 
 /// A rate-limited progress reporter.
 #[derive(Debug)]
-pub struct Progress {
+pub struct ProgressReporter {
     total: u64,
     shown: Instant,
     calls: u32,
 }
 
-impl Progress {
+impl ProgressReporter {
     /// Creates a reporter for `total` bytes of work.
     pub fn new(total: u64) -> Self {
         Self {

@@ -10,7 +10,7 @@ use std::net::{TcpStream, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use holdfast_consensus::engine::{self, Kept};
+use holdfast_consensus::engine::{self, StoredStateSummary};
 use holdfast_consensus::state::Node;
 use holdfast_consensus::storage::{DiskStore, Store, StoreError};
 
@@ -101,7 +101,12 @@ pub fn run(options: &RecoverCluster, out: &mut dyn Write) -> Result<bool, String
     Ok(true)
 }
 
-fn tell(kept: &Kept, voters: &[&Node], answering: &[&Node], out: &mut dyn Write) -> io::Result<()> {
+fn tell(
+    kept: &StoredStateSummary,
+    voters: &[&Node],
+    answering: &[&Node],
+    out: &mut dyn Write,
+) -> io::Result<()> {
     let state = &kept.state;
     writeln!(out, "node:    {}", kept.node)?;
     writeln!(out, "log:     term {}, index {}", kept.last_term, kept.last_index)?;
@@ -109,7 +114,7 @@ fn tell(kept: &Kept, voters: &[&Node], answering: &[&Node], out: &mut dyn Write)
         out,
         "cluster: {} nodes, {} shards, {} slots assigned",
         state.nodes.len(),
-        state.shards.len(),
+        state.node_groups.len(),
         state.assigned()
     )?;
     writeln!(out, "nodes that vote:")?;
@@ -134,7 +139,7 @@ fn tell(kept: &Kept, voters: &[&Node], answering: &[&Node], out: &mut dyn Write)
 }
 
 /// Lists the unreachable nodes and the data that only they may hold, and explains the next steps.
-fn name_lost(kept: &Kept, silent: &[&Node], out: &mut dyn Write) -> io::Result<()> {
+fn name_lost(kept: &StoredStateSummary, silent: &[&Node], out: &mut dyn Write) -> io::Result<()> {
     writeln!(
         out,
         "\nNothing has been changed. These nodes do not answer; --yes-the-others-are-gone gives them up:"
@@ -161,17 +166,17 @@ fn name_lost(kept: &Kept, silent: &[&Node], out: &mut dyn Write) -> io::Result<(
 }
 
 /// Describes a node's role in its node group.
-fn role(kept: &Kept, node: &Node) -> String {
+fn role(kept: &StoredStateSummary, node: &Node) -> String {
     let state = &kept.state;
-    match state.shards.get(&node.shard) {
-        Some(shard) if shard.primary != node.id => format!("replica of {}", shard.primary),
-        Some(shard) => format!("primary of {} slots", state.slots_of(shard.id).len()),
+    match state.node_groups.get(&node.node_group) {
+        Some(node_group) if node_group.primary != node.id => format!("replica of {}", node_group.primary),
+        Some(node_group) => format!("primary of {} slots", state.slots_of(node_group.id).len()),
         None => String::new(),
     }
 }
 
 /// Returns the other nodes that are unreachable.
-fn silent(kept: &Kept) -> Vec<&Node> {
+fn silent(kept: &StoredStateSummary) -> Vec<&Node> {
     let others: Vec<&Node> = kept
         .state
         .nodes

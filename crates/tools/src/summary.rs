@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 use std::io::{self, Write};
 
-use holdfast_rdb::file::Record;
+use holdfast_rdb::file::RdbRecord;
 use holdfast_storage::value::ValueRef;
 
 /// Number of largest keys to list.
@@ -23,12 +23,12 @@ pub struct Summary {
     pub expired: u64,
     /// Number of function libraries.
     pub functions: u64,
-    groups: BTreeMap<(&'static str, &'static str), Group>,
-    biggest: BinaryHeap<Reverse<Big>>,
+    groups: BTreeMap<(&'static str, &'static str), KeyTotals>,
+    biggest: BinaryHeap<Reverse<BigKey>>,
 }
 
 #[derive(Debug, Default)]
-struct Group {
+struct KeyTotals {
     keys: u64,
     elements: u64,
     bytes: u64,
@@ -36,7 +36,7 @@ struct Group {
 
 /// One of the largest keys. Ordered by size first.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Big {
+struct BigKey {
     bytes: u64,
     db: u32,
     key: Vec<u8>,
@@ -47,7 +47,7 @@ struct Big {
 
 impl Summary {
     /// Counts a key that occupies `bytes` bytes in the file.
-    pub fn add(&mut self, record: &Record, bytes: u64, now_ms: i64) {
+    pub fn add(&mut self, record: &RdbRecord, bytes: u64, now_ms: i64) {
         self.keys += 1;
         if let Some(at_ms) = record.expire_at_ms {
             self.expiring += 1;
@@ -74,7 +74,7 @@ impl Summary {
             }
             self.biggest.pop();
         }
-        self.biggest.push(Reverse(Big {
+        self.biggest.push(Reverse(BigKey {
             bytes,
             db: record.db,
             key: record.key[..record.key.len().min(MAX_KEY_SHOWN_BYTES)].to_vec(),
@@ -109,7 +109,7 @@ impl Summary {
                 group.keys, group.elements, group.bytes
             )?;
         }
-        let mut biggest: Vec<&Big> = self.biggest.iter().map(|Reverse(big)| big).collect();
+        let mut biggest: Vec<&BigKey> = self.biggest.iter().map(|Reverse(big)| big).collect();
         biggest.sort_by(|a, b| b.cmp(a));
         writeln!(out)?;
         writeln!(out, "the biggest keys")?;

@@ -12,7 +12,7 @@ use tokio_util::io::poll_read_buf;
 
 /// A stream of bytes to a client.
 #[derive(Debug)]
-pub enum Stream {
+pub enum ClientStream {
     /// Over TCP.
     Tcp(TcpStream),
     /// Over TLS.
@@ -21,7 +21,7 @@ pub enum Stream {
     Unix(UnixStream),
 }
 
-impl Stream {
+impl ClientStream {
     /// Forwards to [`AsyncRead::poll_read`].
     pub fn poll_read(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         match self {

@@ -49,7 +49,7 @@ pub enum TlsError {
 
 /// The rustls configurations for new connections.
 #[derive(Clone, Debug, Default)]
-pub struct Made {
+pub struct TlsConfigs {
     /// Configuration for incoming connections, or `None` if TLS is off.
     pub server: Option<Arc<ServerConfig>>,
     /// Configuration for outgoing connections (`tls-replication`, `tls-cluster`).
@@ -59,12 +59,12 @@ pub struct Made {
 /// The configurations in use.
 #[derive(Debug, Default)]
 pub struct Tls {
-    made: Mutex<Made>,
+    made: Mutex<TlsConfigs>,
 }
 
 impl Tls {
     /// Returns the configurations for new connections.
-    pub fn current(&self) -> Made {
+    pub fn current(&self) -> TlsConfigs {
         self.made.lock().clone()
     }
 
@@ -75,7 +75,7 @@ impl Tls {
     pub fn configure(&self, config: &Config) -> Result<(), TlsError> {
         let outgoing = config.flag(Param::TlsReplication) || config.flag(Param::TlsCluster);
         let made = if config.int(Param::TlsPort) == 0 && !outgoing {
-            Made::default()
+            TlsConfigs::default()
         } else {
             make(config, outgoing)?
         };
@@ -106,7 +106,7 @@ pub fn concerns(param: Param) -> bool {
     )
 }
 
-fn make(config: &Config, outgoing: bool) -> Result<Made, TlsError> {
+fn make(config: &Config, outgoing: bool) -> Result<TlsConfigs, TlsError> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let versions = versions(&text(config, Param::TlsProtocols))?;
     let auth = config.int(Param::TlsAuthClients);
@@ -117,7 +117,7 @@ fn make(config: &Config, outgoing: bool) -> Result<Made, TlsError> {
              tls-auth-clients are enabled!",
         ));
     }
-    let own = Pair::read(
+    let own = CertifiedPair::read(
         config,
         (Param::TlsCertFile, Param::TlsKeyFile, Param::TlsKeyFilePass),
     )?;
@@ -127,7 +127,7 @@ fn make(config: &Config, outgoing: bool) -> Result<Made, TlsError> {
     let server = incoming(config, &provider, &versions, roots.as_ref(), &own)?;
     let client = match (outgoing, roots) {
         (true, Some(roots)) => {
-            let other = Pair::read(
+            let other = CertifiedPair::read(
                 config,
                 (
                     Param::TlsClientCertFile,
@@ -144,7 +144,7 @@ fn make(config: &Config, outgoing: bool) -> Result<Made, TlsError> {
         }
         (true, None) | (false, _) => None,
     };
-    Ok(Made {
+    Ok(TlsConfigs {
         server: Some(Arc::new(server)),
         client,
     })
@@ -155,7 +155,7 @@ fn incoming(
     provider: &Arc<CryptoProvider>,
     versions: &[&'static SupportedProtocolVersion],
     roots: Option<&Arc<RootCertStore>>,
-    own: &Pair,
+    own: &CertifiedPair,
 ) -> Result<ServerConfig, TlsError> {
     let library = |e: &dyn std::fmt::Display| TlsError::Library(e.to_string());
     let builder = ServerConfig::builder_with_provider(Arc::clone(provider))
@@ -193,7 +193,7 @@ fn connector(
     provider: &Arc<CryptoProvider>,
     versions: &[&'static SupportedProtocolVersion],
     roots: &Arc<RootCertStore>,
-    pair: Pair,
+    pair: CertifiedPair,
 ) -> Result<ClientConfig, TlsError> {
     let library = |e: &dyn std::fmt::Display| TlsError::Library(e.to_string());
     let verifier = WebPkiServerVerifier::builder_with_provider(Arc::clone(roots), Arc::clone(provider))
@@ -209,13 +209,13 @@ fn connector(
 }
 
 /// A certificate and its private key.
-struct Pair {
+struct CertifiedPair {
     path: PathBuf,
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
 }
 
-impl Pair {
+impl CertifiedPair {
     /// Reads a certificate and its key. Returns `None` if no certificate is configured.
     fn read(config: &Config, (cert, key, pass): (Param, Param, Param)) -> Result<Option<Self>, TlsError> {
         let path = PathBuf::from(text(config, cert));

@@ -11,87 +11,62 @@ mod size;
 mod type_names;
 mod workspace;
 
-use std::collections::BTreeMap;
-
-/// Each crate and the workspace crates that it may depend on.
-const ALLOWED: &[(&str, &[&str])] = &[
-    ("holdfast-resp", &[]),
-    ("holdfast-storage", &[]),
-    ("holdfast-rdb", &["holdfast-storage"]),
-    ("holdfast-log", &["holdfast-resp"]),
-    (
-        "holdfast-files",
-        &["holdfast-storage", "holdfast-resp", "holdfast-rdb"],
-    ),
-    (
-        "holdfast-tools",
-        &[
-            "holdfast-storage",
-            "holdfast-rdb",
-            "holdfast-files",
-            "holdfast-consensus",
-        ],
-    ),
-    ("holdfast-threads", &[]),
-    ("holdfast-consensus", &["holdfast-threads"]),
-    (
-        "holdfast-acl",
-        &["holdfast-resp", "holdfast-storage", "holdfast-commands"],
-    ),
-    ("holdfast-scripting", &["holdfast-resp"]),
-    (
-        "holdfast-commands",
-        &["holdfast-resp", "holdfast-storage", "holdfast-rdb"],
-    ),
-    (
-        "holdfast",
-        &[
-            "holdfast-resp",
-            "holdfast-storage",
-            "holdfast-rdb",
-            "holdfast-commands",
-            "holdfast-acl",
-            "holdfast-scripting",
-            "holdfast-files",
-            "holdfast-log",
-            "holdfast-tools",
-            "holdfast-consensus",
-            "holdfast-threads",
-        ],
-    ),
-    // The tests talk to server processes. They depend on the server crate only to run transcripts in process.
-    ("holdfast-tests", &["holdfast"]),
+/// Each crate with the crates directly below it. A crate may also use everything that those may use.
+const LAYERS: &[(&str, &[&str])] = &[
+    ("resp", &[]),
+    ("storage", &[]),
+    ("threads", &[]),
+    ("rdb", &["storage"]),
+    ("log", &["resp"]),
+    ("scripting", &["resp"]),
+    ("consensus", &["threads"]),
+    ("files", &["resp", "rdb"]),
+    ("commands", &["resp", "rdb"]),
+    ("acl", &["commands"]),
+    ("tools", &["files", "consensus"]),
+    ("config", &["resp", "rdb"]),
+    ("wire", &["config"]),
+    ("engine", &["acl", "scripting", "log", "consensus", "wire"]),
+    ("persistence", &["engine", "files"]),
+    ("replication", &["persistence"]),
+    ("cluster", &["replication"]),
+    ("server", &["cluster", "tools"]),
+    ("tests", &[]),
 ];
 
 #[test]
-fn crates_look_one_way() {
+fn dependencies_point_downward() {
     let metadata = cargo_metadata::MetadataCommand::new()
         .no_deps()
         .exec()
         .expect("cargo metadata runs");
-    let allowed: BTreeMap<_, _> = ALLOWED.iter().copied().collect();
-    let mut seen = 0;
-    for package in metadata.workspace_packages() {
-        let name = package.name.as_str();
-        let may = allowed
-            .get(name)
-            .unwrap_or_else(|| panic!("{name} is not in the table of this test"));
-        seen += 1;
-        for dependency in &package.dependencies {
-            let ours = allowed.contains_key(dependency.name.as_str());
-            let is_dev = dependency.kind == cargo_metadata::DependencyKind::Development;
+    let packages = metadata.workspace_packages();
+    assert_eq!(packages.len(), LAYERS.len(), "LAYERS lists every crate");
+    for package in packages {
+        let user = short_name(&package.name);
+        for dependency in package.dependencies.iter().filter(|d| d.path.is_some()) {
+            let used = short_name(&dependency.name);
+            let is_test_support =
+                used == "tests" && dependency.kind == cargo_metadata::DependencyKind::Development;
             assert!(
-                !ours || is_dev || may.contains(&dependency.name.as_str()),
-                "{name} must not depend on {}",
-                dependency.name
+                is_test_support || may_use(user, used),
+                "{user} must not depend on {used}"
             );
         }
     }
-    assert_eq!(
-        seen,
-        ALLOWED.len(),
-        "a crate of the table is missing in the workspace"
-    );
+    assert!(!may_use("engine", "persistence") && !may_use("engine", "files"));
+}
+
+fn short_name(package: &str) -> &str {
+    package.strip_prefix("holdfast-").unwrap_or("server")
+}
+
+fn may_use(user: &str, used: &str) -> bool {
+    let (_, below) = LAYERS
+        .iter()
+        .find(|(name, _)| *name == user)
+        .expect("LAYERS lists every crate");
+    below.iter().any(|next| *next == used || may_use(next, used))
 }
 
 /// Calls `check` with the path and text of each source file in the given workspace folders, except this file.

@@ -120,7 +120,7 @@ fn passwords() {
     assert!(!user(">one").accepts(b"one"), "it is off");
     assert!(user("on nopass").accepts(b"anything"));
     assert!(!user("on nopass >one").accepts(b"anything"));
-    let hash = Digest::of(b"one").hex();
+    let hash = PasswordHash::of(b"one").hex();
     assert!(user(&format!("on #{hash}")).accepts(b"one"));
     assert!(!user(&format!("on >one >two !{hash}")).accepts(b"one"));
 }

@@ -1,7 +1,7 @@
 use super::*;
 use crate::testing::{defaults, text};
 
-fn set(users: &Users, name: &str, rules: &str) -> Result<Arc<Account>, SetError> {
+fn set(users: &Users, name: &str, rules: &str) -> Result<Arc<Account>, SetUserError> {
     users.set(name.as_bytes(), rules.split(' ').map(str::as_bytes), &defaults())
 }
 
@@ -49,10 +49,10 @@ fn a_wrong_rule_leaves_everything_as_it_was() {
     set(&users, "a", "on").unwrap();
     assert!(set(&users, "a", "off foo").is_err());
     assert_eq!(text(&users.get(b"a").unwrap().user()), "on resetchannels -@all");
-    assert!(matches!(set(&users, "b\tc", "on"), Err(SetError::Name)));
+    assert!(matches!(set(&users, "b\tc", "on"), Err(SetUserError::Name)));
     assert!(matches!(
         set(&users, &"x".repeat(2000), "on"),
-        Err(SetError::LongName)
+        Err(SetUserError::LongName)
     ));
     assert_eq!(
         set(&users, "a", "(+get ~a").unwrap_err().to_string(),

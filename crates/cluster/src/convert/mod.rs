@@ -16,8 +16,8 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use holdfast_config::{Config, Param};
 use holdfast_consensus::NodeId;
-use holdfast_consensus::engine::{Address, Seeds};
-use holdfast_consensus::state::{Entry, Former, View};
+use holdfast_consensus::engine::{BusAddress, Seeds};
+use holdfast_consensus::state::{ClusterEntry, Former, View};
 use holdfast_engine::routing::endpoint;
 use nix::fcntl::{Flock, FlockArg};
 use parking_lot::Mutex;
@@ -155,7 +155,7 @@ impl Conversion {
         let mut at = crate::seeds::seeds(config)?;
         if at.is_empty() {
             let own_ip = endpoint::own(config).ip;
-            let address = |(id, node): (&NodeId, &Named)| Address {
+            let address = |(id, node): (&NodeId, &Named)| BusAddress {
                 host: match node.host.as_str() {
                     "" if *id == self.me() && own_ip.is_empty() => "127.0.0.1",
                     "" if *id == self.me() => &own_ip,
@@ -319,7 +319,7 @@ pub fn look(cluster: &Arc<Cluster>) {
             .keys()
             .copied()
             .filter(|id| !gone.contains(id));
-        let told = cluster.plane().propose(Entry::Former {
+        let told = cluster.plane().propose(ClusterEntry::Former {
             node: view.me,
             former: conversion.former(slots::total(&cluster.engine.keyspace)),
             others: others.collect(),
@@ -345,8 +345,8 @@ fn converted(cluster: &Arc<Cluster>, view: &View, conversion: &Conversion) {
     let kept = conversion.kept.display();
     let was = conversion.former(0);
     let serves = view
-        .my_shard()
-        .is_some_and(|shard| view.state.has_slots(shard.id));
+        .my_node_group()
+        .is_some_and(|node_group| view.state.has_slots(node_group.id));
     if serves || was.slots.is_empty() {
         tracing::info!("The cluster is what it was with Redis, whose file is kept as {kept}");
         if let Some(primary) = was.primary.filter(|_| view.is_primary()) {

@@ -12,11 +12,11 @@ use std::sync::Arc;
 
 use holdfast_config::{Param, ReplicationAcks};
 use holdfast_consensus::NodeId;
-use holdfast_consensus::state::{Entry, Fence, Shard, View};
+use holdfast_consensus::state::{ClusterEntry, Fence, NodeGroup, View};
 use holdfast_engine::acks::InSync;
 use holdfast_engine::client::flag;
-use holdfast_engine::gate::Source;
-use holdfast_replication::primary::Attached;
+use holdfast_engine::gate::GateSource;
+use holdfast_replication::primary::AttachedReplica;
 use parking_lot::Mutex;
 
 use super::connected;
@@ -49,7 +49,7 @@ struct Inner {
 struct Awaited {
     node: NodeId,
     /// The replica's connection. While it is disconnected, its last acknowledged offsets are kept.
-    replica: Option<Arc<Attached>>,
+    replica: Option<Arc<AttachedReplica>>,
     received: u64,
     synced: u64,
     is_member: bool,
@@ -97,7 +97,7 @@ pub fn end(cluster: &Cluster) {
 }
 
 /// Handles an acknowledgement from a replica.
-pub fn acknowledged(cluster: &Cluster, replica: &Arc<Attached>) {
+pub fn acknowledged(cluster: &Cluster, replica: &Arc<AttachedReplica>) {
     let mut inner = cluster.in_sync.0.lock();
     let is_its = |awaited: &&mut Awaited| awaited.replica.as_ref().is_some_and(|r| Arc::ptr_eq(r, replica));
     match inner.awaited.iter_mut().find(is_its) {
@@ -114,10 +114,13 @@ pub fn look(cluster: &Arc<Cluster>) {
     let mut inner = cluster.in_sync.0.lock();
     let view = cluster.view();
     inner.follow(cluster, &view);
-    let Some(shard) = view.my_shard().filter(|shard| inner.epoch == shard.epoch) else {
+    let Some(node_group) = view
+        .my_node_group()
+        .filter(|node_group| inner.epoch == node_group.epoch)
+    else {
         return;
     };
-    let due = inner.judge(cluster, shard);
+    let due = inner.judge(cluster, node_group);
     // From here on, replies wait for the new candidates. The log's lock provides the ordering: a reply that has already
     // passed the gate depends at most on the end offset read below.
     inner.follow(cluster, &view);
@@ -132,21 +135,23 @@ pub fn look(cluster: &Arc<Cluster>) {
     }
     inner.is_proposing = true;
     drop(inner);
-    propose(cluster, shard, due);
+    propose(cluster, node_group, due);
 }
 
-fn propose(cluster: &Arc<Cluster>, shard: &Shard, due: Due) {
+fn propose(cluster: &Arc<Cluster>, node_group: &NodeGroup, due: Due) {
     tracing::info!(
         "Replicas in sync: adding {:?}, removing {:?}",
         names(&due.add),
         names(&due.remove)
     );
     let fence = Fence {
-        shard: shard.id,
-        epoch: shard.epoch,
+        node_group: node_group.id,
+        epoch: node_group.epoch,
     };
     let (add, remove) = (due.add, due.remove.clone());
-    let pending = cluster.plane().propose(Entry::InSync { fence, add, remove });
+    let pending = cluster
+        .plane()
+        .propose(ClusterEntry::InSync { fence, add, remove });
     let cluster = Arc::clone(cluster);
     tokio::spawn(async move {
         let agreed = pending.await;
@@ -169,17 +174,18 @@ fn names(nodes: &[NodeId]) -> Vec<String> {
 impl Inner {
     /// Updates the in-sync set from the view.
     fn follow(&mut self, cluster: &Cluster, view: &View) {
-        let shard = view.my_shard().filter(|_| view.is_primary());
-        let Some(shard) = shard.filter(|_| !cluster.engine.role.is_replica() && !cluster.engine.is_loading())
+        let node_group = view.my_node_group().filter(|_| view.is_primary());
+        let Some(node_group) =
+            node_group.filter(|_| !cluster.engine.role.is_replica() && !cluster.engine.is_loading())
         else {
             return; // `end` is called when the role changes
         };
-        if self.epoch != shard.epoch {
+        if self.epoch != node_group.epoch {
             if self.epoch != 0 {
                 // Another node was the primary meanwhile.
                 self.end_era(cluster);
             }
-            self.epoch = shard.epoch;
+            self.epoch = node_group.epoch;
         }
         let config = &cluster.engine.config;
         self.holds_replies = config.replication_acks() == ReplicationAcks::InSync;
@@ -187,10 +193,10 @@ impl Inner {
         let candidates = self
             .rule
             .candidates()
-            .filter(|node| !shard.in_sync.contains(node));
-        let members = shard.in_sync.iter().map(|node| (*node, true));
+            .filter(|node| !node_group.in_sync.contains(node));
+        let members = node_group.in_sync.iter().map(|node| (*node, true));
         let wanted: Vec<_> = members.chain(candidates.map(|node| (node, false))).collect();
-        let mut connected = connected(cluster, &shard.replicas);
+        let mut connected = connected(cluster, &node_group.replicas);
         let mut before = std::mem::take(&mut self.awaited);
         let awaited = wanted.into_iter().map(|(node, is_member)| {
             let known = before.iter().position(|awaited| awaited.node == node);
@@ -209,9 +215,9 @@ impl Inner {
         self.awaited = awaited.collect();
     }
 
-    fn judge(&mut self, cluster: &Cluster, shard: &Shard) -> Due {
-        let connected = connected(cluster, &shard.replicas);
-        let replicas = shard.replicas.iter().map(|node| {
+    fn judge(&mut self, cluster: &Cluster, node_group: &NodeGroup) -> Due {
+        let connected = connected(cluster, &node_group.replicas);
+        let replicas = node_group.replicas.iter().map(|node| {
             let connection = connected.iter().find(|(id, _)| id == node);
             let known = self.awaited.iter().find(|awaited| awaited.node == *node);
             Replica {
@@ -222,7 +228,7 @@ impl Inner {
                     (None, None) => 0,
                 },
                 is_connected: connection.is_some(),
-                is_member: shard.in_sync.contains(node),
+                is_member: node_group.in_sync.contains(node),
             }
         });
         let replicas: Vec<Replica> = replicas.collect();
@@ -250,7 +256,7 @@ impl Inner {
         let gate = &cluster.engine.gate;
         if !self.holds_replies || (self.awaited.is_empty() && !has_too_few) {
             if std::mem::take(&mut self.is_on) {
-                gate.turn_off(Source::InSyncReplicas);
+                gate.turn_off(GateSource::InSyncReplicas);
             }
         } else {
             if !std::mem::replace(&mut self.is_on, true) {
@@ -258,13 +264,13 @@ impl Inner {
                 // Data written earlier is known to be on all replicas only once they reach this offset.
                 gate.set_floor(end);
                 gate.turn_on(
-                    Source::InSyncReplicas,
+                    GateSource::InSyncReplicas,
                     if has_too_few { end } else { in_sync.received },
                 );
             }
-            gate.set_stuck_source(Source::InSyncReplicas, has_too_few);
+            gate.set_stuck_source(GateSource::InSyncReplicas, has_too_few);
             if !has_too_few {
-                gate.advance(Source::InSyncReplicas, in_sync.received);
+                gate.advance(GateSource::InSyncReplicas, in_sync.received);
             }
         }
         cluster.engine.acks.set_in_sync(&cluster.engine, in_sync);

@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 
 use holdfast_config::Param;
 use holdfast_consensus::MigrationId;
-use holdfast_consensus::state::{Entry, Migration, Phase, View};
+use holdfast_consensus::state::{ClusterEntry, Migration, MigrationPhase, View};
 use holdfast_engine::routing::endpoint;
 use holdfast_engine::routing::plane::PlaneError;
 use holdfast_engine::{crash, memory};
@@ -27,11 +27,11 @@ use holdfast_log::LogReader;
 use holdfast_persistence::snapshots::{Claim, Purpose};
 use holdfast_replication::primary::cron;
 use holdfast_storage::keyspace::ShardSet;
-use holdfast_storage::snapshot::{Progress, SnapshotError, Walker};
+use holdfast_storage::snapshot::{SnapshotError, WalkProgress, Walker};
 
-use super::courier::{Broken, Courier};
-use super::filter::{Filter, NoPart};
-use super::table::Stage;
+use super::filter::{NoPart, SlotFilter};
+use super::sender::{SendError, SlotSender};
+use super::table::MigrationStage;
 use super::{Migrations, goes_from_here};
 use crate::{Cluster, react};
 use of_slots::OfSlots;
@@ -57,9 +57,9 @@ const HANDOFF_TIME_DIVISOR: u32 = 10;
 
 /// The reason a migration attempt failed.
 #[derive(Debug, thiserror::Error)]
-enum Failed {
+enum ExportError {
     #[error(transparent)]
-    Broken(#[from] Broken),
+    Broken(#[from] SendError),
     #[error(transparent)]
     NoPart(#[from] NoPart),
     #[error(transparent)]
@@ -123,12 +123,12 @@ fn run(cluster: &Arc<Cluster>) {
                 told.started_ms = now_ms;
             }
         });
-        let result = Try::new(cluster, migration).and_then(Try::run);
+        let result = ExportAttempt::new(cluster, migration).and_then(ExportAttempt::run);
         cluster.migrations.set_place(None);
         let failures = due.get(&id).map_or(0, |(_, failures)| *failures);
         match result {
             Ok(()) => {}
-            Err(Failed::Broken(Broken::Stopped)) => {
+            Err(ExportError::Broken(SendError::Stopped)) => {
                 // The migration was cancelled, or this node is no longer a primary. Delay the retry in case the view is
                 // stale.
                 due.insert(id, (Instant::now() + INITIAL_RETRY_DELAY, failures));
@@ -146,7 +146,7 @@ fn run(cluster: &Arc<Cluster>) {
                     .migrations
                     .table
                     .note(id, cluster.engine.now_ms(), |told| {
-                        told.stage = Stage::Waiting;
+                        told.stage = MigrationStage::Waiting;
                         told.retries += 1;
                         told.last_error = error.to_string();
                     });
@@ -157,7 +157,7 @@ fn run(cluster: &Arc<Cluster>) {
 }
 
 /// One attempt to send a migration.
-struct Try<'a> {
+struct ExportAttempt<'a> {
     cluster: &'a Arc<Cluster>,
     migration: &'a Migration,
     host: String,
@@ -166,20 +166,26 @@ struct Try<'a> {
 }
 
 /// State for sending the changes that follow the snapshot.
-struct Rest<'a> {
-    courier: Courier<'a>,
+struct CatchUp<'a> {
+    sender: SlotSender<'a>,
     reader: LogReader,
-    filter: Filter,
+    filter: SlotFilter,
     /// Offset up to which the log was read.
     read_to: u64,
     part: Vec<u8>,
 }
 
-impl<'a> Try<'a> {
-    fn new(cluster: &'a Arc<Cluster>, migration: &'a Migration) -> Result<Self, Failed> {
+impl<'a> ExportAttempt<'a> {
+    fn new(cluster: &'a Arc<Cluster>, migration: &'a Migration) -> Result<Self, ExportError> {
         let state = &cluster.view().state;
-        let shard = state.shards.get(&migration.to).ok_or(Failed::NoTarget)?;
-        let node = state.nodes.get(&shard.primary).ok_or(Failed::NoTarget)?;
+        let node_group = state
+            .node_groups
+            .get(&migration.to)
+            .ok_or(ExportError::NoTarget)?;
+        let node = state
+            .nodes
+            .get(&node_group.primary)
+            .ok_or(ExportError::NoTarget)?;
         Ok(Self {
             cluster,
             migration,
@@ -198,47 +204,47 @@ impl<'a> Try<'a> {
         self.cluster.engine.shutdown.is_cancelled() || !next_of(&view).any(|m| m.id == self.migration.id)
     }
 
-    fn check(&self) -> Result<(), Failed> {
+    fn check(&self) -> Result<(), ExportError> {
         match self.is_stopped() {
-            true => Err(Broken::Stopped.into()),
+            true => Err(SendError::Stopped.into()),
             false => Ok(()),
         }
     }
 
-    fn stage(&self, stage: Stage) {
+    fn stage(&self, stage: MigrationStage) {
         let (id, now_ms) = (self.migration.id, self.cluster.engine.now_ms());
         self.migrations()
             .table
             .note(id, now_ms, |told| told.stage = stage);
     }
 
-    fn patience(&self) -> Duration {
+    fn time_limit(&self) -> Duration {
         let timeout = Duration::from_secs(self.cluster.engine.config.int(Param::ReplTimeout).max(1) as u64);
         timeout.min(STALLED_TARGET_TIMEOUT)
     }
 
-    fn run(self) -> Result<(), Failed> {
+    fn run(self) -> Result<(), ExportError> {
         let stopped = || self.is_stopped();
-        self.stage(Stage::Connecting);
-        let mut courier = Courier::connect(
+        self.stage(MigrationStage::Connecting);
+        let mut sender = SlotSender::connect(
             &self.cluster.engine,
             &self.host,
             self.port,
-            self.patience(),
+            self.time_limit(),
             &stopped,
         )?;
         let id = self.migration.id;
-        courier.ask_ok(
+        sender.ask_ok(
             &[b"CLUSTER", b"SYNCSLOTS", b"BEGIN", id.as_str().as_bytes()],
             CLEAR_SLOTS_TIMEOUT,
         )?;
-        self.stage(Stage::Snapshot);
-        let rest = self.send_snapshot(courier)?;
-        self.stage(Stage::Changes);
+        self.stage(MigrationStage::Snapshot);
+        let rest = self.send_snapshot(sender)?;
+        self.stage(MigrationStage::Changes);
         self.send_changes(rest)
     }
 
-    fn claim(&self) -> Result<Claim, Failed> {
+    fn claim(&self) -> Result<Claim, ExportError> {
         loop {
             if let Some(claim) = self.cluster.persistence.snapshots.claim(Purpose::SlotMigration) {
                 return Ok(claim);
@@ -248,7 +254,7 @@ impl<'a> Try<'a> {
         }
     }
 
-    fn send_snapshot<'c>(&self, mut courier: Courier<'c>) -> Result<Rest<'c>, Failed> {
+    fn send_snapshot<'c>(&self, mut sender: SlotSender<'c>) -> Result<CatchUp<'c>, ExportError> {
         let cluster = self.cluster;
         let claim = self.claim()?;
         let (mut walker, reader, db) = {
@@ -260,7 +266,7 @@ impl<'a> Try<'a> {
                 .images
                 .begin(&cluster.persistence, walker.cut());
             let (offset, selected) = cluster.engine.log.cut();
-            let reader = cluster.engine.log.reader(offset).ok_or(Failed::LogGone)?;
+            let reader = cluster.engine.log.reader(offset).ok_or(ExportError::LogGone)?;
             (walker, reader, selected.unwrap_or(0))
         };
         let place = reader.place();
@@ -269,17 +275,17 @@ impl<'a> Try<'a> {
         let mut sink = OfSlots::new(&self.migration.slots);
         loop {
             let progress = walker.step(&mut sink)?;
-            if sink.commands.pending() >= SNAPSHOT_CHUNK_BYTES || progress == Progress::Done {
+            if sink.commands.pending() >= SNAPSHOT_CHUNK_BYTES || progress == WalkProgress::Done {
                 let bytes = sink.commands.take();
-                courier.send(&bytes, sink.commands.is_whole())?;
-                self.keep_rate(courier.sent, || cluster.persistence.snapshots.is_cancelled())?;
+                sender.send(&bytes, sink.commands.is_whole())?;
+                self.keep_rate(sender.sent, || cluster.persistence.snapshots.is_cancelled())?;
                 memory::publish();
             }
             self.check()?;
             if cluster.persistence.snapshots.is_cancelled() {
                 return Err(SnapshotError::GivenUp.into());
             }
-            if progress == Progress::Done {
+            if progress == WalkProgress::Done {
                 break;
             }
         }
@@ -290,10 +296,10 @@ impl<'a> Try<'a> {
             .note(id, now_ms, |told| told.images = images);
         drop(walker);
         drop(claim);
-        Ok(Rest {
-            courier,
+        Ok(CatchUp {
+            sender,
             reader,
-            filter: Filter::new(self.migration.slots.clone(), db),
+            filter: SlotFilter::new(self.migration.slots.clone(), db),
             read_to: place,
             part: Vec::new(),
         })
@@ -301,7 +307,7 @@ impl<'a> Try<'a> {
 
     /// Sleeps until the average rate of this attempt is within `cluster-slot-migration-max-rate`, or until `hurries`
     /// returns `true`.
-    fn keep_rate(&self, sent: u64, hurries: impl Fn() -> bool) -> Result<(), Failed> {
+    fn keep_rate(&self, sent: u64, hurries: impl Fn() -> bool) -> Result<(), ExportError> {
         loop {
             let rate = self
                 .cluster
@@ -319,11 +325,11 @@ impl<'a> Try<'a> {
 
     /// Reads a chunk of the log and sends the commands for the migrating slots. Returns `false` if there was nothing to
     /// read.
-    fn send_log(&self, rest: &mut Rest<'_>) -> Result<bool, Failed> {
+    fn send_log(&self, rest: &mut CatchUp<'_>) -> Result<bool, ExportError> {
         let chunk = rest
             .reader
             .read_changes(rest.read_to, LOG_CHUNK_BYTES)
-            .map_err(|_| Failed::LogGone)?;
+            .map_err(|_| ExportError::LogGone)?;
         if chunk.end == rest.read_to {
             return Ok(false);
         }
@@ -332,7 +338,7 @@ impl<'a> Try<'a> {
         }
         rest.read_to = chunk.end;
         if !rest.part.is_empty() {
-            rest.courier.send(&rest.part, true)?;
+            rest.sender.send(&rest.part, true)?;
             rest.part.clear();
         }
         // The log that was sent can be released, because a retry starts from a new snapshot.
@@ -341,7 +347,7 @@ impl<'a> Try<'a> {
         Ok(true)
     }
 
-    fn send_changes(&self, mut rest: Rest<'_>) -> Result<(), Failed> {
+    fn send_changes(&self, mut rest: CatchUp<'_>) -> Result<(), ExportError> {
         let (began, mut read, id) = (Instant::now(), 0u64, self.migration.id);
         let from = rest.read_to;
         let end = || self.cluster.engine.log.end_offset();
@@ -352,7 +358,7 @@ impl<'a> Try<'a> {
             // Read the log at least twice as fast as it grows. Otherwise a log growing faster than the rate limit would
             // never be fully sent.
             let done = rest.read_to - from;
-            self.keep_rate(rest.courier.sent, || done < (end() - first_end).saturating_mul(2))?;
+            self.keep_rate(rest.sender.sent, || done < (end() - first_end).saturating_mul(2))?;
             let left = end().saturating_sub(rest.read_to);
             read = read.max(rest.read_to - from);
             // Estimate the remaining time from the throughput so far.
@@ -367,25 +373,25 @@ impl<'a> Try<'a> {
             if more && left > limit && will_take * HANDOFF_TIME_DIVISOR > took {
                 continue;
             }
-            rest.courier.settle()?;
+            rest.sender.settle()?;
             self.migrations().table.heard(id, self.cluster.engine.now_ms());
             if !self.replicas_have(&mut rest, REPLICAS)? {
                 std::thread::sleep(POLL_INTERVAL);
                 continue;
             }
-            if self.hand_over(&mut rest)? {
+            if self.manual_failover(&mut rest)? {
                 return Ok(());
             }
         }
     }
 
     /// Returns `true` if the target's promotable replicas have everything sent so far.
-    fn replicas_have(&self, rest: &mut Rest<'_>, patience: Duration) -> Result<bool, Failed> {
-        let ms = patience.as_millis().to_string();
+    fn replicas_have(&self, rest: &mut CatchUp<'_>, time_limit: Duration) -> Result<bool, ExportError> {
+        let ms = time_limit.as_millis().to_string();
         let words: [&[u8]; 4] = [b"CLUSTER", b"SYNCSLOTS", b"REPLICAS", ms.as_bytes()];
-        let lacking = rest.courier.ask_number(&words, patience + self.patience())?;
+        let lacking = rest.sender.ask_number(&words, time_limit + self.time_limit())?;
         if lacking > 0 {
-            let error = Failed::Replicas(lacking).to_string();
+            let error = ExportError::Replicas(lacking).to_string();
             let (id, now_ms) = (self.migration.id, self.cluster.engine.now_ms());
             self.migrations()
                 .table
@@ -396,8 +402,8 @@ impl<'a> Try<'a> {
 
     /// Pauses writes to the slots, sends the remaining changes and transfers ownership. Returns `false` on timeout, in
     /// which case writes resume and streaming continues.
-    fn hand_over(&self, rest: &mut Rest<'_>) -> Result<bool, Failed> {
-        self.stage(Stage::Handoff);
+    fn manual_failover(&self, rest: &mut CatchUp<'_>) -> Result<bool, ExportError> {
+        self.stage(MigrationStage::Handoff);
         let timeout = Duration::from_millis(
             self.cluster
                 .engine
@@ -407,7 +413,7 @@ impl<'a> Try<'a> {
         );
         let pause = Pause::begin(
             &self.cluster.engine,
-            &self.cluster.routing.handoff,
+            &self.cluster.routing.slot_pause,
             self.migrations(),
             self.migration,
         );
@@ -415,7 +421,7 @@ impl<'a> Try<'a> {
         let end = self.cluster.engine.log.end_offset();
         while rest.read_to < end {
             if left().is_zero() {
-                self.stage(Stage::Changes);
+                self.stage(MigrationStage::Changes);
                 return Ok(false);
             }
             self.send_log(rest)?;
@@ -423,9 +429,9 @@ impl<'a> Try<'a> {
         if !rest.filter.is_between_commands() {
             return Err(NoPart::Malformed("it ends within a command".to_owned()).into());
         }
-        rest.courier.settle()?;
+        rest.sender.settle()?;
         if left().is_zero() || !self.replicas_have(rest, left())? {
-            self.stage(Stage::Changes);
+            self.stage(MigrationStage::Changes);
             return Ok(false);
         }
         self.commit()?;
@@ -436,22 +442,22 @@ impl<'a> Try<'a> {
             "Migration {} of {} slots is done: {} bytes were sent in {:.3} s",
             self.migration.id,
             self.migration.slots.len(),
-            rest.courier.sent,
+            rest.sender.sent,
             self.began.elapsed().as_secs_f64()
         );
         Ok(true)
     }
 
     /// Commits the change of ownership. Writes stay paused while the outcome is unknown.
-    fn commit(&self) -> Result<(), Failed> {
+    fn commit(&self) -> Result<(), ExportError> {
         let id = self.migration.id;
-        let failed = |error: &dyn std::fmt::Display| Failed::Plane(error.to_string());
+        let failed = |error: &dyn std::fmt::Display| ExportError::Plane(error.to_string());
         let runtime = holdfast_threads::runtime()
             .enable_time()
             .build()
             .map_err(|e| failed(&e))?;
         loop {
-            let answer = runtime.block_on(self.cluster.plane().propose(Entry::MigrationCommit { id }));
+            let answer = runtime.block_on(self.cluster.plane().propose(ClusterEntry::MigrationCommit { id }));
             let error = match answer {
                 Ok(_) => return Ok(()),
                 Err(error) => error,
@@ -460,12 +466,15 @@ impl<'a> Try<'a> {
             let view = self.cluster.view();
             let over = view.state.finished_migrations.iter().find(|m| m.id == id);
             match (over.map(|m| &m.phase), &error) {
-                (Some(Phase::Committed), _) => return Ok(()),
-                (Some(Phase::Cancelled(_)), _) => return Err(Broken::Stopped.into()),
-                (Some(Phase::Running) | None, PlaneError::Rejected(_) | PlaneError::Unavailable(_)) => {
+                (Some(MigrationPhase::Committed), _) => return Ok(()),
+                (Some(MigrationPhase::Cancelled(_)), _) => return Err(SendError::Stopped.into()),
+                (
+                    Some(MigrationPhase::Running) | None,
+                    PlaneError::Rejected(_) | PlaneError::Unavailable(_),
+                ) => {
                     return Err(failed(&error));
                 }
-                (Some(Phase::Running) | None, PlaneError::Unknown(_) | PlaneError::Failed(_)) => {
+                (Some(MigrationPhase::Running) | None, PlaneError::Unknown(_) | PlaneError::Failed(_)) => {
                     if self.cluster.engine.shutdown.is_cancelled() {
                         return Err(failed(&error));
                     }

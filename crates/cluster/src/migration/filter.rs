@@ -30,7 +30,7 @@ pub enum NoPart {
 
 /// The commands of an open transaction that have passed the filter.
 #[derive(Debug, Default)]
-struct Transaction {
+struct FilteredTransaction {
     bytes: Vec<u8>,
     commands: usize,
     /// The database that the receiver will have selected if the transaction is sent.
@@ -39,7 +39,7 @@ struct Transaction {
 
 /// A streaming log filter that accepts input in chunks of any size.
 #[derive(Debug)]
-pub struct Filter {
+pub struct SlotFilter {
     slots: SlotSet,
     decoder: CommandDecoder,
     scratch: DecodeScratch,
@@ -48,10 +48,10 @@ pub struct Filter {
     db: u32,
     /// The database selected in the filtered output.
     selected: Option<u32>,
-    transaction: Option<Transaction>,
+    transaction: Option<FilteredTransaction>,
 }
 
-impl Filter {
+impl SlotFilter {
     /// Creates a filter for `slots`. `db` is the database selected at the starting offset.
     pub fn new(slots: SlotSet, db: u32) -> Self {
         // Logged commands have already passed the size limits, so only memory limits them here.
@@ -114,9 +114,9 @@ impl Filter {
                 return Ok(());
             }
             "multi" => {
-                self.transaction = Some(Transaction {
+                self.transaction = Some(FilteredTransaction {
                     selected: self.selected,
-                    ..Transaction::default()
+                    ..FilteredTransaction::default()
                 });
                 return Ok(());
             }

@@ -55,7 +55,7 @@ pub fn begin(cluster: &Arc<Cluster>, id: MigrationId) -> Result<Importing, NotHe
         } else {
             told.retries += 1;
         }
-        told.stage = super::table::Stage::Snapshot;
+        told.stage = super::table::MigrationStage::Snapshot;
     });
     Ok(Importing::new(
         id,

@@ -11,9 +11,9 @@
 //!
 //! Must not know: how nodes agree.
 
-mod courier;
 mod export;
 pub mod filter;
+mod sender;
 
 pub mod import;
 pub mod table;
@@ -28,7 +28,7 @@ use holdfast_engine::Engine;
 use holdfast_engine::routing::SlotRouting;
 use parking_lot::Mutex;
 
-use table::Table;
+use table::MigrationTable;
 
 pub use export::follow;
 
@@ -39,7 +39,7 @@ pub const BY_OPERATOR: &str = "cancelled by an operator";
 #[derive(Debug)]
 pub struct Migrations {
     /// The reported status of each migration.
-    pub table: Table,
+    pub table: MigrationTable,
     /// True while the export thread is running.
     exporting: AtomicBool,
     /// The offset from which the log is retained for the target, or [`u64::MAX`] if it is not retained.
@@ -53,7 +53,7 @@ pub struct Migrations {
 impl Default for Migrations {
     fn default() -> Self {
         Self {
-            table: Table::default(),
+            table: MigrationTable::default(),
             exporting: AtomicBool::new(false),
             place: AtomicU64::new(u64::MAX),
             sessions: Mutex::default(),
@@ -84,12 +84,14 @@ impl Migrations {
 
 /// Returns `true` if this node group is the source of the migration.
 pub fn goes_from_here(view: &View, migration: &Migration) -> bool {
-    view.my_shard().is_some_and(|shard| shard.id == migration.from)
+    view.my_node_group()
+        .is_some_and(|node_group| node_group.id == migration.from)
 }
 
 /// Returns `true` if this node group is the target of the migration.
 pub fn comes_here(view: &View, migration: &Migration) -> bool {
-    view.my_shard().is_some_and(|shard| shard.id == migration.to)
+    view.my_node_group()
+        .is_some_and(|node_group| node_group.id == migration.to)
 }
 
 /// Applies a new view. On return, import sessions that must end have been signalled, though a command in progress may

@@ -4,14 +4,14 @@
 use std::collections::BTreeMap;
 
 use holdfast_consensus::MigrationId;
-use holdfast_consensus::state::{Migration, Phase, View};
+use holdfast_consensus::state::{Migration, MigrationPhase, View};
 use parking_lot::Mutex;
 
 use super::{BY_OPERATOR, comes_here, goes_from_here};
 
 /// The stage of a migration on the source.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Stage {
+pub enum MigrationStage {
     /// Queued, or waiting for a retry.
     #[default]
     Waiting,
@@ -25,7 +25,7 @@ pub enum Stage {
     Handoff,
 }
 
-impl Stage {
+impl MigrationStage {
     /// Returns the name shown by CLUSTER GETSLOTMIGRATIONS.
     pub fn name(self) -> &'static str {
         match self {
@@ -40,7 +40,7 @@ impl Stage {
 
 /// The reported status of one migration. Times are in Unix ms, or 0 if the event has not happened yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Told {
+pub struct MigrationStatus {
     /// When this node learned of the migration.
     pub created_ms: i64,
     /// When the first attempt started.
@@ -52,7 +52,7 @@ pub struct Told {
     /// When the last message from the peer was received.
     pub ack_ms: i64,
     /// The current stage.
-    pub stage: Stage,
+    pub stage: MigrationStage,
     /// Number of failed attempts.
     pub retries: u64,
     /// The error of the last failed attempt.
@@ -65,19 +65,19 @@ pub struct Told {
 
 /// The status of each migration, by id.
 #[derive(Debug, Default)]
-pub struct Table(Mutex<BTreeMap<MigrationId, Told>>);
+pub struct MigrationTable(Mutex<BTreeMap<MigrationId, MigrationStatus>>);
 
 /// Returns the name of a migration's final state and the reason, or `None` if it is still running.
 pub fn ended(migration: &Migration) -> Option<(&'static str, &str)> {
     match &migration.phase {
-        Phase::Running => None,
-        Phase::Committed => Some(("success", "")),
-        Phase::Cancelled(why) if why == BY_OPERATOR => Some(("cancelled", why)),
-        Phase::Cancelled(why) => Some(("failed", why)),
+        MigrationPhase::Running => None,
+        MigrationPhase::Committed => Some(("success", "")),
+        MigrationPhase::Cancelled(why) if why == BY_OPERATOR => Some(("cancelled", why)),
+        MigrationPhase::Cancelled(why) => Some(("failed", why)),
     }
 }
 
-impl Table {
+impl MigrationTable {
     /// Records migrations that have started or ended, and drops those no longer in the cluster state.
     pub(super) fn to_view(&self, view: &View, now_ms: i64) {
         let mut table = self.0.lock();
@@ -87,12 +87,12 @@ impl Table {
         };
         let here = |migration: &&Migration| goes_from_here(view, migration) || comes_here(view, migration);
         for migration in all().filter(here) {
-            let told = table.entry(migration.id).or_insert_with(|| Told {
+            let told = table.entry(migration.id).or_insert_with(|| MigrationStatus {
                 created_ms: now_ms,
                 updated_ms: now_ms,
-                ..Told::default()
+                ..MigrationStatus::default()
             });
-            if migration.phase != Phase::Running && told.ended_ms == 0 {
+            if migration.phase != MigrationPhase::Running && told.ended_ms == 0 {
                 (told.ended_ms, told.updated_ms) = (now_ms, now_ms);
             }
         }
@@ -101,12 +101,12 @@ impl Table {
     }
 
     /// Returns the status of a migration.
-    pub fn get(&self, id: MigrationId) -> Told {
+    pub fn get(&self, id: MigrationId) -> MigrationStatus {
         self.0.lock().get(&id).cloned().unwrap_or_default()
     }
 
     /// Updates the status of a migration, if it is known.
-    pub(super) fn note(&self, id: MigrationId, now_ms: i64, note: impl FnOnce(&mut Told)) {
+    pub(super) fn note(&self, id: MigrationId, now_ms: i64, note: impl FnOnce(&mut MigrationStatus)) {
         if let Some(told) = self.0.lock().get_mut(&id) {
             note(told);
             told.updated_ms = now_ms;

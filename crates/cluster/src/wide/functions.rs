@@ -14,7 +14,7 @@ use holdfast_consensus::state::View;
 use holdfast_engine::Engine;
 use holdfast_engine::scripting::libraries::{Library, LibrarySet};
 use holdfast_engine::scripting::run::read_library;
-use holdfast_log::Record;
+use holdfast_log::LogRecord;
 use holdfast_resp::encode_command;
 use parking_lot::Mutex;
 
@@ -25,41 +25,41 @@ const MAX_DELETED: usize = 1000;
 
 /// The state of syncing the libraries with the cluster.
 #[derive(Debug, Default)]
-pub struct Memory {
+pub struct LibrarySync {
     /// The cluster id and function index last applied, and the resulting version of the local library set.
     seen: Mutex<Option<(ClusterId, u64, u64)>>,
     /// True while this node's own libraries are being proposed to the cluster.
     adopting: AtomicBool,
-    strangers: Mutex<Strangers>,
+    remote: Mutex<RemoteChanges>,
 }
 
 /// Library changes made through other nodes. Clients unaware of cluster-wide functions repeat each load or delete on
 /// every node, so each node must accept the first such command it receives.
 #[derive(Debug, Default)]
-struct Strangers {
+struct RemoteChanges {
     /// Libraries that no client of this node has loaded, by name.
     loaded: BTreeMap<Vec<u8>, ()>,
     /// Libraries deleted only through other nodes, with the time of deletion.
     deleted: BTreeMap<Vec<u8>, Instant>,
 }
 
-impl Memory {
+impl LibrarySync {
     /// Returns `true` once per library loaded through another node, so that a local client may repeat the load.
     pub fn take_loaded(&self, name: &[u8]) -> bool {
-        self.strangers.lock().loaded.remove(name).is_some()
+        self.remote.lock().loaded.remove(name).is_some()
     }
 
     /// Returns `true` once per library deleted through another node, so that a local client may repeat the delete.
     pub fn take_deleted(&self, name: &[u8]) -> bool {
-        let at = self.strangers.lock().deleted.remove(name);
+        let at = self.remote.lock().deleted.remove(name);
         at.is_some_and(|at| at.elapsed() < REPEAT_DELETE_WINDOW)
     }
 
     /// Records that a local client has loaded or deleted this library.
     pub fn is_own(&self, name: &[u8]) {
-        let mut strangers = self.strangers.lock();
-        strangers.loaded.remove(name);
-        strangers.deleted.remove(name);
+        let mut remote = self.remote.lock();
+        remote.loaded.remove(name);
+        remote.deleted.remove(name);
     }
 
     pub(super) fn begin_adopting(&self) -> bool {
@@ -71,25 +71,25 @@ impl Memory {
     }
 
     fn note(&self, loaded: &[Vec<u8>], deleted: &[Vec<u8>]) {
-        let (mut strangers, now) = (self.strangers.lock(), Instant::now());
+        let (mut remote, now) = (self.remote.lock(), Instant::now());
         for name in loaded {
-            strangers.deleted.remove(name);
-            strangers.loaded.insert(name.clone(), ());
+            remote.deleted.remove(name);
+            remote.loaded.insert(name.clone(), ());
         }
-        strangers
+        remote
             .deleted
             .retain(|_, at| now.saturating_duration_since(*at) < REPEAT_DELETE_WINDOW);
         for name in deleted {
-            strangers.loaded.remove(name);
-            if strangers.deleted.len() < MAX_DELETED {
-                strangers.deleted.insert(name.clone(), now);
+            remote.loaded.remove(name);
+            if remote.deleted.len() < MAX_DELETED {
+                remote.deleted.insert(name.clone(), now);
             }
         }
     }
 }
 
 /// Updates this node's libraries to match the cluster's.
-pub(super) fn follow(engine: &Engine, memory: &Memory, view: &View) {
+pub(super) fn follow(engine: &Engine, memory: &LibrarySync, view: &View) {
     let state = &view.state;
     let mut seen = memory.seen.lock();
     let made_of = (state.cluster, state.functions_index);
@@ -152,7 +152,7 @@ pub(super) fn follow(engine: &Engine, memory: &Memory, view: &View) {
     change.commit(|| {
         // The role cannot change while this view is being applied.
         if !engine.role.is_replica() && !log.is_empty() {
-            engine.log.append(Record {
+            engine.log.append(LogRecord {
                 db: 0,
                 commands: &log,
             });

@@ -28,7 +28,7 @@ pub struct Wide {
     asker: AtomicU64,
     ends_asker: AtomicBool,
     /// The state of syncing the libraries with the cluster.
-    functions: functions::Memory,
+    functions: functions::LibrarySync,
 }
 
 impl Wide {
@@ -45,7 +45,7 @@ impl Wide {
     }
 
     /// Returns the sync state of the function libraries.
-    pub fn functions(&self) -> &functions::Memory {
+    pub fn functions(&self) -> &functions::LibrarySync {
         &self.functions
     }
 }

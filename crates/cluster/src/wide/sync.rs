@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_consensus::state::{Entry, View};
+use holdfast_consensus::state::{ClusterEntry, View};
 use holdfast_engine::routing::plane::PlaneError;
 
 use super::{functions, settings, users};
@@ -47,7 +47,10 @@ pub fn announce(cluster: &Arc<Cluster>) {
 pub async fn adopt(cluster: &Arc<Cluster>) -> Result<(), PlaneError> {
     for (library, code) in functions::to_adopt(&cluster.engine, &cluster.view()) {
         let code = Some(code);
-        cluster.plane().propose(Entry::Function { library, code }).await?;
+        cluster
+            .plane()
+            .propose(ClusterEntry::Function { library, code })
+            .await?;
     }
     Ok(())
 }

@@ -9,7 +9,7 @@ use crate::ctx::{CmdResult, Command, Ctx};
 use crate::error::CmdError;
 use crate::flags;
 use crate::limits::Limits;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 use crate::string::raw;
 
 /// `GETBIT key offset`
@@ -20,7 +20,7 @@ pub(crate) const GETBIT: Command = Command {
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: BITMAP),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::Bitmap,
+        group: CommandGroup::Bitmap,
         since: "2.2.0",
         summary: "Returns the bit at an offset.",
         complexity: "O(1)",
@@ -38,7 +38,7 @@ pub(crate) const SETBIT: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM),
         acl: flags!(Acl: BITMAP),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, ACCESS, UPDATE))],
-        group: Group::Bitmap,
+        group: CommandGroup::Bitmap,
         since: "2.2.0",
         summary: "Sets or clears the bit at an offset and returns the bit that was there.",
         complexity: "O(1)",

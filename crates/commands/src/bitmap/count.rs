@@ -1,12 +1,12 @@
 //! BITCOUNT and BITPOS: <https://redis.io/commands/bitcount>.
 
-use holdfast_storage::bitops::{self, Unit};
+use holdfast_storage::bitops::{self, IndexUnit};
 
 use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `BITCOUNT key [start end [BYTE|BIT]]`
 pub(crate) const BITCOUNT: Command = Command {
@@ -16,7 +16,7 @@ pub(crate) const BITCOUNT: Command = Command {
         flags: flags!(Flags: READONLY),
         acl: flags!(Acl: BITMAP),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::Bitmap,
+        group: CommandGroup::Bitmap,
         since: "2.6.0",
         summary: "Counts the set bits of a string, or of a byte or bit range of it.",
         complexity: "O(N), N: bytes looked at",
@@ -50,7 +50,7 @@ pub(crate) const BITPOS: Command = Command {
         flags: flags!(Flags: READONLY),
         acl: flags!(Acl: BITMAP),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::Bitmap,
+        group: CommandGroup::Bitmap,
         since: "2.8.7",
         summary: "Finds the first bit with the given value.",
         complexity: "O(N), N: bytes looked at",
@@ -106,8 +106,8 @@ fn bitpos(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         _ => return Err(CmdError::msg("ERR The bit argument must be 1 or 0.")),
     };
     let (start, end, unit) = match args.len() {
-        3 => (0, None, Unit::Byte),
-        4 => (args.int(3)?, None, Unit::Byte),
+        3 => (0, None, IndexUnit::Byte),
+        4 => (args.int(3)?, None, IndexUnit::Byte),
         5 | 6 => {
             let start = args.int(3)?;
             let unit = unit(args, 5)?;
@@ -124,11 +124,11 @@ fn bitpos(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 }
 
 /// Parses argument `i` as BIT or BYTE. The default is BYTE.
-fn unit(args: Args<'_>, i: usize) -> Result<Unit, CmdError> {
+fn unit(args: Args<'_>, i: usize) -> Result<IndexUnit, CmdError> {
     if args.is(i, "BIT") {
-        Ok(Unit::Bit)
+        Ok(IndexUnit::Bit)
     } else if args.opt(i).is_none() || args.is(i, "BYTE") {
-        Ok(Unit::Byte)
+        Ok(IndexUnit::Byte)
     } else {
         Err(CmdError::Syntax)
     }

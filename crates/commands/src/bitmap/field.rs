@@ -4,13 +4,13 @@ use holdfast_resp::Reply;
 use holdfast_storage::bitfield::{FieldType, Overflow};
 use smallvec::SmallVec;
 
-use crate::args::{Args, Cursor};
+use crate::args::{ArgCursor, Args};
 use crate::bitmap::EVENT;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
 use crate::limits::Limits;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 use crate::string::raw;
 
 /// `BITFIELD key [GET encoding offset|[OVERFLOW WRAP|SAT|FAIL] <SET encoding offset value|INCRBY encoding offset increment> [...]]`
@@ -24,7 +24,7 @@ pub(crate) const BITFIELD: Command = Command {
             notes: "the operations decide between reading and changing",
             ..KeySpec::one(1, flags!(KeyFlags: RW, ACCESS, UPDATE, VARIABLE_FLAGS))
         }],
-        group: Group::Bitmap,
+        group: CommandGroup::Bitmap,
         since: "3.2.0",
         summary: "Reads, writes and increments integers of any bit width inside a string.",
         complexity: "O(1) per operation",
@@ -94,7 +94,7 @@ pub(crate) const BITFIELD_RO: Command = Command {
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: BITMAP),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::Bitmap,
+        group: CommandGroup::Bitmap,
         since: "6.0.0",
         summary: "Reads integers of any bit width inside a string.",
         complexity: "O(1) per operation",
@@ -115,21 +115,21 @@ pub(crate) const BITFIELD_RO: Command = Command {
 
 /// An operation on one bit field.
 #[derive(Clone, Copy, Debug)]
-struct Operation {
+struct BitfieldOperation {
     field: FieldType,
     /// Offset of the field's first bit.
     offset: u64,
-    action: Action,
+    action: BitfieldAction,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Action {
+enum BitfieldAction {
     Get,
     Set(i64, Overflow),
     IncrBy(i64, Overflow),
 }
 
-type Operations = SmallVec<[Operation; 4]>;
+type Operations = SmallVec<[BitfieldOperation; 4]>;
 
 fn bitfield(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let operations = parse(ctx.limits, args.cursor(2))?;
@@ -157,18 +157,18 @@ fn bitfield_ro(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     read(ctx, args.get(1), &operations)
 }
 
-fn parse(limits: &Limits, mut rest: Cursor<'_>) -> Result<Operations, CmdError> {
+fn parse(limits: &Limits, mut rest: ArgCursor<'_>) -> Result<Operations, CmdError> {
     let mut operations = Operations::new();
     let mut overflow = Overflow::Wrap;
     while rest.left() > 0 {
         let left = rest.left() - 1;
         if left >= 2 && rest.accept("GET") {
-            operations.push(operation(limits, &mut rest, |_| Ok(Action::Get))?);
+            operations.push(operation(limits, &mut rest, |_| Ok(BitfieldAction::Get))?);
         } else if left >= 3 && rest.accept("SET") {
-            let set = |rest: &mut Cursor<'_>| Ok(Action::Set(rest.int()?, overflow));
+            let set = |rest: &mut ArgCursor<'_>| Ok(BitfieldAction::Set(rest.int()?, overflow));
             operations.push(operation(limits, &mut rest, set)?);
         } else if left >= 3 && rest.accept("INCRBY") {
-            let add = |rest: &mut Cursor<'_>| Ok(Action::IncrBy(rest.int()?, overflow));
+            let add = |rest: &mut ArgCursor<'_>| Ok(BitfieldAction::IncrBy(rest.int()?, overflow));
             operations.push(operation(limits, &mut rest, add)?);
         } else if left >= 1 && rest.accept("OVERFLOW") {
             overflow = if rest.accept("WRAP") {
@@ -189,9 +189,9 @@ fn parse(limits: &Limits, mut rest: Cursor<'_>) -> Result<Operations, CmdError> 
 
 fn operation(
     limits: &Limits,
-    rest: &mut Cursor<'_>,
-    action: impl FnOnce(&mut Cursor<'_>) -> Result<Action, CmdError>,
-) -> Result<Operation, CmdError> {
+    rest: &mut ArgCursor<'_>,
+    action: impl FnOnce(&mut ArgCursor<'_>) -> Result<BitfieldAction, CmdError>,
+) -> Result<BitfieldOperation, CmdError> {
     let field = FieldType::parse(rest.word()?).ok_or_else(|| {
         CmdError::msg(
             "ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but i64 is.",
@@ -200,7 +200,7 @@ fn operation(
     let offset = field
         .parse_offset(rest.word()?, limits.max_string as u64)
         .ok_or(CmdError::BitOffset)?;
-    Ok(Operation {
+    Ok(BitfieldOperation {
         field,
         offset,
         action: action(rest)?,
@@ -208,23 +208,23 @@ fn operation(
 }
 
 /// Returns the string length in bytes that the writes need, or `None` if there are no writes.
-fn needed_len(operations: &[Operation]) -> Option<u64> {
+fn needed_len(operations: &[BitfieldOperation]) -> Option<u64> {
     writes(operations).map(|op| op.field.needed_len(op.offset)).max()
 }
 
 /// Returns the index of the first byte written.
-fn first_byte(operations: &[Operation]) -> u64 {
+fn first_byte(operations: &[BitfieldOperation]) -> u64 {
     writes(operations).map(|op| op.offset / 8).min().unwrap_or(0)
 }
 
-fn writes(operations: &[Operation]) -> impl Iterator<Item = &Operation> {
+fn writes(operations: &[BitfieldOperation]) -> impl Iterator<Item = &BitfieldOperation> {
     operations.iter().filter(|op| match op.action {
-        Action::Get => false,
-        Action::Set(..) | Action::IncrBy(..) => true,
+        BitfieldAction::Get => false,
+        BitfieldAction::Set(..) | BitfieldAction::IncrBy(..) => true,
     })
 }
 
-fn read(ctx: &mut Ctx<'_, '_>, key: &[u8], operations: &[Operation]) -> CmdResult {
+fn read(ctx: &mut Ctx<'_, '_>, key: &[u8], operations: &[BitfieldOperation]) -> CmdResult {
     let reply = &mut *ctx.reply;
     let mut answer = |text: &[u8]| {
         reply.array(operations.len());
@@ -239,7 +239,7 @@ fn read(ctx: &mut Ctx<'_, '_>, key: &[u8], operations: &[Operation]) -> CmdResul
     Ok(Outcome::Done)
 }
 
-impl Operation {
+impl BitfieldOperation {
     /// Performs the operation and writes its reply. Returns `true` if the string changed.
     fn perform(self, text: &mut [u8], reply: &mut Reply) -> bool {
         let Self {
@@ -249,9 +249,9 @@ impl Operation {
         } = self;
         let before = field.get(text, offset);
         let answer = match action {
-            Action::Get => Some(before),
-            Action::Set(value, overflow) => field.set(text, offset, value, overflow),
-            Action::IncrBy(by, overflow) => field.incr_by(text, offset, by, overflow),
+            BitfieldAction::Get => Some(before),
+            BitfieldAction::Set(value, overflow) => field.set(text, offset, value, overflow),
+            BitfieldAction::IncrBy(by, overflow) => field.incr_by(text, offset, by, overflow),
         };
         match answer {
             Some(value) => reply.int(value),

@@ -10,7 +10,7 @@ use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `BITOP operation destkey key [key ...]`
 pub(crate) const BITOP: Command = Command {
@@ -23,7 +23,7 @@ pub(crate) const BITOP: Command = Command {
             KeySpec::one(2, flags!(KeyFlags: OW, UPDATE)),
             KeySpec::range(3, -1, 1, flags!(KeyFlags: RO, ACCESS)),
         ],
-        group: Group::Bitmap,
+        group: CommandGroup::Bitmap,
         since: "2.6.0",
         summary: "Stores strings combined bit by bit.",
         complexity: "O(N), N: length of the longest string",

@@ -6,7 +6,7 @@ use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `MOVE key db`
 pub(crate) const MOVE: Command = Command {
@@ -16,7 +16,7 @@ pub(crate) const MOVE: Command = Command {
         flags: flags!(Flags: WRITE, FAST),
         acl: flags!(Acl: KEYSPACE),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, ACCESS, UPDATE))],
-        group: Group::Generic,
+        group: CommandGroup::Generic,
         since: "1.0.0",
         summary: "Moves a key to another database.",
         complexity: "O(1)",
@@ -37,7 +37,7 @@ pub(crate) const COPY: Command = Command {
             KeySpec::one(1, flags!(KeyFlags: RO, ACCESS)),
             KeySpec::one(2, flags!(KeyFlags: OW, UPDATE)),
         ],
-        group: Group::Generic,
+        group: CommandGroup::Generic,
         since: "6.2.0",
         summary: "Copies the value of a key to another key.",
         complexity: "O(N), N: elements of the value; O(1) for strings",

@@ -4,7 +4,7 @@
 use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `DEL key [key ...]`
 pub(crate) const DEL: Command = Command {
@@ -14,7 +14,7 @@ pub(crate) const DEL: Command = Command {
         flags: flags!(Flags: WRITE),
         acl: flags!(Acl: KEYSPACE),
         keys: &[KeySpec::range(1, -1, 1, flags!(KeyFlags: RM, DELETE))],
-        group: Group::Generic,
+        group: CommandGroup::Generic,
         since: "1.0.0",
         summary: "Deletes keys.",
         complexity: "O(N), N: keys, plus O(M) for each collection of M elements",
@@ -33,7 +33,7 @@ pub(crate) const UNLINK: Command = Command {
         flags: flags!(Flags: WRITE, FAST),
         acl: flags!(Acl: KEYSPACE),
         keys: &[KeySpec::range(1, -1, 1, flags!(KeyFlags: RM, DELETE))],
-        group: Group::Generic,
+        group: CommandGroup::Generic,
         since: "4.0.0",
         summary: "Deletes keys and frees their memory in the background.",
         complexity: "O(1) per key; freeing takes O(N) in the background for N allocations",

@@ -5,7 +5,7 @@ use holdfast_rdb::payload;
 use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `DUMP key`
 pub(crate) const DUMP: Command = Command {
@@ -15,7 +15,7 @@ pub(crate) const DUMP: Command = Command {
         flags: flags!(Flags: READONLY),
         acl: flags!(Acl: KEYSPACE),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::Generic,
+        group: CommandGroup::Generic,
         since: "2.6.0",
         summary: "Returns the value of a key as bytes that RESTORE takes.",
         complexity: "O(1) to find the key, O(N*M) to write it: N elements of M bytes",

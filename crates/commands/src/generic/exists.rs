@@ -3,7 +3,7 @@
 use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `EXISTS key [key ...]`
 pub(crate) const EXISTS: Command = Command {
@@ -13,7 +13,7 @@ pub(crate) const EXISTS: Command = Command {
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: KEYSPACE),
         keys: &[KeySpec::range(1, -1, 1, flags!(KeyFlags: RO))],
-        group: Group::Generic,
+        group: CommandGroup::Generic,
         since: "1.0.0",
         summary: "Counts how many of the given keys exist.",
         complexity: "O(N), N: keys",
@@ -32,7 +32,7 @@ pub(crate) const TOUCH: Command = Command {
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: KEYSPACE),
         keys: &[KeySpec::range(1, -1, 1, flags!(KeyFlags: RO))],
-        group: Group::Generic,
+        group: CommandGroup::Generic,
         since: "3.2.1",
         summary: "Counts the given keys that exist and marks them as used.",
         complexity: "O(N), N: keys",
@@ -51,7 +51,7 @@ pub(crate) const TYPE: Command = Command {
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: KEYSPACE),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO))],
-        group: Group::Generic,
+        group: CommandGroup::Generic,
         since: "1.0.0",
         summary: "Returns the type of a value.",
         complexity: "O(1)",

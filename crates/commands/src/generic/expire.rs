@@ -3,11 +3,11 @@
 use holdfast_storage::data::OnExpired;
 use holdfast_storage::effects::Event;
 
-use crate::args::{Args, Cursor};
+use crate::args::{ArgCursor, Args};
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `EXPIRE key seconds [NX|XX|GT|LT]`
 pub(crate) const EXPIRE: Command = Command {
@@ -17,7 +17,7 @@ pub(crate) const EXPIRE: Command = Command {
         flags: flags!(Flags: WRITE, FAST),
         acl: flags!(Acl: KEYSPACE),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
-        group: Group::Generic,
+        group: CommandGroup::Generic,
         since: "1.0.0",
         summary: "Lets a key expire after some seconds.",
         complexity: "O(1)",
@@ -49,7 +49,7 @@ pub(crate) const PEXPIRE: Command = Command {
         flags: flags!(Flags: WRITE, FAST),
         acl: flags!(Acl: KEYSPACE),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
-        group: Group::Generic,
+        group: CommandGroup::Generic,
         since: "2.6.0",
         summary: "Lets a key expire after some milliseconds.",
         complexity: "O(1)",
@@ -81,7 +81,7 @@ pub(crate) const EXPIREAT: Command = Command {
         flags: flags!(Flags: WRITE, FAST),
         acl: flags!(Acl: KEYSPACE),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
-        group: Group::Generic,
+        group: CommandGroup::Generic,
         since: "1.2.0",
         summary: "Lets a key expire at a Unix time in seconds.",
         complexity: "O(1)",
@@ -113,7 +113,7 @@ pub(crate) const PEXPIREAT: Command = Command {
         flags: flags!(Flags: WRITE, FAST),
         acl: flags!(Acl: KEYSPACE),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
-        group: Group::Generic,
+        group: CommandGroup::Generic,
         since: "2.6.0",
         summary: "Lets a key expire at a Unix time in milliseconds.",
         complexity: "O(1)",
@@ -157,15 +157,15 @@ fn pexpireat(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 
 /// The condition for setting an expiry. It is checked against the key's current expiry (`None` for a persistent key).
 #[derive(Clone, Copy, Debug, Default)]
-struct Condition {
+struct ExpireCondition {
     nx: bool,
     xx: bool,
     gt: bool,
     lt: bool,
 }
 
-impl Condition {
-    fn parse(mut rest: Cursor<'_>) -> Result<Self, CmdError> {
+impl ExpireCondition {
+    fn parse(mut rest: ArgCursor<'_>) -> Result<Self, CmdError> {
         let mut c = Self::default();
         while rest.left() > 0 {
             if rest.accept("NX") {
@@ -211,7 +211,7 @@ fn set_expiry(
     base_ms: i64,
 ) -> CmdResult {
     let key = args.get(1);
-    let condition = Condition::parse(args.cursor(3))?;
+    let condition = ExpireCondition::parse(args.cursor(3))?;
     let at = args
         .int(2)?
         .checked_mul(unit_ms)

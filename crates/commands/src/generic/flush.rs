@@ -5,7 +5,7 @@ use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, Group, Spec};
+use crate::spec::{Arg, CommandGroup, Spec};
 
 /// How the tables are freed; see [`check_mode`].
 const MODE: &[Arg] = &[Arg::one_of(
@@ -24,7 +24,7 @@ pub(crate) const FLUSHDB: Command = Command {
         arity: -1,
         flags: flags!(Flags: WRITE, ALL_SHARDS),
         acl: flags!(Acl: KEYSPACE, DANGEROUS),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "1.0.0",
         summary: "Removes all keys of this database.",
         complexity: "O(N), N: keys of the database",
@@ -42,7 +42,7 @@ pub(crate) const FLUSHALL: Command = Command {
         arity: -1,
         flags: flags!(Flags: WRITE, ALL_SHARDS),
         acl: flags!(Acl: KEYSPACE, DANGEROUS),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "1.0.0",
         summary: "Removes all keys of all databases.",
         complexity: "O(N), N: keys",
@@ -60,7 +60,7 @@ pub(crate) const SWAPDB: Command = Command {
         arity: 3,
         flags: flags!(Flags: WRITE, FAST, ALL_SHARDS),
         acl: flags!(Acl: KEYSPACE, DANGEROUS),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "4.0.0",
         summary: "Swaps two databases.",
         complexity: "O(N), N: clients that watch or wait for keys of them",

@@ -2,14 +2,14 @@
 
 use holdfast_storage::data::OnExpired;
 use holdfast_storage::encoding::entry::Entry;
-use holdfast_storage::encoding::table::Table;
+use holdfast_storage::encoding::table::KeyTable;
 use holdfast_storage::glob;
 use rand::Rng;
 
 use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::flags;
-use crate::spec::{Arg, Group, Spec};
+use crate::spec::{Arg, CommandGroup, Spec};
 
 /// `KEYS pattern`
 pub(crate) const KEYS: Command = Command {
@@ -18,7 +18,7 @@ pub(crate) const KEYS: Command = Command {
         arity: 2,
         flags: flags!(Flags: READONLY, ALL_SHARDS),
         acl: flags!(Acl: KEYSPACE, DANGEROUS),
-        group: Group::Generic,
+        group: CommandGroup::Generic,
         since: "1.0.0",
         summary: "Returns the keys whose names match a pattern.",
         complexity: "O(N), N: keys in the database",
@@ -36,7 +36,7 @@ pub(crate) const RANDOMKEY: Command = Command {
         arity: 1,
         flags: flags!(Flags: READONLY, ROAM),
         acl: flags!(Acl: KEYSPACE),
-        group: Group::Generic,
+        group: CommandGroup::Generic,
         since: "1.0.0",
         summary: "Returns the name of a random key.",
         complexity: "O(1)",
@@ -53,7 +53,7 @@ pub(crate) const DBSIZE: Command = Command {
         arity: 1,
         flags: flags!(Flags: READONLY, FAST, ROAM),
         acl: flags!(Acl: KEYSPACE),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "1.0.0",
         summary: "Returns the number of keys in the database.",
         complexity: "O(1)",
@@ -130,7 +130,7 @@ fn dbsize(ctx: &mut Ctx<'_, '_>, _: Args<'_>) -> CmdResult {
 }
 
 /// Moves the lock to `shard` and returns that shard's table for the selected database.
-fn table<'a>(ctx: &'a mut Ctx<'_, '_>, shard: usize) -> &'a Table {
+fn table<'a>(ctx: &'a mut Ctx<'_, '_>, shard: usize) -> &'a KeyTable {
     let db = ctx.data.db as usize;
     ctx.data.roam(shard as u16);
     &ctx.data.locked().shard(shard as u16).dbs[db].table

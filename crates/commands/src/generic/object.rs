@@ -8,14 +8,14 @@ use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `OBJECT`
 pub(crate) const OBJECT: Command = Command {
     spec: &Spec {
         name: "object",
         arity: -2,
-        group: Group::Generic,
+        group: CommandGroup::Generic,
         since: "2.2.3",
         summary: "Container of the commands about the inner form of values.",
         complexity: "Depends on the subcommand",
@@ -32,7 +32,7 @@ pub(crate) const OBJECT_ENCODING: Command = Command {
         flags: flags!(Flags: READONLY),
         acl: flags!(Acl: KEYSPACE),
         keys: &[KeySpec::one(2, flags!(KeyFlags: RO))],
-        group: Group::Generic,
+        group: CommandGroup::Generic,
         since: "2.2.3",
         summary: "Returns the inner encoding of a value.",
         complexity: "O(1)",
@@ -51,7 +51,7 @@ pub(crate) const OBJECT_FREQ: Command = Command {
         flags: flags!(Flags: READONLY),
         acl: flags!(Acl: KEYSPACE),
         keys: &[KeySpec::one(2, flags!(KeyFlags: RO))],
-        group: Group::Generic,
+        group: CommandGroup::Generic,
         since: "4.0.0",
         summary: "Returns the logarithmic access counter of a key.",
         complexity: "O(1)",
@@ -69,7 +69,7 @@ pub(crate) const OBJECT_HELP: Command = Command {
         arity: 2,
         flags: flags!(Flags: LOADING, STALE),
         acl: flags!(Acl: KEYSPACE),
-        group: Group::Generic,
+        group: CommandGroup::Generic,
         since: "6.2.0",
         summary: "Lists the subcommands of OBJECT.",
         complexity: "O(1)",
@@ -86,7 +86,7 @@ pub(crate) const OBJECT_IDLETIME: Command = Command {
         flags: flags!(Flags: READONLY),
         acl: flags!(Acl: KEYSPACE),
         keys: &[KeySpec::one(2, flags!(KeyFlags: RO))],
-        group: Group::Generic,
+        group: CommandGroup::Generic,
         since: "2.2.3",
         summary: "Returns the seconds since a key was last used.",
         complexity: "O(1)",
@@ -105,7 +105,7 @@ pub(crate) const OBJECT_REFCOUNT: Command = Command {
         flags: flags!(Flags: READONLY),
         acl: flags!(Acl: KEYSPACE),
         keys: &[KeySpec::one(2, flags!(KeyFlags: RO))],
-        group: Group::Generic,
+        group: CommandGroup::Generic,
         since: "2.2.3",
         summary: "Returns the reference count of a value.",
         complexity: "O(1)",

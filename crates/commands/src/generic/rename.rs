@@ -6,7 +6,7 @@ use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `RENAME key newkey`
 pub(crate) const RENAME: Command = Command {
@@ -19,7 +19,7 @@ pub(crate) const RENAME: Command = Command {
             KeySpec::one(1, flags!(KeyFlags: RW, ACCESS, DELETE)),
             KeySpec::one(2, flags!(KeyFlags: OW, UPDATE)),
         ],
-        group: Group::Generic,
+        group: CommandGroup::Generic,
         since: "1.0.0",
         summary: "Renames a key, replacing what was there.",
         complexity: "O(1), plus O(N) to free a replaced value of N elements",
@@ -40,7 +40,7 @@ pub(crate) const RENAMENX: Command = Command {
             KeySpec::one(1, flags!(KeyFlags: RW, ACCESS, DELETE)),
             KeySpec::one(2, flags!(KeyFlags: OW, INSERT)),
         ],
-        group: Group::Generic,
+        group: CommandGroup::Generic,
         since: "1.0.0",
         summary: "Renames a key if the new name is free.",
         complexity: "O(1)",

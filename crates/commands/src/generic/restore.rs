@@ -9,7 +9,7 @@ use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 const ARGS: &[Arg] = &[
     Arg::key("key", 0),
@@ -29,7 +29,7 @@ pub(crate) const RESTORE: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM),
         acl: flags!(Acl: DANGEROUS, KEYSPACE),
         keys: &[KeySpec::one(1, flags!(KeyFlags: OW, UPDATE))],
-        group: Group::Generic,
+        group: CommandGroup::Generic,
         since: "2.6.0",
         summary: "Creates a key from the bytes that DUMP returned.",
         complexity: "O(1) to create the key, O(N*M) to read it: N elements of M bytes; O(N*M*log(N)) for sorted sets",
@@ -47,7 +47,7 @@ pub(crate) const RESTORE_ASKING: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM, ASKING, SYSCMD),
         acl: flags!(Acl: DANGEROUS, KEYSPACE),
         keys: &[KeySpec::one(1, flags!(KeyFlags: OW, UPDATE))],
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "3.0.0",
         summary: "RESTORE of a key whose slot is being moved here.",
         complexity: "O(1) to create the key, O(N*M) to read it: N elements of M bytes; O(N*M*log(N)) for sorted sets",
@@ -59,14 +59,14 @@ pub(crate) const RESTORE_ASKING: Command = Command {
 
 /// The options after the payload.
 #[derive(Default)]
-struct Options {
+struct RestoreOptions {
     replace: bool,
     absolute: bool,
     idle_s: Option<u64>,
     freq: Option<u8>,
 }
 
-impl Options {
+impl RestoreOptions {
     fn parse(args: Args<'_>) -> Result<Self, CmdError> {
         let mut options = Self::default();
         let mut rest = args.cursor(4);
@@ -102,7 +102,7 @@ impl Options {
 }
 
 fn restore(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    let options = Options::parse(args)?;
+    let options = RestoreOptions::parse(args)?;
     let (key, db, now_ms) = (args.get(1), ctx.data.db, ctx.data.now_ms);
     if !options.replace && ctx.data.get_for_write(key).is_some() {
         return Err(CmdError::msg("BUSYKEY Target key name already exists."));
@@ -150,7 +150,7 @@ mod tests {
 
     fn dumped(f: &mut Fixture, key: &str) -> Vec<u8> {
         match f.value(&format!("DUMP {key}")) {
-            holdfast_resp::Value::Bulk(payload) => payload.to_vec(),
+            holdfast_resp::RespValue::Bulk(payload) => payload.to_vec(),
             other => panic!("DUMP answers a string, not {other:?}"),
         }
     }

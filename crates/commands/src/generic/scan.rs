@@ -7,12 +7,12 @@
 use holdfast_resp::Reply;
 use holdfast_storage::glob;
 
-use crate::args::{Args, Cursor};
+use crate::args::{ArgCursor, Args};
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
 use crate::generic::keys::live_at;
-use crate::spec::{Arg, Group, Spec};
+use crate::spec::{Arg, CommandGroup, Spec};
 
 /// `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`
 pub(crate) const SCAN: Command = Command {
@@ -21,7 +21,7 @@ pub(crate) const SCAN: Command = Command {
         arity: -2,
         flags: flags!(Flags: READONLY, ROAM),
         acl: flags!(Acl: KEYSPACE),
-        group: Group::Generic,
+        group: CommandGroup::Generic,
         since: "2.8.0",
         summary: "Walks over the names of all keys, some per call.",
         complexity: "O(1) per call, O(N) for a whole walk over N keys",
@@ -54,7 +54,7 @@ pub struct ScanOptions<'a> {
 
 impl<'a> ScanOptions<'a> {
     /// Parses the arguments after the cursor. SCAN sets `with_type` to allow TYPE.
-    pub(crate) fn parse(rest: Cursor<'a>, with_type: bool) -> Result<Self, CmdError> {
+    pub(crate) fn parse(rest: ArgCursor<'a>, with_type: bool) -> Result<Self, CmdError> {
         Self::parse_all(rest, with_type, false).map(|(options, _)| options)
     }
 
@@ -62,12 +62,12 @@ impl<'a> ScanOptions<'a> {
     ///
     /// # Errors
     /// Returns the same errors as SCAN.
-    pub fn parse_with_slot(rest: Cursor<'a>) -> Result<(Self, Option<i64>), CmdError> {
+    pub fn parse_with_slot(rest: ArgCursor<'a>) -> Result<(Self, Option<i64>), CmdError> {
         Self::parse_all(rest, true, true)
     }
 
     fn parse_all(
-        mut rest: Cursor<'a>,
+        mut rest: ArgCursor<'a>,
         with_type: bool,
         with_slot: bool,
     ) -> Result<(Self, Option<i64>), CmdError> {

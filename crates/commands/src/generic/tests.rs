@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_resp::Value;
+use holdfast_resp::RespValue;
 use holdfast_storage::data::OnExpired;
 
 use crate::testing::Fixture;
@@ -324,14 +324,16 @@ fn names_are_listed() {
 fn scan(f: &mut Fixture, words: &str, most: usize) -> Vec<String> {
     let (mut cursor, mut names) = ("0".to_owned(), Vec::new());
     for _ in 0..most {
-        let Value::Array(mut reply) = f.value(&format!("SCAN {cursor} {words}")) else {
+        let RespValue::Array(mut reply) = f.value(&format!("SCAN {cursor} {words}")) else {
             panic!("SCAN answers an array");
         };
-        let (Some(Value::Array(keys)), Some(Value::Bulk(next))) = (reply.pop(), reply.pop()) else {
+        let (Some(RespValue::Array(keys)), Some(RespValue::Bulk(next))) = (reply.pop(), reply.pop()) else {
             panic!("a cursor and keys");
         };
         for key in keys {
-            let Value::Bulk(name) = key else { panic!("a name") };
+            let RespValue::Bulk(name) = key else {
+                panic!("a name")
+            };
             names.push(String::from_utf8(name.to_vec()).expect("text"));
         }
         cursor = String::from_utf8(next.to_vec()).expect("digits");
@@ -368,10 +370,10 @@ fn a_scan_finds_every_key_that_stays() {
     let mut seen = BTreeSet::new();
     let mut cursor = "0".to_owned();
     for step in 0.. {
-        let Value::Array(reply) = f.value(&format!("SCAN {cursor} COUNT 5")) else {
+        let RespValue::Array(reply) = f.value(&format!("SCAN {cursor} COUNT 5")) else {
             panic!("SCAN answers an array");
         };
-        let [Value::Bulk(next), Value::Array(keys)] = &reply[..] else {
+        let [RespValue::Bulk(next), RespValue::Array(keys)] = &reply[..] else {
             panic!("a cursor and keys");
         };
         seen.extend(keys.iter().map(ToString::to_string));

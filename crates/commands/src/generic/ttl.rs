@@ -5,7 +5,7 @@ use holdfast_storage::effects::Event;
 use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `TTL key`
 pub(crate) const TTL: Command = Command {
@@ -15,7 +15,7 @@ pub(crate) const TTL: Command = Command {
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: KEYSPACE),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::Generic,
+        group: CommandGroup::Generic,
         since: "1.0.0",
         summary: "Returns the remaining life of a key in seconds.",
         complexity: "O(1)",
@@ -34,7 +34,7 @@ pub(crate) const PTTL: Command = Command {
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: KEYSPACE),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::Generic,
+        group: CommandGroup::Generic,
         since: "2.6.0",
         summary: "Returns the remaining life of a key in milliseconds.",
         complexity: "O(1)",
@@ -53,7 +53,7 @@ pub(crate) const EXPIRETIME: Command = Command {
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: KEYSPACE),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::Generic,
+        group: CommandGroup::Generic,
         since: "7.0.0",
         summary: "Returns the Unix time in seconds at which a key expires.",
         complexity: "O(1)",
@@ -71,7 +71,7 @@ pub(crate) const PEXPIRETIME: Command = Command {
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: KEYSPACE),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::Generic,
+        group: CommandGroup::Generic,
         since: "7.0.0",
         summary: "Returns the Unix time in milliseconds at which a key expires.",
         complexity: "O(1)",
@@ -89,7 +89,7 @@ pub(crate) const PERSIST: Command = Command {
         flags: flags!(Flags: WRITE, FAST),
         acl: flags!(Acl: KEYSPACE),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
-        group: Group::Generic,
+        group: CommandGroup::Generic,
         since: "2.2.0",
         summary: "Takes the expiry off a key.",
         complexity: "O(1)",

@@ -5,8 +5,8 @@ use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::error::CmdError;
 use crate::flags;
-use crate::sorted_set::add::{self, Options, Pairs};
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::sorted_set::add::{self, Pairs, ZaddOptions};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `GEOADD key [NX|XX] [CH] longitude latitude member [...]`
 pub(crate) const GEOADD: Command = Command {
@@ -16,7 +16,7 @@ pub(crate) const GEOADD: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM),
         acl: flags!(Acl: GEO),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
-        group: Group::Geo,
+        group: CommandGroup::Geo,
         since: "3.2.0",
         summary: "Adds members with their positions, or moves them.",
         complexity: "O(log(N)) per member, N: members of the set",
@@ -42,7 +42,7 @@ pub(crate) const GEOADD: Command = Command {
 };
 
 fn geoadd(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    let mut options = Options::default();
+    let mut options = ZaddOptions::default();
     let mut rest = args.cursor(2);
     loop {
         if rest.accept("NX") {

@@ -1,6 +1,6 @@
 //! GEOPOS, GEODIST and GEOHASH: queries on individual members.
 
-use holdfast_storage::geo::{Point, Unit};
+use holdfast_storage::geo::{DistanceUnit, Point};
 use holdfast_storage::types::zset::Zset;
 
 use super::words;
@@ -8,7 +8,7 @@ use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `GEOPOS key member [member ...]`
 pub(crate) const GEOPOS: Command = Command {
@@ -18,7 +18,7 @@ pub(crate) const GEOPOS: Command = Command {
         flags: flags!(Flags: READONLY),
         acl: flags!(Acl: GEO),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::Geo,
+        group: CommandGroup::Geo,
         since: "3.2.0",
         summary: "Returns longitude and latitude of members.",
         complexity: "O(1) per member",
@@ -36,7 +36,7 @@ pub(crate) const GEODIST: Command = Command {
         flags: flags!(Flags: READONLY),
         acl: flags!(Acl: GEO),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::Geo,
+        group: CommandGroup::Geo,
         since: "3.2.0",
         summary: "Returns the distance between two members.",
         complexity: "O(1)",
@@ -68,7 +68,7 @@ pub(crate) const GEOHASH: Command = Command {
         flags: flags!(Flags: READONLY),
         acl: flags!(Acl: GEO),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::Geo,
+        group: CommandGroup::Geo,
         since: "3.2.0",
         summary: "Returns the positions of members as geohash strings.",
         complexity: "O(1) per member",
@@ -92,7 +92,7 @@ fn geopos(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 
 fn geodist(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let unit = match args.opt(4) {
-        None => Unit::Metres,
+        None => DistanceUnit::Metres,
         Some(_) if args.len() > 5 => return Err(CmdError::Syntax),
         Some(text) => words::unit(text)?,
     };

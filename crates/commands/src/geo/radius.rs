@@ -3,14 +3,14 @@
 use holdfast_resp::Reply;
 use holdfast_storage::types::zset::Zset;
 
-use super::search::{Asker, Hit, Search};
+use super::search::{GeoCommand, GeoQuery, Hit};
 use super::words;
 use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::flags;
 use crate::sorted_set::reply;
 use crate::sorted_set::store::store;
-use crate::spec::{Arg, Begin, Deprecated, Find, Group, KeySpec, Spec};
+use crate::spec::{Arg, BeginSearch, CommandGroup, Deprecated, Find, KeySpec, Spec};
 
 /// `GEOSEARCH key <FROMMEMBER member|FROMLONLAT longitude latitude> <BYRADIUS radius <M|KM|FT|MI>|BYBOX width height <M|KM|FT|MI>> [ASC|DESC] [COUNT count [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]`
 pub(crate) const GEOSEARCH: Command = Command {
@@ -20,7 +20,7 @@ pub(crate) const GEOSEARCH: Command = Command {
         flags: flags!(Flags: READONLY),
         acl: flags!(Acl: GEO),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::Geo,
+        group: CommandGroup::Geo,
         since: "6.2.0",
         summary: "Returns the members inside a circle, a box or a polygon.",
         complexity: "O(N+log(M)), N: members in the bounding box, M: members of the set",
@@ -113,7 +113,7 @@ pub(crate) const GEOSEARCHSTORE: Command = Command {
             KeySpec::one(1, flags!(KeyFlags: OW, UPDATE)),
             KeySpec::one(2, flags!(KeyFlags: RO, ACCESS)),
         ],
-        group: Group::Geo,
+        group: CommandGroup::Geo,
         since: "6.2.0",
         summary: "Stores the members inside a circle, a box or a polygon.",
         complexity: "O(N+log(M)), N: members in the bounding box, M: members of the set",
@@ -196,7 +196,7 @@ pub(crate) const GEORADIUS: Command = Command {
             KeySpec {
                 notes: "",
                 flags: flags!(KeyFlags: OW, UPDATE),
-                begin: Begin::Keyword("STORE", 6),
+                begin: BeginSearch::Keyword("STORE", 6),
                 find: Find::Range {
                     last: 0,
                     step: 1,
@@ -206,7 +206,7 @@ pub(crate) const GEORADIUS: Command = Command {
             KeySpec {
                 notes: "",
                 flags: flags!(KeyFlags: OW, UPDATE),
-                begin: Begin::Keyword("STOREDIST", 6),
+                begin: BeginSearch::Keyword("STOREDIST", 6),
                 find: Find::Range {
                     last: 0,
                     step: 1,
@@ -214,7 +214,7 @@ pub(crate) const GEORADIUS: Command = Command {
                 },
             },
         ],
-        group: Group::Geo,
+        group: CommandGroup::Geo,
         since: "3.2.0",
         summary: "Returns or stores the members within a radius of a position.",
         complexity: "O(N+log(M)), N: members in the bounding box, M: members of the set",
@@ -264,7 +264,7 @@ pub(crate) const GEORADIUS_RO: Command = Command {
         flags: flags!(Flags: READONLY),
         acl: flags!(Acl: GEO),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::Geo,
+        group: CommandGroup::Geo,
         since: "3.2.10",
         summary: "Returns the members within a radius of a position.",
         complexity: "O(N+log(M)), N: members in the bounding box, M: members of the set",
@@ -316,7 +316,7 @@ pub(crate) const GEORADIUSBYMEMBER: Command = Command {
             KeySpec {
                 notes: "",
                 flags: flags!(KeyFlags: OW, UPDATE),
-                begin: Begin::Keyword("STORE", 5),
+                begin: BeginSearch::Keyword("STORE", 5),
                 find: Find::Range {
                     last: 0,
                     step: 1,
@@ -326,7 +326,7 @@ pub(crate) const GEORADIUSBYMEMBER: Command = Command {
             KeySpec {
                 notes: "",
                 flags: flags!(KeyFlags: OW, UPDATE),
-                begin: Begin::Keyword("STOREDIST", 5),
+                begin: BeginSearch::Keyword("STOREDIST", 5),
                 find: Find::Range {
                     last: 0,
                     step: 1,
@@ -334,7 +334,7 @@ pub(crate) const GEORADIUSBYMEMBER: Command = Command {
                 },
             },
         ],
-        group: Group::Geo,
+        group: CommandGroup::Geo,
         since: "3.2.0",
         summary: "Returns or stores the members within a radius of another member.",
         complexity: "O(N+log(M)), N: members in the bounding box, M: members of the set",
@@ -383,7 +383,7 @@ pub(crate) const GEORADIUSBYMEMBER_RO: Command = Command {
         flags: flags!(Flags: READONLY),
         acl: flags!(Acl: GEO),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::Geo,
+        group: CommandGroup::Geo,
         since: "3.2.10",
         summary: "Returns the members within a radius of another member.",
         complexity: "O(N+log(M)), N: members in the bounding box, M: members of the set",
@@ -423,33 +423,33 @@ pub(crate) const GEORADIUSBYMEMBER_RO: Command = Command {
 };
 
 fn geosearch(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    search(ctx, args, Asker::Search)
+    search(ctx, args, GeoCommand::Search)
 }
 
 fn geosearchstore(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    search(ctx, args, Asker::SearchStore)
+    search(ctx, args, GeoCommand::SearchStore)
 }
 
 fn georadius(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    search(ctx, args, Asker::Radius { store: true })
+    search(ctx, args, GeoCommand::Radius { store: true })
 }
 
 fn georadius_ro(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    search(ctx, args, Asker::Radius { store: false })
+    search(ctx, args, GeoCommand::Radius { store: false })
 }
 
 fn georadiusbymember(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    search(ctx, args, Asker::ByMember { store: true })
+    search(ctx, args, GeoCommand::ByMember { store: true })
 }
 
 fn georadiusbymember_ro(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    search(ctx, args, Asker::ByMember { store: false })
+    search(ctx, args, GeoCommand::ByMember { store: false })
 }
 
-fn search(ctx: &mut Ctx<'_, '_>, args: Args<'_>, asker: Asker) -> CmdResult {
+fn search(ctx: &mut Ctx<'_, '_>, args: Args<'_>, asker: GeoCommand) -> CmdResult {
     let limits = ctx.limits.zset;
     let set = ctx.data.read::<Zset>(args.get(asker.key_at()))?;
-    let search = Search::parse(args, asker, set)?;
+    let search = GeoQuery::parse(args, asker, set)?;
     let hits = set.map(|set| search.run(set)).unwrap_or_default();
     let Some(destination) = search.destination else {
         ctx.reply.array(hits.len());
@@ -470,14 +470,14 @@ fn search(ctx: &mut Ctx<'_, '_>, args: Args<'_>, asker: Asker) -> CmdResult {
     // Each stored member counts as a change. `store` already counts one.
     ctx.data.effects.dirty += result.len().saturating_sub(1) as u64;
     let event = match asker {
-        Asker::Search | Asker::SearchStore => "geosearchstore",
-        Asker::Radius { .. } | Asker::ByMember { .. } => "georadiusstore",
+        GeoCommand::Search | GeoCommand::SearchStore => "geosearchstore",
+        GeoCommand::Radius { .. } | GeoCommand::ByMember { .. } => "georadiusstore",
     };
     store(ctx, destination, result, event)
 }
 
 /// Writes one member, followed by any requested details.
-fn show(reply: &mut Reply, hit: &Hit<'_>, search: &Search<'_>) {
+fn show(reply: &mut Reply, hit: &Hit<'_>, search: &GeoQuery<'_>) {
     let extras = [search.with_dist, search.with_hash, search.with_coord]
         .into_iter()
         .filter(|wanted| *wanted)

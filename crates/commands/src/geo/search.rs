@@ -3,17 +3,17 @@
 //! Must not know: replies, destinations.
 
 use holdfast_storage::encoding::listpack::Item;
-use holdfast_storage::geo::{Point, Polygon, Shape, Unit};
+use holdfast_storage::geo::{DistanceUnit, GeoShape, Point, Polygon};
 use holdfast_storage::geosearch;
 use holdfast_storage::types::zset::{ScoreRange, Zset};
 
 use super::words;
-use crate::args::{Args, Cursor};
+use crate::args::{ArgCursor, Args};
 use crate::error::CmdError;
 
 /// The command being parsed, which determines the syntax.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Asker {
+pub(super) enum GeoCommand {
     /// GEORADIUS: longitude, latitude and radius come first.
     Radius {
         /// STORE and STOREDIST are allowed.
@@ -30,7 +30,7 @@ pub(super) enum Asker {
     SearchStore,
 }
 
-impl Asker {
+impl GeoCommand {
     /// Returns the argument index of the key to search.
     pub fn key_at(self) -> usize {
         match self {
@@ -70,16 +70,16 @@ enum Centre {
 
 /// The area of a search.
 #[derive(Clone, Debug)]
-enum Area {
+enum SearchArea {
     /// A shape around the centre.
-    Around(Shape),
+    Around(GeoShape),
     /// A polygon, which defines its own centre.
     Polygon(Polygon),
 }
 
-impl Area {
+impl SearchArea {
     /// Returns score ranges that cover the area. They may also include points outside it.
-    fn ranges(&self, centre: Point) -> Vec<geosearch::ScoreRange> {
+    fn ranges(&self, centre: Point) -> Vec<geosearch::GeohashRange> {
         match self {
             Self::Around(shape) => geosearch::ranges(*shape, centre),
             Self::Polygon(polygon) => {
@@ -100,11 +100,11 @@ impl Area {
 
 /// A search.
 #[derive(Clone, Debug)]
-pub(super) struct Search<'a> {
+pub(super) struct GeoQuery<'a> {
     centre: Option<Centre>,
-    area: Option<Area>,
+    area: Option<SearchArea>,
     /// The unit of distances in the reply.
-    pub unit: Unit,
+    pub unit: DistanceUnit,
     sort: Sort,
     count: Option<usize>,
     any: bool,
@@ -133,13 +133,13 @@ pub(super) struct Hit<'s> {
     pub metres: f64,
 }
 
-impl<'a> Search<'a> {
+impl<'a> GeoQuery<'a> {
     /// Parses a command that searches `set`.
-    pub fn parse(args: Args<'a>, asker: Asker, set: Option<&Zset>) -> Result<Self, CmdError> {
+    pub fn parse(args: Args<'a>, asker: GeoCommand, set: Option<&Zset>) -> Result<Self, CmdError> {
         let mut search = Self {
             centre: None,
             area: None,
-            unit: Unit::Metres,
+            unit: DistanceUnit::Metres,
             sort: Sort::None,
             count: None,
             any: false,
@@ -150,12 +150,12 @@ impl<'a> Search<'a> {
             store_dist: false,
         };
         let base = match asker {
-            Asker::Radius { .. } => {
+            GeoCommand::Radius { .. } => {
                 search.centre = Some(Centre::At(words::point(args.get(2), args.get(3))?));
                 search.circle(args.get(4), args.get(5))?;
                 6
             }
-            Asker::ByMember { .. } => {
+            GeoCommand::ByMember { .. } => {
                 search.centre = Some(centre_of(set, args.get(2))?);
                 // Redis does not validate the radius if the set is missing.
                 if set.is_some() {
@@ -163,8 +163,8 @@ impl<'a> Search<'a> {
                 }
                 5
             }
-            Asker::Search => 2,
-            Asker::SearchStore => {
+            GeoCommand::Search => 2,
+            GeoCommand::SearchStore => {
                 search.destination = Some(args.get(1));
                 3
             }
@@ -176,11 +176,16 @@ impl<'a> Search<'a> {
 
     fn circle(&mut self, radius: &[u8], unit: &[u8]) -> Result<(), CmdError> {
         let (shape, unit) = words::circle(radius, unit)?;
-        (self.area, self.unit) = (Some(Area::Around(shape)), unit);
+        (self.area, self.unit) = (Some(SearchArea::Around(shape)), unit);
         Ok(())
     }
 
-    fn options(&mut self, mut rest: Cursor<'a>, asker: Asker, set: Option<&Zset>) -> Result<(), CmdError> {
+    fn options(
+        &mut self,
+        mut rest: ArgCursor<'a>,
+        asker: GeoCommand,
+        set: Option<&Zset>,
+    ) -> Result<(), CmdError> {
         // If two options are mutually exclusive, the second is rejected. Repeating an option is allowed.
         let (mut from_member, mut from_point, mut radius, mut rectangle) = (false, false, false, false);
         let mut polygon = false;
@@ -220,7 +225,7 @@ impl<'a> Search<'a> {
                 radius = true;
             } else if asker.is_search() && left >= 3 && !radius && !polygon && rest.accept("BYBOX") {
                 let (shape, unit) = words::rectangle(rest.word()?, rest.word()?, rest.word()?)?;
-                (self.area, self.unit) = (Some(Area::Around(shape)), unit);
+                (self.area, self.unit) = (Some(SearchArea::Around(shape)), unit);
                 rectangle = true;
             } else if asker.is_search()
                 && left >= 1
@@ -230,9 +235,9 @@ impl<'a> Search<'a> {
             {
                 let shape = words::polygon(&mut rest)?;
                 self.centre = Some(Centre::At(shape.centre()));
-                self.area = Some(Area::Polygon(shape));
+                self.area = Some(SearchArea::Polygon(shape));
                 polygon = true;
-            } else if asker == Asker::SearchStore && rest.accept("STOREDIST") {
+            } else if asker == GeoCommand::SearchStore && rest.accept("STOREDIST") {
                 self.store_dist = true;
             } else {
                 return Err(CmdError::Syntax);
@@ -241,13 +246,13 @@ impl<'a> Search<'a> {
         Ok(())
     }
 
-    fn check(&mut self, name: &[u8], asker: Asker) -> Result<(), CmdError> {
+    fn check(&mut self, name: &[u8], asker: GeoCommand) -> Result<(), CmdError> {
         if self.destination.is_some() && (self.with_dist || self.with_hash || self.with_coord) {
             return Err(CmdError::msg(format!(
                 "ERR {} is not compatible with WITHDIST, WITHHASH and WITHCOORD options",
                 match asker {
-                    Asker::SearchStore => "GEOSEARCHSTORE",
-                    Asker::Search | Asker::Radius { .. } | Asker::ByMember { .. } =>
+                    GeoCommand::SearchStore => "GEOSEARCHSTORE",
+                    GeoCommand::Search | GeoCommand::Radius { .. } | GeoCommand::ByMember { .. } =>
                         "STORE option in GEORADIUS",
                 }
             )));

@@ -3,10 +3,10 @@
 //! Must not know: keys, sorted sets.
 
 use holdfast_resp::{Proto, Reply};
-use holdfast_storage::geo::{Point, Polygon, Shape, Unit, format_distance};
+use holdfast_storage::geo::{DistanceUnit, GeoShape, Point, Polygon, format_distance};
 use holdfast_storage::longdouble::format_f64_human;
 
-use crate::args::{self, Cursor};
+use crate::args::{self, ArgCursor};
 use crate::error::CmdError;
 
 /// Parses a longitude and a latitude.
@@ -20,32 +20,36 @@ pub(super) fn point(longitude: &[u8], latitude: &[u8]) -> Result<Point, CmdError
 }
 
 /// Parses a unit of length.
-pub(super) fn unit(text: &[u8]) -> Result<Unit, CmdError> {
-    Unit::parse(text).ok_or(CmdError::msg(
+pub(super) fn unit(text: &[u8]) -> Result<DistanceUnit, CmdError> {
+    DistanceUnit::parse(text).ok_or(CmdError::msg(
         "ERR unsupported unit provided. please use M, KM, FT, MI",
     ))
 }
 
 /// Parses a circle and its unit.
-pub(super) fn circle(radius: &[u8], of: &[u8]) -> Result<(Shape, Unit), CmdError> {
+pub(super) fn circle(radius: &[u8], of: &[u8]) -> Result<(GeoShape, DistanceUnit), CmdError> {
     let radius = args::float(radius).map_err(|_| CmdError::msg("ERR need numeric radius"))?;
     if radius < 0.0 {
         return Err(CmdError::msg("ERR radius cannot be negative"));
     }
     let unit = unit(of)?;
     let metres = radius * unit.metres();
-    Ok((Shape::Radius { metres }, unit))
+    Ok((GeoShape::Radius { metres }, unit))
 }
 
 /// Parses a box and its unit.
-pub(super) fn rectangle(width: &[u8], height: &[u8], of: &[u8]) -> Result<(Shape, Unit), CmdError> {
+pub(super) fn rectangle(
+    width: &[u8],
+    height: &[u8],
+    of: &[u8],
+) -> Result<(GeoShape, DistanceUnit), CmdError> {
     let width = args::float(width).map_err(|_| CmdError::msg("ERR need numeric width"))?;
     let height = args::float(height).map_err(|_| CmdError::msg("ERR need numeric height"))?;
     if width < 0.0 || height < 0.0 {
         return Err(CmdError::msg("ERR height or width cannot be negative"));
     }
     let unit = unit(of)?;
-    let shape = Shape::Box {
+    let shape = GeoShape::Box {
         width_m: width * unit.metres(),
         height_m: height * unit.metres(),
     };
@@ -53,7 +57,7 @@ pub(super) fn rectangle(width: &[u8], height: &[u8], of: &[u8]) -> Result<(Shape
 }
 
 /// Parses a polygon: `num-vertices longitude latitude [longitude latitude ...]`.
-pub(super) fn polygon(rest: &mut Cursor<'_>) -> Result<Polygon, CmdError> {
+pub(super) fn polygon(rest: &mut ArgCursor<'_>) -> Result<Polygon, CmdError> {
     let few = || CmdError::msg("ERR a polygon needs at least 3 vertices");
     let count = usize::try_from(rest.int()?).map_err(|_| few())?;
     if count < 3 {
@@ -70,7 +74,7 @@ pub(super) fn polygon(rest: &mut Cursor<'_>) -> Result<Polygon, CmdError> {
 }
 
 /// Writes a distance given in metres.
-pub(super) fn distance(reply: &mut Reply, metres: f64, unit: Unit) {
+pub(super) fn distance(reply: &mut Reply, metres: f64, unit: DistanceUnit) {
     reply.bulk(format_distance(metres / unit.metres()).as_bytes());
 }
 

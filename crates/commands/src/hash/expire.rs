@@ -9,7 +9,7 @@ use crate::args::{self, Args};
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// The event for setting an expiry on fields.
 pub(super) const HEXPIRE_EVENT: Event = Event(Class::Hash, "hexpire");
@@ -24,7 +24,7 @@ pub(crate) const HEXPIRE: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM, FAST),
         acl: flags!(Acl: HASH),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
-        group: Group::Hash,
+        group: CommandGroup::Hash,
         since: "7.4.0",
         summary: "Lets fields of a hash expire after some seconds.",
         complexity: "O(N), N: fields given",
@@ -42,7 +42,7 @@ pub(crate) const HPEXPIRE: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM, FAST),
         acl: flags!(Acl: HASH),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
-        group: Group::Hash,
+        group: CommandGroup::Hash,
         since: "7.4.0",
         summary: "Lets fields of a hash expire after some milliseconds.",
         complexity: "O(N), N: fields given",
@@ -65,7 +65,7 @@ pub(crate) const HEXPIREAT: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM, FAST),
         acl: flags!(Acl: HASH),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
-        group: Group::Hash,
+        group: CommandGroup::Hash,
         since: "7.4.0",
         summary: "Lets fields of a hash expire at a Unix time in seconds.",
         complexity: "O(N), N: fields given",
@@ -88,7 +88,7 @@ pub(crate) const HPEXPIREAT: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM, FAST),
         acl: flags!(Acl: HASH),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
-        group: Group::Hash,
+        group: CommandGroup::Hash,
         since: "7.4.0",
         summary: "Lets fields of a hash expire at a Unix time in milliseconds.",
         complexity: "O(N), N: fields given",
@@ -142,7 +142,7 @@ fn hpexpireat(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 /// The condition for changing a field's expiry. It is checked against the current expiry (`None` for a persistent
 /// field).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Condition {
+enum FieldExpireCondition {
     Always,
     Nx,
     Xx,
@@ -151,22 +151,25 @@ enum Condition {
 }
 
 /// The arguments after the time.
-struct Options {
-    condition: Condition,
+struct FieldExpireOptions {
+    condition: FieldExpireCondition,
     /// Argument index of the first field, and the number of fields.
     first: usize,
     count: usize,
 }
 
-impl Options {
+impl FieldExpireOptions {
     /// Parses the condition and FIELDS, in any order. A condition may be repeated, but not combined with a different
     /// one.
     fn parse(args: Args<'_>) -> Result<Self, CmdError> {
-        let (mut condition, mut fields) = (Condition::Always, None);
+        let (mut condition, mut fields) = (FieldExpireCondition::Always, None);
         let mut rest = args.cursor(3);
         while let Some(word) = rest.peek() {
-            if let Some((_, found)) = Condition::WORDS.into_iter().find(|(word, _)| rest.accept(word)) {
-                if condition != Condition::Always && condition != found {
+            if let Some((_, found)) = FieldExpireCondition::WORDS
+                .into_iter()
+                .find(|(word, _)| rest.accept(word))
+            {
+                if condition != FieldExpireCondition::Always && condition != found {
                     return Err(CmdError::msg("ERR Multiple condition flags specified"));
                 }
                 condition = found;
@@ -196,7 +199,7 @@ impl Options {
     }
 }
 
-impl Condition {
+impl FieldExpireCondition {
     const WORDS: [(&'static str, Self); 4] = [
         ("NX", Self::Nx),
         ("XX", Self::Xx),
@@ -226,7 +229,7 @@ fn set_expiry(
     let key = args.get(1);
     check_type(ctx, key)?;
     let at_ms = expiry_ms(args.int(2)?, (unit_ms, base_ms), command, ctx.obeys())?;
-    let options = Options::parse(args)?;
+    let options = FieldExpireOptions::parse(args)?;
     let (condition, fields) = (options.condition, args.from(options.first).take(options.count));
     // A time in the past deletes the fields, but only if this server expires fields: not while loading or replicating
     // from a primary.

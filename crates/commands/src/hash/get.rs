@@ -6,7 +6,7 @@ use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::flags;
 use crate::items;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `HGET key field`
 pub(crate) const HGET: Command = Command {
@@ -16,7 +16,7 @@ pub(crate) const HGET: Command = Command {
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: HASH),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::Hash,
+        group: CommandGroup::Hash,
         since: "2.0.0",
         summary: "Returns the value of a field.",
         complexity: "O(1)",
@@ -34,7 +34,7 @@ pub(crate) const HMGET: Command = Command {
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: HASH),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::Hash,
+        group: CommandGroup::Hash,
         since: "2.0.0",
         summary: "Returns the values of several fields.",
         complexity: "O(N), N: fields given",
@@ -52,7 +52,7 @@ pub(crate) const HGETALL: Command = Command {
         flags: flags!(Flags: READONLY),
         acl: flags!(Acl: HASH),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::Hash,
+        group: CommandGroup::Hash,
         since: "2.0.0",
         summary: "Returns all fields with their values.",
         complexity: "O(N), N: fields of the hash",
@@ -71,7 +71,7 @@ pub(crate) const HKEYS: Command = Command {
         flags: flags!(Flags: READONLY),
         acl: flags!(Acl: HASH),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::Hash,
+        group: CommandGroup::Hash,
         since: "2.0.0",
         summary: "Returns the names of all fields.",
         complexity: "O(N), N: fields of the hash",
@@ -90,7 +90,7 @@ pub(crate) const HVALS: Command = Command {
         flags: flags!(Flags: READONLY),
         acl: flags!(Acl: HASH),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::Hash,
+        group: CommandGroup::Hash,
         since: "2.0.0",
         summary: "Returns the values of all fields.",
         complexity: "O(N), N: fields of the hash",

@@ -11,7 +11,7 @@ use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `HINCRBY key field increment`
 pub(crate) const HINCRBY: Command = Command {
@@ -21,7 +21,7 @@ pub(crate) const HINCRBY: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM, FAST),
         acl: flags!(Acl: HASH),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, ACCESS, UPDATE))],
-        group: Group::Hash,
+        group: CommandGroup::Hash,
         since: "2.0.0",
         summary: "Adds an integer to the value of a field.",
         complexity: "O(1)",
@@ -43,7 +43,7 @@ pub(crate) const HINCRBYFLOAT: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM, FAST),
         acl: flags!(Acl: HASH),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, ACCESS, UPDATE))],
-        group: Group::Hash,
+        group: CommandGroup::Hash,
         since: "2.6.0",
         summary: "Adds a floating-point number to the value of a field.",
         complexity: "O(1)",

@@ -4,9 +4,9 @@ mod expire;
 mod field_args;
 mod get;
 mod incr;
-mod look;
 #[cfg(test)]
 mod properties;
+mod query;
 mod random;
 mod scan;
 mod set;
@@ -32,9 +32,9 @@ pub const COMMANDS: &[&Command] = &[
     &get::HVALS,
     &incr::HINCRBY,
     &incr::HINCRBYFLOAT,
-    &look::HEXISTS,
-    &look::HLEN,
-    &look::HSTRLEN,
+    &query::HEXISTS,
+    &query::HLEN,
+    &query::HSTRLEN,
     &random::HRANDFIELD,
     &scan::HSCAN,
     &set::HDEL,

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_resp::Value;
+use holdfast_resp::RespValue;
 use holdfast_storage::types::hash::HashLimits;
 use proptest::prelude::*;
 
@@ -11,11 +11,11 @@ use crate::testing::Fixture;
 type Model = BTreeMap<String, String>;
 
 fn pairs(f: &mut Fixture, line: &str) -> Vec<(String, String)> {
-    let text = |value: &Value| match value {
-        Value::Bulk(bytes) => String::from_utf8_lossy(bytes).into_owned(),
+    let text = |value: &RespValue| match value {
+        RespValue::Bulk(bytes) => String::from_utf8_lossy(bytes).into_owned(),
         other => format!("{other:?}"),
     };
-    let Value::Array(all) = f.value(line) else {
+    let RespValue::Array(all) = f.value(line) else {
         panic!("{line} answers no array");
     };
     all.chunks(2)

@@ -10,7 +10,7 @@ use crate::draw::{self, Draw};
 use crate::error::CmdError;
 use crate::flags;
 use crate::items;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `HRANDFIELD key [count [WITHVALUES]]`
 pub(crate) const HRANDFIELD: Command = Command {
@@ -20,7 +20,7 @@ pub(crate) const HRANDFIELD: Command = Command {
         flags: flags!(Flags: READONLY),
         acl: flags!(Acl: HASH),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::Hash,
+        group: CommandGroup::Hash,
         since: "6.2.0",
         summary: "Returns random fields of a hash.",
         complexity: "O(N), N: fields returned",

@@ -8,7 +8,7 @@ use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::flags;
 use crate::generic::scan::{ScanOptions, parse_cursor};
 use crate::items;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `HSCAN key cursor [MATCH pattern] [COUNT count]`
 pub(crate) const HSCAN: Command = Command {
@@ -18,7 +18,7 @@ pub(crate) const HSCAN: Command = Command {
         flags: flags!(Flags: READONLY),
         acl: flags!(Acl: HASH),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::Hash,
+        group: CommandGroup::Hash,
         since: "2.8.0",
         summary: "Walks over the fields of a hash, some per call.",
         complexity: "O(1) per call, O(N) for a whole walk over N fields",

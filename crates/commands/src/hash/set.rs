@@ -7,7 +7,7 @@ use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, Deprecated, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, Deprecated, KeySpec, Spec};
 
 /// `HSET key field value [field value ...]`
 pub(crate) const HSET: Command = Command {
@@ -17,7 +17,7 @@ pub(crate) const HSET: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM, FAST),
         acl: flags!(Acl: HASH),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
-        group: Group::Hash,
+        group: CommandGroup::Hash,
         since: "2.0.0",
         summary: "Sets fields of a hash and counts the new ones.",
         complexity: "O(N), N: fields given",
@@ -38,7 +38,7 @@ pub(crate) const HMSET: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM, FAST),
         acl: flags!(Acl: HASH),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
-        group: Group::Hash,
+        group: CommandGroup::Hash,
         since: "2.0.0",
         summary: "Sets several fields of a hash.",
         complexity: "O(N), N: fields given",
@@ -63,7 +63,7 @@ pub(crate) const HSETNX: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM, FAST),
         acl: flags!(Acl: HASH),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, INSERT))],
-        group: Group::Hash,
+        group: CommandGroup::Hash,
         since: "2.0.0",
         summary: "Sets a field if the hash does not have it.",
         complexity: "O(1)",
@@ -81,7 +81,7 @@ pub(crate) const HDEL: Command = Command {
         flags: flags!(Flags: WRITE, FAST),
         acl: flags!(Acl: HASH),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, DELETE))],
-        group: Group::Hash,
+        group: CommandGroup::Hash,
         since: "2.0.0",
         summary: "Removes fields from a hash.",
         complexity: "O(N), N: fields given",

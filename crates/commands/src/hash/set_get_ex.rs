@@ -12,7 +12,7 @@ use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
 use crate::items;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `HSETEX key [FNX|FXX] [EX s|PX ms|EXAT s|PXAT ms|KEEPTTL] FIELDS numfields field value [field value ...]`
 pub(crate) const HSETEX: Command = Command {
@@ -22,7 +22,7 @@ pub(crate) const HSETEX: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM, FAST),
         acl: flags!(Acl: HASH),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
-        group: Group::Hash,
+        group: CommandGroup::Hash,
         since: "8.0.0",
         summary: "Sets fields of a hash and the time at which they expire, perhaps on a condition.",
         complexity: "O(N), N: fields given",
@@ -65,7 +65,7 @@ pub(crate) const HGETEX: Command = Command {
             notes: "UPDATE because the time at which fields expire may change",
             ..KeySpec::one(1, flags!(KeyFlags: RW, ACCESS, UPDATE))
         }],
-        group: Group::Hash,
+        group: CommandGroup::Hash,
         since: "8.0.0",
         summary: "Returns the values of fields and changes the time at which they expire.",
         complexity: "O(N), N: fields given",
@@ -97,7 +97,7 @@ pub(crate) const HGETDEL: Command = Command {
         flags: flags!(Flags: WRITE, FAST),
         acl: flags!(Acl: HASH),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, ACCESS, DELETE))],
-        group: Group::Hash,
+        group: CommandGroup::Hash,
         since: "8.0.0",
         summary: "Removes fields from a hash and returns their values.",
         complexity: "O(N), N: fields given",
@@ -153,7 +153,7 @@ const GET_SYNTAX: Syntax = Syntax {
 
 /// The arguments after the key. Options may come before or after the fields.
 #[derive(Debug)]
-struct Parsed {
+struct HashExArgs {
     times: Times,
     /// FNX: true, FXX: false.
     must_be_new: Option<bool>,
@@ -162,7 +162,7 @@ struct Parsed {
     count: usize,
 }
 
-impl Parsed {
+impl HashExArgs {
     fn parse(ctx: &Ctx<'_, '_>, args: Args<'_>, syntax: &Syntax) -> Result<Self, CmdError> {
         let now_ms = ctx.data.now_ms;
         // (option, ms per unit, base time)
@@ -239,7 +239,7 @@ impl Parsed {
 
 fn hsetex(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let key = args.get(1);
-    let parsed = Parsed::parse(ctx, args, &SET_SYNTAX)?;
+    let parsed = HashExArgs::parse(ctx, args, &SET_SYNTAX)?;
     let over = parsed.is_over(ctx);
     let pairs = args.pairs(parsed.first).take(parsed.count);
     let limits = &ctx.limits.hash;
@@ -296,7 +296,7 @@ fn hsetex(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 
 fn hgetex(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let key = args.get(1);
-    let parsed = Parsed::parse(ctx, args, &GET_SYNTAX)?;
+    let parsed = HashExArgs::parse(ctx, args, &GET_SYNTAX)?;
     let over = parsed.is_over(ctx);
     let fields = args.from(parsed.first).take(parsed.count);
     let Some(mut hash) = ctx.data.edit::<Hash>(key)? else {

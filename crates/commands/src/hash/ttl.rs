@@ -9,7 +9,7 @@ use super::field_args::{check_type, fields, log_persisted};
 use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// The event for making fields persistent.
 pub(super) const HPERSIST_EVENT: Event = Event(Class::Hash, "hpersist");
@@ -22,7 +22,7 @@ pub(crate) const HTTL: Command = Command {
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: HASH),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::Hash,
+        group: CommandGroup::Hash,
         since: "7.4.0",
         summary: "Tells how long fields of a hash live, in seconds.",
         complexity: "O(N), N: fields given",
@@ -41,7 +41,7 @@ pub(crate) const HPTTL: Command = Command {
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: HASH),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::Hash,
+        group: CommandGroup::Hash,
         since: "7.4.0",
         summary: "Tells how long fields of a hash live, in milliseconds.",
         complexity: "O(N), N: fields given",
@@ -60,7 +60,7 @@ pub(crate) const HEXPIRETIME: Command = Command {
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: HASH),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::Hash,
+        group: CommandGroup::Hash,
         since: "7.4.0",
         summary: "Tells when fields of a hash expire, as a Unix time in seconds.",
         complexity: "O(N), N: fields given",
@@ -78,7 +78,7 @@ pub(crate) const HPEXPIRETIME: Command = Command {
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: HASH),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::Hash,
+        group: CommandGroup::Hash,
         since: "7.4.0",
         summary: "Tells when fields of a hash expire, as a Unix time in milliseconds.",
         complexity: "O(N), N: fields given",
@@ -96,7 +96,7 @@ pub(crate) const HPERSIST: Command = Command {
         flags: flags!(Flags: WRITE, FAST),
         acl: flags!(Acl: HASH),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
-        group: Group::Hash,
+        group: CommandGroup::Hash,
         since: "7.4.0",
         summary: "Lets fields of a hash live for ever.",
         complexity: "O(N), N: fields given",

@@ -10,7 +10,7 @@ use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 use crate::string::raw;
 
 /// `PFADD key [element [element ...]]`
@@ -21,7 +21,7 @@ pub(crate) const PFADD: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM, FAST),
         acl: flags!(Acl: HYPERLOGLOG),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, INSERT))],
-        group: Group::Hyperloglog,
+        group: CommandGroup::Hyperloglog,
         since: "2.8.9",
         summary: "Adds elements to a HyperLogLog.",
         complexity: "O(1) per element",
@@ -42,7 +42,7 @@ pub(crate) const PFCOUNT: Command = Command {
             notes: "RW: it may cache the count inside the value",
             ..KeySpec::range(1, -1, 1, flags!(KeyFlags: RW, ACCESS))
         }],
-        group: Group::Hyperloglog,
+        group: CommandGroup::Hyperloglog,
         since: "2.8.9",
         summary: "Estimates how many distinct elements one or several HyperLogLogs have seen.",
         complexity: "O(N), N: keys",
@@ -63,7 +63,7 @@ pub(crate) const PFMERGE: Command = Command {
             KeySpec::one(1, flags!(KeyFlags: RW, ACCESS, INSERT)),
             KeySpec::range(2, -1, 1, flags!(KeyFlags: RO, ACCESS)),
         ],
-        group: Group::Hyperloglog,
+        group: CommandGroup::Hyperloglog,
         since: "2.8.9",
         summary: "Merges HyperLogLogs into one.",
         complexity: "O(N), N: keys",

@@ -7,7 +7,7 @@ use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
 use crate::hll::counting::check;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 use crate::string::raw;
 
 /// `PFDEBUG subcommand key`
@@ -18,7 +18,7 @@ pub(crate) const PFDEBUG: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM, ADMIN, SYSCMD),
         acl: flags!(Acl: HYPERLOGLOG),
         keys: &[KeySpec::one(2, flags!(KeyFlags: RW, ACCESS))],
-        group: Group::Hyperloglog,
+        group: CommandGroup::Hyperloglog,
         since: "2.8.9",
         summary: "Shows the inner state of a HyperLogLog, for tests.",
         complexity: "Depends on the subcommand",
@@ -35,7 +35,7 @@ pub(crate) const PFSELFTEST: Command = Command {
         arity: 1,
         flags: flags!(Flags: ADMIN, SYSCMD),
         acl: flags!(Acl: HYPERLOGLOG),
-        group: Group::Hyperloglog,
+        group: CommandGroup::Hyperloglog,
         since: "2.8.9",
         summary: "Checks the HyperLogLog implementation.",
         complexity: "O(1), but long",

@@ -207,7 +207,7 @@ mod tests {
 
     use super::*;
     use crate::flags;
-    use crate::spec::{Group, KeySpec};
+    use crate::spec::{CommandGroup, KeySpec};
 
     const GET: Spec = Spec {
         name: "get",
@@ -215,7 +215,7 @@ mod tests {
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: STRING),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO))],
-        group: Group::String,
+        group: CommandGroup::String,
         ..Spec::DEFAULT
     };
     const OBJECT: Spec = Spec {

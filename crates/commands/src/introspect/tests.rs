@@ -4,7 +4,7 @@ use holdfast_resp::Proto;
 
 use super::*;
 use crate::flags;
-use crate::spec::{Deprecated, Group};
+use crate::spec::{CommandGroup, Deprecated};
 
 const GETEX: Spec = Spec {
     name: "getex",
@@ -15,7 +15,7 @@ const GETEX: Spec = Spec {
         notes: "a note",
         ..KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))
     }],
-    group: Group::String,
+    group: CommandGroup::String,
     since: "6.2.0",
     summary: "Gets.",
     complexity: "O(1)",

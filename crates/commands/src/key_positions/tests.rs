@@ -10,7 +10,7 @@ const VARIABLE: KeyFlags = flags!(KeyFlags: RW, ACCESS, UPDATE, VARIABLE_FLAGS);
 const KEYWORD: KeySpec = KeySpec {
     notes: "",
     flags: WRITE,
-    begin: Begin::Keyword("STORE", 2),
+    begin: BeginSearch::Keyword("STORE", 2),
     find: Find::Range {
         last: 0,
         step: 1,
@@ -20,7 +20,7 @@ const KEYWORD: KeySpec = KeySpec {
 const UNKNOWN: KeySpec = KeySpec {
     notes: "",
     flags: WRITE,
-    begin: Begin::Unknown,
+    begin: BeginSearch::Unknown,
     find: Find::Unknown,
 };
 
@@ -58,7 +58,7 @@ const XREAD: Spec = spec(
     &[KeySpec {
         notes: "",
         flags: READ,
-        begin: Begin::Keyword("STREAMS", 1),
+        begin: BeginSearch::Keyword("STREAMS", 1),
         find: Find::Range {
             last: -1,
             step: 1,
@@ -73,7 +73,7 @@ const FROM_END: Spec = spec(
     &[KeySpec {
         notes: "",
         flags: READ,
-        begin: Begin::Keyword("KEYS", -2),
+        begin: BeginSearch::Keyword("KEYS", -2),
         find: Find::Range {
             last: -1,
             step: 1,

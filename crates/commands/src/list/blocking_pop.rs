@@ -1,12 +1,12 @@
 //! BLPOP, BRPOP: <https://redis.io/commands/blpop>.
 
-use holdfast_storage::types::list::{End, List};
+use holdfast_storage::types::list::{List, ListEnd};
 
 use super::ends::{pop_word, popped, write};
 use crate::args::Args;
-use crate::ctx::{CmdResult, Command, Ctx, Outcome, TimeoutReply, Wait};
+use crate::ctx::{CmdResult, Command, Ctx, KeyWait, Outcome, TimeoutReply};
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 use crate::timeout;
 
 /// `BLPOP key [key ...] timeout`
@@ -17,7 +17,7 @@ pub(crate) const BLPOP: Command = Command {
         flags: flags!(Flags: WRITE, BLOCKING),
         acl: flags!(Acl: LIST),
         keys: &[KeySpec::range(1, -2, 1, flags!(KeyFlags: RW, ACCESS, DELETE))],
-        group: Group::List,
+        group: CommandGroup::List,
         since: "2.0.0",
         summary: "Pops the first element of the first list that has one, waiting if need be.",
         complexity: "O(N), N: keys",
@@ -35,7 +35,7 @@ pub(crate) const BRPOP: Command = Command {
         flags: flags!(Flags: WRITE, BLOCKING),
         acl: flags!(Acl: LIST),
         keys: &[KeySpec::range(1, -2, 1, flags!(KeyFlags: RW, ACCESS, DELETE))],
-        group: Group::List,
+        group: CommandGroup::List,
         since: "2.0.0",
         summary: "Pops the last element of the first list that has one, waiting if need be.",
         complexity: "O(N), N: keys",
@@ -46,14 +46,14 @@ pub(crate) const BRPOP: Command = Command {
 };
 
 fn blpop(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    blocking_pop(ctx, args, End::Front)
+    blocking_pop(ctx, args, ListEnd::Front)
 }
 
 fn brpop(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    blocking_pop(ctx, args, End::Back)
+    blocking_pop(ctx, args, ListEnd::Back)
 }
 
-fn blocking_pop(ctx: &mut Ctx<'_, '_>, args: Args<'_>, end: End) -> CmdResult {
+fn blocking_pop(ctx: &mut Ctx<'_, '_>, args: Args<'_>, end: ListEnd) -> CmdResult {
     let keys = 1..args.len() - 1;
     let timeout_ms = timeout::parse(args.get(keys.end), ctx.data.now_ms)?;
     let limits = &ctx.limits.list;
@@ -70,12 +70,12 @@ fn blocking_pop(ctx: &mut Ctx<'_, '_>, args: Args<'_>, end: End) -> CmdResult {
         return Ok(Outcome::Done);
     }
     if ctx.may_block {
-        return Ok(Outcome::Block(Wait {
+        return Ok(Outcome::Block(KeyWait {
             keys,
             timeout_ms,
             on_timeout: TimeoutReply::NullArray,
             resolved: Vec::new(),
-            needs: Wait::ANY_VALUE,
+            needs: KeyWait::ANY_VALUE,
             retry_ms: None,
         }));
     }

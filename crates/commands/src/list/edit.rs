@@ -7,7 +7,7 @@ use crate::args::{self, Args};
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `LINSERT key <BEFORE|AFTER> pivot element`
 pub(crate) const LINSERT: Command = Command {
@@ -17,7 +17,7 @@ pub(crate) const LINSERT: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM),
         acl: flags!(Acl: LIST),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, INSERT))],
-        group: Group::List,
+        group: CommandGroup::List,
         since: "2.2.0",
         summary: "Inserts an element before or after another.",
         complexity: "O(N), N: elements before the pivot",
@@ -43,7 +43,7 @@ pub(crate) const LREM: Command = Command {
         flags: flags!(Flags: WRITE),
         acl: flags!(Acl: LIST),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, DELETE))],
-        group: Group::List,
+        group: CommandGroup::List,
         since: "1.0.0",
         summary: "Removes elements equal to a value.",
         complexity: "O(N+M), N: length of the list, M: elements removed",

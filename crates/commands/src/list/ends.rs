@@ -5,51 +5,51 @@
 use holdfast_resp::Reply;
 use holdfast_storage::effects::{Class, Event};
 use holdfast_storage::encoding::listpack::Item;
-use holdfast_storage::types::list::End;
+use holdfast_storage::types::list::ListEnd;
 
-use crate::args::Cursor;
+use crate::args::ArgCursor;
 use crate::error::CmdError;
 
 /// Consumes LEFT or RIGHT.
-pub(super) fn take_end(rest: &mut Cursor<'_>) -> Result<End, CmdError> {
+pub(super) fn take_end(rest: &mut ArgCursor<'_>) -> Result<ListEnd, CmdError> {
     if rest.accept("LEFT") {
-        Ok(End::Front)
+        Ok(ListEnd::Front)
     } else if rest.accept("RIGHT") {
-        Ok(End::Back)
+        Ok(ListEnd::Back)
     } else {
         Err(CmdError::Syntax)
     }
 }
 
 /// Returns the keyword for `end`, for the replication log.
-pub(super) const fn end_word(end: End) -> &'static [u8] {
+pub(super) const fn end_word(end: ListEnd) -> &'static [u8] {
     match end {
-        End::Front => b"LEFT",
-        End::Back => b"RIGHT",
+        ListEnd::Front => b"LEFT",
+        ListEnd::Back => b"RIGHT",
     }
 }
 
 /// Returns the name of the command that pops from `end`, for the replication log.
-pub(super) const fn pop_word(end: End) -> &'static [u8] {
+pub(super) const fn pop_word(end: ListEnd) -> &'static [u8] {
     match end {
-        End::Front => b"LPOP",
-        End::Back => b"RPOP",
+        ListEnd::Front => b"LPOP",
+        ListEnd::Back => b"RPOP",
     }
 }
 
 /// Returns the event for a push to `end`.
-pub(super) const fn pushed(end: End) -> Event {
+pub(super) const fn pushed(end: ListEnd) -> Event {
     match end {
-        End::Front => Event(Class::List, "lpush"),
-        End::Back => Event(Class::List, "rpush"),
+        ListEnd::Front => Event(Class::List, "lpush"),
+        ListEnd::Back => Event(Class::List, "rpush"),
     }
 }
 
 /// Returns the event for a pop from `end`.
-pub(super) const fn popped(end: End) -> Event {
+pub(super) const fn popped(end: ListEnd) -> Event {
     match end {
-        End::Front => Event(Class::List, "lpop"),
-        End::Back => Event(Class::List, "rpop"),
+        ListEnd::Front => Event(Class::List, "lpop"),
+        ListEnd::Back => Event(Class::List, "rpop"),
     }
 }
 

@@ -8,7 +8,7 @@ use crate::args::{self, Args};
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `LLEN key`
 pub(crate) const LLEN: Command = Command {
@@ -18,7 +18,7 @@ pub(crate) const LLEN: Command = Command {
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: LIST),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO))],
-        group: Group::List,
+        group: CommandGroup::List,
         since: "1.0.0",
         summary: "Returns the length of a list.",
         complexity: "O(1)",
@@ -36,7 +36,7 @@ pub(crate) const LINDEX: Command = Command {
         flags: flags!(Flags: READONLY),
         acl: flags!(Acl: LIST),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::List,
+        group: CommandGroup::List,
         since: "1.0.0",
         summary: "Returns the element at an index.",
         complexity: "O(N), N: elements between the nearer end and the index",
@@ -54,7 +54,7 @@ pub(crate) const LSET: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM),
         acl: flags!(Acl: LIST),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
-        group: Group::List,
+        group: CommandGroup::List,
         since: "1.0.0",
         summary: "Replaces the element at an index.",
         complexity: "O(N), N: elements between the nearer end and the index",

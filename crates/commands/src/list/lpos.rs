@@ -1,13 +1,13 @@
 //! LPOS: <https://redis.io/commands/lpos>.
 
 use holdfast_storage::encoding::listpack::Needle;
-use holdfast_storage::types::list::{End, List};
+use holdfast_storage::types::list::{List, ListEnd};
 
-use crate::args::{self, Args, Cursor};
+use crate::args::{self, ArgCursor, Args};
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `LPOS key element [RANK rank] [COUNT num-matches] [MAXLEN len]`
 pub(crate) const LPOS: Command = Command {
@@ -17,7 +17,7 @@ pub(crate) const LPOS: Command = Command {
         flags: flags!(Flags: READONLY),
         acl: flags!(Acl: LIST),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::List,
+        group: CommandGroup::List,
         since: "6.0.6",
         summary: "Returns the positions of an element in a list.",
         complexity: "O(N), N: elements compared",
@@ -34,9 +34,9 @@ pub(crate) const LPOS: Command = Command {
 };
 
 /// The search options of LPOS.
-struct Search {
+struct LposOptions {
     /// The end at which the search starts.
-    end: End,
+    end: ListEnd,
     /// Number of matches to skip.
     skip: u64,
     /// Number of matches to return. `None` returns a single match instead of an array.
@@ -45,10 +45,10 @@ struct Search {
     max_len: usize,
 }
 
-impl Search {
-    fn parse(mut rest: Cursor<'_>) -> Result<Self, CmdError> {
+impl LposOptions {
+    fn parse(mut rest: ArgCursor<'_>) -> Result<Self, CmdError> {
         let mut search = Self {
-            end: End::Front,
+            end: ListEnd::Front,
             skip: 0,
             count: None,
             max_len: usize::MAX,
@@ -63,7 +63,7 @@ impl Search {
                     ));
                 }
                 search.skip = rank.unsigned_abs() - 1;
-                search.end = if rank < 0 { End::Back } else { End::Front };
+                search.end = if rank < 0 { ListEnd::Back } else { ListEnd::Front };
             } else if rest.left() >= 2 && rest.accept("COUNT") {
                 search.count = Some(zero_is_all(rest.word()?, "ERR COUNT can't be negative")?);
             } else if rest.left() >= 2 && rest.accept("MAXLEN") {
@@ -84,8 +84,8 @@ impl Search {
         let found = std::iter::from_fn(move || {
             at += rest.position(|item| needle.matches(&item))? + 1;
             Some(match end {
-                End::Front => at - 1,
-                End::Back => len - at,
+                ListEnd::Front => at - 1,
+                ListEnd::Back => len - at,
             })
         });
         found.skip(usize::try_from(self.skip).unwrap_or(usize::MAX))
@@ -101,7 +101,7 @@ fn zero_is_all(text: &[u8], error: &'static str) -> Result<usize, CmdError> {
 }
 
 fn lpos(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    let search = Search::parse(args.cursor(3))?;
+    let search = LposOptions::parse(args.cursor(3))?;
     let list = ctx.data.read::<List>(args.get(1))?;
     let element = args.get(2);
     match (list, search.count) {

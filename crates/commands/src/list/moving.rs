@@ -1,13 +1,13 @@
 //! LMOVE, RPOPLPUSH and their blocking forms: <https://redis.io/commands/lmove>.
 
-use holdfast_storage::types::list::{End, List};
+use holdfast_storage::types::list::{List, ListEnd};
 
 use super::ends::{end_word, popped, pushed, take_end};
 use crate::args::Args;
-use crate::ctx::{CmdResult, Command, Ctx, Outcome, TimeoutReply, Wait};
+use crate::ctx::{CmdResult, Command, Ctx, KeyWait, Outcome, TimeoutReply};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, Deprecated, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, Deprecated, KeySpec, Spec};
 use crate::timeout;
 
 /// `LMOVE source destination <LEFT|RIGHT> <LEFT|RIGHT>`
@@ -21,7 +21,7 @@ pub(crate) const LMOVE: Command = Command {
             KeySpec::one(1, flags!(KeyFlags: RW, ACCESS, DELETE)),
             KeySpec::one(2, flags!(KeyFlags: RW, INSERT)),
         ],
-        group: Group::List,
+        group: CommandGroup::List,
         since: "6.2.0",
         summary: "Moves an element from one end of a list to an end of another.",
         complexity: "O(1)",
@@ -53,7 +53,7 @@ pub(crate) const RPOPLPUSH: Command = Command {
             KeySpec::one(1, flags!(KeyFlags: RW, ACCESS, DELETE)),
             KeySpec::one(2, flags!(KeyFlags: RW, INSERT)),
         ],
-        group: Group::List,
+        group: CommandGroup::List,
         since: "1.2.0",
         summary: "Moves the last element of a list to the front of another.",
         complexity: "O(1)",
@@ -78,7 +78,7 @@ pub(crate) const BLMOVE: Command = Command {
             KeySpec::one(1, flags!(KeyFlags: RW, ACCESS, DELETE)),
             KeySpec::one(2, flags!(KeyFlags: RW, INSERT)),
         ],
-        group: Group::List,
+        group: CommandGroup::List,
         since: "6.2.0",
         summary: "Moves an element from one end of a list to an end of another, waiting for one if need be.",
         complexity: "O(1)",
@@ -111,7 +111,7 @@ pub(crate) const BRPOPLPUSH: Command = Command {
             KeySpec::one(1, flags!(KeyFlags: RW, ACCESS, DELETE)),
             KeySpec::one(2, flags!(KeyFlags: RW, INSERT)),
         ],
-        group: Group::List,
+        group: CommandGroup::List,
         since: "2.2.0",
         summary: "Moves the last element of a list to the front of another, waiting for one if need be.",
         complexity: "O(1)",
@@ -139,7 +139,7 @@ fn lmove(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 }
 
 fn rpoplpush(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    if !move_element(ctx, args, End::Back, End::Front)? {
+    if !move_element(ctx, args, ListEnd::Back, ListEnd::Front)? {
         ctx.reply.null();
     }
     Ok(Outcome::Done)
@@ -159,7 +159,7 @@ fn blmove(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 
 fn brpoplpush(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let timeout_ms = timeout::parse(args.get(3), ctx.data.now_ms)?;
-    if move_element(ctx, args, End::Back, End::Front)? {
+    if move_element(ctx, args, ListEnd::Back, ListEnd::Front)? {
         ctx.log.rewrite(&[b"RPOPLPUSH", args.get(1), args.get(2)]);
         return Ok(Outcome::Done);
     }
@@ -168,12 +168,12 @@ fn brpoplpush(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 
 fn wait_for_source(ctx: &mut Ctx<'_, '_>, timeout_ms: Option<u64>) -> CmdResult {
     if ctx.may_block {
-        return Ok(Outcome::Block(Wait {
+        return Ok(Outcome::Block(KeyWait {
             keys: 1..2,
             timeout_ms,
             on_timeout: TimeoutReply::NullArray,
             resolved: Vec::new(),
-            needs: Wait::ANY_VALUE,
+            needs: KeyWait::ANY_VALUE,
             retry_ms: None,
         }));
     }
@@ -182,7 +182,7 @@ fn wait_for_source(ctx: &mut Ctx<'_, '_>, timeout_ms: Option<u64>) -> CmdResult 
 
 /// Moves an element from the list at argument 1 to the list at argument 2 and replies with it. If there is no element,
 /// returns `false` without replying or checking the destination's type.
-fn move_element(ctx: &mut Ctx<'_, '_>, args: Args<'_>, from: End, to: End) -> Result<bool, CmdError> {
+fn move_element(ctx: &mut Ctx<'_, '_>, args: Args<'_>, from: ListEnd, to: ListEnd) -> Result<bool, CmdError> {
     let (source, destination) = (args.get(1), args.get(2));
     let limits = &ctx.limits.list;
     let Some(mut list) = ctx.data.edit::<List>(source)? else {

@@ -1,14 +1,14 @@
 //! LMOVEM and BLMOVEM: <https://redis.io/commands/lmovem>. Added in Redis 8.10.
 
-use holdfast_storage::types::list::{End, List};
+use holdfast_storage::types::list::{List, ListEnd};
 
 use super::ends::{popped, pushed, take_end};
 use super::mpop::at_least_one;
-use crate::args::{Args, Cursor};
-use crate::ctx::{CmdResult, Command, Ctx, Outcome, Propagation, TimeoutReply, Wait};
+use crate::args::{ArgCursor, Args};
+use crate::ctx::{CmdResult, Command, Ctx, KeyWait, Outcome, Propagation, TimeoutReply};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 use crate::timeout;
 
 /// `LMOVEM source destination <LEFT|RIGHT> <LEFT|RIGHT> [<COUNT count|EXACTLY count> <OBO|BULK>]`
@@ -22,7 +22,7 @@ pub(crate) const LMOVEM: Command = Command {
             KeySpec::one(1, flags!(KeyFlags: RW, ACCESS, DELETE)),
             KeySpec::one(2, flags!(KeyFlags: RW, INSERT)),
         ],
-        group: Group::List,
+        group: CommandGroup::List,
         since: "8.10.0",
         summary: "Moves several elements from one end of a list to an end of another.",
         complexity: "O(N), N: elements moved",
@@ -49,7 +49,7 @@ pub(crate) const BLMOVEM: Command = Command {
             KeySpec::one(1, flags!(KeyFlags: RW, ACCESS, DELETE)),
             KeySpec::one(2, flags!(KeyFlags: RW, INSERT)),
         ],
-        group: Group::List,
+        group: CommandGroup::List,
         since: "8.10.0",
         summary: "Moves several elements from one end of a list to an end of another, waiting for them if need be.",
         complexity: "O(N), N: elements moved",
@@ -87,8 +87,8 @@ const HOW_MANY: Arg = Arg::block(
 /// The parsed options of a move.
 #[derive(Clone, Copy, Debug)]
 struct Move {
-    from: End,
-    to: End,
+    from: ListEnd,
+    to: ListEnd,
     count: usize,
     /// Move exactly `count` elements, or none.
     exactly: bool,
@@ -97,7 +97,7 @@ struct Move {
 }
 
 impl Move {
-    fn parse(ends: Cursor<'_>, rest: Cursor<'_>) -> Result<Self, CmdError> {
+    fn parse(ends: ArgCursor<'_>, rest: ArgCursor<'_>) -> Result<Self, CmdError> {
         let (mut ends, mut rest) = (ends, rest);
         let mut what = Self {
             from: take_end(&mut ends)?,
@@ -141,14 +141,14 @@ fn blmovem(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         return Ok(Outcome::Done);
     }
     if ctx.may_block {
-        return Ok(Outcome::Block(Wait {
+        return Ok(Outcome::Block(KeyWait {
             keys: 1..2,
             timeout_ms,
             on_timeout: TimeoutReply::NullArray,
             resolved: Vec::new(),
             needs: match what.exactly {
                 true => what.count as u64,
-                false => Wait::ANY_VALUE,
+                false => KeyWait::ANY_VALUE,
             },
             retry_ms: None,
         }));
@@ -180,8 +180,8 @@ fn move_elements(ctx: &mut Ctx<'_, '_>, args: Args<'_>, what: Move) -> Result<bo
     // Convert from pop order to destination order. Elements pushed to the front one by one end up reversed. A bulk move
     // keeps the order of the source.
     let reversed = match what.bulk {
-        true => what.from == End::Back,
-        false => what.to == End::Front,
+        true => what.from == ListEnd::Back,
+        false => what.to == ListEnd::Front,
     };
     if reversed {
         elements.reverse();
@@ -207,8 +207,8 @@ fn move_elements(ctx: &mut Ctx<'_, '_>, args: Args<'_>, what: Move) -> Result<bo
     let pop_first = source == destination && what.from == what.to && !is_whole;
     let to = match (is_whole, what.from) {
         // The list holds every element twice until the pop.
-        (true, End::Front) => End::Back,
-        (true, End::Back) => End::Front,
+        (true, ListEnd::Front) => ListEnd::Back,
+        (true, ListEnd::Back) => ListEnd::Front,
         (false, _) => what.to,
     };
     if pop_first {
@@ -222,30 +222,35 @@ fn move_elements(ctx: &mut Ctx<'_, '_>, args: Args<'_>, what: Move) -> Result<bo
 }
 
 /// Logs a push that leaves `elements` at `end` in the given order. Servers older than Redis 8.10 do not support LMOVEM.
-fn log_push(log: &mut Propagation, key: &[u8], end: End, elements: &[Vec<u8>]) {
+fn log_push(log: &mut Propagation, key: &[u8], end: ListEnd, elements: &[Vec<u8>]) {
     let elements = elements.iter().map(Vec::as_slice);
     let argv: Vec<&[u8]> = match end {
-        End::Back => [&b"RPUSH"[..], key].into_iter().chain(elements).collect(),
-        End::Front => [&b"LPUSH"[..], key].into_iter().chain(elements.rev()).collect(),
+        ListEnd::Back => [&b"RPUSH"[..], key].into_iter().chain(elements).collect(),
+        ListEnd::Front => [&b"LPUSH"[..], key].into_iter().chain(elements.rev()).collect(),
     };
     log.rewrite(&argv);
 }
 
-fn log_pop(log: &mut Propagation, key: &[u8], end: End, count: usize) {
+fn log_pop(log: &mut Propagation, key: &[u8], end: ListEnd, count: usize) {
     let command: &[u8] = match end {
-        End::Back => b"RPOP",
-        End::Front => b"LPOP",
+        ListEnd::Back => b"RPOP",
+        ListEnd::Front => b"LPOP",
     };
     log.rewrite(&[command, key, itoa::Buffer::new().format(count).as_bytes()]);
 }
 
 /// Pushes `elements` to `end` so that they appear in the given order.
-fn put(list: &mut List, end: End, elements: &[Vec<u8>], limits: &holdfast_storage::types::list::ListLimits) {
+fn put(
+    list: &mut List,
+    end: ListEnd,
+    elements: &[Vec<u8>],
+    limits: &holdfast_storage::types::list::ListLimits,
+) {
     match end {
-        End::Back => elements
+        ListEnd::Back => elements
             .iter()
             .for_each(|element| list.push_back(element, limits)),
-        End::Front => elements
+        ListEnd::Front => elements
             .iter()
             .rev()
             .for_each(|element| list.push_front(element, limits)),
@@ -254,7 +259,7 @@ fn put(list: &mut List, end: End, elements: &[Vec<u8>], limits: &holdfast_storag
 
 #[cfg(test)]
 mod tests {
-    use holdfast_storage::keyspace::{Place, Waiting};
+    use holdfast_storage::keyspace::{WaitTicket, Waiting};
 
     use crate::testing::Fixture;
 
@@ -367,7 +372,7 @@ mod tests {
         f.with_data(|data| {
             data.locked()
                 .shard(shard)
-                .wait_for(0, b"l", Place::default(), &client);
+                .wait_for(0, b"l", WaitTicket::default(), &client);
         });
         for push in ["RPUSH l b", "LINSERT l AFTER b c", "LMOVE l l LEFT RIGHT"] {
             f.effects.ready.clear();

@@ -1,13 +1,13 @@
 //! LMPOP, BLMPOP: <https://redis.io/commands/lmpop>.
 
-use holdfast_storage::types::list::{End, List};
+use holdfast_storage::types::list::{List, ListEnd};
 
 use super::ends::{pop_word, popped, take_end, write};
-use crate::args::{self, Args, Cursor};
-use crate::ctx::{CmdResult, Command, Ctx, Outcome, TimeoutReply, Wait};
+use crate::args::{self, ArgCursor, Args};
+use crate::ctx::{CmdResult, Command, Ctx, KeyWait, Outcome, TimeoutReply};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 use crate::timeout;
 
 /// `LMPOP numkeys key [key ...] <LEFT|RIGHT> [COUNT count]`
@@ -18,7 +18,7 @@ pub(crate) const LMPOP: Command = Command {
         flags: flags!(Flags: WRITE, MOVABLEKEYS),
         acl: flags!(Acl: LIST),
         keys: &[KeySpec::counted(1, flags!(KeyFlags: RW, ACCESS, DELETE))],
-        group: Group::List,
+        group: CommandGroup::List,
         since: "7.0.0",
         summary: "Pops elements from the first list that has some.",
         complexity: "O(N+M), N: keys, M: elements popped",
@@ -41,7 +41,7 @@ pub(crate) const BLMPOP: Command = Command {
         flags: flags!(Flags: WRITE, BLOCKING, MOVABLEKEYS),
         acl: flags!(Acl: LIST),
         keys: &[KeySpec::counted(2, flags!(KeyFlags: RW, ACCESS, DELETE))],
-        group: Group::List,
+        group: CommandGroup::List,
         since: "7.0.0",
         summary: "Pops elements from the first list that has some, waiting if need be.",
         complexity: "O(N+M), N: keys, M: elements popped",
@@ -73,12 +73,12 @@ fn blmpop(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         return Ok(Outcome::Done);
     }
     if ctx.may_block {
-        return Ok(Outcome::Block(Wait {
+        return Ok(Outcome::Block(KeyWait {
             keys: what.keys,
             timeout_ms,
             on_timeout: TimeoutReply::NullArray,
             resolved: Vec::new(),
-            needs: Wait::ANY_VALUE,
+            needs: KeyWait::ANY_VALUE,
             retry_ms: None,
         }));
     }
@@ -90,13 +90,13 @@ fn blmpop(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 struct What {
     /// Indices of the keys.
     keys: std::ops::Range<usize>,
-    end: End,
+    end: ListEnd,
     count: usize,
 }
 
 impl What {
     /// `numkeys key [key ...] <LEFT|RIGHT> [COUNT count]`
-    fn parse(mut rest: Cursor<'_>) -> Result<Self, CmdError> {
+    fn parse(mut rest: ArgCursor<'_>) -> Result<Self, CmdError> {
         let number = at_least_one(rest.word()?, "ERR numkeys should be greater than 0")?;
         let first = rest.at();
         // The keys must be followed by one more argument: LEFT or RIGHT.

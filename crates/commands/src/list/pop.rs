@@ -1,13 +1,13 @@
 //! LPOP, RPOP: <https://redis.io/commands/lpop>.
 
-use holdfast_storage::types::list::{End, List};
+use holdfast_storage::types::list::{List, ListEnd};
 
 use super::ends::{popped, write};
 use crate::args::{self, Args};
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `LPOP key [count]`
 pub(crate) const LPOP: Command = Command {
@@ -17,7 +17,7 @@ pub(crate) const LPOP: Command = Command {
         flags: flags!(Flags: WRITE, FAST),
         acl: flags!(Acl: LIST),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, ACCESS, DELETE))],
-        group: Group::List,
+        group: CommandGroup::List,
         since: "1.0.0",
         summary: "Pops elements from the front of a list.",
         complexity: "O(N), N: elements popped",
@@ -35,7 +35,7 @@ pub(crate) const RPOP: Command = Command {
         flags: flags!(Flags: WRITE, FAST),
         acl: flags!(Acl: LIST),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, ACCESS, DELETE))],
-        group: Group::List,
+        group: CommandGroup::List,
         since: "1.0.0",
         summary: "Pops elements from the end of a list.",
         complexity: "O(N), N: elements popped",
@@ -46,14 +46,14 @@ pub(crate) const RPOP: Command = Command {
 };
 
 fn lpop(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    pop(ctx, args, End::Front, "lpop")
+    pop(ctx, args, ListEnd::Front, "lpop")
 }
 
 fn rpop(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    pop(ctx, args, End::Back, "rpop")
+    pop(ctx, args, ListEnd::Back, "rpop")
 }
 
-fn pop(ctx: &mut Ctx<'_, '_>, args: Args<'_>, end: End, command: &'static str) -> CmdResult {
+fn pop(ctx: &mut Ctx<'_, '_>, args: Args<'_>, end: ListEnd, command: &'static str) -> CmdResult {
     if args.len() > 3 {
         return Err(CmdError::Arity(command));
     }
@@ -66,7 +66,7 @@ fn pop(ctx: &mut Ctx<'_, '_>, args: Args<'_>, end: End, command: &'static str) -
     }
 }
 
-fn pop_one(ctx: &mut Ctx<'_, '_>, key: &[u8], end: End) -> CmdResult {
+fn pop_one(ctx: &mut Ctx<'_, '_>, key: &[u8], end: ListEnd) -> CmdResult {
     let limits = &ctx.limits.list;
     match ctx.data.edit::<List>(key)? {
         None => ctx.reply.null(),
@@ -78,7 +78,7 @@ fn pop_one(ctx: &mut Ctx<'_, '_>, key: &[u8], end: End) -> CmdResult {
     Ok(Outcome::Done)
 }
 
-fn pop_several(ctx: &mut Ctx<'_, '_>, key: &[u8], end: End, count: usize) -> CmdResult {
+fn pop_several(ctx: &mut Ctx<'_, '_>, key: &[u8], end: ListEnd, count: usize) -> CmdResult {
     let limits = &ctx.limits.list;
     match ctx.data.edit::<List>(key)? {
         None => ctx.reply.null_array(),

@@ -1,12 +1,12 @@
 //! LPUSH, RPUSH, LPUSHX, RPUSHX: <https://redis.io/commands/lpush>.
 
-use holdfast_storage::types::list::{End, List};
+use holdfast_storage::types::list::{List, ListEnd};
 
 use super::ends::pushed;
 use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `LPUSH key element [element ...]`
 pub(crate) const LPUSH: Command = Command {
@@ -16,7 +16,7 @@ pub(crate) const LPUSH: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM, FAST),
         acl: flags!(Acl: LIST),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, INSERT))],
-        group: Group::List,
+        group: CommandGroup::List,
         since: "1.0.0",
         summary: "Puts elements at the front of a list.",
         complexity: "O(N), N: elements given",
@@ -34,7 +34,7 @@ pub(crate) const RPUSH: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM, FAST),
         acl: flags!(Acl: LIST),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, INSERT))],
-        group: Group::List,
+        group: CommandGroup::List,
         since: "1.0.0",
         summary: "Puts elements at the end of a list.",
         complexity: "O(N), N: elements given",
@@ -52,7 +52,7 @@ pub(crate) const LPUSHX: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM, FAST),
         acl: flags!(Acl: LIST),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, INSERT))],
-        group: Group::List,
+        group: CommandGroup::List,
         since: "2.2.0",
         summary: "Puts elements at the front of a list that exists.",
         complexity: "O(N), N: elements given",
@@ -70,7 +70,7 @@ pub(crate) const RPUSHX: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM, FAST),
         acl: flags!(Acl: LIST),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, INSERT))],
-        group: Group::List,
+        group: CommandGroup::List,
         since: "2.2.0",
         summary: "Puts elements at the end of a list that exists.",
         complexity: "O(N), N: elements given",
@@ -81,22 +81,22 @@ pub(crate) const RPUSHX: Command = Command {
 };
 
 fn lpush(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    push(ctx, args, End::Front)
+    push(ctx, args, ListEnd::Front)
 }
 
 fn rpush(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    push(ctx, args, End::Back)
+    push(ctx, args, ListEnd::Back)
 }
 
 fn lpushx(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    push_if_there(ctx, args, End::Front)
+    push_if_there(ctx, args, ListEnd::Front)
 }
 
 fn rpushx(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    push_if_there(ctx, args, End::Back)
+    push_if_there(ctx, args, ListEnd::Back)
 }
 
-fn push(ctx: &mut Ctx<'_, '_>, args: Args<'_>, end: End) -> CmdResult {
+fn push(ctx: &mut Ctx<'_, '_>, args: Args<'_>, end: ListEnd) -> CmdResult {
     let limits = &ctx.limits.list;
     let mut list = ctx.data.edit_or_create::<List>(args.get(1))?;
     let elements = args.from(2);
@@ -107,7 +107,7 @@ fn push(ctx: &mut Ctx<'_, '_>, args: Args<'_>, end: End) -> CmdResult {
     ctx.done_int(len as i64)
 }
 
-fn push_if_there(ctx: &mut Ctx<'_, '_>, args: Args<'_>, end: End) -> CmdResult {
+fn push_if_there(ctx: &mut Ctx<'_, '_>, args: Args<'_>, end: ListEnd) -> CmdResult {
     if ctx
         .data
         .edit::<List>(args.get(1))?

@@ -7,7 +7,7 @@ use super::ends::write;
 use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `LRANGE key start stop`
 pub(crate) const LRANGE: Command = Command {
@@ -17,7 +17,7 @@ pub(crate) const LRANGE: Command = Command {
         flags: flags!(Flags: READONLY),
         acl: flags!(Acl: LIST),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::List,
+        group: CommandGroup::List,
         since: "1.0.0",
         summary: "Returns a range of elements.",
         complexity: "O(S+N), S: distance of the start from the nearer end, N: elements returned",
@@ -35,7 +35,7 @@ pub(crate) const LTRIM: Command = Command {
         flags: flags!(Flags: WRITE),
         acl: flags!(Acl: LIST),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, DELETE))],
-        group: Group::List,
+        group: CommandGroup::List,
         since: "1.0.0",
         summary: "Keeps a range of a list and removes the rest.",
         complexity: "O(N), N: elements removed",

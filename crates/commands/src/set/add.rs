@@ -6,7 +6,7 @@ use holdfast_storage::types::set::Set;
 use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `SADD key member [member ...]`
 pub(crate) const SADD: Command = Command {
@@ -16,7 +16,7 @@ pub(crate) const SADD: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM, FAST),
         acl: flags!(Acl: SET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, INSERT))],
-        group: Group::Set,
+        group: CommandGroup::Set,
         since: "1.0.0",
         summary: "Adds members to a set.",
         complexity: "O(N), N: members given",
@@ -34,7 +34,7 @@ pub(crate) const SREM: Command = Command {
         flags: flags!(Flags: WRITE, FAST),
         acl: flags!(Acl: SET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, DELETE))],
-        group: Group::Set,
+        group: CommandGroup::Set,
         since: "1.0.0",
         summary: "Removes members from a set.",
         complexity: "O(N), N: members given",

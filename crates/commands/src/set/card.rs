@@ -11,7 +11,7 @@ use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `SDIFFCARD numkeys key [key ...] [LIMIT limit]`
 pub(crate) const SDIFFCARD: Command = Command {
@@ -21,7 +21,7 @@ pub(crate) const SDIFFCARD: Command = Command {
         flags: flags!(Flags: READONLY, MOVABLEKEYS),
         acl: flags!(Acl: SET),
         keys: &[KeySpec::counted(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::Set,
+        group: CommandGroup::Set,
         since: "8.10.0",
         summary: "Counts the members of the first set that no other set has.",
         complexity: "O(N), N: members of all sets",
@@ -43,7 +43,7 @@ pub(crate) const SUNIONCARD: Command = Command {
         flags: flags!(Flags: READONLY, MOVABLEKEYS),
         acl: flags!(Acl: SET),
         keys: &[KeySpec::counted(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::Set,
+        group: CommandGroup::Set,
         since: "8.10.0",
         summary: "Counts the members that any of the sets has.",
         complexity: "O(N), N: members of all sets",

@@ -9,7 +9,7 @@ use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::flags;
 use crate::items;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `SDIFF key [key ...]`
 pub(crate) const SDIFF: Command = Command {
@@ -19,7 +19,7 @@ pub(crate) const SDIFF: Command = Command {
         flags: flags!(Flags: READONLY),
         acl: flags!(Acl: SET),
         keys: &[KeySpec::range(1, -1, 1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::Set,
+        group: CommandGroup::Set,
         since: "1.0.0",
         summary: "Returns the members of the first set that no other set has.",
         complexity: "O(N), N: members of all sets",
@@ -41,7 +41,7 @@ pub(crate) const SDIFFSTORE: Command = Command {
             KeySpec::one(1, flags!(KeyFlags: OW, UPDATE)),
             KeySpec::range(2, -1, 1, flags!(KeyFlags: RO, ACCESS)),
         ],
-        group: Group::Set,
+        group: CommandGroup::Set,
         since: "1.0.0",
         summary: "Stores the members of the first set that no other set has.",
         complexity: "O(N), N: members of all sets",

@@ -12,7 +12,7 @@ use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::flags;
 use crate::items;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `SINTER key [key ...]`
 pub(crate) const SINTER: Command = Command {
@@ -22,7 +22,7 @@ pub(crate) const SINTER: Command = Command {
         flags: flags!(Flags: READONLY),
         acl: flags!(Acl: SET),
         keys: &[KeySpec::range(1, -1, 1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::Set,
+        group: CommandGroup::Set,
         since: "1.0.0",
         summary: "Returns the members that all sets have.",
         complexity: "O(N*M), N: members of the smallest set, M: sets",
@@ -44,7 +44,7 @@ pub(crate) const SINTERSTORE: Command = Command {
             KeySpec::one(1, flags!(KeyFlags: RW, UPDATE)),
             KeySpec::range(2, -1, 1, flags!(KeyFlags: RO, ACCESS)),
         ],
-        group: Group::Set,
+        group: CommandGroup::Set,
         since: "1.0.0",
         summary: "Stores the members that all sets have.",
         complexity: "O(N*M), N: members of the smallest set, M: sets",
@@ -62,7 +62,7 @@ pub(crate) const SINTERCARD: Command = Command {
         flags: flags!(Flags: READONLY, MOVABLEKEYS),
         acl: flags!(Acl: SET),
         keys: &[KeySpec::counted(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::Set,
+        group: CommandGroup::Set,
         since: "7.0.0",
         summary: "Counts the members that all sets have.",
         complexity: "O(N*M), N: members of the smallest set, M: sets",

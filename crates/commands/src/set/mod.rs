@@ -5,10 +5,10 @@ mod card;
 mod combine;
 mod diff;
 mod inter;
-mod look;
 mod pop;
 #[cfg(test)]
 mod properties;
+mod query;
 mod random;
 mod scan;
 mod smove;
@@ -29,10 +29,10 @@ pub const COMMANDS: &[&Command] = &[
     &inter::SINTER,
     &inter::SINTERCARD,
     &inter::SINTERSTORE,
-    &look::SCARD,
-    &look::SISMEMBER,
-    &look::SMEMBERS,
-    &look::SMISMEMBER,
+    &query::SCARD,
+    &query::SISMEMBER,
+    &query::SMEMBERS,
+    &query::SMISMEMBER,
     &pop::SPOP,
     &random::SRANDMEMBER,
     &scan::SSCAN,

@@ -15,7 +15,7 @@ use crate::draw;
 use crate::error::CmdError;
 use crate::flags;
 use crate::items;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `SPOP key [count]`
 pub(crate) const SPOP: Command = Command {
@@ -25,7 +25,7 @@ pub(crate) const SPOP: Command = Command {
         flags: flags!(Flags: WRITE, FAST),
         acl: flags!(Acl: SET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, ACCESS, DELETE))],
-        group: Group::Set,
+        group: CommandGroup::Set,
         since: "1.0.0",
         summary: "Removes random members and returns them.",
         complexity: "O(N), N: members popped",

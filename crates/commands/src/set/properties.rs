@@ -150,7 +150,7 @@ proptest! {
                 continue;
             };
             let got = match f.value(line) {
-                holdfast_resp::Value::Int(n) => vec![n.to_string()],
+                holdfast_resp::RespValue::Int(n) => vec![n.to_string()],
                 _ => f.sorted(line),
             };
             prop_assert_eq!(got, expected, "{}", line);
@@ -172,12 +172,12 @@ fn draw(
 ) -> Result<(), TestCaseError> {
     let line = words.join(" ");
     let drawn = match f.value(&line) {
-        holdfast_resp::Value::Null => vec![],
-        holdfast_resp::Value::Bulk(one) => vec![String::from_utf8_lossy(&one).into_owned()],
-        holdfast_resp::Value::Array(all) => all
+        holdfast_resp::RespValue::Null => vec![],
+        holdfast_resp::RespValue::Bulk(one) => vec![String::from_utf8_lossy(&one).into_owned()],
+        holdfast_resp::RespValue::Array(all) => all
             .into_iter()
             .map(|value| match value {
-                holdfast_resp::Value::Bulk(one) => String::from_utf8_lossy(&one).into_owned(),
+                holdfast_resp::RespValue::Bulk(one) => String::from_utf8_lossy(&one).into_owned(),
                 other => format!("{other:?}"),
             })
             .collect(),

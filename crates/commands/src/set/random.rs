@@ -8,7 +8,7 @@ use crate::draw::{self, Draw};
 use crate::error::CmdError;
 use crate::flags;
 use crate::items;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `SRANDMEMBER key [count]`
 pub(crate) const SRANDMEMBER: Command = Command {
@@ -18,7 +18,7 @@ pub(crate) const SRANDMEMBER: Command = Command {
         flags: flags!(Flags: READONLY),
         acl: flags!(Acl: SET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::Set,
+        group: CommandGroup::Set,
         since: "1.0.0",
         summary: "Returns random members.",
         complexity: "O(N), N: members returned",

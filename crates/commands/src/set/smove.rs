@@ -6,7 +6,7 @@ use holdfast_storage::types::set::Set;
 use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `SMOVE source destination member`
 pub(crate) const SMOVE: Command = Command {
@@ -19,7 +19,7 @@ pub(crate) const SMOVE: Command = Command {
             KeySpec::one(1, flags!(KeyFlags: RW, ACCESS, DELETE)),
             KeySpec::one(2, flags!(KeyFlags: RW, INSERT)),
         ],
-        group: Group::Set,
+        group: CommandGroup::Set,
         since: "1.0.0",
         summary: "Moves a member from one set to another.",
         complexity: "O(1)",

@@ -6,7 +6,7 @@ use holdfast_storage::types::set::Set;
 use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `SUNION key [key ...]`
 pub(crate) const SUNION: Command = Command {
@@ -16,7 +16,7 @@ pub(crate) const SUNION: Command = Command {
         flags: flags!(Flags: READONLY),
         acl: flags!(Acl: SET),
         keys: &[KeySpec::range(1, -1, 1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::Set,
+        group: CommandGroup::Set,
         since: "1.0.0",
         summary: "Returns the members that any of the sets has.",
         complexity: "O(N), N: members of all sets",
@@ -38,7 +38,7 @@ pub(crate) const SUNIONSTORE: Command = Command {
             KeySpec::one(1, flags!(KeyFlags: OW, UPDATE)),
             KeySpec::range(2, -1, 1, flags!(KeyFlags: RO, ACCESS)),
         ],
-        group: Group::Set,
+        group: CommandGroup::Set,
         since: "1.0.0",
         summary: "Stores the members that any of the sets has.",
         complexity: "O(N), N: members of all sets",

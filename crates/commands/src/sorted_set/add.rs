@@ -10,7 +10,7 @@ use crate::args::{self, Args};
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `ZADD key [NX|XX] [GT|LT] [CH] [INCR] score member [score member ...]`
 pub(crate) const ZADD: Command = Command {
@@ -20,7 +20,7 @@ pub(crate) const ZADD: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM, FAST),
         acl: flags!(Acl: SORTEDSET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
-        group: Group::SortedSet,
+        group: CommandGroup::SortedSet,
         since: "1.2.0",
         summary: "Adds members with scores, or changes their scores.",
         complexity: "O(log(N)) per member, N: members of the set",
@@ -49,7 +49,7 @@ pub(crate) const ZINCRBY: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM, FAST),
         acl: flags!(Acl: SORTEDSET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, ACCESS, UPDATE))],
-        group: Group::SortedSet,
+        group: CommandGroup::SortedSet,
         since: "1.2.0",
         summary: "Adds to the score of a member.",
         complexity: "O(log(N)), N: members of the set",
@@ -65,7 +65,7 @@ pub(crate) const ZINCRBY: Command = Command {
 
 /// The ZADD options, which precede the scores.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Options {
+pub(crate) struct ZaddOptions {
     pub nx: bool,
     pub xx: bool,
     pub gt: bool,
@@ -74,7 +74,7 @@ pub(crate) struct Options {
     pub incr: bool,
 }
 
-impl Options {
+impl ZaddOptions {
     /// Returns the member's new score, or `None` if the options prevent the update. `old` is its current score.
     fn decide(self, old: Option<f64>, given: f64) -> Result<Option<f64>, CmdError> {
         let Some(old) = old else {
@@ -93,20 +93,20 @@ impl Options {
 }
 
 fn zadd(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    add(ctx, args, Options::default())
+    add(ctx, args, ZaddOptions::default())
 }
 
 /// Handles ZINCRBY. As in Redis, it also parses the ZADD options, although this is undocumented.
 fn zincrby(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    let options = Options {
+    let options = ZaddOptions {
         incr: true,
-        ..Options::default()
+        ..ZaddOptions::default()
     };
     add(ctx, args, options)
 }
 
 /// Adds the score-member pairs that follow the options.
-fn add(ctx: &mut Ctx<'_, '_>, args: Args<'_>, mut options: Options) -> CmdResult {
+fn add(ctx: &mut Ctx<'_, '_>, args: Args<'_>, mut options: ZaddOptions) -> CmdResult {
     let mut rest = args.cursor(2);
     loop {
         if rest.accept("NX") {
@@ -160,7 +160,7 @@ pub(crate) fn apply(
     ctx: &mut Ctx<'_, '_>,
     key: &[u8],
     pairs: &[(f64, &[u8])],
-    options: Options,
+    options: ZaddOptions,
 ) -> CmdResult {
     let limits = ctx.limits.zset;
     let Some(mut set) = open(&mut ctx.data, key, options.xx)? else {
@@ -191,9 +191,9 @@ pub(crate) fn apply(
         };
         result = Some(score);
         match set.insert(member, score, &limits) {
-            zset::Outcome::Added => added += 1,
-            zset::Outcome::Updated => updated += 1,
-            zset::Outcome::Unchanged => {}
+            zset::InsertOutcome::Added => added += 1,
+            zset::InsertOutcome::Updated => updated += 1,
+            zset::InsertOutcome::Unchanged => {}
         }
     }
     if added + updated > 0 {

@@ -4,13 +4,13 @@ use holdfast_storage::encoding::listpack::Item;
 use holdfast_storage::types::zset::Zset;
 
 use super::reply;
-use super::sources::{self, Aggregate, Members, Source};
+use super::sources::{self, Aggregate, CombineInput, Members};
 use super::store::store;
 use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `ZUNION numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM|MIN|MAX] [WITHSCORES]`
 pub(crate) const ZUNION: Command = Command {
@@ -20,7 +20,7 @@ pub(crate) const ZUNION: Command = Command {
         flags: flags!(Flags: READONLY, MOVABLEKEYS),
         acl: flags!(Acl: SORTEDSET),
         keys: &[KeySpec::counted(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::SortedSet,
+        group: CommandGroup::SortedSet,
         since: "6.2.0",
         summary: "Returns the members that any of the sorted sets has.",
         complexity: "O(N)+O(M*log(M)), N: members of all sets, M: members of the result",
@@ -57,7 +57,7 @@ pub(crate) const ZUNIONSTORE: Command = Command {
             KeySpec::one(1, flags!(KeyFlags: OW, UPDATE)),
             KeySpec::counted(2, flags!(KeyFlags: RO, ACCESS)),
         ],
-        group: Group::SortedSet,
+        group: CommandGroup::SortedSet,
         since: "2.0.0",
         summary: "Stores the members that any of the sorted sets has.",
         complexity: "O(N)+O(M*log(M)), N: members of all sets, M: members of the result",
@@ -91,7 +91,7 @@ pub(crate) const ZINTER: Command = Command {
         flags: flags!(Flags: READONLY, MOVABLEKEYS),
         acl: flags!(Acl: SORTEDSET),
         keys: &[KeySpec::counted(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::SortedSet,
+        group: CommandGroup::SortedSet,
         since: "6.2.0",
         summary: "Returns the members that all sorted sets have.",
         complexity: "O(N*K)+O(M*log(M)), N: members of the smallest set, K: sets, M: members of the result",
@@ -128,7 +128,7 @@ pub(crate) const ZINTERSTORE: Command = Command {
             KeySpec::one(1, flags!(KeyFlags: OW, UPDATE)),
             KeySpec::counted(2, flags!(KeyFlags: RO, ACCESS)),
         ],
-        group: Group::SortedSet,
+        group: CommandGroup::SortedSet,
         since: "2.0.0",
         summary: "Stores the members that all sorted sets have.",
         complexity: "O(N*K)+O(M*log(M)), N: members of the smallest set, K: sets, M: members of the result",
@@ -162,7 +162,7 @@ pub(crate) const ZDIFF: Command = Command {
         flags: flags!(Flags: READONLY, MOVABLEKEYS),
         acl: flags!(Acl: SORTEDSET),
         keys: &[KeySpec::counted(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::SortedSet,
+        group: CommandGroup::SortedSet,
         since: "6.2.0",
         summary: "Returns the members of the first sorted set that no other has.",
         complexity: "O(L+(N-K)*log(N)), L: members of all sets, N: of the first, K: of the result",
@@ -187,7 +187,7 @@ pub(crate) const ZDIFFSTORE: Command = Command {
             KeySpec::one(1, flags!(KeyFlags: OW, UPDATE)),
             KeySpec::counted(2, flags!(KeyFlags: RO, ACCESS)),
         ],
-        group: Group::SortedSet,
+        group: CommandGroup::SortedSet,
         since: "6.2.0",
         summary: "Stores the members of the first sorted set that no other has.",
         complexity: "O(L+(N-K)*log(N)), L: members of all sets, N: of the first, K: of the result",
@@ -209,7 +209,7 @@ pub(crate) const ZINTERCARD: Command = Command {
         flags: flags!(Flags: READONLY, MOVABLEKEYS),
         acl: flags!(Acl: SORTEDSET),
         keys: &[KeySpec::counted(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::SortedSet,
+        group: CommandGroup::SortedSet,
         since: "7.0.0",
         summary: "Counts the members that all sorted sets have.",
         complexity: "O(N*K), N: members of the smallest set, K: sets",
@@ -224,38 +224,45 @@ pub(crate) const ZINTERCARD: Command = Command {
 };
 
 fn zunion(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    show(ctx, args, Operation::Union, "zunion")
+    show(ctx, args, CombineOperation::Union, "zunion")
 }
 
 fn zinter(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    show(ctx, args, Operation::Inter, "zinter")
+    show(ctx, args, CombineOperation::Inter, "zinter")
 }
 
 fn zdiff(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    show(ctx, args, Operation::Diff, "zdiff")
+    show(ctx, args, CombineOperation::Diff, "zdiff")
 }
 
 fn zunionstore(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    keep(ctx, args, Operation::Union, "zunionstore")
+    keep(ctx, args, CombineOperation::Union, "zunionstore")
 }
 
 fn zinterstore(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    keep(ctx, args, Operation::Inter, "zinterstore")
+    keep(ctx, args, CombineOperation::Inter, "zinterstore")
 }
 
 fn zdiffstore(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    keep(ctx, args, Operation::Diff, "zdiffstore")
+    keep(ctx, args, CombineOperation::Diff, "zdiffstore")
 }
 
 fn zintercard(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    let mut request = Request::parse(ctx, args, 1, Operation::Inter, Wish::Count, "zintercard")?;
+    let mut request = CombineRequest::parse(
+        ctx,
+        args,
+        1,
+        CombineOperation::Inter,
+        CombineOutput::Count,
+        "zintercard",
+    )?;
     let count = request.result(ctx).len() as i64;
     let limit = request.limit;
     ctx.done_int(if limit > 0 { count.min(limit) } else { count })
 }
 
-fn show(ctx: &mut Ctx<'_, '_>, args: Args<'_>, operation: Operation, name: &str) -> CmdResult {
-    let mut request = Request::parse(ctx, args, 1, operation, Wish::Show, name)?;
+fn show(ctx: &mut Ctx<'_, '_>, args: Args<'_>, operation: CombineOperation, name: &str) -> CmdResult {
+    let mut request = CombineRequest::parse(ctx, args, 1, operation, CombineOutput::Show, name)?;
     let members = sorted(request.result(ctx));
     let scores = request.with_scores;
     reply::begin(ctx.reply, members.len(), scores);
@@ -265,8 +272,8 @@ fn show(ctx: &mut Ctx<'_, '_>, args: Args<'_>, operation: Operation, name: &str)
     Ok(Outcome::Done)
 }
 
-fn keep(ctx: &mut Ctx<'_, '_>, args: Args<'_>, operation: Operation, name: &'static str) -> CmdResult {
-    let mut request = Request::parse(ctx, args, 2, operation, Wish::Store, name)?;
+fn keep(ctx: &mut Ctx<'_, '_>, args: Args<'_>, operation: CombineOperation, name: &'static str) -> CmdResult {
+    let mut request = CombineRequest::parse(ctx, args, 2, operation, CombineOutput::Store, name)?;
     let mut members = sorted(request.result(ctx));
     // A listpack loses the sign of -0. As in Redis, a result that cannot fit in a listpack must not start as one, so
     // insert a long member first.
@@ -287,7 +294,7 @@ fn sorted(mut members: Members) -> Members {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Operation {
+enum CombineOperation {
     Union,
     Inter,
     Diff,
@@ -295,28 +302,28 @@ enum Operation {
 
 /// The use of the result, which determines the allowed options.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Wish {
+enum CombineOutput {
     Show,
     Store,
     Count,
 }
 
-struct Request<'a> {
-    operation: Operation,
-    sources: Vec<Source<'a>>,
+struct CombineRequest<'a> {
+    operation: CombineOperation,
+    sources: Vec<CombineInput<'a>>,
     aggregate: Aggregate,
     with_scores: bool,
     limit: i64,
 }
 
-impl<'a> Request<'a> {
+impl<'a> CombineRequest<'a> {
     /// Parses `numkeys key [key ...]` starting at argument `at`, and the options that follow.
     fn parse(
         ctx: &mut Ctx<'_, '_>,
         args: Args<'a>,
         at: usize,
-        operation: Operation,
-        wish: Wish,
+        operation: CombineOperation,
+        wish: CombineOutput,
         name: &str,
     ) -> Result<Self, CmdError> {
         let numkeys = args.int(at)?;
@@ -333,7 +340,7 @@ impl<'a> Request<'a> {
         let sources = args
             .from(first)
             .take(numkeys)
-            .map(|key| Source::find(&mut ctx.data, key))
+            .map(|key| CombineInput::find(&mut ctx.data, key))
             .collect::<Result<Vec<_>, _>>()?;
         let mut request = Self {
             operation,
@@ -346,8 +353,8 @@ impl<'a> Request<'a> {
         Ok(request)
     }
 
-    fn options(&mut self, args: Args<'_>, at: usize, wish: Wish) -> Result<(), CmdError> {
-        let weighted = self.operation != Operation::Diff && wish != Wish::Count;
+    fn options(&mut self, args: Args<'_>, at: usize, wish: CombineOutput) -> Result<(), CmdError> {
+        let weighted = self.operation != CombineOperation::Diff && wish != CombineOutput::Count;
         let mut rest = args.cursor(at);
         while rest.left() > 0 {
             if weighted && rest.left() > self.sources.len() && rest.accept("WEIGHTS") {
@@ -368,9 +375,9 @@ impl<'a> Request<'a> {
                 } else {
                     return Err(CmdError::Syntax);
                 };
-            } else if wish == Wish::Show && rest.accept("WITHSCORES") {
+            } else if wish == CombineOutput::Show && rest.accept("WITHSCORES") {
                 self.with_scores = true;
-            } else if wish == Wish::Count && rest.left() > 1 && rest.accept("LIMIT") {
+            } else if wish == CombineOutput::Count && rest.left() > 1 && rest.accept("LIMIT") {
                 self.limit = rest
                     .int()
                     .ok()
@@ -387,9 +394,9 @@ impl<'a> Request<'a> {
 
     fn result(&mut self, ctx: &mut Ctx<'_, '_>) -> Members {
         match self.operation {
-            Operation::Union => sources::union(&mut ctx.data, &mut self.sources, self.aggregate),
-            Operation::Inter => sources::inter(&mut ctx.data, &mut self.sources, self.aggregate),
-            Operation::Diff => sources::diff(&mut ctx.data, &self.sources),
+            CombineOperation::Union => sources::union(&mut ctx.data, &mut self.sources, self.aggregate),
+            CombineOperation::Inter => sources::inter(&mut ctx.data, &mut self.sources, self.aggregate),
+            CombineOperation::Diff => sources::diff(&mut ctx.data, &self.sources),
         }
     }
 }

@@ -3,8 +3,8 @@
 pub(crate) mod add;
 mod bounds;
 mod combine;
-mod look;
 mod pop;
+mod query;
 mod random;
 mod range;
 mod remove;
@@ -30,13 +30,13 @@ pub const COMMANDS: &[&Command] = &[
     &combine::ZINTERSTORE,
     &combine::ZUNION,
     &combine::ZUNIONSTORE,
-    &look::ZCARD,
-    &look::ZCOUNT,
-    &look::ZLEXCOUNT,
-    &look::ZMSCORE,
-    &look::ZRANK,
-    &look::ZREVRANK,
-    &look::ZSCORE,
+    &query::ZCARD,
+    &query::ZCOUNT,
+    &query::ZLEXCOUNT,
+    &query::ZMSCORE,
+    &query::ZRANK,
+    &query::ZREVRANK,
+    &query::ZSCORE,
     &pop::BZMPOP,
     &pop::BZPOPMAX,
     &pop::BZPOPMIN,

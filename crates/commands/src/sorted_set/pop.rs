@@ -7,11 +7,11 @@ use holdfast_storage::encoding::listpack::Item;
 use holdfast_storage::types::zset::Zset;
 
 use super::reply;
-use crate::args::{self, Args, Cursor};
-use crate::ctx::{CmdResult, Command, Ctx, Outcome, TimeoutReply, Wait};
+use crate::args::{self, ArgCursor, Args};
+use crate::ctx::{CmdResult, Command, Ctx, KeyWait, Outcome, TimeoutReply};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 use crate::timeout;
 
 /// `ZPOPMIN key [count]`
@@ -22,7 +22,7 @@ pub(crate) const ZPOPMIN: Command = Command {
         flags: flags!(Flags: WRITE, FAST),
         acl: flags!(Acl: SORTEDSET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, ACCESS, DELETE))],
-        group: Group::SortedSet,
+        group: CommandGroup::SortedSet,
         since: "5.0.0",
         summary: "Pops the members with the lowest scores.",
         complexity: "O(M*log(N)), N: members of the set, M: members popped",
@@ -40,7 +40,7 @@ pub(crate) const ZPOPMAX: Command = Command {
         flags: flags!(Flags: WRITE, FAST),
         acl: flags!(Acl: SORTEDSET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, ACCESS, DELETE))],
-        group: Group::SortedSet,
+        group: CommandGroup::SortedSet,
         since: "5.0.0",
         summary: "Pops the members with the highest scores.",
         complexity: "O(M*log(N)), N: members of the set, M: members popped",
@@ -58,7 +58,7 @@ pub(crate) const BZPOPMIN: Command = Command {
         flags: flags!(Flags: WRITE, BLOCKING, FAST),
         acl: flags!(Acl: SORTEDSET),
         keys: &[KeySpec::range(1, -2, 1, flags!(KeyFlags: RW, ACCESS, DELETE))],
-        group: Group::SortedSet,
+        group: CommandGroup::SortedSet,
         since: "5.0.0",
         summary: "Pops the member with the lowest score from the first sorted set that has one, waiting if need be.",
         complexity: "O(log(N)), N: members of the set",
@@ -76,7 +76,7 @@ pub(crate) const BZPOPMAX: Command = Command {
         flags: flags!(Flags: WRITE, BLOCKING, FAST),
         acl: flags!(Acl: SORTEDSET),
         keys: &[KeySpec::range(1, -2, 1, flags!(KeyFlags: RW, ACCESS, DELETE))],
-        group: Group::SortedSet,
+        group: CommandGroup::SortedSet,
         since: "5.0.0",
         summary: "Pops the member with the highest score from the first sorted set that has one, waiting if need be.",
         complexity: "O(log(N)), N: members of the set",
@@ -94,7 +94,7 @@ pub(crate) const ZMPOP: Command = Command {
         flags: flags!(Flags: WRITE, MOVABLEKEYS),
         acl: flags!(Acl: SORTEDSET),
         keys: &[KeySpec::counted(1, flags!(KeyFlags: RW, ACCESS, DELETE))],
-        group: Group::SortedSet,
+        group: CommandGroup::SortedSet,
         since: "7.0.0",
         summary: "Pops members with the lowest or highest scores from the first sorted set that has some.",
         complexity: "O(K)+O(M*log(N)), K: keys, N: members of the set, M: members popped",
@@ -117,7 +117,7 @@ pub(crate) const BZMPOP: Command = Command {
         flags: flags!(Flags: WRITE, BLOCKING, MOVABLEKEYS),
         acl: flags!(Acl: SORTEDSET),
         keys: &[KeySpec::counted(2, flags!(KeyFlags: RW, ACCESS, DELETE))],
-        group: Group::SortedSet,
+        group: CommandGroup::SortedSet,
         since: "7.0.0",
         summary: "Pops members with the lowest or highest scores from the first sorted set that has some, waiting if need be.",
         complexity: "O(K)+O(M*log(N)), K: keys, N: members of the set, M: members popped",
@@ -135,12 +135,12 @@ pub(crate) const BZMPOP: Command = Command {
 
 /// The end from which members are popped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum End {
+enum ScoreEnd {
     Min,
     Max,
 }
 
-impl End {
+impl ScoreEnd {
     fn event(self) -> Event {
         Event(
             Class::Zset,
@@ -172,7 +172,7 @@ impl End {
 
 /// The reply format for popped members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Shape {
+enum PopReplyShape {
     /// Members and scores in one array.
     Flat,
     /// An array of pairs.
@@ -184,22 +184,22 @@ enum Shape {
 }
 
 fn zpopmin(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    pop(ctx, args, End::Min)
+    pop(ctx, args, ScoreEnd::Min)
 }
 
 fn zpopmax(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    pop(ctx, args, End::Max)
+    pop(ctx, args, ScoreEnd::Max)
 }
 
 fn bzpopmin(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    pop_or_wait(ctx, args, End::Min)
+    pop_or_wait(ctx, args, ScoreEnd::Min)
 }
 
 fn bzpopmax(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    pop_or_wait(ctx, args, End::Max)
+    pop_or_wait(ctx, args, ScoreEnd::Max)
 }
 
-fn pop(ctx: &mut Ctx<'_, '_>, args: Args<'_>, end: End) -> CmdResult {
+fn pop(ctx: &mut Ctx<'_, '_>, args: Args<'_>, end: ScoreEnd) -> CmdResult {
     if args.len() > 3 {
         return Err(CmdError::Syntax);
     }
@@ -211,9 +211,9 @@ fn pop(ctx: &mut Ctx<'_, '_>, args: Args<'_>, end: End) -> CmdResult {
         }
     };
     let shape = if count.is_some() && ctx.resp3() {
-        Shape::Pairs
+        PopReplyShape::Pairs
     } else {
-        Shape::Flat
+        PopReplyShape::Flat
     };
     if pop_from(ctx, args.get(1), end, count.unwrap_or(1), shape)? == 0 {
         ctx.reply.array(0);
@@ -221,12 +221,12 @@ fn pop(ctx: &mut Ctx<'_, '_>, args: Args<'_>, end: End) -> CmdResult {
     Ok(Outcome::Done)
 }
 
-fn pop_or_wait(ctx: &mut Ctx<'_, '_>, args: Args<'_>, end: End) -> CmdResult {
+fn pop_or_wait(ctx: &mut Ctx<'_, '_>, args: Args<'_>, end: ScoreEnd) -> CmdResult {
     let last = args.len() - 1;
     let timeout_ms = timeout::parse(args.get(last), ctx.data.now_ms)?;
     for i in 1..last {
         let key = args.get(i);
-        if pop_from(ctx, key, end, 1, Shape::KeyAndOne)? > 0 {
+        if pop_from(ctx, key, end, 1, PopReplyShape::KeyAndOne)? > 0 {
             ctx.log.rewrite(&[end.command(), key]);
             return Ok(Outcome::Done);
         }
@@ -235,7 +235,7 @@ fn pop_or_wait(ctx: &mut Ctx<'_, '_>, args: Args<'_>, end: End) -> CmdResult {
 }
 
 fn zmpop(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    let request = Request::parse(args, 1)?;
+    let request = ZmpopRequest::parse(args, 1)?;
     if !request.pop(ctx, args)? {
         ctx.reply.null_array();
     }
@@ -243,7 +243,7 @@ fn zmpop(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 }
 
 fn bzmpop(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    let request = Request::parse(args, 2)?;
+    let request = ZmpopRequest::parse(args, 2)?;
     let timeout_ms = timeout::parse(args.get(1), ctx.data.now_ms)?;
     if request.pop(ctx, args)? {
         return Ok(Outcome::Done);
@@ -254,12 +254,12 @@ fn bzmpop(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 /// Blocks on the keys, or replies with a null array if blocking is not allowed.
 fn wait(ctx: &mut Ctx<'_, '_>, keys: Range<usize>, timeout_ms: Option<u64>) -> Outcome {
     if ctx.may_block {
-        return Outcome::Block(Wait {
+        return Outcome::Block(KeyWait {
             keys,
             timeout_ms,
             on_timeout: TimeoutReply::NullArray,
             resolved: Vec::new(),
-            needs: Wait::ANY_VALUE,
+            needs: KeyWait::ANY_VALUE,
             retry_ms: None,
         });
     }
@@ -268,13 +268,13 @@ fn wait(ctx: &mut Ctx<'_, '_>, keys: Range<usize>, timeout_ms: Option<u64>) -> O
 }
 
 /// `numkeys key [key ...] MIN|MAX [COUNT count]`
-struct Request {
+struct ZmpopRequest {
     keys: Range<usize>,
-    end: End,
+    end: ScoreEnd,
     count: u64,
 }
 
-impl Request {
+impl ZmpopRequest {
     fn parse(args: Args<'_>, at: usize) -> Result<Self, CmdError> {
         let positive = |text: &[u8], error: &'static str| match args::int(text) {
             Ok(n) if n > 0 => Ok(n as u64),
@@ -284,9 +284,9 @@ impl Request {
         let numkeys = usize::try_from(numkeys).unwrap_or(usize::MAX);
         let first = at + 1;
         let end_at = first.saturating_add(numkeys);
-        let end = End::parse(args.opt(end_at).ok_or(CmdError::Syntax)?)?;
+        let end = ScoreEnd::parse(args.opt(end_at).ok_or(CmdError::Syntax)?)?;
         let mut count = None;
-        let mut rest: Cursor<'_> = args.cursor(end_at + 1);
+        let mut rest: ArgCursor<'_> = args.cursor(end_at + 1);
         while rest.left() > 0 {
             if count.is_some() || rest.left() < 2 || !rest.accept("COUNT") {
                 return Err(CmdError::Syntax);
@@ -304,7 +304,7 @@ impl Request {
     fn pop(&self, ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> Result<bool, CmdError> {
         for i in self.keys.clone() {
             let key = args.get(i);
-            let popped = pop_from(ctx, key, self.end, self.count, Shape::KeyAndPairs)?;
+            let popped = pop_from(ctx, key, self.end, self.count, PopReplyShape::KeyAndPairs)?;
             if popped > 0 {
                 let mut count = itoa::Buffer::new();
                 ctx.log
@@ -321,9 +321,9 @@ impl Request {
 fn pop_from(
     ctx: &mut Ctx<'_, '_>,
     key: &[u8],
-    end: End,
+    end: ScoreEnd,
     count: u64,
-    shape: Shape,
+    shape: PopReplyShape,
 ) -> Result<usize, CmdError> {
     let Some(mut set) = ctx.data.edit::<Zset>(key)? else {
         return Ok(0);
@@ -336,20 +336,20 @@ fn pop_from(
     }
     let reply = &mut *ctx.reply;
     let pairs = match shape {
-        Shape::Flat => {
+        PopReplyShape::Flat => {
             reply.array(n * 2);
             false
         }
-        Shape::Pairs => {
+        PopReplyShape::Pairs => {
             reply.array(n);
             true
         }
-        Shape::KeyAndOne => {
+        PopReplyShape::KeyAndOne => {
             reply.array(3);
             reply.bulk(key);
             false
         }
-        Shape::KeyAndPairs => {
+        PopReplyShape::KeyAndPairs => {
             reply.array(2);
             reply.bulk(key);
             reply.array(n);
@@ -364,10 +364,10 @@ fn pop_from(
         reply.double(score);
     };
     match end {
-        End::Min => {
+        ScoreEnd::Min => {
             set.remove_range(0..n, each);
         }
-        End::Max => {
+        ScoreEnd::Max => {
             let ranks = len - n..len;
             set.range(ranks.clone())
                 .rev()

@@ -9,7 +9,7 @@ use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `ZRANDMEMBER key [count [WITHSCORES]]`
 pub(crate) const ZRANDMEMBER: Command = Command {
@@ -19,7 +19,7 @@ pub(crate) const ZRANDMEMBER: Command = Command {
         flags: flags!(Flags: READONLY),
         acl: flags!(Acl: SORTEDSET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::SortedSet,
+        group: CommandGroup::SortedSet,
         since: "6.2.0",
         summary: "Returns random members.",
         complexity: "O(N), N: members returned",

@@ -10,7 +10,7 @@ use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, Deprecated, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, Deprecated, KeySpec, Spec};
 
 /// `ZRANGE key start stop [BYSCORE|BYLEX] [REV] [LIMIT offset count] [WITHSCORES]`
 pub(crate) const ZRANGE: Command = Command {
@@ -20,7 +20,7 @@ pub(crate) const ZRANGE: Command = Command {
         flags: flags!(Flags: READONLY),
         acl: flags!(Acl: SORTEDSET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::SortedSet,
+        group: CommandGroup::SortedSet,
         since: "1.2.0",
         summary: "Returns the members in a range of ranks, scores or names.",
         complexity: "O(log(N)+M), N: members of the set, M: members returned",
@@ -57,7 +57,7 @@ pub(crate) const ZRANGESTORE: Command = Command {
             KeySpec::one(1, flags!(KeyFlags: OW, UPDATE)),
             KeySpec::one(2, flags!(KeyFlags: RO, ACCESS)),
         ],
-        group: Group::SortedSet,
+        group: CommandGroup::SortedSet,
         since: "6.2.0",
         summary: "Stores the members in a range of ranks, scores or names.",
         complexity: "O(log(N)+M), N: members of the set, M: members stored",
@@ -89,7 +89,7 @@ pub(crate) const ZRANGEBYSCORE: Command = Command {
         flags: flags!(Flags: READONLY),
         acl: flags!(Acl: SORTEDSET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::SortedSet,
+        group: CommandGroup::SortedSet,
         since: "1.0.5",
         summary: "Returns the members with scores in a range.",
         complexity: "O(log(N)+M), N: members of the set, M: members returned",
@@ -119,7 +119,7 @@ pub(crate) const ZRANGEBYLEX: Command = Command {
         flags: flags!(Flags: READONLY),
         acl: flags!(Acl: SORTEDSET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::SortedSet,
+        group: CommandGroup::SortedSet,
         since: "2.8.9",
         summary: "Returns the members in a lexicographical range.",
         complexity: "O(log(N)+M), N: members of the set, M: members returned",
@@ -148,7 +148,7 @@ pub(crate) const ZREVRANGE: Command = Command {
         flags: flags!(Flags: READONLY),
         acl: flags!(Acl: SORTEDSET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::SortedSet,
+        group: CommandGroup::SortedSet,
         since: "1.2.0",
         summary: "Returns the members in a range of ranks, highest score first.",
         complexity: "O(log(N)+M), N: members of the set, M: members returned",
@@ -175,7 +175,7 @@ pub(crate) const ZREVRANGEBYSCORE: Command = Command {
         flags: flags!(Flags: READONLY),
         acl: flags!(Acl: SORTEDSET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::SortedSet,
+        group: CommandGroup::SortedSet,
         since: "2.2.0",
         summary: "Returns the members with scores in a range, highest first.",
         complexity: "O(log(N)+M), N: members of the set, M: members returned",
@@ -205,7 +205,7 @@ pub(crate) const ZREVRANGEBYLEX: Command = Command {
         flags: flags!(Flags: READONLY),
         acl: flags!(Acl: SORTEDSET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::SortedSet,
+        group: CommandGroup::SortedSet,
         since: "2.8.9",
         summary: "Returns the members in a lexicographical range, last first.",
         complexity: "O(log(N)+M), N: members of the set, M: members returned",

@@ -9,7 +9,7 @@ use super::bounds;
 use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `ZREM key member [member ...]`
 pub(crate) const ZREM: Command = Command {
@@ -19,7 +19,7 @@ pub(crate) const ZREM: Command = Command {
         flags: flags!(Flags: WRITE, FAST),
         acl: flags!(Acl: SORTEDSET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, DELETE))],
-        group: Group::SortedSet,
+        group: CommandGroup::SortedSet,
         since: "1.2.0",
         summary: "Removes members from a sorted set.",
         complexity: "O(M*log(N)), N: members of the set, M: members given",
@@ -37,7 +37,7 @@ pub(crate) const ZREMRANGEBYRANK: Command = Command {
         flags: flags!(Flags: WRITE),
         acl: flags!(Acl: SORTEDSET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, DELETE))],
-        group: Group::SortedSet,
+        group: CommandGroup::SortedSet,
         since: "2.0.0",
         summary: "Removes the members in a range of ranks.",
         complexity: "O(log(N)+M), N: members of the set, M: members removed",
@@ -55,7 +55,7 @@ pub(crate) const ZREMRANGEBYSCORE: Command = Command {
         flags: flags!(Flags: WRITE),
         acl: flags!(Acl: SORTEDSET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, DELETE))],
-        group: Group::SortedSet,
+        group: CommandGroup::SortedSet,
         since: "1.2.0",
         summary: "Removes the members with scores in a range.",
         complexity: "O(log(N)+M), N: members of the set, M: members removed",
@@ -73,7 +73,7 @@ pub(crate) const ZREMRANGEBYLEX: Command = Command {
         flags: flags!(Flags: WRITE),
         acl: flags!(Acl: SORTEDSET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, DELETE))],
-        group: Group::SortedSet,
+        group: CommandGroup::SortedSet,
         since: "2.8.9",
         summary: "Removes the members in a lexicographical range.",
         complexity: "O(log(N)+M), N: members of the set, M: members removed",

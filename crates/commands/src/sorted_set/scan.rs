@@ -7,7 +7,7 @@ use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::flags;
 use crate::generic::scan::{ScanOptions, parse_cursor};
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `ZSCAN key cursor [MATCH pattern] [COUNT count]`
 pub(crate) const ZSCAN: Command = Command {
@@ -17,7 +17,7 @@ pub(crate) const ZSCAN: Command = Command {
         flags: flags!(Flags: READONLY),
         acl: flags!(Acl: SORTEDSET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::SortedSet,
+        group: CommandGroup::SortedSet,
         since: "2.8.0",
         summary: "Walks over the members of a sorted set, some per call.",
         complexity: "O(1) per call, O(N) for a whole walk over N members",

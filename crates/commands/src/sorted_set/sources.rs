@@ -41,7 +41,7 @@ fn number(score: f64) -> f64 {
 
 /// One input.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Source<'a> {
+pub(super) struct CombineInput<'a> {
     key: &'a [u8],
     len: usize,
     /// Multiplier for this input's scores. Members of a plain set have the score 1.
@@ -53,7 +53,7 @@ pub(super) struct Source<'a> {
 /// Members with their scores, in no order.
 pub(super) type Members = Vec<(Vec<u8>, f64)>;
 
-impl<'a> Source<'a> {
+impl<'a> CombineInput<'a> {
     /// Looks a key up.
     pub fn find(data: &mut Data<'_, '_>, key: &'a [u8]) -> Result<Self, CmdError> {
         let len = match data.get(key) {
@@ -147,7 +147,11 @@ impl<'a> Source<'a> {
 }
 
 /// Returns the union of the inputs. They are processed smallest first, which determines how sums are rounded.
-pub(super) fn union(data: &mut Data<'_, '_>, sources: &mut [Source<'_>], aggregate: Aggregate) -> Members {
+pub(super) fn union(
+    data: &mut Data<'_, '_>,
+    sources: &mut [CombineInput<'_>],
+    aggregate: Aggregate,
+) -> Members {
     sources.sort_by_key(|source| source.len);
     if let [only] = sources {
         return only.collect(data);
@@ -166,15 +170,19 @@ pub(super) fn union(data: &mut Data<'_, '_>, sources: &mut [Source<'_>], aggrega
 }
 
 /// Returns the intersection of the inputs.
-pub(super) fn inter(data: &mut Data<'_, '_>, sources: &mut [Source<'_>], aggregate: Aggregate) -> Members {
+pub(super) fn inter(
+    data: &mut Data<'_, '_>,
+    sources: &mut [CombineInput<'_>],
+    aggregate: Aggregate,
+) -> Members {
     sources.sort_by_key(|source| source.len);
     let Some((smallest, others)) = sources.split_first().filter(|(smallest, _)| smallest.len > 0) else {
         return Members::new();
     };
     // Sources that repeat the smallest source's key have the same scores, so they need no lookups.
-    let (same, others): (Vec<&Source<'_>>, Vec<&Source<'_>>) =
+    let (same, others): (Vec<&CombineInput<'_>>, Vec<&CombineInput<'_>>) =
         others.iter().partition(|source| source.key == smallest.key);
-    let plain = Source {
+    let plain = CombineInput {
         weight: 1.0,
         counts: false,
         ..*smallest
@@ -198,7 +206,7 @@ pub(super) fn inter(data: &mut Data<'_, '_>, sources: &mut [Source<'_>], aggrega
 }
 
 /// Returns the members of the first input that are in no other input.
-pub(super) fn diff(data: &mut Data<'_, '_>, sources: &[Source<'_>]) -> Members {
+pub(super) fn diff(data: &mut Data<'_, '_>, sources: &[CombineInput<'_>]) -> Members {
     let Some((first, others)) = sources.split_first() else {
         return Members::new();
     };

@@ -128,12 +128,12 @@ fn large_sets() {
         f.run(&format!("ZADD s 1 m{i}"));
     }
     loop {
-        let holdfast_resp::Value::Array(parts) = f.value(&format!("ZSCAN s {cursor} COUNT 50")) else {
+        let holdfast_resp::RespValue::Array(parts) = f.value(&format!("ZSCAN s {cursor} COUNT 50")) else {
             panic!("two parts");
         };
         let [
-            holdfast_resp::Value::Bulk(next),
-            holdfast_resp::Value::Array(members),
+            holdfast_resp::RespValue::Bulk(next),
+            holdfast_resp::RespValue::Array(members),
         ] = &parts[..]
         else {
             panic!("a cursor and members");

@@ -9,7 +9,7 @@ use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `XACK key group id [id ...]`
 pub(crate) const XACK: Command = Command {
@@ -19,7 +19,7 @@ pub(crate) const XACK: Command = Command {
         flags: flags!(Flags: WRITE, FAST),
         acl: flags!(Acl: STREAM),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
-        group: Group::Stream,
+        group: CommandGroup::Stream,
         since: "5.0.0",
         summary: "Acknowledges entries that a group was given, and returns how many were pending.",
         complexity: "O(N), N: ids",
@@ -41,7 +41,7 @@ pub(crate) const XACKDEL: Command = Command {
         flags: flags!(Flags: WRITE, FAST),
         acl: flags!(Acl: STREAM),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE, DELETE))],
-        group: Group::Stream,
+        group: CommandGroup::Stream,
         since: "8.2.0",
         summary: "Acknowledges entries that a group was given, and deletes them.",
         complexity: "O(N*G), N: ids, G: groups",
@@ -72,7 +72,7 @@ pub(crate) const XNACK: Command = Command {
         flags: flags!(Flags: WRITE, FAST),
         acl: flags!(Acl: STREAM),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
-        group: Group::Stream,
+        group: CommandGroup::Stream,
         since: "8.8.0",
         summary: "Gives pending entries back to their group, for any of its consumers to claim at once.",
         complexity: "O(N), N: ids",

@@ -3,14 +3,14 @@
 use holdfast_storage::types::stream::{AppendError, Stream, StreamId};
 use smallvec::SmallVec;
 
-use super::idempotence::Message;
+use super::idempotence::IdempotencyKey;
 use super::trim_args::TrimArgs;
 use super::{events, id};
 use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome, Propagation};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, Begin, Find, Group, KeySpec, Spec};
+use crate::spec::{Arg, BeginSearch, CommandGroup, Find, KeySpec, Spec};
 
 /// `XADD key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [IDMPAUTO producer | IDMP producer message]
 /// [<MAXLEN | MINID> [= | ~] threshold [LIMIT count]] <* | id> field value [field value ...]`
@@ -23,14 +23,14 @@ pub(crate) const XADD: Command = Command {
         keys: &[KeySpec {
             notes: "An update, as entries may be trimmed",
             flags: flags!(KeyFlags: RW, UPDATE),
-            begin: Begin::Index(1),
+            begin: BeginSearch::Index(1),
             find: Find::Range {
                 last: 0,
                 step: 1,
                 limit: 0,
             },
         }],
-        group: Group::Stream,
+        group: CommandGroup::Stream,
         since: "5.0.0",
         summary: "Appends an entry to a stream, and creates the stream if need be.",
         complexity: "O(1); with trimming O(N), N: entries trimmed",
@@ -91,7 +91,7 @@ pub(crate) const XADD: Command = Command {
 
 /// The requested ID of the new entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Wanted {
+enum RequestedId {
     /// `*`
     Any,
     /// `ms-*`
@@ -100,7 +100,7 @@ enum Wanted {
     Id(StreamId),
 }
 
-impl Wanted {
+impl RequestedId {
     /// Resolves the ID, given the stream's `last` ID. Returns `None` if no later ID can be generated.
     fn after(self, last: StreamId, now_ms: i64) -> Option<StreamId> {
         match self {
@@ -120,22 +120,22 @@ impl Wanted {
 }
 
 /// The arguments before the fields.
-struct Parsed<'a> {
+struct XaddArgs<'a> {
     create: bool,
     trim: TrimArgs,
-    message: Option<Message<'a>>,
-    wanted: Wanted,
+    message: Option<IdempotencyKey<'a>>,
+    wanted: RequestedId,
     /// Argument index of the ID.
     at: usize,
 }
 
-impl<'a> Parsed<'a> {
+impl<'a> XaddArgs<'a> {
     fn of(args: Args<'a>) -> Result<Self, CmdError> {
         let mut parsed = Self {
             create: true,
             trim: TrimArgs::default(),
             message: None,
-            wanted: Wanted::Any,
+            wanted: RequestedId::Any,
             at: 2,
         };
         let mut rest = args.cursor(2);
@@ -151,12 +151,12 @@ impl<'a> Parsed<'a> {
                     parsed.create = false;
                     continue;
                 }
-                Some(_) if Message::take(&mut parsed.message, &mut rest)? => continue,
+                Some(_) if IdempotencyKey::take(&mut parsed.message, &mut rest)? => continue,
                 Some(_) => {}
             }
             parsed.wanted = match id::given(rest.word()?)? {
-                id::Given::Id(id) => Wanted::Id(id),
-                id::Given::Ms(ms) => Wanted::Ms(ms),
+                id::Given::Id(id) => RequestedId::Id(id),
+                id::Given::Ms(ms) => RequestedId::Ms(ms),
             };
             break;
         }
@@ -167,21 +167,21 @@ impl<'a> Parsed<'a> {
 fn xadd(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let key = args.get(1);
     let obeys = ctx.obeys();
-    let parsed = Parsed::of(args)?;
+    let parsed = XaddArgs::of(args)?;
     parsed.trim.check(false, obeys)?;
     let fields = args.pairs(parsed.at + 1);
     let left = args.len().saturating_sub(parsed.at + 1);
     if left < 2 || !left.is_multiple_of(2) {
         return Err(CmdError::Arity("xadd"));
     }
-    if parsed.wanted == Wanted::Id(StreamId::ZERO) {
+    if parsed.wanted == RequestedId::Id(StreamId::ZERO) {
         return Err(CmdError::msg(
             "ERR The ID specified in XADD must be greater than 0-0",
         ));
     }
     let message = match &parsed.message {
         None => None,
-        Some(message) => Some(message.identify(obeys || parsed.wanted == Wanted::Any, fields.clone())?),
+        Some(message) => Some(message.identify(obeys || parsed.wanted == RequestedId::Any, fields.clone())?),
     };
     let now_ms = ctx.data.now_ms;
     let stream = if parsed.create {
@@ -228,7 +228,7 @@ fn xadd(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     } else {
         stream.finish(events::XADD, 1);
     }
-    if !matches!(parsed.wanted, Wanted::Id(_)) || exact.is_some() || message.is_some() {
+    if !matches!(parsed.wanted, RequestedId::Id(_)) || exact.is_some() || message.is_some() {
         let message = message.as_ref().map(|(producer, name)| (*producer, &**name));
         log(
             ctx.log,
@@ -243,7 +243,7 @@ fn xadd(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 
 fn append<'f>(
     stream: &mut Stream,
-    wanted: Wanted,
+    wanted: RequestedId,
     now_ms: i64,
     fields: impl ExactSizeIterator<Item = (&'f [u8], &'f [u8])> + Clone,
     limits: holdfast_storage::types::stream::StreamLimits,
@@ -271,7 +271,7 @@ type MessageName<'a> = (&'a [u8], &'a [u8]);
 fn log(
     log: &mut Propagation,
     args: Args<'_>,
-    parsed: &Parsed<'_>,
+    parsed: &XaddArgs<'_>,
     (id, message): (StreamId, Option<MessageName<'_>>),
     exact: &[u8],
 ) {

@@ -1,16 +1,16 @@
 //! XCLAIM and XAUTOCLAIM: <https://redis.io/commands/xclaim>, <https://redis.io/commands/xautoclaim>.
 
-use holdfast_storage::types::stream::{ConsumerId, Pending, Stream, StreamId};
+use holdfast_storage::types::stream::{ConsumerId, PendingEntry, Stream, StreamId};
 
 use super::del::Ids;
-use super::id::{self, End};
-use super::logged::{Delivery, Place};
+use super::id::{self, IntervalEnd};
+use super::logged::{LoggedDelivery, StreamGroupName};
 use super::{events, reply};
 use crate::args::{self, Args};
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `XCLAIM key group consumer min-idle-time id [id ...] [IDLE ms] [TIME ms] [RETRYCOUNT n] [FORCE] [JUSTID] [LASTID id]`
 pub(crate) const XCLAIM: Command = Command {
@@ -20,7 +20,7 @@ pub(crate) const XCLAIM: Command = Command {
         flags: flags!(Flags: WRITE, FAST),
         acl: flags!(Acl: STREAM),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
-        group: Group::Stream,
+        group: CommandGroup::Stream,
         since: "5.0.0",
         summary: "Makes a consumer the owner of pending entries, and returns them.",
         complexity: "O(N*log(M)), N: ids, M: entries pending in the group",
@@ -51,7 +51,7 @@ pub(crate) const XAUTOCLAIM: Command = Command {
         flags: flags!(Flags: WRITE, FAST),
         acl: flags!(Acl: STREAM),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, DELETE))],
-        group: Group::Stream,
+        group: CommandGroup::Stream,
         since: "6.2.0",
         summary: "Makes a consumer the owner of those pending entries that have been idle for long.",
         complexity: "O(N), N: COUNT",
@@ -71,7 +71,7 @@ pub(crate) const XAUTOCLAIM: Command = Command {
 };
 
 /// Returns an error unless the key holds a stream with this group.
-pub(super) fn require_group(ctx: &mut Ctx<'_, '_>, place: Place<'_>) -> Result<(), CmdError> {
+pub(super) fn require_group(ctx: &mut Ctx<'_, '_>, place: StreamGroupName<'_>) -> Result<(), CmdError> {
     let stream = ctx.data.read::<Stream>(place.key)?;
     match stream.and_then(|stream| stream.group(place.group)) {
         Some(_) => Ok(()),
@@ -84,8 +84,8 @@ fn option(text: &[u8], error: &'static str) -> Result<i64, CmdError> {
 }
 
 /// A claim in progress: the consumer, the options and the results so far.
-struct Claim<'a> {
-    place: Place<'a>,
+struct EntryClaim<'a> {
+    place: StreamGroupName<'a>,
     name: &'a [u8],
     consumer: ConsumerId,
     /// The consumer did not exist before.
@@ -100,9 +100,9 @@ struct Claim<'a> {
     changes: u64,
 }
 
-impl<'a> Claim<'a> {
+impl<'a> EntryClaim<'a> {
     /// Finds or creates the consumer.
-    fn begin(stream: &mut Stream, place: Place<'a>, name: &'a [u8], now_ms: i64) -> Option<Self> {
+    fn begin(stream: &mut Stream, place: StreamGroupName<'a>, name: &'a [u8], now_ms: i64) -> Option<Self> {
         let group = stream.group_mut(place.group)?;
         let found = group.find_consumer(name);
         let consumer = found.or_else(|| group.create_consumer(name, now_ms))?;
@@ -123,7 +123,7 @@ impl<'a> Claim<'a> {
     }
 
     /// Returns `true` if a pending entry has been idle long enough to be claimed.
-    fn may_take(&self, pending: &Pending) -> bool {
+    fn may_take(&self, pending: &PendingEntry) -> bool {
         self.min_idle_ms <= 0
             || pending.owner.is_none()
             || self.now_ms.saturating_sub(pending.delivered_ms) >= self.min_idle_ms
@@ -135,7 +135,7 @@ impl<'a> Claim<'a> {
         ctx_log: &mut crate::ctx::Propagation,
         stream: &mut Stream,
         id: StreamId,
-        pending: Pending,
+        pending: PendingEntry,
     ) {
         let deliveries = match self.deliveries {
             Some(deliveries) => deliveries,
@@ -152,7 +152,7 @@ impl<'a> Claim<'a> {
         self.changes += 1;
         self.place.log_delivery(
             ctx_log,
-            Delivery {
+            LoggedDelivery {
                 consumer: self.name,
                 id,
                 delivered_ms: self.delivered_ms,
@@ -168,7 +168,7 @@ impl<'a> Claim<'a> {
         ctx_log: &mut crate::ctx::Propagation,
         stream: &mut Stream,
         id: StreamId,
-        pending: Pending,
+        pending: PendingEntry,
     ) {
         let Some(group) = stream.group_mut(self.place.group) else {
             return;
@@ -176,7 +176,7 @@ impl<'a> Claim<'a> {
         let owner = pending.owner.map(|owner| group.consumer(owner).name());
         self.place.log_delivery(
             ctx_log,
-            Delivery {
+            LoggedDelivery {
                 consumer: owner.unwrap_or(self.name),
                 id,
                 delivered_ms: pending.delivered_ms,
@@ -204,7 +204,7 @@ impl<'a> Claim<'a> {
 fn finish(
     log: &mut crate::ctx::Propagation,
     mut stream: holdfast_storage::data::Edit<'_, Stream>,
-    claim: &Claim<'_>,
+    claim: &EntryClaim<'_>,
     moved: bool,
 ) {
     if claim.created {
@@ -229,7 +229,7 @@ fn finish(
 
 /// The options of XCLAIM.
 #[derive(Default)]
-struct Options {
+struct XclaimOptions {
     force: bool,
     just_id: bool,
     delivered_ms: Option<i64>,
@@ -237,8 +237,8 @@ struct Options {
     last_id: Option<StreamId>,
 }
 
-impl Options {
-    fn parse(mut rest: args::Cursor<'_>, now_ms: i64) -> Result<Self, CmdError> {
+impl XclaimOptions {
+    fn parse(mut rest: args::ArgCursor<'_>, now_ms: i64) -> Result<Self, CmdError> {
         let mut options = Self::default();
         while rest.left() > 0 {
             let has_more = rest.left() > 1;
@@ -276,7 +276,7 @@ fn xclaim(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         .map_while(|argument| id::strict(argument, 0).ok())
         .collect();
     let now_ms = ctx.data.now_ms;
-    let options = Options::parse(args.cursor(5 + ids.len()), now_ms)?;
+    let options = XclaimOptions::parse(args.cursor(5 + ids.len()), now_ms)?;
     let obeys = ctx.obeys();
     let Some(mut stream) = ctx.data.edit::<Stream>(place.key)? else {
         return Err(events::no_key_or_group(place.key, place.group));
@@ -288,7 +288,7 @@ fn xclaim(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         group.last_id = last_id;
         moved = true;
     }
-    let Some(mut claim) = Claim::begin(&mut stream, place, name, now_ms) else {
+    let Some(mut claim) = EntryClaim::begin(&mut stream, place, name, now_ms) else {
         stream.unchanged();
         return Err(events::no_key_or_group(place.key, place.group));
     };
@@ -310,7 +310,7 @@ fn xclaim(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
             None if !exists || !options.force => {}
             Some(pending) if !claim.may_take(&pending) => {}
             pending => {
-                let new = Pending {
+                let new = PendingEntry {
                     delivered_ms: 0,
                     deliveries: 1,
                     owner: None,
@@ -333,7 +333,7 @@ const MAX_COUNT: i64 = i64::MAX / 16;
 fn xautoclaim(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let (place, name) = place_of(args);
     let min_idle_ms = option(args.get(4), "ERR Invalid min-idle-time argument for XAUTOCLAIM")?;
-    let start = id::interval(args.get(5), End::Start)?;
+    let start = id::interval(args.get(5), IntervalEnd::Start)?;
     let (mut count, mut just_id) = (DEFAULT_COUNT, false);
     let mut rest = args.cursor(6);
     while rest.left() > 0 {
@@ -353,7 +353,7 @@ fn xautoclaim(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let Some(mut stream) = ctx.data.edit::<Stream>(place.key)? else {
         return Err(events::no_key_or_group(place.key, place.group));
     };
-    let Some(mut claim) = Claim::begin(&mut stream, place, name, now_ms) else {
+    let Some(mut claim) = EntryClaim::begin(&mut stream, place, name, now_ms) else {
         stream.unchanged();
         return Err(events::no_key_or_group(place.key, place.group));
     };
@@ -392,8 +392,8 @@ fn xautoclaim(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     Ok(Outcome::Done)
 }
 
-fn place_of(args: Args<'_>) -> (Place<'_>, &[u8]) {
-    let place = Place {
+fn place_of(args: Args<'_>) -> (StreamGroupName<'_>, &[u8]) {
+    let place = StreamGroupName {
         key: args.get(1),
         group: args.get(2),
     };

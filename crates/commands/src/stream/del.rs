@@ -6,11 +6,11 @@ use smallvec::SmallVec;
 
 use super::logged::Removals;
 use super::{events, id};
-use crate::args::{Args, Cursor};
+use crate::args::{ArgCursor, Args};
 use crate::ctx::{CmdResult, Command, Ctx, Outcome, Propagation};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `XDEL key id [id ...]`
 pub(crate) const XDEL: Command = Command {
@@ -20,7 +20,7 @@ pub(crate) const XDEL: Command = Command {
         flags: flags!(Flags: WRITE, FAST),
         acl: flags!(Acl: STREAM),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, DELETE))],
-        group: Group::Stream,
+        group: CommandGroup::Stream,
         since: "5.0.0",
         summary: "Deletes entries by their ids, and returns how many there were.",
         complexity: "O(N), N: ids",
@@ -38,7 +38,7 @@ pub(crate) const XDELEX: Command = Command {
         flags: flags!(Flags: WRITE, FAST),
         acl: flags!(Acl: STREAM),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, DELETE))],
-        group: Group::Stream,
+        group: CommandGroup::Stream,
         since: "8.2.0",
         summary: "Deletes entries with regard to the groups that have them pending.",
         complexity: "O(N*G), N: ids, G: groups",
@@ -69,7 +69,7 @@ pub(super) fn ids<'a>(arguments: impl Iterator<Item = &'a [u8]>) -> Result<Ids, 
 }
 
 /// `[KEEPREF | DELREF | ACKED] IDS numids id [id ...]`, in any order.
-pub(super) fn references_and_ids(mut rest: Cursor<'_>) -> Result<(References, Ids), CmdError> {
+pub(super) fn references_and_ids(mut rest: ArgCursor<'_>) -> Result<(References, Ids), CmdError> {
     let (mut references, mut found) = (None, None);
     while rest.left() > 0 {
         let chosen = if rest.accept("KEEPREF") {
@@ -92,7 +92,7 @@ pub(super) fn references_and_ids(mut rest: Cursor<'_>) -> Result<(References, Id
 }
 
 /// `numids id [id ...]`
-pub(super) fn counted_ids(rest: &mut Cursor<'_>) -> Result<Ids, CmdError> {
+pub(super) fn counted_ids(rest: &mut ArgCursor<'_>) -> Result<Ids, CmdError> {
     let count = rest
         .int()
         .ok()

@@ -1,22 +1,22 @@
 //! XGROUP and its subcommands: <https://redis.io/commands/xgroup>.
 
 use holdfast_storage::data::Edit;
-use holdfast_storage::types::stream::{Group as ConsumerGroup, Stream, StreamId};
+use holdfast_storage::types::stream::{ConsumerGroup, Stream, StreamId};
 
 use super::events;
-use super::id::{self, End};
+use super::id::{self, IntervalEnd};
 use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `XGROUP`
 pub(crate) const XGROUP: Command = Command {
     spec: &Spec {
         name: "xgroup",
         arity: -2,
-        group: Group::Stream,
+        group: CommandGroup::Stream,
         since: "5.0.0",
         summary: "Container of the commands about a stream's consumer groups.",
         complexity: "Depends on the subcommand",
@@ -33,7 +33,7 @@ pub(crate) const XGROUP_CREATE: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM),
         acl: flags!(Acl: STREAM),
         keys: &[KeySpec::one(2, flags!(KeyFlags: RW, INSERT))],
-        group: Group::Stream,
+        group: CommandGroup::Stream,
         since: "5.0.0",
         summary: "Creates a consumer group.",
         complexity: "O(1)",
@@ -57,7 +57,7 @@ pub(crate) const XGROUP_CREATECONSUMER: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM),
         acl: flags!(Acl: STREAM),
         keys: &[KeySpec::one(2, flags!(KeyFlags: RW, INSERT))],
-        group: Group::Stream,
+        group: CommandGroup::Stream,
         since: "6.2.0",
         summary: "Creates a consumer in a group.",
         complexity: "O(1)",
@@ -79,7 +79,7 @@ pub(crate) const XGROUP_DELCONSUMER: Command = Command {
         flags: flags!(Flags: WRITE),
         acl: flags!(Acl: STREAM),
         keys: &[KeySpec::one(2, flags!(KeyFlags: RW, DELETE))],
-        group: Group::Stream,
+        group: CommandGroup::Stream,
         since: "5.0.0",
         summary: "Deletes a consumer with what it has pending, and returns how much that was.",
         complexity: "O(N), N: entries pending for the consumer",
@@ -101,7 +101,7 @@ pub(crate) const XGROUP_DESTROY: Command = Command {
         flags: flags!(Flags: WRITE),
         acl: flags!(Acl: STREAM),
         keys: &[KeySpec::one(2, flags!(KeyFlags: RW, DELETE))],
-        group: Group::Stream,
+        group: CommandGroup::Stream,
         since: "5.0.0",
         summary: "Deletes a consumer group.",
         complexity: "O(N), N: entries pending in the group",
@@ -118,7 +118,7 @@ pub(crate) const XGROUP_HELP: Command = Command {
         arity: 2,
         flags: flags!(Flags: LOADING, STALE),
         acl: flags!(Acl: STREAM),
-        group: Group::Stream,
+        group: CommandGroup::Stream,
         since: "5.0.0",
         summary: "Lists the subcommands of XGROUP.",
         complexity: "O(1)",
@@ -135,7 +135,7 @@ pub(crate) const XGROUP_SETID: Command = Command {
         flags: flags!(Flags: WRITE),
         acl: flags!(Acl: STREAM),
         keys: &[KeySpec::one(2, flags!(KeyFlags: RW, UPDATE))],
-        group: Group::Stream,
+        group: CommandGroup::Stream,
         since: "5.0.0",
         summary: "Sets the last id that a group was given.",
         complexity: "O(1)",
@@ -177,12 +177,12 @@ pub(super) fn misfit(args: Args<'_>, container: &str) -> CmdError {
 
 /// The options after the ID.
 #[derive(Default)]
-struct Options {
+struct XgroupOptions {
     make_stream: bool,
     entries_read: Option<u64>,
 }
 
-impl Options {
+impl XgroupOptions {
     fn parse(args: Args<'_>, may_make: bool) -> Result<Self, CmdError> {
         let mut options = Self::default();
         let mut rest = args.cursor(5);
@@ -244,7 +244,7 @@ fn stream_of<'d>(
 }
 
 fn create(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    let options = Options::parse(args, true)?;
+    let options = XgroupOptions::parse(args, true)?;
     let (key, name) = (args.get(2), args.get(3));
     let last = match ctx.data.edit::<Stream>(key)? {
         None if !options.make_stream => return Err(key_required()),
@@ -273,11 +273,11 @@ fn create(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 }
 
 fn set_id(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    let options = Options::parse(args, false)?;
+    let options = XgroupOptions::parse(args, false)?;
     let mut stream = stream_of(ctx, args, true)?;
     let at = match args.get(4) {
         // Unlike XGROUP CREATE, SETID also accepts `-` and `+`.
-        end @ (b"-" | b"+") => id::interval(end, End::Start),
+        end @ (b"-" | b"+") => id::interval(end, IntervalEnd::Start),
         id => position(id, stream.last_id()),
     };
     let at = match at {

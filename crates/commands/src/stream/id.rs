@@ -94,7 +94,7 @@ fn number(text: &[u8]) -> Option<u64> {
 
 /// One end of an interval.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum End {
+pub(super) enum IntervalEnd {
     /// The lower bound.
     Start,
     /// The upper bound.
@@ -102,10 +102,10 @@ pub(super) enum End {
 }
 
 /// Parses an interval bound: an ID, `-`, `+`, or an exclusive ID (`(id`).
-pub(super) fn interval(argument: &[u8], end: End) -> Result<StreamId, CmdError> {
+pub(super) fn interval(argument: &[u8], end: IntervalEnd) -> Result<StreamId, CmdError> {
     let missing_seq = match end {
-        End::Start => 0,
-        End::End => u64::MAX,
+        IntervalEnd::Start => 0,
+        IntervalEnd::End => u64::MAX,
     };
     let id = match argument {
         b"-" => return Ok(StreamId::ZERO),
@@ -114,10 +114,10 @@ pub(super) fn interval(argument: &[u8], end: End) -> Result<StreamId, CmdError> 
         id => return strict(id, missing_seq),
     };
     match end {
-        End::Start => id
+        IntervalEnd::Start => id
             .next()
             .ok_or(CmdError::msg("ERR invalid start ID for the interval")),
-        End::End => id
+        IntervalEnd::End => id
             .prev()
             .ok_or(CmdError::msg("ERR invalid end ID for the interval")),
     }
@@ -176,13 +176,20 @@ mod tests {
 
     #[test]
     fn ends_of_intervals() {
-        assert_eq!(interval(b"-", End::End), Ok(StreamId::ZERO));
-        assert_eq!(interval(b"5", End::End), Ok(StreamId::new(5, u64::MAX)));
-        assert_eq!(interval(b"(5", End::Start), Ok(StreamId::new(5, 1)));
-        assert_eq!(interval(b"(5", End::End), Ok(StreamId::new(5, u64::MAX - 1)));
+        assert_eq!(interval(b"-", IntervalEnd::End), Ok(StreamId::ZERO));
+        assert_eq!(interval(b"5", IntervalEnd::End), Ok(StreamId::new(5, u64::MAX)));
+        assert_eq!(interval(b"(5", IntervalEnd::Start), Ok(StreamId::new(5, 1)));
+        assert_eq!(
+            interval(b"(5", IntervalEnd::End),
+            Ok(StreamId::new(5, u64::MAX - 1))
+        );
         for wrong in ["(", "(-", "(+", "(("] {
-            assert_eq!(interval(wrong.as_bytes(), End::Start), Err(invalid()), "{wrong}");
+            assert_eq!(
+                interval(wrong.as_bytes(), IntervalEnd::Start),
+                Err(invalid()),
+                "{wrong}"
+            );
         }
-        assert!(interval(b"(0-0", End::End).is_err());
+        assert!(interval(b"(0-0", IntervalEnd::End).is_err());
     }
 }

@@ -7,11 +7,11 @@ use holdfast_storage::types::stream::{DedupLimits, Stream};
 use sha1::{Digest, Sha1};
 
 use super::id;
-use crate::args::{Args, Cursor};
+use crate::args::{ArgCursor, Args};
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `XCFGSET key [IDMP-DURATION seconds] [IDMP-MAXSIZE count]`
 pub(crate) const XCFGSET: Command = Command {
@@ -21,7 +21,7 @@ pub(crate) const XCFGSET: Command = Command {
         flags: flags!(Flags: WRITE, FAST),
         acl: flags!(Acl: STREAM),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
-        group: Group::Stream,
+        group: CommandGroup::Stream,
         since: "8.6.0",
         summary: "Sets how many messages of a producer a stream remembers, and for how long.",
         complexity: "O(1)",
@@ -43,7 +43,7 @@ pub(crate) const XIDMPRECORD: Command = Command {
         flags: flags!(Flags: WRITE, FAST),
         acl: flags!(Acl: STREAM),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
-        group: Group::Stream,
+        group: CommandGroup::Stream,
         since: "8.8.0",
         summary: "Remembers under which id a producer's message was added; for logs and replicas.",
         complexity: "O(1)",
@@ -60,7 +60,7 @@ pub(crate) const XIDMPRECORD: Command = Command {
 
 /// The producer and name of a message.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Message<'a> {
+pub(super) struct IdempotencyKey<'a> {
     producer: &'a [u8],
     /// The message name, or `None` to derive it from the fields (IDMPAUTO).
     name: Option<&'a [u8]>,
@@ -68,9 +68,9 @@ pub(super) struct Message<'a> {
     at: usize,
 }
 
-impl<'a> Message<'a> {
+impl<'a> IdempotencyKey<'a> {
     /// Consumes IDMP or IDMPAUTO and its arguments. Returns `false` if the next argument is neither.
-    pub(super) fn take(into: &mut Option<Self>, rest: &mut Cursor<'a>) -> Result<bool, CmdError> {
+    pub(super) fn take(into: &mut Option<Self>, rest: &mut ArgCursor<'a>) -> Result<bool, CmdError> {
         let at = rest.at();
         let named = rest.accept("IDMP");
         if !named && !rest.accept("IDMPAUTO") {
@@ -124,7 +124,7 @@ fn fingerprint<'f>(fields: impl Iterator<Item = (&'f [u8], &'f [u8])>) -> Vec<u8
 }
 
 fn within(
-    rest: &mut Cursor<'_>,
+    rest: &mut ArgCursor<'_>,
     range: std::ops::RangeInclusive<u32>,
     error: &'static str,
 ) -> Result<u32, CmdError> {

@@ -1,7 +1,7 @@
 //! XINFO and its subcommands: <https://redis.io/commands/xinfo-stream>.
 
 use holdfast_resp::Reply;
-use holdfast_storage::types::stream::{Consumer, Dedup, Group as ConsumerGroup, Stream};
+use holdfast_storage::types::stream::{Consumer, ConsumerGroup, Dedup, Stream};
 
 use super::group::{misfit, unknown_subcommand};
 use super::{events, id, reply};
@@ -9,14 +9,14 @@ use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `XINFO`
 pub(crate) const XINFO: Command = Command {
     spec: &Spec {
         name: "xinfo",
         arity: -2,
-        group: Group::Stream,
+        group: CommandGroup::Stream,
         since: "5.0.0",
         summary: "Container of the commands that describe streams.",
         complexity: "Depends on the subcommand",
@@ -33,7 +33,7 @@ pub(crate) const XINFO_CONSUMERS: Command = Command {
         flags: flags!(Flags: READONLY),
         acl: flags!(Acl: STREAM),
         keys: &[KeySpec::one(2, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::Stream,
+        group: CommandGroup::Stream,
         since: "5.0.0",
         summary: "Describes the consumers of a group.",
         complexity: "O(N), N: consumers",
@@ -52,7 +52,7 @@ pub(crate) const XINFO_GROUPS: Command = Command {
         flags: flags!(Flags: READONLY),
         acl: flags!(Acl: STREAM),
         keys: &[KeySpec::one(2, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::Stream,
+        group: CommandGroup::Stream,
         since: "5.0.0",
         summary: "Describes the groups of a stream.",
         complexity: "O(N), N: groups",
@@ -69,7 +69,7 @@ pub(crate) const XINFO_HELP: Command = Command {
         arity: 2,
         flags: flags!(Flags: LOADING, STALE),
         acl: flags!(Acl: STREAM),
-        group: Group::Stream,
+        group: CommandGroup::Stream,
         since: "5.0.0",
         summary: "Lists the subcommands of XINFO.",
         complexity: "O(1)",
@@ -86,7 +86,7 @@ pub(crate) const XINFO_STREAM: Command = Command {
         flags: flags!(Flags: READONLY),
         acl: flags!(Acl: STREAM),
         keys: &[KeySpec::one(2, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::Stream,
+        group: CommandGroup::Stream,
         since: "5.0.0",
         summary: "Describes a stream.",
         complexity: "O(N), N: macro nodes",

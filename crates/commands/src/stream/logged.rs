@@ -13,14 +13,14 @@ use crate::ctx::Propagation;
 
 /// A stream's key and a group's name.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Place<'a> {
+pub(super) struct StreamGroupName<'a> {
     pub(super) key: &'a [u8],
     pub(super) group: &'a [u8],
 }
 
 /// The current state of a pending entry.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Delivery<'a> {
+pub(super) struct LoggedDelivery<'a> {
     pub(super) consumer: &'a [u8],
     pub(super) id: StreamId,
     pub(super) delivered_ms: i64,
@@ -81,10 +81,10 @@ fn log_ids(log: &mut Propagation, words: &[&[u8]], ids: &[StreamId]) {
     log.rewrite(&argv);
 }
 
-impl Place<'_> {
+impl StreamGroupName<'_> {
     /// Logs that the entry is pending for the consumer. On replay, the pending entry is dropped if the stream does not
     /// contain it.
-    pub(super) fn log_delivery(self, log: &mut Propagation, delivery: Delivery<'_>) {
+    pub(super) fn log_delivery(self, log: &mut Propagation, delivery: LoggedDelivery<'_>) {
         let (mut time, mut count) = (itoa::Buffer::new(), itoa::Buffer::new());
         log.rewrite(&[
             b"XCLAIM",

@@ -10,8 +10,8 @@ mod id;
 mod idempotence;
 mod info;
 mod logged;
-mod look;
 mod pending;
+mod query;
 mod read;
 mod read_args;
 mod read_group;
@@ -49,9 +49,9 @@ pub const COMMANDS: &[&Command] = &[
     &info::XINFO_GROUPS,
     &info::XINFO_HELP,
     &info::XINFO_STREAM,
-    &look::XLEN,
-    &look::XRANGE,
-    &look::XREVRANGE,
+    &query::XLEN,
+    &query::XRANGE,
+    &query::XREVRANGE,
     &pending::XPENDING,
     &read::XREAD,
     &read_group::XREADGROUP,

@@ -1,14 +1,14 @@
 //! XPENDING: <https://redis.io/commands/xpending>.
 
-use holdfast_storage::types::stream::{Group as ConsumerGroup, Stream, StreamId};
+use holdfast_storage::types::stream::{ConsumerGroup, Stream, StreamId};
 
 use super::events;
-use super::id::{self, End};
+use super::id::{self, IntervalEnd};
 use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `XPENDING key group [[IDLE min-idle-time] start end count [consumer]]`
 pub(crate) const XPENDING: Command = Command {
@@ -18,7 +18,7 @@ pub(crate) const XPENDING: Command = Command {
         flags: flags!(Flags: READONLY),
         acl: flags!(Acl: STREAM),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::Stream,
+        group: CommandGroup::Stream,
         since: "5.0.0",
         summary: "Tells what a group was given and has not acknowledged.",
         complexity: "O(N), N: entries returned; with a consumer or a time also those passed over",
@@ -44,7 +44,7 @@ pub(crate) const XPENDING: Command = Command {
 };
 
 /// A filter for the pending entries to list.
-struct Filter<'a> {
+struct PendingFilter<'a> {
     min_idle_ms: i64,
     from: StreamId,
     to: StreamId,
@@ -52,7 +52,7 @@ struct Filter<'a> {
     consumer: Option<&'a [u8]>,
 }
 
-impl<'a> Filter<'a> {
+impl<'a> PendingFilter<'a> {
     /// Parses the filter. Returns `None` for the summary form.
     fn parse(args: Args<'a>) -> Result<Option<Self>, CmdError> {
         let argc = args.len();
@@ -72,8 +72,8 @@ impl<'a> Filter<'a> {
         }
         Ok(Some(Self {
             count: usize::try_from(args.int(at + 2)?).unwrap_or(0),
-            from: id::interval(args.get(at), End::Start)?,
-            to: id::interval(args.get(at + 1), End::End)?,
+            from: id::interval(args.get(at), IntervalEnd::Start)?,
+            to: id::interval(args.get(at + 1), IntervalEnd::End)?,
             consumer: args.opt(at + 3),
             min_idle_ms,
         }))
@@ -81,7 +81,7 @@ impl<'a> Filter<'a> {
 }
 
 fn xpending(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    let filter = Filter::parse(args)?;
+    let filter = PendingFilter::parse(args)?;
     let (key, name, now_ms) = (args.get(1), args.get(2), ctx.data.now_ms);
     let group = ctx
         .data
@@ -122,7 +122,7 @@ fn summary(reply: &mut holdfast_resp::Reply, group: &ConsumerGroup) {
     reply.finish_array(deferred, count);
 }
 
-fn list(reply: &mut holdfast_resp::Reply, group: &ConsumerGroup, filter: &Filter<'_>, now_ms: i64) {
+fn list(reply: &mut holdfast_resp::Reply, group: &ConsumerGroup, filter: &PendingFilter<'_>, now_ms: i64) {
     let owner = match filter.consumer.map(|name| group.find_consumer(name)) {
         Some(None) => {
             reply.array(0);

@@ -1,15 +1,15 @@
 //! XREAD: <https://redis.io/commands/xread>.
 
-use holdfast_storage::types::stream::{Entry, Stream, StreamId};
+use holdfast_storage::types::stream::{Stream, StreamEntry, StreamId};
 use smallvec::SmallVec;
 
-use super::read_args::{Budget, ReadArgs, Which};
+use super::read_args::{ReadArgs, StreamReplyBudget, Which};
 use super::{id, reply};
 use crate::args::Args;
-use crate::ctx::{CmdResult, Command, Ctx, Outcome, TimeoutReply, Wait};
+use crate::ctx::{CmdResult, Command, Ctx, KeyWait, Outcome, TimeoutReply};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, Begin, Find, Group, KeySpec, Spec};
+use crate::spec::{Arg, BeginSearch, CommandGroup, Find, KeySpec, Spec};
 
 /// `XREAD [COUNT count] [MAXCOUNT count] [MAXSIZE bytes] [BLOCK milliseconds] STREAMS key [key ...] id [id ...]`
 pub(crate) const XREAD: Command = Command {
@@ -21,14 +21,14 @@ pub(crate) const XREAD: Command = Command {
         keys: &[KeySpec {
             notes: "",
             flags: flags!(KeyFlags: RO, ACCESS),
-            begin: Begin::Keyword("STREAMS", 1),
+            begin: BeginSearch::Keyword("STREAMS", 1),
             find: Find::Range {
                 last: -1,
                 step: 1,
                 limit: 2,
             },
         }],
-        group: Group::Stream,
+        group: CommandGroup::Stream,
         since: "5.0.0",
         summary: "Returns entries behind the given ids, waiting for some if need be.",
         complexity: "O(N), N: entries returned",
@@ -50,14 +50,14 @@ pub(crate) const XREAD: Command = Command {
 
 /// The position from which a stream is read.
 #[derive(Clone, Copy, Debug)]
-enum From {
+enum XreadStart {
     /// After this ID.
     After(StreamId),
     /// The last entry (`+`).
     Last,
 }
 
-impl From {
+impl XreadStart {
     /// Appends bytes that uniquely identify this position.
     fn mark(self, out: &mut Vec<u8>) {
         match self {
@@ -82,7 +82,7 @@ impl From {
 
 fn xread(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let parsed = ReadArgs::parse(args, Which::Read, ctx.data.now_ms)?;
-    let mut places: SmallVec<[From; 4]> = SmallVec::new();
+    let mut places: SmallVec<[XreadStart; 4]> = SmallVec::new();
     let mut resolved = Vec::new();
     for key in parsed.keys.clone() {
         let argument = args.get(parsed.id_of(key));
@@ -92,21 +92,21 @@ fn xread(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
             b"$" => {
                 let last = stream.map_or(StreamId::ZERO, Stream::last_id);
                 resolved.push((parsed.id_of(key), Box::from(&id::text(last)[..])));
-                From::After(last)
+                XreadStart::After(last)
             }
-            b"+" => From::Last,
+            b"+" => XreadStart::Last,
             b">" => {
                 return Err(CmdError::msg(
                     "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> \
                      option.",
                 ));
             }
-            argument => From::After(id::strict(argument, 0)?),
+            argument => XreadStart::After(id::strict(argument, 0)?),
         });
     }
     let deferred = ctx.reply.mark();
     let header = ctx.reply.defer();
-    let mut budget = Budget::new(&parsed, ctx.reply);
+    let mut budget = StreamReplyBudget::new(&parsed, ctx.reply);
     let mut served = 0;
     for (key, from) in parsed.keys.clone().zip(places.iter().copied()) {
         let key = args.get(key);
@@ -138,9 +138,9 @@ fn xread(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 /// Writes up to `count` entries of one stream (0 means all), within the budget. The first entry is always written.
 fn write_entries<'a>(
     out: &mut holdfast_resp::Reply,
-    entries: impl Iterator<Item = Entry<'a>>,
+    entries: impl Iterator<Item = StreamEntry<'a>>,
     count: usize,
-    budget: &mut Budget,
+    budget: &mut StreamReplyBudget,
 ) {
     let header = out.defer();
     let most = if count == 0 { usize::MAX } else { count };
@@ -188,7 +188,7 @@ pub(super) fn nothing(
     if let Some(timeout_ms) = parsed.block
         && ctx.may_block
     {
-        return Ok(Outcome::Block(Wait {
+        return Ok(Outcome::Block(KeyWait {
             keys: parsed.keys.clone(),
             timeout_ms,
             on_timeout: TimeoutReply::NullArray,

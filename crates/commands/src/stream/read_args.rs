@@ -121,7 +121,7 @@ fn positive(number: i64) -> Result<usize, CmdError> {
 
 /// The remaining entry and byte allowance of a reply. At least one entry is always allowed.
 #[derive(Debug)]
-pub(super) struct Budget {
+pub(super) struct StreamReplyBudget {
     left: usize,
     max_size: usize,
     /// Buffer offset at which the reply starts.
@@ -129,7 +129,7 @@ pub(super) struct Budget {
     written: usize,
 }
 
-impl Budget {
+impl StreamReplyBudget {
     pub(super) fn new(parsed: &ReadArgs<'_>, reply: &Reply) -> Self {
         Self {
             left: parsed.max_count.unwrap_or(usize::MAX),

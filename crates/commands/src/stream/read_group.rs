@@ -5,15 +5,15 @@ use holdfast_storage::data::Edit;
 use holdfast_storage::types::stream::{ConsumerId, Stream, StreamId};
 use smallvec::SmallVec;
 
-use super::logged::{Delivery, Place};
+use super::logged::{LoggedDelivery, StreamGroupName};
 use super::read::{begin_stream, finish_streams, nothing};
-use super::read_args::{Budget, ReadArgs, Which};
+use super::read_args::{ReadArgs, StreamReplyBudget, Which};
 use super::{events, id, reply};
 use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome, Propagation};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, Begin, Find, Group, KeySpec, Spec};
+use crate::spec::{Arg, BeginSearch, CommandGroup, Find, KeySpec, Spec};
 
 /// `XREADGROUP GROUP group consumer [COUNT count] [MAXCOUNT count] [MAXSIZE bytes] [BLOCK milliseconds]
 /// [CLAIM min-idle-time] [NOACK]
@@ -27,14 +27,14 @@ pub(crate) const XREADGROUP: Command = Command {
         keys: &[KeySpec {
             notes: "",
             flags: flags!(KeyFlags: RO, ACCESS),
-            begin: Begin::Keyword("STREAMS", 4),
+            begin: BeginSearch::Keyword("STREAMS", 4),
             find: Find::Range {
                 last: -1,
                 step: 1,
                 limit: 2,
             },
         }],
-        group: Group::Stream,
+        group: CommandGroup::Stream,
         since: "5.0.0",
         summary: "Returns entries that a group has not been given yet, or those that are pending for a consumer.",
         complexity: "O(N), N: entries returned",
@@ -59,7 +59,7 @@ pub(crate) const XREADGROUP: Command = Command {
 
 /// The entries to read from a stream.
 #[derive(Clone, Copy, Debug)]
-enum From {
+enum GroupReadStart {
     /// Entries not yet delivered to any consumer in the group (`>`).
     New,
     /// The consumer's pending entries after this ID.
@@ -74,12 +74,12 @@ fn xreadgroup(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let places = places(ctx, args, &parsed, group)?;
     let mark = ctx.reply.mark();
     let header = ctx.reply.defer();
-    let mut budget = Budget::new(&parsed, ctx.reply);
+    let mut budget = StreamReplyBudget::new(&parsed, ctx.reply);
     let mut served = 0;
     // An entry delivered from now on cannot become claimable sooner than this.
     let mut retry_ms = parsed.claim_ms.map(i64::unsigned_abs);
     for (key, from) in parsed.keys.clone().zip(places) {
-        let place = Place {
+        let place = StreamGroupName {
             key: args.get(key),
             group,
         };
@@ -90,7 +90,7 @@ fn xreadgroup(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         let Some(stream) = ctx.data.edit::<Stream>(place.key)? else {
             continue;
         };
-        let mut reader = match Reader::begin(stream, place, consumer, now_ms) {
+        let mut reader = match GroupReader::begin(stream, place, consumer, now_ms) {
             Ok(reader) => reader,
             Err(stream) => {
                 stream.unchanged();
@@ -98,12 +98,12 @@ fn xreadgroup(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
             }
         };
         let wrote = match from {
-            From::Pending(after) => {
+            GroupReadStart::Pending(after) => {
                 begin_stream(ctx.reply, place.key);
                 reader.history(ctx.reply, after, parsed.count, &mut budget);
                 true
             }
-            From::New => reader.serve(ctx.reply, ctx.log, &parsed, &mut budget),
+            GroupReadStart::New => reader.serve(ctx.reply, ctx.log, &parsed, &mut budget),
         };
         served += usize::from(wrote);
         retry_ms = retry_ms.map(|ms| reader.claimable_after_ms.map_or(ms, |after_ms| ms.min(after_ms)));
@@ -124,7 +124,7 @@ fn places(
     args: Args<'_>,
     parsed: &ReadArgs<'_>,
     group: &[u8],
-) -> Result<SmallVec<[From; 4]>, CmdError> {
+) -> Result<SmallVec<[GroupReadStart; 4]>, CmdError> {
     let mut places = SmallVec::new();
     for key in parsed.keys.clone() {
         let name = args.get(key);
@@ -141,10 +141,10 @@ fn places(
         places.push(match args.get(parsed.id_of(key)) {
             b"$" => return Err(meaningless("$")),
             b"+" => return Err(meaningless("+")),
-            b">" => From::New,
+            b">" => GroupReadStart::New,
             argument => match id::strict(argument, 0)? {
-                StreamId::MAX => From::New,
-                after => From::Pending(after),
+                StreamId::MAX => GroupReadStart::New,
+                after => GroupReadStart::Pending(after),
             },
         });
     }
@@ -160,9 +160,9 @@ fn meaningless(id: &str) -> CmdError {
 }
 
 /// A consumer that reads a stream.
-struct Reader<'a, 'd> {
+struct GroupReader<'a, 'd> {
     stream: Edit<'d, Stream>,
-    place: Place<'a>,
+    place: StreamGroupName<'a>,
     name: &'a [u8],
     consumer: ConsumerId,
     /// True if the consumer is new and its creation has not been logged yet.
@@ -173,12 +173,12 @@ struct Reader<'a, 'd> {
     claimable_after_ms: Option<u64>,
 }
 
-impl<'a, 'd> Reader<'a, 'd> {
+impl<'a, 'd> GroupReader<'a, 'd> {
     /// Finds or creates the consumer, even if there is nothing to read. Returns the stream as `Err` if the group does
     /// not exist.
     fn begin(
         mut stream: Edit<'d, Stream>,
-        place: Place<'a>,
+        place: StreamGroupName<'a>,
         name: &'a [u8],
         now_ms: i64,
     ) -> Result<Self, Edit<'d, Stream>> {
@@ -219,7 +219,7 @@ impl<'a, 'd> Reader<'a, 'd> {
 
     /// Writes the consumer's pending entries and increments their delivery counts. This is not propagated. The next
     /// change to an entry logs its count.
-    fn history(&mut self, out: &mut Reply, after: StreamId, count: usize, budget: &mut Budget) {
+    fn history(&mut self, out: &mut Reply, after: StreamId, count: usize, budget: &mut StreamReplyBudget) {
         let most = if count == 0 { usize::MAX } else { count };
         let ids: Vec<StreamId> = match (self.stream.group(self.place.group), after.next()) {
             (Some(group), Some(start)) => {
@@ -258,7 +258,7 @@ impl<'a, 'd> Reader<'a, 'd> {
         out: &mut Reply,
         log: &mut Propagation,
         parsed: &ReadArgs<'_>,
-        budget: &mut Budget,
+        budget: &mut StreamReplyBudget,
     ) -> bool {
         let most = if parsed.count == 0 {
             usize::MAX
@@ -303,7 +303,7 @@ impl<'a, 'd> Reader<'a, 'd> {
         start: StreamId,
         most: usize,
         with_delivery: bool,
-        budget: &mut Budget,
+        budget: &mut StreamReplyBudget,
     ) -> Vec<StreamId> {
         let mut ids = Vec::new();
         for entry in self.stream.range(start, StreamId::MAX).take(most) {
@@ -345,7 +345,7 @@ impl<'a, 'd> Reader<'a, 'd> {
         if !no_ack {
             for &entry in ids {
                 group.assign(entry, self.consumer, self.now_ms, 1);
-                let delivery = Delivery {
+                let delivery = LoggedDelivery {
                     consumer: self.name,
                     id: entry,
                     delivered_ms: self.now_ms,
@@ -391,7 +391,7 @@ impl<'a, 'd> Reader<'a, 'd> {
         out: &mut Reply,
         log: &mut Propagation,
         ids: &[StreamId],
-        budget: &mut Budget,
+        budget: &mut StreamReplyBudget,
     ) -> usize {
         let mut written = 0;
         for &entry in ids {
@@ -421,7 +421,7 @@ impl<'a, 'd> Reader<'a, 'd> {
             let deliveries = before.saturating_add(1);
             group.assign(entry, self.consumer, self.now_ms, deliveries);
             group.consumer_mut(self.consumer).active_ms = Some(self.now_ms);
-            let delivery = Delivery {
+            let delivery = LoggedDelivery {
                 consumer: self.name,
                 id: entry,
                 delivered_ms: self.now_ms,

@@ -3,20 +3,20 @@
 //! Must not know: keys, arguments.
 
 use holdfast_resp::Reply;
-use holdfast_storage::types::stream::{Entry, Fields};
+use holdfast_storage::types::stream::{StreamEntry, StreamFields};
 
 use super::id;
 use crate::items;
 
 /// Writes an entry's ID and its list of fields and values.
-pub(super) fn entry(reply: &mut Reply, entry: Entry<'_>) {
+pub(super) fn entry(reply: &mut Reply, entry: StreamEntry<'_>) {
     reply.array(2);
     id::write(reply, entry.id);
     fields(reply, entry.fields);
 }
 
 /// Writes alternating fields and values.
-pub(super) fn fields(reply: &mut Reply, fields: Fields<'_>) {
+pub(super) fn fields(reply: &mut Reply, fields: StreamFields<'_>) {
     reply.array(2 * fields.len());
     for (field, value) in fields {
         items::bulk(reply, field);
@@ -27,7 +27,7 @@ pub(super) fn fields(reply: &mut Reply, fields: Fields<'_>) {
 /// Writes up to `count` entries (0 means all) and returns the number written.
 pub(super) fn entries<'a>(
     reply: &mut Reply,
-    entries: impl Iterator<Item = Entry<'a>>,
+    entries: impl Iterator<Item = StreamEntry<'a>>,
     count: usize,
 ) -> usize {
     let deferred = reply.defer();

@@ -7,7 +7,7 @@ use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `XSETID key last-id [ENTRIESADDED n] [MAXDELETEDID id]`
 pub(crate) const XSETID: Command = Command {
@@ -17,7 +17,7 @@ pub(crate) const XSETID: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM, FAST),
         acl: flags!(Acl: STREAM),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
-        group: Group::Stream,
+        group: CommandGroup::Stream,
         since: "5.0.0",
         summary: "Sets the last id of a stream; for logs and replicas.",
         complexity: "O(1)",

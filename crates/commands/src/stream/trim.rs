@@ -9,7 +9,7 @@ use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `XTRIM key <MAXLEN | MINID> [= | ~] threshold [LIMIT count] [KEEPREF | DELREF | ACKED]`
 pub(crate) const XTRIM: Command = Command {
@@ -19,7 +19,7 @@ pub(crate) const XTRIM: Command = Command {
         flags: flags!(Flags: WRITE),
         acl: flags!(Acl: STREAM),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, DELETE))],
-        group: Group::Stream,
+        group: CommandGroup::Stream,
         since: "5.0.0",
         summary: "Deletes the first entries of a stream, by number or by id.",
         complexity: "O(N), N: entries trimmed",

@@ -5,7 +5,7 @@
 use holdfast_storage::types::stream::{Bound, References, Stream, StreamLimits, Trim};
 
 use super::id;
-use crate::args::Cursor;
+use crate::args::ArgCursor;
 use crate::error::CmdError;
 
 /// The cap on entries removed by an approximate trim without LIMIT, and the fallback limit if the configured node size
@@ -21,11 +21,11 @@ pub(super) struct TrimArgs {
     limit: Option<u64>,
     references: Option<References>,
     /// Indices of the arguments that are rewritten for the log.
-    places: Places,
+    places: TrimArgPositions,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Places {
+struct TrimArgPositions {
     /// KEEPREF, DELREF or ACKED.
     references: Option<usize>,
     operator: Option<usize>,
@@ -36,7 +36,7 @@ struct Places {
 
 impl TrimArgs {
     /// Consumes a trimming option. Returns `false` if the next argument is not one.
-    pub(super) fn take(&mut self, rest: &mut Cursor<'_>) -> Result<bool, CmdError> {
+    pub(super) fn take(&mut self, rest: &mut ArgCursor<'_>) -> Result<bool, CmdError> {
         let has_more = rest.left() > 1;
         for (word, references) in [
             ("KEEPREF", References::Keep),
@@ -77,7 +77,7 @@ impl TrimArgs {
     }
 
     /// Consumes the optional `=` or `~` between MAXLEN or MINID and its threshold.
-    fn threshold(&mut self, rest: &mut Cursor<'_>) -> Result<(), CmdError> {
+    fn threshold(&mut self, rest: &mut ArgCursor<'_>) -> Result<(), CmdError> {
         if self.bound.is_some() {
             return Err(CmdError::msg(
                 "ERR syntax error, MAXLEN and MINID options at the same time are not compatible",
@@ -152,7 +152,7 @@ impl TrimArgs {
         if !self.approximate {
             return Some(argument);
         }
-        let Places {
+        let TrimArgPositions {
             references: _,
             operator,
             threshold,

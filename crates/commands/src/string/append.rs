@@ -6,7 +6,7 @@ use holdfast_storage::effects::{Class, Event};
 use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 use crate::string::raw;
 use crate::string::set::store;
 
@@ -18,7 +18,7 @@ pub(crate) const APPEND: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM, FAST),
         acl: flags!(Acl: STRING),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, INSERT))],
-        group: Group::String,
+        group: CommandGroup::String,
         since: "2.0.0",
         summary: "Appends to a string and returns its new length.",
         complexity: "O(1), amortized",
@@ -36,7 +36,7 @@ pub(crate) const STRLEN: Command = Command {
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: STRING),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO))],
-        group: Group::String,
+        group: CommandGroup::String,
         since: "2.2.0",
         summary: "Returns the length of a string.",
         complexity: "O(1)",

@@ -4,12 +4,12 @@
 use holdfast_storage::data::StrRef;
 use twox_hash::XxHash3_64;
 
-use crate::args::Cursor;
+use crate::args::ArgCursor;
 use crate::error::CmdError;
 
 /// A condition on the string stored at a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Condition<'a> {
+pub(crate) enum ValueCondition<'a> {
     /// IFEQ: the value equals this text.
     Equal(&'a [u8]),
     /// IFNE: the value differs, or the key is missing.
@@ -20,9 +20,9 @@ pub(crate) enum Condition<'a> {
     DigestNotEqual(u64),
 }
 
-impl<'a> Condition<'a> {
+impl<'a> ValueCondition<'a> {
     /// Consumes a condition keyword and its operand, if they come next.
-    pub(crate) fn take(rest: &mut Cursor<'a>) -> Result<Option<Self>, CmdError> {
+    pub(crate) fn take(rest: &mut ArgCursor<'a>) -> Result<Option<Self>, CmdError> {
         if rest.left() < 2 {
             return Ok(None);
         }

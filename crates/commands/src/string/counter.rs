@@ -10,7 +10,7 @@ use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `INCR key`
 pub(crate) const INCR: Command = Command {
@@ -20,7 +20,7 @@ pub(crate) const INCR: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM, FAST),
         acl: flags!(Acl: STRING),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, ACCESS, UPDATE))],
-        group: Group::String,
+        group: CommandGroup::String,
         since: "1.0.0",
         summary: "Adds one to an integer.",
         complexity: "O(1)",
@@ -38,7 +38,7 @@ pub(crate) const DECR: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM, FAST),
         acl: flags!(Acl: STRING),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, ACCESS, UPDATE))],
-        group: Group::String,
+        group: CommandGroup::String,
         since: "1.0.0",
         summary: "Subtracts one from an integer.",
         complexity: "O(1)",
@@ -56,7 +56,7 @@ pub(crate) const INCRBY: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM, FAST),
         acl: flags!(Acl: STRING),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, ACCESS, UPDATE))],
-        group: Group::String,
+        group: CommandGroup::String,
         since: "1.0.0",
         summary: "Adds to an integer.",
         complexity: "O(1)",
@@ -74,7 +74,7 @@ pub(crate) const DECRBY: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM, FAST),
         acl: flags!(Acl: STRING),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, ACCESS, UPDATE))],
-        group: Group::String,
+        group: CommandGroup::String,
         since: "1.0.0",
         summary: "Subtracts from an integer.",
         complexity: "O(1)",
@@ -92,7 +92,7 @@ pub(crate) const INCRBYFLOAT: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM, FAST),
         acl: flags!(Acl: STRING),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, ACCESS, UPDATE))],
-        group: Group::String,
+        group: CommandGroup::String,
         since: "2.6.0",
         summary: "Adds to a floating-point number.",
         complexity: "O(1)",

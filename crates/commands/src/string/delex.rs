@@ -5,8 +5,8 @@ use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
-use crate::string::condition::{Condition, digest};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
+use crate::string::condition::{ValueCondition, digest};
 
 /// `DELEX key [IFEQ value|IFNE value|IFDEQ digest|IFDNE digest]`
 pub(crate) const DELEX: Command = Command {
@@ -16,7 +16,7 @@ pub(crate) const DELEX: Command = Command {
         flags: flags!(Flags: WRITE, FAST),
         acl: flags!(Acl: STRING),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, DELETE))],
-        group: Group::String,
+        group: CommandGroup::String,
         since: "8.4.0",
         summary: "Deletes a key if the string that it holds meets a condition.",
         complexity: "O(N), N: length of the string",
@@ -46,7 +46,7 @@ pub(crate) const DELIFEQ: Command = Command {
         flags: flags!(Flags: WRITE, FAST),
         acl: flags!(Acl: STRING),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, ACCESS, DELETE))],
-        group: Group::String,
+        group: CommandGroup::String,
         since: "9.0.0",
         summary: "Deletes a key if it holds a string.",
         complexity: "O(N), N: length of the string",
@@ -64,7 +64,7 @@ pub(crate) const DIGEST: Command = Command {
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: STRING),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::String,
+        group: CommandGroup::String,
         since: "8.4.0",
         summary: "Returns the digest of a string, in hexadecimal.",
         complexity: "O(N), N: length of the string",
@@ -78,7 +78,7 @@ fn delex(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let condition = match args.len() {
         2 => None,
         4 => {
-            let condition = Condition::take(&mut args.cursor(2))?;
+            let condition = ValueCondition::take(&mut args.cursor(2))?;
             Some(condition.ok_or(CmdError::Syntax)?)
         }
         _ => return Err(CmdError::Arity("delex")),
@@ -87,10 +87,10 @@ fn delex(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 }
 
 fn delifeq(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    delete_if(ctx, args.get(1), Some(Condition::Equal(args.get(2))))
+    delete_if(ctx, args.get(1), Some(ValueCondition::Equal(args.get(2))))
 }
 
-fn delete_if(ctx: &mut Ctx<'_, '_>, key: &[u8], condition: Option<Condition<'_>>) -> CmdResult {
+fn delete_if(ctx: &mut Ctx<'_, '_>, key: &[u8], condition: Option<ValueCondition<'_>>) -> CmdResult {
     let met = match condition {
         None => ctx.data.exists(key),
         // A missing key is never deleted, regardless of the condition.

@@ -1,11 +1,11 @@
 //! Parses the EX, PX, EXAT and PXAT options of SET and GETEX.
 
-use crate::args::{self, Cursor};
+use crate::args::{self, ArgCursor};
 use crate::error::CmdError;
 
 /// The unit and base of an expiry argument.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Unit {
+pub(crate) enum ExpiryUnit {
     /// EX: seconds from now.
     Seconds,
     /// PX: milliseconds from now.
@@ -16,7 +16,7 @@ pub(crate) enum Unit {
     UnixMilliseconds,
 }
 
-impl Unit {
+impl ExpiryUnit {
     const WORDS: [(&'static str, Self); 4] = [
         ("EX", Self::Seconds),
         ("PX", Self::Milliseconds),
@@ -42,7 +42,7 @@ impl Unit {
 
 /// An unparsed expiry option. Its number is validated last, so any other error takes precedence.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct ExpiryArg<'a>(Option<(Unit, &'a [u8])>);
+pub(crate) struct ExpiryArg<'a>(Option<(ExpiryUnit, &'a [u8])>);
 
 impl<'a> ExpiryArg<'a> {
     /// Returns `true` if no expiry was given.
@@ -52,9 +52,9 @@ impl<'a> ExpiryArg<'a> {
 
     /// Consumes an expiry option and its number, if they come next. An option may be repeated, but not combined with a
     /// different one.
-    pub(crate) fn take(&mut self, rest: &mut Cursor<'a>) -> bool {
+    pub(crate) fn take(&mut self, rest: &mut ArgCursor<'a>) -> bool {
         let mut probe = rest.clone();
-        let Some((_, unit)) = Unit::WORDS.into_iter().find(|(word, _)| probe.accept(word)) else {
+        let Some((_, unit)) = ExpiryUnit::WORDS.into_iter().find(|(word, _)| probe.accept(word)) else {
             return false;
         };
         let Some(number) = probe.next() else {

@@ -5,7 +5,7 @@ use holdfast_storage::data::{StrRef, WrongType};
 use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 pub(crate) const GET: Command = Command {
     spec: &Spec {
@@ -14,7 +14,7 @@ pub(crate) const GET: Command = Command {
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: STRING),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::String,
+        group: CommandGroup::String,
         summary: "Returns the string at a key.",
         complexity: "O(1)",
         args: &[Arg::key("key", 0)],

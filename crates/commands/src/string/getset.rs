@@ -7,7 +7,7 @@ use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, Deprecated, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, Deprecated, KeySpec, Spec};
 use crate::string::expiry::ExpiryArg;
 use crate::string::get::reply_string;
 use crate::string::set::store;
@@ -20,7 +20,7 @@ pub(crate) const GETSET: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM, FAST),
         acl: flags!(Acl: STRING),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, ACCESS, UPDATE))],
-        group: Group::String,
+        group: CommandGroup::String,
         since: "1.0.0",
         summary: "Stores a string and returns the one that was there.",
         complexity: "O(1)",
@@ -42,7 +42,7 @@ pub(crate) const GETDEL: Command = Command {
         flags: flags!(Flags: WRITE, FAST),
         acl: flags!(Acl: STRING),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, ACCESS, DELETE))],
-        group: Group::String,
+        group: CommandGroup::String,
         since: "6.2.0",
         summary: "Returns the string stored at a key and deletes the key.",
         complexity: "O(1)",
@@ -63,7 +63,7 @@ pub(crate) const GETEX: Command = Command {
             notes: "UPDATE: it may change the expiry",
             ..KeySpec::one(1, flags!(KeyFlags: RW, ACCESS, UPDATE))
         }],
-        group: Group::String,
+        group: CommandGroup::String,
         since: "6.2.0",
         summary: "Returns the string stored at a key and changes its expiry.",
         complexity: "O(1)",

@@ -9,11 +9,11 @@ use holdfast_storage::longdouble::LongDouble;
 use holdfast_storage::numeric;
 use holdfast_storage::value::Value;
 
-use crate::args::{self, Args, Cursor};
+use crate::args::{self, ArgCursor, Args};
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 use crate::string::expiry::ExpiryArg;
 
 /// `INCREX key [BYFLOAT n|BYINT n] [LBOUND n] [UBOUND n] [SATURATE] [EX s|PX ms|EXAT s|PXAT ms|PERSIST] [ENX]`
@@ -24,7 +24,7 @@ pub(crate) const INCREX: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM, FAST),
         acl: flags!(Acl: STRING),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, ACCESS, UPDATE))],
-        group: Group::String,
+        group: CommandGroup::String,
         since: "8.8.0",
         summary: "Adds to the number at a key within bounds and sets its expiry.",
         complexity: "O(1)",
@@ -61,7 +61,7 @@ pub(crate) const INCREX: Command = Command {
 
 /// The options after the key.
 #[derive(Debug, Default)]
-struct Options<'a> {
+struct IncrexOptions<'a> {
     by_int: Option<&'a [u8]>,
     by_float: Option<&'a [u8]>,
     lower: Option<&'a [u8]>,
@@ -72,8 +72,8 @@ struct Options<'a> {
     enx: bool,
 }
 
-impl<'a> Options<'a> {
-    fn parse(mut rest: Cursor<'a>) -> Result<Self, CmdError> {
+impl<'a> IncrexOptions<'a> {
+    fn parse(mut rest: ArgCursor<'a>) -> Result<Self, CmdError> {
         let mut o = Self::default();
         while rest.left() > 0 {
             let more = rest.left() > 1;
@@ -117,7 +117,7 @@ enum Step<N> {
 
 fn increx(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let key = args.get(1);
-    let options = Options::parse(args.cursor(2))?;
+    let options = IncrexOptions::parse(args.cursor(2))?;
     match options.by_float {
         None => {
             let (step, text) = match integers(ctx, key, &options)? {
@@ -167,7 +167,7 @@ fn bounds_error() -> CmdError {
     CmdError::msg("ERR LBOUND can't be greater than UBOUND")
 }
 
-fn integers(ctx: &mut Ctx<'_, '_>, key: &[u8], options: &Options<'_>) -> Result<Step<i64>, CmdError> {
+fn integers(ctx: &mut Ctx<'_, '_>, key: &[u8], options: &IncrexOptions<'_>) -> Result<Step<i64>, CmdError> {
     let by = options.by_int.map_or(Ok(1), args::int)?;
     let lower = options.lower.map_or(Ok(i64::MIN), args::int)?;
     let upper = options.upper.map_or(Ok(i64::MAX), args::int)?;
@@ -194,7 +194,7 @@ fn floats(
     ctx: &mut Ctx<'_, '_>,
     key: &[u8],
     by: &[u8],
-    options: &Options<'_>,
+    options: &IncrexOptions<'_>,
 ) -> Result<Step<LongDouble>, CmdError> {
     let number = |text: &[u8]| {
         LongDouble::parse(text)
@@ -233,7 +233,7 @@ fn write(
     key: &[u8],
     value: Value,
     text: &[u8],
-    options: &Options<'_>,
+    options: &IncrexOptions<'_>,
     event: &'static str,
 ) -> Result<(), CmdError> {
     let current = ctx.data.expire_at_ms(key).flatten();

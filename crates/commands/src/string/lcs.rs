@@ -14,11 +14,11 @@ use std::borrow::Cow;
 use holdfast_resp::Reply;
 use holdfast_storage::data::StrRef;
 
-use crate::args::{Args, Cursor};
+use crate::args::{ArgCursor, Args};
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `LCS key1 key2 [LEN] [IDX] [MINMATCHLEN len] [WITHMATCHLEN]`
 pub(crate) const LCS: Command = Command {
@@ -28,7 +28,7 @@ pub(crate) const LCS: Command = Command {
         flags: flags!(Flags: READONLY),
         acl: flags!(Acl: STRING),
         keys: &[KeySpec::range(1, 1, 1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::String,
+        group: CommandGroup::String,
         since: "7.0.0",
         summary: "Finds the longest common subsequence of two strings.",
         complexity: "O(N*M), N and M: lengths of the strings",
@@ -53,8 +53,8 @@ fn lcs(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         .into_iter()
         .map(|text| text.map_or_else(Cow::default, StrRef::text));
     let (a, b) = (texts.next().unwrap_or_default(), texts.next().unwrap_or_default());
-    let options = Options::parse(args.cursor(3))?;
-    let table = Table::fill(&a, &b, !options.len, ctx.limits.max_string)?;
+    let options = LcsOptions::parse(args.cursor(3))?;
+    let table = LcsTable::fill(&a, &b, !options.len, ctx.limits.max_string)?;
     if options.len {
         ctx.reply.int(table.total.into());
         return Ok(Outcome::Done);
@@ -71,7 +71,7 @@ fn lcs(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Options {
+struct LcsOptions {
     len: bool,
     idx: bool,
     with_match_len: bool,
@@ -79,8 +79,8 @@ struct Options {
     min_match_len: i64,
 }
 
-impl Options {
-    fn parse(mut rest: Cursor<'_>) -> Result<Self, CmdError> {
+impl LcsOptions {
+    fn parse(mut rest: ArgCursor<'_>) -> Result<Self, CmdError> {
         let mut o = Self::default();
         while rest.left() > 0 {
             if rest.accept("IDX") {
@@ -113,14 +113,14 @@ struct Match {
 }
 
 /// The part of the LCS table needed for backtracking: one bit per cell, set where `common` increases within a row.
-struct Table<'t> {
+struct LcsTable<'t> {
     a: &'t [u8],
     b: &'t [u8],
     grows: Bits,
     total: u32,
 }
 
-impl<'t> Table<'t> {
+impl<'t> LcsTable<'t> {
     /// Computes the rows, 64 cells at a time, and stores them if `keep` is set. Rejects inputs for which Redis would
     /// need more than `max_bytes` of memory. This implementation needs 1/32 as much.
     ///
@@ -244,7 +244,7 @@ impl Bits {
     }
 }
 
-fn reply_matches(reply: &mut Reply, matches: &[Match], options: Options, total: u32) {
+fn reply_matches(reply: &mut Reply, matches: &[Match], options: LcsOptions, total: u32) {
     let wanted = |m: &&Match| m.len as i64 >= options.min_match_len;
     reply.map(2);
     reply.bulk(b"matches");
@@ -309,7 +309,7 @@ mod tests {
                     };
                 }
             }
-            let table = super::Table::fill(&a, &b, true, usize::MAX).unwrap();
+            let table = super::LcsTable::fill(&a, &b, true, usize::MAX).unwrap();
             assert_eq!(table.total, whole[a.len()][b.len()]);
             for i in 0..a.len() {
                 for j in (0..b.len()).filter(|j| a[i] != b[*j]) {

@@ -7,7 +7,7 @@ use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, Begin, Find, Group, KeySpec, Spec};
+use crate::spec::{Arg, BeginSearch, CommandGroup, Find, KeySpec, Spec};
 use crate::string::expiry::ExpiryArg;
 use crate::string::set::store;
 
@@ -21,14 +21,14 @@ pub(crate) const MSETEX: Command = Command {
         keys: &[KeySpec {
             notes: "",
             flags: flags!(KeyFlags: OW, UPDATE),
-            begin: Begin::Index(1),
+            begin: BeginSearch::Index(1),
             find: Find::KeyNum {
                 num: 0,
                 first: 1,
                 step: 2,
             },
         }],
-        group: Group::String,
+        group: CommandGroup::String,
         since: "8.4.0",
         summary: "Stores strings at several keys until one time, perhaps on a condition.",
         complexity: "O(N), N: keys",

@@ -6,7 +6,7 @@ use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, Deprecated, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, Deprecated, KeySpec, Spec};
 use crate::string::raw;
 
 /// `GETRANGE key start end`
@@ -17,7 +17,7 @@ pub(crate) const GETRANGE: Command = Command {
         flags: flags!(Flags: READONLY),
         acl: flags!(Acl: STRING),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::String,
+        group: CommandGroup::String,
         since: "2.4.0",
         summary: "Returns a part of a string.",
         complexity: "O(N), N: bytes returned",
@@ -35,7 +35,7 @@ pub(crate) const SUBSTR: Command = Command {
         flags: flags!(Flags: READONLY),
         acl: flags!(Acl: STRING),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::String,
+        group: CommandGroup::String,
         since: "1.0.0",
         summary: "Returns a part of a string.",
         complexity: "O(N), N: bytes returned",
@@ -57,7 +57,7 @@ pub(crate) const SETRANGE: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM),
         acl: flags!(Acl: STRING),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
-        group: Group::String,
+        group: CommandGroup::String,
         since: "2.2.0",
         summary: "Overwrites a part of a string from an offset on.",
         complexity: "O(N), N: bytes given",

@@ -4,12 +4,12 @@ use holdfast_storage::data::Expiry;
 use holdfast_storage::effects::Event;
 use smallvec::SmallVec;
 
-use crate::args::{Args, Cursor};
+use crate::args::{ArgCursor, Args};
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
-use crate::string::condition::Condition;
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
+use crate::string::condition::ValueCondition;
 use crate::string::expiry::ExpiryArg;
 use crate::string::get::reply_string;
 
@@ -23,7 +23,7 @@ pub(crate) const SET: Command = Command {
             notes: "ACCESS only with GET",
             ..KeySpec::one(1, flags!(KeyFlags: RW, ACCESS, UPDATE, VARIABLE_FLAGS))
         }],
-        group: Group::String,
+        group: CommandGroup::String,
         since: "1.0.0",
         summary: "Stores a string at a key, with options for conditions and expiry.",
         complexity: "O(1)",
@@ -92,18 +92,18 @@ pub(crate) fn store_until(ctx: &mut Ctx<'_, '_>, key: &[u8], args: Args<'_>, i: 
 
 /// The options after the value.
 #[derive(Debug, Default)]
-struct Options<'a> {
+struct SetOptions<'a> {
     nx: bool,
     xx: bool,
     get: bool,
     keep: bool,
     expiry: ExpiryArg<'a>,
     /// A value condition such as IFEQ. It cannot be combined with NX or XX.
-    condition: Option<Condition<'a>>,
+    condition: Option<ValueCondition<'a>>,
 }
 
-impl<'a> Options<'a> {
-    fn parse(mut rest: Cursor<'a>) -> Result<Self, CmdError> {
+impl<'a> SetOptions<'a> {
+    fn parse(mut rest: ArgCursor<'a>) -> Result<Self, CmdError> {
         let mut o = Self::default();
         while rest.left() > 0 {
             if !o.xx && o.condition.is_none() && rest.accept("NX") {
@@ -113,7 +113,7 @@ impl<'a> Options<'a> {
             } else if !o.nx
                 && !o.xx
                 && o.condition.is_none()
-                && let Some(condition) = Condition::take(&mut rest)?
+                && let Some(condition) = ValueCondition::take(&mut rest)?
             {
                 o.condition = Some(condition);
             } else if rest.accept("GET") {
@@ -130,7 +130,7 @@ impl<'a> Options<'a> {
 
 fn set_with_options(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let key = args.get(1);
-    let options = Options::parse(args.cursor(3))?;
+    let options = SetOptions::parse(args.cursor(3))?;
     let at = options.expiry.resolve(ctx.data.now_ms, "set")?;
     if options.get {
         reply_string(ctx, key)?;

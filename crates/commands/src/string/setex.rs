@@ -6,8 +6,8 @@ use holdfast_storage::effects::Event;
 use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
-use crate::string::expiry::Unit;
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
+use crate::string::expiry::ExpiryUnit;
 use crate::string::set::{store, store_until};
 
 /// `SETNX key value`
@@ -18,7 +18,7 @@ pub(crate) const SETNX: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM, FAST),
         acl: flags!(Acl: STRING),
         keys: &[KeySpec::one(1, flags!(KeyFlags: OW, INSERT))],
-        group: Group::String,
+        group: CommandGroup::String,
         since: "1.0.0",
         summary: "Stores a string if the key does not exist.",
         complexity: "O(1)",
@@ -36,7 +36,7 @@ pub(crate) const SETEX: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM),
         acl: flags!(Acl: STRING),
         keys: &[KeySpec::one(1, flags!(KeyFlags: OW, UPDATE))],
-        group: Group::String,
+        group: CommandGroup::String,
         since: "2.0.0",
         summary: "Stores a string that expires after some seconds.",
         complexity: "O(1)",
@@ -54,7 +54,7 @@ pub(crate) const PSETEX: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM),
         acl: flags!(Acl: STRING),
         keys: &[KeySpec::one(1, flags!(KeyFlags: OW, UPDATE))],
-        group: Group::String,
+        group: CommandGroup::String,
         since: "2.6.0",
         summary: "Stores a string that expires after some milliseconds.",
         complexity: "O(1)",
@@ -78,14 +78,14 @@ fn setnx(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 }
 
 fn setex(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    store_for(ctx, args, "setex", Unit::Seconds)
+    store_for(ctx, args, "setex", ExpiryUnit::Seconds)
 }
 
 fn psetex(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    store_for(ctx, args, "psetex", Unit::Milliseconds)
+    store_for(ctx, args, "psetex", ExpiryUnit::Milliseconds)
 }
 
-fn store_for(ctx: &mut Ctx<'_, '_>, args: Args<'_>, command: &'static str, unit: Unit) -> CmdResult {
+fn store_for(ctx: &mut Ctx<'_, '_>, args: Args<'_>, command: &'static str, unit: ExpiryUnit) -> CmdResult {
     let at_ms = unit.resolve(args.int(2)?, ctx.data.now_ms, command)?;
     store_until(ctx, args.get(1), args, 3, at_ms);
     ctx.done_ok()

@@ -8,7 +8,7 @@ use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 use crate::string::set::store;
 
 /// `MGET key [key ...]`
@@ -19,7 +19,7 @@ pub(crate) const MGET: Command = Command {
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: STRING),
         keys: &[KeySpec::range(1, -1, 1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::String,
+        group: CommandGroup::String,
         since: "1.0.0",
         summary: "Returns the strings stored at several keys.",
         complexity: "O(N), N: keys",
@@ -38,7 +38,7 @@ pub(crate) const MSET: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM),
         acl: flags!(Acl: STRING),
         keys: &[KeySpec::range(1, -1, 2, flags!(KeyFlags: OW, UPDATE))],
-        group: Group::String,
+        group: CommandGroup::String,
         since: "1.0.1",
         summary: "Stores strings at several keys.",
         complexity: "O(N), N: keys",
@@ -57,7 +57,7 @@ pub(crate) const MSETNX: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM),
         acl: flags!(Acl: STRING),
         keys: &[KeySpec::range(1, -1, 2, flags!(KeyFlags: OW, INSERT))],
-        group: Group::String,
+        group: CommandGroup::String,
         since: "1.0.1",
         summary: "Stores strings at several keys if none of the keys exists.",
         complexity: "O(N), N: keys",

@@ -2,59 +2,59 @@
 
 use super::{
     Malformed, decode_endpoint, decode_fence, decode_former, decode_newcomer, decode_slots, encode_endpoint,
-    encode_fence, encode_former, encode_newcomer, encode_slots, migration_id, node_id, node_ids, optional,
-    shard_id, slot, text,
+    encode_fence, encode_former, encode_newcomer, encode_slots, migration_id, node_group_id, node_id,
+    node_ids, optional, slot, text,
 };
 use crate::ids::NodeId;
 use crate::proto::{self, Pair, entry as message, entry::Kind};
-use crate::state::{Entry, FailoverKind};
+use crate::state::{ClusterEntry, FailoverKind};
 
 fn texts(ids: &[NodeId]) -> Vec<String> {
     ids.iter().map(ToString::to_string).collect()
 }
 
 /// Encodes an entry as a protobuf message.
-pub(crate) fn encode_entry(entry: &Entry) -> proto::Entry {
+pub(crate) fn encode_entry(entry: &ClusterEntry) -> proto::Entry {
     let kind = match entry {
-        Entry::Barrier => Kind::Barrier(message::Barrier {}),
-        Entry::NodeJoin(newcomer) => Kind::NodeJoin(encode_newcomer(newcomer)),
-        Entry::NodeLeave { node } => Kind::NodeLeave(message::NodeLeave {
+        ClusterEntry::Barrier => Kind::Barrier(message::Barrier {}),
+        ClusterEntry::NodeJoin(newcomer) => Kind::NodeJoin(encode_newcomer(newcomer)),
+        ClusterEntry::NodeLeave { node } => Kind::NodeLeave(message::NodeLeave {
             node: node.to_string(),
         }),
-        Entry::NodeInfo { node, endpoint } => Kind::NodeInfo(message::NodeInfo {
+        ClusterEntry::NodeInfo { node, endpoint } => Kind::NodeInfo(message::NodeInfo {
             node: node.to_string(),
             endpoint: Some(encode_endpoint(endpoint)),
         }),
-        Entry::SetVoters { voters } => Kind::SetVoters(message::SetVoters {
+        ClusterEntry::SetVoters { voters } => Kind::SetVoters(message::SetVoters {
             voters: texts(voters),
         }),
-        Entry::AssignSlots { node, slots } => Kind::AssignSlots(message::AssignSlots {
+        ClusterEntry::AssignSlots { node, slots } => Kind::AssignSlots(message::AssignSlots {
             node: node.to_string(),
             slots: encode_slots(slots),
         }),
-        Entry::TakeSlots { node, slots } => Kind::TakeSlots(message::AssignSlots {
+        ClusterEntry::TakeSlots { node, slots } => Kind::TakeSlots(message::AssignSlots {
             node: node.to_string(),
             slots: encode_slots(slots),
         }),
-        Entry::RemoveSlots { slots, node } => Kind::RemoveSlots(message::RemoveSlots {
+        ClusterEntry::RemoveSlots { slots, node } => Kind::RemoveSlots(message::RemoveSlots {
             node: text(*node),
             slots: encode_slots(slots),
         }),
-        Entry::MoveSlots { to, slots, fences } => Kind::MoveSlots(message::MoveSlots {
+        ClusterEntry::MoveSlots { to, slots, fences } => Kind::MoveSlots(message::MoveSlots {
             to: to.to_string(),
             slots: encode_slots(slots),
             fences: fences.iter().copied().map(encode_fence).collect(),
         }),
-        Entry::MarkMigrating { slot, to } => Kind::MarkMigrating(message::Mark {
+        ClusterEntry::MarkMigrating { slot, to } => Kind::MarkMigrating(message::Mark {
             slot: (*slot).into(),
             node: text(*to),
         }),
-        Entry::MarkImporting { slot, importer } => Kind::MarkImporting(message::Mark {
+        ClusterEntry::MarkImporting { slot, importer } => Kind::MarkImporting(message::Mark {
             slot: (*slot).into(),
             node: text(*importer),
         }),
-        Entry::Layout { shards } => Kind::Layout(message::Layout {
-            shards: shards
+        ClusterEntry::Layout { node_groups } => Kind::Layout(message::Layout {
+            node_groups: node_groups
                 .iter()
                 .map(|(primary, replicas)| message::LaidOut {
                     primary: primary.to_string(),
@@ -62,24 +62,24 @@ pub(crate) fn encode_entry(entry: &Entry) -> proto::Entry {
                 })
                 .collect(),
         }),
-        Entry::Former { node, former, others } => Kind::Former(encode_former(*node, former, others)),
-        Entry::GiveUp { node } => Kind::GiveUp(message::GiveUp {
+        ClusterEntry::Former { node, former, others } => Kind::Former(encode_former(*node, former, others)),
+        ClusterEntry::GiveUp { node } => Kind::GiveUp(message::GiveUp {
             node: node.to_string(),
         }),
-        Entry::SetReplica { node, primary } => Kind::SetReplica(message::SetReplica {
+        ClusterEntry::SetReplica { node, primary } => Kind::SetReplica(message::SetReplica {
             node: node.to_string(),
             primary: primary.to_string(),
         }),
-        Entry::Detach { node, shard } => Kind::Detach(message::Detach {
+        ClusterEntry::Detach { node, node_group } => Kind::Detach(message::Detach {
             node: node.to_string(),
-            shard: shard.to_string(),
+            node_group: node_group.to_string(),
         }),
-        Entry::InSync { fence, add, remove } => Kind::InSync(message::InSync {
+        ClusterEntry::InSync { fence, add, remove } => Kind::InSync(message::InSync {
             fence: Some(encode_fence(*fence)),
             add: texts(add),
             remove: texts(remove),
         }),
-        Entry::Failover {
+        ClusterEntry::Failover {
             fence,
             to,
             kind,
@@ -94,28 +94,30 @@ pub(crate) fn encode_entry(entry: &Entry) -> proto::Entry {
             },
             life: *life,
         }),
-        Entry::MigrationBegin { id, from, to, slots } => Kind::MigrationBegin(message::MigrationBegin {
-            id: id.to_string(),
-            from: Some(encode_fence(*from)),
-            to: Some(encode_fence(*to)),
-            slots: encode_slots(slots),
-        }),
-        Entry::MigrationCommit { id } => {
+        ClusterEntry::MigrationBegin { id, from, to, slots } => {
+            Kind::MigrationBegin(message::MigrationBegin {
+                id: id.to_string(),
+                from: Some(encode_fence(*from)),
+                to: Some(encode_fence(*to)),
+                slots: encode_slots(slots),
+            })
+        }
+        ClusterEntry::MigrationCommit { id } => {
             Kind::MigrationCommit(message::MigrationCommit { id: id.to_string() })
         }
-        Entry::MigrationCancel { id, reason } => Kind::MigrationCancel(message::MigrationCancel {
+        ClusterEntry::MigrationCancel { id, reason } => Kind::MigrationCancel(message::MigrationCancel {
             id: id.to_string(),
             reason: reason.clone(),
         }),
-        Entry::Acl { user, rules } => Kind::Acl(message::Named {
+        ClusterEntry::Acl { user, rules } => Kind::Acl(message::Named {
             name: user.clone(),
             value: rules.clone(),
         }),
-        Entry::Function { library, code } => Kind::Function(message::Named {
+        ClusterEntry::Function { library, code } => Kind::Function(message::Named {
             name: library.clone(),
             value: code.clone(),
         }),
-        Entry::ReplaceFunctions { libraries } => Kind::ReplaceFunctions(message::ReplaceFunctions {
+        ClusterEntry::ReplaceFunctions { libraries } => Kind::ReplaceFunctions(message::ReplaceFunctions {
             libraries: libraries
                 .iter()
                 .map(|(name, code)| Pair {
@@ -124,7 +126,7 @@ pub(crate) fn encode_entry(entry: &Entry) -> proto::Entry {
                 })
                 .collect(),
         }),
-        Entry::Setting { name, value } => Kind::Setting(message::Named {
+        ClusterEntry::Setting { name, value } => Kind::Setting(message::Named {
             name: name.clone().into_bytes().into(),
             value: value.clone(),
         }),
@@ -133,34 +135,34 @@ pub(crate) fn encode_entry(entry: &Entry) -> proto::Entry {
 }
 
 /// Decodes an entry from a protobuf message. An entry kind unknown to this version counts as malformed.
-pub(crate) fn decode_entry(entry: &proto::Entry) -> Result<Entry, Malformed> {
+pub(crate) fn decode_entry(entry: &proto::Entry) -> Result<ClusterEntry, Malformed> {
     Ok(
         match entry.kind.as_ref().ok_or(Malformed("unknown kind of entry"))? {
-            Kind::Barrier(_) => Entry::Barrier,
-            Kind::NodeJoin(m) => Entry::NodeJoin(decode_newcomer(m)?),
-            Kind::NodeLeave(m) => Entry::NodeLeave {
+            Kind::Barrier(_) => ClusterEntry::Barrier,
+            Kind::NodeJoin(m) => ClusterEntry::NodeJoin(decode_newcomer(m)?),
+            Kind::NodeLeave(m) => ClusterEntry::NodeLeave {
                 node: node_id(&m.node)?,
             },
-            Kind::NodeInfo(m) => Entry::NodeInfo {
+            Kind::NodeInfo(m) => ClusterEntry::NodeInfo {
                 node: node_id(&m.node)?,
                 endpoint: decode_endpoint(m.endpoint.as_ref())?,
             },
-            Kind::SetVoters(m) => Entry::SetVoters {
+            Kind::SetVoters(m) => ClusterEntry::SetVoters {
                 voters: node_ids(&m.voters)?,
             },
-            Kind::AssignSlots(m) => Entry::AssignSlots {
+            Kind::AssignSlots(m) => ClusterEntry::AssignSlots {
                 node: node_id(&m.node)?,
                 slots: decode_slots(&m.slots)?,
             },
-            Kind::TakeSlots(m) => Entry::TakeSlots {
+            Kind::TakeSlots(m) => ClusterEntry::TakeSlots {
                 node: node_id(&m.node)?,
                 slots: decode_slots(&m.slots)?,
             },
-            Kind::RemoveSlots(m) => Entry::RemoveSlots {
+            Kind::RemoveSlots(m) => ClusterEntry::RemoveSlots {
                 slots: decode_slots(&m.slots)?,
                 node: optional(&m.node, node_id)?,
             },
-            Kind::MoveSlots(m) => Entry::MoveSlots {
+            Kind::MoveSlots(m) => ClusterEntry::MoveSlots {
                 to: node_id(&m.to)?,
                 slots: decode_slots(&m.slots)?,
                 fences: m
@@ -169,43 +171,43 @@ pub(crate) fn decode_entry(entry: &proto::Entry) -> Result<Entry, Malformed> {
                     .map(|fence| decode_fence(Some(fence)))
                     .collect::<Result<_, _>>()?,
             },
-            Kind::MarkMigrating(m) => Entry::MarkMigrating {
+            Kind::MarkMigrating(m) => ClusterEntry::MarkMigrating {
                 slot: slot(m.slot)?,
                 to: optional(&m.node, node_id)?,
             },
-            Kind::MarkImporting(m) => Entry::MarkImporting {
+            Kind::MarkImporting(m) => ClusterEntry::MarkImporting {
                 slot: slot(m.slot)?,
                 importer: optional(&m.node, node_id)?,
             },
-            Kind::Layout(m) => Entry::Layout {
-                shards: m
-                    .shards
+            Kind::Layout(m) => ClusterEntry::Layout {
+                node_groups: m
+                    .node_groups
                     .iter()
-                    .map(|shard| Ok((node_id(&shard.primary)?, node_ids(&shard.replicas)?)))
+                    .map(|node_group| Ok((node_id(&node_group.primary)?, node_ids(&node_group.replicas)?)))
                     .collect::<Result<_, Malformed>>()?,
             },
-            Kind::Former(m) => Entry::Former {
+            Kind::Former(m) => ClusterEntry::Former {
                 node: node_id(&m.node)?,
                 former: decode_former(m)?,
                 others: node_ids(&m.others)?,
             },
-            Kind::GiveUp(m) => Entry::GiveUp {
+            Kind::GiveUp(m) => ClusterEntry::GiveUp {
                 node: node_id(&m.node)?,
             },
-            Kind::SetReplica(m) => Entry::SetReplica {
+            Kind::SetReplica(m) => ClusterEntry::SetReplica {
                 node: node_id(&m.node)?,
                 primary: node_id(&m.primary)?,
             },
-            Kind::Detach(m) => Entry::Detach {
+            Kind::Detach(m) => ClusterEntry::Detach {
                 node: node_id(&m.node)?,
-                shard: shard_id(&m.shard)?,
+                node_group: node_group_id(&m.node_group)?,
             },
-            Kind::InSync(m) => Entry::InSync {
+            Kind::InSync(m) => ClusterEntry::InSync {
                 fence: decode_fence(m.fence.as_ref())?,
                 add: node_ids(&m.add)?,
                 remove: node_ids(&m.remove)?,
             },
-            Kind::Failover(m) => Entry::Failover {
+            Kind::Failover(m) => ClusterEntry::Failover {
                 fence: decode_fence(m.fence.as_ref())?,
                 to: node_id(&m.to)?,
                 kind: match m.kind {
@@ -216,35 +218,35 @@ pub(crate) fn decode_entry(entry: &proto::Entry) -> Result<Entry, Malformed> {
                 },
                 life: m.life,
             },
-            Kind::MigrationBegin(m) => Entry::MigrationBegin {
+            Kind::MigrationBegin(m) => ClusterEntry::MigrationBegin {
                 id: migration_id(&m.id)?,
                 from: decode_fence(m.from.as_ref())?,
                 to: decode_fence(m.to.as_ref())?,
                 slots: decode_slots(&m.slots)?,
             },
-            Kind::MigrationCommit(m) => Entry::MigrationCommit {
+            Kind::MigrationCommit(m) => ClusterEntry::MigrationCommit {
                 id: migration_id(&m.id)?,
             },
-            Kind::MigrationCancel(m) => Entry::MigrationCancel {
+            Kind::MigrationCancel(m) => ClusterEntry::MigrationCancel {
                 id: migration_id(&m.id)?,
                 reason: m.reason.clone(),
             },
-            Kind::Acl(m) => Entry::Acl {
+            Kind::Acl(m) => ClusterEntry::Acl {
                 user: m.name.clone(),
                 rules: m.value.clone(),
             },
-            Kind::Function(m) => Entry::Function {
+            Kind::Function(m) => ClusterEntry::Function {
                 library: m.name.clone(),
                 code: m.value.clone(),
             },
-            Kind::ReplaceFunctions(m) => Entry::ReplaceFunctions {
+            Kind::ReplaceFunctions(m) => ClusterEntry::ReplaceFunctions {
                 libraries: m
                     .libraries
                     .iter()
                     .map(|pair| (pair.name.clone(), pair.value.clone()))
                     .collect(),
             },
-            Kind::Setting(m) => Entry::Setting {
+            Kind::Setting(m) => ClusterEntry::Setting {
                 name: std::str::from_utf8(&m.name)
                     .map_err(|_| Malformed("name of a setting"))?
                     .to_owned(),

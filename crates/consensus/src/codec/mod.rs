@@ -10,7 +10,7 @@ use thiserror::Error;
 pub(crate) use entry::{decode_entry, encode_entry};
 pub(crate) use state::{decode_state, encode_state};
 
-use crate::ids::{ClusterId, MigrationId, NodeId, ShardId};
+use crate::ids::{ClusterId, MigrationId, NodeGroupId, NodeId};
 use crate::proto;
 use crate::slots::{SLOTS, SlotSet};
 use crate::state::{Endpoint, Fence, Former, Newcomer};
@@ -24,8 +24,8 @@ pub(crate) fn node_id(text: &str) -> Result<NodeId, Malformed> {
     NodeId::parse(text).ok_or(Malformed("node id"))
 }
 
-pub(crate) fn shard_id(text: &str) -> Result<ShardId, Malformed> {
-    ShardId::parse(text).ok_or(Malformed("shard id"))
+pub(crate) fn node_group_id(text: &str) -> Result<NodeGroupId, Malformed> {
+    NodeGroupId::parse(text).ok_or(Malformed("shard id"))
 }
 
 pub(crate) fn cluster_id(text: &str) -> Result<ClusterId, Malformed> {
@@ -111,7 +111,7 @@ pub(crate) fn encode_newcomer(newcomer: &Newcomer) -> proto::NodeJoin {
         node: newcomer.id.to_string(),
         raft_id: newcomer.raft_id,
         endpoint: Some(encode_endpoint(&newcomer.endpoint)),
-        shard: newcomer.shard.to_string(),
+        node_group: newcomer.node_group.to_string(),
         slots: encode_slots(&newcomer.slots),
     }
 }
@@ -121,7 +121,7 @@ pub(crate) fn decode_newcomer(message: &proto::NodeJoin) -> Result<Newcomer, Mal
         id: node_id(&message.node)?,
         raft_id: message.raft_id,
         endpoint: decode_endpoint(message.endpoint.as_ref())?,
-        shard: shard_id(&message.shard)?,
+        node_group: node_group_id(&message.node_group)?,
         slots: decode_slots(&message.slots)?,
     })
 }
@@ -167,7 +167,7 @@ fn decode_former(message: &proto::entry::Former) -> Result<Former, Malformed> {
 
 fn encode_fence(fence: Fence) -> proto::Fence {
     proto::Fence {
-        shard: fence.shard.to_string(),
+        node_group: fence.node_group.to_string(),
         epoch: fence.epoch,
     }
 }
@@ -175,7 +175,7 @@ fn encode_fence(fence: Fence) -> proto::Fence {
 fn decode_fence(message: Option<&proto::Fence>) -> Result<Fence, Malformed> {
     let message = message.ok_or(Malformed("fence"))?;
     Ok(Fence {
-        shard: shard_id(&message.shard)?,
+        node_group: node_group_id(&message.node_group)?,
         epoch: message.epoch,
     })
 }

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use super::{
     Malformed, cluster_id, decode_endpoint, decode_former, decode_slots, encode_endpoint, encode_former,
-    encode_slots, migration_id, node_id, node_ids, optional, shard_id, slot, text,
+    encode_slots, migration_id, node_group_id, node_id, node_ids, optional, slot, text,
 };
 use crate::proto::{self, Pair, state as message};
-use crate::state::{ClusterState, Migration, Node, OpenSlot, Phase, Shard, Window};
+use crate::state::{ClusterState, Migration, MigrationPhase, Node, NodeGroup, OpenSlot, Window};
 
 /// Encodes the state as a protobuf message.
 pub(crate) fn encode_state(state: &ClusterState) -> proto::State {
-    let mut slots = state.slots_by_shard();
+    let mut slots = state.slots_by_node_group();
     let pairs = |map: &BTreeMap<bytes::Bytes, bytes::Bytes>| {
         map.iter()
             .map(|(name, value)| Pair {
@@ -31,22 +31,22 @@ pub(crate) fn encode_state(state: &ClusterState) -> proto::State {
                 id: node.id.to_string(),
                 raft_id: node.raft_id,
                 endpoint: Some(encode_endpoint(&node.endpoint)),
-                shard: node.shard.to_string(),
+                node_group: node.node_group.to_string(),
                 voter: node.voter,
             })
             .collect(),
-        shards: state
-            .shards
+        node_groups: state
+            .node_groups
             .values()
-            .map(|shard| message::Shard {
-                id: shard.id.to_string(),
-                number: shard.number.into(),
-                primary: shard.primary.to_string(),
-                replicas: shard.replicas.iter().map(ToString::to_string).collect(),
-                in_sync: shard.in_sync.iter().map(ToString::to_string).collect(),
-                epoch: shard.epoch,
-                slots: encode_slots(&slots.remove(&shard.id).unwrap_or_default()),
-                life: shard.life,
+            .map(|node_group| message::NodeGroup {
+                id: node_group.id.to_string(),
+                number: node_group.number.into(),
+                primary: node_group.primary.to_string(),
+                replicas: node_group.replicas.iter().map(ToString::to_string).collect(),
+                in_sync: node_group.in_sync.iter().map(ToString::to_string).collect(),
+                epoch: node_group.epoch,
+                slots: encode_slots(&slots.remove(&node_group.id).unwrap_or_default()),
+                life: node_group.life,
             })
             .collect(),
         open_slots: state
@@ -101,14 +101,14 @@ pub(crate) fn decode_state(state: &proto::State) -> Result<ClusterState, Malform
             id: node_id(&m.id)?,
             raft_id: m.raft_id,
             endpoint: decode_endpoint(m.endpoint.as_ref())?,
-            shard: shard_id(&m.shard)?,
+            node_group: node_group_id(&m.node_group)?,
             voter: m.voter,
         };
         decoded.put_node(node);
     }
-    for m in &state.shards {
-        let shard = Shard {
-            id: shard_id(&m.id)?,
+    for m in &state.node_groups {
+        let node_group = NodeGroup {
+            id: node_group_id(&m.id)?,
             number: u16::try_from(m.number).map_err(|_| Malformed("number of a shard"))?,
             primary: node_id(&m.primary)?,
             replicas: node_ids(&m.replicas)?.into_iter().collect(),
@@ -116,12 +116,12 @@ pub(crate) fn decode_state(state: &proto::State) -> Result<ClusterState, Malform
             epoch: m.epoch,
             life: m.life,
         };
-        decoded.put_shard(shard, &decode_slots(&m.slots)?);
+        decoded.put_node_group(node_group, &decode_slots(&m.slots)?);
     }
     for m in &state.open_slots {
         let mark = OpenSlot {
-            migrating_to: optional(&m.migrating_to, shard_id)?,
-            importing: optional(&m.importing, shard_id)?,
+            migrating_to: optional(&m.migrating_to, node_group_id)?,
+            importing: optional(&m.importing, node_group_id)?,
         };
         decoded.open_slots.insert(slot(m.slot)?, mark);
     }
@@ -171,9 +171,9 @@ pub(crate) fn decode_state(state: &proto::State) -> Result<ClusterState, Malform
 
 fn encode_migration(migration: &Migration) -> message::Migration {
     let (phase, reason) = match &migration.phase {
-        Phase::Running => (0, String::new()),
-        Phase::Committed => (1, String::new()),
-        Phase::Cancelled(reason) => (2, reason.clone()),
+        MigrationPhase::Running => (0, String::new()),
+        MigrationPhase::Committed => (1, String::new()),
+        MigrationPhase::Cancelled(reason) => (2, reason.clone()),
     };
     message::Migration {
         id: migration.id.to_string(),
@@ -189,13 +189,13 @@ fn encode_migration(migration: &Migration) -> message::Migration {
 fn decode_migration(m: &message::Migration) -> Result<Migration, Malformed> {
     Ok(Migration {
         id: migration_id(&m.id)?,
-        from: shard_id(&m.from)?,
-        to: shard_id(&m.to)?,
+        from: node_group_id(&m.from)?,
+        to: node_group_id(&m.to)?,
         slots: decode_slots(&m.slots)?,
         phase: match m.phase {
-            0 => Phase::Running,
-            1 => Phase::Committed,
-            2 => Phase::Cancelled(m.reason.clone()),
+            0 => MigrationPhase::Running,
+            1 => MigrationPhase::Committed,
+            2 => MigrationPhase::Cancelled(m.reason.clone()),
             3.. => return Err(Malformed("phase of a migration")),
         },
         begun: m.begun,
@@ -229,7 +229,7 @@ mod tests {
     #[test]
     fn what_is_not_valid_is_refused() {
         let mut state = encode_state(&founded());
-        state.shards[0].primary = "x".into();
+        state.node_groups[0].primary = "x".into();
         assert_eq!(decode_state(&state), Err(Malformed("node id")));
         let mut state = encode_state(&founded());
         state.nodes[0].raft_id = 0;

@@ -2,7 +2,9 @@
 
 use raft::eraftpb::{Message, MessageType};
 
-use super::{Address, Contact, Engine, Event, Outgoing, decode_snapshot_state, timing, wire};
+use super::{
+    BusAddress, ConsensusEngine, ConsensusEvent, Contact, Outgoing, decode_snapshot_state, timing, wire,
+};
 use crate::codec::{self, Malformed};
 use crate::ids::{NodeId, RaftId};
 use crate::proto::{self, envelope::Payload};
@@ -13,7 +15,7 @@ const MAX_AWAITING: usize = 4096;
 /// Maximum number of untried voter addresses reported by other nodes.
 const MAX_VOTER_HINTS: usize = 16;
 
-impl Engine {
+impl ConsensusEngine {
     pub(super) fn receive(&mut self, envelope: proto::Envelope) {
         if let Err(why) = self.take_in(envelope) {
             self.refuse(why);
@@ -116,8 +118,8 @@ impl Engine {
                 }
                 Ok(())
             }
-            Payload::HandOver(message) => {
-                self.asked_to_give_way(from, &message);
+            Payload::ManualFailover(message) => {
+                self.failover_requested(from, &message);
                 Ok(())
             }
             // Pub/sub messages bypass the engine.
@@ -130,49 +132,62 @@ impl Engine {
     }
 
     /// Sends a manual failover request to this node's primary.
-    pub(super) fn ask_to_give_way(&mut self, shard_epoch: u64, offset: u64) {
-        let shard = self.state.shard_of(self.meta.node);
-        let primary = shard.and_then(|shard| self.state.nodes.get(&shard.primary));
+    pub(super) fn request_failover(&mut self, node_group_epoch: u64, offset: u64) {
+        let node_group = self.state.node_group_of(self.meta.node);
+        let primary = node_group.and_then(|node_group| self.state.nodes.get(&node_group.primary));
         if let Some(to) = primary
             .map(|node| node.raft_id)
             .filter(|to| *to != self.meta.raft_id)
         {
-            self.send(to, Payload::HandOver(proto::HandOver { shard_epoch, offset }));
+            self.send(
+                to,
+                Payload::ManualFailover(proto::ManualFailover {
+                    node_group_epoch,
+                    offset,
+                }),
+            );
         }
     }
 
     /// Asks one of this node's replicas to take over.
     pub(super) fn offer(&mut self, to: NodeId) {
-        let shard = self.state.shard_of(self.meta.node);
-        let shard = shard.filter(|shard| shard.primary == self.meta.node && shard.replicas.contains(&to));
-        if let (Some(shard_epoch), Some(to)) = (
-            shard.map(|shard| shard.epoch),
+        let node_group = self.state.node_group_of(self.meta.node);
+        let node_group = node_group
+            .filter(|node_group| node_group.primary == self.meta.node && node_group.replicas.contains(&to));
+        if let (Some(node_group_epoch), Some(to)) = (
+            node_group.map(|node_group| node_group.epoch),
             self.state.nodes.get(&to).map(|node| node.raft_id),
         ) {
             let offset = self.report.offset;
-            self.send(to, Payload::HandOver(proto::HandOver { shard_epoch, offset }));
+            self.send(
+                to,
+                Payload::ManualFailover(proto::ManualFailover {
+                    node_group_epoch,
+                    offset,
+                }),
+            );
         }
     }
 
     /// Handles a manual failover message from this node's primary or one of its replicas. Ignores the message as stale
     /// if it comes from any other node or names a different epoch of the node group.
-    fn asked_to_give_way(&mut self, from: RaftId, message: &proto::HandOver) {
-        let (Some(to), Some(shard)) = (
+    fn failover_requested(&mut self, from: RaftId, message: &proto::ManualFailover) {
+        let (Some(to), Some(node_group)) = (
             self.members.get(&from).copied(),
-            self.state.shard_of(self.meta.node),
+            self.state.node_group_of(self.meta.node),
         ) else {
             return;
         };
-        if shard.epoch != message.shard_epoch {
+        if node_group.epoch != message.node_group_epoch {
             return;
         }
-        if shard.primary == to {
-            let epoch = shard.epoch;
-            self.out.events.push(Event::Offer { epoch });
-        } else if shard.primary == self.meta.node && shard.replicas.contains(&to) {
-            self.out.events.push(Event::HandOver {
+        if node_group.primary == to {
+            let epoch = node_group.epoch;
+            self.out.events.push(ConsensusEvent::Offer { epoch });
+        } else if node_group.primary == self.meta.node && node_group.replicas.contains(&to) {
+            self.out.events.push(ConsensusEvent::ManualFailover {
                 to,
-                epoch: message.shard_epoch,
+                epoch: message.node_group_epoch,
                 offset: message.offset,
             });
         }
@@ -263,7 +278,7 @@ impl Engine {
         let learned = self
             .learned
             .get(&raft_id)
-            .filter(|endpoint| !Address::from(*endpoint).host.is_empty());
+            .filter(|endpoint| !BusAddress::from(*endpoint).host.is_empty());
         learned.cloned().or_else(known)
     }
 
@@ -271,7 +286,7 @@ impl Engine {
         self.send_address(to, endpoint.into(), payload);
     }
 
-    pub(super) fn send_address(&mut self, to: RaftId, address: Address, payload: Payload) {
+    pub(super) fn send_address(&mut self, to: RaftId, address: BusAddress, payload: Payload) {
         let envelope = self.envelope(to, payload);
         let node = self.members.get(&to).copied();
         self.out.messages.push(Outgoing {
@@ -331,14 +346,14 @@ impl Engine {
 
     /// Sends this node's status to the leader, or to nodes that may know the leader.
     pub(super) fn send_status(&mut self) {
-        let shard = self.state.shard_of(self.meta.node);
-        let shard_epoch = shard.map_or(0, |shard| shard.epoch);
-        let follows = shard.is_some_and(|shard| shard.primary != self.meta.node);
+        let node_group = self.state.node_group_of(self.meta.node);
+        let node_group_epoch = node_group.map_or(0, |node_group| node_group.epoch);
+        let follows = node_group.is_some_and(|node_group| node_group.primary != self.meta.node);
         let status = proto::Status {
             sent: self.clock.eager,
             boot: self.meta.boot,
             applied: self.state.index,
-            shard_epoch,
+            node_group_epoch,
             offset: self.report.offset,
             // A node with a stuck disk is not ready, because anything it accepts would be lost. Nor is it ready until
             // its incarnation number is on disk, because the next start must not reuse that number.
@@ -347,7 +362,7 @@ impl Engine {
                 && !self.stuck(self.timing.replace_voter_ms),
             priority: self.report.priority,
             health: self.health,
-            admitted: self.serving.had_lease(shard_epoch),
+            admitted: self.serving.had_lease(node_group_epoch),
             kept: self.kept == Some(true) || (follows && self.report.ready),
             loaded: self.kept.is_some() || self.report.ready,
             pass_on: false,
@@ -459,7 +474,7 @@ impl Engine {
         }
         if grant.serve {
             self.serving
-                .granted(grant.sent + grant.lease_ms, grant.shard_epoch);
+                .granted(grant.sent + grant.lease_ms, grant.node_group_epoch);
         }
         self.view_stale |= self.serving.safe_up_to(grant.safe_index);
         if grant.has_down {
@@ -480,14 +495,14 @@ impl Engine {
     pub(super) fn told_down(&mut self, down: Vec<NodeId>) {
         if down != self.down {
             self.down.clone_from(&down);
-            self.out.events.push(Event::Down(down));
+            self.out.events.push(ConsensusEvent::Down(down));
         }
     }
 
     pub(super) fn told_readable(&mut self, readable: Vec<NodeId>) {
         if self.readable.as_ref() != Some(&readable) {
             self.readable = Some(readable.clone());
-            self.out.events.push(Event::Readable(readable));
+            self.out.events.push(ConsensusEvent::Readable(readable));
         }
     }
 }

@@ -4,11 +4,11 @@
 //! restart. The leader therefore includes its fence time in every message, voters persist it before replying, and a new
 //! leader waits out the fence times that its voters report. Must not know: which nodes hold leases.
 
-use super::Engine;
+use super::ConsensusEngine;
 
 /// Recently announced fence times. The longest one that may still apply is in `Meta::fence_ms`.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Fence {
+pub(super) struct LeaseFence {
     /// Sequence number of the write that raised the fence time. This node replies to no leader until that write is on
     /// disk.
     written: u64,
@@ -18,7 +18,7 @@ pub(super) struct Fence {
     longest_ms: u64,
 }
 
-impl Engine {
+impl ConsensusEngine {
     /// Raises the fence time to cover the leases that this node itself grants. Call this at startup, before the node
     /// metadata is written.
     pub(super) fn begin_fence(&mut self) {

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use crate::codec::Malformed;
-use crate::ids::{NodeId, RaftId, ShardId};
+use crate::ids::{NodeGroupId, NodeId, RaftId};
 use crate::proto;
-use crate::state::{Applied, Change, Endpoint, Entry, Rejected, View};
+use crate::state::{Applied, ClusterChange, ClusterEntry, Endpoint, Rejected, View};
 
 /// The part of a node's configuration that the control plane needs.
 #[derive(Clone, Debug)]
-pub struct Config {
+pub struct ConsensusConfig {
     /// This node's addresses.
     pub endpoint: Endpoint,
     /// The time from the death of a primary until its slots are writable (see [`super::Timing`]).
@@ -28,27 +28,27 @@ pub struct Config {
 #[derive(Clone, Debug, Default)]
 pub struct Seeds {
     /// Bus addresses from `cluster-seeds`. The node that is the first seed creates the cluster.
-    pub at: Vec<Address>,
+    pub at: Vec<BusAddress>,
     /// The nodes expected at these addresses, or `None` to accept any node.
     pub known: Option<BTreeSet<NodeId>>,
 }
 
-impl From<Vec<Address>> for Seeds {
-    fn from(at: Vec<Address>) -> Self {
+impl From<Vec<BusAddress>> for Seeds {
+    fn from(at: Vec<BusAddress>) -> Self {
         Self { at, known: None }
     }
 }
 
 /// A bus address: host name or IP address, and port.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Address {
+pub struct BusAddress {
     /// Host name or IP address.
     pub host: String,
     /// Port.
     pub port: u16,
 }
 
-impl From<&Endpoint> for Address {
+impl From<&Endpoint> for BusAddress {
     /// Returns a node's bus address. The host is empty if the node has not announced one.
     fn from(endpoint: &Endpoint) -> Self {
         let host = if endpoint.ip.is_empty() {
@@ -65,7 +65,7 @@ impl From<&Endpoint> for Address {
 
 /// The data plane's status, used to choose a replica for promotion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Report {
+pub struct DataPlaneReport {
     /// This node's replication offset.
     pub offset: u64,
     /// True if the data set is complete: loaded, and not in the middle of a full synchronization. A primary must be
@@ -80,7 +80,7 @@ pub type Token = u64;
 
 /// An event for the engine to process.
 #[derive(Debug)]
-pub enum Input {
+pub enum ConsensusInput {
     /// A tick has passed ([`super::Timing::tick_ms`]).
     Tick,
     /// A message arrived on the bus. The sender has already been authorized.
@@ -90,19 +90,19 @@ pub enum Input {
         /// Token returned in the answer.
         token: Token,
         /// The change.
-        entry: Entry,
+        entry: ClusterEntry,
     },
     /// Every [`Persist`] up to and including this sequence number is on disk.
     Persisted(u64),
     /// The data plane's report.
-    Report(Report),
+    Report(DataPlaneReport),
     /// The data files have been loaded.
     Loaded {
         /// True if the files held the data from this node's previous run, so the restart did not leave it empty.
         kept: bool,
     },
     /// CLUSTER MEET.
-    Meet(Address),
+    Meet(BusAddress),
     /// Replaces the configured seeds.
     Seeds(Seeds),
     /// CLUSTER RESET: leave the current cluster and form a single-node cluster. The IDs are newly generated; a soft
@@ -111,12 +111,12 @@ pub enum Input {
         /// The new node ID.
         node: Option<NodeId>,
         /// The new node group ID.
-        shard: ShardId,
+        node_group: NodeGroupId,
     },
     /// This node's addresses changed.
     Endpoint(Endpoint),
     /// This replica asks its primary for a manual failover.
-    HandOver {
+    ManualFailover {
         /// The node group's epoch.
         epoch: u64,
         /// This node's replication offset.
@@ -129,21 +129,21 @@ pub enum Input {
     },
     /// This node is shutting down and should transfer leadership if it is the leader. Repeat this input until it has
     /// done so.
-    Resign,
+    StepDown,
 }
 
 /// A message to send. It may be lost.
 #[derive(Debug, Clone)]
 pub struct Outgoing {
     /// The destination address.
-    pub to: Address,
+    pub to: BusAddress,
     /// The receiver, if it is known.
     pub node: Option<NodeId>,
     /// The message.
     pub envelope: proto::Envelope,
 }
 
-/// A write request. Requests must be written in sequence order, and [`Input::Persisted`] reports their completion.
+/// A write request. Requests must be written in sequence order, and [`ConsensusInput::Persisted`] reports their completion.
 #[derive(Debug, Clone, Default)]
 pub struct Persist {
     /// The sequence number.
@@ -182,13 +182,13 @@ pub enum ProposeError {
 
 /// A notification for the local node.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Event {
+pub enum ConsensusEvent {
     /// Entries were applied.
     Changed {
         /// The log index.
         index: u64,
         /// The resulting changes.
-        changes: Vec<Change>,
+        changes: Vec<ClusterChange>,
     },
     /// The whole state was replaced, because a snapshot arrived or the node joined or left a cluster.
     Replaced,
@@ -204,12 +204,12 @@ pub enum Event {
     /// The target of a meet request is in the same cluster, or is this node itself.
     Met {
         /// The requested address.
-        with: Address,
+        with: BusAddress,
     },
     /// A node permanently refused to merge two clusters or to let this node join.
     JoinRefused {
         /// The peer's address.
-        with: Address,
+        with: BusAddress,
         /// The reason for the refusal.
         reason: String,
     },
@@ -217,7 +217,7 @@ pub enum Event {
     /// so this node keeps retrying unless it is reset.
     JoinUnanswered {
         /// The address tried last.
-        with: Address,
+        with: BusAddress,
     },
     /// A message was rejected because it is malformed or comes from another cluster.
     Refused(Malformed),
@@ -233,7 +233,7 @@ pub enum Event {
         epoch: u64,
     },
     /// One of this primary's replicas requests a manual failover.
-    HandOver {
+    ManualFailover {
         /// The replica.
         to: NodeId,
         /// The node group's current epoch.
@@ -245,13 +245,13 @@ pub enum Event {
 
 /// Actions that the engine asks its caller to perform.
 #[derive(Debug, Default)]
-pub struct Output {
+pub struct ConsensusOutput {
     /// Messages to send.
     pub messages: Vec<Outgoing>,
     /// Disk writes to perform.
     pub persist: Vec<Persist>,
     /// Events to deliver.
-    pub events: Vec<Event>,
+    pub events: Vec<ConsensusEvent>,
     /// A new view.
     pub view: Option<View>,
     /// The new expiry time of this primary's lease, if it changed, in milliseconds on the caller's clock. 0 means no
@@ -278,14 +278,14 @@ pub struct Founding {
     /// The node ID.
     pub node: NodeId,
     /// The node group ID.
-    pub shard: ShardId,
+    pub node_group: NodeGroupId,
     /// Wall-clock creation time, in milliseconds. When two nodes meet, the younger joins the older.
     pub created_ms: u64,
 }
 
 /// Control plane status, for INFO and CLUSTER INFO.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Status {
+pub struct ConsensusStatus {
     /// leader, follower, candidate or learner.
     pub role: &'static str,
     /// The current term.

@@ -4,18 +4,19 @@
 
 use std::cmp::Reverse;
 
-use super::proposals::Purpose;
+use super::proposals::ProposalOrigin;
 use super::{
-    Address, Contact, Engine, Event, Serving, founded, members_of, mix, raft_node, random_bytes, random_id,
+    BusAddress, ConsensusEngine, ConsensusEvent, Contact, Serving, founded, members_of, mix, raft_node,
+    random_bytes, random_id,
 };
 use crate::codec::{self, Malformed};
-use crate::ids::{ClusterId, NodeId, RaftId, ShardId};
+use crate::ids::{ClusterId, NodeGroupId, NodeId, RaftId};
 use crate::proto::{self, envelope::Payload};
-use crate::state::{Applied, ClusterState, Endpoint, Entry, Newcomer, Rejected};
+use crate::state::{Applied, ClusterEntry, ClusterState, Endpoint, Newcomer, Rejected};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Prefix of the reason in [`Event::JoinRefused`] when the peer never replied.
+/// Prefix of the reason in [`ConsensusEvent::JoinRefused`] when the peer never replied.
 pub const NO_ANSWER: &str = "no answer";
 /// The reason given for not joining an unknown node found at a known node's address.
 const UNKNOWN_NODE_REASON: &str = "the node there is none of those in nodes.conf; if it was one, it has lost that file, or does not find it";
@@ -33,7 +34,7 @@ const MAX_MEETINGS: usize = 2000;
 /// The cluster that this node has asked to join. It is persisted because that cluster may already have admitted this
 /// node.
 #[derive(Clone, Debug)]
-pub(super) struct Wanted {
+pub(super) struct JoinTarget {
     /// The Raft ID that this node will have after joining.
     pub(super) raft_id: RaftId,
     /// The cluster ID, or `None` if an older version did not record it.
@@ -47,7 +48,7 @@ pub(super) struct Wanted {
     pub(super) has_answered: bool,
 }
 
-impl Wanted {
+impl JoinTarget {
     /// Returns `true` if `cluster` may be the cluster being joined.
     pub(super) fn is(&self, cluster: ClusterId) -> bool {
         self.cluster.is_none_or(|wanted| wanted == cluster)
@@ -58,7 +59,7 @@ impl Wanted {
     fn note_all(&mut self, doors: impl Iterator<Item = Endpoint>) -> bool {
         let before = self.doors.split_off(self.doors.len().min(1));
         for door in doors {
-            let is_new = !Address::from(&door).host.is_empty() && !self.doors.contains(&door);
+            let is_new = !BusAddress::from(&door).host.is_empty() && !self.doors.contains(&door);
             if is_new && self.doors.len() < MAX_JOIN_ENDPOINTS {
                 self.doors.push(door);
             }
@@ -82,14 +83,14 @@ pub(super) struct Joining {
 
 /// A node that this one wants to meet.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Meeting {
+pub(super) struct MeetTarget {
     greetings: u64,
 }
 
-impl Engine {
-    pub(super) fn meet(&mut self, address: Address) {
+impl ConsensusEngine {
+    pub(super) fn meet(&mut self, address: BusAddress) {
         if self.meeting.len() < MAX_MEETINGS {
-            self.meeting.insert(address.clone(), Meeting { greetings: 1 });
+            self.meeting.insert(address.clone(), MeetTarget { greetings: 1 });
             self.greet(address, false, true);
         }
     }
@@ -104,8 +105,8 @@ impl Engine {
             .iter_mut()
             .map(|(address, m)| (address.clone(), m))
             .partition(|(_, m)| m.greetings >= MAX_GREETINGS);
-        let over: Vec<Address> = over.into_iter().map(|(address, _)| address).collect();
-        let going: Vec<Address> = going
+        let over: Vec<BusAddress> = over.into_iter().map(|(address, _)| address).collect();
+        let going: Vec<BusAddress> = going
             .into_iter()
             .map(|(address, meeting)| {
                 meeting.greetings += 1;
@@ -138,14 +139,14 @@ impl Engine {
         self.state.assigned() == 0
     }
 
-    fn greet(&mut self, address: Address, seed: bool, first: bool) {
+    fn greet(&mut self, address: BusAddress, seed: bool, first: bool) {
         let mut greeting = self.greeting(seed);
         greeting.host.clone_from(&address.host);
         greeting.port = address.port.into();
         self.send_greeting(address, greeting, first);
     }
 
-    fn send_greeting(&mut self, address: Address, greeting: proto::Greeting, first: bool) {
+    fn send_greeting(&mut self, address: BusAddress, greeting: proto::Greeting, first: bool) {
         let payload = if first {
             Payload::Meet(greeting)
         } else {
@@ -178,13 +179,13 @@ impl Engine {
         let node = codec::node_id(&envelope.node)?;
         let cluster = codec::cluster_id(&envelope.cluster)?;
         let port = u16::try_from(theirs.port).map_err(|_| Malformed("port"))?;
-        let greeted = Address {
+        let greeted = BusAddress {
             host: theirs.host.clone(),
             port,
         };
         // A reply echoes the address that this node sent its greeting to.
         let address = if asks {
-            Address::from(endpoint)
+            BusAddress::from(endpoint)
         } else {
             greeted.clone()
         };
@@ -288,21 +289,21 @@ impl Engine {
             };
             let node = self.meta.node;
             self.proposals
-                .add(None, Entry::NodeInfo { node, endpoint }, self.ticks);
+                .add(None, ClusterEntry::NodeInfo { node, endpoint }, self.ticks);
             self.flush_proposals();
         }
     }
 
-    fn met(&mut self, address: &Address) {
+    fn met(&mut self, address: &BusAddress) {
         if self.meeting.remove(address).is_some() {
-            self.out.events.push(Event::Met {
+            self.out.events.push(ConsensusEvent::Met {
                 with: address.clone(),
             });
         }
     }
 
-    fn refused_by(&mut self, with: Address, reason: &str) {
-        self.out.events.push(Event::JoinRefused {
+    fn refused_by(&mut self, with: BusAddress, reason: &str) {
+        self.out.events.push(ConsensusEvent::JoinRefused {
             with,
             reason: reason.to_owned(),
         });
@@ -328,7 +329,7 @@ impl Engine {
 
     fn start_joining(&mut self, cluster: ClusterId, founder: Option<NodeId>, at: Endpoint) {
         let raft_id = random_id(mix(self.config.random, self.meta.boot), self.persist_number + 100);
-        self.meta.joining = Some(Wanted {
+        self.meta.joining = Some(JoinTarget {
             raft_id,
             cluster: Some(cluster),
             doors: vec![at],
@@ -382,20 +383,20 @@ impl Engine {
                 self.give_up_joining(&format!("{NO_ANSWER} to the request to join"));
                 return;
             }
-            self.out.events.push(Event::JoinUnanswered {
-                with: Address::from(&at),
+            self.out.events.push(ConsensusEvent::JoinUnanswered {
+                with: BusAddress::from(&at),
             });
         }
-        let shard = self
+        let node_group = self
             .state
-            .shard_of(self.meta.node)
-            .map_or(self.meta.shard, |shard| shard.id);
+            .node_group_of(self.meta.node)
+            .map_or(self.meta.node_group, |node_group| node_group.id);
         let newcomer = Newcomer {
             id: self.meta.node,
             raft_id,
             endpoint: self.config.endpoint.clone(),
-            shard,
-            slots: self.state.slots_of(shard),
+            node_group,
+            slots: self.state.slots_of(node_group),
         };
         let request = proto::JoinRequest {
             newcomer: Some(codec::encode_newcomer(&newcomer)),
@@ -426,7 +427,7 @@ impl Engine {
             alive.next().is_some_and(|first| first.id == self.meta.node)
         };
         let is_mine_to_tell = self.established() || (self.contact.leader == from && is_witness());
-        let entry = Entry::NodeInfo {
+        let entry = ClusterEntry::NodeInfo {
             node: node.id,
             endpoint: endpoint.clone(),
         };
@@ -448,7 +449,7 @@ impl Engine {
                 codec::decode_endpoint(request.reply_to.as_ref())?,
                 self.greeting(false),
             );
-            self.send_greeting(Address::from(&reply_to), greeting, false);
+            self.send_greeting(BusAddress::from(&reply_to), greeting, false);
             return Ok(());
         }
         if !self.established() {
@@ -481,8 +482,8 @@ impl Engine {
             self.answer_join(&request, Ok(applied));
         } else if !self.proposals.joins(newcomer.raft_id) {
             self.proposals.add_for(
-                Purpose::Join(Box::new(request)),
-                Entry::NodeJoin(newcomer),
+                ProposalOrigin::Join(Box::new(request)),
+                ClusterEntry::NodeJoin(newcomer),
                 self.ticks,
             );
             self.flush_proposals();
@@ -568,7 +569,7 @@ impl Engine {
             return;
         };
         self.persist_meta(false);
-        let Some(at) = wanted.doors.first().map(Address::from) else {
+        let Some(at) = wanted.doors.first().map(BusAddress::from) else {
             return;
         };
         for address in std::mem::take(&mut self.meeting)
@@ -597,7 +598,7 @@ impl Engine {
                 self.learned.insert(peer.raft_id, endpoint);
             }
         }
-        self.begin_anew(
+        self.start_afresh(
             super::Log::new(Default::default(), Default::default()),
             ClusterState::empty(cluster),
         );
@@ -607,17 +608,17 @@ impl Engine {
 
     /// Reverts to a single-node cluster after this node has been removed from its cluster.
     pub(super) fn forgotten(&mut self, index: u64) {
-        let shard = ShardId::from_bytes(random_bytes(self.config.random, 1000 + index));
-        self.reset_alone(None, shard);
+        let node_group = NodeGroupId::from_bytes(random_bytes(self.config.random, 1000 + index));
+        self.reset_alone(None, node_group);
     }
 
-    pub(super) fn reset_alone(&mut self, node: Option<NodeId>, shard: ShardId) {
+    pub(super) fn reset_alone(&mut self, node: Option<NodeId>, node_group: NodeGroupId) {
         let draw = mix(self.config.random, mix(self.meta.boot, self.persist_number + 1));
         let mut meta = self.meta.clone();
         meta.node = node.unwrap_or(meta.node);
         meta.cluster = ClusterId::from_bytes(random_bytes(draw, 3));
         meta.raft_id = random_id(draw, 4);
-        meta.shard = shard;
+        meta.node_group = node_group;
         meta.floor = 0;
         // An invalid address would have been rejected when it was set.
         let Ok((log, state)) = founded(&meta, &self.config.endpoint) else {
@@ -627,11 +628,11 @@ impl Engine {
         self.kept = Some(false);
         self.learned.clear();
         self.proposals.abandon(&mut self.out);
-        self.begin_anew(log, state);
-        self.out.events.push(Event::Replaced);
+        self.start_afresh(log, state);
+        self.out.events.push(ConsensusEvent::Replaced);
     }
 
-    fn begin_anew(&mut self, log: super::Log, state: ClusterState) {
+    fn start_afresh(&mut self, log: super::Log, state: ClusterState) {
         self.joining = None;
         self.meta.joining = None;
         self.meeting.clear();

@@ -11,9 +11,9 @@ use std::collections::BTreeMap;
 
 use super::serving::Loss;
 use super::timing::Timing;
-use crate::ids::{NodeId, RaftId, ShardId};
+use crate::ids::{NodeGroupId, NodeId, RaftId};
 use crate::proto;
-use crate::state::{ClusterState, Entry, FailoverKind, Fence, Node, Shard};
+use crate::state::{ClusterEntry, ClusterState, FailoverKind, Fence, Node, NodeGroup};
 
 /// The leader's information about a node, taken from the node's latest status.
 #[derive(Clone, Copy, Debug, Default)]
@@ -47,8 +47,8 @@ impl Evidence {
 
     /// Returns `true` if this primary's data is authoritative for the node group: it has not restarted since its
     /// promotion, or it has held a lease since restarting.
-    fn has_data_of(&self, shard: &Shard) -> bool {
-        self.admitted == shard.epoch || (shard.life != 0 && shard.life == self.boot)
+    fn has_data_of(&self, node_group: &NodeGroup) -> bool {
+        self.admitted == node_group.epoch || (node_group.life != 0 && node_group.life == self.boot)
     }
 }
 
@@ -65,7 +65,7 @@ pub(crate) struct Leadership {
     /// The latest leader timestamp that each voter has acknowledged, on the eager clock.
     acked: BTreeMap<RaftId, u64>,
     /// Node groups with a proposed failover, and their epoch at that time. Their primaries get no further leases.
-    failing: BTreeMap<ShardId, u64>,
+    failing: BTreeMap<NodeGroupId, u64>,
     /// Version number, incremented whenever `down` or `readable` changes.
     pub health: u64,
     pub down: Vec<RaftId>,
@@ -131,11 +131,15 @@ impl Leadership {
             sent: status.sent,
             boot: status.boot,
             applied: status.applied,
-            epoch: status.shard_epoch,
+            epoch: status.node_group_epoch,
             offset: status.offset,
             ready: status.ready,
             priority: status.priority,
-            admitted: if status.admitted { status.shard_epoch } else { 0 },
+            admitted: if status.admitted {
+                status.node_group_epoch
+            } else {
+                0
+            },
             kept: status.kept,
             loaded: status.loaded,
             granted: evidence.granted,
@@ -154,20 +158,25 @@ impl Leadership {
         must_know: u64,
         timing: &Timing,
     ) -> bool {
-        let (Some(shard), Some(evidence)) = (state.shards.get(&node.shard), self.evidence.get(&node.raft_id))
-        else {
+        let (Some(node_group), Some(evidence)) = (
+            state.node_groups.get(&node.node_group),
+            self.evidence.get(&node.raft_id),
+        ) else {
             return false;
         };
-        let fits = shard.primary == node.id && shard.epoch == status.shard_epoch && status.ready;
+        let fits =
+            node_group.primary == node.id && node_group.epoch == status.node_group_epoch && status.ready;
         // The node must know about all the slots it has lost, or it would keep serving them.
         let knows = status.applied >= must_know;
-        if !fits || !knows || self.failing.get(&shard.id) == Some(&shard.epoch) {
+        if !fits || !knows || self.failing.get(&node_group.id) == Some(&node_group.epoch) {
             return false;
         }
         if evidence.is_deaf(timing) {
             return false; // its last lease runs out, and another node can take over
         }
-        if !evidence.has_data_of(shard) && !self.may_begin_anew(state, shard, evidence.kept, now, timing) {
+        if !evidence.has_data_of(node_group)
+            && !self.may_start_afresh(state, node_group, evidence.kept, now, timing)
+        {
             return false;
         }
         if let Some(evidence) = self.evidence.get_mut(&node.raft_id) {
@@ -179,10 +188,10 @@ impl Leadership {
     /// Returns `true` if a restarted primary is the node group's best option: no in-sync replica can take over, and
     /// none that may have more data can come back. A primary that `kept` its data does not wait for unresponsive
     /// replicas.
-    fn may_begin_anew(
+    fn may_start_afresh(
         &self,
         state: &ClusterState,
-        shard: &Shard,
+        node_group: &NodeGroup,
         kept: bool,
         now: u64,
         timing: &Timing,
@@ -198,13 +207,14 @@ impl Leadership {
                 Some(_) | None => kept && self.presumed_dead(raft_id, now, timing),
             }
         };
-        shard.in_sync.iter().all(has_less) && self.choose(state, shard, !kept, now, timing).is_none()
+        node_group.in_sync.iter().all(has_less)
+            && self.choose(state, node_group, !kept, now, timing).is_none()
     }
 
     /// Returns `true` if the primary holds the node group's data in incarnation `life`.
-    pub(crate) fn has_data_in(&self, shard: &Shard, primary: RaftId, life: u64) -> bool {
+    pub(crate) fn has_data_in(&self, node_group: &NodeGroup, primary: RaftId, life: u64) -> bool {
         let evidence = self.evidence.get(&primary);
-        evidence.is_some_and(|e| e.boot == life && e.has_data_of(shard))
+        evidence.is_some_and(|e| e.boot == life && e.has_data_of(node_group))
     }
 
     /// Returns the incarnation in which the node may be promoted, or 0 if it may not. This is the incarnation that the
@@ -327,13 +337,16 @@ impl Leadership {
     /// Returns the replicas that hold their node group's data: synchronized replicas, and in-sync replicas that
     /// reloaded the data from their files. For a replica that has not reported in this term, the in-sync set decides.
     fn readable(&self, state: &ClusterState) -> Vec<RaftId> {
-        let shards = state.shards.values();
-        let replicas = shards.flat_map(|shard| shard.replicas.iter().map(move |id| (shard, id)));
-        let readable = replicas.filter_map(|(shard, id)| {
+        let node_groups = state.node_groups.values();
+        let replicas =
+            node_groups.flat_map(|node_group| node_group.replicas.iter().map(move |id| (node_group, id)));
+        let readable = replicas.filter_map(|(node_group, id)| {
             let raft_id = state.nodes.get(id)?.raft_id;
-            let in_sync = shard.in_sync.contains(id);
+            let in_sync = node_group.in_sync.contains(id);
             let has_data = match self.evidence.get(&raft_id) {
-                Some(replica) => (replica.ready && replica.epoch == shard.epoch) || (replica.kept && in_sync),
+                Some(replica) => {
+                    (replica.ready && replica.epoch == node_group.epoch) || (replica.kept && in_sync)
+                }
                 None => in_sync,
             };
             has_data.then_some(raft_id)
@@ -345,33 +358,36 @@ impl Leadership {
     ///
     /// A failover is due when a primary is dead, has lost its in-memory data, or reports that it cannot serve. Its
     /// lease must also have expired, and an in-sync replica must be alive.
-    pub(crate) fn failovers(&mut self, state: &ClusterState, now: u64, timing: &Timing) -> Vec<Entry> {
+    pub(crate) fn failovers(&mut self, state: &ClusterState, now: u64, timing: &Timing) -> Vec<ClusterEntry> {
         let mut entries = Vec::new();
-        for shard in state.shards.values() {
-            let due = match state.nodes.get(&shard.primary) {
+        for node_group in state.node_groups.values() {
+            let due = match state.nodes.get(&node_group.primary) {
                 Some(primary) => {
                     let evidence = self.evidence.get(&primary.raft_id);
-                    let restarted = evidence.is_some_and(|e| !e.has_data_of(shard));
+                    let restarted = evidence.is_some_and(|e| !e.has_data_of(node_group));
                     let unfit = evidence.is_some_and(|e| !e.ready);
                     (restarted || unfit || self.presumed_dead(primary.raft_id, now, timing))
                         && self.lease_over(primary.raft_id, now, timing)
                 }
                 None => false,
             };
-            if !due || self.failing.get(&shard.id) == Some(&shard.epoch) {
+            if !due || self.failing.get(&node_group.id) == Some(&node_group.epoch) {
                 continue;
             }
-            let primary = state.nodes.get(&shard.primary).map_or(0, |node| node.raft_id);
+            let primary = state
+                .nodes
+                .get(&node_group.primary)
+                .map_or(0, |node| node.raft_id);
             let is_empty = self
                 .evidence
                 .get(&primary)
-                .is_some_and(|e| self.alive(primary, now, timing) && !e.has_data_of(shard) && !e.kept);
-            if let Some((to, life)) = self.choose(state, shard, is_empty, now, timing) {
-                self.failing.insert(shard.id, shard.epoch);
-                entries.push(Entry::Failover {
+                .is_some_and(|e| self.alive(primary, now, timing) && !e.has_data_of(node_group) && !e.kept);
+            if let Some((to, life)) = self.choose(state, node_group, is_empty, now, timing) {
+                self.failing.insert(node_group.id, node_group.epoch);
+                entries.push(ClusterEntry::Failover {
                     fence: Fence {
-                        shard: shard.id,
-                        epoch: shard.epoch,
+                        node_group: node_group.id,
+                        epoch: node_group.epoch,
                     },
                     to,
                     kind: FailoverKind::Automatic,
@@ -407,8 +423,8 @@ impl Leadership {
     }
 
     /// Records that a proposed failover did not make it into the log.
-    pub(crate) fn failover_failed(&mut self, shard: ShardId) {
-        self.failing.remove(&shard);
+    pub(crate) fn failover_failed(&mut self, node_group: NodeGroupId) {
+        self.failing.remove(&node_group);
     }
 
     /// Returns the best in-sync replica and its incarnation. Candidates must be alive, have complete data, and be
@@ -417,12 +433,12 @@ impl Leadership {
     fn choose(
         &self,
         state: &ClusterState,
-        shard: &Shard,
+        node_group: &NodeGroup,
         is_empty: bool,
         now: u64,
         timing: &Timing,
     ) -> Option<(NodeId, u64)> {
-        let in_sync = shard.in_sync.iter().copied();
+        let in_sync = node_group.in_sync.iter().copied();
         in_sync
             .filter_map(|id| {
                 let raft_id = state.nodes.get(&id)?.raft_id;

@@ -8,19 +8,19 @@ use raft::eraftpb::ConfChangeV2;
 use raft::{ProgressState, SnapshotStatus};
 
 use super::proposals::life_of;
-use super::pump::member_changes;
+use super::ready::member_changes;
 use super::voters::{self, Health};
-use super::{Engine, codec, proto, timing};
+use super::{ConsensusEngine, codec, proto, timing};
 use crate::ids::{NodeId, RaftId};
 use crate::proto::envelope::Payload;
-use crate::state::{Entry, Node};
+use crate::state::{ClusterEntry, Node};
 
 /// Maximum number of queued membership changes.
 const MAX_WAITING: usize = 256;
 /// Maximum number of entries by which a node may lag and still be fit to vote.
 const MAX_VOTER_LAG_ENTRIES: u64 = 200;
 
-impl Engine {
+impl ConsensusEngine {
     /// Returns `true` if this node is the leader and has applied everything that previous leaders committed.
     pub(super) fn established(&self) -> bool {
         self.leadership
@@ -41,31 +41,31 @@ impl Engine {
     }
 
     /// Transfers leadership if this leader cannot write its log, because it then cannot apply what the others commit.
-    pub(super) fn hand_over_if_stuck(&mut self) {
+    pub(super) fn step_down_if_stuck(&mut self) {
         if self.leadership.is_none()
             || !self.ticks.is_multiple_of(timing::ELECTION_TICKS as u64)
             || !self.stuck(self.timing.stuck_ms)
         {
             return;
         }
-        self.hand_over_leadership();
+        self.transfer_leadership();
     }
 
     /// Transfers leadership before shutdown. If another node is taking over this node's slots, first waits until that
     /// node has been told it may serve them.
-    pub(super) fn resign(&mut self) {
-        let shard = self.state.shard_of(self.meta.node);
-        let primary = shard.and_then(|shard| self.state.nodes.get(&shard.primary));
+    pub(super) fn step_down(&mut self) {
+        let node_group = self.state.node_group_of(self.meta.node);
+        let primary = node_group.and_then(|node_group| self.state.nodes.get(&node_group.primary));
         let (Some(leadership), Some(primary)) = (&self.leadership, primary) else {
             return;
         };
         let is_served = leadership.may_serve(primary.raft_id, self.clock.patient, &self.timing);
         if primary.id == self.meta.node || is_served {
-            self.hand_over_leadership();
+            self.transfer_leadership();
         }
     }
 
-    fn hand_over_leadership(&mut self) {
+    fn transfer_leadership(&mut self) {
         let me = self.meta.node;
         let fit = self.state.voters().filter(|node| node.id != me);
         let fit = fit.filter(|node| self.health_of(node.id) == Health::Fit);
@@ -171,7 +171,7 @@ impl Engine {
             sent: status.sent,
             boot: status.boot,
             serve,
-            shard_epoch: status.shard_epoch,
+            node_group_epoch: status.node_group_epoch,
             lease_ms: self.timing.lease_ms,
             safe_index,
             health: leadership.health,
@@ -216,7 +216,7 @@ impl Engine {
     fn serving_granted_to_self(&mut self, grant: &proto::Grant) {
         if grant.serve {
             self.serving
-                .granted(grant.sent + grant.lease_ms, grant.shard_epoch);
+                .granted(grant.sent + grant.lease_ms, grant.node_group_epoch);
         }
         self.view_stale |= self.serving.safe_up_to(grant.safe_index);
     }
@@ -263,7 +263,7 @@ impl Engine {
 
     fn propose_voters(&mut self, voters: Vec<NodeId>) {
         let number = self.proposals.number();
-        let entry = Entry::SetVoters { voters };
+        let entry = ClusterEntry::SetVoters { voters };
         let proposal = proto::Proposal {
             origin: self.meta.raft_id,
             number,
@@ -307,21 +307,21 @@ impl Engine {
     /// Amends an entry using information that only the leader has. Sets the incarnation of the replica being promoted,
     /// and strips in-sync changes proposed by a primary that has lost its data. Returns `true` if the entry was
     /// changed.
-    fn judge(&self, entry: &mut Entry, origin: RaftId, number: u64) -> bool {
+    fn judge(&self, entry: &mut ClusterEntry, origin: RaftId, number: u64) -> bool {
         let Some(leadership) = &self.leadership else {
             return false;
         };
         match entry {
-            Entry::Failover { to, kind, life, .. } => {
+            ClusterEntry::Failover { to, kind, life, .. } => {
                 let node = self.state.nodes.get(to);
                 *life = node.map_or(0, |node| leadership.life_to_promote(node.raft_id, *kind, *life));
                 true
             }
-            Entry::InSync { fence, add, remove } => {
-                let shard = self.state.shards.get(&fence.shard);
-                let primary = shard.and_then(|shard| self.state.nodes.get(&shard.primary));
-                let knows = shard.zip(primary).is_some_and(|(shard, primary)| {
-                    primary.raft_id == origin && leadership.has_data_in(shard, origin, life_of(number))
+            ClusterEntry::InSync { fence, add, remove } => {
+                let node_group = self.state.node_groups.get(&fence.node_group);
+                let primary = node_group.and_then(|node_group| self.state.nodes.get(&node_group.primary));
+                let knows = node_group.zip(primary).is_some_and(|(node_group, primary)| {
+                    primary.raft_id == origin && leadership.has_data_in(node_group, origin, life_of(number))
                 });
                 if !knows {
                     // Keep the emptied entry so that the proposal still gets an answer.
@@ -346,7 +346,7 @@ impl Engine {
             && self.established()
             && let Some((proposal, entry)) = self.waiting.front().cloned()
         {
-            let leaving = if let Entry::NodeLeave { node } = &entry {
+            let leaving = if let ClusterEntry::NodeLeave { node } = &entry {
                 self.state
                     .nodes
                     .get(node)
@@ -366,7 +366,8 @@ impl Engine {
             }
             self.waiting.pop_front();
             let change = member_changes(&self.state, &entry);
-            let demoted = matches!(&entry, Entry::SetVoters { voters } if !voters.contains(&self.meta.node));
+            let demoted =
+                matches!(&entry, ClusterEntry::SetVoters { voters } if !voters.contains(&self.meta.node));
             if demoted {
                 continue;
             }

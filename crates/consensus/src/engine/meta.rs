@@ -1,15 +1,15 @@
 //! Node metadata stored alongside the log, and its encoding. Must not know: when it is written.
 
 use super::io::Persist;
-use super::joining::Wanted;
-use super::{Engine, wire};
+use super::joining::JoinTarget;
+use super::{ConsensusEngine, wire};
 use crate::codec::{self, Malformed};
-use crate::ids::{ClusterId, NodeId, RaftId, ShardId};
+use crate::ids::{ClusterId, NodeGroupId, NodeId, RaftId};
 use crate::proto;
 
 /// Node metadata stored alongside the log.
 #[derive(Clone, Debug)]
-pub(super) struct Meta {
+pub(super) struct NodeMetadata {
     pub(super) node: NodeId,
     pub(super) cluster: ClusterId,
     pub(super) raft_id: RaftId,
@@ -17,16 +17,16 @@ pub(super) struct Meta {
     pub(super) boot: u64,
     pub(super) created_ms: u64,
     /// ID of the node's first node group in this cluster.
-    pub(super) shard: ShardId,
+    pub(super) node_group: NodeGroupId,
     /// This node's pending request to join another cluster.
-    pub(super) joining: Option<Wanted>,
+    pub(super) joining: Option<JoinTarget>,
     /// The log index at which this node became a member.
     pub(super) floor: u64,
     /// Time for which a leader's leases may remain valid after its last message, in milliseconds. See `fence`.
     pub(super) fence_ms: u64,
 }
 
-impl Engine {
+impl ConsensusEngine {
     pub(super) fn persist_meta(&mut self, reset: bool) {
         let log = self.raft.store();
         let (snapshot, hard_state) = if reset {
@@ -59,7 +59,7 @@ impl Engine {
             raft_id: meta.raft_id,
             boot: meta.boot,
             created_ms: meta.created_ms,
-            shard: meta.shard.to_string(),
+            node_group: meta.node_group.to_string(),
             joining_as: wanted.map_or(0, |wanted| wanted.raft_id),
             joining_at: wanted
                 .iter()
@@ -85,9 +85,9 @@ impl Engine {
     }
 }
 
-pub(super) fn decode_meta(meta: &proto::NodeMeta) -> Result<Meta, Malformed> {
+pub(super) fn decode_meta(meta: &proto::NodeMeta) -> Result<NodeMetadata, Malformed> {
     let doors = meta.joining_at.iter().map(|at| codec::decode_endpoint(Some(at)));
-    let joining = Wanted {
+    let joining = JoinTarget {
         raft_id: meta.joining_as,
         cluster: match meta.joining_cluster.as_str() {
             "" => None,
@@ -104,13 +104,13 @@ pub(super) fn decode_meta(meta: &proto::NodeMeta) -> Result<Meta, Malformed> {
     if meta.raft_id == 0 {
         return Err(Malformed("raft id"));
     }
-    Ok(Meta {
+    Ok(NodeMetadata {
         node: codec::node_id(&meta.node)?,
         cluster: codec::cluster_id(&meta.cluster)?,
         raft_id: meta.raft_id,
         boot: meta.boot,
         created_ms: meta.created_ms,
-        shard: codec::shard_id(&meta.shard)?,
+        node_group: codec::node_group_id(&meta.node_group)?,
         joining: is_joining.then_some(joining),
         floor: meta.floor,
         fence_ms: meta.fence_ms,

@@ -1,11 +1,11 @@
-//! The control plane engine: Raft, leases, failover and membership. It takes an [`Input`] and the current time, and
-//! returns the actions to perform as an [`Output`]. It does no I/O and never blocks, so tests can run whole clusters in
+//! The control plane engine: Raft, leases, failover and membership. It takes a [`ConsensusInput`] and the current time, and
+//! returns the actions to perform as a [`ConsensusOutput`]. It does no I/O and never blocks, so tests can run whole clusters in
 //! one thread with a simulated clock and network.
 //!
 //! ```text
 //! io.rs          inputs and outputs                       timing.rs      timeouts and clocks
 //! mod.rs         the engine and input dispatch            log.rs wire.rs Raft's log and messages
-//! pump.rs        persists, sends, applies Raft's output   serving.rs     may this node serve its slots?
+//! ready.rs       persists, sends, applies Raft's output   serving.rs     may this node serve its slots?
 //! bus.rs         messages to and from other nodes         leadership.rs  liveness and failover decisions
 //! leading.rs     the leader's duties                      voters.rs      voter selection
 //! proposals.rs   pending proposals                        joining.rs     meeting and joining
@@ -25,7 +25,7 @@ mod leading;
 mod log;
 mod meta;
 mod proposals;
-mod pump;
+mod ready;
 mod recovery;
 mod relay;
 mod serving;
@@ -41,28 +41,28 @@ use raft::eraftpb::Message;
 use raft::{RawNode, StateRole};
 
 pub use io::{
-    Address, Config, Event, Founding, Input, Outgoing, Output, Persist, ProposeError, Report, Restored,
-    Seeds, Status, Token,
+    BusAddress, ConsensusConfig, ConsensusEvent, ConsensusInput, ConsensusOutput, ConsensusStatus,
+    DataPlaneReport, Founding, Outgoing, Persist, ProposeError, Restored, Seeds, Token,
 };
 pub use joining::NO_ANSWER;
-pub use recovery::{Kept, describe, recover_alone};
+pub use recovery::{StoredStateSummary, describe, recover_alone};
 pub use timing::{MIN_FAILOVER_MS, Timing};
 
 use crate::codec::{self, Malformed};
 use crate::ids::{ClusterId, NodeId, RaftId};
 use crate::proto;
-use crate::state::{ClusterState, Endpoint, Entry, View};
+use crate::state::{ClusterEntry, ClusterState, Endpoint, View};
 
-use fence::Fence;
+use fence::LeaseFence;
 use joining::Joining;
 use leadership::Leadership;
 use log::Log;
-use meta::{Meta, decode_meta};
+use meta::{NodeMetadata, decode_meta};
 use proposals::Proposals;
 use relay::Relays;
 use serving::Serving;
 use start::{decode_snapshot_state, founded, members_of, raft_node, restore};
-use timing::Clock;
+use timing::ConsensusClock;
 
 /// This node's most recent contact with a leader.
 #[derive(Clone, Copy, Debug, Default)]
@@ -82,11 +82,11 @@ struct Awaiting {
 }
 
 /// One node's control plane.
-pub struct Engine {
-    config: Config,
+pub struct ConsensusEngine {
+    config: ConsensusConfig,
     timing: Timing,
-    clock: Clock,
-    meta: Meta,
+    clock: ConsensusClock,
+    meta: NodeMetadata,
     state: Arc<ClusterState>,
     /// Node IDs by Raft member ID.
     members: BTreeMap<RaftId, NodeId>,
@@ -94,7 +94,7 @@ pub struct Engine {
     elections: u64,
     ticks: u64,
     contact: Contact,
-    fence: Fence,
+    fence: LeaseFence,
     /// For each voter that voted for this node: the term, and how long leases known to that voter may remain valid.
     fences: BTreeMap<RaftId, (u64, u64)>,
     /// The leader according to another node.
@@ -104,12 +104,12 @@ pub struct Engine {
     agreed: u64,
     leadership: Option<Leadership>,
     serving: Serving,
-    report: Report,
+    report: DataPlaneReport,
     /// True if this node still has the data from its previous run. `None` while its files are loading.
     kept: Option<bool>,
     proposals: Proposals,
     joining: Option<Joining>,
-    meeting: BTreeMap<Address, joining::Meeting>,
+    meeting: BTreeMap<BusAddress, joining::MeetTarget>,
     founder: bool,
     /// The address from which each member's latest message came.
     learned: BTreeMap<RaftId, Endpoint>,
@@ -119,7 +119,7 @@ pub struct Engine {
     named: BTreeMap<RaftId, Endpoint>,
     awaiting: VecDeque<Awaiting>,
     /// Membership changes waiting for the previous one to finish.
-    waiting: VecDeque<(proto::Proposal, Entry)>,
+    waiting: VecDeque<(proto::Proposal, ClusterEntry)>,
     persist_number: u64,
     persisted_number: u64,
     /// True if the commit index on disk is out of date.
@@ -142,36 +142,36 @@ pub struct Engine {
     status_due: bool,
     lease_told: u64,
     leader_told: Option<NodeId>,
-    out: Output,
+    out: ConsensusOutput,
 }
 
-impl Engine {
+impl ConsensusEngine {
     /// Creates an engine from the state on disk. `founding` supplies the IDs on a node's first start. The caller must
     /// handle the returned output like that of any step.
     ///
     /// # Errors
     /// Returns an error if the stored state cannot be decoded.
     pub fn start(
-        config: Config,
+        config: ConsensusConfig,
         restored: Restored,
         founding: Founding,
         now_ms: u64,
-    ) -> Result<(Self, Output), Malformed> {
+    ) -> Result<(Self, ConsensusOutput), Malformed> {
         let timing = Timing::new(config.failover_ms);
-        let clock = Clock::new(now_ms);
+        let clock = ConsensusClock::new(now_ms);
         let fresh = restored.meta.is_none();
         let meta = match &restored.meta {
-            Some(meta) => Meta {
+            Some(meta) => NodeMetadata {
                 boot: meta.boot + 1,
                 ..decode_meta(meta)?
             },
-            None => Meta {
+            None => NodeMetadata {
                 node: founding.node,
                 cluster: ClusterId::from_bytes(random_bytes(config.random, 1)),
                 raft_id: random_id(config.random, 2),
                 boot: 1,
                 created_ms: founding.created_ms,
-                shard: founding.shard,
+                node_group: founding.node_group,
                 joining: None,
                 floor: 0,
                 fence_ms: 0,
@@ -201,13 +201,13 @@ impl Engine {
             elections: 0,
             ticks: 0,
             contact: Contact::default(),
-            fence: Fence::default(),
+            fence: LeaseFence::default(),
             fences: BTreeMap::new(),
             hint: None,
             relays: Relays::default(),
             agreed: 0,
             leadership: None,
-            report: Report {
+            report: DataPlaneReport {
                 offset: 0,
                 ready: false,
                 priority: 100,
@@ -236,7 +236,7 @@ impl Engine {
             status_due: true,
             lease_told: 0,
             leader_told: None,
-            out: Output::default(),
+            out: ConsensusOutput::default(),
             config,
         };
         engine.begin_fence();
@@ -259,32 +259,32 @@ impl Engine {
     }
 
     /// Processes one input. `now_ms` is the monotonic time in milliseconds.
-    pub fn step(&mut self, now_ms: u64, input: Input) -> Output {
+    pub fn step(&mut self, now_ms: u64, input: ConsensusInput) -> ConsensusOutput {
         if self.halted {
-            return Output::default();
+            return ConsensusOutput::default();
         }
         self.clock
-            .advance(now_ms, matches!(input, Input::Tick), &self.timing);
+            .advance(now_ms, matches!(input, ConsensusInput::Tick), &self.timing);
         match input {
-            Input::Tick => self.tick(),
-            Input::Message(envelope) => self.receive(*envelope),
-            Input::Propose { token, entry } => self.propose(token, entry),
-            Input::Persisted(number) => {
+            ConsensusInput::Tick => self.tick(),
+            ConsensusInput::Message(envelope) => self.receive(*envelope),
+            ConsensusInput::Propose { token, entry } => self.propose(token, entry),
+            ConsensusInput::Persisted(number) => {
                 self.persisted(number);
                 self.request_join_if_due();
             }
-            Input::Report(report) => {
+            ConsensusInput::Report(report) => {
                 self.status_due |= report.ready != self.report.ready;
                 self.report = report;
             }
-            Input::Loaded { kept } => (self.kept, self.status_due) = (Some(kept), true),
-            Input::Meet(address) => self.meet(address),
-            Input::Seeds(seeds) => self.config.seeds = seeds,
-            Input::Reset { node, shard } => self.reset_alone(node, shard),
-            Input::Endpoint(endpoint) => self.config.endpoint = endpoint,
-            Input::HandOver { epoch, offset } => self.ask_to_give_way(epoch, offset),
-            Input::Offer { to } => self.offer(to),
-            Input::Resign => self.resign(),
+            ConsensusInput::Loaded { kept } => (self.kept, self.status_due) = (Some(kept), true),
+            ConsensusInput::Meet(address) => self.meet(address),
+            ConsensusInput::Seeds(seeds) => self.config.seeds = seeds,
+            ConsensusInput::Reset { node, node_group } => self.reset_alone(node, node_group),
+            ConsensusInput::Endpoint(endpoint) => self.config.endpoint = endpoint,
+            ConsensusInput::ManualFailover { epoch, offset } => self.request_failover(epoch, offset),
+            ConsensusInput::Offer { to } => self.offer(to),
+            ConsensusInput::StepDown => self.step_down(),
         }
         self.pump();
         if self.proposals.have_room() {
@@ -307,7 +307,7 @@ impl Engine {
             self.status_due = true;
         }
         self.pump();
-        self.hand_over_if_stuck();
+        self.step_down_if_stuck();
         self.lead();
         self.tick_proposals();
         self.tick_joining();
@@ -335,12 +335,12 @@ impl Engine {
         if known != endpoint && self.joining.is_none() {
             let node = self.meta.node;
             self.proposals
-                .add(None, Entry::NodeInfo { node, endpoint }, self.ticks);
+                .add(None, ClusterEntry::NodeInfo { node, endpoint }, self.ticks);
         }
     }
 
     /// Collects the output at the end of a step.
-    fn finish(&mut self) -> Output {
+    fn finish(&mut self) -> ConsensusOutput {
         if self.status_due {
             self.status_due = false;
             self.send_status();
@@ -367,7 +367,7 @@ impl Engine {
         let leader = self.leader();
         if leader != self.leader_told {
             self.leader_told = leader;
-            self.out.events.push(Event::Leader(leader));
+            self.out.events.push(ConsensusEvent::Leader(leader));
         }
         std::mem::take(&mut self.out)
     }
@@ -402,7 +402,7 @@ impl Engine {
         let mine = self
             .state
             .owner(slot)
-            .is_some_and(|shard| shard.primary == self.meta.node);
+            .is_some_and(|node_group| node_group.primary == self.meta.node);
         mine && self.lease_holds(now_ms) && !self.serving.holds(slot)
     }
 
@@ -455,9 +455,9 @@ impl Engine {
     }
 
     /// Returns the control plane's status.
-    pub fn status(&self) -> Status {
+    pub fn status(&self) -> ConsensusStatus {
         let raft = &self.raft.raft;
-        Status {
+        ConsensusStatus {
             role: match raft.state {
                 StateRole::Leader => "leader",
                 StateRole::Follower if raft.promotable() => "follower",
@@ -480,7 +480,7 @@ impl Engine {
 
     fn refuse(&mut self, why: Malformed) {
         self.refused += 1;
-        self.out.events.push(Event::Refused(why));
+        self.out.events.push(ConsensusEvent::Refused(why));
     }
 
     fn write(&mut self, mut persist: Persist) -> u64 {

@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use super::{Engine, Event, Output, ProposeError, Token};
+use super::{ConsensusEngine, ConsensusEvent, ConsensusOutput, ProposeError, Token};
 use crate::codec;
 use crate::ids::RaftId;
 use crate::proto::{self, envelope::Payload};
-use crate::state::{Applied, ClusterState, Entry, FailoverKind, Rejected};
+use crate::state::{Applied, ClusterEntry, ClusterState, FailoverKind, Rejected};
 
 /// Maximum number of pending proposals.
 const MAX_PENDING: usize = 4096;
@@ -18,7 +18,7 @@ const RESEND_TICKS: u64 = 8;
 
 /// The recipient of a proposal's answer.
 #[derive(Clone, Debug)]
-pub(super) enum Purpose {
+pub(super) enum ProposalOrigin {
     Local(Token),
     Internal,
     /// A joining node, identified by its future Raft ID.
@@ -26,9 +26,9 @@ pub(super) enum Purpose {
 }
 
 #[derive(Debug)]
-pub(super) struct Pending {
-    pub entry: Entry,
-    pub purpose: Purpose,
+pub(super) struct PendingProposal {
+    pub entry: ClusterEntry,
+    pub purpose: ProposalOrigin,
     born: u64,
     sent: Option<u64>,
 }
@@ -36,7 +36,7 @@ pub(super) struct Pending {
 #[derive(Debug)]
 pub(super) struct Proposals {
     next: u64,
-    pending: BTreeMap<u64, Pending>,
+    pending: BTreeMap<u64, PendingProposal>,
 }
 
 /// Extracts the proposer's incarnation (start count) from a proposal number.
@@ -64,18 +64,22 @@ impl Proposals {
     }
 
     /// Queues a proposal from the local node or from the engine itself. Returns `false` if the queue is full.
-    pub(super) fn add(&mut self, token: Option<Token>, entry: Entry, tick: u64) -> bool {
-        self.add_for(token.map_or(Purpose::Internal, Purpose::Local), entry, tick)
+    pub(super) fn add(&mut self, token: Option<Token>, entry: ClusterEntry, tick: u64) -> bool {
+        self.add_for(
+            token.map_or(ProposalOrigin::Internal, ProposalOrigin::Local),
+            entry,
+            tick,
+        )
     }
 
-    pub(super) fn add_for(&mut self, purpose: Purpose, entry: Entry, tick: u64) -> bool {
+    pub(super) fn add_for(&mut self, purpose: ProposalOrigin, entry: ClusterEntry, tick: u64) -> bool {
         if self.pending.len() >= MAX_PENDING {
             return false;
         }
         let number = self.number();
         self.pending.insert(
             number,
-            Pending {
+            PendingProposal {
                 entry,
                 purpose,
                 born: tick,
@@ -86,19 +90,19 @@ impl Proposals {
     }
 
     /// Returns `true` if an identical entry is already pending.
-    pub(super) fn holds(&self, entry: &Entry) -> bool {
+    pub(super) fn holds(&self, entry: &ClusterEntry) -> bool {
         self.pending.values().any(|pending| pending.entry == *entry)
     }
 
     pub(super) fn joins(&self, raft_id: RaftId) -> bool {
         self.pending
             .values()
-            .any(|pending| matches!(&pending.entry, Entry::NodeJoin(newcomer) if newcomer.raft_id == raft_id))
+            .any(|pending| matches!(&pending.entry, ClusterEntry::NodeJoin(newcomer) if newcomer.raft_id == raft_id))
     }
 
     /// Resolves the pending proposals covered by a newly installed snapshot. They were applied, but their results are
     /// unknown.
-    pub(super) fn skipped(&mut self, state: &ClusterState, me: RaftId, out: &mut Output) {
+    pub(super) fn skipped(&mut self, state: &ClusterState, me: RaftId, out: &mut ConsensusOutput) {
         let Some(window) = state.windows.get(&me).copied() else {
             return;
         };
@@ -109,12 +113,12 @@ impl Proposals {
             .filter(|number| window.has(*number))
             .collect();
         for number in gone {
-            if let Some(Pending {
-                purpose: Purpose::Local(token),
+            if let Some(PendingProposal {
+                purpose: ProposalOrigin::Local(token),
                 ..
             }) = self.pending.remove(&number)
             {
-                out.events.push(Event::Answer {
+                out.events.push(ConsensusEvent::Answer {
                     token,
                     result: Err(ProposeError::Unknown),
                 });
@@ -125,10 +129,10 @@ impl Proposals {
     /// Drops pending automatic failovers when this node loses leadership. The next leader decides from its own
     /// evidence.
     pub(super) fn drop_failovers(&mut self) {
-        let is_automatic = |entry: &Entry| {
+        let is_automatic = |entry: &ClusterEntry| {
             matches!(
                 entry,
-                Entry::Failover {
+                ClusterEntry::Failover {
                     kind: FailoverKind::Automatic,
                     ..
                 }
@@ -138,10 +142,10 @@ impl Proposals {
     }
 
     /// Drops all pending proposals and reports their outcome as unknown.
-    pub(super) fn abandon(&mut self, out: &mut Output) {
+    pub(super) fn abandon(&mut self, out: &mut ConsensusOutput) {
         for pending in std::mem::take(&mut self.pending).into_values() {
-            if let Purpose::Local(token) = pending.purpose {
-                out.events.push(Event::Answer {
+            if let ProposalOrigin::Local(token) = pending.purpose {
+                out.events.push(ConsensusEvent::Answer {
                     token,
                     result: Err(ProposeError::Unknown),
                 });
@@ -156,7 +160,7 @@ impl Proposals {
         window.any(|(_, pending)| pending.sent.is_none())
     }
 
-    fn due(&mut self, tick: u64) -> Vec<(u64, Entry)> {
+    fn due(&mut self, tick: u64) -> Vec<(u64, ClusterEntry)> {
         let first = self.pending.keys().next().copied().unwrap_or(0);
         let mut due = Vec::new();
         for (number, pending) in self.pending.range_mut(first..first + MAX_IN_FLIGHT) {
@@ -168,7 +172,7 @@ impl Proposals {
         due
     }
 
-    fn expired(&mut self, before: u64) -> Vec<Pending> {
+    fn expired(&mut self, before: u64) -> Vec<PendingProposal> {
         let old: Vec<u64> = self
             .pending
             .iter()
@@ -181,10 +185,10 @@ impl Proposals {
     }
 }
 
-impl Engine {
-    pub(super) fn propose(&mut self, token: Token, entry: Entry) {
+impl ConsensusEngine {
+    pub(super) fn propose(&mut self, token: Token, entry: ClusterEntry) {
         if !self.proposals.add(Some(token), entry, self.ticks) {
-            self.out.events.push(Event::Answer {
+            self.out.events.push(ConsensusEvent::Answer {
                 token,
                 result: Err(ProposeError::Busy),
             });
@@ -196,8 +200,8 @@ impl Engine {
         let lifetime = self.timing.proposal_ms / self.timing.tick_ms;
         for pending in self.proposals.expired(self.ticks.saturating_sub(lifetime)) {
             self.given_up(&pending.entry);
-            if let Purpose::Local(token) = pending.purpose {
-                self.out.events.push(Event::Answer {
+            if let ProposalOrigin::Local(token) = pending.purpose {
+                self.out.events.push(ConsensusEvent::Answer {
                     token,
                     result: Err(ProposeError::Unknown),
                 });
@@ -243,21 +247,21 @@ impl Engine {
             self.given_up(&pending.entry);
         }
         match pending.purpose {
-            Purpose::Local(token) => {
-                self.out.events.push(Event::Answer {
+            ProposalOrigin::Local(token) => {
+                self.out.events.push(ConsensusEvent::Answer {
                     token,
                     result: result.map_err(ProposeError::Rejected),
                 });
             }
-            Purpose::Internal => {}
-            Purpose::Join(request) => self.answer_join(&request, result),
+            ProposalOrigin::Internal => {}
+            ProposalOrigin::Join(request) => self.answer_join(&request, result),
         }
     }
 
     /// Cleans up after a proposal from this node that will not take effect.
-    pub(super) fn given_up(&mut self, entry: &Entry) {
+    pub(super) fn given_up(&mut self, entry: &ClusterEntry) {
         if let (
-            Entry::Failover {
+            ClusterEntry::Failover {
                 fence,
                 kind: FailoverKind::Automatic,
                 ..
@@ -265,7 +269,7 @@ impl Engine {
             Some(leadership),
         ) = (entry, &mut self.leadership)
         {
-            leadership.failover_failed(fence.shard);
+            leadership.failover_failed(fence.node_group);
         }
     }
 }

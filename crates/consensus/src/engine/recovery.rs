@@ -6,12 +6,12 @@ use prost::Message as _;
 use raft::eraftpb::EntryType;
 
 use super::log::Log;
-use super::pump::decode_proposal;
-use super::{Meta, Restored, decode_meta, restore, wire};
+use super::ready::decode_proposal;
+use super::{NodeMetadata, Restored, decode_meta, restore, wire};
 use crate::codec::{self, Malformed};
 use crate::ids::NodeId;
 use crate::proto;
-use crate::state::{ClusterState, Entry};
+use crate::state::{ClusterEntry, ClusterState};
 
 /// Rewrites the stored state so that this node is the only voter. All other members remain as learners and follow this
 /// node once they hear from it. Members that come back eventually become voters again.
@@ -25,7 +25,7 @@ pub fn recover_alone(restored: Restored) -> Result<Restored, Malformed> {
     state
         .apply(
             index,
-            &Entry::SetVoters {
+            &ClusterEntry::SetVoters {
                 voters: vec![meta.node],
             },
         )
@@ -62,7 +62,7 @@ pub fn recover_alone(restored: Restored) -> Result<Restored, Malformed> {
 
 /// A summary of a node's stored state, to help an operator choose the node to recover from.
 #[derive(Clone, Debug)]
-pub struct Kept {
+pub struct StoredStateSummary {
     /// The node.
     pub node: NodeId,
     /// Term of the last entry. Logs are compared by this term first, then by index.
@@ -77,11 +77,11 @@ pub struct Kept {
 ///
 /// # Errors
 /// Returns an error if the state cannot be decoded or no node has ever started from it.
-pub fn describe(restored: &Restored) -> Result<Kept, Malformed> {
+pub fn describe(restored: &Restored) -> Result<StoredStateSummary, Malformed> {
     let (meta, log, state) = replayed(restored)?;
     let last_index = log.last();
     let term = log.entry(last_index).map(|entry| entry.term);
-    Ok(Kept {
+    Ok(StoredStateSummary {
         node: meta.node,
         last_term: term.unwrap_or_else(|| log.snapshot.get_metadata().term),
         last_index,
@@ -90,7 +90,7 @@ pub fn describe(restored: &Restored) -> Result<Kept, Malformed> {
 }
 
 /// Returns the metadata, the log, and the state after applying every entry.
-fn replayed(restored: &Restored) -> Result<(Meta, Log, ClusterState), Malformed> {
+fn replayed(restored: &Restored) -> Result<(NodeMetadata, Log, ClusterState), Malformed> {
     let meta = decode_meta(
         restored
             .meta

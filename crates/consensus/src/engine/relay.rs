@@ -18,7 +18,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Engine, timing};
+use super::{ConsensusEngine, timing};
 use crate::codec::Malformed;
 use crate::ids::RaftId;
 use crate::proto::{self, envelope::Payload};
@@ -60,7 +60,7 @@ impl Relays {
     }
 }
 
-impl Engine {
+impl ConsensusEngine {
     /// Sends a message to a member directly, through the relay that its own messages use, or both. Drops the message if
     /// the address is unknown.
     pub(super) fn send(&mut self, to: RaftId, payload: Payload) {

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use crate::ids::{NodeId, RaftId};
 use crate::slots::SlotSet;
-use crate::state::{Change, ClusterState};
+use crate::state::{ClusterChange, ClusterState};
 
 /// An entry that took slots from a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,15 +76,23 @@ impl Serving {
 
     /// Records the losses and gains of an applied entry. `state` is the state after the entry. Returns `true` if the
     /// set of held slots changed.
-    pub(crate) fn note(&mut self, me: NodeId, index: u64, changes: &[Change], state: &ClusterState) -> bool {
+    pub(crate) fn note(
+        &mut self,
+        me: NodeId,
+        index: u64,
+        changes: &[ClusterChange],
+        state: &ClusterState,
+    ) -> bool {
         let mut held = false;
         for change in changes {
             match change {
-                Change::Slots { slots, from, to } => {
+                ClusterChange::Slots { slots, from, to } => {
                     let loser = from
-                        .and_then(|id| state.shards.get(&id))
-                        .map(|shard| shard.primary);
-                    let gainer = to.and_then(|id| state.shards.get(&id)).map(|shard| shard.primary);
+                        .and_then(|id| state.node_groups.get(&id))
+                        .map(|node_group| node_group.primary);
+                    let gainer = to
+                        .and_then(|id| state.node_groups.get(&id))
+                        .map(|node_group| node_group.primary);
                     if from.is_some() {
                         self.lost(index, loser, gainer, state);
                     }
@@ -92,24 +100,24 @@ impl Serving {
                         held |= self.gained(index, slots.clone());
                     }
                 }
-                Change::Promoted { shard, from, to } => {
+                ClusterChange::Promoted { node_group, from, to } => {
                     self.lost(index, Some(*from), Some(*to), state);
                     if *to == me {
-                        held |= self.gained(index, state.slots_of(*shard));
+                        held |= self.gained(index, state.slots_of(*node_group));
                     }
                 }
-                Change::Joined(_)
-                | Change::Left(..)
-                | Change::Moved(_)
-                | Change::Voters
-                | Change::Marks
-                | Change::Role(_)
-                | Change::InSync(_)
-                | Change::Migration(_)
-                | Change::Acl(_)
-                | Change::Functions
-                | Change::Setting(_)
-                | Change::Former => {}
+                ClusterChange::Joined(_)
+                | ClusterChange::Left(..)
+                | ClusterChange::Moved(_)
+                | ClusterChange::Voters
+                | ClusterChange::Marks
+                | ClusterChange::Role(_)
+                | ClusterChange::InSync(_)
+                | ClusterChange::Migration(_)
+                | ClusterChange::Acl(_)
+                | ClusterChange::Functions
+                | ClusterChange::Setting(_)
+                | ClusterChange::Former => {}
             }
         }
         held
@@ -193,8 +201,10 @@ impl Serving {
     /// Returns the time until which this node may serve as its node group's primary in `state`, or 0 if it may not
     /// serve.
     pub(crate) fn lease_until(&self, me: NodeId, state: &ClusterState) -> u64 {
-        match state.shard_of(me) {
-            Some(shard) if shard.primary == me && shard.epoch == self.lease_epoch => self.lease_until,
+        match state.node_group_of(me) {
+            Some(node_group) if node_group.primary == me && node_group.epoch == self.lease_epoch => {
+                self.lease_until
+            }
             Some(_) | None => 0,
         }
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use raft::RawNode;
 
 use super::log::Log;
-use super::{Meta, timing, wire};
+use super::{NodeMetadata, timing, wire};
 use crate::codec::{self, Malformed};
 use crate::ids::{NodeId, RaftId};
 use crate::proto;
@@ -15,12 +15,12 @@ use crate::state::{ClusterState, Endpoint, Newcomer};
 use super::io::Restored;
 
 /// Creates the log and state of a single-node cluster.
-pub(super) fn founded(meta: &Meta, endpoint: &Endpoint) -> Result<(Log, ClusterState), Malformed> {
+pub(super) fn founded(meta: &NodeMetadata, endpoint: &Endpoint) -> Result<(Log, ClusterState), Malformed> {
     let founder = Newcomer {
         id: meta.node,
         raft_id: meta.raft_id,
         endpoint: endpoint.clone(),
-        shard: meta.shard,
+        node_group: meta.node_group,
         slots: SlotSet::new(),
     };
     let state = ClusterState::founded(meta.cluster, founder).map_err(|_| Malformed("own address"))?;
@@ -42,7 +42,7 @@ pub(super) fn founded(meta: &Meta, endpoint: &Endpoint) -> Result<(Log, ClusterS
 }
 
 /// Restores the log and state from the previous run.
-pub(super) fn restore(restored: &Restored, meta: &Meta) -> Result<(Log, ClusterState), Malformed> {
+pub(super) fn restore(restored: &Restored, meta: &NodeMetadata) -> Result<(Log, ClusterState), Malformed> {
     let hard_state = restored
         .hard_state
         .as_ref()
@@ -87,7 +87,7 @@ pub(super) fn decode_snapshot_state(data: &[u8]) -> Result<ClusterState, Malform
     codec::decode_state(&message)
 }
 
-pub(super) fn raft_node(meta: &Meta, log: Log, applied: u64) -> RawNode<Log> {
+pub(super) fn raft_node(meta: &NodeMetadata, log: Log, applied: u64) -> RawNode<Log> {
     let config = raft::Config {
         id: meta.raft_id,
         election_tick: timing::ELECTION_TICKS,

@@ -68,7 +68,7 @@ impl Timing {
 /// The engine's two clocks, in milliseconds. Both track the caller's monotonic clock. When that clock jumps, each errs
 /// in the direction that is safe for its purpose.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Clock {
+pub(crate) struct ConsensusClock {
     raw: u64,
     /// A clock that never runs slower than real time, used to expire this node's own rights, such as leases. It
     /// advances on every tick, even if the caller's clock stalls or jumps back.
@@ -84,7 +84,7 @@ pub(crate) struct Clock {
 /// late.
 const MAX_PATIENT_ADVANCE_TICKS: u64 = 2;
 
-impl Clock {
+impl ConsensusClock {
     pub(crate) fn new(now_ms: u64) -> Self {
         Self {
             raw: now_ms,
@@ -124,7 +124,7 @@ mod tests {
     #[test]
     fn jumps_are_taken_to_the_safe_side() {
         let timing = Timing::new(1000);
-        let mut clock = Clock::new(1_000_000);
+        let mut clock = ConsensusClock::new(1_000_000);
         clock.advance(1_000_025, true, &timing);
         assert_eq!((clock.eager, clock.patient), (25, 25));
         clock.advance(1_090_025, true, &timing);

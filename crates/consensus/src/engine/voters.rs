@@ -27,7 +27,7 @@ pub(crate) fn choose(
 ) -> Option<Vec<NodeId>> {
     let current: BTreeSet<NodeId> = state.voters().map(|node| node.id).collect();
     let target = wanted(state, max, leaving);
-    let fate = |id: NodeId| {
+    let wait_state = |id: NodeId| {
         if leaving == Some(id) {
             Health::Lost
         } else {
@@ -36,15 +36,18 @@ pub(crate) fn choose(
     };
 
     let mut chosen = BTreeSet::from([leader]);
-    let shard = |id: &NodeId| state.nodes.get(id).map(|node| node.shard);
+    let node_group = |id: &NodeId| state.nodes.get(id).map(|node| node.node_group);
     let crowd = |chosen: &BTreeSet<NodeId>, id: &NodeId| {
-        chosen.iter().filter(|other| shard(other) == shard(id)).count()
+        chosen
+            .iter()
+            .filter(|other| node_group(other) == node_group(id))
+            .count()
     };
     // Prefer current voters that are not lost, then fit nodes from the node groups with the fewest voters. Keep lost
     // voters only to make up the number.
     let ranks: [Box<dyn Fn(NodeId) -> bool>; 3] = [
-        Box::new(|id| current.contains(&id) && fate(id) != Health::Lost),
-        Box::new(|id| fate(id) == Health::Fit),
+        Box::new(|id| current.contains(&id) && wait_state(id) != Health::Lost),
+        Box::new(|id| wait_state(id) == Health::Fit),
         Box::new(|id| current.contains(&id) && leaving != Some(id)),
     ];
     for rank in &ranks {
@@ -63,7 +66,7 @@ pub(crate) fn choose(
         let least = chosen
             .iter()
             .filter(|id| **id != leader)
-            .max_by_key(|id| (fate(**id), !current.contains(id), **id))
+            .max_by_key(|id| (wait_state(**id), !current.contains(id), **id))
             .copied();
         match least {
             Some(id) => chosen.remove(&id),
@@ -110,18 +113,18 @@ fn odd(number: usize) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::Entry;
+    use crate::state::ClusterEntry;
     use crate::state::testing::{founded, newcomer, node};
 
     fn cluster(nodes: u8, replicas: &[(u8, u8)]) -> ClusterState {
         let mut state = founded();
         for n in 2..=nodes {
             state
-                .apply(u64::from(n), &Entry::NodeJoin(newcomer(n, &[])))
+                .apply(u64::from(n), &ClusterEntry::NodeJoin(newcomer(n, &[])))
                 .unwrap();
         }
         for (replica, primary) in replicas {
-            let entry = Entry::SetReplica {
+            let entry = ClusterEntry::SetReplica {
                 node: node(*replica),
                 primary: node(*primary),
             };
@@ -132,7 +135,7 @@ mod tests {
 
     fn vote(state: &mut ClusterState, voters: &[u8]) {
         let voters = voters.iter().copied().map(node).collect();
-        state.apply(200, &Entry::SetVoters { voters }).unwrap();
+        state.apply(200, &ClusterEntry::SetVoters { voters }).unwrap();
     }
 
     fn names(numbers: &[u8]) -> Option<Vec<NodeId>> {
@@ -149,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn voters_are_spread_over_shards() {
+    fn voters_are_spread_over_node_groups() {
         let state = cluster(6, &[(2, 1), (3, 1), (5, 4)]);
         assert_eq!(
             choose(&state, node(1), 3, |_| Health::Fit, None),

@@ -17,12 +17,12 @@ use tokio_rustls::rustls::ClientConfig;
 use tonic::metadata::MetadataMap;
 use tonic::transport::{Certificate, Identity, ServerTlsConfig};
 
-use super::StartError;
+use super::RuntimeStartError;
 use super::connect::Connector;
 
 /// TLS certificates for the bus, in PEM format.
 #[derive(Clone)]
-pub struct Tls {
+pub struct BusTls {
     /// The authority that signed all nodes' certificates.
     pub authority: Vec<u8>,
     /// This node's certificate.
@@ -41,7 +41,7 @@ pub enum Security {
     /// Peers must know the shared secret.
     Secret(Vec<u8>),
     /// Peers must present a certificate from the CA, and must also know the secret if one is set.
-    Mutual(Tls, Option<Vec<u8>>),
+    Mutual(BusTls, Option<Vec<u8>>),
 }
 
 impl Security {
@@ -58,7 +58,7 @@ impl Security {
         }
     }
 
-    pub(super) fn tls(&self) -> Result<Option<(ServerTlsConfig, Connector)>, StartError> {
+    pub(super) fn tls(&self) -> Result<Option<(ServerTlsConfig, Connector)>, RuntimeStartError> {
         let Security::Mutual(tls, _) = self else {
             return Ok(None);
         };
@@ -70,7 +70,7 @@ impl Security {
             // Other text may precede the PEM header.
             let begin = b"-----BEGIN";
             if !pem.windows(begin.len()).any(|part| part == begin) {
-                return Err(StartError::Tls(format!("the {what} is no PEM text")));
+                return Err(RuntimeStartError::Tls(format!("the {what} is no PEM text")));
             }
         }
         let identity = Identity::from_pem(&tls.certificate, &tls.key);

@@ -12,17 +12,17 @@ use tonic::metadata::MetadataMap;
 use tonic::transport::{Channel, Server, ServerTlsConfig, Uri};
 use tonic::{Code, Request, Response, Status, Streaming};
 
+use super::accept;
 use super::auth::{Guard, Security, answer};
 use super::clock::monotonic_ms;
 use super::connect::Connector;
-use super::door;
-use super::driver::Command;
-use super::handle::Shared;
+use super::driver::DriverCommand;
+use super::handle::DriverShared;
 use super::notices::{chain, chain_of_status};
 use super::peers::{Peers, unix_ms};
-use super::room::Caller;
+use super::preauth::BusCaller;
 use crate::codec;
-use crate::engine::{Address, Outgoing};
+use crate::engine::{BusAddress, Outgoing};
 use crate::ids::{NodeId, RaftId};
 use crate::proto::bus_client::BusClient;
 use crate::proto::bus_server::{Bus, BusServer};
@@ -49,26 +49,26 @@ pub(super) struct Parts {
     pub listeners: Vec<TcpListener>,
     pub security: Security,
     pub tls: Option<(ServerTlsConfig, Connector)>,
-    pub inputs: mpsc::Sender<Command>,
+    pub inputs: mpsc::Sender<DriverCommand>,
     /// Queue for pub/sub messages received from other nodes.
     pub published: mpsc::Sender<Publish>,
 }
 
 /// The sending side: a queue and a task for each address.
-pub(super) struct Sender {
+pub(super) struct BusSender {
     security: Security,
     tls: Option<Connector>,
-    shared: Arc<Shared>,
+    shared: Arc<DriverShared>,
     /// The registry that tracks this sender's connections.
     peers: Arc<Peers>,
-    queues: BTreeMap<Address, mpsc::Sender<Envelope>>,
+    queues: BTreeMap<BusAddress, mpsc::Sender<Envelope>>,
 }
 
-impl Sender {
+impl BusSender {
     pub(super) fn new(
         security: Security,
         tls: Option<Connector>,
-        shared: Arc<Shared>,
+        shared: Arc<DriverShared>,
         peers: Arc<Peers>,
     ) -> Self {
         Self {
@@ -81,7 +81,7 @@ impl Sender {
     }
 
     /// Returns the send queue for an address. It holds at most [`MAX_QUEUE`] messages.
-    pub(super) fn queue(&mut self, to: &Address) -> mpsc::Sender<Envelope> {
+    pub(super) fn queue(&mut self, to: &BusAddress) -> mpsc::Sender<Envelope> {
         if self.queues.get(to).is_none_or(mpsc::Sender::is_closed) {
             self.queues.retain(|_, queue| !queue.is_closed());
         }
@@ -89,7 +89,7 @@ impl Sender {
             return queue.clone();
         }
         let (queue, messages) = mpsc::channel(MAX_QUEUE);
-        let peer = Peer {
+        let peer = PeerSender {
             address: to.clone(),
             security: self.security.clone(),
             tls: self.tls.clone(),
@@ -124,15 +124,15 @@ impl Sender {
 }
 
 /// One peer's sending task.
-struct Peer {
-    address: Address,
+struct PeerSender {
+    address: BusAddress,
     security: Security,
     tls: Option<Connector>,
-    shared: Arc<Shared>,
+    shared: Arc<DriverShared>,
     peers: Arc<Peers>,
 }
 
-impl Peer {
+impl PeerSender {
     async fn run(self, mut messages: mpsc::Receiver<Envelope>) {
         let mut back_off = BACK_OFF;
         loop {
@@ -275,13 +275,13 @@ impl Peer {
 struct Receiver {
     guard: Arc<Guard>,
     published: mpsc::Sender<Publish>,
-    inputs: mpsc::Sender<Command>,
-    shared: Arc<Shared>,
+    inputs: mpsc::Sender<DriverCommand>,
+    shared: Arc<DriverShared>,
 }
 
 /// Guard for an inbound stream. Dropping it unregisters the link, regardless of how the stream ended.
 struct Inbound {
-    shared: Arc<Shared>,
+    shared: Arc<DriverShared>,
     /// Start time of the stream, in Unix milliseconds.
     since: u64,
     node: Option<NodeId>,
@@ -306,7 +306,7 @@ impl Bus for Receiver {
     }
 
     async fn send(&self, request: Request<Streaming<Envelope>>) -> Result<Response<SendEnd>, Status> {
-        let caller = Caller::of(&request).cloned();
+        let caller = BusCaller::of(&request).cloned();
         let ip = |address: &SocketAddr| address.ip().to_canonical().to_string();
         let from = caller.as_ref().and_then(|caller| caller.from.as_ref().map(ip));
         if !self.guard.admits(request.metadata(), monotonic_ms() / 1000) {
@@ -360,7 +360,7 @@ impl Bus for Receiver {
             }
             if self
                 .inputs
-                .send(Command::Message(Box::new(envelope)))
+                .send(DriverCommand::Message(Box::new(envelope)))
                 .await
                 .is_err()
             {
@@ -398,7 +398,7 @@ fn fill_address(envelope: &mut Envelope, ip: &str) {
 }
 
 /// Starts listening. Must be called inside a tokio runtime.
-pub(super) fn start(parts: Parts, shared: Arc<Shared>) -> std::io::Result<Sender> {
+pub(super) fn start(parts: Parts, shared: Arc<DriverShared>) -> std::io::Result<BusSender> {
     let guard = Arc::new(Guard::new(parts.security.clone()));
     let (server_tls, client_tls) = match parts.tls {
         Some((server, client)) => (Some(server), Some(client)),
@@ -420,7 +420,7 @@ pub(super) fn start(parts: Parts, shared: Arc<Shared>) -> std::io::Result<Sender
         if let Some(tls) = &server_tls {
             server = server.tls_config(tls.clone()).map_err(std::io::Error::other)?;
         }
-        let guarded = door::guard(listener, server_tls.is_some(), Arc::clone(&shared));
+        let guarded = accept::guard(listener, server_tls.is_some(), Arc::clone(&shared));
         let serve = server.add_service(service).serve_with_incoming(guarded);
         tokio::spawn(async move {
             if let Err(error) = serve.await {
@@ -429,5 +429,5 @@ pub(super) fn start(parts: Parts, shared: Arc<Shared>) -> std::io::Result<Sender
         });
     }
     let peers = Arc::clone(&shared.peers);
-    Ok(Sender::new(parts.security, client_tls, shared, peers))
+    Ok(BusSender::new(parts.security, client_tls, shared, peers))
 }

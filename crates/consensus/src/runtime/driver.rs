@@ -11,45 +11,46 @@ use tokio::time::MissedTickBehavior;
 
 use super::bus;
 use super::clock::monotonic_ms;
-use super::handle::{MeetError, Shared};
+use super::handle::{DriverShared, MeetError};
 use crate::engine::{
-    Address, Engine, Event, Input, NO_ANSWER, Output, Persist, ProposeError, Report, Seeds, Token,
+    BusAddress, ConsensusEngine, ConsensusEvent, ConsensusInput, ConsensusOutput, DataPlaneReport, NO_ANSWER,
+    Persist, ProposeError, Seeds, Token,
 };
-use crate::ids::{NodeId, ShardId};
+use crate::ids::{NodeGroupId, NodeId};
 use crate::proto;
-use crate::state::{Applied, Endpoint, Entry};
+use crate::state::{Applied, ClusterEntry, Endpoint};
 
 /// A request to the driver.
-pub(super) enum Command {
+pub(super) enum DriverCommand {
     Message(Box<proto::Envelope>),
-    Propose(Entry, oneshot::Sender<Result<Applied, ProposeError>>),
-    Meet(Address, oneshot::Sender<Result<(), MeetError>>),
-    Reset(Option<NodeId>, ShardId, oneshot::Sender<()>),
-    Report(Report),
+    Propose(ClusterEntry, oneshot::Sender<Result<Applied, ProposeError>>),
+    Meet(BusAddress, oneshot::Sender<Result<(), MeetError>>),
+    Reset(Option<NodeId>, NodeGroupId, oneshot::Sender<()>),
+    Report(DataPlaneReport),
     Loaded(bool),
     Endpoint(Endpoint),
-    HandOver(u64, u64),
+    ManualFailover(u64, u64),
     Offer(NodeId),
     Seeds(Seeds),
-    Resign,
+    StepDown,
 }
 
 /// A pending CLUSTER MEET.
-pub(super) struct Meeting {
-    address: Address,
+pub(super) struct PendingMeet {
+    address: BusAddress,
     answer: oneshot::Sender<Result<(), MeetError>>,
 }
 
 pub(super) struct Driver {
-    pub engine: Engine,
-    pub observer: Box<dyn FnMut(&Event) + Send>,
-    pub shared: Arc<Shared>,
+    pub engine: ConsensusEngine,
+    pub observer: Box<dyn FnMut(&ConsensusEvent) + Send>,
+    pub shared: Arc<DriverShared>,
     pub writer: std::sync::mpsc::Sender<Persist>,
-    pub queue: mpsc::Receiver<Command>,
+    pub queue: mpsc::Receiver<DriverCommand>,
     pub written: mpsc::UnboundedReceiver<u64>,
     pub waiting: HashMap<Token, oneshot::Sender<Result<Applied, ProposeError>>>,
     pub next_token: Token,
-    pub meetings: Vec<Meeting>,
+    pub meetings: Vec<PendingMeet>,
 }
 
 /// Maximum number of pending meet requests.
@@ -59,7 +60,7 @@ const MAX_MEETINGS: usize = 1000;
 pub(super) fn run(
     mut driver: Driver,
     parts: bus::Parts,
-    first: Output,
+    first: ConsensusOutput,
     stop: oneshot::Receiver<()>,
     ready: oneshot::Sender<std::io::Result<()>>,
 ) {
@@ -86,7 +87,7 @@ pub(super) fn run(
 }
 
 impl Driver {
-    async fn work(&mut self, bus: &mut bus::Sender, mut stop: oneshot::Receiver<()>) {
+    async fn work(&mut self, bus: &mut bus::BusSender, mut stop: oneshot::Receiver<()>) {
         let mut ticks = tokio::time::interval(Duration::from_millis(self.engine.timing().tick_ms));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -99,10 +100,10 @@ impl Driver {
                         self.shared.contact_at.store(monotonic_ms(), Ordering::Relaxed);
                     }
                     *self.shared.status.lock() = status;
-                    Input::Tick
+                    ConsensusInput::Tick
                 }
                 number = self.written.recv() => match number {
-                    Some(number) => Input::Persisted(number),
+                    Some(number) => ConsensusInput::Persisted(number),
                     None => return,
                 },
                 command = self.queue.recv() => match command {
@@ -118,42 +119,42 @@ impl Driver {
     }
 
     /// Converts a command to an engine input.
-    fn input_of(&mut self, command: Command) -> Input {
+    fn input_of(&mut self, command: DriverCommand) -> ConsensusInput {
         match command {
-            Command::Message(envelope) => Input::Message(envelope),
-            Command::Propose(entry, answer) => {
+            DriverCommand::Message(envelope) => ConsensusInput::Message(envelope),
+            DriverCommand::Propose(entry, answer) => {
                 self.next_token += 1;
                 self.waiting.insert(self.next_token, answer);
-                Input::Propose {
+                ConsensusInput::Propose {
                     token: self.next_token,
                     entry,
                 }
             }
-            Command::Meet(address, answer) => {
+            DriverCommand::Meet(address, answer) => {
                 if self.meetings.len() < MAX_MEETINGS {
-                    self.meetings.push(Meeting {
+                    self.meetings.push(PendingMeet {
                         address: address.clone(),
                         answer,
                     });
                 }
-                Input::Meet(address)
+                ConsensusInput::Meet(address)
             }
-            Command::Reset(node, shard, answer) => {
+            DriverCommand::Reset(node, node_group, answer) => {
                 // The output is performed right after this reply, with no await in between.
                 let _ = answer.send(());
-                Input::Reset { node, shard }
+                ConsensusInput::Reset { node, node_group }
             }
-            Command::Report(report) => Input::Report(report),
-            Command::Loaded(kept) => Input::Loaded { kept },
-            Command::Endpoint(endpoint) => Input::Endpoint(endpoint),
-            Command::HandOver(epoch, offset) => Input::HandOver { epoch, offset },
-            Command::Offer(to) => Input::Offer { to },
-            Command::Seeds(seeds) => Input::Seeds(seeds),
-            Command::Resign => Input::Resign,
+            DriverCommand::Report(report) => ConsensusInput::Report(report),
+            DriverCommand::Loaded(kept) => ConsensusInput::Loaded { kept },
+            DriverCommand::Endpoint(endpoint) => ConsensusInput::Endpoint(endpoint),
+            DriverCommand::ManualFailover(epoch, offset) => ConsensusInput::ManualFailover { epoch, offset },
+            DriverCommand::Offer(to) => ConsensusInput::Offer { to },
+            DriverCommand::Seeds(seeds) => ConsensusInput::Seeds(seeds),
+            DriverCommand::StepDown => ConsensusInput::StepDown,
         }
     }
 
-    fn perform(&mut self, bus: &mut bus::Sender, output: Output) {
+    fn perform(&mut self, bus: &mut bus::BusSender, output: ConsensusOutput) {
         for persist in output.persist {
             // This fails only if the log thread has exited, which also stops this thread.
             let _ = self.writer.send(persist);
@@ -179,17 +180,17 @@ impl Driver {
         }
     }
 
-    fn note(&mut self, event: &Event) {
+    fn note(&mut self, event: &ConsensusEvent) {
         match event {
-            Event::Answer { token, result } => {
+            ConsensusEvent::Answer { token, result } => {
                 if let Some(answer) = self.waiting.remove(token) {
                     let _ = answer.send(result.clone());
                 }
             }
-            Event::Down(nodes) => self.note_down(nodes),
-            Event::Readable(nodes) => *self.shared.peers.readable.lock() = Some(nodes.clone()),
-            Event::Met { with } => self.met(with, Ok(())),
-            Event::JoinRefused { with, reason } => {
+            ConsensusEvent::Down(nodes) => self.note_down(nodes),
+            ConsensusEvent::Readable(nodes) => *self.shared.peers.readable.lock() = Some(nodes.clone()),
+            ConsensusEvent::Met { with } => self.met(with, Ok(())),
+            ConsensusEvent::JoinRefused { with, reason } => {
                 let mut reason = reason.clone();
                 if reason.starts_with(NO_ANSWER)
                     && let Some(why) = self.shared.peers.why_silent(with)
@@ -198,21 +199,21 @@ impl Driver {
                 }
                 let nobody_asked = !self.meetings.iter().any(|meeting| meeting.address == *with);
                 if nobody_asked && self.shared.notices.due(&format!("join {reason}")) {
-                    let Address { host, port } = with;
+                    let BusAddress { host, port } = with;
                     tracing::warn!("this node is not taken into the cluster of {host}:{port}: {reason}");
                 }
                 self.met(with, Err(MeetError::Refused(reason)));
             }
-            Event::JoinUnanswered { with } => {
+            ConsensusEvent::JoinUnanswered { with } => {
                 if self.shared.notices.due("join unanswered") {
-                    let Address { host, port } = with;
+                    let BusAddress { host, port } = with;
                     tracing::warn!(
                         "this node is joining the cluster of {host}:{port}, and no node of it answers any more: it goes on \
                          asking, unless CLUSTER RESET ends that"
                     );
                 }
             }
-            Event::Replaced => {
+            ConsensusEvent::Replaced => {
                 // This node has joined a cluster, so every pending meet request is either complete or obsolete.
                 for meeting in std::mem::take(&mut self.meetings) {
                     let _ = meeting.answer.send(Ok(()));
@@ -220,16 +221,18 @@ impl Driver {
                 self.shared.peers.down.lock().clear();
                 *self.shared.peers.readable.lock() = None;
             }
-            Event::Leader(leader) => tracing::debug!("the cluster's leader: {leader:?}"),
-            Event::Refused(why) => {
+            ConsensusEvent::Leader(leader) => tracing::debug!("the cluster's leader: {leader:?}"),
+            ConsensusEvent::Refused(why) => {
                 if self.shared.notices.due(&why.to_string()) {
                     tracing::warn!("a message on the cluster bus was refused: {why}");
                 }
             }
-            Event::Halted(why) => tracing::error!(
+            ConsensusEvent::Halted(why) => tracing::error!(
                 "the cluster's log has what this version cannot read ({why}): upgrade this node"
             ),
-            Event::Changed { .. } | Event::HandOver { .. } | Event::Offer { .. } => {}
+            ConsensusEvent::Changed { .. }
+            | ConsensusEvent::ManualFailover { .. }
+            | ConsensusEvent::Offer { .. } => {}
         }
     }
 
@@ -253,12 +256,12 @@ impl Driver {
         }
     }
 
-    fn met(&mut self, with: &Address, result: Result<(), MeetError>) {
+    fn met(&mut self, with: &BusAddress, result: Result<(), MeetError>) {
         let (these, others) = std::mem::take(&mut self.meetings)
             .into_iter()
             .partition(|meeting| meeting.address == *with);
         self.meetings = others;
-        let these: Vec<Meeting> = these;
+        let these: Vec<PendingMeet> = these;
         for meeting in these {
             let _ = meeting.answer.send(result.clone());
         }

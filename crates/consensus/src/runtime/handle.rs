@@ -8,22 +8,22 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
 use super::clock::monotonic_ms;
-use super::driver::Command;
+use super::driver::DriverCommand;
 use super::peers::Peers;
 use super::publish::Publisher;
-use crate::engine::{Address, ProposeError, Report, Seeds, Status};
-use crate::ids::{NodeId, ShardId};
-use crate::state::{Applied, Endpoint, Entry, ViewCell};
+use crate::engine::{BusAddress, ConsensusStatus, DataPlaneReport, ProposeError, Seeds};
+use crate::ids::{NodeGroupId, NodeId};
+use crate::state::{Applied, ClusterEntry, Endpoint, ViewCell};
 
 /// State that the driver shares with other threads.
-pub(super) struct Shared {
+pub(super) struct DriverShared {
     pub view: Arc<ViewCell>,
     pub lease_until: AtomicU64,
     /// Time of the last contact with a leader, on the lease clock.
     pub contact_at: AtomicU64,
     /// True if the view may lag the committed state.
     pub is_behind: AtomicBool,
-    pub status: Mutex<Status>,
+    pub status: Mutex<ConsensusStatus>,
     /// True if the last attempt to write the log failed.
     pub log_fails: AtomicBool,
     pub node: Mutex<NodeId>,
@@ -64,8 +64,8 @@ pub struct Peer {
 
 /// The server's handle to the control plane.
 pub struct ClusterHandle {
-    inputs: mpsc::Sender<Command>,
-    shared: Arc<Shared>,
+    inputs: mpsc::Sender<DriverCommand>,
+    shared: Arc<DriverShared>,
     publisher: Publisher,
     /// Stop signal. Dropping it stops the driver, which in turn stops the log thread.
     stop: Mutex<Option<oneshot::Sender<()>>>,
@@ -82,8 +82,8 @@ impl std::fmt::Debug for ClusterHandle {
 
 impl ClusterHandle {
     pub(super) fn new(
-        inputs: mpsc::Sender<Command>,
-        shared: Arc<Shared>,
+        inputs: mpsc::Sender<DriverCommand>,
+        shared: Arc<DriverShared>,
         publisher: Publisher,
         stop: oneshot::Sender<()>,
         threads: Vec<JoinHandle<()>>,
@@ -122,9 +122,14 @@ impl ClusterHandle {
     ///
     /// # Errors
     /// See [`ProposeError`]. Also returns `Unknown` if the control plane stops in the meantime.
-    pub async fn propose(&self, entry: Entry) -> Result<Applied, ProposeError> {
+    pub async fn propose(&self, entry: ClusterEntry) -> Result<Applied, ProposeError> {
         let (answer, answered) = oneshot::channel();
-        if self.inputs.send(Command::Propose(entry, answer)).await.is_err() {
+        if self
+            .inputs
+            .send(DriverCommand::Propose(entry, answer))
+            .await
+            .is_err()
+        {
             return Err(ProposeError::Busy);
         }
         answered.await.unwrap_or(Err(ProposeError::Unknown))
@@ -134,22 +139,22 @@ impl ClusterHandle {
     ///
     /// # Errors
     /// Returns an error if the meet is refused or unanswered, or if the control plane cannot accept the request.
-    pub async fn meet(&self, address: Address) -> Result<(), MeetError> {
+    pub async fn meet(&self, address: BusAddress) -> Result<(), MeetError> {
         let (answer, answered) = oneshot::channel();
         self.inputs
-            .send(Command::Meet(address, answer))
+            .send(DriverCommand::Meet(address, answer))
             .await
             .map_err(|_| MeetError::Stopped)?;
         answered.await.unwrap_or(Err(MeetError::Stopped))
     }
 
     /// Leaves the cluster and forms a single-node cluster, with a new node ID if one is given. The other nodes are not
-    /// notified, so remove this node with [`Entry::NodeLeave`] first.
-    pub async fn reset(&self, node: Option<NodeId>, shard: ShardId) {
+    /// notified, so remove this node with [`ClusterEntry::NodeLeave`] first.
+    pub async fn reset(&self, node: Option<NodeId>, node_group: NodeGroupId) {
         let (answer, answered) = oneshot::channel();
         if self
             .inputs
-            .send(Command::Reset(node, shard, answer))
+            .send(DriverCommand::Reset(node, node_group, answer))
             .await
             .is_ok()
         {
@@ -159,9 +164,9 @@ impl ClusterHandle {
 
     /// Reports the data plane's status. Call this several times per failover time, and immediately whenever the data
     /// set becomes complete or incomplete.
-    pub fn report(&self, report: Report) {
+    pub fn report(&self, report: DataPlaneReport) {
         // If this report is dropped, the next one makes up for it.
-        let _ = self.inputs.try_send(Command::Report(report));
+        let _ = self.inputs.try_send(DriverCommand::Report(report));
     }
 
     /// Reports that the node has loaded its files, and whether they `kept` the data from its previous run. A primary
@@ -170,12 +175,12 @@ impl ClusterHandle {
     pub fn loaded(&self, kept: bool) {
         // This is dropped if the queue is full. The node then gets no credit for keeping data, but others still wait
         // for it in case it did.
-        let _ = self.inputs.try_send(Command::Loaded(kept));
+        let _ = self.inputs.try_send(DriverCommand::Loaded(kept));
     }
 
     /// Updates this node's addresses.
     pub fn set_endpoint(&self, endpoint: Endpoint) {
-        let _ = self.inputs.try_send(Command::Endpoint(endpoint));
+        let _ = self.inputs.try_send(DriverCommand::Endpoint(endpoint));
     }
 
     /// Sends a pub/sub message to all other nodes, or only to this node group if `sharded`. As in Redis, the message
@@ -191,28 +196,28 @@ impl ClusterHandle {
 
     /// Asks this node's primary for a manual failover. `offset` is this node's replication offset. The request may be
     /// lost, so repeat it until the view shows the failover.
-    pub fn hand_over(&self, epoch: u64, offset: u64) {
-        let _ = self.inputs.try_send(Command::HandOver(epoch, offset));
+    pub fn manual_failover(&self, epoch: u64, offset: u64) {
+        let _ = self.inputs.try_send(DriverCommand::ManualFailover(epoch, offset));
     }
 
     /// Sets the seeds used to find a cluster if this node has none. The request may be dropped.
     pub fn seek(&self, seeds: Seeds) {
-        let _ = self.inputs.try_send(Command::Seeds(seeds));
+        let _ = self.inputs.try_send(DriverCommand::Seeds(seeds));
     }
 
     /// Asks one of this primary's replicas to take over. The request may be lost.
     pub fn offer(&self, to: NodeId) {
-        let _ = self.inputs.try_send(Command::Offer(to));
+        let _ = self.inputs.try_send(DriverCommand::Offer(to));
     }
 
     /// Transfers leadership before shutdown, if this node is the leader. Call this repeatedly until
     /// [`ClusterHandle::status`] shows the transfer.
-    pub fn resign(&self) {
-        let _ = self.inputs.try_send(Command::Resign);
+    pub fn step_down(&self) {
+        let _ = self.inputs.try_send(DriverCommand::StepDown);
     }
 
     /// Returns the status of the Raft group.
-    pub fn status(&self) -> Status {
+    pub fn status(&self) -> ConsensusStatus {
         self.shared.status.lock().clone()
     }
 

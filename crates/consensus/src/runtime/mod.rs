@@ -5,8 +5,8 @@
 //! mod.rs      options, startup               driver.rs  the engine thread
 //! handle.rs   the server's handle            writer.rs  the log thread
 //! bus.rs      connections, in and out        auth.rs    bus authentication
-//! door.rs     connection admission           notices.rs rate limiting of log messages
-//! room.rs     limits before authentication   publish.rs pub/sub between nodes
+//! accept.rs   connection admission           notices.rs rate limiting of log messages
+//! preauth.rs  limits before authentication   publish.rs pub/sub between nodes
 //! ```
 //!
 //! The server must:
@@ -15,25 +15,25 @@
 //!   incomplete. A node that does not report `ready` gets no lease and is not promoted.
 //! - Run a command as a slot's primary only if both [`crate::state::View::may_serve`] and
 //!   [`ClusterHandle::lease_holds`] return `true`. Check both under the slot's lock, before producing the reply.
-//! - Maintain the in-sync set with [`crate::state::Entry::InSync`] when it is a primary. A lagging replica must be
+//! - Maintain the in-sync set with [`crate::state::ClusterEntry::InSync`] when it is a primary. A lagging replica must be
 //!   removed before replies resume. Only in-sync replicas are promoted automatically.
-//! - Stop writes to the migrating slots on the source before [`crate::state::Entry::MigrationCommit`]. Resume them if
+//! - Stop writes to the migrating slots on the source before [`crate::state::ClusterEntry::MigrationCommit`]. Resume them if
 //!   the entry is rejected, but not while the answer is `Unknown`.
-//! - Provide an observer that re-examines the whole view on [`Event::Replaced`] and [`Event::Changed`].
+//! - Provide an observer that re-examines the whole view on [`ConsensusEvent::Replaced`] and [`ConsensusEvent::Changed`].
 //!
 //! Must not know: what is decided, or why.
 
+mod accept;
 mod auth;
 mod bus;
 mod clock;
 mod connect;
-mod door;
 mod driver;
 mod handle;
 mod notices;
 mod peers;
+mod preauth;
 mod publish;
-mod room;
 mod writer;
 
 use std::net::TcpListener;
@@ -44,19 +44,19 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
-pub use auth::{Security, Tls};
+pub use auth::{BusTls, Security};
 pub use clock::monotonic_ms;
 pub use handle::{ClusterHandle, MeetError, Peer};
 pub use publish::Published;
 
-use crate::engine::{Config, Engine, Event, Founding};
+use crate::engine::{ConsensusConfig, ConsensusEngine, ConsensusEvent, Founding};
 use crate::state::ViewCell;
 use crate::storage::{DiskStore, Store, StoreError};
 
 /// Options for starting a node's control plane.
-pub struct Options {
+pub struct RuntimeOptions {
     /// The engine's configuration.
-    pub engine: Config,
+    pub engine: ConsensusConfig,
     /// IDs to use if this is the node's first start.
     pub founding: Founding,
     /// Path of the log file.
@@ -66,14 +66,14 @@ pub struct Options {
     /// The authentication required on the bus.
     pub security: Security,
     /// Called for each event, on the engine's thread: it must not block.
-    pub observer: Box<dyn FnMut(&Event) + Send>,
+    pub observer: Box<dyn FnMut(&ConsensusEvent) + Send>,
     /// Called for each message that was published on another node, on a thread of its own.
     pub published: Published,
 }
 
 /// Why the control plane cannot start.
 #[derive(Debug, thiserror::Error)]
-pub enum StartError {
+pub enum RuntimeStartError {
     /// The log cannot be read.
     #[error(transparent)]
     Store(#[from] StoreError),
@@ -109,11 +109,12 @@ const MAX_INPUTS: usize = 8192;
 /// Starts a node's control plane. It runs until the handle is stopped or dropped.
 ///
 /// # Errors
-/// See [`StartError`].
-pub fn start(options: Options) -> Result<ClusterHandle, StartError> {
+/// See [`RuntimeStartError`].
+pub fn start(options: RuntimeOptions) -> Result<ClusterHandle, RuntimeStartError> {
     let mut store = open_store(&options.path)?;
     let restored = store.load()?;
-    let (engine, output) = Engine::start(options.engine, restored, options.founding, monotonic_ms())?;
+    let (engine, output) =
+        ConsensusEngine::start(options.engine, restored, options.founding, monotonic_ms())?;
     for listener in &options.listen {
         listener.set_nonblocking(true)?;
     }
@@ -123,7 +124,7 @@ pub fn start(options: Options) -> Result<ClusterHandle, StartError> {
         .view
         .clone()
         .expect("an engine shows a view when it starts");
-    let shared = Arc::new(handle::Shared {
+    let shared = Arc::new(handle::DriverShared {
         view: ViewCell::new(view),
         lease_until: std::sync::atomic::AtomicU64::new(0),
         contact_at: std::sync::atomic::AtomicU64::new(0),
@@ -171,8 +172,8 @@ pub fn start(options: Options) -> Result<ClusterHandle, StartError> {
             stop,
             vec![thread, log_thread],
         )),
-        Ok(Err(error)) => Err(StartError::Io(error)),
-        Err(_) => Err(StartError::Io(std::io::Error::other(
+        Ok(Err(error)) => Err(RuntimeStartError::Io(error)),
+        Err(_) => Err(RuntimeStartError::Io(std::io::Error::other(
             "the thread of the cluster ended",
         ))),
     }

@@ -5,18 +5,18 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
-use crate::engine::Address;
+use crate::engine::BusAddress;
 use crate::ids::NodeId;
 
 /// Connection state for one peer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Seen {
+pub(super) struct PeerActivity {
     /// Time of the peer's last message, in Unix milliseconds.
     pub heard_ms: u64,
     /// The replication offset that the peer last reported.
     pub offset: u64,
     /// The address last used to send to the peer.
-    pub address: Option<Address>,
+    pub address: Option<BusAddress>,
     /// Start time of the peer's inbound stream, in Unix milliseconds.
     pub inbound: Option<u64>,
     /// Length of the send queue when a message was last added.
@@ -25,15 +25,15 @@ pub(super) struct Seen {
 
 #[derive(Debug, Default)]
 pub(super) struct Peers {
-    pub seen: Mutex<BTreeMap<NodeId, Seen>>,
+    pub seen: Mutex<BTreeMap<NodeId, PeerActivity>>,
     /// Nodes that the leader considers dead.
     pub down: Mutex<Vec<NodeId>>,
     /// Replicas that have data according to the leader, or `None` if no leader has reported this yet.
     pub readable: Mutex<Option<Vec<NodeId>>>,
     /// Start time of each open connection, in Unix milliseconds, by address.
-    pub open: Mutex<BTreeMap<Address, u64>>,
+    pub open: Mutex<BTreeMap<BusAddress, u64>>,
     /// The last connection failure for each address: its time in Unix milliseconds, and its cause.
-    pub troubles: Mutex<BTreeMap<Address, (u64, String)>>,
+    pub troubles: Mutex<BTreeMap<BusAddress, (u64, String)>>,
     pub sent: AtomicU64,
     pub received: AtomicU64,
     /// Number of messages dropped because a peer did not accept them.
@@ -48,30 +48,30 @@ const RECENT_MS: u64 = 2_000;
 const MAX_TRACKED_PEERS: usize = 4000;
 
 impl Peers {
-    pub(super) fn note(&self, node: NodeId, change: impl FnOnce(&mut Seen)) {
+    pub(super) fn note(&self, node: NodeId, change: impl FnOnce(&mut PeerActivity)) {
         let mut seen = self.seen.lock();
         if seen.len() < MAX_TRACKED_PEERS || seen.contains_key(&node) {
             change(seen.entry(node).or_default());
         }
     }
 
-    pub(super) fn note_trouble(&self, address: &Address, text: String) {
+    pub(super) fn note_trouble(&self, address: &BusAddress, text: String) {
         self.troubles.lock().insert(address.clone(), (unix_ms(), text));
     }
 
     /// Forgets an address that is no longer in use.
-    pub(super) fn forget_address(&self, address: &Address) {
+    pub(super) fn forget_address(&self, address: &BusAddress) {
         self.open.lock().remove(address);
         self.troubles.lock().remove(address);
     }
 
     /// Returns the time at which the connection to this address was opened, in Unix milliseconds.
-    pub(super) fn open_since(&self, address: &Address) -> Option<u64> {
+    pub(super) fn open_since(&self, address: &BusAddress) -> Option<u64> {
         self.open.lock().get(address).copied()
     }
 
     /// Returns the likely reason why an address did not reply.
-    pub(super) fn why_silent(&self, address: &Address) -> Option<String> {
+    pub(super) fn why_silent(&self, address: &BusAddress) -> Option<String> {
         let trouble = self.troubles.lock().get(address).cloned();
         // A rejected connection is retried continually and is briefly open each time.
         let is_old = |at: u64| unix_ms().saturating_sub(at) > RECENT_MS;

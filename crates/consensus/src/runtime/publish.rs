@@ -12,11 +12,11 @@ use holdfast_threads::memory;
 use tokio::sync::mpsc;
 
 use super::auth::Security;
-use super::bus::{MAX_MESSAGE_BYTES, MAX_QUEUE, Sender};
+use super::bus::{BusSender, MAX_MESSAGE_BYTES, MAX_QUEUE};
 use super::connect::Connector;
-use super::handle::Shared;
+use super::handle::DriverShared;
 use super::peers::Peers;
-use crate::engine::Address;
+use crate::engine::BusAddress;
 use crate::ids::NodeId;
 use crate::proto::envelope::Payload;
 use crate::proto::{Envelope, Publish};
@@ -49,7 +49,7 @@ const MAX_INBOUND_MESSAGES: usize = 16;
 pub(super) struct Publisher {
     queue: mpsc::Sender<Publish>,
     bytes: Arc<AtomicUsize>,
-    shared: Arc<Shared>,
+    shared: Arc<DriverShared>,
 }
 
 impl Publisher {
@@ -92,14 +92,14 @@ fn publication(channel: &[u8], message: &[u8], sharded: bool) -> Publish {
 pub(super) fn start(
     security: Security,
     tls: Option<Connector>,
-    shared: Arc<Shared>,
+    shared: Arc<DriverShared>,
 ) -> std::io::Result<Publisher> {
     let (queue, published) = mpsc::channel(MAX_WAITING);
     let bytes = Arc::new(AtomicUsize::new(0));
     let runtime = holdfast_threads::runtime().enable_all().build()?;
-    let delivery = Delivery {
+    let delivery = PublishDelivery {
         // These connections do not appear in CLUSTER LINKS.
-        sender: Sender::new(security, tls, Arc::clone(&shared), Arc::default()),
+        sender: BusSender::new(security, tls, Arc::clone(&shared), Arc::default()),
         shared: Arc::clone(&shared),
         slow: BTreeSet::new(),
     };
@@ -124,14 +124,14 @@ pub(super) fn receive(published: Published) -> std::io::Result<mpsc::Sender<Publ
     Ok(queue)
 }
 
-struct Delivery {
-    sender: Sender,
-    shared: Arc<Shared>,
+struct PublishDelivery {
+    sender: BusSender,
+    shared: Arc<DriverShared>,
     /// Peers that timed out and have not accepted a message since.
-    slow: BTreeSet<Address>,
+    slow: BTreeSet<BusAddress>,
 }
 
-impl Delivery {
+impl PublishDelivery {
     async fn run(mut self, mut published: mpsc::Receiver<Publish>, waiting: &AtomicUsize) {
         while let Some(message) = published.recv().await {
             let size = message.channel.len() + message.message.len();
@@ -144,7 +144,7 @@ impl Delivery {
         let view = self.shared.view.get();
         let down = self.shared.peers.down.lock().clone();
         for node in receivers(&view, message.sharded).filter(|node| !down.contains(&node.id)) {
-            let to = Address::from(&node.endpoint);
+            let to = BusAddress::from(&node.endpoint);
             if to.host.is_empty() || to.port == 0 {
                 continue; // nobody knows it yet
             }
@@ -172,7 +172,7 @@ impl Delivery {
         &mut self,
         queue: &mpsc::Sender<Envelope>,
         node: NodeId,
-        to: &Address,
+        to: &BusAddress,
         len: usize,
     ) -> bool {
         let is_full = || {
@@ -197,7 +197,7 @@ impl Delivery {
 
 /// Returns all other nodes, or only those in this node group if `sharded`.
 fn receivers(view: &View, sharded: bool) -> impl Iterator<Item = &Node> {
-    let mine = view.state.nodes.get(&view.me).map(|node| node.shard);
+    let mine = view.state.nodes.get(&view.me).map(|node| node.node_group);
     let others = view.state.nodes.values().filter(|node| node.id != view.me);
-    others.filter(move |node| !sharded || Some(node.shard) == mine)
+    others.filter(move |node| !sharded || Some(node.node_group) == mine)
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use holdfast_threads::memory;
 use tokio::sync::mpsc::UnboundedSender;
 
-use super::handle::Shared;
+use super::handle::DriverShared;
 use crate::engine::Persist;
 use crate::storage::Store;
 
@@ -25,7 +25,7 @@ const RETRIES_PER_LOG_LINE: u32 = 60;
 pub(super) fn start(
     store: Box<dyn Store>,
     written: UnboundedSender<u64>,
-    shared: Arc<Shared>,
+    shared: Arc<DriverShared>,
 ) -> std::io::Result<(mpsc::Sender<Persist>, JoinHandle<()>)> {
     let (sender, queue) = mpsc::channel();
     let thread = holdfast_threads::spawn("cluster-log", move || run(store, &queue, &written, &shared))?;
@@ -36,7 +36,7 @@ fn run(
     mut store: Box<dyn Store>,
     queue: &mpsc::Receiver<Persist>,
     written: &UnboundedSender<u64>,
-    shared: &Shared,
+    shared: &DriverShared,
 ) {
     while let Ok(first) = queue.recv() {
         let mut batch = vec![first];

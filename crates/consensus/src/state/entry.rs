@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::former::Former;
 use super::node::Endpoint;
-use crate::ids::{MigrationId, NodeId, RaftId, ShardId};
+use crate::ids::{MigrationId, NodeGroupId, NodeId, RaftId};
 use crate::slots::SlotSet;
 
 /// A joining node and the slots that it brings.
@@ -20,7 +20,7 @@ pub struct Newcomer {
     /// The node's addresses.
     pub endpoint: Endpoint,
     /// ID of the node group whose primary this node is.
-    pub shard: ShardId,
+    pub node_group: NodeGroupId,
     /// The slots that the node served before joining.
     pub slots: SlotSet,
 }
@@ -41,14 +41,14 @@ pub enum FailoverKind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fence {
     /// The node group.
-    pub shard: ShardId,
+    pub node_group: NodeGroupId,
     /// Its epoch when the change was decided.
     pub epoch: u64,
 }
 
 /// A change of the cluster's state.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Entry {
+pub enum ClusterEntry {
     /// A no-op. Once it is applied, the proposer knows that it has applied all earlier entries.
     Barrier,
     /// Adds a node as the primary of a new node group (CLUSTER MEET). It joins the Raft group as a learner.
@@ -119,7 +119,7 @@ pub enum Entry {
     /// their replicas (`cluster-initial-primaries`).
     Layout {
         /// Each primary with its replicas. Every listed node must currently be alone in its node group.
-        shards: Vec<(NodeId, Vec<NodeId>)>,
+        node_groups: Vec<(NodeId, Vec<NodeId>)>,
     },
     /// Reports a node's former role in a Redis Cluster. Valid only while no slot is assigned. Roles and slots are
     /// restored once all of that cluster's nodes have reported.
@@ -148,7 +148,7 @@ pub enum Entry {
         /// The replica.
         node: NodeId,
         /// ID of the new node group.
-        shard: ShardId,
+        node_group: NodeGroupId,
     },
     /// Updates the set of replicas that have every acknowledged write. Proposed by their primary.
     InSync {
@@ -227,15 +227,15 @@ pub enum Entry {
 /// A Raft membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemberChange<'a> {
-    /// See [`Entry::NodeJoin`].
+    /// See [`ClusterEntry::NodeJoin`].
     Join(&'a Newcomer),
-    /// See [`Entry::NodeLeave`].
+    /// See [`ClusterEntry::NodeLeave`].
     Leave(NodeId),
-    /// See [`Entry::SetVoters`].
+    /// See [`ClusterEntry::SetVoters`].
     Voters(&'a [NodeId]),
 }
 
-impl Entry {
+impl ClusterEntry {
     /// Returns `true` if the entry changes Raft membership and so must be proposed as a configuration change.
     pub fn changes_members(&self) -> bool {
         self.member_change().is_some()
@@ -244,31 +244,31 @@ impl Entry {
     /// Returns the entry's Raft membership change, if any.
     pub fn member_change(&self) -> Option<MemberChange<'_>> {
         match self {
-            Entry::NodeJoin(newcomer) => Some(MemberChange::Join(newcomer)),
-            Entry::NodeLeave { node } => Some(MemberChange::Leave(*node)),
-            Entry::SetVoters { voters } => Some(MemberChange::Voters(voters)),
-            Entry::Barrier
-            | Entry::NodeInfo { .. }
-            | Entry::AssignSlots { .. }
-            | Entry::TakeSlots { .. }
-            | Entry::RemoveSlots { .. }
-            | Entry::MoveSlots { .. }
-            | Entry::MarkMigrating { .. }
-            | Entry::MarkImporting { .. }
-            | Entry::Layout { .. }
-            | Entry::Former { .. }
-            | Entry::GiveUp { .. }
-            | Entry::SetReplica { .. }
-            | Entry::Detach { .. }
-            | Entry::InSync { .. }
-            | Entry::Failover { .. }
-            | Entry::MigrationBegin { .. }
-            | Entry::MigrationCommit { .. }
-            | Entry::MigrationCancel { .. }
-            | Entry::Acl { .. }
-            | Entry::Function { .. }
-            | Entry::ReplaceFunctions { .. }
-            | Entry::Setting { .. } => None,
+            ClusterEntry::NodeJoin(newcomer) => Some(MemberChange::Join(newcomer)),
+            ClusterEntry::NodeLeave { node } => Some(MemberChange::Leave(*node)),
+            ClusterEntry::SetVoters { voters } => Some(MemberChange::Voters(voters)),
+            ClusterEntry::Barrier
+            | ClusterEntry::NodeInfo { .. }
+            | ClusterEntry::AssignSlots { .. }
+            | ClusterEntry::TakeSlots { .. }
+            | ClusterEntry::RemoveSlots { .. }
+            | ClusterEntry::MoveSlots { .. }
+            | ClusterEntry::MarkMigrating { .. }
+            | ClusterEntry::MarkImporting { .. }
+            | ClusterEntry::Layout { .. }
+            | ClusterEntry::Former { .. }
+            | ClusterEntry::GiveUp { .. }
+            | ClusterEntry::SetReplica { .. }
+            | ClusterEntry::Detach { .. }
+            | ClusterEntry::InSync { .. }
+            | ClusterEntry::Failover { .. }
+            | ClusterEntry::MigrationBegin { .. }
+            | ClusterEntry::MigrationCommit { .. }
+            | ClusterEntry::MigrationCancel { .. }
+            | ClusterEntry::Acl { .. }
+            | ClusterEntry::Function { .. }
+            | ClusterEntry::ReplaceFunctions { .. }
+            | ClusterEntry::Setting { .. } => None,
         }
     }
 }

@@ -13,36 +13,36 @@ impl ClusterState {
         let ensure = |holds: bool, what: &str| if holds { Ok(()) } else { Err(what.to_owned()) };
         let mut members = BTreeSet::new();
         let mut epochs = BTreeSet::new();
-        for (id, shard) in &self.shards {
+        for (id, node_group) in &self.node_groups {
             ensure(
-                *id == shard.id && shard.number != 0,
+                *id == node_group.id && node_group.number != 0,
                 "a shard knows its name and number",
             )?;
             ensure(
-                self.numbers.get(&shard.number) == Some(id),
+                self.numbers.get(&node_group.number) == Some(id),
                 "a number leads to its shard",
             )?;
             ensure(
-                !shard.replicas.contains(&shard.primary),
+                !node_group.replicas.contains(&node_group.primary),
                 "a primary is not its own replica",
             )?;
             ensure(
-                shard.in_sync.is_subset(&shard.replicas),
+                node_group.in_sync.is_subset(&node_group.replicas),
                 "only replicas are in sync",
             )?;
             ensure(
-                shard.epoch <= self.epoch && epochs.insert(shard.epoch),
+                node_group.epoch <= self.epoch && epochs.insert(node_group.epoch),
                 "epochs are unique",
             )?;
-            for member in shard.members() {
+            for member in node_group.members() {
                 ensure(members.insert(member), "a node is in one shard")?;
                 let node = self.nodes.get(&member).ok_or("a member of a shard is a node")?;
-                ensure(node.shard == *id, "a node knows its shard")?;
+                ensure(node.node_group == *id, "a node knows its shard")?;
             }
         }
         ensure(members.len() == self.nodes.len(), "every node is in a shard")?;
         ensure(
-            self.numbers.len() == self.shards.len(),
+            self.numbers.len() == self.node_groups.len(),
             "every number belongs to a shard",
         )?;
         let owned = self
@@ -71,7 +71,7 @@ impl ClusterState {
                 .iter()
                 .all(|slot| self.owner(slot).map(|s| s.id) == Some(migration.from));
             ensure(owned, "the source owns what travels")?;
-            ensure(self.shards.contains_key(&migration.to), "the target exists")?;
+            ensure(self.node_groups.contains_key(&migration.to), "the target exists")?;
         }
         let former = &self.former;
         ensure(
@@ -88,7 +88,7 @@ impl ClusterState {
             "what was before matters until somebody serves",
         )?;
         for mark in self.open_slots.values() {
-            let known = |id| self.shards.contains_key(&id);
+            let known = |id| self.node_groups.contains_key(&id);
             ensure(mark.migrating_to.is_none_or(known), "a mark names a shard")?;
             ensure(mark.importing.is_none_or(known), "a mark names a shard")?;
         }

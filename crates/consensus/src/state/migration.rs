@@ -1,7 +1,7 @@
 //! State of slot migrations between node groups: atomic migrations, where one entry changes the owner, and the legacy
 //! CLUSTER SETSLOT MIGRATING / IMPORTING marks. Must not know: how keys are transferred.
 
-use crate::ids::{MigrationId, ShardId};
+use crate::ids::{MigrationId, NodeGroupId};
 use crate::slots::SlotSet;
 
 /// Number of finished migrations kept for CLUSTER GETSLOTMIGRATIONS.
@@ -11,7 +11,7 @@ pub const MAX_MIGRATIONS: usize = 1024;
 
 /// The phase of a migration.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Phase {
+pub enum MigrationPhase {
     /// The source is sending keys and still owns the slots.
     Running,
     /// The target owns the slots.
@@ -26,13 +26,13 @@ pub struct Migration {
     /// The migration's ID.
     pub id: MigrationId,
     /// The source node group.
-    pub from: ShardId,
+    pub from: NodeGroupId,
     /// The target node group.
-    pub to: ShardId,
+    pub to: NodeGroupId,
     /// The slots.
     pub slots: SlotSet,
     /// The current phase.
-    pub phase: Phase,
+    pub phase: MigrationPhase,
     /// Log index of the entry that started the migration.
     pub begun: u64,
 }
@@ -41,7 +41,7 @@ pub struct Migration {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct OpenSlot {
     /// SETSLOT MIGRATING: the node group to which the owner redirects with ASK for keys that it no longer has.
-    pub migrating_to: Option<ShardId>,
+    pub migrating_to: Option<NodeGroupId>,
     /// SETSLOT IMPORTING: the node group that serves the slot to clients that send ASKING.
-    pub importing: Option<ShardId>,
+    pub importing: Option<NodeGroupId>,
 }

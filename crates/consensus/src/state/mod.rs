@@ -1,7 +1,7 @@
 //! The replicated cluster state and the entries that change it.
 //!
 //! ```text
-//! node.rs shard.rs migration.rs   the data model        outcome.rs     changes and rejection reasons
+//! node.rs node_group.rs migration.rs   the data model        outcome.rs     changes and rejection reasons
 //! entry.rs                        log entries           apply/         validates and applies entries, by topic
 //! view.rs                         one node's view       invariants.rs  invariants after every entry
 //! former.rs                       roles and slots from a former Redis Cluster
@@ -16,8 +16,8 @@ mod former;
 mod invariants;
 mod migration;
 mod node;
+mod node_group;
 mod outcome;
-mod shard;
 mod view;
 
 #[cfg(test)]
@@ -29,15 +29,15 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 
-pub use entry::{Entry, FailoverKind, Fence, MemberChange, Newcomer};
+pub use entry::{ClusterEntry, FailoverKind, Fence, MemberChange, Newcomer};
 pub use former::{Former, FormerCluster};
-pub use migration::{MAX_MIGRATIONS, Migration, OpenSlot, Phase, REMEMBERED_MIGRATIONS};
+pub use migration::{MAX_MIGRATIONS, Migration, MigrationPhase, OpenSlot, REMEMBERED_MIGRATIONS};
 pub use node::{Endpoint, MAX_ADDRESS, Node};
-pub use outcome::{Applied, Change, Rejected};
-pub use shard::Shard;
+pub use node_group::NodeGroup;
+pub use outcome::{Applied, ClusterChange, Rejected};
 pub use view::{Route, View, ViewCell, ViewReader};
 
-use crate::ids::{ClusterId, MigrationId, NodeId, RaftId, ShardId};
+use crate::ids::{ClusterId, MigrationId, NodeGroupId, NodeId, RaftId};
 use crate::slots::{SLOTS, SlotSet};
 
 /// Maximum number of nodes in a cluster.
@@ -69,7 +69,7 @@ pub struct ClusterState {
     /// The cluster's members.
     pub nodes: BTreeMap<NodeId, Node>,
     /// All node groups, including those without slots.
-    pub shards: BTreeMap<ShardId, Shard>,
+    pub node_groups: BTreeMap<NodeGroupId, NodeGroup>,
     /// CLUSTER SETSLOT marks, by slot.
     pub open_slots: BTreeMap<u16, OpenSlot>,
     /// Running atomic migrations.
@@ -92,7 +92,7 @@ pub struct ClusterState {
     /// The owner of each slot, as a node group number. 0 means unassigned.
     owners: Box<[u16]>,
     /// Node group IDs by number.
-    numbers: BTreeMap<u16, ShardId>,
+    numbers: BTreeMap<u16, NodeGroupId>,
     /// Node IDs by Raft ID.
     rafts: BTreeMap<RaftId, NodeId>,
 }
@@ -105,7 +105,7 @@ impl ClusterState {
             index: 0,
             epoch: 0,
             nodes: BTreeMap::new(),
-            shards: BTreeMap::new(),
+            node_groups: BTreeMap::new(),
             open_slots: BTreeMap::new(),
             migrations: BTreeMap::new(),
             finished_migrations: VecDeque::new(),
@@ -128,8 +128,8 @@ impl ClusterState {
     pub fn founded(cluster: ClusterId, founder: Newcomer) -> Result<Self, Rejected> {
         let mut state = Self::empty(cluster);
         let id = founder.id;
-        state.apply(1, &Entry::NodeJoin(founder))?;
-        state.apply(1, &Entry::SetVoters { voters: vec![id] })?;
+        state.apply(1, &ClusterEntry::NodeJoin(founder))?;
+        state.apply(1, &ClusterEntry::SetVoters { voters: vec![id] })?;
         Ok(state)
     }
 
@@ -140,28 +140,32 @@ impl ClusterState {
     }
 
     /// Inserts a node group and its slots while restoring a snapshot.
-    pub(crate) fn put_shard(&mut self, shard: Shard, slots: &SlotSet) {
+    pub(crate) fn put_node_group(&mut self, node_group: NodeGroup, slots: &SlotSet) {
         for slot in slots.iter() {
-            self.owners[usize::from(slot)] = shard.number;
+            self.owners[usize::from(slot)] = node_group.number;
         }
-        self.numbers.insert(shard.number, shard.id);
-        self.shards.insert(shard.id, shard);
+        self.numbers.insert(node_group.number, node_group.id);
+        self.node_groups.insert(node_group.id, node_group);
     }
 
     /// Returns the node group that owns a slot.
-    pub fn owner(&self, slot: u16) -> Option<&Shard> {
+    pub fn owner(&self, slot: u16) -> Option<&NodeGroup> {
         let number = *self.owners.get(usize::from(slot))?;
-        self.shard_numbered(number)
+        self.node_group_numbered(number)
     }
 
     /// Returns the node group for a number from the slot owner table.
-    pub fn shard_numbered(&self, number: u16) -> Option<&Shard> {
-        self.numbers.get(&number).and_then(|id| self.shards.get(id))
+    pub fn node_group_numbered(&self, number: u16) -> Option<&NodeGroup> {
+        self.numbers.get(&number).and_then(|id| self.node_groups.get(id))
     }
 
     /// Returns a node group's slots.
-    pub fn slots_of(&self, shard: ShardId) -> SlotSet {
-        let Some(number) = self.shards.get(&shard).map(|shard| shard.number) else {
+    pub fn slots_of(&self, node_group: NodeGroupId) -> SlotSet {
+        let Some(number) = self
+            .node_groups
+            .get(&node_group)
+            .map(|node_group| node_group.number)
+        else {
             return SlotSet::new();
         };
         (0..SLOTS)
@@ -170,8 +174,8 @@ impl ClusterState {
     }
 
     /// Returns the slots of every node group, in one pass over the table.
-    pub fn slots_by_shard(&self) -> BTreeMap<ShardId, SlotSet> {
-        let mut all: BTreeMap<ShardId, SlotSet> = BTreeMap::new();
+    pub fn slots_by_node_group(&self) -> BTreeMap<NodeGroupId, SlotSet> {
+        let mut all: BTreeMap<NodeGroupId, SlotSet> = BTreeMap::new();
         let mut slots = 0..SLOTS;
         for run in self.owners.chunk_by(|one, other| one == other) {
             let run_slots = slots.by_ref().take(run.len());
@@ -192,20 +196,21 @@ impl ClusterState {
     }
 
     /// Returns `true` if the node group owns any slots.
-    pub fn has_slots(&self, shard: ShardId) -> bool {
-        self.shards
-            .get(&shard)
-            .is_some_and(|shard| self.owners.contains(&shard.number))
+    pub fn has_slots(&self, node_group: NodeGroupId) -> bool {
+        self.node_groups
+            .get(&node_group)
+            .is_some_and(|node_group| self.owners.contains(&node_group.number))
     }
 
     /// Returns the node group that a node belongs to.
-    pub fn shard_of(&self, node: NodeId) -> Option<&Shard> {
-        self.shards.get(&self.nodes.get(&node)?.shard)
+    pub fn node_group_of(&self, node: NodeId) -> Option<&NodeGroup> {
+        self.node_groups.get(&self.nodes.get(&node)?.node_group)
     }
 
     /// Returns `true` if the node is the primary of its node group.
     pub fn is_primary(&self, node: NodeId) -> bool {
-        self.shard_of(node).is_some_and(|shard| shard.primary == node)
+        self.node_group_of(node)
+            .is_some_and(|node_group| node_group.primary == node)
     }
 
     /// Returns the node with this Raft ID.

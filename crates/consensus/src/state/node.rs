@@ -1,7 +1,7 @@
 //! Replicated information about a node. Must not know: whether the node is alive (the leader tracks that without
 //! replicating it).
 
-use crate::ids::{NodeId, RaftId, ShardId};
+use crate::ids::{NodeGroupId, NodeId, RaftId};
 
 /// A node's addresses. They track the node's configuration (cluster-announce-*).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
@@ -43,7 +43,7 @@ pub struct Node {
     /// The node's addresses.
     pub endpoint: Endpoint,
     /// The node group that the node belongs to, as primary or replica.
-    pub shard: ShardId,
+    pub node_group: NodeGroupId,
     /// True if the node is a Raft voter, false if it is a learner.
     pub voter: bool,
 }

@@ -3,12 +3,12 @@
 
 use bytes::Bytes;
 
-use crate::ids::{MigrationId, NodeId, RaftId, ShardId};
+use crate::ids::{MigrationId, NodeGroupId, NodeId, RaftId};
 use crate::slots::SlotSet;
 
 /// A change made by an entry, reported to observers.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Change {
+pub enum ClusterChange {
     /// A node joined.
     Joined(NodeId),
     /// A node left the cluster and the Raft group.
@@ -22,16 +22,16 @@ pub enum Change {
         /// The slots.
         slots: SlotSet,
         /// The previous owner.
-        from: Option<ShardId>,
+        from: Option<NodeGroupId>,
         /// The new owner.
-        to: Option<ShardId>,
+        to: Option<NodeGroupId>,
     },
     /// CLUSTER SETSLOT marks changed.
     Marks,
     /// A node group has a new primary.
     Promoted {
         /// The node group.
-        shard: ShardId,
+        node_group: NodeGroupId,
         /// The old primary.
         from: NodeId,
         /// The new primary.
@@ -40,7 +40,7 @@ pub enum Change {
     /// A node's group or role changed without a failover.
     Role(NodeId),
     /// A node group's in-sync set changed.
-    InSync(ShardId),
+    InSync(NodeGroupId),
     /// A migration changed its phase.
     Migration(MigrationId),
     /// A user changed.
@@ -59,7 +59,7 @@ pub struct Applied {
     /// The entry's log index.
     pub index: u64,
     /// The changes, in order.
-    pub changes: Vec<Change>,
+    pub changes: Vec<ClusterChange>,
 }
 
 /// The reason an entry was rejected. A rejected entry leaves the state unchanged.
@@ -70,7 +70,7 @@ pub enum Rejected {
     UnknownNode(NodeId),
     /// No such node group.
     #[error("Unknown shard {0}")]
-    UnknownShard(ShardId),
+    UnknownNodeGroup(NodeGroupId),
     /// The migration does not exist or has finished.
     #[error("No such migration is running: {0}")]
     UnknownMigration(MigrationId),
@@ -120,10 +120,10 @@ pub enum Rejected {
     #[error("Node {0} has replicas")]
     HasReplicas(NodeId),
     /// The node group has failed over since the change was decided.
-    #[error("Stale epoch {given} of shard {shard}, it is {current}")]
+    #[error("Stale epoch {given} of shard {node_group}, it is {current}")]
     StaleEpoch {
         /// The node group.
-        shard: ShardId,
+        node_group: NodeGroupId,
         /// The epoch in the entry.
         given: u64,
         /// The current epoch.

@@ -8,8 +8,8 @@ pub(crate) fn node(n: u8) -> NodeId {
     NodeId::from_bytes([n; 20])
 }
 
-pub(crate) fn shard(n: u8) -> ShardId {
-    ShardId::from_bytes([n; 20])
+pub(crate) fn node_group(n: u8) -> NodeGroupId {
+    NodeGroupId::from_bytes([n; 20])
 }
 
 pub(crate) fn newcomer(n: u8, slots: &[(u16, u16)]) -> Newcomer {
@@ -22,7 +22,7 @@ pub(crate) fn newcomer(n: u8, slots: &[(u16, u16)]) -> Newcomer {
             bus_port: 17000,
             ..Endpoint::default()
         },
-        shard: shard(n),
+        node_group: node_group(n),
         slots: SlotSet::from_ranges(slots.iter().copied()).unwrap(),
     }
 }
@@ -40,12 +40,12 @@ fn any_slots() -> impl Strategy<Value = SlotSet> {
     ]
 }
 
-pub(crate) fn any_entry() -> impl Strategy<Value = Entry> {
+pub(crate) fn any_entry() -> impl Strategy<Value = ClusterEntry> {
     let n = || (1u8..7).prop_map(node);
     let option = || proptest::option::of((1u8..7).prop_map(node));
     let fences = || {
         (1u8..7, 0u64..12).prop_map(|(n, epoch)| Fence {
-            shard: shard(n),
+            node_group: node_group(n),
             epoch,
         })
     };
@@ -57,44 +57,44 @@ pub(crate) fn any_entry() -> impl Strategy<Value = Entry> {
     ];
     prop_oneof![
         (1u8..7, 1u64..9, any_slots()).prop_map(|(id, raft_id, slots)| {
-            Entry::NodeJoin(Newcomer {
+            ClusterEntry::NodeJoin(Newcomer {
                 raft_id,
                 slots,
                 ..newcomer(id, &[])
             })
         }),
-        n().prop_map(|node| Entry::NodeLeave { node }),
-        proptest::collection::vec(n(), 0..4).prop_map(|voters| Entry::SetVoters { voters }),
-        (n(), any_slots()).prop_map(|(node, slots)| Entry::AssignSlots { node, slots }),
-        (n(), any_slots()).prop_map(|(node, slots)| Entry::TakeSlots { node, slots }),
-        (any_slots(), option()).prop_map(|(slots, node)| Entry::RemoveSlots { slots, node }),
+        n().prop_map(|node| ClusterEntry::NodeLeave { node }),
+        proptest::collection::vec(n(), 0..4).prop_map(|voters| ClusterEntry::SetVoters { voters }),
+        (n(), any_slots()).prop_map(|(node, slots)| ClusterEntry::AssignSlots { node, slots }),
+        (n(), any_slots()).prop_map(|(node, slots)| ClusterEntry::TakeSlots { node, slots }),
+        (any_slots(), option()).prop_map(|(slots, node)| ClusterEntry::RemoveSlots { slots, node }),
         (n(), any_slots(), proptest::collection::vec(fences(), 0..2))
-            .prop_map(|(to, slots, fences)| Entry::MoveSlots { to, slots, fences }),
-        (0u16..9, option()).prop_map(|(slot, to)| Entry::MarkMigrating { slot, to }),
-        (0u16..9, option()).prop_map(|(slot, importer)| Entry::MarkImporting { slot, importer }),
-        (n(), n()).prop_map(|(node, primary)| Entry::SetReplica { node, primary }),
-        (n(), 1u8..9).prop_map(|(node, n)| Entry::Detach {
+            .prop_map(|(to, slots, fences)| ClusterEntry::MoveSlots { to, slots, fences }),
+        (0u16..9, option()).prop_map(|(slot, to)| ClusterEntry::MarkMigrating { slot, to }),
+        (0u16..9, option()).prop_map(|(slot, importer)| ClusterEntry::MarkImporting { slot, importer }),
+        (n(), n()).prop_map(|(node, primary)| ClusterEntry::SetReplica { node, primary }),
+        (n(), 1u8..9).prop_map(|(node, n)| ClusterEntry::Detach {
             node,
-            shard: shard(n)
+            node_group: node_group(n)
         }),
-        (fences(), n(), option()).prop_map(|(fence, add, remove)| Entry::InSync {
+        (fences(), n(), option()).prop_map(|(fence, add, remove)| ClusterEntry::InSync {
             fence,
             add: vec![add],
             remove: remove.into_iter().collect()
         }),
-        (fences(), n(), kind, 0u64..3).prop_map(|(fence, to, kind, life)| Entry::Failover {
+        (fences(), n(), kind, 0u64..3).prop_map(|(fence, to, kind, life)| ClusterEntry::Failover {
             fence,
             to,
             kind,
             life
         }),
         (migration(), fences(), fences(), any_slots())
-            .prop_map(|(id, from, to, slots)| Entry::MigrationBegin { id, from, to, slots }),
-        (n(), n(), option()).prop_map(|(one, other, replica)| Entry::Layout {
-            shards: vec![(one, Vec::new()), (other, replica.into_iter().collect())]
+            .prop_map(|(id, from, to, slots)| ClusterEntry::MigrationBegin { id, from, to, slots }),
+        (n(), n(), option()).prop_map(|(one, other, replica)| ClusterEntry::Layout {
+            node_groups: vec![(one, Vec::new()), (other, replica.into_iter().collect())]
         }),
         (n(), 0u64..4, any_slots(), option(), n()).prop_map(|(node, epoch, slots, primary, other)| {
-            Entry::Former {
+            ClusterEntry::Former {
                 node,
                 former: Former {
                     epoch,
@@ -107,9 +107,9 @@ pub(crate) fn any_entry() -> impl Strategy<Value = Entry> {
                 others: vec![other],
             }
         }),
-        n().prop_map(|node| Entry::GiveUp { node }),
-        migration().prop_map(|id| Entry::MigrationCommit { id }),
-        migration().prop_map(|id| Entry::MigrationCancel {
+        n().prop_map(|node| ClusterEntry::GiveUp { node }),
+        migration().prop_map(|id| ClusterEntry::MigrationCommit { id }),
+        migration().prop_map(|id| ClusterEntry::MigrationCancel {
             id,
             reason: "asked".into()
         }),

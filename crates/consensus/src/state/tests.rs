@@ -5,21 +5,21 @@ use std::sync::Arc;
 use bytes::Bytes;
 use proptest::prelude::*;
 
-use super::testing::{any_entry, founded, newcomer, node, shard};
+use super::testing::{any_entry, founded, newcomer, node, node_group};
 use super::*;
 
 /// Creates a cluster in which nodes 1 to 3 are primaries with slots and node 4 is a replica of node 1.
 fn cluster() -> ClusterState {
     let mut state = ClusterState::founded(ClusterId::from_bytes([9; 20]), newcomer(1, &[(0, 5000)])).unwrap();
     for entry in [
-        Entry::NodeJoin(newcomer(2, &[(5001, 10000)])),
-        Entry::NodeJoin(newcomer(3, &[(10001, 16383)])),
-        Entry::NodeJoin(newcomer(4, &[])),
-        Entry::SetReplica {
+        ClusterEntry::NodeJoin(newcomer(2, &[(5001, 10000)])),
+        ClusterEntry::NodeJoin(newcomer(3, &[(10001, 16383)])),
+        ClusterEntry::NodeJoin(newcomer(4, &[])),
+        ClusterEntry::SetReplica {
             node: node(4),
             primary: node(1),
         },
-        Entry::InSync {
+        ClusterEntry::InSync {
             fence: fence(&state, 1),
             add: vec![],
             remove: vec![],
@@ -32,12 +32,15 @@ fn cluster() -> ClusterState {
 
 fn fence(state: &ClusterState, n: u8) -> Fence {
     Fence {
-        shard: shard(n),
-        epoch: state.shards.get(&shard(n)).map_or(0, |shard| shard.epoch),
+        node_group: node_group(n),
+        epoch: state
+            .node_groups
+            .get(&node_group(n))
+            .map_or(0, |node_group| node_group.epoch),
     }
 }
 
-fn apply(state: &mut ClusterState, entry: &Entry) -> Result<Vec<Change>, Rejected> {
+fn apply(state: &mut ClusterState, entry: &ClusterEntry) -> Result<Vec<ClusterChange>, Rejected> {
     let before = state.clone();
     let index = state.index + 1;
     let result = state.apply(index, entry);
@@ -58,22 +61,22 @@ fn apply(state: &mut ClusterState, entry: &Entry) -> Result<Vec<Change>, Rejecte
 fn a_slot_has_one_owner() {
     let mut state = cluster();
     let slots = SlotSet::from_iter([6000]);
-    let claim = Entry::AssignSlots {
+    let claim = ClusterEntry::AssignSlots {
         node: node(1),
         slots: slots.clone(),
     };
     assert_eq!(apply(&mut state, &claim), Err(Rejected::SlotBusy(6000)));
-    let late = Entry::NodeJoin(newcomer(7, &[(0, 0)]));
+    let late = ClusterEntry::NodeJoin(newcomer(7, &[(0, 0)]));
     assert_eq!(apply(&mut state, &late), Err(Rejected::SlotBusy(0)));
     apply(
         &mut state,
-        &Entry::RemoveSlots {
+        &ClusterEntry::RemoveSlots {
             slots: slots.clone(),
             node: None,
         },
     )
     .unwrap();
-    let again = Entry::RemoveSlots {
+    let again = ClusterEntry::RemoveSlots {
         slots: slots.clone(),
         node: None,
     };
@@ -81,13 +84,13 @@ fn a_slot_has_one_owner() {
     let changes = apply(&mut state, &claim).unwrap();
     assert_eq!(
         changes,
-        [Change::Slots {
+        [ClusterChange::Slots {
             slots,
             from: None,
-            to: Some(shard(1))
+            to: Some(node_group(1))
         }]
     );
-    assert_eq!(state.owner(6000).unwrap().id, shard(1));
+    assert_eq!(state.owner(6000).unwrap().id, node_group(1));
 }
 
 #[test]
@@ -95,14 +98,14 @@ fn only_an_in_sync_replica_is_promoted() {
     let mut state = cluster();
     let kinds = [FailoverKind::Automatic, FailoverKind::Manual];
     for kind in kinds {
-        let entry = Entry::Failover {
+        let entry = ClusterEntry::Failover {
             fence: fence(&state, 1),
             to: node(4),
             kind,
             life: 1,
         };
         assert_eq!(apply(&mut state, &entry), Err(Rejected::NotInSync(node(4))));
-        let foreign = Entry::Failover {
+        let foreign = ClusterEntry::Failover {
             fence: fence(&state, 2),
             to: node(4),
             kind,
@@ -110,45 +113,45 @@ fn only_an_in_sync_replica_is_promoted() {
         };
         assert_eq!(apply(&mut state, &foreign), Err(Rejected::NotReplica(node(4))));
     }
-    let caught_up = Entry::InSync {
+    let caught_up = ClusterEntry::InSync {
         fence: fence(&state, 1),
         add: vec![node(4)],
         remove: vec![],
     };
     apply(&mut state, &caught_up).unwrap();
     let stale = fence(&state, 1);
-    let entry = Entry::Failover {
+    let entry = ClusterEntry::Failover {
         fence: stale,
         to: node(4),
         kind: FailoverKind::Automatic,
         life: 1,
     };
     apply(&mut state, &entry).unwrap();
-    assert_eq!(state.shards[&shard(1)].primary, node(4));
+    assert_eq!(state.node_groups[&node_group(1)].primary, node(4));
     assert!(
-        state.shards[&shard(1)].in_sync.is_empty(),
+        state.node_groups[&node_group(1)].in_sync.is_empty(),
         "the deposed primary must catch up first"
     );
     // Late proposals from the old primary or the other side are rejected.
     let slots = SlotSet::from_iter([1]);
     let late = [
-        Entry::Failover {
+        ClusterEntry::Failover {
             fence: stale,
             to: node(1),
             kind: FailoverKind::Forced,
             life: 1,
         },
-        Entry::InSync {
+        ClusterEntry::InSync {
             fence: stale,
             add: vec![node(1)],
             remove: vec![],
         },
-        Entry::MoveSlots {
+        ClusterEntry::MoveSlots {
             to: node(2),
             slots: slots.clone(),
             fences: vec![stale],
         },
-        Entry::MigrationBegin {
+        ClusterEntry::MigrationBegin {
             id: MigrationId::from_bytes([1; 20]),
             from: stale,
             to: fence(&state, 2),
@@ -168,7 +171,7 @@ fn a_failover_cancels_a_migration() {
     let mut state = cluster();
     let id = MigrationId::from_bytes([1; 20]);
     let slots = SlotSet::from_iter([7, 8]);
-    let begin = Entry::MigrationBegin {
+    let begin = ClusterEntry::MigrationBegin {
         id,
         from: fence(&state, 1),
         to: fence(&state, 2),
@@ -176,45 +179,48 @@ fn a_failover_cancels_a_migration() {
     };
     apply(&mut state, &begin).unwrap();
     assert_eq!(apply(&mut state, &begin), Err(Rejected::Taken(id.to_string())));
-    let other = Entry::MoveSlots {
+    let other = ClusterEntry::MoveSlots {
         to: node(3),
         slots: slots.clone(),
         fences: vec![],
     };
     assert_eq!(apply(&mut state, &other), Err(Rejected::SlotMigrating(7)));
-    let failover = Entry::Failover {
+    let failover = ClusterEntry::Failover {
         fence: fence(&state, 1),
         to: node(4),
         kind: FailoverKind::Forced,
         life: 1,
     };
     apply(&mut state, &failover).unwrap();
-    let commit = Entry::MigrationCommit { id };
+    let commit = ClusterEntry::MigrationCommit { id };
     assert_eq!(apply(&mut state, &commit), Err(Rejected::UnknownMigration(id)));
-    assert_eq!(state.owner(7).unwrap().id, shard(1));
+    assert_eq!(state.owner(7).unwrap().id, node_group(1));
     let id = MigrationId::from_bytes([2; 20]);
-    let begin = Entry::MigrationBegin {
+    let begin = ClusterEntry::MigrationBegin {
         id,
         from: fence(&state, 1),
         to: fence(&state, 2),
         slots,
     };
     apply(&mut state, &begin).unwrap();
-    apply(&mut state, &Entry::MigrationCommit { id }).unwrap();
-    assert_eq!(state.owner(7).unwrap().id, shard(2));
+    apply(&mut state, &ClusterEntry::MigrationCommit { id }).unwrap();
+    assert_eq!(state.owner(7).unwrap().id, node_group(2));
     assert_eq!(state.finished_migrations.len(), 2);
 }
 
 #[test]
 fn a_node_joins_once_and_leaves_empty() {
     let mut state = cluster();
-    assert_eq!(apply(&mut state, &Entry::NodeJoin(newcomer(4, &[]))), Ok(vec![]));
+    assert_eq!(
+        apply(&mut state, &ClusterEntry::NodeJoin(newcomer(4, &[]))),
+        Ok(vec![])
+    );
     let twin = Newcomer {
         raft_id: 40,
         ..newcomer(4, &[])
     };
     assert!(matches!(
-        apply(&mut state, &Entry::NodeJoin(twin)),
+        apply(&mut state, &ClusterEntry::NodeJoin(twin)),
         Err(Rejected::Taken(_))
     ));
     let hostile = Newcomer {
@@ -225,21 +231,21 @@ fn a_node_joins_once_and_leaves_empty() {
         ..newcomer(5, &[])
     };
     assert_eq!(
-        apply(&mut state, &Entry::NodeJoin(hostile)),
+        apply(&mut state, &ClusterEntry::NodeJoin(hostile)),
         Err(Rejected::InvalidAddress)
     );
     assert_eq!(
-        apply(&mut state, &Entry::NodeLeave { node: node(2) }),
+        apply(&mut state, &ClusterEntry::NodeLeave { node: node(2) }),
         Err(Rejected::HasSlots(node(2)))
     );
     assert_eq!(
-        apply(&mut state, &Entry::NodeLeave { node: node(1) }),
+        apply(&mut state, &ClusterEntry::NodeLeave { node: node(1) }),
         Err(Rejected::InvalidVoters)
     );
-    apply(&mut state, &Entry::NodeLeave { node: node(4) }).unwrap();
-    assert!(!state.shards[&shard(1)].replicas.contains(&node(4)));
+    apply(&mut state, &ClusterEntry::NodeLeave { node: node(4) }).unwrap();
+    assert!(!state.node_groups[&node_group(1)].replicas.contains(&node(4)));
     assert_eq!(
-        apply(&mut state, &Entry::NodeLeave { node: node(4) }),
+        apply(&mut state, &ClusterEntry::NodeLeave { node: node(4) }),
         Err(Rejected::UnknownNode(node(4)))
     );
 }
@@ -247,30 +253,33 @@ fn a_node_joins_once_and_leaves_empty() {
 #[test]
 fn a_primary_that_becomes_a_replica_brings_its_replicas() {
     let mut state = cluster();
-    let entry = Entry::SetReplica {
+    let entry = ClusterEntry::SetReplica {
         node: node(1),
         primary: node(2),
     };
     assert_eq!(apply(&mut state, &entry), Err(Rejected::HasSlots(node(1))));
-    let away = Entry::MoveSlots {
+    let away = ClusterEntry::MoveSlots {
         to: node(2),
-        slots: state.slots_of(shard(1)),
+        slots: state.slots_of(node_group(1)),
         fences: vec![],
     };
     apply(&mut state, &away).unwrap();
     apply(&mut state, &entry).unwrap();
-    assert!(!state.shards.contains_key(&shard(1)));
-    assert_eq!(state.shards[&shard(2)].replicas, [node(1), node(4)].into());
-    let entry = Entry::SetReplica {
+    assert!(!state.node_groups.contains_key(&node_group(1)));
+    assert_eq!(
+        state.node_groups[&node_group(2)].replicas,
+        [node(1), node(4)].into()
+    );
+    let entry = ClusterEntry::SetReplica {
         node: node(3),
         primary: node(4),
     };
     assert_eq!(apply(&mut state, &entry), Err(Rejected::NotPrimary(node(4))));
     apply(
         &mut state,
-        &Entry::Detach {
+        &ClusterEntry::Detach {
             node: node(4),
-            shard: shard(44),
+            node_group: node_group(44),
         },
     )
     .unwrap();
@@ -280,7 +289,7 @@ fn a_primary_that_becomes_a_replica_brings_its_replicas() {
 #[test]
 fn a_proposal_that_comes_twice_counts_once() {
     let mut state = cluster();
-    let set = |value: &'static str| Entry::Setting {
+    let set = |value: &'static str| ClusterEntry::Setting {
         name: "maxmemory-policy".into(),
         value: Some(Bytes::from_static(value.as_bytes())),
     };
@@ -308,7 +317,7 @@ fn a_view_tells_where_a_slot_is() {
     let mut state = cluster();
     apply(
         &mut state,
-        &Entry::MarkMigrating {
+        &ClusterEntry::MarkMigrating {
             slot: 3,
             to: Some(node(2)),
         },
@@ -316,7 +325,7 @@ fn a_view_tells_where_a_slot_is() {
     .unwrap();
     apply(
         &mut state,
-        &Entry::MarkImporting {
+        &ClusterEntry::MarkImporting {
             slot: 3,
             importer: Some(node(2)),
         },
@@ -358,7 +367,7 @@ proptest! {
 #[test]
 fn deleted_users_are_remembered_until_others_need_the_room() {
     let mut state = cluster();
-    let acl = |name: String, rules: &'static str| Entry::Acl {
+    let acl = |name: String, rules: &'static str| ClusterEntry::Acl {
         user: name.into_bytes().into(),
         rules: Some(bytes::Bytes::from_static(rules.as_bytes())),
     };
@@ -378,9 +387,9 @@ fn deleted_users_are_remembered_until_others_need_the_room() {
 fn the_cluster_knows_whether_it_ever_had_a_word_on_functions() {
     let mut state = cluster();
     assert_eq!(state.functions_index, 0);
-    let none = Entry::ReplaceFunctions {
+    let none = ClusterEntry::ReplaceFunctions {
         libraries: BTreeMap::new(),
     };
-    assert_eq!(apply(&mut state, &none), Ok(vec![Change::Functions]));
+    assert_eq!(apply(&mut state, &none), Ok(vec![ClusterChange::Functions]));
     assert_eq!(state.functions_index, state.index);
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
-use super::{ClusterState, Node, Shard};
+use super::{ClusterState, Node, NodeGroup};
 use crate::ids::NodeId;
 use crate::slots::{SLOTS, SlotSet};
 
@@ -50,9 +50,9 @@ pub struct View {
 impl View {
     /// Creates the view for node `me`. `held` contains the slots that it owns but must not serve yet.
     pub fn new(me: NodeId, state: Arc<ClusterState>, held: SlotSet) -> Self {
-        let shard = state.shard_of(me);
-        let my_number = shard.map_or(0, |shard| shard.number);
-        let primary = shard.is_some_and(|shard| shard.primary == me);
+        let node_group = state.node_group_of(me);
+        let my_number = node_group.map_or(0, |node_group| node_group.number);
+        let primary = node_group.is_some_and(|node_group| node_group.primary == me);
         let holds = !held.is_empty();
         Self {
             me,
@@ -70,8 +70,8 @@ impl View {
     }
 
     /// Returns this node's group, or `None` if this node is not in the cluster state yet.
-    pub fn my_shard(&self) -> Option<&Shard> {
-        self.state.shard_of(self.me)
+    pub fn my_node_group(&self) -> Option<&NodeGroup> {
+        self.state.node_group_of(self.me)
     }
 
     /// Returns the route for a slot, which must be below [`SLOTS`].
@@ -85,22 +85,22 @@ impl View {
         if owner != 0 && owner == self.my_number {
             let migrating_to = marks.and_then(|marks| marks.migrating_to).and_then(|id| {
                 self.state
-                    .shards
+                    .node_groups
                     .get(&id)
-                    .and_then(|shard| self.state.nodes.get(&shard.primary))
+                    .and_then(|node_group| self.state.nodes.get(&node_group.primary))
             });
             return Route::Mine { migrating_to };
         }
         let importing = marks.and_then(|marks| marks.importing).is_some_and(|id| {
             self.state
-                .shards
+                .node_groups
                 .get(&id)
-                .is_some_and(|shard| shard.number == self.my_number)
+                .is_some_and(|node_group| node_group.number == self.my_number)
         });
         match self
             .state
-            .shard_numbered(owner)
-            .and_then(|shard| self.state.nodes.get(&shard.primary))
+            .node_group_numbered(owner)
+            .and_then(|node_group| self.state.nodes.get(&node_group.primary))
         {
             Some(primary) => Route::Elsewhere { primary, importing },
             None => Route::Unassigned { importing },

@@ -4,19 +4,20 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::OnceLock;
 
 use holdfast_consensus::engine::{
-    Address, Config, Engine, Founding, Input, Output, Report, Restored, describe, recover_alone,
+    BusAddress, ConsensusConfig, ConsensusEngine, ConsensusInput, ConsensusOutput, DataPlaneReport, Founding,
+    Restored, describe, recover_alone,
 };
 use holdfast_consensus::proto::{self, Envelope, envelope::Payload};
-use holdfast_consensus::state::{Endpoint, Entry};
+use holdfast_consensus::state::{ClusterEntry, Endpoint};
 use holdfast_consensus::storage::{MemoryStore, Store};
-use holdfast_consensus::{NodeId, ShardId, SlotSet};
+use holdfast_consensus::{NodeGroupId, NodeId, SlotSet};
 use prost::Message;
 
 /// Maximum number of messages sent in one step per message received. A leader may send a few to each member.
 const MAX_MESSAGES_PER_STEP: usize = 64;
 
-fn config(node: u8) -> Config {
-    Config {
+fn config(node: u8) -> ConsensusConfig {
+    ConsensusConfig {
         endpoint: Endpoint {
             ip: format!("n{node}"),
             port: 7000,
@@ -34,14 +35,14 @@ fn config(node: u8) -> Config {
 fn founding(node: u8) -> Founding {
     Founding {
         node: NodeId::from_bytes([node + 1; 20]),
-        shard: ShardId::from_bytes([node + 11; 20]),
+        node_group: NodeGroupId::from_bytes([node + 11; 20]),
         created_ms: u64::from(node),
     }
 }
 
 /// Test nodes whose messages are delivered immediately and recorded.
 struct Nodes {
-    engines: Vec<(Engine, MemoryStore)>,
+    engines: Vec<(ConsensusEngine, MemoryStore)>,
     on_their_way: VecDeque<(usize, Envelope)>,
     seen: Vec<Envelope>,
     now_ms: u64,
@@ -57,25 +58,26 @@ impl Nodes {
         };
         for node in 0..count {
             let (engine, output) =
-                Engine::start(config(node), Restored::default(), founding(node), 1000).expect("a new node");
+                ConsensusEngine::start(config(node), Restored::default(), founding(node), 1000)
+                    .expect("a new node");
             nodes.engines.push((engine, MemoryStore::default()));
             nodes.perform(usize::from(node), output);
-            let report = Report {
+            let report = DataPlaneReport {
                 offset: 5,
                 ready: true,
                 priority: 100,
             };
-            nodes.input(usize::from(node), Input::Report(report));
+            nodes.input(usize::from(node), ConsensusInput::Report(report));
         }
         nodes
     }
 
-    fn input(&mut self, node: usize, input: Input) {
+    fn input(&mut self, node: usize, input: ConsensusInput) {
         let output = self.engines[node].0.step(self.now_ms, input);
         self.perform(node, output);
     }
 
-    fn perform(&mut self, node: usize, output: Output) {
+    fn perform(&mut self, node: usize, output: ConsensusOutput) {
         let last = output.persist.last().map(|persist| persist.number);
         self.engines[node]
             .1
@@ -87,7 +89,7 @@ impl Nodes {
             self.on_their_way.push_back((to, message.envelope));
         }
         if let Some(number) = last {
-            self.input(node, Input::Persisted(number));
+            self.input(node, ConsensusInput::Persisted(number));
         }
     }
 
@@ -95,10 +97,10 @@ impl Nodes {
         for _ in 0..ticks {
             self.now_ms += 25;
             for node in 0..self.engines.len() {
-                self.input(node, Input::Tick);
+                self.input(node, ConsensusInput::Tick);
             }
             while let Some((to, envelope)) = self.on_their_way.pop_front() {
-                self.input(to, Input::Message(Box::new(envelope)));
+                self.input(to, ConsensusInput::Message(Box::new(envelope)));
             }
         }
     }
@@ -109,30 +111,30 @@ fn lived(count: u8) -> Nodes {
     let mut nodes = Nodes::new(count);
     nodes.run(4);
     for node in 1..usize::from(count) {
-        let address = Address {
+        let address = BusAddress {
             host: "n0".into(),
             port: 17000,
         };
-        nodes.input(node, Input::Meet(address));
+        nodes.input(node, ConsensusInput::Meet(address));
     }
     nodes.run(120);
     let ids: Vec<NodeId> = nodes.engines.iter().map(|(engine, _)| engine.node_id()).collect();
     let entries = [
-        Entry::AssignSlots {
+        ClusterEntry::AssignSlots {
             node: ids[0],
             slots: SlotSet::all(),
         },
-        Entry::SetReplica {
+        ClusterEntry::SetReplica {
             node: ids[1],
             primary: ids[0],
         },
-        Entry::Setting {
+        ClusterEntry::Setting {
             name: "a".into(),
             value: Some(vec![b'v'; 40].into()),
         },
     ];
     for (token, entry) in (1..).zip(entries) {
-        nodes.input(0, Input::Propose { token, entry });
+        nodes.input(0, ConsensusInput::Propose { token, entry });
     }
     nodes.run(20);
     nodes
@@ -178,7 +180,7 @@ pub fn samples() -> &'static Samples {
 }
 
 /// Runs an engine for a few ticks, completing its writes and checking how many messages it sends.
-fn go_on(engine: &mut Engine, output: Output, now_ms: &mut u64) {
+fn go_on(engine: &mut ConsensusEngine, output: ConsensusOutput, now_ms: &mut u64) {
     let mut outputs = VecDeque::from([output]);
     let mut ticks = 0;
     while let Some(output) = outputs.pop_front() {
@@ -189,11 +191,11 @@ fn go_on(engine: &mut Engine, output: Output, now_ms: &mut u64) {
         );
         assert_eq!(engine.state().check(), Ok(()));
         if let Some(last) = output.persist.last() {
-            outputs.push_back(engine.step(*now_ms, Input::Persisted(last.number)));
+            outputs.push_back(engine.step(*now_ms, ConsensusInput::Persisted(last.number)));
         } else if ticks < 4 {
             ticks += 1;
             *now_ms += 25;
-            outputs.push_back(engine.step(*now_ms, Input::Tick));
+            outputs.push_back(engine.step(*now_ms, ConsensusInput::Tick));
         }
     }
 }
@@ -209,7 +211,7 @@ pub fn bus(data: &[u8]) {
     let (node, disk) = &disks[usize::from(*choice) % disks.len()];
     let is_right = choice & 0x80 != 0;
     let mut now_ms = 5000;
-    let started = Engine::start(config(*node), disk.clone(), founding(*node), now_ms);
+    let started = ConsensusEngine::start(config(*node), disk.clone(), founding(*node), now_ms);
     let (mut engine, output) = started.expect("what was written is read");
     go_on(&mut engine, output, &mut now_ms);
     while let Ok(mut envelope) = Envelope::decode_length_delimited(&mut rest) {
@@ -223,7 +225,7 @@ pub fn bus(data: &[u8]) {
                 envelope.from = others.find(|other| *other != me).unwrap_or(1);
             }
         }
-        let output = engine.step(now_ms, Input::Message(Box::new(envelope)));
+        let output = engine.step(now_ms, ConsensusInput::Message(Box::new(envelope)));
         go_on(&mut engine, output, &mut now_ms);
         if rest.is_empty() {
             break;
@@ -251,7 +253,7 @@ pub fn log(data: &[u8]) {
     let recovered = recover_alone(restored.clone());
     for restored in std::iter::once(restored).chain(recovered) {
         let mut now_ms = 5000;
-        if let Ok((mut engine, output)) = Engine::start(config(0), restored, founding(0), now_ms) {
+        if let Ok((mut engine, output)) = ConsensusEngine::start(config(0), restored, founding(0), now_ms) {
             go_on(&mut engine, output, &mut now_ms);
         }
     }

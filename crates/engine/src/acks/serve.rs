@@ -5,14 +5,14 @@ use std::sync::atomic::Ordering;
 
 use holdfast_resp::Reply;
 
-use super::{Acked, Acks, InSync, Kind, NO_AOF, Need};
+use super::{AckCondition, Acked, Acks, InSync, Kind, NO_AOF};
 use crate::Engine;
 use crate::blocking::{self, Waiter};
 
 impl Acks {
     /// Registers a waiter, which is answered as soon as its condition is met. No other code may end the wait until this
     /// call returns.
-    pub fn enter(&self, engine: &Engine, need: &Need, waiter: &Arc<Waiter>) {
+    pub fn enter(&self, engine: &Engine, need: &AckCondition, waiter: &Arc<Waiter>) {
         let place = (need.offset, waiter.client.id);
         self.waiters
             .lock()
@@ -49,11 +49,11 @@ impl Acks {
         let of_kinds = waiters
             .iter()
             .filter(|((_, local), _)| local.is_some_and(|n| n > 0));
-        let in_vain: Vec<Arc<Waiter>> = of_kinds
+        let unsatisfiable: Vec<Arc<Waiter>> = of_kinds
             .flat_map(|(_, waiters)| waiters.values().cloned())
             .collect();
         drop(waiters);
-        for waiter in in_vain {
+        for waiter in unsatisfiable {
             let mut reply = Reply::new(Vec::new(), waiter.proto);
             reply.error(NO_AOF);
             blocking::unblock(engine, None, &waiter, reply.as_bytes());
@@ -79,7 +79,7 @@ impl Acks {
     }
 
     /// Answers a waiter if its condition is met. Returns `false` otherwise.
-    fn serve_if_met(&self, engine: &Engine, need: &Need, waiter: &Arc<Waiter>) -> bool {
+    fn serve_if_met(&self, engine: &Engine, need: &AckCondition, waiter: &Arc<Waiter>) -> bool {
         let count = self.count(need);
         let is_met = need.is_met(count);
         if is_met {

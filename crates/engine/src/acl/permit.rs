@@ -5,7 +5,7 @@ use holdfast_config::Param;
 use holdfast_resp::Frame;
 
 use crate::client::{Client, client_line};
-use crate::registry::Entry;
+use crate::registry::CommandEntry;
 use crate::session::Session;
 use crate::worker::Worker;
 
@@ -27,7 +27,7 @@ pub enum Origin {
 pub fn permit(
     session: &mut Session,
     w: &mut Worker,
-    entry: &Entry,
+    entry: &CommandEntry,
     frame: &Frame<'_>,
     origin: Origin,
 ) -> Result<(), String> {
@@ -62,7 +62,7 @@ pub fn permit(
 }
 
 /// Returns `true` if the session's user may run a command. Logs and counts nothing (for `redis.acl_check_cmd`).
-pub fn allows(session: &mut Session, entry: &Entry, frame: &Frame<'_>) -> bool {
+pub fn allows(session: &mut Session, entry: &CommandEntry, frame: &Frame<'_>) -> bool {
     let db = session.db;
     session.is_unrestricted()
         || session
@@ -79,7 +79,7 @@ pub fn allows(session: &mut Session, entry: &Entry, frame: &Frame<'_>) -> bool {
 pub fn permit_waiter(
     w: &mut Worker,
     client: &Client,
-    entry: &Entry,
+    entry: &CommandEntry,
     frame: &Frame<'_>,
     db: u32,
 ) -> Result<(), String> {
@@ -118,7 +118,7 @@ fn note_denied(
     w: &mut Worker,
     client: &Client,
     account: &Account,
-    entry: &Entry,
+    entry: &CommandEntry,
     frame: &Frame<'_>,
     denied: Denied,
     context: Context,
@@ -157,7 +157,7 @@ fn add_to_log(w: &Worker, client: &Client, incident: Incident) {
     w.engine.acl.log.lock().add(incident, line, w.now_ms, most);
 }
 
-fn text(denied: Denied, entry: &Entry, origin: Origin) -> String {
+fn text(denied: Denied, entry: &CommandEntry, origin: Origin) -> String {
     let name = entry.spec.name;
     match (origin, denied) {
         (Origin::Client, Denied::Command) => {

@@ -10,7 +10,7 @@ use holdfast_storage::keyspace::{KeyHash, Locked};
 use super::{Denial, ScriptState};
 use crate::acl::{self, Origin};
 use crate::blocking::Waiter;
-use crate::registry::Entry;
+use crate::registry::CommandEntry;
 use crate::routing::{check, waiters};
 use crate::session::{Session, runs_inside_multi};
 use crate::worker::{Source, Worker};
@@ -26,7 +26,7 @@ const THROTTLE_GRACE_MS: i64 = 1;
 
 /// Checks the number of arguments.
 #[inline]
-pub(super) fn arity(entry: &Entry, frame: &Frame<'_>) -> Checked {
+pub(super) fn arity(entry: &CommandEntry, frame: &Frame<'_>) -> Checked {
     if entry.spec.arity_ok(frame.len()) {
         return Ok(());
     }
@@ -35,7 +35,7 @@ pub(super) fn arity(entry: &Entry, frame: &Frame<'_>) -> Checked {
 
 /// Checks the number of arguments, and that scripts may call the command.
 #[inline]
-pub(super) fn callable_from_script(entry: &Entry, frame: &Frame<'_>) -> Checked {
+pub(super) fn callable_from_script(entry: &CommandEntry, frame: &Frame<'_>) -> Checked {
     deny_if(
         !entry.spec.arity_ok(frame.len()),
         "ERR Wrong number of args calling Redis command from script",
@@ -48,7 +48,7 @@ pub(super) fn callable_from_script(entry: &Entry, frame: &Frame<'_>) -> Checked 
 
 /// Applies `enable-debug-command` and `enable-module-command`.
 #[inline]
-pub(super) fn enabled(session: &Session, entry: &Entry) -> Checked {
+pub(super) fn enabled(session: &Session, entry: &CommandEntry) -> Checked {
     if session.engine.is_protected(entry, &session.client) {
         return Err(protected_text(entry).into());
     }
@@ -57,7 +57,7 @@ pub(super) fn enabled(session: &Session, entry: &Entry) -> Checked {
 
 /// Checks that the client has logged in.
 #[inline]
-pub(super) fn authenticated(session: &Session, entry: &Entry) -> Checked {
+pub(super) fn authenticated(session: &Session, entry: &CommandEntry) -> Checked {
     deny_if(
         session.must_log_in() && !entry.is(Flags::NO_AUTH),
         "NOAUTH Authentication required.",
@@ -69,7 +69,7 @@ pub(super) fn authenticated(session: &Session, entry: &Entry) -> Checked {
 pub(super) fn acl(
     session: &mut Session,
     w: &mut Worker,
-    entry: &Entry,
+    entry: &CommandEntry,
     frame: &Frame<'_>,
     origin: Origin,
 ) -> Checked {
@@ -85,7 +85,7 @@ pub(super) fn script_acl(
     session: &mut Session,
     script: &ScriptState,
     w: &mut Worker,
-    entry: &Entry,
+    entry: &CommandEntry,
     frame: &Frame<'_>,
 ) -> Checked {
     if script.is_restricted {
@@ -96,7 +96,7 @@ pub(super) fn script_acl(
 
 /// Refuses writes in a read-only script.
 #[inline]
-pub(super) fn script_may_write(script: &ScriptState, entry: &Entry) -> Checked {
+pub(super) fn script_may_write(script: &ScriptState, entry: &CommandEntry) -> Checked {
     let writes = entry.spec.flags.any(Flags::WRITE.or(Flags::MAY_REPLICATE));
     deny_if(
         writes && !script.may_write,
@@ -109,7 +109,7 @@ pub(super) fn script_may_write(script: &ScriptState, entry: &Entry) -> Checked {
 pub(super) fn slot(
     session: &Session,
     w: &mut Worker,
-    entry: &'static Entry,
+    entry: &'static CommandEntry,
     frame: &Frame<'_>,
     hash: &mut Option<KeyHash>,
 ) -> Checked {
@@ -121,7 +121,7 @@ pub(super) fn slot(
 
 /// Delays PUBLISH while the queues of the cluster bus are full.
 #[inline]
-pub(super) fn bus_capacity(session: &Session, w: &Worker, entry: &Entry) -> Checked {
+pub(super) fn bus_capacity(session: &Session, w: &Worker, entry: &CommandEntry) -> Checked {
     let is_full = || {
         w.engine
             .routing
@@ -136,7 +136,7 @@ pub(super) fn bus_capacity(session: &Session, w: &Worker, entry: &Entry) -> Chec
 
 /// Evicts keys if memory is over `maxmemory`. If that fails, refuses commands that need memory.
 #[inline]
-pub(super) fn memory(session: &Session, w: &mut Worker, entry: &Entry) -> Checked {
+pub(super) fn memory(session: &Session, w: &mut Worker, entry: &CommandEntry) -> Checked {
     let needs_memory = || match &session.multi {
         Some(multi) if entry.spec.name == "exec" => multi.queue.iter().any(|(e, _)| e.is(Flags::DENYOOM)),
         Some(_) => !runs_inside_multi(entry),
@@ -150,7 +150,7 @@ pub(super) fn memory(session: &Session, w: &mut Worker, entry: &Entry) -> Checke
 
 /// Refuses commands because of disk errors, too few replicas, the role, or loading.
 #[inline]
-pub(super) fn server_state(session: &Session, entry: &Entry) -> Checked {
+pub(super) fn server_state(session: &Session, entry: &CommandEntry) -> Checked {
     match session.engine.refusal(entry, session.multi.as_ref()) {
         Some(text) => Err(Denial::Error(text)),
         None => Ok(()),
@@ -186,7 +186,11 @@ pub(super) fn script_memory_and_disk(script: &mut ScriptState, w: &mut Worker) -
 
 /// Checks replicas, disk and memory. Passes once the script has written, because it must then run to its end.
 #[inline]
-pub(super) fn server_state_until_first_write(script: &ScriptState, w: &Worker, entry: &Entry) -> Checked {
+pub(super) fn server_state_until_first_write(
+    script: &ScriptState,
+    w: &Worker,
+    entry: &CommandEntry,
+) -> Checked {
     if script.wrote {
         return Ok(());
     }
@@ -205,7 +209,7 @@ pub(super) fn server_state_until_first_write(script: &ScriptState, w: &Worker, e
 
 /// Limits a subscribed RESP2 client to the subscription commands.
 #[inline]
-pub(super) fn subscriber_mode(session: &Session, entry: &Entry, frame: &Frame<'_>) -> Checked {
+pub(super) fn subscriber_mode(session: &Session, entry: &CommandEntry, frame: &Frame<'_>) -> Checked {
     if session.proto == Proto::Resp2 && session.subscriptions() > 0 && !allowed_when_subscribed(entry) {
         let name = String::from_utf8_lossy(frame.name()).to_lowercase();
         let allowed = "(P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET";
@@ -216,7 +220,7 @@ pub(super) fn subscriber_mode(session: &Session, entry: &Entry, frame: &Frame<'_
 
 /// Refuses data commands on the connection of a replica or a monitor.
 #[inline]
-pub(super) fn replica_mode(session: &Session, entry: &Entry) -> Checked {
+pub(super) fn replica_mode(session: &Session, entry: &CommandEntry) -> Checked {
     deny_if(
         (session.is_monitor || session.is_replica) && uses_keyspace(entry),
         "ERR Replica can't interact with the keyspace",
@@ -225,7 +229,7 @@ pub(super) fn replica_mode(session: &Session, entry: &Entry) -> Checked {
 
 /// Answers BUSY while a script is over `busy-reply-threshold`.
 #[inline]
-pub(super) fn no_busy_script(session: &Session, entry: &Entry) -> Checked {
+pub(super) fn no_busy_script(session: &Session, entry: &CommandEntry) -> Checked {
     match session.engine.scripts.busy.text() {
         Some(text) => deny_if(!entry.is(Flags::ALLOW_BUSY), text),
         None => Ok(()),
@@ -234,8 +238,8 @@ pub(super) fn no_busy_script(session: &Session, entry: &Entry) -> Checked {
 
 /// Delays the command during CLIENT PAUSE, a failover, a shutdown, or while writers are throttled.
 #[inline]
-pub(super) fn not_paused(session: &mut Session, w: &Worker, entry: &Entry) -> Checked {
-    let has_waited = w.steady_ms <= session.let_go_ms + THROTTLE_GRACE_MS;
+pub(super) fn not_paused(session: &mut Session, w: &Worker, entry: &CommandEntry) -> Checked {
+    let has_waited = w.steady_ms <= session.released_at_ms + THROTTLE_GRACE_MS;
     if !session.is_replica && session.engine.pauses(entry, session.multi.as_ref(), has_waited) {
         session.is_held = true;
         return Err(Denial::Wait);
@@ -245,7 +249,7 @@ pub(super) fn not_paused(session: &mut Session, w: &Worker, entry: &Entry) -> Ch
 
 /// Refuses commands that MULTI cannot queue.
 #[inline]
-pub(super) fn allowed_in_multi(session: &Session, entry: &Entry) -> Checked {
+pub(super) fn allowed_in_multi(session: &Session, entry: &CommandEntry) -> Checked {
     deny_if(
         session.multi.is_some() && entry.is(Flags::NO_MULTI) && !runs_inside_multi(entry),
         "ERR Command not allowed inside a transaction",
@@ -257,7 +261,7 @@ pub(super) fn allowed_in_multi(session: &Session, entry: &Entry) -> Checked {
 pub(super) fn slot_again(
     session: &Session,
     w: &mut Worker,
-    entry: &'static Entry,
+    entry: &'static CommandEntry,
     frame: &Frame<'_>,
     locked: &Locked<'_>,
 ) -> Checked {
@@ -276,7 +280,7 @@ pub(super) fn script_slot(
     session: &Session,
     script: &mut ScriptState,
     w: &mut Worker,
-    entry: &'static Entry,
+    entry: &'static CommandEntry,
     frame: &Frame<'_>,
     locked: &Locked<'_>,
 ) -> Checked {
@@ -300,14 +304,14 @@ pub(super) fn script_slot(
 pub(super) fn waiter_slot(w: &Worker, waiter: &Waiter) -> Checked {
     match waiters::elsewhere(&w.engine, waiter) {
         Some(text) => Err(text.into()),
-        None if waiters::holds_back(&w.engine, waiter) => Err(Denial::Wait),
+        None if waiters::must_wait(&w.engine, waiter) => Err(Denial::Wait),
         None => Ok(()),
     }
 }
 
 /// Refuses a client's write if the server has become a read-only replica since the command arrived.
 #[inline]
-pub(super) fn role(w: &Worker, entry: &Entry) -> Checked {
+pub(super) fn role(w: &Worker, entry: &CommandEntry) -> Checked {
     deny_if(
         entry.is(Flags::WRITE) && w.source == Source::Clients && w.engine.is_read_only(),
         READONLY,
@@ -338,12 +342,12 @@ fn accepts_writes(w: &Worker) -> Checked {
     }
 }
 
-fn publishes(entry: &Entry) -> bool {
+fn publishes(entry: &CommandEntry) -> bool {
     matches!(entry.spec.name, "publish" | "spublish")
 }
 
 /// Returns `true` for commands that Redis refuses from replicas and from monitors, which it treats as replicas.
-fn uses_keyspace(entry: &Entry) -> bool {
+fn uses_keyspace(entry: &CommandEntry) -> bool {
     entry
         .spec
         .flags
@@ -352,7 +356,7 @@ fn uses_keyspace(entry: &Entry) -> bool {
         || observe::runs_others(entry)
 }
 
-fn allowed_when_subscribed(entry: &Entry) -> bool {
+fn allowed_when_subscribed(entry: &CommandEntry) -> bool {
     matches!(
         entry.spec.name,
         "subscribe"
@@ -367,7 +371,7 @@ fn allowed_when_subscribed(entry: &Entry) -> bool {
     )
 }
 
-fn protected_text(entry: &Entry) -> String {
+fn protected_text(entry: &CommandEntry) -> String {
     let container = entry.spec.name.split('|').next().unwrap_or(entry.spec.name);
     format!(
         "ERR {} command not allowed. If the enable-{container}-command option is set to \"local\", you can run it from a local connection, otherwise you need to set this option in the configuration file, and then restart the server.",
@@ -377,6 +381,6 @@ fn protected_text(entry: &Entry) -> String {
 
 /// Returns `true` for commands that wait for acknowledgements. Scripts may call other blocking commands as of Redis
 /// 7.2, because those can reply immediately.
-fn refuses_scripts(entry: &Entry) -> bool {
+fn refuses_scripts(entry: &CommandEntry) -> bool {
     matches!(entry.spec.name, "wait" | "waitaof")
 }

@@ -10,7 +10,7 @@ use holdfast_storage::keyspace::Locked;
 
 use super::{Applier, ApplyError, BATCH_COMMANDS, Source, failed, find, wrong_arity};
 use crate::execute;
-use crate::registry::{Entry, Run};
+use crate::registry::{CommandEntry, Run};
 
 impl Applier {
     /// Applies a command like [`Self::command`], but with all shards held by the caller. After unlocking, the caller
@@ -38,7 +38,7 @@ impl Applier {
 
     fn dispatch_held(
         &mut self,
-        entry: &'static Entry,
+        entry: &'static CommandEntry,
         frame: Frame<'_>,
         locked: &mut Locked<'_>,
     ) -> Result<(), ApplyError> {

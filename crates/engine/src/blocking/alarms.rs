@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 
 use parking_lot::Mutex;
 
-use super::{Fate, Waiter};
+use super::{WaitState, Waiter};
 
 /// Waiters scheduled for a retry, keyed by steady clock time in ms and by ticket.
 #[derive(Debug, Default)]
@@ -18,9 +18,9 @@ pub(super) struct Alarms(Mutex<BTreeMap<(i64, u64), Arc<Waiter>>>);
 impl Alarms {
     /// Schedules a retry in `after_ms`, unless the wait has ended.
     pub(super) fn set(&self, waiter: &Arc<Waiter>, steady_ms: i64, after_ms: u64) {
-        // Setting the alarm while `fate` is open guarantees that it is cleared when the wait ends.
-        let fate = waiter.fate.lock();
-        if *fate == Fate::Open {
+        // Setting the alarm while `wait_state` is open guarantees that it is cleared when the wait ends.
+        let wait_state = waiter.wait_state.lock();
+        if *wait_state == WaitState::Open {
             let at_ms = steady_ms.saturating_add_unsigned(after_ms);
             waiter.alarm_ms.store(at_ms, Ordering::Relaxed);
             self.0

@@ -17,13 +17,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use holdfast_commands::args::Args;
-use holdfast_commands::spec::{Flags, Group};
+use holdfast_commands::spec::{CommandGroup, Flags};
 use holdfast_resp::{OwnedFrame, Reply};
-use holdfast_storage::keyspace::{Locked, Place, Queue};
+use holdfast_storage::keyspace::{Locked, WaitQueue, WaitTicket};
 use holdfast_storage::slot::key_slot;
 use holdfast_storage::value::Kind;
 
-use super::{Fate, Key, Waiter, awaited_kind, needs_key};
+use super::{Key, WaitState, Waiter, awaited_kind, needs_key};
 use crate::admission::{self, Moment, Requester, admit};
 use crate::client::flag;
 use crate::execute::{self, Caller};
@@ -32,15 +32,15 @@ use crate::registry::Run;
 use crate::worker::Worker;
 
 /// The next client of each class, by ticket.
-type Turns = BTreeMap<u64, (Place, Arc<Waiter>)>;
+type Turns = BTreeMap<u64, (WaitTicket, Arc<Waiter>)>;
 
 /// The outcome of trying to serve a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Turn {
+enum ServeOutcome {
     /// The client has been answered, now or earlier.
     Over,
     /// The key cannot serve any client of this class. `Some` holds the delay in ms after which a retry may succeed.
-    InVain(Option<u64>),
+    StillBlocked(Option<u64>),
 }
 
 /// Serves the clients that wait for the keys in `effects.ready`, until nothing more can be served. No lock may be held.
@@ -62,14 +62,14 @@ pub(super) fn serve_key(w: &mut Worker, key: &Key, ready: &mut VecDeque<Key>) ->
     while let Some((_, (place, waiter))) = turns.pop_first() {
         let mut locked = engine.keyspace.lock(&waiter.shards);
         match serve(w, key, &waiter, &mut locked) {
-            Turn::Over => {
-                let behind = Place {
+            ServeOutcome::Over => {
+                let behind = WaitTicket {
                     ticket: place.ticket + 1,
                     ..place
                 };
                 turns.extend(turn(&locked, key, behind));
             }
-            Turn::InVain(ms) => retry_ms = retry_ms.into_iter().chain(ms).min(),
+            ServeOutcome::StillBlocked(ms) => retry_ms = retry_ms.into_iter().chain(ms).min(),
         }
         drop(locked);
         ready.extend(w.effects.ready.drain(..));
@@ -82,13 +82,13 @@ fn first_turns(locked: &Locked<'_>, key: &Key) -> Turns {
     let shard = locked.keyspace().shard_of(key_slot(&key.1));
     let queue = locked.look(shard).queue(key.0, &key.1).into_iter();
     queue
-        .flat_map(Queue::fronts)
+        .flat_map(WaitQueue::fronts)
         .filter_map(|front| turn(locked, key, front))
         .collect()
 }
 
 /// Returns the next waiter of a class for a key. The key's shard must be locked.
-fn turn(locked: &Locked<'_>, (db, key): &Key, from: Place) -> Option<(u64, (Place, Arc<Waiter>))> {
+fn turn(locked: &Locked<'_>, (db, key): &Key, from: WaitTicket) -> Option<(u64, (WaitTicket, Arc<Waiter>))> {
     let shard = locked.keyspace().shard_of(key_slot(key));
     let (place, waiting) = locked.look(shard).queue(*db, key)?.next(from)?;
     let waiter = Arc::clone(waiting).downcast().ok()?;
@@ -96,25 +96,25 @@ fn turn(locked: &Locked<'_>, (db, key): &Key, from: Place) -> Option<(u64, (Plac
 }
 
 /// Runs a waiter's command for a key that has changed. The shards of the waiter's keys are locked.
-fn serve(w: &mut Worker, key: &Key, waiter: &Arc<Waiter>, locked: &mut Locked<'_>) -> Turn {
+fn serve(w: &mut Worker, key: &Key, waiter: &Arc<Waiter>, locked: &mut Locked<'_>) -> ServeOutcome {
     let engine = Arc::clone(&w.engine);
-    let fate = waiter.fate.lock();
+    let wait_state = waiter.wait_state.lock();
     // Skip a client that is being closed (CLIENT KILL, output limits), because the element would be lost.
-    if *fate == Fate::Sealed || waiter.client.is_killed() {
-        return Turn::Over;
+    if *wait_state == WaitState::Sealed || waiter.client.is_killed() {
+        return ServeOutcome::Over;
     }
     // A deleted key or a value of another type does not end the wait. The exception is a group consumer, which is told
     // that its group is gone.
     let kind = kind_at(locked, key);
     if !needs_key(waiter.entry) && (kind.is_none() || kind != awaited_kind(waiter.entry)) {
-        return Turn::InVain(None);
+        return ServeOutcome::StillBlocked(None);
     }
     let only = waiter.only(&key.1);
     let Some(frame) = only.as_ref().unwrap_or(&waiter.frame).frame() else {
-        return Turn::InVain(None);
+        return ServeOutcome::StillBlocked(None);
     };
     let Run::Data(handler) = waiter.entry.run else {
-        return Turn::InVain(None);
+        return ServeOutcome::StillBlocked(None);
     };
     if let Err(denial) = admit(
         Moment::Locked(locked),
@@ -124,16 +124,20 @@ fn serve(w: &mut Worker, key: &Key, waiter: &Arc<Waiter>, locked: &mut Locked<'_
         &frame,
     ) {
         if denial.is_wait() {
-            return Turn::InVain(None);
+            return ServeOutcome::StillBlocked(None);
         }
         let text = denial.into_text();
         w.count_error(text.as_bytes());
         let mut refusal = Reply::new(Vec::new(), waiter.proto);
         refusal.error(&text);
-        engine
-            .blocking
-            .finish(waiter, fate, &engine.keyspace, Some(locked), refusal.as_bytes());
-        return Turn::Over;
+        engine.blocking.finish(
+            waiter,
+            wait_state,
+            &engine.keyspace,
+            Some(locked),
+            refusal.as_bytes(),
+        );
+        return ServeOutcome::Over;
     }
 
     let caller = Caller {
@@ -158,12 +162,16 @@ fn serve(w: &mut Worker, key: &Key, waiter: &Arc<Waiter>, locked: &mut Locked<'_
     let inner = std::mem::replace(&mut w.reply, outer);
     w.tracker = tracker;
     if let Some(wait) = wait {
-        return Turn::InVain(wait.retry_ms);
+        return ServeOutcome::StillBlocked(wait.retry_ms);
     }
-    engine
-        .blocking
-        .finish(waiter, fate, &engine.keyspace, Some(locked), inner.as_bytes());
-    Turn::Over
+    engine.blocking.finish(
+        waiter,
+        wait_state,
+        &engine.keyspace,
+        Some(locked),
+        inner.as_bytes(),
+    );
+    ServeOutcome::Over
 }
 
 impl Waiter {
@@ -171,7 +179,7 @@ impl Waiter {
     /// the one written first, even if others have received data since. Returns `None` if the command has only one key,
     /// or has an extra argument per key (XREAD).
     fn only(&self, key: &[u8]) -> Option<OwnedFrame> {
-        if self.key_arguments.len() < 2 || self.entry.spec.group == Group::Stream {
+        if self.key_arguments.len() < 2 || self.entry.spec.group == CommandGroup::Stream {
             return None;
         }
         let arguments = self.frame.frame()?.iter().enumerate();

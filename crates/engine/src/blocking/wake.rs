@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use holdfast_storage::keyspace::Locked;
 
-use super::{Blocking, Fate, ForAcks, Waiter};
+use super::{Blocking, ForAcks, WaitState, Waiter};
 use crate::Engine;
 use crate::client::{Client, flag};
 
@@ -46,12 +46,12 @@ pub fn cancel(engine: &Engine, waiter: &Arc<Waiter>) -> bool {
 /// Ends a wait with the given reply (CLIENT UNBLOCK, CLIENT KILL). Returns `false` and drops the reply if the wait has
 /// already ended. `locked` holds all shards; if it is `None`, the caller must hold no shards.
 pub fn unblock(engine: &Engine, locked: Option<&mut Locked<'_>>, waiter: &Arc<Waiter>, reply: &[u8]) -> bool {
-    let fate = waiter.fate.lock();
-    let is_open = *fate == Fate::Open;
+    let wait_state = waiter.wait_state.lock();
+    let is_open = *wait_state == WaitState::Open;
     if is_open {
         engine
             .blocking
-            .finish(waiter, fate, &engine.keyspace, locked, reply);
+            .finish(waiter, wait_state, &engine.keyspace, locked, reply);
     }
     is_open
 }

@@ -6,11 +6,11 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use holdfast_config::Param;
-use holdfast_storage::evict::Policy;
+use holdfast_storage::evict::EvictionPolicy;
 
 use super::Engine;
 use super::output::TOTAL_OUTPUT_HIGH_BYTES;
-use crate::observe::latency::Event;
+use crate::observe::latency::LatencyEvent;
 use crate::worker::Worker;
 use crate::{execute, memory};
 
@@ -65,11 +65,11 @@ impl Engine {
         if self.leaves_eviction() {
             return true;
         }
-        if w.import_mode || self.stands_still_at(w.steady_ms) {
+        if w.import_mode || self.is_frozen_at(w.steady_ms) {
             // No keys may be evicted now. Commands that need more memory are either paused or admitted as before.
             return true;
         }
-        if w.policy == Policy::NoEviction {
+        if w.policy == EvictionPolicy::NoEviction {
             self.stats.note_exceeded(true, w.steady_ms);
             return false;
         }
@@ -97,7 +97,8 @@ impl Engine {
             }
         }
         self.evicting.store(false, Ordering::Relaxed);
-        self.observe.end_event(Event::EvictionCycle, cycle, w.now_ms);
+        self.observe
+            .end_event(LatencyEvent::EvictionCycle, cycle, w.now_ms);
         w.meter.skip(); // it is not the command's time
         done
     }
@@ -111,7 +112,7 @@ impl Engine {
             let Some(candidate) = chosen else { return false };
             let began = self.observe.begin_event(&self.config);
             if execute::evict(w, candidate.db, &candidate.key) {
-                self.observe.end_event(Event::EvictionDel, began, w.now_ms);
+                self.observe.end_event(LatencyEvent::EvictionDel, began, w.now_ms);
                 return true;
             }
         }

@@ -16,13 +16,13 @@ impl Engine {
     fn output_limit(&self, client: &Client) -> OutputLimit {
         // Monitors receive unsolicited output, so they use the pub/sub limit.
         if client.has_flag(flag::MONITOR) {
-            return self.config.client_output_limit(config::ClientClass::Pubsub);
+            return self.config.client_output_limit(config::OutputClass::Pubsub);
         }
         let class = client.class();
         let mut limit = self.config.client_output_limit(match class {
-            ClientClass::Normal | ClientClass::Master => config::ClientClass::Normal,
-            ClientClass::Replica => config::ClientClass::Replica,
-            ClientClass::Pubsub => config::ClientClass::Pubsub,
+            ClientClass::Normal | ClientClass::Master => config::OutputClass::Normal,
+            ClientClass::Replica => config::OutputClass::Replica,
+            ClientClass::Pubsub => config::OutputClass::Pubsub,
         });
         if class == ClientClass::Replica && limit.hard_bytes > 0 {
             // The backlog is retained anyway, so a replica's limit is never less than the backlog size.

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use holdfast_commands::spec::Flags;
 
 use super::Engine;
-use crate::registry::Entry;
+use crate::registry::CommandEntry;
 use crate::session::Multi;
 
 /// The commands that CLIENT PAUSE applies to.
@@ -23,13 +23,13 @@ pub enum PauseMode {
 /// A reason for pausing writes, other than CLIENT PAUSE.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-pub enum Hold {
+pub enum WritePause {
     /// FAILOVER.
     Failover = 1,
     /// The server is waiting for its replicas before shutdown.
-    End = 2,
+    Shutdown = 2,
     /// This primary is handing over to a replica in a manual cluster failover.
-    HandOver = 4,
+    ManualFailover = 4,
 }
 
 impl Engine {
@@ -51,7 +51,7 @@ impl Engine {
     }
 
     /// Pauses or resumes writes for the given reason. CLIENT UNPAUSE does not affect this.
-    pub fn hold_writes(&self, why: Hold, on: bool) {
+    pub fn hold_writes(&self, why: WritePause, on: bool) {
         if on {
             self.holds.fetch_or(why as u8, Ordering::AcqRel);
         } else {
@@ -89,7 +89,7 @@ impl Engine {
     /// Returns `true` if the server must not expire or evict keys. That is the case while clients are paused, or while
     /// a cluster node is unsure that it is still a primary. A deposed primary that removed keys could not resume
     /// replication from the point where its successor took over.
-    pub fn stands_still_at(&self, steady_ms: i64) -> bool {
+    pub fn is_frozen_at(&self, steady_ms: i64) -> bool {
         let has_no_lease = || {
             let cluster = self.routing.get();
             cluster.is_some_and(|cluster| !cluster.plane().lease_holds())
@@ -117,18 +117,18 @@ impl Engine {
 
     /// Returns `true` if the command must wait. `waited` is set if its client has just been delayed briefly.
     #[inline]
-    pub fn pauses(&self, entry: &Entry, multi: Option<&Multi>, waited: bool) -> bool {
+    pub fn pauses(&self, entry: &CommandEntry, multi: Option<&Multi>, waited: bool) -> bool {
         let paused = self.holds_writes()
             || (self.pause_until_ms.load(Ordering::Acquire) != 0 && self.is_paused_by_client());
         if !paused && (!self.throttle.is_on() || (waited && !self.throttle.stops())) {
             return false;
         }
-        self.holds_back(paused, entry, multi)
+        self.must_wait(paused, entry, multi)
     }
 
     #[cold]
-    fn holds_back(&self, paused: bool, entry: &Entry, multi: Option<&Multi>) -> bool {
-        let writes = |e: &Entry| e.spec.flags.any(Flags::WRITE.or(Flags::MAY_REPLICATE));
+    fn must_wait(&self, paused: bool, entry: &CommandEntry, multi: Option<&Multi>) -> bool {
+        let writes = |e: &CommandEntry| e.spec.flags.any(Flags::WRITE.or(Flags::MAY_REPLICATE));
         if self.pause_all.load(Ordering::Relaxed) && self.is_paused_by_client() {
             return !matches!(entry.spec.name, "client|unpause" | "client|pause");
         }

@@ -10,7 +10,7 @@ use holdfast_config::{Guard, Param};
 
 use super::Engine;
 use crate::client::Client;
-use crate::registry::Entry;
+use crate::registry::CommandEntry;
 use crate::session::Multi;
 
 /// Why commands are refused: bits of [`Server::refusals`].
@@ -141,7 +141,7 @@ impl Engine {
 
     /// Returns the error reply if the server's state forbids this command.
     #[inline]
-    pub fn refusal(&self, entry: &Entry, multi: Option<&Multi>) -> Option<Cow<'static, str>> {
+    pub fn refusal(&self, entry: &CommandEntry, multi: Option<&Multi>) -> Option<Cow<'static, str>> {
         match self.refusals.load(Ordering::Relaxed) {
             0 => None,
             bits => self.refusal_for(bits, entry, multi),
@@ -149,7 +149,12 @@ impl Engine {
     }
 
     #[cold]
-    fn refusal_for(&self, bits: u8, entry: &Entry, multi: Option<&Multi>) -> Option<Cow<'static, str>> {
+    fn refusal_for(
+        &self,
+        bits: u8,
+        entry: &CommandEntry,
+        multi: Option<&Multi>,
+    ) -> Option<Cow<'static, str>> {
         let writes = || {
             entry.is(Flags::WRITE)
                 || entry.spec.name == "ping"
@@ -210,17 +215,18 @@ impl Engine {
     }
 
     /// Returns the error reply if this replica refuses the command.
-    fn refusal_of_replica(&self, entry: &Entry, multi: Option<&Multi>) -> Option<&'static str> {
-        let queued = |wanted: &dyn Fn(&Entry) -> bool| {
+    fn refusal_of_replica(&self, entry: &CommandEntry, multi: Option<&Multi>) -> Option<&'static str> {
+        let queued = |wanted: &dyn Fn(&CommandEntry) -> bool| {
             entry.spec.name == "exec" && multi.is_some_and(|m| m.queue.iter().any(|(e, _)| wanted(e)))
         };
         // In a cluster, functions are shared by all nodes and changes are committed through Raft.
-        let agreed_on = |e: &Entry| self.routing.get().is_some() && e.spec.name.starts_with("function|");
-        let writes = |e: &Entry| e.is(Flags::WRITE) && !agreed_on(e);
+        let agreed_on =
+            |e: &CommandEntry| self.routing.get().is_some() && e.spec.name.starts_with("function|");
+        let writes = |e: &CommandEntry| e.is(Flags::WRITE) && !agreed_on(e);
         if self.config.flag(Param::ReplicaReadOnly) && (writes(entry) || queued(&writes)) {
             return Some(READONLY);
         }
-        let needs_fresh = |e: &Entry| !e.is(Flags::STALE);
+        let needs_fresh = |e: &CommandEntry| !e.is(Flags::STALE);
         if self.is_stale() && (needs_fresh(entry) || queued(&needs_fresh)) {
             return Some(STALE);
         }
@@ -241,7 +247,7 @@ impl Engine {
     }
 
     /// True for commands that the configuration forbids (`enable-debug-command`).
-    pub fn is_protected(&self, entry: &Entry, client: &Client) -> bool {
+    pub fn is_protected(&self, entry: &CommandEntry, client: &Client) -> bool {
         if !entry.is(Flags::ADMIN) {
             return false;
         }

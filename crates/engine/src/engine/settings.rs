@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use holdfast_commands::limits::Limits;
 use holdfast_config::{MaxmemoryPolicy, Param};
 use holdfast_storage::access::AccessPolicy;
-use holdfast_storage::evict::Policy;
+use holdfast_storage::evict::EvictionPolicy;
 use holdfast_storage::types::hash::HashLimits;
 use holdfast_storage::types::list::ListLimits;
 use holdfast_storage::types::set::SetLimits;
@@ -107,16 +107,16 @@ impl Engine {
     }
 
     /// Returns the configured `maxmemory-policy`.
-    pub fn policy(&self) -> Policy {
+    pub fn policy(&self) -> EvictionPolicy {
         match MaxmemoryPolicy::from_code(self.config.int(Param::MaxmemoryPolicy)) {
-            MaxmemoryPolicy::Noeviction => Policy::NoEviction,
-            MaxmemoryPolicy::AllkeysLru => Policy::AllKeysLru,
-            MaxmemoryPolicy::AllkeysLfu => Policy::AllKeysLfu,
-            MaxmemoryPolicy::AllkeysRandom => Policy::AllKeysRandom,
-            MaxmemoryPolicy::VolatileLru => Policy::VolatileLru,
-            MaxmemoryPolicy::VolatileLfu => Policy::VolatileLfu,
-            MaxmemoryPolicy::VolatileRandom => Policy::VolatileRandom,
-            MaxmemoryPolicy::VolatileTtl => Policy::VolatileTtl,
+            MaxmemoryPolicy::Noeviction => EvictionPolicy::NoEviction,
+            MaxmemoryPolicy::AllkeysLru => EvictionPolicy::AllKeysLru,
+            MaxmemoryPolicy::AllkeysLfu => EvictionPolicy::AllKeysLfu,
+            MaxmemoryPolicy::AllkeysRandom => EvictionPolicy::AllKeysRandom,
+            MaxmemoryPolicy::VolatileLru => EvictionPolicy::VolatileLru,
+            MaxmemoryPolicy::VolatileLfu => EvictionPolicy::VolatileLfu,
+            MaxmemoryPolicy::VolatileRandom => EvictionPolicy::VolatileRandom,
+            MaxmemoryPolicy::VolatileTtl => EvictionPolicy::VolatileTtl,
         }
     }
 }

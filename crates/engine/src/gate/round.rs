@@ -30,8 +30,8 @@ pub(super) struct Round {
 
 impl Round {
     /// Records that a client is waiting again. It counts only if it was released in this round.
-    pub(super) fn came(&mut self, let_go_in: u32) {
-        self.back += u32::from(let_go_in == self.number);
+    pub(super) fn came(&mut self, released_in: u32) {
+        self.back += u32::from(released_in == self.number);
     }
 
     /// Starts a round in which `answered` clients are released. Returns the round number, which is never 0.

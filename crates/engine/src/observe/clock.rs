@@ -5,13 +5,13 @@
 
 /// A fast clock for timing commands. It is cheap to clone, and each worker has its own.
 #[derive(Clone, Debug)]
-pub struct Clock {
+pub struct TickClock {
     source: quanta::Clock,
     /// Nanoseconds per 2^32 ticks.
     scale: u64,
 }
 
-impl Clock {
+impl TickClock {
     /// Creates the clock. The first call calibrates the counter, which takes a few milliseconds at most.
     pub fn new() -> Self {
         let source = quanta::Clock::new();
@@ -32,7 +32,7 @@ impl Clock {
     }
 }
 
-impl Default for Clock {
+impl Default for TickClock {
     fn default() -> Self {
         Self::new()
     }
@@ -46,7 +46,7 @@ mod tests {
 
     #[test]
     fn it_agrees_with_the_kernels_clock() {
-        let clock = Clock::new();
+        let clock = TickClock::new();
         let (outer, from) = (Instant::now(), clock.ticks());
         let inner = Instant::now();
         while inner.elapsed().as_millis() < 20 {}

@@ -90,7 +90,7 @@ impl Top {
 
 /// A tracking session, running or finished.
 #[derive(Debug)]
-struct Tracking {
+struct HotKeysSession {
     request: Request,
     began: Instant,
     began_ms: i64,
@@ -149,7 +149,7 @@ pub struct Report {
 
 /// The server's tracking session. There is at most one.
 #[derive(Debug, Default)]
-pub struct HotKeys(Mutex<Option<Tracking>>);
+pub struct HotKeys(Mutex<Option<HotKeysSession>>);
 
 impl HotKeys {
     /// Starts tracking. Returns `false` if it is already running. `cpu` is the process's user and system CPU time in
@@ -159,7 +159,7 @@ impl HotKeys {
         if tracking.as_mut().is_some_and(|t| t.is_active(cpu)) {
             return false;
         }
-        *tracking = Some(Tracking {
+        *tracking = Some(HotKeysSession {
             request,
             began: Instant::now(),
             began_ms: now_ms,
@@ -246,7 +246,7 @@ impl HotKeys {
     }
 }
 
-impl Tracking {
+impl HotKeysSession {
     fn count(&mut self, cost: Cost, keys: &[(&[u8], u16)]) {
         self.all.add(cost);
         let slots = &self.request.slots;

@@ -11,7 +11,7 @@ const MAX_SAMPLES: usize = 160;
 
 /// A kind of operation whose latency is monitored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Event {
+pub enum LatencyEvent {
     /// A command.
     Command,
     /// A command that is flagged `fast`.
@@ -28,7 +28,7 @@ pub enum Event {
     EvictionDel,
 }
 
-impl Event {
+impl LatencyEvent {
     const ALL: [Self; 7] = [
         Self::Command,
         Self::FastCommand,
@@ -80,11 +80,11 @@ pub struct Series {
 
 /// Every event that has occurred.
 #[derive(Debug, Default)]
-pub struct LatencyMonitor(Mutex<BTreeMap<Event, Series>>);
+pub struct LatencyMonitor(Mutex<BTreeMap<LatencyEvent, Series>>);
 
 impl LatencyMonitor {
     /// Records that an event took `latency` ms at `time` (Unix seconds).
-    pub fn add(&self, event: Event, time: i64, latency: u64) {
+    pub fn add(&self, event: LatencyEvent, time: i64, latency: u64) {
         let mut events = self.0.lock();
         let series = events.entry(event).or_default();
         series.worst = series.worst.max(latency);
@@ -99,12 +99,12 @@ impl LatencyMonitor {
     }
 
     /// Returns the samples of an event, or `None` if it has not occurred.
-    pub fn series(&self, event: Event) -> Option<Series> {
+    pub fn series(&self, event: LatencyEvent) -> Option<Series> {
         self.0.lock().get(&event).cloned()
     }
 
     /// Returns all recorded events with their samples.
-    pub fn all(&self) -> Vec<(Event, Series)> {
+    pub fn all(&self) -> Vec<(LatencyEvent, Series)> {
         let events = self.0.lock();
         events
             .iter()
@@ -113,7 +113,7 @@ impl LatencyMonitor {
     }
 
     /// Clears an event. Returns `false` if it had no samples.
-    pub fn forget(&self, event: Event) -> bool {
+    pub fn forget(&self, event: LatencyEvent) -> bool {
         self.0.lock().remove(&event).is_some()
     }
 
@@ -131,26 +131,26 @@ mod tests {
     fn a_second_keeps_its_longest() {
         let monitor = LatencyMonitor::default();
         for (time, latency) in [(1, 20), (1, 50), (1, 30), (2, 10)] {
-            monitor.add(Event::Command, time, latency);
+            monitor.add(LatencyEvent::Command, time, latency);
         }
-        let series = monitor.series(Event::Command).unwrap();
+        let series = monitor.series(LatencyEvent::Command).unwrap();
         assert_eq!(
             series.samples,
             [(1, 50), (2, 10)].map(|(time, latency)| Sample { time, latency })
         );
         assert_eq!(series.worst, 50);
-        assert_eq!(monitor.series(Event::FastCommand), None);
-        assert!(monitor.forget(Event::Command));
-        assert!(!monitor.forget(Event::Command));
+        assert_eq!(monitor.series(LatencyEvent::FastCommand), None);
+        assert!(monitor.forget(LatencyEvent::Command));
+        assert!(!monitor.forget(LatencyEvent::Command));
     }
 
     #[test]
     fn old_samples_go() {
         let monitor = LatencyMonitor::default();
         for time in 0..200 {
-            monitor.add(Event::ExpireCycle, time, 200 - time as u64);
+            monitor.add(LatencyEvent::ExpireCycle, time, 200 - time as u64);
         }
-        let series = monitor.series(Event::ExpireCycle).unwrap();
+        let series = monitor.series(LatencyEvent::ExpireCycle).unwrap();
         assert_eq!((series.samples.len(), series.samples[0].time), (160, 40));
         assert_eq!(series.worst, 200);
         assert_eq!(monitor.forget_all(), 1);
@@ -158,9 +158,9 @@ mod tests {
 
     #[test]
     fn names_lead_back() {
-        for event in Event::ALL {
-            assert_eq!(Event::find(event.name().as_bytes()), Some(event));
+        for event in LatencyEvent::ALL {
+            assert_eq!(LatencyEvent::find(event.name().as_bytes()), Some(event));
         }
-        assert_eq!(Event::find(b"Command"), None);
+        assert_eq!(LatencyEvent::find(b"Command"), None);
     }
 }

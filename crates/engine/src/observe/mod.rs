@@ -28,13 +28,13 @@ use holdfast_config::{Config, Param};
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeVal;
 
-use self::clock::Clock;
+use self::clock::TickClock;
 use self::command_log::CommandLogs;
 use self::hot_keys::HotKeys;
-use self::latency::{Event, LatencyMonitor};
+use self::latency::{LatencyEvent, LatencyMonitor};
 use self::monitor::Monitors;
 use self::slot_stats::SlotStats;
-use crate::registry::Entry;
+use crate::registry::CommandEntry;
 
 pub use self::record::{begin, end, locked, runs_others, suspend, tell_before};
 pub use self::redact::REDACTED;
@@ -89,7 +89,7 @@ impl Observe {
     }
 
     /// Records the event if its duration reached the threshold.
-    pub fn end_event(&self, event: Event, began: Option<BeganEvent>, now_ms: i64) {
+    pub fn end_event(&self, event: LatencyEvent, began: Option<BeganEvent>, now_ms: i64) {
         let Some(BeganEvent { at, least_ms }) = began else {
             return;
         };
@@ -110,7 +110,7 @@ pub struct BeganEvent {
 /// A worker's clock, and the thresholds for reporting a command.
 #[derive(Debug)]
 pub struct Meter {
-    clock: Clock,
+    clock: TickClock,
     /// Ticks at the end of the last command.
     mark: u64,
     /// Ticks at the start of the batch, or 0 if nothing has run in it yet.
@@ -136,7 +136,7 @@ const CLOCK_STALE_AFTER_NS: u64 = 1_000_000;
 
 /// State captured at the start of a command.
 #[derive(Clone, Copy, Debug)]
-pub struct Began {
+pub struct CommandStart {
     ticks: u64,
     /// Bytes in the reply buffer.
     reply: usize,
@@ -144,9 +144,9 @@ pub struct Began {
 
 /// The outcome of a command.
 #[derive(Clone, Copy, Debug)]
-pub struct Ended<'a> {
+pub struct CommandEnd<'a> {
     /// The command.
-    pub entry: &'static Entry,
+    pub entry: &'static CommandEntry,
     /// The command's arguments.
     pub args: Args<'a>,
     /// The database that the command ran on.
@@ -157,7 +157,7 @@ pub struct Ended<'a> {
 
 impl Default for Meter {
     fn default() -> Self {
-        let clock = Clock::new();
+        let clock = TickClock::new();
         let mark = clock.ticks();
         Self {
             clock,

@@ -17,7 +17,7 @@ use crate::client::{Client, flag};
 
 /// Where a command comes from.
 #[derive(Clone, Copy, Debug)]
-pub enum Source<'a> {
+pub enum MonitorSource<'a> {
     /// A connection.
     Client(&'a Client),
     /// A script.
@@ -54,7 +54,7 @@ impl Monitors {
     }
 
     /// Sends a command to all monitors.
-    pub fn tell(&self, source: Source<'_>, db: u32, frame: &Frame<'_>, secrets: Secrets) {
+    pub fn tell(&self, source: MonitorSource<'_>, db: u32, frame: &Frame<'_>, secrets: Secrets) {
         let mut text = Vec::new();
         for i in 0..frame.len() {
             text.extend_from_slice(b" \"");
@@ -78,14 +78,14 @@ impl Monitors {
     }
 }
 
-fn origin(source: Source<'_>) -> String {
+fn origin(source: MonitorSource<'_>) -> String {
     match source {
-        Source::Script => "lua".to_owned(),
-        Source::Client(client) if client.has_flag(flag::UNIX) => {
+        MonitorSource::Script => "lua".to_owned(),
+        MonitorSource::Client(client) if client.has_flag(flag::UNIX) => {
             let path = client.laddr.strip_suffix(":0").unwrap_or(&client.laddr);
             format!("unix:{path}")
         }
-        Source::Client(client) => client.addr.clone(),
+        MonitorSource::Client(client) => client.addr.clone(),
     }
 }
 

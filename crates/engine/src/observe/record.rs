@@ -9,11 +9,11 @@ use smallvec::SmallVec;
 
 use super::command_log::{LogKind, Sender};
 use super::hot_keys::Cost;
-use super::latency::Event;
-use super::monitor::Source;
+use super::latency::LatencyEvent;
+use super::monitor::MonitorSource;
 use super::redact::Secrets;
-use super::{Began, CLOCK_STALE_AFTER_NS, Ended, cpu_ms};
-use crate::registry::Entry;
+use super::{CLOCK_STALE_AFTER_NS, CommandEnd, CommandStart, cpu_ms};
+use crate::registry::CommandEntry;
 use crate::worker::Worker;
 
 /// Excludes the wait for locks from the command's duration, and rereads the clocks if the wait was long. Called once
@@ -27,8 +27,8 @@ pub fn locked(w: &mut Worker) {
 
 /// Starts timing a command.
 #[inline]
-pub fn begin(w: &Worker) -> Began {
-    Began {
+pub fn begin(w: &Worker) -> CommandStart {
+    CommandStart {
         ticks: w.meter.mark,
         reply: w.reply.len(),
     }
@@ -36,7 +36,7 @@ pub fn begin(w: &Worker) -> Began {
 
 /// Records a finished command. Its reply is the last one in the buffer.
 #[inline]
-pub fn end(w: &mut Worker, began: Began, ended: &Ended<'_>) {
+pub fn end(w: &mut Worker, began: CommandStart, ended: &CommandEnd<'_>) {
     let now = w.meter.clock.ticks();
     let nanos = w.meter.clock.nanos(began.ticks, now);
     w.meter.mark = now;
@@ -53,26 +53,26 @@ pub fn end(w: &mut Worker, began: Began, ended: &Ended<'_>) {
 }
 
 /// Reports a command that is about to block. Monitors see it now, although it has not finished.
-pub fn suspend(w: &mut Worker, ended: &Ended<'_>) {
+pub fn suspend(w: &mut Worker, ended: &CommandEnd<'_>) {
     if w.meter.watched && !w.meter.resumed {
         tell(w, ended);
     }
 }
 
 /// Shows a command to monitors before the commands that it runs. Other commands are shown after they run, as in Redis.
-pub fn tell_before(w: &mut Worker, ended: &Ended<'_>) {
+pub fn tell_before(w: &mut Worker, ended: &CommandEnd<'_>) {
     if w.meter.watched && runs_others(ended.entry) {
         show(w, ended);
     }
 }
 
 /// Returns `true` for EVAL and similar commands. EXEC is excluded, because it is shown after the commands it ran.
-pub fn runs_others(entry: &Entry) -> bool {
+pub fn runs_others(entry: &CommandEntry) -> bool {
     entry.is(Flags::SKIP_MONITOR) && entry.spec.name != "exec"
 }
 
 #[cold]
-fn notice(w: &mut Worker, ended: &Ended<'_>, nanos: u64, reply: usize) {
+fn notice(w: &mut Worker, ended: &CommandEnd<'_>, nanos: u64, reply: usize) {
     // Time is frozen for the duration of a transaction or script.
     if nanos >= CLOCK_STALE_AFTER_NS && !w.meter.in_script && w.transaction.is_none() {
         w.read_clocks();
@@ -90,9 +90,9 @@ fn notice(w: &mut Worker, ended: &Ended<'_>, nanos: u64, reply: usize) {
     let threshold = config.int(Param::LatencyMonitorThreshold);
     if threshold > 0 && ms >= threshold as u64 {
         let event = match () {
-            () if w.meter.resumed => Event::CommandUnblocking,
-            () if ended.entry.is(Flags::FAST) => Event::FastCommand,
-            () => Event::Command,
+            () if w.meter.resumed => LatencyEvent::CommandUnblocking,
+            () if ended.entry.is(Flags::FAST) => LatencyEvent::FastCommand,
+            () => LatencyEvent::Command,
         };
         observe.latency.add(event, time, ms);
     }
@@ -136,7 +136,7 @@ fn notice(w: &mut Worker, ended: &Ended<'_>, nanos: u64, reply: usize) {
 
 /// Adds a command's cost to its keys and their slot. EXEC and scripts are skipped, because their inner commands are
 /// counted.
-fn count_cost(w: &Worker, ended: &Ended<'_>, nanos: u64, reply: usize) {
+fn count_cost(w: &Worker, ended: &CommandEnd<'_>, nanos: u64, reply: usize) {
     if ended.entry.spec.name == "exec" || runs_others(ended.entry) {
         return;
     }
@@ -177,21 +177,21 @@ fn sender(w: &Worker) -> Sender {
     }
 }
 
-fn tell(w: &Worker, ended: &Ended<'_>) {
+fn tell(w: &Worker, ended: &CommandEnd<'_>) {
     if !runs_others(ended.entry) {
         show(w, ended);
     }
 }
 
 /// Sends a command to the monitors. Admin commands are hidden.
-fn show(w: &Worker, ended: &Ended<'_>) {
+fn show(w: &Worker, ended: &CommandEnd<'_>) {
     let monitors = &w.engine.observe.monitors;
     if !monitors.any() || ended.entry.is(Flags::ADMIN) {
         return;
     }
     let source = match &w.client {
-        Some(client) if !w.meter.in_script => Source::Client(client),
-        Some(_) | None => Source::Script,
+        Some(client) if !w.meter.in_script => MonitorSource::Client(client),
+        Some(_) | None => MonitorSource::Script,
     };
     let frame = ended.args.frame();
     monitors.tell(source, ended.db, &frame, Secrets::of(ended.entry, &frame));

@@ -1,9 +1,9 @@
 //! Redacts passwords from command arguments in logs and MONITOR output.
 
-use holdfast_config::{Kind, Param};
+use holdfast_config::{DirectiveKind, Param};
 use holdfast_resp::Frame;
 
-use crate::registry::Entry;
+use crate::registry::CommandEntry;
 
 /// The placeholder for a secret.
 pub const REDACTED: &[u8] = b"(redacted)";
@@ -23,7 +23,7 @@ pub enum Secrets {
 
 impl Secrets {
     /// Determines which arguments of a command are secret.
-    pub fn of(entry: &Entry, frame: &Frame<'_>) -> Self {
+    pub fn of(entry: &CommandEntry, frame: &Frame<'_>) -> Self {
         match entry.spec.name {
             "auth" => Self::From(1),
             "acl|setuser" => Self::From(2),
@@ -68,5 +68,5 @@ fn option(frame: &Frame<'_>, first: usize, options: &[(&str, usize)]) -> Secrets
 
 fn is_secret_directive(name: &[u8]) -> bool {
     Param::find(name)
-        .is_some_and(|param| matches!(param.row().kind, Kind::Secret) || param == Param::Masteruser)
+        .is_some_and(|param| matches!(param.row().kind, DirectiveKind::Secret) || param == Param::Masteruser)
 }

@@ -12,17 +12,17 @@ use holdfast_resp::Frame;
 use holdfast_storage::keyspace::{KeyHash, Keyspace, Locked};
 
 use super::import::Importing;
-use super::route::{Asker, Redirect, Routing};
+use super::route::{ClientMode, Redirect, Routing};
 use super::router::Router;
 use crate::Engine;
 use crate::client::flag;
-use crate::registry::{Entry, KeyPlan};
+use crate::registry::{CommandEntry, KeyPlan};
 use crate::session::Session;
 use crate::worker::Worker;
 
 /// The origin of the commands being routed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum By {
+enum RoutedFor {
     Client,
     Transaction,
     Script,
@@ -36,11 +36,11 @@ pub const LATE: &str =
 /// Records whether scripts may run to completion regardless of cluster changes that start later, because a
 /// half-executed script would be worse. Called as soon as a script or transaction holds its locks. Slot handoffs and
 /// new views take effect only after these locks are released. The lease is checked again at the end ([`late`]).
-pub fn let_in(w: &mut Worker) {
+pub fn mark_admitted(w: &mut Worker) {
     let engine = &w.engine;
     if let (Some(router), Some(cluster)) = (&mut w.router, engine.routing.get()) {
         let is_ok = cluster.is_ok(&engine.config, router.reader.view());
-        router.is_let_in = is_ok && !router.handoff.is_on();
+        router.is_admitted = is_ok && !router.slot_pause.is_on();
     }
 }
 
@@ -78,14 +78,14 @@ pub fn is_behind(w: &Worker) -> bool {
 }
 
 /// Keyspace access for routing decisions that need more than the view.
-struct Look<'l, 'k> {
+struct KeyLookup<'l, 'k> {
     keyspace: &'l Keyspace,
     locked: Option<&'l Locked<'k>>,
     db: u32,
     now_ms: i64,
 }
 
-impl Look<'_, '_> {
+impl KeyLookup<'_, '_> {
     /// Returns `true` if the key exists or MIGRATE is sending it. During MIGRATE this node stays responsible for the
     /// key even if it was deleted here, because the target may still have it. If a script holds the shard's lock, the
     /// key is assumed to exist; the caller checks again once it has the lock.
@@ -110,8 +110,8 @@ impl Look<'_, '_> {
 }
 
 impl Session {
-    fn asker(&self) -> Asker {
-        Asker {
+    fn asker(&self) -> ClientMode {
+        ClientMode {
             asking: self.asking,
             readonly: self.readonly,
             tls: self.client.has_flag(flag::TLS),
@@ -127,7 +127,7 @@ impl Session {
 pub fn command(
     session: &Session,
     w: &mut Worker,
-    entry: &'static Entry,
+    entry: &'static CommandEntry,
     frame: &Frame<'_>,
     hash: &mut Option<KeyHash>,
 ) -> Result<(), Redirect> {
@@ -145,13 +145,13 @@ pub fn command(
             .map(|key| session.engine.keyspace.hash(key));
     }
     let commands = std::iter::once((entry, *frame));
-    decide(session, w, None, commands, *hash, By::Client).map(drop)
+    decide(session, w, None, commands, *hash, RoutedFor::Client).map(drop)
 }
 
 /// Makes a keyless command that modifies all slots wait during a slot handoff.
-fn unkeyed(w: &Worker, entry: &Entry) -> Result<(), Redirect> {
+fn unkeyed(w: &Worker, entry: &CommandEntry) -> Result<(), Redirect> {
     match &w.router {
-        Some(router) if router.handoff.holds_unkeyed(entry) => Err(Redirect::Wait),
+        Some(router) if router.slot_pause.holds_unkeyed(entry) => Err(Redirect::Wait),
         Some(_) | None => Ok(()),
     }
 }
@@ -163,13 +163,13 @@ fn unkeyed(w: &Worker, entry: &Entry) -> Result<(), Redirect> {
 pub fn locked_command(
     session: &Session,
     w: &mut Worker,
-    entry: &'static Entry,
+    entry: &'static CommandEntry,
     frame: &Frame<'_>,
     locked: &Locked<'_>,
 ) -> Result<(), Redirect> {
     unkeyed(w, entry)?;
     let commands = std::iter::once((entry, *frame));
-    decide(session, w, Some(locked), commands, None, By::Client).map(drop)
+    decide(session, w, Some(locked), commands, None, RoutedFor::Client).map(drop)
 }
 
 /// Checks whether all of the session's queued commands may run on this node.
@@ -193,7 +193,7 @@ pub fn transaction(session: &Session, w: &mut Worker, locked: Option<&Locked<'_>
 pub fn queue(
     session: &Session,
     w: &mut Worker,
-    queue: &[(&'static Entry, holdfast_resp::OwnedFrame)],
+    queue: &[(&'static CommandEntry, holdfast_resp::OwnedFrame)],
     locked: Option<&Locked<'_>>,
 ) -> Result<(), Redirect> {
     if w.router.is_none() {
@@ -206,7 +206,7 @@ pub fn queue(
         .iter()
         .filter(|(entry, _)| !entry.spec.keys.is_empty())
         .filter_map(|(entry, owned)| Some((*entry, owned.frame()?)));
-    decide(session, w, locked, commands, None, By::Transaction).map(drop)
+    decide(session, w, locked, commands, None, RoutedFor::Transaction).map(drop)
 }
 
 /// Checks whether a script may run this command. If the script is limited to one slot, `slot` tracks the slot of the
@@ -217,7 +217,7 @@ pub fn queue(
 pub fn from_script(
     session: &Session,
     w: &mut Worker,
-    entry: &'static Entry,
+    entry: &'static CommandEntry,
     frame: &Frame<'_>,
     locked: &Locked<'_>,
     slot: Option<&mut Option<u16>>,
@@ -226,7 +226,7 @@ pub fn from_script(
         return Ok(());
     }
     let commands = std::iter::once((entry, *frame));
-    let found = decide(session, w, Some(locked), commands, None, By::Script)
+    let found = decide(session, w, Some(locked), commands, None, RoutedFor::Script)
         .map_err(|redirect| redirect.script_text())?;
     if let (Some(slot), Some(found)) = (slot, found)
         && *slot.get_or_insert(found) != found
@@ -240,15 +240,15 @@ fn decide<'f>(
     session: &Session,
     w: &mut Worker,
     locked: Option<&Locked<'_>>,
-    commands: impl Iterator<Item = (&'static Entry, Frame<'f>)>,
+    commands: impl Iterator<Item = (&'static CommandEntry, Frame<'f>)>,
     known: Option<KeyHash>,
-    by: By,
+    by: RoutedFor,
 ) -> Result<Option<u16>, Redirect> {
     let engine = &session.engine;
     let (Some(router), Some(cluster)) = (&mut w.router, engine.routing.get()) else {
         return Ok(None);
     };
-    let look = Look {
+    let look = KeyLookup {
         keyspace: &engine.keyspace,
         locked,
         db: session.db,
@@ -256,9 +256,9 @@ fn decide<'f>(
     };
     let Router {
         reader,
-        handoff,
+        slot_pause,
         open,
-        is_let_in,
+        is_admitted,
     } = router;
     if let Some(importing) = &session.importing {
         // The import check is reliable only with the locks held.
@@ -266,13 +266,13 @@ fn decide<'f>(
         return import(engine, importing, commands).map(|()| None);
     }
     *open = false;
-    let goes_on = by == By::Script && *is_let_in;
+    let goes_on = by == RoutedFor::Script && *is_admitted;
     let view = Arc::clone(if goes_on { reader.seen() } else { reader.view() });
     let mut routing = Routing::new(&view);
     let mut writes = false;
     for (entry, frame) in commands {
         writes |= entry.spec.flags.any(Flags::WRITE.or(Flags::MAY_REPLICATE));
-        routing.command(entry, by == By::Transaction);
+        routing.command(entry, by == RoutedFor::Transaction);
         let mut keys = KeyRefs::new();
         // The handler reports malformed arguments.
         let _misfit = find_keys(entry.spec, &frame, &mut keys);
@@ -294,7 +294,7 @@ fn decide<'f>(
         return Err(Redirect::Wait);
     }
     match routing.slot() {
-        Some(slot) if writes && !goes_on && handoff.holds(slot) => Err(Redirect::Wait),
+        Some(slot) if writes && !goes_on && slot_pause.holds(slot) => Err(Redirect::Wait),
         slot => Ok(slot),
     }
 }
@@ -304,7 +304,7 @@ fn decide<'f>(
 fn import<'f>(
     engine: &Engine,
     importing: &Importing,
-    commands: impl Iterator<Item = (&'static Entry, Frame<'f>)>,
+    commands: impl Iterator<Item = (&'static CommandEntry, Frame<'f>)>,
 ) -> Result<(), Redirect> {
     for (entry, frame) in commands {
         let mut keys = KeyRefs::new();

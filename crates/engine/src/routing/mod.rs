@@ -4,11 +4,11 @@
 
 pub mod check;
 pub mod endpoint;
-pub mod handoff;
 pub mod import;
 pub mod plane;
 pub mod route;
 pub mod router;
+pub mod slot_pause;
 pub mod waiters;
 
 use std::sync::Arc;
@@ -20,9 +20,9 @@ use holdfast_consensus::state::View;
 use holdfast_consensus::{SLOTS, SlotSet, engine};
 use parking_lot::RwLock;
 
-use handoff::Handoff;
 use plane::ControlPlane;
-use route::Rules;
+use route::RoutingRules;
+use slot_pause::SlotPause;
 
 /// Offset added to the client port to get the default bus port.
 pub const BUS_OFFSET: u16 = 10_000;
@@ -34,14 +34,14 @@ pub struct SlotRouting {
     /// Every slot has an owner.
     covered: AtomicBool,
     /// True if a slot owner has been dead for `cluster-node-timeout` without being replaced.
-    deserted: AtomicBool,
+    has_dead_owner: AtomicBool,
     /// The time since which this primary has had no lease, in ms on the lease clock. 0 if it has a lease or the loss
     /// has not been noticed yet.
     down_since_ms: AtomicI64,
     /// True if clients blocked on keys were skipped because writes were briefly impossible.
     pub passed_over: AtomicBool,
     /// The write pause on the source at the end of a migration.
-    pub handoff: Arc<Handoff>,
+    pub slot_pause: Arc<SlotPause>,
     /// Slots migrating to this node group.
     coming: RwLock<Arc<SlotSet>>,
     has_coming: AtomicBool,
@@ -54,10 +54,10 @@ impl SlotRouting {
         Self {
             plane,
             covered: AtomicBool::new(false),
-            deserted: AtomicBool::new(false),
+            has_dead_owner: AtomicBool::new(false),
             down_since_ms: AtomicI64::new(0),
             passed_over: AtomicBool::new(false),
-            handoff: Arc::default(),
+            slot_pause: Arc::default(),
             coming: RwLock::default(),
             has_coming: AtomicBool::new(false),
             sealed: AtomicBool::new(false),
@@ -82,7 +82,7 @@ impl SlotRouting {
     /// Returns `true` if every slot has an owner that is alive or was alive recently.
     #[inline]
     fn is_covered(&self) -> bool {
-        self.covered.load(Ordering::Relaxed) && !self.deserted.load(Ordering::Relaxed)
+        self.covered.load(Ordering::Relaxed) && !self.has_dead_owner.load(Ordering::Relaxed)
     }
 
     /// Returns `true` if this node is not cut off from the cluster, given its role in `view`. A primary needs a valid
@@ -97,9 +97,9 @@ impl SlotRouting {
 
     /// Returns the current routing rules.
     #[inline]
-    pub fn rules(&self, config: &Config, view: &View) -> Rules {
+    pub fn rules(&self, config: &Config, view: &View) -> RoutingRules {
         let down = !self.is_ok(config, view);
-        Rules {
+        RoutingRules {
             down,
             wait: self.note_lease(config, view, down),
             reads_when_down: config.flag(Param::ClusterAllowReadsWhenDown),
@@ -163,8 +163,8 @@ impl SlotRouting {
     }
 
     /// Records whether a slot's primary has been down for `cluster-node-timeout`.
-    pub fn set_deserted(&self, on: bool) {
-        self.deserted.store(on, Ordering::Relaxed);
+    pub fn set_dead_owner(&self, on: bool) {
+        self.has_dead_owner.store(on, Ordering::Relaxed);
     }
 }
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use holdfast_consensus::NodeId;
 use holdfast_consensus::engine::Seeds;
-use holdfast_consensus::state::{Applied, Endpoint, Entry, Rejected, ViewCell};
+use holdfast_consensus::state::{Applied, ClusterEntry, Endpoint, Rejected, ViewCell};
 
 /// The future result of a proposed change.
 pub type Pending<T> = Pin<Box<dyn Future<Output = Result<T, PlaneError>> + Send>>;
@@ -51,7 +51,7 @@ pub struct PeerStatus {
 
 /// A cluster bus connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Link {
+pub struct BusLink {
     /// The peer.
     pub node: NodeId,
     /// True if the peer opened the connection.
@@ -90,7 +90,7 @@ pub trait ControlPlane: Send + Sync + Debug {
     fn view(&self) -> &Arc<ViewCell>;
 
     /// Proposes a change. Completes when it has been committed and applied on this node.
-    fn propose(&self, entry: Entry) -> Pending<Applied>;
+    fn propose(&self, entry: ClusterEntry) -> Pending<Applied>;
 
     /// Adds the node at this address to this cluster, or joins that node's cluster. A `bus_port` of 0 selects the
     /// default.
@@ -115,7 +115,7 @@ pub trait ControlPlane: Send + Sync + Debug {
     fn peer(&self, node: NodeId) -> PeerStatus;
 
     /// Returns the cluster bus connections.
-    fn links(&self) -> Vec<Link>;
+    fn links(&self) -> Vec<BusLink>;
 
     /// Returns the status of the Raft group.
     fn group(&self) -> GroupStatus;
@@ -129,7 +129,7 @@ pub trait ControlPlane: Send + Sync + Debug {
     fn loaded(&self, kept: bool);
 
     /// Asks this node's primary for a manual failover. `offset` is this node's log offset. Must be called repeatedly.
-    fn hand_over(&self, epoch: u64, offset: u64);
+    fn manual_failover(&self, epoch: u64, offset: u64);
 
     /// Sends a message to subscribers on all other nodes, or only within this node group if `sharded` is set. Delivery
     /// is not guaranteed.
@@ -143,7 +143,7 @@ pub trait ControlPlane: Send + Sync + Debug {
 
     /// Transfers Raft leadership before shutdown, if this node is the leader. Must be called repeatedly until
     /// [`ControlPlane::group`] shows the change.
-    fn resign(&self);
+    fn step_down(&self);
 
     /// Changes this node's address and announces it to all nodes.
     fn set_endpoint(&self, endpoint: Endpoint);

@@ -16,7 +16,7 @@ use holdfast_config::EndpointType;
 use holdfast_consensus::state::{Node, Route, View};
 
 use super::endpoint;
-use crate::registry::Entry;
+use crate::registry::CommandEntry;
 
 /// Why a command does not run here.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -78,7 +78,7 @@ impl Redirect {
 
 /// The connection state that affects routing.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Asker {
+pub struct ClientMode {
     /// True if ASKING preceded this command.
     pub asking: bool,
     /// READONLY is in force.
@@ -89,7 +89,7 @@ pub struct Asker {
 
 /// Rules for serving commands while the cluster is down, and for naming nodes in redirects.
 #[derive(Clone, Copy, Debug)]
-pub struct Rules {
+pub struct RoutingRules {
     /// Not all slots are served, or this node is cut off.
     pub down: bool,
     /// True if the outage is expected to be brief, so commands wait instead of failing.
@@ -144,7 +144,7 @@ impl<'v, 'k> Routing<'v, 'k> {
 
     /// Adds a command, whose keys are added next. As in Redis, channels are routed as channels only outside a
     /// transaction.
-    pub fn command(&mut self, entry: &Entry, in_transaction: bool) {
+    pub fn command(&mut self, entry: &CommandEntry, in_transaction: bool) {
         self.writes |= entry.is(Flags::WRITE);
         self.implies_asking |= entry.is(Flags::ASKING);
         self.migrate |= !in_transaction && entry.spec.name == "migrate";
@@ -190,7 +190,7 @@ impl<'v, 'k> Routing<'v, 'k> {
     ///
     /// # Errors
     /// Returns the redirect for the client, or the reason no node can serve the command.
-    pub fn decide(&self, asker: Asker, rules: &Rules) -> Result<(), Redirect> {
+    pub fn decide(&self, asker: ClientMode, rules: &RoutingRules) -> Result<(), Redirect> {
         let Some((slot, route)) = self.slot else {
             return Ok(());
         };
@@ -245,8 +245,8 @@ impl<'v, 'k> Routing<'v, 'k> {
                 }
                 match self
                     .view
-                    .my_shard()
-                    .and_then(|shard| self.view.state.nodes.get(&shard.primary))
+                    .my_node_group()
+                    .and_then(|node_group| self.view.state.nodes.get(&node_group.primary))
                 {
                     Some(primary) => Err(Redirect::Moved(slot, address(primary))),
                     None => Err(Redirect::Unbound),
@@ -266,6 +266,6 @@ fn is_open(route: Route<'_>) -> bool {
 }
 
 /// Returns `true` for sharded Pub/Sub commands, whose channel names hash to slots like keys.
-pub fn is_sharded_pubsub(entry: &Entry) -> bool {
+pub fn is_sharded_pubsub(entry: &CommandEntry) -> bool {
     matches!(entry.spec.name, "ssubscribe" | "sunsubscribe" | "spublish")
 }

@@ -4,18 +4,18 @@ use std::sync::Arc;
 
 use holdfast_consensus::state::ViewReader;
 
-use super::handoff::Handoff;
+use super::slot_pause::SlotPause;
 use crate::Engine;
 
 /// A thread's handle to the current cluster view.
 #[derive(Debug)]
 pub struct Router {
     pub(super) reader: ViewReader,
-    pub(super) handoff: Arc<Handoff>,
+    pub(super) slot_pause: Arc<SlotPause>,
     /// True if the last routing decision depended on which keys exist.
     pub(super) open: bool,
-    /// True if the current script may run to completion. See [`let_in`].
-    pub(super) is_let_in: bool,
+    /// True if the current script may run to completion. See [`mark_admitted`].
+    pub(super) is_admitted: bool,
 }
 
 impl Router {
@@ -24,9 +24,9 @@ impl Router {
         let cluster = engine.routing.get()?;
         Some(Self {
             reader: cluster.plane().view().reader(),
-            handoff: Arc::clone(&cluster.handoff),
+            slot_pause: Arc::clone(&cluster.slot_pause),
             open: false,
-            is_let_in: false,
+            is_admitted: false,
         })
     }
 
@@ -46,7 +46,7 @@ impl Router {
         self.open
             || !self.reader.is_current()
             || is_sealed()
-            || self.handoff.is_on()
+            || self.slot_pause.is_on()
             || !self.holds_lease(engine)
     }
 

@@ -23,11 +23,11 @@ pub fn elsewhere(engine: &Engine, waiter: &Waiter) -> Option<String> {
 /// Returns `true` if a client must stay blocked even though its key is ready, because its command writes and the slot
 /// is being handed off. The write would be logged too late to reach the new owner. The key's shard must be locked.
 /// [`cron`] serves the client later.
-pub fn holds_back(engine: &Engine, waiter: &Waiter) -> bool {
+pub fn must_wait(engine: &Engine, waiter: &Waiter) -> bool {
     let (Some(cluster), Some(key)) = (engine.routing.get(), waiter.first_key()) else {
         return false;
     };
-    let is_handed_over = || cluster.is_sealed() || cluster.handoff.holds(key_slot(key));
+    let is_handed_over = || cluster.is_sealed() || cluster.slot_pause.holds(key_slot(key));
     let waits = waiter.entry.is(Flags::WRITE) && is_handed_over();
     if waits {
         cluster.passed_over.store(true, Ordering::Release);
@@ -51,8 +51,8 @@ pub fn redirection(engine: &Engine, view: &View, is_ok: bool, waiter: &Waiter) -
         Route::Mine { .. } if view.is_primary() || only_reads => None,
         Route::Mine { .. } => {
             let primary = view
-                .my_shard()
-                .and_then(|shard| view.state.nodes.get(&shard.primary))?;
+                .my_node_group()
+                .and_then(|node_group| view.state.nodes.get(&node_group.primary))?;
             moved(primary)
         }
         Route::Elsewhere { importing: true, .. } => None,

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 
 /// Script or function. Each kind has its own kill command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum ScriptKind {
     /// EVAL and its variants.
     Script = 0,
     /// FCALL.
@@ -18,9 +18,9 @@ pub enum Kind {
 
 /// A registered long-running script or function.
 #[derive(Debug)]
-pub struct Running {
+pub struct RunningScript {
     /// Whether this is a script or a function.
-    pub kind: Kind,
+    pub kind: ScriptKind,
     /// The script's digest or the function's name.
     pub name: String,
     /// The command that runs it.
@@ -35,7 +35,7 @@ pub struct Running {
     slow: AtomicBool,
 }
 
-impl Running {
+impl RunningScript {
     /// Returns `true` if a kill has been requested.
     pub fn is_killed(&self) -> bool {
         self.killed.load(Ordering::Acquire)
@@ -53,7 +53,7 @@ pub enum Unkillable {
     /// No script is running.
     None,
     /// The running script is of the other kind.
-    Other(Kind),
+    Other(ScriptKind),
     /// The script has already written.
     Wrote,
 }
@@ -61,7 +61,7 @@ pub enum Unkillable {
 /// The registry of long-running scripts.
 #[derive(Debug)]
 pub struct Busy {
-    running: Mutex<Vec<Arc<Running>>>,
+    running: Mutex<Vec<Arc<RunningScript>>>,
     slow_scripts: AtomicUsize,
     slow_functions: AtomicUsize,
     /// Set while any script is over its time limit. This interrupts waits for locks.
@@ -71,7 +71,7 @@ pub struct Busy {
     /// Number of silent scripts: those over their time limit that have not reached their hook, and so are not in
     /// `running`.
     silent: AtomicUsize,
-    /// The kind of each thread's silent script: [`Kind`] plus 1, or 0 for none.
+    /// The kind of each thread's silent script: [`ScriptKind`] plus 1, or 0 for none.
     silent_on: Box<[AtomicU8]>,
     /// Set if SCRIPT KILL arrived during a silent script. The next script to reach its hook is killed.
     kills_silent: AtomicBool,
@@ -122,13 +122,13 @@ impl Busy {
     /// Registers a script running on thread `row`.
     pub fn enter(
         &self,
-        kind: Kind,
+        kind: ScriptKind,
         name: String,
         command: Vec<Box<[u8]>>,
         row: usize,
         wrote: bool,
-    ) -> Arc<Running> {
-        let running = Arc::new(Running {
+    ) -> Arc<RunningScript> {
+        let running = Arc::new(RunningScript {
             kind,
             name,
             command,
@@ -144,7 +144,7 @@ impl Busy {
     }
 
     /// Unregisters a finished script.
-    pub fn leave(&self, running: &Arc<Running>) {
+    pub fn leave(&self, running: &Arc<RunningScript>) {
         self.note_stalled(running.row, false);
         self.running.lock().retain(|r| !Arc::ptr_eq(r, running));
         if running.slow.load(Ordering::Relaxed) {
@@ -153,12 +153,12 @@ impl Busy {
     }
 
     /// Returns the script registered for a thread, if any.
-    pub fn on_thread(&self, row: usize) -> Option<Arc<Running>> {
+    pub fn on_thread(&self, row: usize) -> Option<Arc<RunningScript>> {
         self.running.lock().iter().find(|r| r.row == row).cloned()
     }
 
     /// Records that a thread's script has exceeded its time limit without reaching its hook.
-    pub fn note_silent(&self, row: usize, kind: Kind) {
+    pub fn note_silent(&self, row: usize, kind: ScriptKind) {
         if self.silent_on[row].swap(kind as u8 + 1, Ordering::AcqRel) == 0 {
             self.silent.fetch_add(1, Ordering::AcqRel);
             self.add_slow(kind);
@@ -173,8 +173,8 @@ impl Busy {
         }
         let kind = match self.silent_on[row].swap(0, Ordering::AcqRel) {
             0 => return,
-            1 => Kind::Script,
-            _ => Kind::Function,
+            1 => ScriptKind::Script,
+            _ => ScriptKind::Function,
         };
         if self.silent.fetch_sub(1, Ordering::AcqRel) == 1 {
             self.kills_silent.store(false, Ordering::Relaxed);
@@ -182,12 +182,12 @@ impl Busy {
         self.remove_slow(kind);
     }
 
-    fn add_slow(&self, kind: Kind) {
+    fn add_slow(&self, kind: ScriptKind) {
         self.counter(kind).fetch_add(1, Ordering::Relaxed);
         self.flag.store(true, Ordering::Release);
     }
 
-    fn remove_slow(&self, kind: Kind) {
+    fn remove_slow(&self, kind: ScriptKind) {
         self.counter(kind).fetch_sub(1, Ordering::Relaxed);
         let left = self.slow_scripts.load(Ordering::Relaxed) + self.slow_functions.load(Ordering::Relaxed);
         if left == 0 {
@@ -196,7 +196,7 @@ impl Busy {
     }
 
     /// Marks a script as slow the first time it exceeds the threshold.
-    pub fn note_slow(&self, running: &Running, threshold_ms: u64) {
+    pub fn note_slow(&self, running: &RunningScript, threshold_ms: u64) {
         let took = running.began.elapsed();
         if took < Duration::from_millis(threshold_ms) || running.slow.swap(true, Ordering::Relaxed) {
             return;
@@ -213,7 +213,7 @@ impl Busy {
     ///
     /// # Errors
     /// See [`Unkillable`].
-    pub fn kill(&self, kind: Kind) -> Result<(), Unkillable> {
+    pub fn kill(&self, kind: ScriptKind) -> Result<(), Unkillable> {
         let running = self.running.lock();
         let Some(run) = running.iter().find(|r| r.kind == kind) else {
             return Err(match running.first() {
@@ -233,14 +233,14 @@ impl Busy {
     }
 
     /// Returns the oldest running script of this kind.
-    pub fn oldest(&self, kind: Kind) -> Option<Arc<Running>> {
+    pub fn oldest(&self, kind: ScriptKind) -> Option<Arc<RunningScript>> {
         self.running.lock().iter().find(|r| r.kind == kind).cloned()
     }
 
-    fn counter(&self, kind: Kind) -> &AtomicUsize {
+    fn counter(&self, kind: ScriptKind) -> &AtomicUsize {
         match kind {
-            Kind::Script => &self.slow_scripts,
-            Kind::Function => &self.slow_functions,
+            ScriptKind::Script => &self.slow_scripts,
+            ScriptKind::Function => &self.slow_functions,
         }
     }
 
@@ -253,9 +253,9 @@ impl Busy {
 }
 
 /// Returns the kill command for this kind of script.
-pub fn kill_command(kind: Kind) -> &'static str {
+pub fn kill_command(kind: ScriptKind) -> &'static str {
     match kind {
-        Kind::Script => "SCRIPT KILL",
-        Kind::Function => "FUNCTION KILL",
+        ScriptKind::Script => "SCRIPT KILL",
+        ScriptKind::Function => "FUNCTION KILL",
     }
 }

@@ -13,11 +13,11 @@ use holdfast_resp::{Frame, Proto};
 use holdfast_scripting::{Called, Host, LogLevel, Tick};
 use holdfast_storage::keyspace::{Extender, KeyHash, Locked, ShardSet};
 
-use super::busy::{Kind, Running};
+use super::busy::{RunningScript, ScriptKind};
 use crate::admission::{Denial, Moment, Requester, ScriptState, admit};
 use crate::client::flag;
 use crate::execute::{self, Caller};
-use crate::registry::{Entry, KeyPlan, Registry, Run, wants_all};
+use crate::registry::{CommandEntry, KeyPlan, Registry, Run, wants_all};
 use crate::routing::check;
 use crate::session::Session;
 use crate::worker::Worker;
@@ -28,29 +28,29 @@ pub(super) struct ScriptHost<'a, 'k> {
     pub(super) session: &'a mut Session,
     pub(super) w: &'a mut Worker,
     pub(super) locked: &'a mut Locked<'k>,
-    pub(super) rules: Rules<'a>,
-    pub(super) seen: Seen,
+    pub(super) rules: ScriptRules<'a>,
+    pub(super) seen: ScriptEffects,
     pub(super) state: ScriptState,
     /// Set once the script has been registered as long-running.
-    pub(super) running: Option<Arc<Running>>,
+    pub(super) running: Option<Arc<RunningScript>>,
 }
 
 /// The restrictions on a script run.
-pub(super) struct Rules<'a> {
-    pub(super) kind: Kind,
+pub(super) struct ScriptRules<'a> {
+    pub(super) kind: ScriptKind,
     pub(super) name: &'a str,
     /// The command that runs the script.
     pub(super) command: Frame<'a>,
     /// Shards of the script's declared keys.
     pub(super) declared: &'a ShardSet,
-    pub(super) beyond: Beyond<'a, 'a>,
+    pub(super) beyond: UndeclaredKeys<'a, 'a>,
     /// Memory limit of the Lua state until the first write, in bytes.
     pub(super) memory_limit: usize,
 }
 
 /// How to handle a script that needs a shard that is not locked.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Beyond<'e, 'k> {
+pub(super) enum UndeclaredKeys<'e, 'k> {
     /// All shards are already locked.
     Nothing,
     /// If the script has had no effects yet, restart it with all shards. Otherwise lock the remaining shards using the
@@ -60,7 +60,7 @@ pub(super) enum Beyond<'e, 'k> {
 
 /// The observed behavior of a script run.
 #[derive(Debug, Default)]
-pub(super) struct Seen {
+pub(super) struct ScriptEffects {
     /// True if the script published a message or wrote a log line.
     pub(super) told: bool,
     /// True if the script touched an undeclared shard.
@@ -131,14 +131,14 @@ impl ScriptHost<'_, '_> {
         Ok(())
     }
 
-    fn admit_locked(&mut self, entry: &'static Entry, frame: &Frame<'_>) -> Result<(), Denial> {
+    fn admit_locked(&mut self, entry: &'static CommandEntry, frame: &Frame<'_>) -> Result<(), Denial> {
         let requester = Requester::ScriptCall(self.session, &mut self.state);
         admit(Moment::Locked(self.locked), requester, self.w, entry, frame)
     }
 
     /// Records a write before it happens. A script with a pending kill may not start writing, because it could then no
     /// longer be killed.
-    fn note_write(&mut self, entry: &Entry) -> Result<(), Refusal> {
+    fn note_write(&mut self, entry: &CommandEntry) -> Result<(), Refusal> {
         if !entry.is(Flags::WRITE) {
             return Ok(());
         }
@@ -154,7 +154,7 @@ impl ScriptHost<'_, '_> {
 
     /// Ensures that the shards of a command's keys are locked. For a single-key command, returns the key's index and
     /// hash.
-    fn reach(&mut self, entry: &Entry, frame: &Frame<'_>) -> Result<Option<(u8, KeyHash)>, Refusal> {
+    fn reach(&mut self, entry: &CommandEntry, frame: &Frame<'_>) -> Result<Option<(u8, KeyHash)>, Refusal> {
         let keyspace = self.locked.keyspace();
         match entry.keys {
             KeyPlan::None => Ok(None),
@@ -207,7 +207,7 @@ impl ScriptHost<'_, '_> {
     /// Acquires all shards for a script that has gone beyond its declared ones.
     #[cold]
     fn take_all(&mut self) -> Result<(), Refusal> {
-        let Beyond::StartOver(extender) = self.rules.beyond else {
+        let UndeclaredKeys::StartOver(extender) = self.rules.beyond else {
             return Ok(());
         };
         // A read-only script may restart even if that repeats its messages or log lines.
@@ -224,7 +224,7 @@ impl ScriptHost<'_, '_> {
         };
         self.locked.extend_to_all(extender);
         if !self.state.wrote {
-            check::let_in(self.w); // it may have held none until now
+            check::mark_admitted(self.w); // it may have held none until now
         }
         Ok(())
     }
@@ -301,7 +301,7 @@ impl Host for ScriptHost<'_, '_> {
             return Tick::Stop;
         }
         // The shutdown save would wait for this script's keys. With an AOF, that save is not needed; see `watchdog`.
-        let keeps_from_saving = !wrote || !engine.gate.waits_for(crate::gate::Source::AppendOnlyFile);
+        let keeps_from_saving = !wrote || !engine.gate.waits_for(crate::gate::GateSource::AppendOnlyFile);
         if engine.shutdown_elapsed().is_some() && keeps_from_saving && has_had_time() {
             tracing::warn!("A script is ended, as the server is to end. What it has written so far is kept.");
             return Tick::Stop;

@@ -1,6 +1,6 @@
 //! Determines a command's key positions from its name alone.
 
-use holdfast_commands::spec::{Begin, Find, Flags};
+use holdfast_commands::spec::{BeginSearch, Find, Flags};
 use holdfast_resp::OwnedFrame;
 use holdfast_scripting::{KeyArgs, uses_only_its_keys};
 
@@ -34,7 +34,7 @@ pub fn keys_of(name: &[u8]) -> Option<Vec<KeyArgs>> {
     }
     let ranges = entry.spec.keys.iter().map(|spec| match (spec.begin, spec.find) {
         (
-            Begin::Index(first),
+            BeginSearch::Index(first),
             Find::Range {
                 last,
                 step,

@@ -27,14 +27,14 @@ pub struct Local {
     pub libraries: Arc<LibrarySet>,
     /// Buffer for the replies to script commands.
     pub reply: Reply,
-    by_source: HashMap<u64, Loaded, foldhash::fast::FixedState>,
-    by_sha: HashMap<Sha, Loaded, foldhash::fast::FixedState>,
+    by_source: HashMap<u64, CompiledScript, foldhash::fast::FixedState>,
+    by_sha: HashMap<Sha, CompiledScript, foldhash::fast::FixedState>,
     hasher: foldhash::fast::RandomState,
 }
 
 /// A script with its compiled code for this thread.
 #[derive(Clone, Debug)]
-pub struct Loaded {
+pub struct CompiledScript {
     /// The script.
     pub script: Arc<Script>,
     /// The compiled code.
@@ -89,18 +89,18 @@ impl Local {
     }
 
     /// Looks up a script compiled on this thread by its source.
-    pub fn by_source(&self, hash: u64, source: &[u8]) -> Option<&Loaded> {
+    pub fn by_source(&self, hash: u64, source: &[u8]) -> Option<&CompiledScript> {
         let loaded = self.by_source.get(&hash)?;
         (*loaded.script.source == *source && loaded.script.is_alive()).then_some(loaded)
     }
 
     /// Looks up a script compiled on this thread by its digest.
-    pub fn by_sha(&self, sha: &Sha) -> Option<&Loaded> {
+    pub fn by_sha(&self, sha: &Sha) -> Option<&CompiledScript> {
         self.by_sha.get(sha).filter(|l| l.script.is_alive())
     }
 
     /// Caches a script's compiled code.
-    pub fn keep(&mut self, loaded: &Loaded) {
+    pub fn keep(&mut self, loaded: &CompiledScript) {
         if self.by_sha.len() >= MAX_COMPILED_SCRIPTS {
             self.by_sha.clear();
             self.by_source.clear();

@@ -16,12 +16,14 @@ use std::sync::Arc;
 
 use holdfast_config::Param;
 use holdfast_resp::Frame;
-use holdfast_scripting::{Answer, Host, LoadError, Registered, ScriptError, ScriptFlags, Vm, library_header};
+use holdfast_scripting::{
+    Host, LibraryLoadError, Registered, ScriptError, ScriptFlags, ScriptReturn, Vm, library_header,
+};
 use holdfast_storage::keyspace::{Locked, ShardSet};
 
 use super::Learned;
-use super::busy::Kind;
-use super::host::{Beyond, LoadingHost, Rules, ScriptHost, Seen};
+use super::busy::ScriptKind;
+use super::host::{LoadingHost, ScriptEffects, ScriptHost, ScriptRules, UndeclaredKeys};
 use super::libraries::{Function, Library};
 use super::local::Local;
 use crate::admission::{Denial, Moment, Requester, ScriptState, admit};
@@ -31,9 +33,9 @@ use crate::worker::Transaction;
 use crate::{Engine, execute};
 
 /// A script or function to run.
-pub struct Job<'j> {
+pub struct ScriptJob<'j> {
     /// Script or function.
-    pub kind: Kind,
+    pub kind: ScriptKind,
     /// Digest or name, for errors.
     pub name: &'j str,
     /// The flags that the script declares.
@@ -51,7 +53,7 @@ pub struct Job<'j> {
 /// Index of the first key in EVAL, FCALL and their variants.
 const FIRST_KEY: usize = 3;
 
-impl<'j> Job<'j> {
+impl<'j> ScriptJob<'j> {
     /// Returns the key arguments.
     pub fn keys(&self) -> impl Iterator<Item = &'j [u8]> + use<'j> {
         self.command.iter().skip(FIRST_KEY).take(self.keys)
@@ -78,8 +80,8 @@ impl<'j> Job<'j> {
 pub fn run(
     call: &mut ServerRequest<'_, '_>,
     local: &mut Local,
-    job: &Job<'_>,
-    invoke: impl Fn(&Vm, &mut dyn Host, usize) -> Result<Answer, ScriptError>,
+    job: &ScriptJob<'_>,
+    invoke: impl Fn(&Vm, &mut dyn Host, usize) -> Result<ScriptReturn, ScriptError>,
 ) -> ServerResult {
     let engine = Arc::clone(&call.session.engine);
     let mut state = ScriptState {
@@ -98,42 +100,43 @@ pub fn run(
     let declared = job.declared(&engine.keyspace);
     let limit = engine.config.int(Param::LuaMemoryLimit).max(0) as usize;
 
-    let mut once = |call: &mut ServerRequest<'_, '_>, locked: &mut Locked<'_>, beyond: Beyond<'_, '_>| {
-        let db = call.session.db;
-        call.session.login.pin(true);
-        let mut host = ScriptHost {
-            rules: Rules {
-                kind: job.kind,
-                name: job.name,
-                command: job.command,
-                declared: &declared,
-                beyond,
-                memory_limit: limit,
-            },
-            state: ScriptState {
-                is_restricted: !call.session.is_unrestricted(),
-                ..initial_state
-            },
-            session: call.session,
-            w: call.w,
-            locked,
-            seen: Seen::default(),
-            running: None,
+    let mut once =
+        |call: &mut ServerRequest<'_, '_>, locked: &mut Locked<'_>, beyond: UndeclaredKeys<'_, '_>| {
+            let db = call.session.db;
+            call.session.login.pin(true);
+            let mut host = ScriptHost {
+                rules: ScriptRules {
+                    kind: job.kind,
+                    name: job.name,
+                    command: job.command,
+                    declared: &declared,
+                    beyond,
+                    memory_limit: limit,
+                },
+                state: ScriptState {
+                    is_restricted: !call.session.is_unrestricted(),
+                    ..initial_state
+                },
+                session: call.session,
+                w: call.w,
+                locked,
+                seen: ScriptEffects::default(),
+                running: None,
+            };
+            std::mem::swap(&mut host.w.reply, &mut local.reply);
+            let result = invoke(&local.vm, &mut host, limit);
+            std::mem::swap(&mut host.w.reply, &mut local.reply);
+            let (seen, wrote) = (std::mem::take(&mut host.seen), host.state.wrote);
+            drop(host);
+            call.w.unlogged = false;
+            call.w.propagation.clear();
+            call.session.login.pin(false);
+            call.session.select(db);
+            (result, seen, wrote)
         };
-        std::mem::swap(&mut host.w.reply, &mut local.reply);
-        let result = invoke(&local.vm, &mut host, limit);
-        std::mem::swap(&mut host.w.reply, &mut local.reply);
-        let (seen, wrote) = (std::mem::take(&mut host.seen), host.state.wrote);
-        drop(host);
-        call.w.unlogged = false;
-        call.w.propagation.clear();
-        call.session.login.pin(false);
-        call.session.select(db);
-        (result, seen, wrote)
-    };
     let result = match call.locked.take() {
         Some(locked) => {
-            let (result, seen, _) = once(call, locked, Beyond::Nothing);
+            let (result, seen, _) = once(call, locked, UndeclaredKeys::Nothing);
             if result.is_ok() || seen.strayed {
                 job.learned.note(!seen.strayed);
             }
@@ -157,8 +160,8 @@ pub fn run(
                 return Err(ServerError::new(busy.text_now()));
             };
             let beyond = match few {
-                true => Beyond::StartOver(extender.as_ref()),
-                false => Beyond::Nothing,
+                true => UndeclaredKeys::StartOver(extender.as_ref()),
+                false => UndeclaredKeys::Nothing,
             };
             let requester = Requester::Script(call.session, &mut state);
             match admit(
@@ -172,7 +175,7 @@ pub fn run(
                 Err(denial) if denial.is_wait() => return Ok(Flow::Paused(job.command.to_owned())),
                 Err(denial) => return Err(refused(denial)),
             }
-            check::let_in(call.w);
+            check::mark_admitted(call.w);
             // Time is frozen during the script. Read the clocks now, because it may have waited for its keys.
             call.w.read_clocks();
             call.w.transaction = Some(Transaction::default());
@@ -207,8 +210,8 @@ pub fn run(
 fn answer(
     call: &mut ServerRequest<'_, '_>,
     local: &Local,
-    job: &Job<'_>,
-    result: Result<Answer, ScriptError>,
+    job: &ScriptJob<'_>,
+    result: Result<ScriptReturn, ScriptError>,
 ) -> ServerResult {
     let error = match result {
         Ok(answer) => {
@@ -269,10 +272,15 @@ pub fn refresh(engine: &Engine, local: &mut Local) {
 /// Runs a library's code on this thread.
 ///
 /// # Errors
-/// See [`LoadError`].
-pub fn load(engine: &Engine, local: &Local, code: &[u8], quiet: bool) -> Result<Vec<Registered>, LoadError> {
+/// See [`LibraryLoadError`].
+pub fn load(
+    engine: &Engine,
+    local: &Local,
+    code: &[u8],
+    quiet: bool,
+) -> Result<Vec<Registered>, LibraryLoadError> {
     let limit = engine.config.int(Param::LuaMemoryLimit).max(0) as usize;
-    let header = library_header(code).map_err(|e| LoadError::Compile(e.to_string()))?;
+    let header = library_header(code).map_err(|e| LibraryLoadError::Compile(e.to_string()))?;
     local
         .vm
         .load_library(header.body, limit, &mut LoadingHost { quiet })

@@ -6,7 +6,7 @@ use holdfast_resp::{DecodeScratch, Frame};
 use smallvec::SmallVec;
 
 use super::{Flow, Plan, Session};
-use crate::registry::{Entry, KeyPlan, Registry};
+use crate::registry::{CommandEntry, KeyPlan, Registry};
 use crate::worker::Worker;
 
 /// Maximum number of commands examined before the first one runs.
@@ -32,7 +32,7 @@ impl Session {
             let frame = scratch.frame(whole, i).0;
             let found = Registry::get().resolve(&frame);
             let hash = match found {
-                Ok(Entry {
+                Ok(CommandEntry {
                     keys: KeyPlan::One(at),
                     ..
                 }) => frame.get(*at as usize).map(|key| keyspace.hash(key)),
@@ -82,7 +82,7 @@ impl Session {
                 let found = plans[i].found.as_ref().ok()?;
                 frame(i).get(usize::from(found.element?))
             };
-            if let Ok(Entry {
+            if let Ok(CommandEntry {
                 keys: KeyPlan::One(key),
                 element: Some(_),
                 ..

@@ -7,7 +7,7 @@ use holdfast_resp::Frame;
 use super::multi::runs_inside_multi;
 use super::{Arrival, Flow, Plan, Session};
 use crate::admission::{Denial, Moment, Requester, admit};
-use crate::registry::{Entry, LookupError};
+use crate::registry::{CommandEntry, LookupError};
 use crate::routing::{check, route};
 use crate::worker::Worker;
 
@@ -58,7 +58,13 @@ impl Session {
 
     /// Answers or postpones a command that was not admitted.
     #[cold]
-    pub(super) fn deny(&mut self, entry: &Entry, frame: Frame<'_>, denial: Denial, w: &mut Worker) -> Flow {
+    pub(super) fn deny(
+        &mut self,
+        entry: &CommandEntry,
+        frame: Frame<'_>,
+        denial: Denial,
+        w: &mut Worker,
+    ) -> Flow {
         match denial {
             Denial::Error(text) => self.refuse(entry, w, &text),
             Denial::Redirect(redirect) => self.redirect(entry, w, &redirect, frame),
@@ -77,7 +83,7 @@ impl Session {
     }
 
     /// Rejects a known command with an error. A rejected EXEC discards its transaction.
-    pub(super) fn refuse(&mut self, entry: &Entry, w: &mut Worker, text: &str) -> Flow {
+    pub(super) fn refuse(&mut self, entry: &CommandEntry, w: &mut Worker, text: &str) -> Flow {
         w.engine.stats.command(w.id, entry.id).reject();
         if entry.spec.name != "exec" {
             return self.reject(w, text);
@@ -91,7 +97,7 @@ impl Session {
     /// the other node.
     fn redirect(
         &mut self,
-        entry: &Entry,
+        entry: &CommandEntry,
         w: &mut Worker,
         redirect: &route::Redirect,
         frame: Frame<'_>,
@@ -118,7 +124,7 @@ impl Session {
     fn awaits_arrival(&mut self, steady_ms: i64) -> bool {
         self.arrival = match self.arrival {
             Arrival::NotAwaited => Arrival::AwaitedSince(steady_ms),
-            Arrival::AwaitedSince(since) if steady_ms - since >= SLOT_ARRIVAL_TIMEOUT_MS => Arrival::InVain,
+            Arrival::AwaitedSince(since) if steady_ms - since >= SLOT_ARRIVAL_TIMEOUT_MS => Arrival::TimedOut,
             as_it_is => as_it_is,
         };
         matches!(self.arrival, Arrival::AwaitedSince(_))

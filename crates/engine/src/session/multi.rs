@@ -8,14 +8,14 @@ use holdfast_resp::{Frame, OwnedFrame};
 
 use super::{Flow, Session};
 use crate::client::flag;
-use crate::registry::Entry;
+use crate::registry::CommandEntry;
 use crate::worker::Worker;
 
 /// Queued commands of MULTI.
 #[derive(Debug, Default)]
 pub struct Multi {
     /// The queued commands.
-    pub queue: Vec<(&'static Entry, OwnedFrame)>,
+    pub queue: Vec<(&'static CommandEntry, OwnedFrame)>,
     /// True if a command could not be queued, so EXEC will abort.
     pub aborted: bool,
     /// Memory of the queue in bytes.
@@ -23,7 +23,7 @@ pub struct Multi {
 }
 
 impl Session {
-    pub(super) fn enqueue(&mut self, entry: &'static Entry, frame: Frame<'_>, w: &mut Worker) -> Flow {
+    pub(super) fn enqueue(&mut self, entry: &'static CommandEntry, frame: Frame<'_>, w: &mut Worker) -> Flow {
         if let Some(multi) = &mut self.multi {
             if multi.aborted {
                 // EXEC will abort, so do not store the command. This also keeps the queue bounded.
@@ -55,7 +55,7 @@ impl Session {
     }
 }
 
-pub(crate) fn runs_inside_multi(entry: &Entry) -> bool {
+pub(crate) fn runs_inside_multi(entry: &CommandEntry) -> bool {
     matches!(
         entry.spec.name,
         "exec" | "discard" | "multi" | "watch" | "quit" | "reset"

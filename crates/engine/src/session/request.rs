@@ -9,7 +9,7 @@ use holdfast_commands::args::Args;
 use holdfast_commands::error::CmdError;
 use holdfast_storage::keyspace::Locked;
 
-use crate::registry::Entry;
+use crate::registry::CommandEntry;
 use crate::session::{Flow, Session};
 use crate::worker::Worker;
 
@@ -30,7 +30,7 @@ pub struct ServerRequest<'a, 'k> {
     /// The state of the running thread.
     pub w: &'a mut Worker,
     /// The command.
-    pub entry: &'static Entry,
+    pub entry: &'static CommandEntry,
     /// The shards that the enclosing transaction or script holds.
     pub locked: Option<&'a mut Locked<'k>>,
 }

@@ -16,8 +16,8 @@ use crate::admission::{self, Moment, Requester, admit};
 use crate::blocking::Blocked;
 use crate::client::flag;
 use crate::execute::{self, Caller};
-use crate::observe::{self, Ended};
-use crate::registry::{Entry, KeyPlan, Registry, Run};
+use crate::observe::{self, CommandEnd};
+use crate::registry::{CommandEntry, KeyPlan, Registry, Run};
 use crate::routing::import::Importing;
 use crate::worker::Worker;
 
@@ -172,7 +172,7 @@ impl Session {
 
     pub(super) fn run(
         &mut self,
-        entry: &'static Entry,
+        entry: &'static CommandEntry,
         frame: Frame<'_>,
         hash: Option<KeyHash>,
         w: &mut Worker,
@@ -264,7 +264,7 @@ impl Session {
     /// Runs one of the server's own commands. Inside EXEC, `locked` holds all shards.
     pub fn run_server(
         &mut self,
-        entry: &'static Entry,
+        entry: &'static CommandEntry,
         handler: u16,
         args: Args<'_>,
         w: &mut Worker,
@@ -272,7 +272,7 @@ impl Session {
     ) -> Flow {
         let began = observe::begin(w);
         let mark = w.reply.mark();
-        let mut ended = Ended {
+        let mut ended = CommandEnd {
             entry,
             args,
             db: self.db,

@@ -24,7 +24,7 @@ use holdfast_resp::{Proto, Reply};
 use crate::changes::{ChangeContext, ChangeListener, KeyInterest};
 use crate::client::{Client, Clients, flag};
 use prefixes::Prefixes;
-use table::Table;
+use table::TrackingTable;
 
 pub use prefixes::Collision;
 
@@ -33,7 +33,7 @@ const CHANNEL: &[u8] = b"__redis__:invalidate";
 
 /// The options of CLIENT TRACKING ON.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Options {
+pub struct TrackingOptions {
     /// Whether to track by prefix, regardless of the client's reads.
     pub bcast: bool,
     /// Whether to track only the command after CLIENT CACHING yes.
@@ -48,7 +48,7 @@ pub struct Options {
 
 /// Tracking statistics for INFO.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Figures {
+pub struct TrackingStats {
     /// Number of clients with tracking enabled.
     pub clients: usize,
     /// Number of tracked keys.
@@ -63,7 +63,7 @@ pub struct Figures {
 #[derive(Debug, Default)]
 pub struct Tracking {
     clients: AtomicUsize,
-    table: Table,
+    table: TrackingTable,
     prefixes: Prefixes,
     key_interest: KeyInterest,
 }
@@ -100,7 +100,7 @@ impl Tracking {
 
     /// Enables tracking for a client, or changes its options. In `bcast` mode, `prefixes` are added to the client's
     /// existing ones.
-    pub fn enable(&self, client: &Arc<Client>, options: Options, prefixes: &[&[u8]]) {
+    pub fn enable(&self, client: &Arc<Client>, options: TrackingOptions, prefixes: &[&[u8]]) {
         if !client.has_flag(flag::TRACKING) {
             self.clients.fetch_add(1, Ordering::Relaxed);
             self.key_interest.register();
@@ -213,9 +213,9 @@ impl Tracking {
     }
 
     /// Returns the statistics for INFO.
-    pub fn figures(&self) -> Figures {
+    pub fn figures(&self) -> TrackingStats {
         let (keys, items) = self.table.figures();
-        Figures {
+        TrackingStats {
             clients: self.clients.load(Ordering::Relaxed),
             keys,
             items,

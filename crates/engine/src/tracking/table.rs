@@ -32,7 +32,7 @@ struct Padded(Mutex<Part>);
 
 /// A partitioned map from each tracked key to the clients that have read it.
 #[derive(Debug)]
-pub struct Table {
+pub struct TrackingTable {
     parts: Box<[Padded]>,
     hasher: foldhash::fast::RandomState,
     keys: AtomicUsize,
@@ -41,7 +41,7 @@ pub struct Table {
     next: AtomicUsize,
 }
 
-impl Default for Table {
+impl Default for TrackingTable {
     fn default() -> Self {
         Self {
             parts: (0..PARTS).map(|_| Padded::default()).collect(),
@@ -53,7 +53,7 @@ impl Default for Table {
     }
 }
 
-impl Table {
+impl TrackingTable {
     fn part(&self, key: &[u8]) -> MutexGuard<'_, Part> {
         self.parts[self.hasher.hash_one(key) as usize % PARTS].0.lock()
     }

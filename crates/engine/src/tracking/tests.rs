@@ -34,7 +34,7 @@ fn changed(keys: &[&str]) -> Vec<(u32, Box<[u8]>)> {
 fn over_the_limit_some_key_is_forgotten_and_its_reader_told() {
     let (clients, all) = clients(1);
     let tracking = Tracking::default();
-    tracking.enable(&all[0], Options::default(), &[]);
+    tracking.enable(&all[0], TrackingOptions::default(), &[]);
     for i in 0..100 {
         let key = format!("k{i}");
         tracking.remember(&clients, &all[0], std::iter::once(key.as_bytes()), 10);
@@ -54,7 +54,7 @@ fn ids_of_clients_that_are_gone_do_not_pile_up_under_a_key_that_never_changes() 
     let (clients, all) = clients(1_000);
     let tracking = Tracking::default();
     for client in &all {
-        tracking.enable(client, Options::default(), &[]);
+        tracking.enable(client, TrackingOptions::default(), &[]);
         tracking.remember(&clients, client, std::iter::once(&b"k"[..]), 0);
         tracking.disable(client);
         clients.remove(client.id);
@@ -69,9 +69,9 @@ fn ids_of_clients_that_are_gone_do_not_pile_up_under_a_key_that_never_changes() 
 fn a_client_with_several_prefixes_gets_a_message_for_each() {
     let (clients, all) = clients(2);
     let tracking = Tracking::default();
-    let bcast = Options {
+    let bcast = TrackingOptions {
         bcast: true,
-        ..Options::default()
+        ..TrackingOptions::default()
     };
     tracking.enable(&all[0], bcast, &[b"a", b"b"]);
     tracking.enable(&all[1], bcast, &[]);
@@ -115,7 +115,7 @@ proptest! {
         let own: Vec<&[u8]> = own.iter().map(String::as_bytes).collect();
         let new: Vec<&[u8]> = new.iter().map(String::as_bytes).collect();
         if !own.is_empty() {
-            tracking.enable(&all[0], Options { bcast: true, ..Options::default() }, &own);
+            tracking.enable(&all[0], TrackingOptions { bcast: true, ..TrackingOptions::default() }, &own);
         }
         let overlap = |a: &[u8], b: &[u8]| a.starts_with(b) || b.starts_with(a);
         let mut expected = Ok(());

@@ -10,12 +10,12 @@ use holdfast_rdb::Dialect;
 use holdfast_rdb::payload::dump;
 use holdfast_resp::{encode_command, format_double};
 use holdfast_storage::encoding::listpack::Item;
-use holdfast_storage::snapshot::{Element, Meta, Progress, Sink, Walker};
+use holdfast_storage::snapshot::{Element, KeyMeta, SnapshotSink, WalkProgress, Walker};
 use holdfast_storage::value::{Kind, ValueRef};
 
-use crate::behind::Behind;
 use crate::fs::{Fs, replace};
 use crate::rdb::{SaveError, Watcher};
+use crate::writeback::Writeback;
 
 /// Maximum number of elements per command, as in Redis.
 const ELEMENTS_PER_COMMAND: usize = 64;
@@ -41,7 +41,7 @@ pub fn write_commands(
         commands.put(&[b"FUNCTION", b"LOAD", code]);
     }
     let written = replace(fs, path, temporary, |out| {
-        let mut out = Behind::new(out, watcher.in_pieces());
+        let mut out = Writeback::new(out, watcher.in_pieces());
         loop {
             let progress = match walker.step(&mut commands) {
                 Ok(progress) => progress,
@@ -54,12 +54,12 @@ pub fn write_commands(
                 failed = Some(SaveError::Cancelled);
                 return Err(std::io::Error::other("the save ended early"));
             }
-            if commands.out.len() >= WRITE_BUFFER_BYTES || progress == Progress::Done {
+            if commands.out.len() >= WRITE_BUFFER_BYTES || progress == WalkProgress::Done {
                 out.write(&commands.out)?;
                 commands.taken += commands.out.len();
                 commands.out.clear();
             }
-            if progress == Progress::Done {
+            if progress == WalkProgress::Done {
                 return Ok(());
             }
         }
@@ -71,7 +71,7 @@ pub fn write_commands(
     }
 }
 
-/// A [`Sink`] that buffers the commands to recreate keys, preceded by SELECT where needed.
+/// A [`SnapshotSink`] that buffers the commands to recreate keys, preceded by SELECT where needed.
 #[derive(Debug, Default)]
 pub struct Commands {
     out: Vec<u8>,
@@ -79,7 +79,7 @@ pub struct Commands {
     db: Option<u32>,
     keys: u64,
     /// The collection currently being written element by element.
-    open: Option<Open>,
+    open: Option<OpenCollection>,
     /// Arguments of the next command for the open collection.
     words: Vec<Vec<u8>>,
     /// Expiry times of the open collection's fields.
@@ -87,7 +87,7 @@ pub struct Commands {
 }
 
 #[derive(Debug)]
-struct Open {
+struct OpenCollection {
     key: Vec<u8>,
     command: &'static [u8],
     expire_at_ms: Option<i64>,
@@ -114,7 +114,7 @@ impl Commands {
         encode_command(&mut self.out, argv);
     }
 
-    fn key(&mut self, meta: &Meta<'_>) {
+    fn key(&mut self, meta: &KeyMeta<'_>) {
         self.keys += 1;
         if self.db.replace(meta.db) != Some(meta.db) {
             self.put(&[b"SELECT", meta.db.to_string().as_bytes()]);
@@ -127,9 +127,9 @@ impl Commands {
         }
     }
 
-    fn open(&mut self, meta: &Meta<'_>, command: &'static [u8]) {
+    fn open(&mut self, meta: &KeyMeta<'_>, command: &'static [u8]) {
         self.key(meta);
-        self.open = Some(Open {
+        self.open = Some(OpenCollection {
             key: meta.key.to_vec(),
             command,
             expire_at_ms: meta.expire_at_ms,
@@ -183,8 +183,8 @@ fn score_text(score: f64) -> Vec<u8> {
     text
 }
 
-impl Sink for Commands {
-    fn value(&mut self, meta: &Meta<'_>, value: ValueRef<'_>) {
+impl SnapshotSink for Commands {
+    fn value(&mut self, meta: &KeyMeta<'_>, value: ValueRef<'_>) {
         let string = |this: &mut Self, bytes: &[u8]| {
             this.key(meta);
             this.put(&[b"SET", meta.key, bytes]);
@@ -228,7 +228,7 @@ impl Sink for Commands {
         }
     }
 
-    fn begin(&mut self, meta: &Meta<'_>, kind: Kind, len: usize) {
+    fn begin(&mut self, meta: &KeyMeta<'_>, kind: Kind, len: usize) {
         let command: &[u8] = match kind {
             Kind::Set => b"SADD",
             Kind::Hash => b"HSET",

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::increment::ending;
-use super::manifest::{Manifest, ManifestError, Part, PartKind};
-use super::read::{AofError, AofReader, Item};
+use super::manifest::{AofPart, Manifest, ManifestError, PartKind};
+use super::read::{AofError, AofItem, AofReader};
 use crate::fs::{Fs, WriteFile, replace_plain};
 
 /// Minimum number of incremental files for a merge at startup.
@@ -37,7 +37,7 @@ pub struct AofDir {
     /// See [`AofDir::unnamed`].
     unnamed: Vec<Unnamed>,
     /// Incremental files that were replaced after an error and may still exist on disk.
-    abandoned: Vec<Part>,
+    abandoned: Vec<AofPart>,
 }
 
 /// An AOF file that is not listed in the manifest.
@@ -139,7 +139,7 @@ impl AofDir {
         let last = self.last_increment();
         for name in files {
             let text = name.file_name().unwrap_or_default().to_string_lossy();
-            let Some(part) = Part::of_name(&self.filename, &text) else {
+            let Some(part) = AofPart::of_name(&self.filename, &text) else {
                 continue;
             };
             let path = self.dir.join(&part.name);
@@ -183,7 +183,7 @@ impl AofDir {
     /// manifest is written first, so an interrupted move can be completed later.
     fn adopt_single_file(&mut self, has_manifest: bool) -> Result<(), AofDirError> {
         let (old, new) = (self.parent.join(&self.filename), self.dir.join(&self.filename));
-        let cut_off = |base: &Part| base.name == self.filename && self.manifest.increments.is_empty();
+        let cut_off = |base: &AofPart| base.name == self.filename && self.manifest.increments.is_empty();
         let wanted = if has_manifest {
             self.manifest.base.as_ref().is_some_and(cut_off) && !self.fs.exists(&new).map_err(at(&new))?
         } else {
@@ -305,7 +305,7 @@ impl AofDir {
             // Continue even if the file is missing or unreadable, because the next rewrite replaces it.
             && (self.fs.is_blank(&path).unwrap_or(false) || self.has_only_notes(&path).unwrap_or(false))
         {
-            return self.write_anew(&path);
+            return self.recreate(&path);
         }
         self.next_increment()
     }
@@ -375,13 +375,13 @@ impl AofDir {
         loop {
             match reader.next_item()? {
                 None => return Ok(true),
-                Some(Item::Time(_)) => {}
-                Some(Item::Command(_)) => return Ok(false),
+                Some(AofItem::Time(_)) => {}
+                Some(AofItem::Command(_)) => return Ok(false),
             }
         }
     }
 
-    fn write_anew(&mut self, path: &Path) -> Result<Box<dyn WriteFile>, AofDirError> {
+    fn recreate(&mut self, path: &Path) -> Result<Box<dyn WriteFile>, AofDirError> {
         let file = self.fs.create(path).map_err(at(path))?;
         self.fs.sync_dir(&self.dir).map_err(at(&self.dir))?;
         self.begun = true;
@@ -389,7 +389,7 @@ impl AofDir {
     }
 
     /// Returns the next incremental part whose file is missing or empty.
-    fn free_increment(&mut self) -> Result<Part, AofDirError> {
+    fn free_increment(&mut self) -> Result<AofPart, AofDirError> {
         loop {
             let mut part = self.manifest.next_increment(&self.filename);
             let path = self.dir.join(&part.name);
@@ -484,7 +484,7 @@ impl AofDir {
 
     /// Removes any of `parts` that the manifest on disk does not list. A leftover file is overwritten when its number
     /// is reused.
-    fn remove_unnamed(&self, parts: &[Part]) {
+    fn remove_unnamed(&self, parts: &[AofPart]) {
         let path = self.manifest_path();
         let mut text = Vec::new();
         let read = self
@@ -536,7 +536,7 @@ impl AofDir {
 
     /// Returns the next base part whose file does not exist. Numbers are never reused, because the manifest on disk may
     /// list this base even after a failure.
-    fn free_base(&mut self, suffix: &str) -> Result<Part, AofDirError> {
+    fn free_base(&mut self, suffix: &str) -> Result<AofPart, AofDirError> {
         loop {
             let base = self.manifest.next_base(&self.filename, suffix);
             let path = self.dir.join(&base.name);
@@ -558,7 +558,7 @@ impl AofDir {
         Ok(())
     }
 
-    fn put_base(&self, base: &Part, manifest: &Manifest) -> Result<(), AofDirError> {
+    fn put_base(&self, base: &AofPart, manifest: &Manifest) -> Result<(), AofDirError> {
         let path = self.dir.join(&base.name);
         self.fs.rename(&self.temporary_base(), &path).map_err(at(&path))?;
         self.fs.sync_dir(&self.dir).map_err(at(&self.dir))?;

@@ -59,13 +59,13 @@ const LAST_LINE: &str = "#ROOM:";
 /// Tracker that checks that padding appears only at the end of a file. A copy made while the file was being written may
 /// have padding in the middle, in place of commands written there later.
 #[derive(Debug, Default)]
-pub(super) struct Lines {
+pub(super) struct LineTracker {
     /// True if the file was written by Holdfast.
     is_ours: bool,
     in_room: bool,
 }
 
-impl Lines {
+impl LineTracker {
     /// Checks the next annotation or command line, given without its terminator. Returns `false` if data is missing
     /// before it.
     pub fn follows(&mut self, line: &[u8], at: u64) -> bool {
@@ -326,7 +326,7 @@ fn room(start: u64, end: u64, id: u64) -> Vec<u8> {
 
 /// The state of the tail of an incremental file that was not closed cleanly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ending {
+pub enum IncrementTail {
     /// Only preallocated space follows this offset.
     Room(u64),
     /// An incomplete group follows this offset. The machine crashed, or the file was copied while being written.
@@ -339,7 +339,7 @@ pub enum Ending {
 ///
 /// # Errors
 /// Returns an error if the file cannot be read.
-pub fn ending(fs: &dyn Fs, path: &Path) -> io::Result<Option<Ending>> {
+pub fn ending(fs: &dyn Fs, path: &Path) -> io::Result<Option<IncrementTail>> {
     let len = fs.len(path)?;
     let Some(last) = len.checked_sub(PADDING_LINE_BYTES) else {
         return Ok(None);
@@ -347,7 +347,7 @@ pub fn ending(fs: &dyn Fs, path: &Path) -> io::Result<Option<Ending>> {
     let line = fs.read_at(path, last, PADDING_LINE_BYTES as usize)?;
     // RDB files and encrypted files can legitimately end with a zero byte.
     if line.last() == Some(&0) && matches!(fs.read_at(path, 0, 1)?[..], [b'#' | b'*' | 0]) {
-        return Ok(end_of_zeros(fs, path, len)?.map(Ending::Torn));
+        return Ok(end_of_zeros(fs, path, len)?.map(IncrementTail::Torn));
     }
     let Some((start, id)) = last_line(&line, len) else {
         return Ok(None);
@@ -365,7 +365,7 @@ pub fn ending(fs: &dyn Fs, path: &Path) -> io::Result<Option<Ending>> {
     let at = start + good as u64;
     let (rest, empty) = (&groups[good..], &room(at, len, id)[..groups.len() - good]);
     if rest == empty {
-        return Ok(Some(Ending::Room(at)));
+        return Ok(Some(IncrementTail::Room(at)));
     }
     // Disks write whole sectors and copy tools copy whole blocks, so a missing write leaves the padding intact up to a
     // sector boundary. A single byte is not enough evidence.
@@ -377,9 +377,9 @@ pub fn ending(fs: &dyn Fs, path: &Path) -> io::Result<Option<Ending>> {
     let is_missing = rest[..sector] == empty[..sector];
     let goes_on = (1..rest.len()).any(|next| group(&rest[next..], id, at + next as u64).is_some());
     Ok(Some(if goes_on && !is_missing {
-        Ending::Damaged(at)
+        IncrementTail::Damaged(at)
     } else {
-        Ending::Torn(at)
+        IncrementTail::Torn(at)
     }))
 }
 

@@ -34,7 +34,7 @@ impl PartKind {
 
 /// One file of the AOF.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Part {
+pub struct AofPart {
     /// Name, without a directory.
     pub name: String,
     /// Sequence number among files of the same kind, starting at 1.
@@ -47,11 +47,11 @@ pub struct Part {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Manifest {
     /// The base, if there is one.
-    pub base: Option<Part>,
+    pub base: Option<AofPart>,
     /// The incremental files, in ascending sequence order.
-    pub increments: Vec<Part>,
+    pub increments: Vec<AofPart>,
     /// Files to be removed.
-    pub history: Vec<Part>,
+    pub history: Vec<AofPart>,
     /// Highest base sequence number so far.
     base_seq: u64,
     /// Highest incremental file sequence number so far.
@@ -127,7 +127,7 @@ impl Manifest {
     /// Creates the manifest for a legacy single-file AOF.
     pub(super) fn of_single_file(name: &str) -> Self {
         Self {
-            base: Some(Part {
+            base: Some(AofPart {
                 name: name.to_owned(),
                 seq: 1,
                 kind: PartKind::Base,
@@ -143,7 +143,7 @@ impl Manifest {
     }
 
     /// Ensures that future parts of the same kind get higher sequence numbers than `part`.
-    pub(super) fn skip(&mut self, part: &Part) {
+    pub(super) fn skip(&mut self, part: &AofPart) {
         let highest = match part.kind {
             PartKind::Base => &mut self.base_seq,
             PartKind::Increment => &mut self.increment_seq,
@@ -154,9 +154,9 @@ impl Manifest {
 
     /// Allocates the name of the next base. That base will replace the current one and all incremental files so far, so
     /// the caller must add a new incremental file first.
-    pub fn next_base(&mut self, filename: &str, suffix: &str) -> Part {
+    pub fn next_base(&mut self, filename: &str, suffix: &str) -> AofPart {
         self.base_seq += 1;
-        Part {
+        AofPart {
             name: format!("{filename}.{}.base.{suffix}", self.base_seq),
             seq: self.base_seq,
             kind: PartKind::Base,
@@ -172,9 +172,9 @@ impl Manifest {
     }
 
     /// Returns the part that [`Self::add_increment`] would add.
-    pub(super) fn next_increment(&self, filename: &str) -> Part {
+    pub(super) fn next_increment(&self, filename: &str) -> AofPart {
         let seq = self.increment_seq + 1;
-        Part {
+        AofPart {
             name: format!("{filename}.{seq}.incr.aof"),
             seq,
             kind: PartKind::Increment,
@@ -182,25 +182,25 @@ impl Manifest {
     }
 
     /// Appends an incremental file to the list.
-    pub(super) fn push_increment(&mut self, part: Part) {
+    pub(super) fn push_increment(&mut self, part: AofPart) {
         self.skip(&part);
         self.increments.push(part);
     }
 
     /// Records a completed rewrite, whose `base` holds everything before incremental file `first`. The replaced files
     /// move to the history.
-    pub fn rebase(&mut self, base: Part, first: u64) {
+    pub fn rebase(&mut self, base: AofPart, first: u64) {
         let old = self.base.replace(base);
         let at = self.increments.partition_point(|part| part.seq < first);
         let replaced = old.into_iter().chain(self.increments.drain(..at));
-        self.history.extend(replaced.map(|part| Part {
+        self.history.extend(replaced.map(|part| AofPart {
             kind: PartKind::History,
             ..part
         }));
     }
 
     /// Returns the files to load, in order.
-    pub fn parts(&self) -> impl Iterator<Item = &Part> {
+    pub fn parts(&self) -> impl Iterator<Item = &AofPart> {
         self.base.iter().chain(&self.increments)
     }
 }
@@ -214,7 +214,7 @@ impl fmt::Display for Manifest {
     }
 }
 
-impl Part {
+impl AofPart {
     /// Parses a file name into a part. Returns `None` if it does not follow the AOF naming scheme.
     pub(super) fn of_name(filename: &str, name: &str) -> Option<Self> {
         let rest = name.strip_prefix(filename)?.strip_prefix('.')?;
@@ -233,7 +233,7 @@ impl Part {
 }
 
 /// Formats the part as a manifest line, without the newline.
-impl fmt::Display for Part {
+impl fmt::Display for AofPart {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { name, seq, kind } = self;
         write!(f, "file {} seq {seq} type {}", Quoted(name), kind.letter())
@@ -261,7 +261,7 @@ impl fmt::Display for Quoted<'_> {
     }
 }
 
-fn parse_line(line: &[u8], number: usize) -> Result<Part, ManifestError> {
+fn parse_line(line: &[u8], number: usize) -> Result<AofPart, ManifestError> {
     let wrong = ManifestError::Format(number);
     let words = split_words(line).ok_or(wrong.clone())?;
     if words.len() < 6 || !words.len().is_multiple_of(2) {
@@ -296,7 +296,7 @@ fn parse_line(line: &[u8], number: usize) -> Result<Part, ManifestError> {
         }
     }
     match (name, seq, kind) {
-        (Some(name), Some(seq), Some(kind)) if seq > 0 && !name.is_empty() => Ok(Part { name, seq, kind }),
+        (Some(name), Some(seq), Some(kind)) if seq > 0 && !name.is_empty() => Ok(AofPart { name, seq, kind }),
         _ => Err(wrong),
     }
 }
@@ -416,7 +416,7 @@ mod tests {
         #[test]
         fn any_name_comes_back(name in "[^/\\\\\0\n]{1,40}") {
             prop_assume!(name != "." && name != "..");
-            let part = Part { name, seq: 7, kind: PartKind::Increment };
+            let part = AofPart { name, seq: 7, kind: PartKind::Increment };
             let manifest = Manifest { increments: vec![part.clone()], increment_seq: 7, ..Manifest::default() };
             let read = Manifest::parse(manifest.to_string().as_bytes()).unwrap();
             prop_assert_eq!(&read.increments, &[part]);

@@ -5,12 +5,12 @@
 
 use std::io::{self, BufRead, Read};
 
-use super::increment::Lines;
+use super::increment::LineTracker;
 use holdfast_resp::{CommandDecoder, DecodeLimits, DecodeScratch, Frame, OwnedFrame};
 
 /// An item read from the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Item {
+pub enum AofItem {
     /// A command name followed by its arguments. Never empty.
     Command(Vec<Vec<u8>>),
     /// A `#TS:` annotation, in Unix seconds. The commands after it were written at or after this time.
@@ -67,7 +67,7 @@ pub struct AofReader<R> {
     good_to: u64,
     in_multi: bool,
     last_note: Option<Note>,
-    room: Lines,
+    room: LineTracker,
     scratch: DecodeScratch,
 }
 
@@ -90,7 +90,7 @@ impl<R: BufRead> AofReader<R> {
             good_to: at,
             in_multi: false,
             last_note: None,
-            room: Lines::default(),
+            room: LineTracker::default(),
             scratch: DecodeScratch::new(),
         }
     }
@@ -117,7 +117,7 @@ impl<R: BufRead> AofReader<R> {
     }
 
     /// Returns the next item, or `None` at the end of a complete file.
-    pub fn next_item(&mut self) -> Result<Option<Item>, AofError> {
+    pub fn next_item(&mut self) -> Result<Option<AofItem>, AofError> {
         loop {
             let start = self.at;
             let Some(line) = self.line()? else {
@@ -132,11 +132,11 @@ impl<R: BufRead> AofReader<R> {
                 return Err(self.truncated());
             }
             let item = match line.split_first() {
-                Some((b'#', note)) => annotation(note).map(Item::Time),
-                Some((b'*', count)) => Some(Item::Command(self.command(count, start)?)),
+                Some((b'#', note)) => annotation(note).map(AofItem::Time),
+                Some((b'*', count)) => Some(AofItem::Command(self.command(count, start)?)),
                 Some(_) | None => return Err(format_error(start, "expected '*' or '#'")),
             };
-            if let Some(Item::Command(args)) = &item {
+            if let Some(AofItem::Command(args)) = &item {
                 note_transaction(&mut self.in_multi, &args[0], start)?;
             }
             if !self.room.are_room() {
@@ -171,10 +171,10 @@ impl<R: BufRead> AofReader<R> {
             // Slow path: an annotation, a command that crosses the end of the buffer, or invalid data.
             return match self.next_item()? {
                 None => Ok(false),
-                Some(Item::Time(_)) => Ok(true),
-                Some(Item::Command(args)) => {
+                Some(AofItem::Time(_)) => Ok(true),
+                Some(AofItem::Command(args)) => {
                     let owned = OwnedFrame::from_args(args.iter().map(Vec::as_slice));
-                    let _it_stops_by_itself = owned.frame().is_none_or(&mut apply);
+                    let _detached = owned.frame().is_none_or(&mut apply);
                     Ok(true)
                 }
             };
@@ -323,7 +323,7 @@ mod tests {
 
     use super::*;
 
-    fn all(bytes: &[u8]) -> (Vec<Item>, Result<(), AofError>, u64) {
+    fn all(bytes: &[u8]) -> (Vec<AofItem>, Result<(), AofError>, u64) {
         let mut reader = AofReader::new(bytes, 0);
         let mut items = Vec::new();
         let end = loop {
@@ -336,8 +336,8 @@ mod tests {
         (items, end, reader.good_to())
     }
 
-    fn command(args: &[&str]) -> Item {
-        Item::Command(args.iter().map(|arg| arg.as_bytes().to_vec()).collect())
+    fn command(args: &[&str]) -> AofItem {
+        AofItem::Command(args.iter().map(|arg| arg.as_bytes().to_vec()).collect())
     }
 
     const SET: &str = "*3\r\n$3\r\nSET\r\n$1\r\na\r\n$0\r\n\r\n";
@@ -353,7 +353,7 @@ mod tests {
         assert_eq!(
             items,
             [
-                Item::Time(1_700_000_000),
+                AofItem::Time(1_700_000_000),
                 command(&["SET", "a", ""]),
                 command(&["MULTI"]),
                 command(&["SET", "a", ""]),
@@ -410,7 +410,7 @@ mod tests {
                 let (items, end, good_to) = all(cut);
                 let commands = items
                     .iter()
-                    .filter(|item| matches!(item, Item::Command(_)))
+                    .filter(|item| matches!(item, AofItem::Command(_)))
                     .count();
                 let mut reader = AofReader::new(io::BufReader::with_capacity(buffer, cut), 0);
                 let mut seen = 0;

@@ -20,7 +20,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 use super::read::read_up_to;
 use super::{
-    BLOCKS_PER_SEGMENT, DecryptError, DecryptReader, EncryptWriter, End, KeyRing, MAGIC, is_encrypted,
+    AllowedEnd, BLOCKS_PER_SEGMENT, DecryptError, DecryptReader, EncryptWriter, KeyRing, MAGIC, is_encrypted,
 };
 use crate::fs::{Fs, SyncFile, WriteFile, replace};
 
@@ -73,13 +73,13 @@ impl EncryptedFs {
     /// # Errors
     /// Returns an error if the file cannot be read, or cannot be decrypted with the available keys.
     pub fn key_of(&self, path: &Path) -> io::Result<Option<String>> {
-        Ok(match self.look(path, End::AnyBlock)? {
+        Ok(match self.look(path, AllowedEnd::AnyBlock)? {
             Opened::Encrypted(reader) => Some(reader.key_id().to_owned()),
             Opened::Plain(_) | Opened::CutOff => None,
         })
     }
 
-    fn look(&self, path: &Path, end: End) -> io::Result<Opened> {
+    fn look(&self, path: &Path, end: AllowedEnd) -> io::Result<Opened> {
         let mut file = self.inner.open(path)?;
         let mut beginning = [0; MAGIC.len()];
         let got = read_up_to(&mut file, &mut beginning)?;
@@ -98,7 +98,7 @@ impl EncryptedFs {
         }
     }
 
-    fn open_until(&self, path: &Path, end: End) -> io::Result<Box<dyn Read + Send>> {
+    fn open_until(&self, path: &Path, end: AllowedEnd) -> io::Result<Box<dyn Read + Send>> {
         Ok(match self.look(path, end)? {
             Opened::Plain(file) => Box::new(file),
             Opened::Encrypted(file) => file,
@@ -231,7 +231,7 @@ impl Fs for EncryptedFs {
             Ok(0) => return self.create(path),
             Err(error) if error.kind() == io::ErrorKind::NotFound => return self.create(path),
             Err(error) => return Err(error),
-            Ok(_) => !matches!(self.look(path, End::AnyBlock)?, Opened::Plain(_)),
+            Ok(_) => !matches!(self.look(path, AllowedEnd::AnyBlock)?, Opened::Plain(_)),
         };
         if encrypted || keys.is_some() {
             return Err(io::Error::new(
@@ -243,11 +243,11 @@ impl Fs for EncryptedFs {
     }
 
     fn open(&self, path: &Path) -> io::Result<Box<dyn Read + Send>> {
-        self.open_until(path, End::AnyBlock)
+        self.open_until(path, AllowedEnd::AnyBlock)
     }
 
     fn open_whole(&self, path: &Path) -> io::Result<Box<dyn Read + Send>> {
-        self.open_until(path, End::Marked)
+        self.open_until(path, AllowedEnd::Marked)
     }
 
     fn read_at(&self, path: &Path, from: u64, len: usize) -> io::Result<Vec<u8>> {
@@ -259,7 +259,7 @@ impl Fs for EncryptedFs {
     }
 
     fn is_blank(&self, path: &Path) -> io::Result<bool> {
-        match self.look(path, End::AnyBlock)? {
+        match self.look(path, AllowedEnd::AnyBlock)? {
             Opened::Plain(_) => self.inner.is_blank(path),
             Opened::CutOff => Ok(true),
             Opened::Encrypted(mut reader) => match reader.read(&mut [0]) {
@@ -274,7 +274,7 @@ impl Fs for EncryptedFs {
     /// Truncates a file. An encrypted file is cut in place only at a block boundary. Otherwise it is rewritten as a new
     /// file, because a block must never be encrypted twice.
     fn truncate(&self, path: &Path, len: u64) -> io::Result<()> {
-        let mut reader = match self.look(path, End::AnyBlock)? {
+        let mut reader = match self.look(path, AllowedEnd::AnyBlock)? {
             Opened::Plain(_) => return self.inner.truncate(path, len),
             Opened::CutOff if len == 0 => return self.inner.truncate(path, 0),
             Opened::CutOff => return Err(too_long()),

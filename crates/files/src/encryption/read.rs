@@ -12,7 +12,7 @@ use super::{
 
 /// The accepted ways for a file to end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum End {
+pub enum AllowedEnd {
     /// The file must end with a block marked as last. Anything else counts as truncation.
     Marked,
     /// The file may end after any complete block, like a log that is still being written or was interrupted by a crash.
@@ -21,7 +21,7 @@ pub enum End {
 
 /// A sticky error, returned again by every later read.
 #[derive(Clone, Copy)]
-enum Failed {
+enum StickyError {
     Truncated,
     Damaged,
     Trailing,
@@ -38,9 +38,9 @@ pub struct DecryptReader<R> {
     /// Number of blocks read in the current segment, out of `segment`.
     blocks: u32,
     segment: u32,
-    end: End,
+    end: AllowedEnd,
     /// The first error, after which nothing more is read.
-    failed: Option<Failed>,
+    failed: Option<StickyError>,
     block: Vec<u8>,
     given: usize,
     /// Number of the next block.
@@ -51,7 +51,7 @@ pub struct DecryptReader<R> {
 
 impl<R: Read> DecryptReader<R> {
     /// Reads the header and finds the key.
-    pub fn new(file: R, keys: &KeyRing, end: End) -> Result<Self, DecryptError> {
+    pub fn new(file: R, keys: &KeyRing, end: AllowedEnd) -> Result<Self, DecryptError> {
         Self::with_segment(file, Some(keys), end, BLOCKS_PER_SEGMENT)
     }
 
@@ -59,7 +59,7 @@ impl<R: Read> DecryptReader<R> {
     pub(super) fn with_segment(
         mut file: R,
         keys: Option<&KeyRing>,
-        end: End,
+        end: AllowedEnd,
         segment: u32,
     ) -> Result<Self, DecryptError> {
         let mut header = vec![0; MAGIC.len() + 3];
@@ -136,9 +136,9 @@ impl<R: Read> DecryptReader<R> {
             self.failed = Some(failed);
             let at = self.at;
             match failed {
-                Failed::Truncated => DecryptError::Truncated { at },
-                Failed::Trailing => DecryptError::Trailing { at },
-                Failed::Damaged => DecryptError::Damaged {
+                StickyError::Truncated => DecryptError::Truncated { at },
+                StickyError::Trailing => DecryptError::Trailing { at },
+                StickyError::Damaged => DecryptError::Damaged {
                     block: self.number,
                     at,
                     key: self.key_id.clone(),
@@ -147,38 +147,38 @@ impl<R: Read> DecryptReader<R> {
         })
     }
 
-    fn read_block(&mut self) -> io::Result<Result<bool, Failed>> {
+    fn read_block(&mut self) -> io::Result<Result<bool, StickyError>> {
         let mut word = [0; 4];
         let got = read_up_to(&mut self.file, &mut word)?;
         if self.cipher.is_none() {
             return Ok(if got == 0 {
                 Ok(false)
             } else {
-                Err(Failed::Trailing)
+                Err(StickyError::Trailing)
             });
         }
-        if got == 0 && self.end == End::AnyBlock {
+        if got == 0 && self.end == AllowedEnd::AnyBlock {
             return Ok(Ok(false));
         }
         if got < word.len() {
-            return Ok(Err(Failed::Truncated));
+            return Ok(Err(StickyError::Truncated));
         }
         let word = u32::from_le_bytes(word);
         let (last, len) = (word & LAST_BLOCK_FLAG != 0, (word & !LAST_BLOCK_FLAG) as usize);
         if !(TAG..=BLOCK + TAG).contains(&len) {
-            return Ok(Err(Failed::Damaged));
+            return Ok(Err(StickyError::Damaged));
         }
         self.block.resize(len, 0);
         let got = read_up_to(&mut self.file, &mut self.block)?;
         if got < len {
             return Ok(Err(if self.has_other_length(word, got) {
-                Failed::Damaged
+                StickyError::Damaged
             } else {
-                Failed::Truncated
+                StickyError::Truncated
             }));
         }
         if !self.decrypt(last) {
-            return Ok(Err(Failed::Damaged));
+            return Ok(Err(StickyError::Damaged));
         }
         self.number = self.number.wrapping_add(1);
         self.at += (word_len() + len) as u64;

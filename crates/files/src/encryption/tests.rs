@@ -4,7 +4,9 @@ use std::io::{Read, Write};
 
 use proptest::prelude::*;
 
-use super::{BLOCK, DecryptError, DecryptReader, EncryptWriter, End, KeyFileError, KeyRing, is_encrypted};
+use super::{
+    AllowedEnd, BLOCK, DecryptError, DecryptReader, EncryptWriter, KeyFileError, KeyRing, is_encrypted,
+};
 
 const ONE: &str = "one 000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f\n";
 const TWO: &str = "two ff0102030405060708090a0b0c0d0e0f101112131415161718191A1B1C1D1E1F\n";
@@ -23,7 +25,7 @@ fn encrypt(keys: &KeyRing, parts: &[Vec<u8>]) -> Vec<u8> {
     writer.finish().unwrap()
 }
 
-fn decrypt(keys: &KeyRing, file: &[u8], end: End) -> Result<Vec<u8>, DecryptError> {
+fn decrypt(keys: &KeyRing, file: &[u8], end: AllowedEnd) -> Result<Vec<u8>, DecryptError> {
     let mut plain = Vec::new();
     match DecryptReader::new(file, keys, end)?.read_to_end(&mut plain) {
         Ok(_) => Ok(plain),
@@ -45,8 +47,11 @@ fn what_was_written_is_read() {
     ] {
         let file = encrypt(&keys, &parts);
         assert!(is_encrypted(&file));
-        assert_eq!(decrypt(&keys, &file, End::Marked).unwrap(), parts.concat());
-        assert_eq!(decrypt(&keys, &file, End::AnyBlock).unwrap(), parts.concat());
+        assert_eq!(decrypt(&keys, &file, AllowedEnd::Marked).unwrap(), parts.concat());
+        assert_eq!(
+            decrypt(&keys, &file, AllowedEnd::AnyBlock).unwrap(),
+            parts.concat()
+        );
     }
 }
 
@@ -54,13 +59,15 @@ fn what_was_written_is_read() {
 fn every_key_of_the_ring_decrypts_and_the_first_encrypts() {
     let old = encrypt(&ring(ONE), &[b"text".to_vec()]);
     let both = ring(&format!("# rotated\n\n{TWO}{ONE}"));
-    assert_eq!(decrypt(&both, &old, End::Marked).unwrap(), b"text");
+    assert_eq!(decrypt(&both, &old, AllowedEnd::Marked).unwrap(), b"text");
     let new = encrypt(&both, &[b"text".to_vec()]);
     assert!(
-        matches!(decrypt(&ring(ONE), &new, End::Marked), Err(DecryptError::UnknownKey(id)) if id == "two")
+        matches!(decrypt(&ring(ONE), &new, AllowedEnd::Marked), Err(DecryptError::UnknownKey(id)) if id == "two")
     );
     assert_eq!(
-        DecryptReader::new(&new[..], &both, End::Marked).unwrap().key_id(),
+        DecryptReader::new(&new[..], &both, AllowedEnd::Marked)
+            .unwrap()
+            .key_id(),
         "two"
     );
 }
@@ -69,7 +76,7 @@ fn every_key_of_the_ring_decrypts_and_the_first_encrypts() {
 fn another_key_of_the_same_id_is_named_as_a_possible_cause() {
     let file = encrypt(&ring(ONE), &[b"text".to_vec()]);
     let other = ring(&TWO.replace("two", "one"));
-    let error = decrypt(&other, &file, End::Marked).unwrap_err();
+    let error = decrypt(&other, &file, AllowedEnd::Marked).unwrap_err();
     assert!(error.to_string().contains("key named \"one\""), "{error}");
 }
 
@@ -80,7 +87,7 @@ fn every_changed_byte_is_seen() {
     for at in 0..file.len() {
         let mut changed = file.clone();
         changed[at] ^= 0x40;
-        assert!(decrypt(&keys, &changed, End::Marked).is_err(), "byte {at}");
+        assert!(decrypt(&keys, &changed, AllowedEnd::Marked).is_err(), "byte {at}");
     }
 }
 
@@ -89,11 +96,14 @@ fn a_file_that_is_cut_off_or_goes_on_is_seen() {
     let keys = ring(ONE);
     let file = encrypt(&keys, &[b"first".to_vec(), b"second".to_vec()]);
     for len in 0..file.len() {
-        assert!(decrypt(&keys, &file[..len], End::Marked).is_err(), "{len} bytes");
+        assert!(
+            decrypt(&keys, &file[..len], AllowedEnd::Marked).is_err(),
+            "{len} bytes"
+        );
     }
     let longer = [&file[..], b"x"].concat();
     assert!(matches!(
-        decrypt(&keys, &longer, End::Marked),
+        decrypt(&keys, &longer, AllowedEnd::Marked),
         Err(DecryptError::Trailing { .. })
     ));
 }
@@ -110,7 +120,7 @@ fn a_log_may_end_at_any_block_but_not_within_one() {
     }
     let file = writer.get_ref().clone();
     for len in ends[0]..=file.len() {
-        let read = decrypt(&keys, &file[..len], End::AnyBlock);
+        let read = decrypt(&keys, &file[..len], AllowedEnd::AnyBlock);
         match ends.iter().position(|end| *end == len) {
             Some(blocks) => assert_eq!(read.unwrap(), ["first", "second"][..blocks].concat().as_bytes()),
             None => assert!(matches!(read, Err(DecryptError::Truncated { .. })), "{len} bytes"),
@@ -145,7 +155,7 @@ fn a_changed_byte_is_never_taken_for_the_end_of_a_log() {
         for bit in 0..8 {
             let mut changed = file.clone();
             changed[at] ^= 1 << bit;
-            let read = decrypt(&keys, &changed, End::AnyBlock);
+            let read = decrypt(&keys, &changed, AllowedEnd::AnyBlock);
             assert!(
                 matches!(read, Err(DecryptError::Damaged { .. })),
                 "byte {at}, bit {bit}: {read:?}"
@@ -193,7 +203,7 @@ fn a_block_that_was_written_in_part_is_written_on() {
     assert!(errors > 100);
     assert!(writer.write(b"x").is_err() && writer.end().is_ok());
     let file = writer.get_ref().0.clone();
-    assert_eq!(decrypt(&keys, &file, End::Marked).unwrap(), text);
+    assert_eq!(decrypt(&keys, &file, AllowedEnd::Marked).unwrap(), text);
 }
 
 #[test]
@@ -210,7 +220,7 @@ fn segments_have_keys_of_their_own() {
         let file = writer.finish().unwrap();
         let read = |segment| {
             let mut out = Vec::new();
-            DecryptReader::with_segment(&file[..], Some(&keys), End::Marked, segment)
+            DecryptReader::with_segment(&file[..], Some(&keys), AllowedEnd::Marked, segment)
                 .unwrap()
                 .read_to_end(&mut out)
                 .map(|_| out)
@@ -226,7 +236,7 @@ fn behind_an_error_nothing_is_read() {
     let mut file = encrypt(&keys, &[b"first".to_vec(), b"second".to_vec()]);
     let len = file.len();
     file[len - 30] ^= 1;
-    let mut reader = DecryptReader::new(&file[..], &keys, End::Marked).unwrap();
+    let mut reader = DecryptReader::new(&file[..], &keys, AllowedEnd::Marked).unwrap();
     let mut out = Vec::new();
     for _ in 0..3 {
         let error = reader.read_to_end(&mut out).unwrap_err();
@@ -275,9 +285,9 @@ fn blocks_cannot_change_places_or_be_left_out() {
         &file[head..head + block],
         &file[head + 2 * block..],
     ];
-    assert!(decrypt(&keys, &swapped.concat(), End::Marked).is_err());
+    assert!(decrypt(&keys, &swapped.concat(), AllowedEnd::Marked).is_err());
     let left_out = [&file[..head], &file[head + block..]].concat();
-    assert!(decrypt(&keys, &left_out, End::AnyBlock).is_err());
+    assert!(decrypt(&keys, &left_out, AllowedEnd::AnyBlock).is_err());
 }
 
 #[test]
@@ -308,7 +318,7 @@ proptest! {
     fn any_parts_come_back(parts in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..3000), 0..6)) {
         let keys = ring(TWO);
         let file = encrypt(&keys, &parts);
-        prop_assert_eq!(decrypt(&keys, &file, End::Marked).unwrap(), parts.concat());
+        prop_assert_eq!(decrypt(&keys, &file, AllowedEnd::Marked).unwrap(), parts.concat());
     }
 
     #[test]
@@ -317,6 +327,6 @@ proptest! {
         let mut file = encrypt(&keys, &[b"text".to_vec()]);
         file.truncate(keep);
         file.extend_from_slice(&bytes);
-        prop_assert!(decrypt(&keys, &file, End::Marked).is_err());
+        prop_assert!(decrypt(&keys, &file, AllowedEnd::Marked).is_err());
     }
 }

@@ -9,7 +9,7 @@ use super::{Fs, SyncFile, WriteFile};
 
 /// The kind of fault to inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fault {
+pub enum InjectedFault {
     /// The operation fails with this error and has no effect. Later operations succeed.
     Error(io::ErrorKind),
     /// The disk becomes full. From then on, every operation that needs space fails.
@@ -22,13 +22,13 @@ pub enum Fault {
 #[derive(Clone, Debug)]
 pub struct FailingFs<F> {
     inner: F,
-    plan: Arc<Plan>,
+    plan: Arc<FaultPlan>,
 }
 
 #[derive(Debug)]
-struct Plan {
+struct FaultPlan {
     at: AtomicU64,
-    fault: Fault,
+    fault: InjectedFault,
     count: AtomicU64,
     healed: AtomicBool,
 }
@@ -40,7 +40,7 @@ enum Takes {
     NoRoom,
 }
 
-impl Plan {
+impl FaultPlan {
     /// Counts an operation. Returns an error if it must fail without effect, or `true` if it must stop halfway.
     fn count(&self, takes: Takes) -> io::Result<bool> {
         let number = self.count.fetch_add(1, Ordering::Relaxed);
@@ -49,12 +49,12 @@ impl Plan {
             return Ok(false);
         }
         match self.fault {
-            Fault::Error(kind) if number == at => Err(io::Error::new(kind, "a planned error")),
-            Fault::Error(_) => Ok(false),
-            Fault::Full if takes == Takes::Room => Err(io::ErrorKind::StorageFull.into()),
-            Fault::Full => Ok(false),
-            Fault::Stop if number == at => Ok(true),
-            Fault::Stop => Err(stopped()),
+            InjectedFault::Error(kind) if number == at => Err(io::Error::new(kind, "a planned error")),
+            InjectedFault::Error(_) => Ok(false),
+            InjectedFault::Full if takes == Takes::Room => Err(io::ErrorKind::StorageFull.into()),
+            InjectedFault::Full => Ok(false),
+            InjectedFault::Stop if number == at => Ok(true),
+            InjectedFault::Stop => Err(stopped()),
         }
     }
 
@@ -74,10 +74,10 @@ fn stopped() -> io::Error {
 impl<F> FailingFs<F> {
     /// Creates a file system that fails at operation `at`, counting from 0. Pass `u64::MAX` to count operations without
     /// failing.
-    pub fn new(inner: F, at: u64, fault: Fault) -> Self {
+    pub fn new(inner: F, at: u64, fault: InjectedFault) -> Self {
         Self {
             inner,
-            plan: Arc::new(Plan {
+            plan: Arc::new(FaultPlan {
                 at: AtomicU64::new(at),
                 fault,
                 count: AtomicU64::new(0),
@@ -104,7 +104,7 @@ impl<F> FailingFs<F> {
 
 #[derive(Debug)]
 struct FailingFile<T: ?Sized> {
-    plan: Arc<Plan>,
+    plan: Arc<FaultPlan>,
     inner: Box<T>,
 }
 

@@ -15,7 +15,7 @@ pub struct MemoryFs(Arc<Mutex<Disk>>);
 #[derive(Clone, Debug, Default)]
 struct Disk {
     /// Files by number.
-    files: BTreeMap<u64, Content>,
+    files: BTreeMap<u64, FileContent>,
     next: u64,
     names: BTreeMap<PathBuf, u64>,
     /// The names that would survive a power loss.
@@ -24,13 +24,13 @@ struct Disk {
 }
 
 #[derive(Clone, Debug, Default)]
-struct Content {
+struct FileContent {
     bytes: Vec<u8>,
     /// The contents that would survive a power loss.
     synced: Vec<u8>,
 }
 
-impl Content {
+impl FileContent {
     fn crash(&mut self, survives: Survives) {
         let Self { bytes, synced } = self;
         let same = bytes.iter().zip(&*synced).take_while(|(a, b)| a == b).count();
@@ -118,12 +118,12 @@ impl Disk {
             return Err(not_found(directory));
         }
         self.next += 1;
-        self.files.insert(self.next, Content::default());
+        self.files.insert(self.next, FileContent::default());
         self.names.insert(path.to_owned(), self.next);
         Ok(self.next)
     }
 
-    fn find(&mut self, path: &Path) -> io::Result<&mut Content> {
+    fn find(&mut self, path: &Path) -> io::Result<&mut FileContent> {
         let number = *self.names.get(path).ok_or_else(|| not_found(path))?;
         self.files.get_mut(&number).ok_or_else(|| not_found(path))
     }
@@ -144,7 +144,7 @@ struct MemoryFile {
     at: Option<usize>,
 }
 
-impl Content {
+impl FileContent {
     fn write(&mut self, at: usize, bytes: &[u8]) {
         let end = at + bytes.len();
         self.bytes.resize(self.bytes.len().max(end), 0);

@@ -3,7 +3,7 @@
 use std::io::{self, Read, Write};
 use std::path::Path;
 
-use super::{FailingFs, Fault, Fs, MemoryFs, RealFs, Survives, replace};
+use super::{FailingFs, Fs, InjectedFault, MemoryFs, RealFs, Survives, replace};
 
 fn read(fs: &dyn Fs, path: &Path) -> io::Result<String> {
     let mut text = String::new();
@@ -56,7 +56,7 @@ fn memory_and_disk_agree() {
     memory.create_dir(Path::new("/root")).unwrap();
     tour(&memory, Path::new("/root"));
     tour(
-        &FailingFs::new(RealFs, u64::MAX, Fault::Stop),
+        &FailingFs::new(RealFs, u64::MAX, InjectedFault::Stop),
         tempfile::tempdir().unwrap().path(),
     );
 }
@@ -102,18 +102,25 @@ fn a_replaced_file_is_old_or_new_at_every_point() {
         })
     };
     let count = {
-        let fs = FailingFs::new(MemoryFs::new(), u64::MAX, Fault::Stop);
+        let fs = FailingFs::new(MemoryFs::new(), u64::MAX, InjectedFault::Stop);
         change(&fs, "newest").unwrap();
         fs.operations()
     };
     assert!(count >= 7, "{count}");
     for at in 0..count {
-        for fault in [Fault::Stop, Fault::Full, Fault::Error(io::ErrorKind::Other)] {
+        for fault in [
+            InjectedFault::Stop,
+            InjectedFault::Full,
+            InjectedFault::Error(io::ErrorKind::Other),
+        ] {
             let disk = MemoryFs::new();
             change(&disk, "oldest").unwrap();
             let failed = change(&FailingFs::new(disk.clone(), at, fault), "newest").is_err();
             // A full disk does not affect operations that need no space.
-            assert!(failed || fault == Fault::Full, "operation {at}, {fault:?}");
+            assert!(
+                failed || fault == InjectedFault::Full,
+                "operation {at}, {fault:?}"
+            );
             for survives in [Survives::Everything, Survives::Synced, Survives::HalfOfTheRest] {
                 let found = disk.after_crash(survives).content(path).unwrap();
                 assert!(
@@ -133,7 +140,7 @@ fn a_replaced_file_is_old_or_new_at_every_point() {
 
 #[test]
 fn a_disk_with_room_again_works() {
-    let fs = FailingFs::new(MemoryFs::new(), 0, Fault::Full);
+    let fs = FailingFs::new(MemoryFs::new(), 0, InjectedFault::Full);
     assert_eq!(
         fs.create(Path::new("x")).unwrap_err().kind(),
         io::ErrorKind::StorageFull

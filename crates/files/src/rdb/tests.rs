@@ -1,6 +1,6 @@
 use std::path::PathBuf;
 
-use holdfast_rdb::file::{Clocks, Item};
+use holdfast_rdb::file::{Clocks, RdbItem};
 use holdfast_storage::data::{Data, Expiry};
 use holdfast_storage::effects::{Effects, Event};
 use holdfast_storage::keyspace::{Keyspace, ShardSet};
@@ -9,7 +9,7 @@ use rand::rngs::SmallRng;
 
 use super::*;
 use crate::encryption::{EncryptedFs, KeyRing};
-use crate::fs::{FailingFs, Fault, MemoryFs, Survives};
+use crate::fs::{FailingFs, InjectedFault, MemoryFs, Survives};
 
 const CLOCKS: Clocks = Clocks {
     now_ms: 1_000,
@@ -62,11 +62,16 @@ fn layered(fs: impl Fs + 'static, encrypted: bool) -> EncryptedFs {
 
 /// Returns the number of keys in the file, or `None` if there is no file.
 fn keys_in(fs: &dyn Fs) -> Option<usize> {
-    let mut reader = open(fs, &PathBuf::from("dir/dump.rdb"), &Limits::default(), true)
-        .expect("a file that can be read")?;
+    let mut reader = open(
+        fs,
+        &PathBuf::from("dir/dump.rdb"),
+        &EncodingLimits::default(),
+        true,
+    )
+    .expect("a file that can be read")?;
     let mut keys = 0;
     while let Some(item) = reader.next_item().expect("a whole file") {
-        keys += usize::from(matches!(item, Item::Record(_)));
+        keys += usize::from(matches!(item, RdbItem::Record(_)));
     }
     Some(keys)
 }
@@ -100,10 +105,14 @@ fn crash_anywhere(encrypted: bool, count: usize) {
         save_to(&layered(disk.clone(), encrypted), &old).unwrap();
         disk
     };
-    let whole = FailingFs::new(disk(), u64::MAX, Fault::Stop);
+    let whole = FailingFs::new(disk(), u64::MAX, InjectedFault::Stop);
     save_to(&layered(whole.clone(), encrypted), &new).unwrap();
     for at in 0..whole.operations() {
-        for fault in [Fault::Stop, Fault::Full, Fault::Error(io::ErrorKind::Other)] {
+        for fault in [
+            InjectedFault::Stop,
+            InjectedFault::Full,
+            InjectedFault::Error(io::ErrorKind::Other),
+        ] {
             let disk = disk();
             let failing = FailingFs::new(disk.clone(), at, fault);
             let saved = save_to(&layered(failing, encrypted), &new);

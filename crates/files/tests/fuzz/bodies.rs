@@ -3,12 +3,12 @@
 use std::io::{BufReader, Read, Write};
 use std::path::Path;
 
-use holdfast_files::aof::{AofError, AofReader, Ending, Increment, Item, Manifest, ending};
-use holdfast_files::encryption::{DecryptReader, EncryptWriter, End, KeyRing};
+use holdfast_files::aof::{AofError, AofItem, AofReader, Increment, IncrementTail, Manifest, ending};
+use holdfast_files::encryption::{AllowedEnd, DecryptReader, EncryptWriter, KeyRing};
 use holdfast_files::fs::{Fs, MemoryFs};
 
 /// Reads all items up to the end or the first error.
-pub fn read_log(data: &[u8], buffer: usize) -> (Vec<Item>, Result<(), AofError>, u64) {
+pub fn read_log(data: &[u8], buffer: usize) -> (Vec<AofItem>, Result<(), AofError>, u64) {
     let mut reader = AofReader::new(BufReader::with_capacity(buffer, data), 0);
     let mut items = Vec::new();
     let end = loop {
@@ -42,7 +42,9 @@ pub fn log_end(data: &[u8]) {
     let written = fs.create(path).and_then(|mut file| file.write_all(data));
     written.expect("memory has room");
     match ending(&fs, path).expect("it can be read") {
-        Some(Ending::Room(at) | Ending::Torn(at) | Ending::Damaged(at)) => assert!(at <= data.len() as u64),
+        Some(IncrementTail::Room(at) | IncrementTail::Torn(at) | IncrementTail::Damaged(at)) => {
+            assert!(at <= data.len() as u64)
+        }
         None => {}
     }
 }
@@ -104,7 +106,7 @@ pub fn encrypted_file() -> Vec<u8> {
 /// file is unchanged.
 pub fn encrypted(data: &[u8]) {
     let (plain, file) = (plain(), encrypted_file());
-    for end in [End::Marked, End::AnyBlock] {
+    for end in [AllowedEnd::Marked, AllowedEnd::AnyBlock] {
         let Ok(mut reader) = DecryptReader::new(data, &keys(), end) else {
             continue;
         };
@@ -112,7 +114,7 @@ pub fn encrypted(data: &[u8]) {
         let whole = reader.read_to_end(&mut out).is_ok();
         assert!(plain.starts_with(&out));
         assert!(reader.good_to() <= data.len() as u64);
-        if whole && end == End::Marked {
+        if whole && end == AllowedEnd::Marked {
             assert!(data == file);
         }
         // No data is returned after an error.

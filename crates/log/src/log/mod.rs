@@ -30,11 +30,11 @@ use std::task::Waker;
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 
-pub use reader::{Chunk, Gone, LogReader};
+pub use reader::{LogChunk, LogReader, OffsetGone};
 
 /// A group of commands for one database, appended together.
 #[derive(Clone, Copy, Debug)]
-pub struct Record<'a> {
+pub struct LogRecord<'a> {
     /// Database that the commands are meant for.
     pub db: u32,
     /// Encoded commands.
@@ -69,7 +69,7 @@ const MIN_OWN_BLOCK_BYTES: usize = 64 << 10;
 /// The in-memory replication log, shared by all writers and readers.
 #[derive(Debug)]
 pub struct ReplicationLog {
-    inner: Mutex<Inner>,
+    inner: Mutex<LogBlocks>,
     end: AtomicU64,
     /// Offset just past the last data change.
     changed: AtomicU64,
@@ -87,7 +87,7 @@ struct Block {
 }
 
 #[derive(Debug)]
-struct Inner {
+struct LogBlocks {
     /// Full blocks, oldest first, without gaps.
     blocks: VecDeque<Block>,
     /// Bytes written after the last full block.
@@ -112,7 +112,7 @@ impl ReplicationLog {
     /// `repl-backlog-size`.
     pub fn new(keep: usize) -> Self {
         Self {
-            inner: Mutex::new(Inner {
+            inner: Mutex::new(LogBlocks {
                 blocks: VecDeque::new(),
                 tail: BytesMut::new(),
                 tail_at: 0,
@@ -133,7 +133,7 @@ impl ReplicationLog {
     }
 
     /// Appends commands, preceded by a SELECT if the database has changed. Returns the new end offset.
-    pub fn append(&self, record: Record<'_>) -> u64 {
+    pub fn append(&self, record: LogRecord<'_>) -> u64 {
         self.write(|inner| inner.select(record.db), record.commands, |_| {})
     }
 
@@ -320,7 +320,12 @@ impl ReplicationLog {
         self.end.load(Ordering::Relaxed) != offset
     }
 
-    fn write(&self, before: impl FnOnce(&mut Inner), bytes: &[u8], after: impl FnOnce(&mut Inner)) -> u64 {
+    fn write(
+        &self,
+        before: impl FnOnce(&mut LogBlocks),
+        bytes: &[u8],
+        after: impl FnOnce(&mut LogBlocks),
+    ) -> u64 {
         let large = bytes.len() >= MIN_OWN_BLOCK_BYTES;
         let own = (large && !self.inner.lock().readers.is_empty()).then(|| Bytes::copy_from_slice(bytes));
         let mut inner = self.inner.lock();
@@ -344,7 +349,7 @@ impl ReplicationLog {
     }
 
     /// Drops the blocks that are no longer needed.
-    fn trim(&self, inner: &mut Inner) {
+    fn trim(&self, inner: &mut LogBlocks) {
         let keep_from = inner.end().saturating_sub(inner.keep as u64);
         let held_from = inner.readers.iter().map(|r| r.load(Ordering::Acquire)).min();
         let floor = held_from.map_or(keep_from, |held| held.min(keep_from));
@@ -365,7 +370,7 @@ impl ReplicationLog {
     }
 }
 
-impl Inner {
+impl LogBlocks {
     fn first(&self) -> u64 {
         self.blocks.front().map_or(self.tail_at, |block| block.at)
     }

@@ -12,11 +12,11 @@ use super::ReplicationLog;
 /// Error returned to a reader after the log was reset because a full synchronization replaced the data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the log has begun anew")]
-pub struct Gone;
+pub struct OffsetGone;
 
 /// The result of a read: consecutive slices that share the log's memory.
 #[derive(Clone, Debug, Default)]
-pub struct Chunk {
+pub struct LogChunk {
     /// The bytes read. If control commands were skipped, there are fewer than the offsets imply.
     pub pieces: Vec<Bytes>,
     /// Offset just past the chunk.
@@ -55,8 +55,8 @@ impl LogReader {
     /// moves the position.
     ///
     /// # Errors
-    /// Returns [`Gone`] if the log was reset.
-    pub fn read(&self, max: usize) -> Result<Chunk, Gone> {
+    /// Returns [`OffsetGone`] if the log was reset.
+    pub fn read(&self, max: usize) -> Result<LogChunk, OffsetGone> {
         let place = self.place();
         self.read_from(place, max)
     }
@@ -65,23 +65,23 @@ impl LogReader {
     /// until it is safely stored.
     ///
     /// # Errors
-    /// Returns [`Gone`] if the log was reset.
-    pub fn read_from(&self, offset: u64, max: usize) -> Result<Chunk, Gone> {
+    /// Returns [`OffsetGone`] if the log was reset.
+    pub fn read_from(&self, offset: u64, max: usize) -> Result<LogChunk, OffsetGone> {
         let mut inner = self.log.inner.lock();
         if inner.generation != self.generation {
-            return Err(Gone);
+            return Err(OffsetGone);
         }
         debug_assert!(offset >= self.place() && offset <= inner.end());
         let pieces = inner.pieces(offset, max);
         let end = offset + pieces.iter().map(|p| p.len() as u64).sum::<u64>();
-        Ok(Chunk { pieces, end })
+        Ok(LogChunk { pieces, end })
     }
 
     /// Reads like [`Self::read_from`], but skips control commands that change no data.
     ///
     /// # Errors
-    /// Returns [`Gone`] if the log was reset.
-    pub fn read_changes(&self, offset: u64, max: usize) -> Result<Chunk, Gone> {
+    /// Returns [`OffsetGone`] if the log was reset.
+    pub fn read_changes(&self, offset: u64, max: usize) -> Result<LogChunk, OffsetGone> {
         let mut chunk = self.read_from(offset, max)?;
         let asides: Vec<Range<u64>> = {
             let inner = self.log.inner.lock();

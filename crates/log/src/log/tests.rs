@@ -6,7 +6,7 @@ use super::*;
 const SELECT_0: &[u8] = b"*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n";
 
 fn append(log: &ReplicationLog, commands: &[u8]) -> u64 {
-    log.append(Record { db: 0, commands })
+    log.append(LogRecord { db: 0, commands })
 }
 
 #[test]
@@ -97,17 +97,17 @@ fn of_a_large_append_that_nobody_reads_only_the_end_is_kept() {
 fn selects_the_database_once_and_again_when_told() {
     let log = ReplicationLog::new(0);
     for db in [0, 0, 12, 0] {
-        log.append(Record { db, commands: b"x" });
+        log.append(LogRecord { db, commands: b"x" });
     }
     log.select_again();
     append(&log, b"y");
     log.append_block(0, 3, b"z");
-    log.append(Record {
+    log.append(LogRecord {
         db: 3,
         commands: b"3",
     });
     log.append_mirrored(3, b"theirs");
-    log.append(Record {
+    log.append(LogRecord {
         db: 3,
         commands: b"4",
     });
@@ -141,7 +141,7 @@ fn the_database_is_known_at_every_record() {
     for i in 0..3000u32 {
         let (end, db) = match i % 4 {
             0 | 1 => (
-                log.append(Record {
+                log.append(LogRecord {
                     db: db(i),
                     commands: b"x",
                 }),
@@ -238,7 +238,7 @@ fn a_log_that_begins_anew_has_no_place_for_old_readers() {
     append(&log, b"old");
     let mut reader = log.reader(0).unwrap();
     log.start_at(1000);
-    assert_eq!(reader.read(10).unwrap_err(), Gone);
+    assert_eq!(reader.read(10).unwrap_err(), OffsetGone);
     reader.advance_to(2000);
     assert_eq!(
         log.extent(),

@@ -23,7 +23,7 @@ pub struct Auth {
 
 /// The kind of synchronization that the replica requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wanted {
+pub enum ResumePoint {
     /// A full synchronization.
     Everything,
     /// A partial resynchronization from the end of the replica's log.
@@ -56,14 +56,14 @@ pub struct Greeting {
     /// Node IDs, in cluster mode only.
     pub cluster: Option<ClusterLink>,
     /// The requested kind of synchronization.
-    pub wanted: Wanted,
+    pub wanted: ResumePoint,
     /// True if this server was the primary and is failing over to the peer, its former replica (FAILOVER).
-    pub gives_way: bool,
+    pub fails_over: bool,
 }
 
 /// The next step of the handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Next {
+pub enum HandshakeStep {
     /// Wait for another line.
     Wait,
     /// Send these bytes, then wait for another line.
@@ -84,7 +84,7 @@ pub enum Next {
 
 /// The reason a handshake failed. The messages are meant for the log, and every failure is retried later.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum HandshakeRefusal {
     /// The primary sent a bad reply to PING.
     #[error("Error reply to PING from master: '{0}'")]
     Ping(String),
@@ -114,7 +114,7 @@ pub enum Refusal {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Awaited {
+enum ExpectedReply {
     Pong,
     Auth,
     /// Confirmation that the server is the intended node. Only `+OK` is accepted.
@@ -127,20 +127,20 @@ enum Awaited {
 
 /// The handshake state machine for one connection.
 #[derive(Debug)]
-pub struct Handshake {
+pub struct ReplicaHandshake {
     greeting: Greeting,
     /// The outstanding replies, in order.
-    awaited: Vec<Awaited>,
+    awaited: Vec<ExpectedReply>,
     refused: Vec<String>,
 }
 
-impl Handshake {
+impl ReplicaHandshake {
     /// Starts the handshake and returns the first bytes to send.
     pub fn begin(greeting: Greeting) -> (Self, Vec<u8>) {
         let first = command(&[b"PING"]);
         let begun = Self {
             greeting,
-            awaited: vec![Awaited::Pong],
+            awaited: vec![ExpectedReply::Pong],
             refused: Vec::new(),
         };
         (begun, first)
@@ -152,51 +152,51 @@ impl Handshake {
     }
 
     /// Returns the requested kind of synchronization.
-    pub fn wanted(&self) -> Wanted {
+    pub fn wanted(&self) -> ResumePoint {
         self.greeting.wanted
     }
 
     /// Handles a line from the primary. An empty line is a keepalive.
     ///
     /// # Errors
-    /// See [`Refusal`]. The connection is unusable after an error.
-    pub fn line(&mut self, line: &[u8]) -> Result<Next, Refusal> {
+    /// See [`HandshakeRefusal`]. The connection is unusable after an error.
+    pub fn line(&mut self, line: &[u8]) -> Result<HandshakeStep, HandshakeRefusal> {
         if line.is_empty() {
-            return Ok(Next::Wait);
+            return Ok(HandshakeStep::Wait);
         }
         let Some(awaited) = self.awaited.first().copied() else {
-            return Err(Refusal::Garbage(shown(line)));
+            return Err(HandshakeRefusal::Garbage(shown(line)));
         };
-        if awaited != Awaited::Psync {
+        if awaited != ExpectedReply::Psync {
             self.awaited.remove(0);
         }
         let is_error = line.first() == Some(&b'-');
         match awaited {
-            Awaited::Pong => {
+            ExpectedReply::Pong => {
                 // An authentication or permission error still proves that the primary is alive.
                 let alive = [b"-NOAUTH".as_slice(), b"-NOPERM", b"-ERR operation not permitted"];
                 if line.first() != Some(&b'+') && !alive.iter().any(|a| line.starts_with(a)) {
-                    return Err(Refusal::Ping(shown(line)));
+                    return Err(HandshakeRefusal::Ping(shown(line)));
                 }
-                return Ok(Next::Send(self.introduce()));
+                return Ok(HandshakeStep::Send(self.introduce()));
             }
-            Awaited::Auth if is_error => return Err(Refusal::Auth(shown(line))),
-            Awaited::Node if line != b"+OK" => {
+            ExpectedReply::Auth if is_error => return Err(HandshakeRefusal::Auth(shown(line))),
+            ExpectedReply::Node if line != b"+OK" => {
                 let wanted = self.greeting.cluster.as_ref();
-                return Err(Refusal::OtherNode {
+                return Err(HandshakeRefusal::OtherNode {
                     wanted: wanted.map_or_else(String::new, |link| link.primary.clone()),
                     reply: shown(line),
                 });
             }
-            Awaited::Conf if is_error => self.refused.push(shown(line)),
-            Awaited::Auth | Awaited::Node | Awaited::Conf | Awaited::Version => {}
-            Awaited::Psync => return self.psync_answer(line),
+            ExpectedReply::Conf if is_error => self.refused.push(shown(line)),
+            ExpectedReply::Auth | ExpectedReply::Node | ExpectedReply::Conf | ExpectedReply::Version => {}
+            ExpectedReply::Psync => return self.psync_answer(line),
         }
         if self.awaited.is_empty() {
-            self.awaited.push(Awaited::Psync);
-            return Ok(Next::Send(self.psync()));
+            self.awaited.push(ExpectedReply::Psync);
+            return Ok(HandshakeStep::Send(self.psync()));
         }
-        Ok(Next::Wait)
+        Ok(HandshakeStep::Wait)
     }
 
     fn introduce(&mut self) -> Vec<u8> {
@@ -206,7 +206,7 @@ impl Handshake {
                 Some(user) => out.extend(command(&[b"AUTH", user, password])),
                 None => out.extend(command(&[b"AUTH", password])),
             }
-            self.awaited.push(Awaited::Auth);
+            self.awaited.push(ExpectedReply::Auth);
         }
         if let Some(ClusterLink { replica, primary }) = &self.greeting.cluster {
             out.extend(command(&[
@@ -216,14 +216,14 @@ impl Handshake {
                 b"cluster-primary-id",
                 primary.as_bytes(),
             ]));
-            self.awaited.push(Awaited::Node);
+            self.awaited.push(ExpectedReply::Node);
         }
         let port = self.greeting.port.to_string();
         let mut conf = |words: &[&[u8]]| {
             let mut argv: Vec<&[u8]> = vec![b"REPLCONF"];
             argv.extend_from_slice(words);
             out.extend(command(&argv));
-            self.awaited.push(Awaited::Conf);
+            self.awaited.push(ExpectedReply::Conf);
         };
         conf(&[b"listening-port", port.as_bytes()]);
         if let Some(ip) = &self.greeting.ip {
@@ -233,17 +233,17 @@ impl Handshake {
         // Valkey aborts the synchronization if it has expiring hash fields and the replica has not announced support
         // for them.
         out.extend(command(&[b"REPLCONF", b"version", VALKEY_VERSION]));
-        self.awaited.push(Awaited::Version);
+        self.awaited.push(ExpectedReply::Version);
         out
     }
 
     fn psync(&self) -> Vec<u8> {
         match self.greeting.wanted {
-            Wanted::Everything => command(&[b"PSYNC", b"?", b"-1"]),
-            Wanted::Rest { id, end } => {
+            ResumePoint::Everything => command(&[b"PSYNC", b"?", b"-1"]),
+            ResumePoint::Rest { id, end } => {
                 let first = first_wanted(end).to_string();
                 let mut words: Vec<&[u8]> = vec![b"PSYNC", id.as_str().as_bytes(), first.as_bytes()];
-                if self.greeting.gives_way {
+                if self.greeting.fails_over {
                     words.push(b"FAILOVER");
                 }
                 command(&words)
@@ -251,9 +251,9 @@ impl Handshake {
         }
     }
 
-    fn psync_answer(&self, line: &[u8]) -> Result<Next, Refusal> {
+    fn psync_answer(&self, line: &[u8]) -> Result<HandshakeStep, HandshakeRefusal> {
         let words: Vec<&[u8]> = line.split(|&b| b == b' ').filter(|w| !w.is_empty()).collect();
-        let garbage = || Refusal::Garbage(shown(line));
+        let garbage = || HandshakeRefusal::Garbage(shown(line));
         match words.as_slice() {
             [b"+FULLRESYNC", id, offset] => {
                 let id = ReplId::parse(id).ok_or_else(garbage)?;
@@ -264,25 +264,25 @@ impl Handshake {
                 let offset = offset
                     .and_then(|o| u64::try_from(o).ok())
                     .filter(|o| *o < 1 << 62);
-                Ok(Next::Full {
+                Ok(HandshakeStep::Full {
                     id,
                     offset: offset.ok_or_else(garbage)?,
                 })
             }
             [b"+CONTINUE", rest @ ..] if rest.len() < 2 => {
-                if self.greeting.wanted == Wanted::Everything {
-                    return Err(Refusal::NothingToContinue);
+                if self.greeting.wanted == ResumePoint::Everything {
+                    return Err(HandshakeRefusal::NothingToContinue);
                 }
                 let id = match rest.first() {
                     Some(id) => Some(ReplId::parse(id).ok_or_else(garbage)?),
                     None => None,
                 };
-                Ok(Next::Continue { id })
+                Ok(HandshakeStep::Continue { id })
             }
             [b"-NOMASTERLINK" | b"-LOADING" | b"-BUSY" | b"-MASTERDOWN", ..] => {
-                Err(Refusal::NotNow(shown(line)))
+                Err(HandshakeRefusal::NotNow(shown(line)))
             }
-            [error, ..] if error.starts_with(b"-") => Err(Refusal::NoPsync(shown(line))),
+            [error, ..] if error.starts_with(b"-") => Err(HandshakeRefusal::NoPsync(shown(line))),
             _ => Err(garbage()),
         }
     }
@@ -308,35 +308,35 @@ fn shown(line: &[u8]) -> String {
 mod tests {
     use super::*;
 
-    fn greeting(wanted: Wanted) -> Greeting {
+    fn greeting(wanted: ResumePoint) -> Greeting {
         Greeting {
             auth: None,
             port: 7000,
             ip: None,
             cluster: None,
             wanted,
-            gives_way: false,
+            fails_over: false,
         }
     }
 
-    fn rest() -> Wanted {
-        Wanted::Rest {
+    fn rest() -> ResumePoint {
+        ResumePoint::Rest {
             id: ReplId::new([7; 20]),
             end: 41,
         }
     }
 
     /// Returns a handshake that has just sent PSYNC, along with the bytes it sent last.
-    fn asked(greeting: Greeting) -> (Handshake, Vec<u8>) {
+    fn asked(greeting: Greeting) -> (ReplicaHandshake, Vec<u8>) {
         let lines = 2 + usize::from(greeting.auth.is_some()) + 1 + usize::from(greeting.ip.is_some());
-        let (mut handshake, first) = Handshake::begin(greeting);
+        let (mut handshake, first) = ReplicaHandshake::begin(greeting);
         assert_eq!(first, b"*1\r\n$4\r\nPING\r\n");
-        assert!(matches!(handshake.line(b"+PONG"), Ok(Next::Send(_))));
+        assert!(matches!(handshake.line(b"+PONG"), Ok(HandshakeStep::Send(_))));
         for _ in 1..lines {
-            assert_eq!(handshake.line(b"+OK"), Ok(Next::Wait));
+            assert_eq!(handshake.line(b"+OK"), Ok(HandshakeStep::Wait));
         }
         match handshake.line(b"+OK") {
-            Ok(Next::Send(psync)) => (handshake, psync),
+            Ok(HandshakeStep::Send(psync)) => (handshake, psync),
             other => panic!("{other:?}"),
         }
     }
@@ -349,9 +349,9 @@ mod tests {
             password: b"p".to_vec(),
         });
         g.ip = Some(b"10.0.0.1".to_vec());
-        let (mut handshake, _) = Handshake::begin(g.clone());
-        assert_eq!(handshake.line(b""), Ok(Next::Wait));
-        let Ok(Next::Send(said)) = handshake.line(b"-NOAUTH Authentication required.") else {
+        let (mut handshake, _) = ReplicaHandshake::begin(g.clone());
+        assert_eq!(handshake.line(b""), Ok(HandshakeStep::Wait));
+        let Ok(HandshakeStep::Send(said)) = handshake.line(b"-NOAUTH Authentication required.") else {
             panic!("a primary that wants a password is alive");
         };
         let said = String::from_utf8(said).unwrap();
@@ -370,33 +370,42 @@ mod tests {
             psync.contains(&"07".repeat(20)) && psync.contains("$2\r\n42\r\n"),
             "{psync}"
         );
-        assert_eq!(handshake.line(b""), Ok(Next::Wait));
-        assert_eq!(handshake.line(b"+CONTINUE"), Ok(Next::Continue { id: None }));
+        assert_eq!(handshake.line(b""), Ok(HandshakeStep::Wait));
+        assert_eq!(
+            handshake.line(b"+CONTINUE"),
+            Ok(HandshakeStep::Continue { id: None })
+        );
     }
 
     #[test]
     fn what_the_primary_does_not_know_is_no_hindrance_but_a_wrong_password_is() {
-        let (mut handshake, _) = Handshake::begin(greeting(rest()));
+        let (mut handshake, _) = ReplicaHandshake::begin(greeting(rest()));
         handshake.line(b"+PONG").unwrap();
         assert_eq!(
             handshake.line(b"-ERR Unrecognized REPLCONF option"),
-            Ok(Next::Wait)
+            Ok(HandshakeStep::Wait)
         );
-        assert_eq!(handshake.line(b"+OK"), Ok(Next::Wait));
+        assert_eq!(handshake.line(b"+OK"), Ok(HandshakeStep::Wait));
         // Redis does not support the last option, and that error is not worth reporting.
         let unknown = b"-ERR Unrecognized REPLCONF option: version";
-        assert!(matches!(handshake.line(unknown), Ok(Next::Send(_))));
+        assert!(matches!(handshake.line(unknown), Ok(HandshakeStep::Send(_))));
         assert_eq!(handshake.refused().len(), 1);
         let mut g = greeting(rest());
         g.auth = Some(Auth {
             user: None,
             password: b"p".to_vec(),
         });
-        let (mut handshake, _) = Handshake::begin(g);
+        let (mut handshake, _) = ReplicaHandshake::begin(g);
         handshake.line(b"+PONG").unwrap();
-        assert!(matches!(handshake.line(b"-WRONGPASS no"), Err(Refusal::Auth(_))));
-        let (mut handshake, _) = Handshake::begin(greeting(rest()));
-        assert!(matches!(handshake.line(b"-LOADING wait"), Err(Refusal::Ping(_))));
+        assert!(matches!(
+            handshake.line(b"-WRONGPASS no"),
+            Err(HandshakeRefusal::Auth(_))
+        ));
+        let (mut handshake, _) = ReplicaHandshake::begin(greeting(rest()));
+        assert!(matches!(
+            handshake.line(b"-LOADING wait"),
+            Err(HandshakeRefusal::Ping(_))
+        ));
     }
 
     #[test]
@@ -408,8 +417,8 @@ mod tests {
         let introduced = || {
             let mut greeting = greeting(rest());
             greeting.cluster = Some(link.clone());
-            let (mut handshake, _) = Handshake::begin(greeting);
-            let Ok(Next::Send(said)) = handshake.line(b"+PONG") else {
+            let (mut handshake, _) = ReplicaHandshake::begin(greeting);
+            let Ok(HandshakeStep::Send(said)) = handshake.line(b"+PONG") else {
                 panic!("it introduces itself");
             };
             let said = String::from_utf8(said).unwrap();
@@ -425,9 +434,12 @@ mod tests {
             "+FINE",
         ] {
             let refusal = introduced().line(stranger.as_bytes());
-            assert!(matches!(refusal, Err(Refusal::OtherNode { .. })), "{stranger}");
+            assert!(
+                matches!(refusal, Err(HandshakeRefusal::OtherNode { .. })),
+                "{stranger}"
+            );
         }
-        assert_eq!(introduced().line(b"+OK"), Ok(Next::Wait));
+        assert_eq!(introduced().line(b"+OK"), Ok(HandshakeStep::Wait));
     }
 
     #[test]
@@ -435,26 +447,26 @@ mod tests {
         let id = ReplId::new([9; 20]);
         let answer = |wanted, line: &str| asked(greeting(wanted)).0.line(line.as_bytes());
         assert_eq!(
-            answer(Wanted::Everything, &format!("+FULLRESYNC {id} 77")),
-            Ok(Next::Full { id, offset: 77 })
+            answer(ResumePoint::Everything, &format!("+FULLRESYNC {id} 77")),
+            Ok(HandshakeStep::Full { id, offset: 77 })
         );
         assert_eq!(
             answer(rest(), &format!("+CONTINUE {id}")),
-            Ok(Next::Continue { id: Some(id) })
+            Ok(HandshakeStep::Continue { id: Some(id) })
         );
         assert_eq!(
-            answer(Wanted::Everything, "+CONTINUE"),
-            Err(Refusal::NothingToContinue)
+            answer(ResumePoint::Everything, "+CONTINUE"),
+            Err(HandshakeRefusal::NothingToContinue)
         );
         for later in ["-NOMASTERLINK Can't SYNC", "-LOADING x", "-BUSY script"] {
             assert!(
-                matches!(answer(rest(), later), Err(Refusal::NotNow(_))),
+                matches!(answer(rest(), later), Err(HandshakeRefusal::NotNow(_))),
                 "{later}"
             );
         }
         assert!(matches!(
             answer(rest(), "-ERR unknown command"),
-            Err(Refusal::NoPsync(_))
+            Err(HandshakeRefusal::NoPsync(_))
         ));
         for bad in [
             "+FULLRESYNC",
@@ -470,7 +482,10 @@ mod tests {
             "HTTP/1.1 400 Bad Request",
             " ",
         ] {
-            assert!(matches!(answer(rest(), bad), Err(Refusal::Garbage(_))), "{bad}");
+            assert!(
+                matches!(answer(rest(), bad), Err(HandshakeRefusal::Garbage(_))),
+                "{bad}"
+            );
         }
     }
 }

@@ -10,11 +10,11 @@ pub struct TooLong;
 
 /// A buffer that reassembles a line from partial reads without consuming the bytes after it.
 #[derive(Debug, Default)]
-pub struct Lines {
+pub struct LineBuffer {
     begun: Vec<u8>,
 }
 
-impl Lines {
+impl LineBuffer {
     /// Takes the next line from `input`, without its terminator. If the line is incomplete, buffers all of `input` and
     /// returns `None`.
     ///
@@ -48,7 +48,7 @@ mod tests {
     fn lines_come_in_any_pieces_and_the_rest_stays() {
         let all = b"+OK\r\n\n+CONTINUE\nstream".as_slice();
         for step in 1..all.len() {
-            let (mut lines, mut seen) = (Lines::default(), Vec::new());
+            let (mut lines, mut seen) = (LineBuffer::default(), Vec::new());
             for mut piece in all[..all.len() - 6].chunks(step) {
                 while let Some(line) = lines.next(&mut piece).unwrap() {
                     seen.push(line);
@@ -58,7 +58,7 @@ mod tests {
             assert_eq!(seen, [&b"+OK"[..], b"", b"+CONTINUE"], "{step}");
         }
         let mut input = all;
-        let mut lines = Lines::default();
+        let mut lines = LineBuffer::default();
         for _ in 0..3 {
             lines.next(&mut input).unwrap().unwrap();
         }
@@ -67,11 +67,14 @@ mod tests {
 
     #[test]
     fn a_line_without_end_is_refused() {
-        let mut lines = Lines::default();
+        let mut lines = LineBuffer::default();
         for _ in 0..MAX_LINE_BYTES / 16 {
             assert_eq!(lines.next(&mut [b'x'; 16].as_slice()), Ok(None));
         }
         assert_eq!(lines.next(&mut b"x".as_slice()), Err(TooLong));
-        assert_eq!(Lines::default().next(&mut [b'x'; 2000].as_slice()), Err(TooLong));
+        assert_eq!(
+            LineBuffer::default().next(&mut [b'x'; 2000].as_slice()),
+            Err(TooLong)
+        );
     }
 }

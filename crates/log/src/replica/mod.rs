@@ -6,12 +6,14 @@
 //! Must not know: sockets, clocks, the contents of the snapshot and the stream. It takes bytes, and returns bytes and
 //! decisions.
 
+mod backoff;
 mod handshake;
 mod lines;
-mod pace;
 mod payload;
 
-pub use handshake::{Auth, ClusterLink, Greeting, Handshake, Next, Refusal, Wanted};
-pub use lines::{Lines, TooLong};
-pub use pace::{Failure, Pace};
-pub use payload::{BadPayload, MARK, Payload};
+pub use backoff::{AttemptFailure, ReconnectBackoff};
+pub use handshake::{
+    Auth, ClusterLink, Greeting, HandshakeRefusal, HandshakeStep, ReplicaHandshake, ResumePoint,
+};
+pub use lines::{LineBuffer, TooLong};
+pub use payload::{BadPayload, MARK, PayloadHeader};

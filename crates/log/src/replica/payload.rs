@@ -6,7 +6,7 @@ pub const MARK: usize = 40;
 
 /// The header that announces a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Payload {
+pub enum PayloadHeader {
     /// The snapshot has this length, in bytes.
     Length(u64),
     /// The snapshot ends with this mark.
@@ -26,7 +26,7 @@ pub enum BadPayload {
     Garbage(String),
 }
 
-impl Payload {
+impl PayloadHeader {
     /// Parses the header line. Returns `None` for an empty line, which means that the primary is still preparing the
     /// snapshot.
     ///
@@ -61,11 +61,20 @@ mod tests {
     fn lengths_marks_and_nothing_else() {
         let mark = [b'a'; MARK];
         let marked = [b"$EOF:".as_slice(), &mark].concat();
-        assert_eq!(Payload::parse(b""), Ok(None));
-        assert_eq!(Payload::parse(b"$178"), Ok(Some(Payload::Length(178))));
-        assert_eq!(Payload::parse(b"$0"), Ok(Some(Payload::Length(0))));
-        assert_eq!(Payload::parse(&marked), Ok(Some(Payload::Marked(mark))));
-        assert!(matches!(Payload::parse(b"-ERR no"), Err(BadPayload::Aborted(_))));
+        assert_eq!(PayloadHeader::parse(b""), Ok(None));
+        assert_eq!(
+            PayloadHeader::parse(b"$178"),
+            Ok(Some(PayloadHeader::Length(178)))
+        );
+        assert_eq!(PayloadHeader::parse(b"$0"), Ok(Some(PayloadHeader::Length(0))));
+        assert_eq!(
+            PayloadHeader::parse(&marked),
+            Ok(Some(PayloadHeader::Marked(mark)))
+        );
+        assert!(matches!(
+            PayloadHeader::parse(b"-ERR no"),
+            Err(BadPayload::Aborted(_))
+        ));
         let short = &marked[..marked.len() - 1];
         let huge = b"$99999999999999999999".as_slice();
         for bad in [
@@ -80,7 +89,7 @@ mod tests {
             &[0xff; 300],
         ] {
             assert!(
-                matches!(Payload::parse(bad), Err(BadPayload::Garbage(_))),
+                matches!(PayloadHeader::parse(bad), Err(BadPayload::Garbage(_))),
                 "{bad:?}"
             );
         }

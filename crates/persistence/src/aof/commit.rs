@@ -16,7 +16,7 @@ use std::time::Duration;
 use holdfast_config::Appendfsync;
 
 use super::writer::Writer;
-use super::{Aof, State};
+use super::{Aof, AofState};
 use crate::Persistence;
 
 /// Average sync time above which syncs are left to the writer thread. Measured with 50 unpipelined clients on two
@@ -37,9 +37,9 @@ pub const COMMIT_THRESHOLD_CLIENTS: u32 = 64;
 
 /// Moving average of the duration of a disk operation.
 #[derive(Clone, Copy, Debug)]
-pub struct Pace(Duration);
+pub struct DiskLatency(Duration);
 
-impl Pace {
+impl DiskLatency {
     /// Returns the initial average for syncs. They count as slow until the writer thread has measured them.
     pub fn of_syncs() -> Self {
         Self(MAX_INLINE_SYNC_TIME)
@@ -80,14 +80,14 @@ pub struct Commits {
 
 impl Commits {
     /// Publishes the average sync time. Workers may sync inline while it is low.
-    pub fn set_pace(&self, pace: Pace) {
+    pub fn set_pace(&self, pace: DiskLatency) {
         let usual = u64::try_from(pace.usual().as_nanos()).unwrap_or(u64::MAX);
         self.usual_ns.store(usual, Ordering::Relaxed);
         self.quick.store(pace.is_quick(), Ordering::Release);
     }
 
     /// Publishes the average write time, excluding syncs. Workers may write inline while it is low.
-    pub fn set_write_pace(&self, pace: Pace) {
+    pub fn set_write_pace(&self, pace: DiskLatency) {
         let is_slow = pace.usual() > MAX_INLINE_WRITE_TIME;
         if self.slow_writes.load(Ordering::Relaxed) != is_slow {
             self.slow_writes.store(is_slow, Ordering::Relaxed);
@@ -126,7 +126,7 @@ impl Aof {
                 !self.is_syncing() && !self.commits.slow_writes.load(Ordering::Relaxed)
             }
         };
-        if self.state() != State::On || self.open_to(persistence) >= offset {
+        if self.state() != AofState::On || self.open_to(persistence) >= offset {
             return;
         }
         let Some((writer, thread)) = self.running.lock().as_ref().map(|running| {
@@ -199,7 +199,7 @@ mod tests {
 
     #[test]
     fn a_disk_is_quick_when_its_syncs_are_and_again_soon_after_a_hiccup() {
-        let mut pace = Pace::of_syncs();
+        let mut pace = DiskLatency::of_syncs();
         assert!(!pace.is_quick(), "nothing is known");
         pace.note(MAX_INLINE_SYNC_TIME / 5);
         assert!(pace.is_quick());

@@ -10,19 +10,19 @@
 //! have not seen, such as a removed FLUSHALL.
 
 use holdfast_files::aof::Note;
-use holdfast_log::{LogPlace, MAX_OFFSET, ReplId};
+use holdfast_log::{LogPosition, MAX_OFFSET, ReplId};
 
 const NAME: &str = "HISTORY:";
 
 /// Formats the line, including its line ending. `before` is the total size of all parts up to this line, in bytes.
-pub fn write(place: LogPlace, before: u64) -> String {
-    let LogPlace { id, offset, db } = place;
+pub fn write(place: LogPosition, before: u64) -> String {
+    let LogPosition { id, offset, db } = place;
     format!("#{NAME}{id}:{offset}:{db}:{before}\r\n")
 }
 
 /// Parses a file's last annotation. Returns `None` if it is of another kind or does not match this file. `before` is
 /// the size of the preceding parts, in bytes.
-pub fn read(note: &Note, before: u64) -> Option<LogPlace> {
+pub fn read(note: &Note, before: u64) -> Option<LogPosition> {
     let text = std::str::from_utf8(&note.text).ok()?.strip_prefix(NAME)?;
     let mut fields = text.split(':');
     let id = ReplId::parse(fields.next()?.as_bytes())?;
@@ -34,7 +34,7 @@ pub fn read(note: &Note, before: u64) -> Option<LogPlace> {
     let db = fields.next()?.parse().ok()?;
     let bytes: u64 = fields.next()?.parse().ok()?;
     let is_whole = fields.next().is_none() && Some(bytes) == before.checked_add(note.at);
-    is_whole.then_some(LogPlace { id, offset, db })
+    is_whole.then_some(LogPosition { id, offset, db })
 }
 
 #[cfg(test)]
@@ -43,7 +43,7 @@ mod tests {
 
     #[test]
     fn it_is_read_where_it_was_written_and_nowhere_else() {
-        let place = LogPlace {
+        let place = LogPosition {
             id: ReplId::new([0xa7; 20]),
             offset: MAX_OFFSET - 1,
             db: u32::MAX,
@@ -60,7 +60,7 @@ mod tests {
         assert_eq!(read(&note(u64::MAX - 5, &line), 5), Some(place));
         assert_eq!(read(&note(u64::MAX - 5, &line), 4), None, "the file was changed");
         assert_eq!(read(&note(u64::MAX - 5, &line), 6), None);
-        let line = write(LogPlace { offset: 7, ..place }, 100);
+        let line = write(LogPosition { offset: 7, ..place }, 100);
         assert!(read(&note(100, &line), 0).is_some());
         for wrong in [
             "HISTORY:",

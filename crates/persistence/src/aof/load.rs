@@ -10,14 +10,16 @@ use std::time::Instant;
 use holdfast_config::{Param, PropagationErrors};
 use holdfast_engine::apply::{Applier, ApplyError, Source};
 use holdfast_engine::{LOADER_ROW, memory};
-use holdfast_files::aof::{AofDir, AofError, AofReader, Ending, Note, PartKind, Unnamed, ending};
-use holdfast_log::LogPlace;
+use holdfast_files::aof::{AofDir, AofError, AofReader, IncrementTail, Note, PartKind, Unnamed, ending};
+use holdfast_log::LogPosition;
 use holdfast_resp::Frame;
 use holdfast_storage::effects::Effects;
 use holdfast_storage::keyspace::{Locked, ShardSet};
 
-use super::{Aof, OpenError, State, last_line, rewrite};
-use crate::loading::{self, Brake, Existing, LoadOptions, LoadProgress, Teller, load_locked, load_stream};
+use super::{Aof, AofState, OpenError, last_line, rewrite};
+use crate::loading::{
+    self, Existing, LoadDelay, LoadOptions, LoadProgress, ProgressLogger, load_locked, load_stream,
+};
 use crate::{HistoryKeeper, Persistence, saving};
 
 /// Size of the read buffer, in bytes.
@@ -158,7 +160,7 @@ pub fn load_parts(
     persistence: &Arc<Persistence>,
     dir: &AofDir,
     held: Option<Held<'_, '_>>,
-) -> Result<Option<LogPlace>, StartError> {
+) -> Result<Option<LogPosition>, StartError> {
     let began = Instant::now();
     let fs = Arc::clone(dir.fs());
     cut_off_room(persistence, dir)?;
@@ -176,8 +178,8 @@ pub fn load_parts(
         persistence,
         applier: Applier::new(&persistence.engine, &persistence.commands, row, Source::Replay),
         progress,
-        teller: Teller::new(),
-        brake: Brake::default(),
+        teller: ProgressLogger::new(),
+        brake: LoadDelay::default(),
         held,
         before: 0,
         failed: 0,
@@ -239,8 +241,8 @@ fn cut_off_room(persistence: &Persistence, dir: &AofDir) -> Result<(), StartErro
     let found = ending(&**dir.fs(), &path).map_err(|e| io_error(&path, e))?;
     let good_to = match found {
         None => return Ok(()),
-        Some(Ending::Room(at)) => at,
-        Some(Ending::Torn(at)) if persistence.engine.config.aof_load_truncated() => {
+        Some(IncrementTail::Room(at)) => at,
+        Some(IncrementTail::Torn(at)) if persistence.engine.config.aof_load_truncated() => {
             tracing::warn!(
                 "!!! Warning: the last commands of the AOF file {} are not whole !!! It is cut off behind byte {at}, because \
                  aof-load-truncated is enabled.",
@@ -248,15 +250,15 @@ fn cut_off_room(persistence: &Persistence, dir: &AofDir) -> Result<(), StartErro
             );
             at
         }
-        Some(Ending::Torn(good_to)) => return Err(part_error(&path, AofError::Truncated { good_to })),
-        Some(Ending::Damaged(at)) => {
+        Some(IncrementTail::Torn(good_to)) => return Err(part_error(&path, AofError::Truncated { good_to })),
+        Some(IncrementTail::Damaged(at)) => {
             let what = "commands that have changed since they were written";
             return Err(part_error(&path, AofError::Format { at, what }));
         }
     };
     match dir.fs().truncate(&path, good_to) {
         // Not fatal: the reader skips preallocated space.
-        Err(error) if matches!(found, Some(Ending::Room(_))) => {
+        Err(error) if matches!(found, Some(IncrementTail::Room(_))) => {
             tracing::warn!("The AOF file {} keeps its unused room: {error}", path.display());
             Ok(())
         }
@@ -277,8 +279,8 @@ struct Loader<'a, 'k> {
     persistence: &'a Arc<Persistence>,
     applier: Applier,
     progress: &'a LoadProgress,
-    teller: Teller,
-    brake: Brake,
+    teller: ProgressLogger,
+    brake: LoadDelay,
     held: Option<Held<'a, 'k>>,
     /// Total size of the preceding parts, in bytes.
     before: u64,
@@ -436,7 +438,7 @@ impl Aof {
     /// # Errors
     /// Returns an error if the file does not exist or cannot be read.
     pub fn load_again(&self, persistence: &Arc<Persistence>, held: Held<'_, '_>) -> Result<(), String> {
-        let dir = self.dir().filter(|_| self.state() == State::On);
+        let dir = self.dir().filter(|_| self.state() == AofState::On);
         match dir {
             Some(dir) => load_parts(persistence, &dir.lock(), Some(held))
                 .map(drop)
@@ -446,7 +448,7 @@ impl Aof {
                 let loaded = load_parts(persistence, &dir, Some(held))
                     .map(drop)
                     .map_err(|e| e.to_string());
-                if self.state() == State::Off {
+                if self.state() == AofState::Off {
                     self.release();
                 }
                 loaded

@@ -33,16 +33,16 @@ use holdfast_engine::gate;
 use holdfast_engine::throttle::Cause;
 use holdfast_files::aof::{AofDir, AofDirError};
 use holdfast_files::fs::{Fs, WriteFile};
-use holdfast_log::{LogPlace, LogReader};
+use holdfast_log::{LogPosition, LogReader};
 use holdfast_storage::keyspace::ShardSet;
 use parking_lot::Mutex;
 
 use crate::{HistoryKeeper, Persistence};
-use writer::{End, Message, Writer};
+use writer::{Message, Writer, WriterExit};
 
 /// A log offset and the corresponding position in the incremental file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Place {
+struct AofPosition {
     offset: u64,
     /// Length of the incremental file, in bytes.
     len: u64,
@@ -54,7 +54,7 @@ const MAX_UNSYNCED_BYTES: u64 = 64 << 20;
 /// The state of the append-only file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-pub enum State {
+pub enum AofState {
     /// The file is not being written.
     Off,
     /// Incremental files are being written, but their base does not exist yet.
@@ -79,9 +79,9 @@ impl Rotation {
 }
 
 #[derive(Debug)]
-struct Running {
+struct WriterHandle {
     messages: Sender<Message>,
-    thread: JoinHandle<End>,
+    thread: JoinHandle<WriterExit>,
     writer: Weak<Mutex<Writer>>,
     dir: Arc<Mutex<AofDir>>,
 }
@@ -93,7 +93,7 @@ const TURNED_OFF: &str = "the append only file has just been turned off";
 #[derive(Debug)]
 pub struct Aof {
     state: AtomicU8,
-    running: Mutex<Option<Running>>,
+    running: Mutex<Option<WriterHandle>>,
     rotation: Mutex<Option<Rotation>>,
     rotates: AtomicBool,
     /// True if a full sync has replaced the data, so the files are stale until a new base is written.
@@ -119,13 +119,13 @@ pub struct Aof {
     /// The lock on the AOF directory.
     lock: Mutex<Option<lock::DirLock>>,
     /// Set at shutdown: the log position that the file's last line records.
-    last_place: Mutex<Option<LogPlace>>,
+    last_place: Mutex<Option<LogPosition>>,
 }
 
 impl Default for Aof {
     fn default() -> Self {
         Self {
-            state: AtomicU8::new(State::Off as u8),
+            state: AtomicU8::new(AofState::Off as u8),
             running: Mutex::new(None),
             rotation: Mutex::new(None),
             rotates: AtomicBool::new(false),
@@ -148,15 +148,15 @@ impl Default for Aof {
 
 impl Aof {
     /// Returns the state of the append-only file.
-    pub fn state(&self) -> State {
+    pub fn state(&self) -> AofState {
         match self.state.load(Ordering::Acquire) {
-            0 => State::Off,
-            1 => State::Beginning,
-            _ => State::On, // the third of three
+            0 => AofState::Off,
+            1 => AofState::Beginning,
+            _ => AofState::On, // the third of three
         }
     }
 
-    fn set_state(&self, state: State) {
+    fn set_state(&self, state: AofState) {
         self.state.store(state as u8, Ordering::Release);
     }
 
@@ -173,8 +173,8 @@ impl Aof {
     /// Returns the number of log bytes that are not safe yet.
     pub fn behind(&self, persistence: &Persistence) -> u64 {
         match self.state() {
-            State::Off => 0,
-            State::Beginning | State::On => persistence
+            AofState::Off => 0,
+            AofState::Beginning | AofState::On => persistence
                 .engine
                 .log
                 .end_offset()
@@ -204,9 +204,9 @@ impl Aof {
         select: Option<u32>,
     ) -> std::io::Result<()> {
         let state = if dir.is_unsaved() {
-            State::Beginning
+            AofState::Beginning
         } else {
-            State::On
+            AofState::On
         };
         self.safe.store(reader.place(), Ordering::Release);
         self.written.store(reader.place(), Ordering::Release);
@@ -226,10 +226,10 @@ impl Aof {
                 }
                 Err(error) => {
                     let _asker_waits = ready.send(Err(error));
-                    End::Asked
+                    WriterExit::Asked
                 }
             };
-            if end == End::LogGone {
+            if end == WriterExit::LogGone {
                 for_writer.aof.is_owed.store(true, Ordering::Release);
                 for_writer.aof.ended(&for_writer);
             }
@@ -240,7 +240,7 @@ impl Aof {
                 "the thread of the append only file has ended",
             ))
         })?;
-        *self.running.lock() = Some(Running {
+        *self.running.lock() = Some(WriterHandle {
             messages,
             thread,
             writer,
@@ -261,7 +261,7 @@ impl Aof {
             if running.is_none() {
                 return;
             }
-            self.set_state(State::On);
+            self.set_state(AofState::On);
         }
         self.is_owed.store(false, Ordering::Release);
         self.tell_error(persistence, None);
@@ -273,12 +273,12 @@ impl Aof {
     fn ended(&self, persistence: &Persistence) {
         let asked = {
             let mut asked = self.rotation.lock();
-            self.set_state(State::Off);
+            self.set_state(AofState::Off);
             asked.take()
         };
         // Refuse a rotation that was requested after the writer's last check.
         self.refuse(asked, TURNED_OFF);
-        persistence.engine.gate.turn_off(gate::Source::AppendOnlyFile);
+        persistence.engine.gate.turn_off(gate::GateSource::AppendOnlyFile);
         if self.is_owed.load(Ordering::Acquire) {
             persistence.engine.gate.set_stuck(false); // an error stays until there is a base
         } else {
@@ -323,18 +323,18 @@ impl Aof {
 
     /// Updates the reply gate and wakes the writer after `appendfsync` or the AOF state has changed.
     pub fn apply_policy(&self, persistence: &Persistence) {
-        if self.state() == State::On {
+        if self.state() == AofState::On {
             persistence
                 .engine
                 .gate
-                .turn_on(gate::Source::AppendOnlyFile, self.open_to(persistence));
+                .turn_on(gate::GateSource::AppendOnlyFile, self.open_to(persistence));
             // Progress reported before the gate was turned on was ignored, so report it again.
             persistence
                 .engine
                 .gate
-                .advance(gate::Source::AppendOnlyFile, self.open_to(persistence));
+                .advance(gate::GateSource::AppendOnlyFile, self.open_to(persistence));
         } else {
-            persistence.engine.gate.turn_off(gate::Source::AppendOnlyFile);
+            persistence.engine.gate.turn_off(gate::GateSource::AppendOnlyFile);
         }
         self.wake();
     }
@@ -366,7 +366,7 @@ impl Aof {
             self.release();
             return Ok(());
         }
-        if self.state() != State::Off || persistence.engine.is_loading() {
+        if self.state() != AofState::Off || persistence.engine.is_loading() {
             return Ok(());
         }
         rewrite::turn_on(persistence, may_cut)
@@ -378,7 +378,7 @@ impl Aof {
     /// # Errors
     /// Returns an error if the file cannot be written or does not exist.
     pub fn settle(&self, persistence: &Persistence) -> Result<(), String> {
-        if self.state() == State::Off {
+        if self.state() == AofState::Off {
             let found = self.open_dir(persistence).map(|dir| !dir.is_empty());
             self.release();
             return match found {
@@ -387,11 +387,11 @@ impl Aof {
                 Err(error) => Err(error.to_string()),
             };
         }
-        if self.state() == State::Beginning {
+        if self.state() == AofState::Beginning {
             return Err("the append only file is not there yet: its first base is being written".to_owned());
         }
         let unwritten = || self.behind(persistence) > 0 && persistence.engine.aof_error().is_none();
-        while self.state() == State::On && unwritten() {
+        while self.state() == AofState::On && unwritten() {
             let (reply, synced) = channel();
             match &*self.running.lock() {
                 Some(running) => {
@@ -447,7 +447,7 @@ impl Aof {
         let refused = {
             let mut asked = self.rotation.lock();
             // If the writer stops after this check, it takes the request itself.
-            (self.state() == State::Off).then(|| asked.take()).flatten()
+            (self.state() == AofState::Off).then(|| asked.take()).flatten()
         };
         self.refuse(refused, TURNED_OFF);
     }
@@ -456,11 +456,11 @@ impl Aof {
 
     fn note_safe(&self, persistence: &Persistence, offset: u64) {
         self.safe.store(offset, Ordering::Release);
-        if self.state() == State::On {
+        if self.state() == AofState::On {
             persistence
                 .engine
                 .gate
-                .advance(gate::Source::AppendOnlyFile, offset);
+                .advance(gate::GateSource::AppendOnlyFile, offset);
             persistence.engine.acks.synced(&persistence.engine, offset);
         }
     }
@@ -469,12 +469,12 @@ impl Aof {
     /// in the file.
     fn note_written(&self, persistence: &Persistence, offset: u64) {
         self.written.fetch_max(offset, Ordering::AcqRel);
-        if self.state() == State::On && persistence.engine.config.appendfsync() != Appendfsync::Always {
+        if self.state() == AofState::On && persistence.engine.config.appendfsync() != Appendfsync::Always {
             self.relied_on.fetch_max(offset, Ordering::AcqRel);
             persistence
                 .engine
                 .gate
-                .advance(gate::Source::AppendOnlyFile, offset);
+                .advance(gate::GateSource::AppendOnlyFile, offset);
         }
     }
 
@@ -530,7 +530,7 @@ impl Aof {
         persistence.engine.throttle.set(
             &persistence.engine.clients,
             Cause::AppendOnlyFile,
-            on && self.state() != State::Off,
+            on && self.state() != AofState::Off,
         );
     }
 
@@ -575,14 +575,14 @@ pub enum OpenError {
 
 /// Closes the file at shutdown: writes and syncs everything, and records in the last line where replicas can resume.
 pub fn end(persistence: &Persistence, history: &dyn HistoryKeeper) {
-    if persistence.aof.state() == State::Off {
+    if persistence.aof.state() == AofState::Off {
         return;
     }
     tracing::info!("Calling fsync() on the AOF file.");
     let began = Instant::now();
     // Lock all shards to keep the last line accurate, because the primary's stream may still be arriving.
     let all = persistence.engine.keyspace.lock(&ShardSet::All);
-    if persistence.aof.state() == State::On {
+    if persistence.aof.state() == AofState::On {
         *persistence.aof.last_place.lock() = history.place(&all);
     }
     let stopped = persistence.aof.stop(persistence);

@@ -17,17 +17,17 @@ use holdfast_config::Param;
 use holdfast_engine::crash;
 use holdfast_files::aof::{AofDir, write_commands};
 use holdfast_files::rdb;
-use holdfast_log::Content;
+use holdfast_log::SnapshotContent;
 use parking_lot::Mutex;
 
-use super::{Aof, Rotation, State};
+use super::{Aof, AofState, Rotation};
 use crate::Persistence;
-use crate::snapshots::{self, Claim, Cut, Notes, Progress, Purpose};
+use crate::snapshots::{self, Claim, HeaderOptions, Progress, Purpose, SnapshotPoint};
 
 /// Snapshot options for an AOF base.
-const BASE: Notes = Notes {
+const BASE: HeaderOptions = HeaderOptions {
     aof_base: true,
-    content: Content::All,
+    content: SnapshotContent::All,
     place: None,
 };
 /// Number of consecutive failures after which automatic rewrites back off.
@@ -234,12 +234,12 @@ fn spawn(persistence: &Arc<Persistence>, claim: Claim) -> Result<Begun, String> 
 
 fn run(persistence: &Arc<Persistence>, claim: &Claim, cut_made: impl FnOnce()) -> Result<(), String> {
     match persistence.aof.state() {
-        State::Off if persistence.engine.config.flag(Param::Appendonly) => {
+        AofState::Off if persistence.engine.config.flag(Param::Appendonly) => {
             begin(persistence, claim, cut_made)
                 .inspect_err(|error| persistence.aof.no_base(persistence, error))
         }
-        State::Off => rewrite_unused(persistence, claim, cut_made),
-        State::Beginning | State::On => rewrite(persistence, claim, cut_made),
+        AofState::Off => rewrite_unused(persistence, claim, cut_made),
+        AofState::Beginning | AofState::On => rewrite(persistence, claim, cut_made),
     }
 }
 
@@ -374,7 +374,11 @@ pub(super) fn begin_at_start(persistence: &Arc<Persistence>, mut dir: AofDir) ->
 }
 
 /// Writes and syncs the data as of the snapshot point. Returns the file name suffix for the base.
-fn write_base(persistence: &Persistence, cut: Cut<'_>, temporary: &Path) -> Result<&'static str, String> {
+fn write_base(
+    persistence: &Persistence,
+    cut: SnapshotPoint<'_>,
+    temporary: &Path,
+) -> Result<&'static str, String> {
     let fs = &*persistence.saving.fs;
     let watcher = Progress(persistence);
     let unfinished = temporary.with_extension("tmp");
@@ -398,7 +402,7 @@ pub fn cron(persistence: &Arc<Persistence>) {
         return;
     }
     let wanted = persistence.engine.config.flag(Param::Appendonly);
-    let missing = wanted && persistence.aof.state() == State::Off;
+    let missing = wanted && persistence.aof.state() == AofState::Off;
     let due = missing || rewriting.scheduled.load(Ordering::Relaxed) || has_grown(persistence);
     if due && let Some(claim) = persistence.snapshots.claim(Purpose::Rewrite) {
         let _logged = begin_in_background(persistence, claim);
@@ -413,7 +417,7 @@ fn has_grown(persistence: &Persistence) -> bool {
         .max(0) as u64;
     let least = persistence.engine.config.int(Param::AutoAofRewriteMinSize).max(0) as u64;
     let size = persistence.aof.current_size();
-    if percentage == 0 || size <= least || persistence.aof.state() != State::On {
+    if percentage == 0 || size <= least || persistence.aof.state() != AofState::On {
         return false;
     }
     let base = persistence.aof.rewriting.base_size().max(1);
@@ -427,7 +431,7 @@ fn has_grown(persistence: &Persistence) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_files::fs::{FailingFs, Fault, MemoryFs};
+    use holdfast_files::fs::{FailingFs, InjectedFault, MemoryFs};
 
     use super::*;
 
@@ -459,7 +463,7 @@ mod tests {
     #[test]
     fn a_file_that_has_grown_is_not_rewritten_again_before_its_time() {
         let disk = MemoryFs::new();
-        let failing = FailingFs::new(disk, u64::MAX, Fault::Full);
+        let failing = FailingFs::new(disk, u64::MAX, InjectedFault::Full);
         let words = ["--appendonly", "yes", "--auto-aof-rewrite-min-size", "1"];
         let persistence = crate::testing::persistence(Arc::new(failing.clone()), &words);
         let dir = persistence.aof.open_dir(&persistence).expect("a directory");
@@ -469,7 +473,7 @@ mod tests {
         let mut set = Vec::new();
         holdfast_resp::encode_command(&mut set, &[b"SET", b"k", &[b'x'; 1000]]);
         let log = &persistence.engine.log;
-        log.append(holdfast_log::Record {
+        log.append(holdfast_log::LogRecord {
             db: 0,
             commands: &set,
         });

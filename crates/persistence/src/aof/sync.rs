@@ -8,36 +8,36 @@ use holdfast_engine::memory;
 use holdfast_files::aof::Increment;
 use holdfast_files::fs::SyncFile;
 
-use super::Place;
+use super::AofPosition;
 use super::writer::Message;
 
 /// The writer's handle to the background sync thread.
 #[derive(Debug)]
 pub struct Syncer {
-    jobs: SyncSender<Job>,
+    jobs: SyncSender<SyncJob>,
     handle: Option<Box<dyn SyncFile>>,
     /// Number of the incremental file that `handle` belongs to.
     file: u64,
 }
 
 #[derive(Debug)]
-struct Job {
+struct SyncJob {
     handle: Box<dyn SyncFile>,
     file: u64,
-    place: Place,
+    place: AofPosition,
 }
 
 /// A finished sync.
 #[derive(Debug)]
 pub struct Done {
-    job: Job,
+    job: SyncJob,
     result: io::Result<()>,
 }
 
 impl Syncer {
     /// Starts the thread. It reports to `outbox` and wakes `asker`.
     pub fn start(outbox: Sender<Message>, asker: Thread) -> io::Result<Self> {
-        let (jobs, todo) = sync_channel::<Job>(1);
+        let (jobs, todo) = sync_channel::<SyncJob>(1);
         holdfast_threads::spawn("aof-sync", move || {
             while let Ok(mut job) = todo.recv() {
                 let result = job.handle.sync();
@@ -59,12 +59,12 @@ impl Syncer {
     ///
     /// # Errors
     /// Returns an error if no file handle is available or the thread has exited.
-    pub fn begin(&mut self, file: &Increment, place: Place) -> io::Result<()> {
+    pub fn begin(&mut self, file: &Increment, place: AofPosition) -> io::Result<()> {
         let handle = match self.handle.take() {
             Some(handle) => handle,
             None => file.handle()?,
         };
-        let job = Job {
+        let job = SyncJob {
             handle,
             file: self.file,
             place,
@@ -75,7 +75,7 @@ impl Syncer {
     }
 
     /// Returns the result of a sync, or `None` if it was for a previous file.
-    pub fn take_back(&mut self, done: Done) -> Option<(Place, io::Result<()>)> {
+    pub fn take_back(&mut self, done: Done) -> Option<(AofPosition, io::Result<()>)> {
         if done.job.file != self.file {
             return None;
         }

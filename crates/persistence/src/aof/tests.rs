@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use holdfast_files::fs::MemoryFs;
-use holdfast_log::Record;
+use holdfast_log::LogRecord;
 
 use super::*;
 
@@ -20,7 +20,7 @@ fn start(disk: &MemoryFs) -> Arc<Persistence> {
 fn log_push(persistence: &Persistence, element: &[u8]) {
     let mut push = Vec::new();
     holdfast_resp::encode_command(&mut push, &[b"RPUSH", b"l", element]);
-    persistence.engine.log.append(Record {
+    persistence.engine.log.append(LogRecord {
         db: 0,
         commands: &push,
     });

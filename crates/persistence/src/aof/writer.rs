@@ -30,13 +30,13 @@ use holdfast_config::Appendfsync;
 use holdfast_engine::memory;
 use holdfast_files::aof::{AofDir, AofDirError, Increment};
 use holdfast_files::fs::WriteFile;
-use holdfast_log::{Gone, LogPlace, LogReader};
+use holdfast_log::{LogPosition, LogReader, OffsetGone};
 use holdfast_resp::encode_command;
 use parking_lot::Mutex;
 
-use super::commit::{MAX_INLINE_WRITE_BYTES, Pace};
+use super::commit::{DiskLatency, MAX_INLINE_WRITE_BYTES};
 use super::sync::{Done, Syncer};
-use super::{Place, Rotation, last_line};
+use super::{AofPosition, Rotation, last_line};
 use crate::Persistence;
 
 /// Batching delay under `everysec` and `no` for changes that no client waits for. Waking the thread for every batch of
@@ -65,7 +65,7 @@ pub enum Message {
 
 /// Why the writer thread exited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum End {
+pub enum WriterExit {
     /// The thread was asked to stop.
     Asked,
     /// The log was reset, so the file belongs to an old history.
@@ -74,18 +74,18 @@ pub enum End {
 
 /// Why a step failed.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Failure {
+pub(super) enum WriteFailure {
     #[error(transparent)]
     Io(#[from] io::Error),
     #[error(transparent)]
     Dir(#[from] AofDirError),
     #[error(transparent)]
-    Gone(#[from] Gone),
+    Gone(#[from] OffsetGone),
 }
 
 /// Retry state during a disk failure.
 #[derive(Debug)]
-pub(super) struct Trouble {
+pub(super) struct RetryState {
     retry_at: Instant,
     told_at: Instant,
 }
@@ -100,18 +100,18 @@ pub struct Writer {
     /// The current incremental file, or `None` after an error.
     pub(super) file: Option<Increment>,
     syncer: Syncer,
-    pub(super) written: Place,
-    pub(super) safe: Place,
+    pub(super) written: AofPosition,
+    pub(super) safe: AofPosition,
     /// True if some data counted as safe was never synced, because the policy at the time did not require it.
     is_unsynced: bool,
     /// Start time of the running background sync, and whether it has been counted as late.
     pub(super) syncing: Option<(Instant, bool)>,
     last_sync: Instant,
     /// Average duration of a sync.
-    pub(super) pace: Pace,
+    pub(super) pace: DiskLatency,
     /// Average duration of a write that is not followed by a sync.
-    write_pace: Pace,
-    pub(super) trouble: Option<Trouble>,
+    write_pace: DiskLatency,
+    pub(super) trouble: Option<RetryState>,
     /// Unix second of the last timestamp in the file.
     stamped_s: i64,
     /// The count of inline sync attempts at the last call to [`Self::others_are_at_work`].
@@ -148,7 +148,7 @@ impl Writer {
         own: Sender<Message>,
     ) -> io::Result<Self> {
         let here = std::thread::current();
-        let place = Place {
+        let place = AofPosition {
             offset: reader.place(),
             len: 0,
         };
@@ -164,8 +164,8 @@ impl Writer {
             is_unsynced: false,
             syncing: None,
             last_sync: Instant::now(),
-            pace: Pace::of_syncs(),
-            write_pace: Pace::of_writes(),
+            pace: DiskLatency::of_syncs(),
+            write_pace: DiskLatency::of_writes(),
             trouble: None,
             stamped_s: 0,
             seen_visits: 0,
@@ -178,7 +178,7 @@ impl Writer {
     /// Starts a new incremental file, with a SELECT if needed. If the file could not be created or written, the writer
     /// retries later with another.
     pub fn open(&mut self, file: Result<Box<dyn WriteFile>, AofDirError>, select: Option<u32>) {
-        let begun = file.map_err(Failure::from).and_then(|file| {
+        let begun = file.map_err(WriteFailure::from).and_then(|file| {
             self.begin(file, self.written.offset);
             self.select(select)
         });
@@ -189,7 +189,7 @@ impl Writer {
 
     /// Runs until asked to stop or until the log is reset. While idle, it unlocks the writer so that workers can use
     /// it.
-    pub fn run(shared: &Mutex<Self>) -> End {
+    pub fn run(shared: &Mutex<Self>) -> WriterExit {
         loop {
             // The lock is released before the thread sleeps.
             let nap = match shared.lock().round() {
@@ -203,7 +203,7 @@ impl Writer {
     }
 
     /// Handles messages and does pending work. Returns how long to sleep, or the reason to exit.
-    fn round(&mut self) -> Result<Duration, End> {
+    fn round(&mut self) -> Result<Duration, WriterExit> {
         loop {
             match self.inbox.try_recv() {
                 Ok(Message::Synced(done)) => self.synced(done),
@@ -217,12 +217,12 @@ impl Writer {
                 }
                 Ok(Message::Look) => {}
                 Err(TryRecvError::Empty) => break,
-                Err(TryRecvError::Disconnected) => return Err(End::Asked),
+                Err(TryRecvError::Disconnected) => return Err(WriterExit::Asked),
             }
         }
         if let Some(reply) = self.ending.take() {
             let _asker_left = reply.send(self.end());
-            return Err(End::Asked);
+            return Err(WriterExit::Asked);
         }
         let called =
             self.persistence.aof.commits.take_call() || self.persistence.aof.rotates.load(Ordering::Acquire);
@@ -231,10 +231,10 @@ impl Writer {
         }
         let sleep = match self.turn() {
             Ok(sleep) => sleep,
-            Err(Failure::Gone(_)) => {
+            Err(WriteFailure::Gone(_)) => {
                 tracing::warn!("The replication log has begun anew: the append only file is to be rewritten");
                 self.persistence.aof.refuse_rotation("the log has begun anew");
-                return Err(End::LogGone);
+                return Err(WriterExit::LogGone);
             }
             Err(failure) => {
                 self.fail(&failure);
@@ -246,7 +246,7 @@ impl Writer {
     }
 
     /// Writes new data and syncs if a sync is due. Returns how long to sleep.
-    fn turn(&mut self) -> Result<Duration, Failure> {
+    fn turn(&mut self) -> Result<Duration, WriteFailure> {
         if let Some(trouble) = &self.trouble {
             let left = trouble.retry_at.saturating_duration_since(Instant::now());
             if !left.is_zero() {
@@ -264,7 +264,7 @@ impl Writer {
     }
 
     /// Writes up to the end of the log, which is always a record boundary.
-    fn write_new(&mut self) -> Result<(), Failure> {
+    fn write_new(&mut self) -> Result<(), WriteFailure> {
         let chunk = self.reader.read_changes(self.written.offset, usize::MAX)?;
         // A rotation is requested before any change past its offset is appended. So if the read included such a change,
         // the request is visible here.
@@ -289,7 +289,7 @@ impl Writer {
         self.write_chunk(&chunk.pieces, chunk.end)
     }
 
-    pub(super) fn write_chunk(&mut self, pieces: &[Bytes], end: u64) -> Result<(), Failure> {
+    pub(super) fn write_chunk(&mut self, pieces: &[Bytes], end: u64) -> Result<(), WriteFailure> {
         if !pieces.is_empty() {
             let waits = self.policy() == Appendfsync::Always;
             // Do not time large writes. Their duration reflects their size more than the disk's speed.
@@ -319,7 +319,7 @@ impl Writer {
     }
 
     /// Writes `pieces` to the current file. `waits` means that a sync follows and a client is waiting for it.
-    fn write(&mut self, pieces: &[impl AsRef<[u8]>], waits: bool) -> Result<(), Failure> {
+    fn write(&mut self, pieces: &[impl AsRef<[u8]>], waits: bool) -> Result<(), WriteFailure> {
         let file = self.file()?;
         file.write(pieces, waits)?;
         self.written.len = file.len();
@@ -336,7 +336,7 @@ impl Writer {
         Some(format!("#TS:{now_s}\r\n").into())
     }
 
-    fn select(&mut self, db: Option<u32>) -> Result<(), Failure> {
+    fn select(&mut self, db: Option<u32>) -> Result<(), WriteFailure> {
         match db {
             Some(db) => self.write(&[select_command(db)], false),
             None => Ok(()),
@@ -344,7 +344,7 @@ impl Writer {
     }
 
     /// Closes the incremental file and starts the next one. Returns the new file's number.
-    fn rotate(&mut self, rotation: &Rotation) -> Result<u64, Failure> {
+    fn rotate(&mut self, rotation: &Rotation) -> Result<u64, WriteFailure> {
         self.finish()?;
         let (file, number) = {
             let mut dir = self.dir.lock();
@@ -358,7 +358,7 @@ impl Writer {
     }
 
     /// Trims the incremental file to the written data and syncs it.
-    fn finish(&mut self) -> Result<(), Failure> {
+    fn finish(&mut self) -> Result<(), WriteFailure> {
         self.file()?.leave_room()?;
         self.sync_now()
     }
@@ -366,14 +366,14 @@ impl Writer {
     fn begin(&mut self, file: Box<dyn WriteFile>, offset: u64) {
         self.file = Some(Increment::new(file));
         self.stamped_s = 0;
-        self.written = Place { offset, len: 0 };
+        self.written = AofPosition { offset, len: 0 };
         self.safe = self.written;
         self.is_unsynced = false;
         self.syncer.forget_handle();
         self.persistence.aof.note_len(0);
     }
 
-    pub(super) fn fail(&mut self, failure: &Failure) {
+    pub(super) fn fail(&mut self, failure: &WriteFailure) {
         // Data after the safe position cannot be trusted and will be written again.
         self.file = None;
         let now = Instant::now();
@@ -385,7 +385,7 @@ impl Writer {
                 now
             }
         };
-        self.trouble = Some(Trouble {
+        self.trouble = Some(RetryState {
             retry_at: now + self.persistence.disk.retry_interval,
             told_at,
         });
@@ -400,7 +400,7 @@ impl Writer {
     /// With `everysec`, clients rely on data that was written but not synced, so the old file keeps it until the new
     /// one has it. If no client relies on it, the old file is truncated first, because a full disk may not have space
     /// for both copies.
-    fn recover(&mut self) -> Result<(), Failure> {
+    fn recover(&mut self) -> Result<(), WriteFailure> {
         self.wait_for_syncer();
         self.file = None;
         let selected = self.persistence.engine.log.selected_at(self.safe.offset);
@@ -430,7 +430,7 @@ impl Writer {
             self.persistence.aof.note_finished(&dir);
         }
         tracing::warn!("The append only file goes on in a new increment");
-        let place = Place {
+        let place = AofPosition {
             offset: chunk.end,
             len: file.len(),
         };
@@ -470,7 +470,7 @@ impl Writer {
         }
     }
 
-    fn try_last_line(&mut self, place: LogPlace) -> Result<(), Failure> {
+    fn try_last_line(&mut self, place: LogPosition) -> Result<(), WriteFailure> {
         let file = self.file()?;
         file.begin()?;
         let here = file.len();

@@ -3,7 +3,7 @@
 //! Must not know: threads, where the keys come from.
 
 use holdfast_log as replication;
-use holdfast_rdb::file::{FileError, Record};
+use holdfast_rdb::file::{FileError, RdbRecord};
 use holdfast_resp::encode_command;
 use holdfast_storage::access;
 use holdfast_storage::data::{Data, NewValue};
@@ -16,12 +16,12 @@ use super::stream::{LoadOptions, Loaded};
 use super::{Existing, LoadError};
 
 /// An error and its file offset.
-pub(super) struct Failure {
+pub(super) struct LoadFailure {
     pub(super) offset: u64,
     pub(super) error: LoadError,
 }
 
-impl From<FileError> for Failure {
+impl From<FileError> for LoadFailure {
     fn from(error: FileError) -> Self {
         let offset = match &error {
             FileError::Damaged { offset, .. } | FileError::Foreign { offset, .. } => *offset,
@@ -37,13 +37,13 @@ impl From<FileError> for Failure {
 
 /// Key counts by outcome.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Counts {
+pub(super) struct LoadCounts {
     keys: u64,
     expired: u64,
     empty: u64,
 }
 
-impl Counts {
+impl LoadCounts {
     pub(super) fn add_to(self, loaded: &mut Loaded) {
         loaded.keys += self.keys;
         loaded.expired += self.expired;
@@ -61,7 +61,7 @@ pub(super) struct Key<'a> {
 }
 
 /// Whether the shards are locked already.
-pub(super) enum Place<'l, 'k> {
+pub(super) enum LockMode<'l, 'k> {
     Free,
     Held(&'l mut Locked<'k>),
 }
@@ -71,7 +71,7 @@ pub(super) struct Inserter<'o, 'k> {
     options: &'o LoadOptions,
     target: &'k Keyspace,
     rng: SmallRng,
-    pub(super) counts: Counts,
+    pub(super) counts: LoadCounts,
     /// Whether skipped keys are written to the replication log.
     pub(super) logs: bool,
 }
@@ -82,18 +82,18 @@ impl<'o, 'k> Inserter<'o, 'k> {
             options,
             target,
             rng: SmallRng::from_os_rng(),
-            counts: Counts::default(),
+            counts: LoadCounts::default(),
             logs: false,
         }
     }
 
     pub(super) fn record(
         &mut self,
-        place: Place<'_, 'k>,
+        place: LockMode<'_, 'k>,
         effects: &mut Effects,
         offset: u64,
-        record: Record,
-    ) -> Result<(), Failure> {
+        record: RdbRecord,
+    ) -> Result<(), LoadFailure> {
         let key = Key {
             name: &record.key,
             db: record.db,
@@ -106,16 +106,16 @@ impl<'o, 'k> Inserter<'o, 'k> {
 
     pub(super) fn insert(
         &mut self,
-        place: Place<'_, 'k>,
+        place: LockMode<'_, 'k>,
         effects: &mut Effects,
         offset: u64,
         key: &Key<'_>,
         value: Option<NewValue<'_>>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), LoadFailure> {
         let databases = self.target.databases();
         if key.db >= databases {
             let error = LoadError::Database(key.db, databases);
-            return Err(Failure { offset, error });
+            return Err(LoadFailure { offset, error });
         }
         let Some(value) = value else {
             tracing::info!(key = %key.name.escape_ascii(), "skipping an empty key");
@@ -128,7 +128,7 @@ impl<'o, 'k> Inserter<'o, 'k> {
             if let Some(log) = self.options.log.as_deref().filter(|_| self.logs) {
                 let mut commands = Vec::new();
                 encode_command(&mut commands, &[b"DEL", key.name]);
-                log.append(replication::Record {
+                log.append(replication::LogRecord {
                     db: key.db,
                     commands: &commands,
                 });
@@ -144,11 +144,11 @@ impl<'o, 'k> Inserter<'o, 'k> {
         let hash = self.target.hash(key.name);
         let (mut own, held);
         let locked = match place {
-            Place::Free => {
+            LockMode::Free => {
                 own = self.target.lock_one(self.target.shard_of(hash.slot));
                 &mut own
             }
-            Place::Held(locked) => {
+            LockMode::Held(locked) => {
                 held = locked;
                 held
             }
@@ -159,7 +159,7 @@ impl<'o, 'k> Inserter<'o, 'k> {
         let replace = self.options.existing == Existing::Replace;
         if !data.load(key.name, value, key.expire_at_ms, clock, replace) {
             let error = LoadError::Twice(key.name.escape_ascii().to_string(), offset);
-            return Err(Failure { offset, error });
+            return Err(LoadFailure { offset, error });
         }
         self.counts.keys += 1;
         Ok(())

@@ -106,11 +106,11 @@ impl LoadProgress {
 
 /// Slows a load down, for tests (`key-load-delay`).
 #[derive(Debug, Default)]
-pub(crate) struct Brake {
+pub(crate) struct LoadDelay {
     owed: Duration,
 }
 
-impl Brake {
+impl LoadDelay {
     /// Applies the delay for one loaded key or AOF command. Returns `true` if a delay is configured, in which case
     /// progress should be published after every key.
     pub(crate) fn key(&mut self, progress: &LoadProgress) -> bool {
@@ -136,11 +136,11 @@ impl Brake {
 
 /// Logs a load's progress once a second.
 #[derive(Debug)]
-pub(crate) struct Teller {
+pub(crate) struct ProgressLogger {
     told: Instant,
 }
 
-impl Teller {
+impl ProgressLogger {
     pub(crate) fn new() -> Self {
         Self { told: Instant::now() }
     }

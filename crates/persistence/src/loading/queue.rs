@@ -8,8 +8,8 @@ use parking_lot::{Condvar, Mutex};
 
 /// A bounded, blocking queue of reusable batches.
 #[derive(Debug)]
-pub struct Queue<T> {
-    state: Mutex<State<T>>,
+pub struct BatchQueue<T> {
+    state: Mutex<BatchQueueState<T>>,
     /// Signaled when a batch is pushed or the queue is closed.
     filled: Condvar,
     /// Signaled when a batch is popped or the queue is closed.
@@ -18,17 +18,17 @@ pub struct Queue<T> {
 }
 
 #[derive(Debug)]
-struct State<T> {
+struct BatchQueueState<T> {
     waiting: VecDeque<T>,
     used: Vec<T>,
     closed: bool,
 }
 
-impl<T: Default> Queue<T> {
+impl<T: Default> BatchQueue<T> {
     /// Creates a queue that holds at most `limit` batches.
     pub fn new(limit: usize) -> Self {
         Self {
-            state: Mutex::new(State {
+            state: Mutex::new(BatchQueueState {
                 waiting: VecDeque::with_capacity(limit),
                 used: Vec::new(),
                 closed: false,
@@ -88,7 +88,7 @@ impl<T: Default> Queue<T> {
 
 /// A guard that closes the queue if its thread panics, so that other threads do not wait forever.
 #[derive(Debug)]
-pub struct CloseOnPanic<'q, T: Default>(pub &'q Queue<T>);
+pub struct CloseOnPanic<'q, T: Default>(pub &'q BatchQueue<T>);
 
 impl<T: Default> Drop for CloseOnPanic<'_, T> {
     fn drop(&mut self) {
@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn nothing_is_lost_and_nobody_waits_for_ever() {
-        let queue = Queue::<u64>::new(2);
+        let queue = BatchQueue::<u64>::new(2);
         let sums = std::thread::scope(|scope| {
             let takers = [(); 3].map(|()| {
                 scope.spawn(|| {
@@ -127,7 +127,7 @@ mod tests {
 
     #[test]
     fn who_waits_for_room_learns_of_a_panic() {
-        let queue = Queue::<u64>::new(1);
+        let queue = BatchQueue::<u64>::new(1);
         std::thread::scope(|scope| {
             let taker = scope.spawn(|| {
                 let _close = CloseOnPanic(&queue);

@@ -15,17 +15,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use holdfast_engine::{Engine, memory};
 use holdfast_log::{MAX_OFFSET, ReplId, ReplicationLog};
-use holdfast_rdb::Limits;
-use holdfast_rdb::file::{Decoded, FileReader, Item, Raw, RawBatch};
+use holdfast_rdb::EncodingLimits;
+use holdfast_rdb::file::{Decoded, FileReader, Raw, RawBatch, RdbItem};
 use holdfast_storage::access::AccessPolicy;
 use holdfast_storage::data::NewValue;
 use holdfast_storage::effects::Effects;
 use holdfast_storage::keyspace::{Keyspace, Locked};
 use parking_lot::Mutex;
 
-use super::insert::{Counts, Failure, Inserter, Key, Place};
-use super::progress::{Brake, LoadProgress, Teller};
-use super::queue::{CloseOnPanic, Queue};
+use super::insert::{Inserter, Key, LoadCounts, LoadFailure, LockMode};
+use super::progress::{LoadDelay, LoadProgress, ProgressLogger};
+use super::queue::{BatchQueue, CloseOnPanic};
 use super::{Existing, LoadError};
 
 /// Size at which a batch is sent to the decoders, in bytes.
@@ -41,7 +41,7 @@ const MAX_THREADS: usize = 8;
 #[derive(Clone, Debug)]
 pub struct LoadOptions {
     /// Size thresholds that select the encodings.
-    pub limits: Limits,
+    pub limits: EncodingLimits,
     /// How key accesses are recorded.
     pub access: AccessPolicy,
     /// Whether to verify the trailing checksum.
@@ -132,7 +132,7 @@ pub fn load_stream(
         target,
         options,
         progress,
-        queue: Queue::new(options.threads.max(1) * QUEUED_BATCHES_PER_THREAD),
+        queue: BatchQueue::new(options.threads.max(1) * QUEUED_BATCHES_PER_THREAD),
         logs: AtomicBool::new(false),
         failed: AtomicBool::new(false),
         failure: Mutex::new(None),
@@ -171,7 +171,8 @@ pub fn load_locked(
     progress: &LoadProgress,
 ) -> Result<Loaded, LoadError> {
     let mut file = FileReader::new(reader, &options.limits, options.check)?;
-    let (mut loaded, mut teller, mut brake) = (Loaded::default(), Teller::new(), Brake::default());
+    let (mut loaded, mut teller, mut brake) =
+        (Loaded::default(), ProgressLogger::new(), LoadDelay::default());
     let mut inserter = Inserter::new(options, locked.keyspace());
     while let Some(item) = file.next_item()? {
         progress.note_bytes(file.offset());
@@ -179,8 +180,8 @@ pub fn load_locked(
             return Err(LoadError::Cancelled);
         }
         match item {
-            Item::Record(record) => {
-                inserter.record(Place::Held(locked), effects, file.offset(), record)?;
+            RdbItem::Record(record) => {
+                inserter.record(LockMode::Held(locked), effects, file.offset(), record)?;
                 progress.add_keys(1);
                 brake.key(progress);
             }
@@ -199,11 +200,11 @@ struct Shared<'a> {
     target: &'a Keyspace,
     options: &'a LoadOptions,
     progress: &'a LoadProgress,
-    queue: Queue<RawBatch>,
+    queue: BatchQueue<RawBatch>,
     /// Whether skipped keys are written to the replication log.
     logs: AtomicBool,
     failed: AtomicBool,
-    failure: Mutex<Option<Failure>>,
+    failure: Mutex<Option<LoadFailure>>,
 }
 
 /// Reads the whole file. `alone` is set if there are no decoder threads.
@@ -215,12 +216,12 @@ fn read_all<R: Read>(
 ) -> Result<(), LoadError> {
     let (options, progress) = (shared.options, shared.progress);
     let (mut own, mut effects) = (Inserter::new(options, shared.target), Effects::default());
-    let (mut teller, mut brake) = (Teller::new(), Brake::default());
+    let (mut teller, mut brake) = (ProgressLogger::new(), LoadDelay::default());
     let mut batch = shared.queue.empty();
     let mut has_keys = false;
     loop {
         let step = file.next_raw(&mut batch);
-        let is_key = matches!(step, Ok(Raw::Kept | Raw::Item(Item::Record(_))));
+        let is_key = matches!(step, Ok(Raw::Kept | Raw::Item(RdbItem::Record(_))));
         let slowed = is_key && brake.key(progress);
         let over = slowed || !matches!(step, Ok(Raw::Kept | Raw::Item(_)));
         if over || batch.bytes() >= BATCH_BYTES || batch.len() >= BATCH_KEYS {
@@ -241,13 +242,13 @@ fn read_all<R: Read>(
         }
         match step {
             Ok(Raw::Kept) => {}
-            Ok(Raw::Item(Item::Record(record))) => {
+            Ok(Raw::Item(RdbItem::Record(record))) => {
                 if !std::mem::replace(&mut has_keys, true) {
                     shared.begin_log(loaded);
                 }
                 let offset = file.offset();
                 own.logs = shared.logs.load(Ordering::Relaxed);
-                if let Err(failure) = own.record(Place::Free, &mut effects, offset, record) {
+                if let Err(failure) = own.record(LockMode::Free, &mut effects, offset, record) {
                     shared.fail(failure);
                     // Decode the pending batch too, because it may contain an earlier error.
                     shared.send(std::mem::take(&mut batch), alone, &mut own, &mut effects);
@@ -279,7 +280,7 @@ fn read_all<R: Read>(
 
 impl Shared<'_> {
     /// Runs the main loop of a decoder thread.
-    fn decode_all(&self) -> Counts {
+    fn decode_all(&self) -> LoadCounts {
         let _close = CloseOnPanic(&self.queue);
         let (mut inserter, mut effects) = (Inserter::new(self.options, self.target), Effects::default());
         while let Some(mut batch) = self.queue.pop() {
@@ -324,7 +325,7 @@ impl Shared<'_> {
                 Decoded::Text(text) => NewValue::Text(text),
                 Decoded::Value(value) => NewValue::Value(value),
             });
-            inserter.insert(Place::Free, effects, raw.offset, &key, value)
+            inserter.insert(LockMode::Free, effects, raw.offset, &key, value)
         });
         if let Err(failure) = done {
             self.fail(failure);
@@ -333,7 +334,7 @@ impl Shared<'_> {
         self.progress.add_keys(batch.len() as u64);
     }
 
-    fn fail(&self, failure: Failure) {
+    fn fail(&self, failure: LoadFailure) {
         let mut first = self.failure.lock();
         if first.as_ref().is_none_or(|first| failure.offset < first.offset) {
             *first = Some(failure);
@@ -343,11 +344,11 @@ impl Shared<'_> {
 }
 
 /// Stores items other than keys, and logs the aux fields that describe the file's origin.
-fn note(item: Item, loaded: &mut Loaded, progress: &LoadProgress) {
+fn note(item: RdbItem, loaded: &mut Loaded, progress: &LoadProgress) {
     let (name, value) = match item {
-        Item::Aux(name, value) => (name, value),
-        Item::Function(code) => return loaded.functions.push(code),
-        Item::Resize { .. } | Item::Record(_) => return,
+        RdbItem::Aux(name, value) => (name, value),
+        RdbItem::Function(code) => return loaded.functions.push(code),
+        RdbItem::Resize { .. } | RdbItem::Record(_) => return,
     };
     let text = String::from_utf8_lossy(&value);
     match &name[..] {

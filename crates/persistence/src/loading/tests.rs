@@ -1,13 +1,13 @@
 use std::io::{self, Read};
 
 use holdfast_log::ReplicationLog;
-use holdfast_rdb::Limits;
+use holdfast_rdb::EncodingLimits;
 use holdfast_rdb::file::{Clocks, FileWriter};
 use holdfast_storage::access::AccessPolicy;
 use holdfast_storage::data::{Data, Expiry};
 use holdfast_storage::effects::{Effects, Event};
 use holdfast_storage::keyspace::{Keyspace, ShardSet};
-use holdfast_storage::snapshot::{Progress, Walker};
+use holdfast_storage::snapshot::{WalkProgress, Walker};
 use holdfast_storage::types::list::{List, ListLimits};
 use holdfast_storage::value::Value;
 use rand::SeedableRng;
@@ -19,7 +19,7 @@ const NOW_MS: i64 = 1_000_000;
 
 fn options(threads: usize) -> LoadOptions {
     LoadOptions {
-        limits: Limits::default(),
+        limits: EncodingLimits::default(),
         access: AccessPolicy::default(),
         check: true,
         existing: Existing::Refuse,
@@ -76,7 +76,7 @@ fn file(keyspace: &Keyspace) -> Vec<u8> {
     file.aux("unheard-of", b"x");
     file.function(b"#!lua name=a\n");
     let mut walker = Walker::begin(&mut keyspace.lock(&ShardSet::All)).unwrap();
-    while walker.step(&mut file) == Ok(Progress::More) {}
+    while walker.step(&mut file) == Ok(WalkProgress::More) {}
     file.finish();
     file.drain(<[u8]>::to_vec)
 }

@@ -5,12 +5,12 @@ use std::io::Read;
 
 use holdfast_storage::value::Value;
 
-use super::read::{FileError, FileReader, Head, Item, KeyHead};
+use super::read::{FileError, FileReader, ItemHead, KeyHead, RdbItem};
 use crate::error::RdbError;
 use crate::read;
 use crate::skim::{Chain, Tee, skim};
 use crate::types::Type;
-use crate::value::{Limits, read_value};
+use crate::value::{EncodingLimits, read_value};
 
 /// Maximum size in bytes of a key plus value that is copied into a batch. The reader decodes larger ones itself, so
 /// that only one of them is held at a time.
@@ -24,7 +24,7 @@ pub enum Raw {
     /// A key was added to the batch.
     Kept,
     /// Anything else, or a key with a large value.
-    Item(Item),
+    Item(RdbItem),
 }
 
 /// A batch of keys and values, still in their RDB encoding.
@@ -98,7 +98,7 @@ impl RawBatch {
     /// Returns a decoding error with its file offset, or the error from `each`.
     pub fn decode<E: From<FileError>>(
         &self,
-        limits: &Limits,
+        limits: &EncodingLimits,
         mut each: impl FnMut(&[u8], RawValue<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
         let (mut key, mut begin) = (Vec::new(), 0);
@@ -138,7 +138,7 @@ impl RawBatch {
 fn decode<'b>(
     rest: &mut &'b [u8],
     record: &RawRecord,
-    limits: &Limits,
+    limits: &EncodingLimits,
 ) -> Result<Option<Decoded<'b>>, RdbError> {
     if record.head.ty == Type::String
         && let Some(text) = read::short_text(rest)
@@ -163,9 +163,9 @@ impl<R: Read> FileReader<R> {
             return Ok(Raw::End);
         }
         let head = match self.head() {
-            Ok(Head::End) => return self.end().map(|()| Raw::End),
-            Ok(Head::Item(item)) => return Ok(Raw::Item(item)),
-            Ok(Head::Key(head)) => head,
+            Ok(ItemHead::End) => return self.end().map(|()| Raw::End),
+            Ok(ItemHead::Item(item)) => return Ok(Raw::Item(item)),
+            Ok(ItemHead::Key(head)) => head,
             Err(failure) => return Err(failure.at(self.input.offset())),
         };
         let (begin, offset) = (batch.bytes.len(), self.input.offset());
@@ -188,7 +188,7 @@ impl<R: Read> FileReader<R> {
                 };
                 let record = head.record(&mut whole, &self.limits);
                 match record {
-                    Ok(record) => Ok(Raw::Item(Item::Record(record))),
+                    Ok(record) => Ok(Raw::Item(RdbItem::Record(record))),
                     Err(failure) => Err(failure.at(self.input.offset())),
                 }
             }

@@ -6,11 +6,11 @@ use holdfast_storage::value::Value;
 
 use super::op;
 use crate::error::RdbError;
-use crate::input::{Input, StreamInput};
+use crate::input::{RdbInput, StreamInput};
 use crate::payload::{REDIS_VERSIONS, VALKEY_VERSION};
 use crate::read;
 use crate::types::Type;
-use crate::value::{Limits, module_name, read_value};
+use crate::value::{EncodingLimits, module_name, read_value};
 
 /// Why a file could not be read, and where.
 #[derive(Debug, thiserror::Error)]
@@ -64,7 +64,7 @@ fn of_key(key: Option<&[u8]>) -> String {
 
 /// A key with its value.
 #[derive(Debug)]
-pub struct Record {
+pub struct RdbRecord {
     /// Database.
     pub db: u32,
     /// Key.
@@ -81,7 +81,7 @@ pub struct Record {
 
 /// A top-level item of an RDB file.
 #[derive(Debug)]
-pub enum Item {
+pub enum RdbItem {
     /// An auxiliary field: name and value.
     Aux(Vec<u8>, Vec<u8>),
     /// A size hint: the number of keys in this database, and how many of them have an expiry.
@@ -96,7 +96,7 @@ pub enum Item {
     /// A function library.
     Function(Vec<u8>),
     /// A key.
-    Record(Record),
+    Record(RdbRecord),
 }
 
 /// A streaming RDB reader that yields one item at a time.
@@ -105,7 +105,7 @@ pub struct FileReader<R> {
     pub(super) input: StreamInput<R>,
     version: u16,
     db: u32,
-    pub(super) limits: Limits,
+    pub(super) limits: EncodingLimits,
     check: bool,
     pub(super) over: bool,
     /// True if the file has a checksum and it has been verified.
@@ -117,11 +117,11 @@ impl<R: Read> FileReader<R> {
     ///
     /// # Errors
     /// Returns an error if the input is not an RDB or its version is unknown.
-    pub fn new(stream: R, limits: &Limits, check: bool) -> Result<Self, FileError> {
+    pub fn new(stream: R, limits: &EncodingLimits, check: bool) -> Result<Self, FileError> {
         let mut input = StreamInput::new(stream, check);
         let magic: [u8; 9] = read::bytes(&mut input).map_err(|error| match error {
             RdbError::Truncated => FileError::Magic,
-            error => Failure::from(error).at(0),
+            error => ItemFailure::from(error).at(0),
         })?;
         let digits = match magic.strip_prefix(b"REDIS") {
             Some(digits) => digits,
@@ -167,7 +167,7 @@ impl<R: Read> FileReader<R> {
     ///
     /// # Errors
     /// Returns the error with its file offset. The reader must not be used afterwards.
-    pub fn next_item(&mut self) -> Result<Option<Item>, FileError> {
+    pub fn next_item(&mut self) -> Result<Option<RdbItem>, FileError> {
         if self.over {
             return Ok(None);
         }
@@ -193,17 +193,17 @@ impl<R: Read> FileReader<R> {
     }
 
     /// Reads up to the next key, or a whole item of another kind.
-    pub(super) fn head(&mut self) -> Result<Head, Failure> {
+    pub(super) fn head(&mut self) -> Result<ItemHead, ItemFailure> {
         let input = &mut self.input;
         let (mut expire_at_ms, mut idle_s, mut freq) = (None, None, None);
         loop {
             match read::byte(input)? {
-                op::END => return Ok(Head::End),
+                op::END => return Ok(ItemHead::End),
                 op::SELECT_DB => {
                     self.db = u32::try_from(read::len(input)?).map_err(|_| RdbError::Length)?;
                 }
                 op::RESIZE_DB => {
-                    return Ok(Head::Item(Item::Resize {
+                    return Ok(ItemHead::Item(RdbItem::Resize {
                         db: self.db,
                         keys: read::len(input)?,
                         expiring: read::len(input)?,
@@ -216,22 +216,24 @@ impl<R: Read> FileReader<R> {
                 }
                 op::AUX => {
                     let (name, value) = (read::string(input)?, read::string(input)?);
-                    return Ok(Head::Item(Item::Aux(name, value)));
+                    return Ok(ItemHead::Item(RdbItem::Aux(name, value)));
                 }
-                op::FUNCTION => return Ok(Head::Item(Item::Function(read::string(input)?))),
+                op::FUNCTION => return Ok(ItemHead::Item(RdbItem::Function(read::string(input)?))),
                 op::FUNCTION_EARLY => {
-                    return Err(Failure::Foreign(
+                    return Err(ItemFailure::Foreign(
                         "functions in the form of a release candidate of Redis 7.0".into(),
                     ));
                 }
                 op::MODULE_AUX => {
                     let name = module_name(read::len(input)?);
-                    return Err(Failure::Foreign(format!(
+                    return Err(ItemFailure::Foreign(format!(
                         "data of the module type '{name}', and there are no modules"
                     )));
                 }
                 op::SLOT_IMPORT => {
-                    return Err(Failure::Foreign("an unfinished import of slots of Valkey".into()));
+                    return Err(ItemFailure::Foreign(
+                        "an unfinished import of slots of Valkey".into(),
+                    ));
                 }
                 op::EXPIRE_MS => expire_at_ms = Some(read::millis(input)?),
                 op::EXPIRE_S => {
@@ -241,7 +243,7 @@ impl<R: Read> FileReader<R> {
                 op::IDLE => idle_s = Some(read::len(input)?),
                 op::FREQ => freq = Some(read::byte(input)?),
                 code => {
-                    return Ok(Head::Key(KeyHead {
+                    return Ok(ItemHead::Key(KeyHead {
                         db: self.db,
                         ty: Type::new(code, self.version)?,
                         expire_at_ms: expire_at_ms.filter(|at| *at >= 0),
@@ -253,11 +255,11 @@ impl<R: Read> FileReader<R> {
         }
     }
 
-    fn item(&mut self) -> Result<Option<Item>, Failure> {
+    fn item(&mut self) -> Result<Option<RdbItem>, ItemFailure> {
         match self.head()? {
-            Head::End => Ok(None),
-            Head::Item(item) => Ok(Some(item)),
-            Head::Key(head) => Ok(Some(Item::Record(head.record(&mut self.input, &self.limits)?))),
+            ItemHead::End => Ok(None),
+            ItemHead::Item(item) => Ok(Some(item)),
+            ItemHead::Key(head) => Ok(Some(RdbItem::Record(head.record(&mut self.input, &self.limits)?))),
         }
     }
 
@@ -273,7 +275,7 @@ impl<R: Read> FileReader<R> {
         let got = self.input.checksum();
         let mut bytes = [0; 8];
         let filled = self.input.fill(&mut bytes);
-        filled.map_err(|error| Failure::from(error).at(self.input.offset()))?;
+        filled.map_err(|error| ItemFailure::from(error).at(self.input.offset()))?;
         let expected = u64::from_le_bytes(bytes);
         match got {
             Some(got) if self.check && expected != 0 && expected != got => {
@@ -288,9 +290,9 @@ impl<R: Read> FileReader<R> {
 }
 
 /// The result of one read step.
-pub(super) enum Head {
+pub(super) enum ItemHead {
     End,
-    Item(Item),
+    Item(RdbItem),
     /// Key and value follow.
     Key(KeyHead),
 }
@@ -307,14 +309,18 @@ pub(super) struct KeyHead {
 
 impl KeyHead {
     /// Reads key and value.
-    pub(super) fn record(&self, input: &mut impl Input, limits: &Limits) -> Result<Record, Failure> {
+    pub(super) fn record(
+        &self,
+        input: &mut impl RdbInput,
+        limits: &EncodingLimits,
+    ) -> Result<RdbRecord, ItemFailure> {
         let key = read::string(input)?;
         let value = match read_value(input, self.ty, limits) {
             Ok(value) => Some(value),
             Err(RdbError::Empty) => None,
-            Err(error) => return Err(Failure::Damaged(Some(key), error)),
+            Err(error) => return Err(ItemFailure::Damaged(Some(key), error)),
         };
-        Ok(Record {
+        Ok(RdbRecord {
             db: self.db,
             key,
             expire_at_ms: self.expire_at_ms,
@@ -325,13 +331,13 @@ impl KeyHead {
     }
 }
 
-pub(super) enum Failure {
+pub(super) enum ItemFailure {
     /// Corrupt data, with the affected key if there is one.
     Damaged(Option<Vec<u8>>, RdbError),
     Foreign(String),
 }
 
-impl Failure {
+impl ItemFailure {
     pub(super) fn at(self, offset: u64) -> FileError {
         match self {
             Self::Damaged(key, error) => FileError::Damaged { offset, key, error },
@@ -340,7 +346,7 @@ impl Failure {
     }
 }
 
-impl From<RdbError> for Failure {
+impl From<RdbError> for ItemFailure {
     fn from(error: RdbError) -> Self {
         Self::Damaged(None, error)
     }

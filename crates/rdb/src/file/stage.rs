@@ -3,13 +3,13 @@
 //!
 //! Must not know: the file.
 
-use holdfast_storage::snapshot::Meta;
+use holdfast_storage::snapshot::KeyMeta;
 use holdfast_storage::types::list::NodeRef;
 use holdfast_storage::value::ValueRef;
 
 /// Staged keys whose value is written as a single string or number.
 #[derive(Debug, Default)]
-pub(super) struct Stage {
+pub(super) struct StagedKeys {
     bytes: Vec<u8>,
     keys: Vec<Staged>,
 }
@@ -38,7 +38,7 @@ enum Form {
 
 /// The value to write after the key.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Body<'s> {
+pub(super) enum StagedValue<'s> {
     Int(i64),
     Text(&'s [u8]),
     Intset(&'s [u8]),
@@ -47,9 +47,9 @@ pub(super) enum Body<'s> {
     Node(&'s [u8]),
 }
 
-impl Stage {
+impl StagedKeys {
     /// Copies a key and its value. Returns `false` and copies nothing if this kind of value cannot be staged.
-    pub(super) fn add(&mut self, meta: &Meta<'_>, value: ValueRef<'_>) -> bool {
+    pub(super) fn add(&mut self, meta: &KeyMeta<'_>, value: ValueRef<'_>) -> bool {
         let begin = self.bytes.len();
         self.bytes.extend_from_slice(meta.key);
         let Some(form) = self.copy(value) else {
@@ -97,7 +97,7 @@ impl Stage {
     }
 
     /// Calls `each` for every staged key, in order.
-    pub(super) fn each(&self, mut each: impl FnMut(&Meta<'_>, Body<'_>)) {
+    pub(super) fn each(&self, mut each: impl FnMut(&KeyMeta<'_>, StagedValue<'_>)) {
         let mut rest = &self.bytes[..];
         for staged in &self.keys {
             let (key, behind) = rest.split_at(staged.key_len);
@@ -108,14 +108,14 @@ impl Stage {
                 text
             };
             let body = match staged.form {
-                Form::Int(int) => Body::Int(int),
-                Form::Text(len) => Body::Text(text(len)),
-                Form::Intset(len) => Body::Intset(text(len)),
-                Form::HashListpack(len) => Body::HashListpack(text(len)),
-                Form::ZsetListpack(len) => Body::ZsetListpack(text(len)),
-                Form::Node(len) => Body::Node(text(len)),
+                Form::Int(int) => StagedValue::Int(int),
+                Form::Text(len) => StagedValue::Text(text(len)),
+                Form::Intset(len) => StagedValue::Intset(text(len)),
+                Form::HashListpack(len) => StagedValue::HashListpack(text(len)),
+                Form::ZsetListpack(len) => StagedValue::ZsetListpack(text(len)),
+                Form::Node(len) => StagedValue::Node(text(len)),
             };
-            let meta = Meta {
+            let meta = KeyMeta {
                 db: staged.db,
                 key,
                 expire_at_ms: staged.expire_at_ms,

@@ -1,10 +1,10 @@
-use holdfast_storage::snapshot::{Element, Meta, Sink};
+use holdfast_storage::snapshot::{Element, KeyMeta, SnapshotSink};
 use holdfast_storage::value::{HeapStr, Kind, Value, ValueRef};
 use proptest::prelude::*;
 
 use super::*;
 use crate::types::Dialect;
-use crate::value::Limits;
+use crate::value::EncodingLimits;
 
 const CLOCKS: Clocks = Clocks {
     now_ms: 10_000_000,
@@ -13,8 +13,8 @@ const CLOCKS: Clocks = Clocks {
     lru: false,
 };
 
-fn meta(db: u32, key: &[u8], expire_at_ms: Option<i64>) -> Meta<'_> {
-    Meta {
+fn meta(db: u32, key: &[u8], expire_at_ms: Option<i64>) -> KeyMeta<'_> {
+    KeyMeta {
         db,
         key,
         expire_at_ms,
@@ -49,12 +49,12 @@ fn sample(timed: Option<Dialect>, clocks: Clocks) -> Vec<u8> {
     whole(w)
 }
 
-fn shown(item: &Item) -> String {
+fn shown(item: &RdbItem) -> String {
     match item {
-        Item::Aux(name, value) => format!("aux {} {}", name.escape_ascii(), value.escape_ascii()),
-        Item::Resize { db, keys, expiring } => format!("resize {db} {keys} {expiring}"),
-        Item::Function(code) => format!("function {}", code.escape_ascii()),
-        Item::Record(r) => {
+        RdbItem::Aux(name, value) => format!("aux {} {}", name.escape_ascii(), value.escape_ascii()),
+        RdbItem::Resize { db, keys, expiring } => format!("resize {db} {keys} {expiring}"),
+        RdbItem::Function(code) => format!("function {}", code.escape_ascii()),
+        RdbItem::Record(r) => {
             let value = match &r.value {
                 None => "empty".to_owned(),
                 Some(value @ Value::Int(i)) => format!("{} {i}", value.as_ref().kind().name()),
@@ -78,7 +78,7 @@ fn shown(item: &Item) -> String {
 
 /// Reads all items and formats them as text.
 fn read(bytes: &[u8]) -> Result<Vec<String>, String> {
-    let mut reader = FileReader::new(bytes, &Limits::default(), true).map_err(|e| e.to_string())?;
+    let mut reader = FileReader::new(bytes, &EncodingLimits::default(), true).map_err(|e| e.to_string())?;
     let mut seen = vec![reader.version().to_string()];
     while let Some(item) = reader.next_item().map_err(|e| e.to_string())? {
         seen.push(shown(&item));
@@ -201,7 +201,7 @@ fn pieces_give_the_same_file_as_the_whole() {
 
 /// Reads all items using raw batches and formats them as text. Batched keys come after the other items.
 fn read_raw(bytes: &[u8]) -> Result<Vec<String>, String> {
-    let mut reader = FileReader::new(bytes, &Limits::default(), true).map_err(|e| e.to_string())?;
+    let mut reader = FileReader::new(bytes, &EncodingLimits::default(), true).map_err(|e| e.to_string())?;
     let (mut seen, mut batch) = (vec![reader.version().to_string()], RawBatch::default());
     let read = loop {
         match reader.next_raw(&mut batch) {
@@ -212,12 +212,12 @@ fn read_raw(bytes: &[u8]) -> Result<Vec<String>, String> {
         }
     };
     batch
-        .decode(&Limits::default(), |key, raw| {
+        .decode(&EncodingLimits::default(), |key, raw| {
             let value = raw.value.map(|value| match value {
                 Decoded::Text(text) => Value::Str(text.into()),
                 Decoded::Value(value) => value,
             });
-            seen.push(shown(&Item::Record(Record {
+            seen.push(shown(&RdbItem::Record(RdbRecord {
                 db: raw.db,
                 key: key.to_vec(),
                 expire_at_ms: raw.expire_at_ms,
@@ -275,7 +275,7 @@ fn batches_of_raw_bytes_hold_the_same() {
 #[test]
 fn what_follows_the_file_is_not_lost() {
     let bytes = [&sample(None, CLOCKS)[..], b"and more"].concat();
-    let mut reader = FileReader::new(&bytes[..], &Limits::default(), true).unwrap();
+    let mut reader = FileReader::new(&bytes[..], &EncodingLimits::default(), true).unwrap();
     let mut batch = RawBatch::default();
     while !matches!(reader.next_raw(&mut batch), Ok(Raw::End)) {}
     assert_eq!(reader.into_rest(), (b"and more".to_vec(), &b""[..]));

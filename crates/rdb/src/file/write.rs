@@ -2,17 +2,17 @@
 //! I/O.
 
 use holdfast_storage::access;
-use holdfast_storage::snapshot::{Element, Meta, Sink};
+use holdfast_storage::snapshot::{Element, KeyMeta, SnapshotSink};
 use holdfast_storage::value::{Kind, ValueRef};
 
 use super::op;
-use super::stage::{Body, Stage};
+use super::stage::{StagedKeys, StagedValue};
 use crate::crc64::Crc64;
 use crate::hash::NEVER;
 use crate::list;
 use crate::types::{Dialect, Type};
 use crate::value::{type_of, write_value};
-use crate::write::Writer;
+use crate::write::RdbWriter;
 
 /// Settings for interpreting and writing a key's access clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,7 +33,7 @@ const BASELINE_VERSION: u16 = 10;
 /// An RDB writer that buffers its output in memory.
 #[derive(Debug)]
 pub struct FileWriter {
-    w: Writer<Vec<u8>>,
+    w: RdbWriter<Vec<u8>>,
     crc: Option<Crc64>,
     clocks: Clocks,
     /// Set if any hash has expiring fields: the dialect whose RDB version is used to store them.
@@ -42,7 +42,7 @@ pub struct FileWriter {
     taken: usize,
     keys: u64,
     /// Keys copied but not yet encoded. Empty while a collection is written element by element.
-    stage: Stage,
+    stage: StagedKeys,
 }
 
 impl FileWriter {
@@ -55,14 +55,14 @@ impl FileWriter {
             Some(Dialect::Valkey) => format!("VALKEY{:03}", Dialect::Valkey.timed_version()),
         };
         Self {
-            w: Writer::new(magic.into_bytes(), compress),
+            w: RdbWriter::new(magic.into_bytes(), compress),
             crc: checked.then(Crc64::new),
             clocks,
             timed,
             db: None,
             taken: 0,
             keys: 0,
-            stage: Stage::default(),
+            stage: StagedKeys::default(),
         }
     }
 
@@ -145,18 +145,18 @@ impl FileWriter {
         let mut stage = std::mem::take(&mut self.stage);
         stage.each(|meta, body| {
             let (ty, text) = match body {
-                Body::Int(int) => {
+                StagedValue::Int(int) => {
                     self.key(meta, Type::String);
                     return self.put(|w| w.int(int));
                 }
-                Body::Node(pack) => {
+                StagedValue::Node(pack) => {
                     self.key(meta, Type::ListQuicklist2);
                     return self.put(|w| list::write_packed(w, pack));
                 }
-                Body::Text(text) => (Type::String, text),
-                Body::Intset(text) => (Type::SetIntset, text),
-                Body::HashListpack(text) => (Type::HashListpack, text),
-                Body::ZsetListpack(text) => (Type::ZsetListpack, text),
+                StagedValue::Text(text) => (Type::String, text),
+                StagedValue::Intset(text) => (Type::SetIntset, text),
+                StagedValue::HashListpack(text) => (Type::HashListpack, text),
+                StagedValue::ZsetListpack(text) => (Type::ZsetListpack, text),
             };
             self.key(meta, ty);
             self.put(|w| w.string(text));
@@ -165,7 +165,7 @@ impl FileWriter {
         self.stage = stage;
     }
 
-    fn put(&mut self, write: impl FnOnce(&mut Writer<Vec<u8>>) -> std::io::Result<()>) {
+    fn put(&mut self, write: impl FnOnce(&mut RdbWriter<Vec<u8>>) -> std::io::Result<()>) {
         write(&mut self.w).expect("memory takes what is written to it");
     }
 
@@ -178,7 +178,7 @@ impl FileWriter {
         }
     }
 
-    fn key(&mut self, meta: &Meta<'_>, ty: Type) {
+    fn key(&mut self, meta: &KeyMeta<'_>, ty: Type) {
         self.select(meta.db);
         let clocks = self.clocks;
         self.put(|w| {
@@ -199,8 +199,8 @@ impl FileWriter {
     }
 }
 
-impl Sink for FileWriter {
-    fn value(&mut self, meta: &Meta<'_>, value: ValueRef<'_>) {
+impl SnapshotSink for FileWriter {
+    fn value(&mut self, meta: &KeyMeta<'_>, value: ValueRef<'_>) {
         self.keys += 1;
         if self.stage.add(meta, value) {
             return;
@@ -210,7 +210,7 @@ impl Sink for FileWriter {
         self.put(|w| write_value(w, value, dialect));
     }
 
-    fn begin(&mut self, meta: &Meta<'_>, kind: Kind, len: usize) {
+    fn begin(&mut self, meta: &KeyMeta<'_>, kind: Kind, len: usize) {
         self.settle();
         self.keys += 1;
         let ty = match kind {

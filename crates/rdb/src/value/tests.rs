@@ -1,6 +1,6 @@
 use holdfast_storage::encoding::entry::Entry;
 use holdfast_storage::types::hash::Hash;
-use holdfast_storage::types::list::{End, List};
+use holdfast_storage::types::list::{List, ListEnd};
 use holdfast_storage::types::set::Set;
 use holdfast_storage::types::zset::Zset;
 use holdfast_storage::value::Kind;
@@ -42,7 +42,7 @@ fn entry(value: Value) -> Entry {
 }
 
 fn restored(payload: &[u8]) -> Result<Entry, String> {
-    payload::restore(payload, false, &Limits::default())
+    payload::restore(payload, false, &EncodingLimits::default())
         .map(entry)
         .map_err(|e| match e {
             PayloadError::Footer => e.to_string(),
@@ -52,7 +52,7 @@ fn restored(payload: &[u8]) -> Result<Entry, String> {
 
 /// Checks that skimming and decoding a value consume the same bytes, and that the copy can be decoded.
 fn check_skim(body: &[u8], version: u16) {
-    let (Some((&code, value)), limits) = (body.split_first(), Limits::default()) else {
+    let (Some((&code, value)), limits) = (body.split_first(), EncodingLimits::default()) else {
         return;
     };
     let Ok(ty) = Type::new(code, version) else {
@@ -102,8 +102,8 @@ fn round_trip(value: Value) {
     }
 }
 
-fn limits() -> Limits {
-    Limits::default()
+fn limits() -> EncodingLimits {
+    EncodingLimits::default()
 }
 
 #[test]
@@ -129,8 +129,8 @@ fn every_encoding_is_written_and_read() {
         let (mut list, mut set) = (List::new(), Set::new());
         let (mut hash, mut zset) = (Hash::new(), Zset::new());
         for i in 0..count {
-            list.push(End::Back, &element(i), &limits.list);
-            list.push(End::Front, i.to_string().as_bytes(), &limits.list);
+            list.push(ListEnd::Back, &element(i), &limits.list);
+            list.push(ListEnd::Front, i.to_string().as_bytes(), &limits.list);
             set.insert(&element(i), &limits.set);
             hash.set(&element(i), &element(count - i), &limits.hash);
             zset.insert(&element(i), -1.5 * i as f64, &limits.zset);
@@ -176,7 +176,7 @@ fn redis_reads_what_is_written() {
 fn older_forms_are_read() {
     let ziplist = |elements: &[&[u8]]| {
         let bytes = crate::ziplist::tests::ziplist(elements);
-        let mut w = Writer::new(Vec::new(), false);
+        let mut w = RdbWriter::new(Vec::new(), false);
         w.string(&bytes).unwrap();
         w.into_inner()
     };
@@ -240,7 +240,7 @@ fn an_empty_element_is_never_a_node_of_its_own() {
     };
     for max_listpack_size in -5..=2 {
         let mut list = List::new();
-        list.push(End::Back, b"", &ListLimits { max_listpack_size });
+        list.push(ListEnd::Back, b"", &ListLimits { max_listpack_size });
         assert_eq!(written(Value::List(list)), packed);
     }
     let plain = read_value(&mut &b"\x01\x01\0"[..], Type::ListQuicklist2, &limits()).unwrap();
@@ -283,8 +283,8 @@ fn fields_keep_the_times_at_which_they_expire() {
     assert!(restored(&valkey).is_ok());
 
     let (soon, late) = (1_000_000_i64, 1_000_000_000_000_i64);
-    let mut early = Writer::new(vec![22, 3], false);
-    let mut valkey = Writer::new(vec![22, 3], false);
+    let mut early = RdbWriter::new(vec![22, 3], false);
+    let mut valkey = RdbWriter::new(vec![22, 3], false);
     let mut pack = Listpack::new();
     for (field, at_ms) in [("never", 0), ("soon", soon), ("late", late)] {
         early.len(at_ms as u64).unwrap();

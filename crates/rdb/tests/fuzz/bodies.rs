@@ -1,8 +1,8 @@
 //! Bodies of the fuzz targets, also used for the short fuzz runs in CI.
 
-use holdfast_rdb::file::{Decoded, FileError, FileReader, Item, Raw, RawBatch};
+use holdfast_rdb::file::{Decoded, FileError, FileReader, Raw, RawBatch, RdbItem};
 use holdfast_rdb::input::StreamInput;
-use holdfast_rdb::{Dialect, Limits, Type, payload, read_value};
+use holdfast_rdb::{Dialect, EncodingLimits, Type, payload, read_value};
 use holdfast_storage::digest::{DigestType, ValueDigest};
 use holdfast_storage::encoding::entry::Entry;
 use holdfast_storage::value::{Value, ValueRef};
@@ -16,7 +16,7 @@ pub fn values(data: &[u8]) {
     let version = if choice % 2 == 0 { 10 } else { 80 };
     let mut sealed = body.to_vec();
     payload::seal(&mut sealed, version);
-    let limits = Limits::default();
+    let limits = EncodingLimits::default();
     let value = payload::restore(&sealed, false, &limits);
     let streamed = body.split_first().and_then(|(code, rest)| {
         let ty = Type::new(*code, version).ok()?;
@@ -57,10 +57,10 @@ pub fn file(data: &[u8]) {
 
 /// Returns the keys of a file, formatted as text.
 pub fn read_items(file: &[u8], check: bool) -> Result<Vec<String>, FileError> {
-    let mut reader = FileReader::new(file, &Limits::default(), check)?;
+    let mut reader = FileReader::new(file, &EncodingLimits::default(), check)?;
     let mut keys = Vec::new();
     while let Some(item) = reader.next_item()? {
-        if let Item::Record(record) = item {
+        if let RdbItem::Record(record) = item {
             let value = record.value.map(|value| shown(&record.key, value));
             keys.push(format!("{} {:?} {value:?}", record.db, record.expire_at_ms));
         }
@@ -69,13 +69,13 @@ pub fn read_items(file: &[u8], check: bool) -> Result<Vec<String>, FileError> {
 }
 
 fn read_raw(file: &[u8], check: bool) -> Result<Vec<String>, FileError> {
-    let mut reader = FileReader::new(file, &Limits::default(), check)?;
+    let mut reader = FileReader::new(file, &EncodingLimits::default(), check)?;
     let (mut keys, mut batch) = (Vec::new(), RawBatch::default());
     let read = loop {
         match reader.next_raw(&mut batch) {
             Ok(Raw::End) => break Ok(()),
             Ok(Raw::Kept) => {}
-            Ok(Raw::Item(Item::Record(record))) => {
+            Ok(Raw::Item(RdbItem::Record(record))) => {
                 let value = record.value.map(|value| shown(&record.key, value));
                 keys.push(format!("{} {:?} {value:?}", record.db, record.expire_at_ms));
             }
@@ -83,7 +83,7 @@ fn read_raw(file: &[u8], check: bool) -> Result<Vec<String>, FileError> {
             Err(error) => break Err(error),
         }
     };
-    batch.decode(&Limits::default(), |key, raw| {
+    batch.decode(&EncodingLimits::default(), |key, raw| {
         let value = raw.value.map(|value| match value {
             Decoded::Text(text) => shown(key, Value::RawStr(text.into())),
             Decoded::Value(value) => shown(key, value),

@@ -8,8 +8,8 @@ mod bodies;
 use std::path::Path;
 
 use holdfast_rdb::file::{Clocks, FileWriter};
-use holdfast_rdb::{Limits, payload};
-use holdfast_storage::snapshot::{Meta, Sink};
+use holdfast_rdb::{EncodingLimits, payload};
+use holdfast_storage::snapshot::{KeyMeta, SnapshotSink};
 use tikv_jemalloc_ctl::thread;
 
 use holdfast_rdb::Dialect;
@@ -18,7 +18,7 @@ use holdfast_storage::encoding::entry::Entry;
 use holdfast_storage::types::hash::{Hash, HashLimits};
 use holdfast_storage::types::list::{List, ListLimits};
 use holdfast_storage::types::set::{Set, SetLimits};
-use holdfast_storage::types::stream::{Group, Stream, StreamId, StreamLimits};
+use holdfast_storage::types::stream::{ConsumerGroup, Stream, StreamId, StreamLimits};
 use holdfast_storage::types::zset::{Zset, ZsetLimits};
 use holdfast_storage::value::Value;
 use rand::{Rng, SeedableRng, rngs::SmallRng};
@@ -118,7 +118,7 @@ fn stream(count: u64) -> Stream {
             .expect("ids ascend");
     }
     stream.remove(StreamId::new(2, 5));
-    let mut group = Group::new(StreamId::new(count, 5), Some(count));
+    let mut group = ConsumerGroup::new(StreamId::new(count, 5), Some(count));
     let one = group.create_consumer(b"one", 1000).expect("new");
     group.assign(StreamId::new(1, 5), one, 1000, 1);
     group.create_consumer(b"two", 2000).expect("new");
@@ -166,12 +166,12 @@ fn file_seeds(bodies: &[Vec<u8>]) -> Vec<Vec<u8>> {
         for (number, body) in bodies.iter().enumerate() {
             let mut sealed = body[..body.len() - 1].to_vec();
             payload::seal(&mut sealed, 10);
-            let Ok(value) = payload::restore(&sealed, false, &Limits::default()) else {
+            let Ok(value) = payload::restore(&sealed, false, &EncodingLimits::default()) else {
                 continue;
             };
             let entry = Entry::new(b"k", value, None);
             let key = format!("key-{number}");
-            let meta = Meta {
+            let meta = KeyMeta {
                 db: u32::from(number > 5),
                 key: key.as_bytes(),
                 expire_at_ms: (number % 3 == 0).then_some(2_000_000),
@@ -227,7 +227,7 @@ fn mutated_values_are_read_or_refused() {
         let version = [10, 80][round % 2];
         payload::seal(&mut data, version);
         measured(&data, || {
-            let _read_or_refused = payload::restore(&data, false, &Limits::default());
+            let _read_or_refused = payload::restore(&data, false, &EncodingLimits::default());
         });
     }
 }
@@ -268,7 +268,7 @@ fn lengths_that_lie_are_not_believed() {
                 let mut sealed = body.clone();
                 payload::seal(&mut sealed, 12);
                 measured(&sealed, || {
-                    let _read_or_refused = payload::restore(&sealed, false, &Limits::default());
+                    let _read_or_refused = payload::restore(&sealed, false, &EncodingLimits::default());
                 });
                 let file = [b"REDIS0012", &body[..1], b"\x01k", &body[1..]].concat();
                 measured(&file, || {

@@ -10,7 +10,7 @@ use holdfast_log::Introduction;
 
 /// A replica's synchronization stage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Stage {
+pub enum ReplicaStage {
     /// Waiting for a snapshot.
     Waiting,
     /// Receiving a snapshot.
@@ -21,14 +21,14 @@ pub enum Stage {
     Sent,
 }
 
-const STAGES: [(Stage, &str); 4] = [
-    (Stage::Waiting, "wait_bgsave"),
-    (Stage::Sending, "send_bulk"),
-    (Stage::Online, "online"),
-    (Stage::Sent, "rdb_transmitted"),
+const STAGES: [(ReplicaStage, &str); 4] = [
+    (ReplicaStage::Waiting, "wait_bgsave"),
+    (ReplicaStage::Sending, "send_bulk"),
+    (ReplicaStage::Online, "online"),
+    (ReplicaStage::Sent, "rdb_transmitted"),
 ];
 
-impl Stage {
+impl ReplicaStage {
     /// Returns the name shown in INFO.
     pub fn name(self) -> &'static str {
         STAGES[self as usize].1
@@ -37,7 +37,7 @@ impl Stage {
 
 /// A replica attached to this server.
 #[derive(Debug)]
-pub struct Attached {
+pub struct AttachedReplica {
     /// Its connection.
     pub client: Arc<Client>,
     /// The details that the replica sent in its handshake.
@@ -68,7 +68,7 @@ pub struct Attached {
     is_catching_up: AtomicBool,
 }
 
-impl Attached {
+impl AttachedReplica {
     /// Creates the state for a replica that has just requested a sync.
     pub fn new(client: Arc<Client>, who: Introduction, is_old: bool, steady_ms: i64) -> Self {
         let peer = client.addr.rsplit_once(':').map_or("", |(host, _)| host);
@@ -79,7 +79,7 @@ impl Attached {
             who,
             is_old,
             peer,
-            stage: AtomicU8::new(Stage::Waiting as u8),
+            stage: AtomicU8::new(ReplicaStage::Waiting as u8),
             acked: AtomicU64::new(0),
             synced: AtomicU64::new(0),
             has_acked: AtomicBool::new(false),
@@ -110,11 +110,11 @@ impl Attached {
     }
 
     /// Returns the replica's synchronization stage.
-    pub fn stage(&self) -> Stage {
+    pub fn stage(&self) -> ReplicaStage {
         STAGES[usize::from(self.stage.load(Ordering::Acquire)) % STAGES.len()].0
     }
 
-    pub(super) fn set_stage(&self, stage: Stage) {
+    pub(super) fn set_stage(&self, stage: ReplicaStage) {
         self.stage.store(stage as u8, Ordering::Release);
     }
 
@@ -195,7 +195,7 @@ impl Attached {
 
     /// True if it counts for `min-replicas-to-write`.
     pub fn is_good(&self, steady_ms: i64, max_lag_s: i64) -> bool {
-        self.stage() == Stage::Online
+        self.stage() == ReplicaStage::Online
             && !self.client.is_killed()
             && self.silent_ms(steady_ms) / 1000 <= max_lag_s
     }
@@ -208,7 +208,7 @@ mod tests {
     #[test]
     fn signs_of_life_excuse_only_who_has_its_snapshot() {
         let client = Client::new(1, "127.0.0.1:2".into(), "127.0.0.1:1".into(), -1, 0, false);
-        let replica = Attached::new(Arc::new(client), Introduction::default(), false, 0);
+        let replica = AttachedReplica::new(Arc::new(client), Introduction::default(), false, 0);
         replica.note_took(1_000);
         replica.note_heard(9_000);
         assert_eq!(replica.stuck_ms(10_000), 9_000);

@@ -10,16 +10,16 @@ use holdfast_config::Param;
 use holdfast_engine::memory;
 use holdfast_engine::stats::Counters;
 use holdfast_engine::throttle::Cause;
-use holdfast_log::{Door, Look};
+use holdfast_log::{FullSyncThrottle, ThrottleSample};
 
-use super::{Attached, Stage, sync};
+use super::{AttachedReplica, ReplicaStage, sync};
 use crate::Replication;
 
 const PING: &[u8] = b"*1\r\n$4\r\nPING\r\n";
 
 /// The times at which the periodic tasks last ran.
 #[derive(Debug, Default)]
-pub struct Clock {
+pub struct CronTimes {
     second_ms: i64,
     ping_ms: i64,
 }
@@ -55,12 +55,12 @@ fn limit_lag(replication: &Replication, steady_ms: i64) {
     let primary = &replication.primary;
     for replica in primary.replicas() {
         let lag = match replica.stage() {
-            Stage::Online => replication
+            ReplicaStage::Online => replication
                 .engine
                 .log
                 .end_offset()
                 .saturating_sub(replica.place()),
-            Stage::Waiting | Stage::Sending | Stage::Sent => 0,
+            ReplicaStage::Waiting | ReplicaStage::Sending | ReplicaStage::Sent => 0,
         };
         let client = &replica.client;
         client.output.store(lag as usize, Ordering::Relaxed);
@@ -76,7 +76,7 @@ fn limit_lag(replication: &Replication, steady_ms: i64) {
 }
 
 /// Disconnects a replica for lagging by `lag` bytes.
-fn end_lagging(replication: &Replication, replica: &Attached, lag: u64, steady_ms: i64) {
+fn end_lagging(replication: &Replication, replica: &AttachedReplica, lag: u64, steady_ms: i64) {
     let primary = &replication.primary;
     tracing::warn!(
         "Client {} scheduled to be closed ASAP for overcoming of output buffer limits: replica {} is {lag} bytes behind.",
@@ -102,9 +102,13 @@ fn end_silent(replication: &Replication, steady_ms: i64) {
     let primary = &replication.primary;
     for replica in primary.replicas() {
         let what = match replica.stage() {
-            Stage::Online if !replica.is_old && replica.silent_ms(steady_ms) > timeout_ms => "streaming sync",
-            Stage::Sending if replica.stuck_ms(steady_ms) > timeout_ms => "full sync",
-            Stage::Online | Stage::Sending | Stage::Waiting | Stage::Sent => continue,
+            ReplicaStage::Online if !replica.is_old && replica.silent_ms(steady_ms) > timeout_ms => {
+                "streaming sync"
+            }
+            ReplicaStage::Sending if replica.stuck_ms(steady_ms) > timeout_ms => "full sync",
+            ReplicaStage::Online | ReplicaStage::Sending | ReplicaStage::Waiting | ReplicaStage::Sent => {
+                continue;
+            }
         };
         if !replica.client.is_killed() {
             tracing::warn!("Disconnecting timedout replica ({what}): {}", replica.name());
@@ -126,7 +130,7 @@ impl Lagged {
     const MAX_DELAY: Duration = Duration::from_secs(600);
     const MAX_ENTRIES: usize = 128;
 
-    fn note(&mut self, replica: &Attached, steady_ms: i64) {
+    fn note(&mut self, replica: &AttachedReplica, steady_ms: i64) {
         self.note_name(replica.name(), steady_ms);
     }
 
@@ -140,7 +144,7 @@ impl Lagged {
     }
 
     /// Returns the delay before the replica's next full sync, if any.
-    pub fn penalty(&mut self, replica: &Attached, steady_ms: i64) -> Option<Duration> {
+    pub fn penalty(&mut self, replica: &AttachedReplica, steady_ms: i64) -> Option<Duration> {
         self.penalty_of(&replica.name(), steady_ms)
     }
 
@@ -183,7 +187,7 @@ pub fn begin_pacing(replication: &Arc<Replication>) {
 
 fn pace(replication: &Arc<Replication>) {
     let began = Instant::now();
-    let mut door = Door::default();
+    let mut throttle = FullSyncThrottle::default();
     let primary = &replication.primary;
     loop {
         let end = replication.engine.log.end_offset();
@@ -210,14 +214,14 @@ fn pace(replication: &Arc<Replication>) {
             }
             return;
         };
-        let look = Look {
+        let look = ThrottleSample {
             now_ms: began.elapsed().as_millis() as u64,
             held: end.saturating_sub(oldest) + replication.persistence.snapshots.images.bytes().0,
             bound: bound(replication),
             end,
         };
         primary.held.store(look.held, Ordering::Relaxed);
-        let open = door.is_open(look);
+        let open = throttle.is_open(look);
         replication
             .engine
             .throttle
@@ -247,7 +251,7 @@ fn migration_place(replication: &Replication) -> Option<u64> {
 }
 
 /// Disconnects the catching-up replicas that pin the log at `place`, because they are too slow.
-fn drop_furthest(replication: &Replication, replicas: &[Arc<Attached>], place: u64, lag: u64) {
+fn drop_furthest(replication: &Replication, replicas: &[Arc<AttachedReplica>], place: u64, lag: u64) {
     for replica in replicas {
         if replica.is_catching_up() && replica.place() == place && !replica.client.is_killed() {
             end_lagging(replication, replica, lag, replication.engine.steady_ms());
@@ -256,7 +260,7 @@ fn drop_furthest(replication: &Replication, replicas: &[Arc<Attached>], place: u
 }
 
 /// Disconnects catching-up replicas that have stalled while writers are throttled for them.
-fn drop_stopped(replication: &Replication, replicas: &[Arc<Attached>]) {
+fn drop_stopped(replication: &Replication, replicas: &[Arc<AttachedReplica>]) {
     let timeout_ms = STALL_TIMEOUT_MS.min(replication.engine.config.int(Param::ReplTimeout) * 1000);
     let steady_ms = replication.engine.steady_ms();
     for replica in replicas.iter().filter(|r| r.is_catching_up()) {

@@ -18,15 +18,15 @@ use holdfast_config::Param;
 use holdfast_engine::session::{Flow, Session};
 use holdfast_engine::worker::Worker;
 use holdfast_log::LogReader;
-use holdfast_wire::stream::Stream;
+use holdfast_wire::stream::ClientStream;
 use smallvec::SmallVec;
 use tokio::io::ReadBuf;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::{Interval, MissedTickBehavior};
 
-use super::sync::{Payload, Piece, Start};
-use super::{Attached, Attachment, Begin, Stage};
+use super::sync::{Payload, SnapshotChunk, Start};
+use super::{AttachedReplica, Attachment, Begin, ReplicaStage};
 use crate::Replication;
 
 /// Maximum number of log bytes queued for the socket at a time.
@@ -45,7 +45,7 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 type File = Box<dyn Read + Send>;
 
 /// The current phase of the transfer.
-enum Phase {
+enum TransferPhase {
     /// The snapshot has not begun.
     Waiting(oneshot::Receiver<Start>),
     /// The snapshot is being streamed in chunks.
@@ -74,19 +74,19 @@ enum Next {
 }
 
 /// The task that sends the snapshot and the log to one replica.
-pub struct Link<'a> {
+pub struct ReplicaLink<'a> {
     replication: &'a Arc<Replication>,
-    stream: &'a mut Stream,
+    stream: &'a mut ClientStream,
     session: &'a mut Session,
-    replica: Arc<Attached>,
-    phase: Phase,
+    replica: Arc<AttachedReplica>,
+    phase: TransferPhase,
     out: VecDeque<Bytes>,
     /// The keepalive timer, used while the replica waits for its snapshot or snapshot file.
     alive: Interval,
     why: &'static str,
 }
 
-impl std::fmt::Debug for Link<'_> {
+impl std::fmt::Debug for ReplicaLink<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Link")
             .field("replica", &self.replica)
@@ -94,11 +94,11 @@ impl std::fmt::Debug for Link<'_> {
     }
 }
 
-impl<'a> Link<'a> {
+impl<'a> ReplicaLink<'a> {
     /// Takes over a connection that has requested a sync. `unsent` holds the replies to its earlier commands.
     pub fn new(
         replication: &'a Arc<Replication>,
-        stream: &'a mut Stream,
+        stream: &'a mut ClientStream,
         session: &'a mut Session,
         attachment: Attachment,
         unsent: Vec<u8>,
@@ -117,9 +117,9 @@ impl<'a> Link<'a> {
                 };
                 out.push_back(Bytes::from(reply));
                 let sent = reader.place();
-                Phase::Log(reader, sent)
+                TransferPhase::Log(reader, sent)
             }
-            Begin::Snapshot(started) => Phase::Waiting(started),
+            Begin::Snapshot(started) => TransferPhase::Waiting(started),
         };
         if session.engine.config.flag(Param::ReplDisableTcpNodelay)
             && let Err(error) = stream.set_nodelay(false)
@@ -244,54 +244,54 @@ impl<'a> Link<'a> {
 
     /// Looks for more data once everything queued has been sent.
     fn next(&mut self, cx: &mut Context<'_>) -> Next {
-        match std::mem::replace(&mut self.phase, Phase::Over) {
-            Phase::Waiting(mut started) => match Pin::new(&mut started).poll(cx) {
+        match std::mem::replace(&mut self.phase, TransferPhase::Over) {
+            TransferPhase::Waiting(mut started) => match Pin::new(&mut started).poll(cx) {
                 Poll::Ready(Ok(start)) => self.begin(start),
                 Poll::Ready(Err(_)) => Next::End("there is no snapshot for it"),
-                Poll::Pending => self.wait(cx, Phase::Waiting(started)),
+                Poll::Pending => self.wait(cx, TransferPhase::Waiting(started)),
             },
-            Phase::Pieces(mut start) => {
+            TransferPhase::Pieces(mut start) => {
                 let Payload::Stream(pieces) = &mut start.payload else {
                     return Next::End("its snapshot is of another kind");
                 };
                 match pieces.poll_recv(cx) {
-                    Poll::Ready(Some(Piece::Bytes(bytes))) => {
+                    Poll::Ready(Some(SnapshotChunk::Bytes(bytes))) => {
                         self.out.push_back(bytes);
-                        self.phase = Phase::Pieces(start);
+                        self.phase = TransferPhase::Pieces(start);
                         Next::Filled
                     }
-                    Poll::Ready(Some(Piece::End)) => {
+                    Poll::Ready(Some(SnapshotChunk::End)) => {
                         self.out.push_back(Bytes::copy_from_slice(&start.mark));
                         self.snapshot_sent(*start);
                         Next::Filled
                     }
                     Poll::Ready(None) => Next::End("its snapshot was not made to its end"),
                     Poll::Pending => {
-                        self.phase = Phase::Pieces(start);
+                        self.phase = TransferPhase::Pieces(start);
                         self.have_it_wait(cx)
                     }
                 }
             }
-            Phase::Writing(mut start) => {
+            TransferPhase::Writing(mut start) => {
                 let Payload::File(made) = &mut start.payload else {
                     return Next::End("its snapshot is of another kind");
                 };
                 match Pin::new(made).poll(cx) {
                     Poll::Ready(Ok((file, len))) => {
                         self.out.push_back(Bytes::from(format!("${len}\r\n")));
-                        self.phase = Phase::Reading(start, len, read(file, len));
+                        self.phase = TransferPhase::Reading(start, len, read(file, len));
                         Next::Filled
                     }
                     Poll::Ready(Err(_)) => Next::End("its snapshot was not made to its end"),
-                    Poll::Pending => self.wait(cx, Phase::Writing(start)),
+                    Poll::Pending => self.wait(cx, TransferPhase::Writing(start)),
                 }
             }
-            Phase::Reading(start, len, mut part) => match Pin::new(&mut part).poll(cx) {
+            TransferPhase::Reading(start, len, mut part) => match Pin::new(&mut part).poll(cx) {
                 Poll::Ready(Ok(Ok((file, bytes)))) if !bytes.is_empty() => {
                     let left = len.saturating_sub(bytes.len() as u64);
                     self.out.push_back(Bytes::from(bytes));
                     if left > 0 {
-                        self.phase = Phase::Reading(start, left, read(file, left));
+                        self.phase = TransferPhase::Reading(start, left, read(file, left));
                     } else {
                         self.snapshot_sent(*start);
                     }
@@ -299,22 +299,22 @@ impl<'a> Link<'a> {
                 }
                 Poll::Ready(Ok(Ok(_) | Err(_)) | Err(_)) => Next::End("its snapshot could not be read"),
                 Poll::Pending => {
-                    self.phase = Phase::Reading(start, len, part);
+                    self.phase = TransferPhase::Reading(start, len, part);
                     self.have_it_wait(cx)
                 }
             },
-            Phase::Ack(reader) => {
+            TransferPhase::Ack(reader) => {
                 self.replica.note_snapshot();
                 if !self.replica.has_acked() {
-                    self.phase = Phase::Ack(reader);
+                    self.phase = TransferPhase::Ack(reader);
                     return Next::Nothing; // what it says wakes this task
                 }
                 let sent = reader.place();
                 self.go_online();
-                self.phase = Phase::Log(reader, sent);
+                self.phase = TransferPhase::Log(reader, sent);
                 self.next(cx)
             }
-            Phase::Log(mut reader, sent) => {
+            TransferPhase::Log(mut reader, sent) => {
                 self.replica.note_snapshot();
                 reader.advance_to(sent);
                 self.replica.set_place(sent);
@@ -328,22 +328,22 @@ impl<'a> Link<'a> {
                 }
                 if !chunk.pieces.is_empty() {
                     self.out.extend(chunk.pieces);
-                    self.phase = Phase::Log(reader, chunk.end);
+                    self.phase = TransferPhase::Log(reader, chunk.end);
                     return Next::Filled;
                 }
                 let more = reader.register(sent, cx.waker());
-                self.phase = Phase::Log(reader, sent);
+                self.phase = TransferPhase::Log(reader, sent);
                 if more {
                     cx.waker().wake_by_ref();
                 }
                 Next::Nothing
             }
-            Phase::Over => Next::End("it has what it wanted"),
+            TransferPhase::Over => Next::End("it has what it wanted"),
         }
     }
 
     /// Waits, sending the replica periodic keepalives.
-    fn wait(&mut self, cx: &mut Context<'_>, phase: Phase) -> Next {
+    fn wait(&mut self, cx: &mut Context<'_>, phase: TransferPhase) -> Next {
         self.phase = phase;
         if self.alive.poll_tick(cx).is_pending() {
             return Next::Nothing;
@@ -371,9 +371,9 @@ impl<'a> Link<'a> {
             Payload::Stream(_) => {
                 let mark = std::str::from_utf8(&start.mark).unwrap_or_default();
                 self.out.push_back(Bytes::from(format!("$EOF:{mark}\r\n")));
-                Phase::Pieces(Box::new(start))
+                TransferPhase::Pieces(Box::new(start))
             }
-            Payload::File(_) => Phase::Writing(Box::new(start)),
+            Payload::File(_) => TransferPhase::Writing(Box::new(start)),
         };
         if self.out.is_empty() {
             self.next_later()
@@ -390,10 +390,10 @@ impl<'a> Link<'a> {
     fn snapshot_sent(&mut self, start: Start) {
         let name = self.replica.name();
         if self.replica.who.rdb_only {
-            self.replica.set_stage(Stage::Sent);
+            self.replica.set_stage(ReplicaStage::Sent);
             self.replica.set_catching_up(false);
             tracing::info!("RDB transfer completed, rdb only replica ({name}) should be disconnected asap");
-            self.phase = Phase::Over;
+            self.phase = TransferPhase::Over;
             return;
         }
         match start.payload {
@@ -401,19 +401,19 @@ impl<'a> Link<'a> {
                 tracing::info!(
                     "Streamed replica with replica {name} (socket). Waiting for REPLCONF ACK from replica to enable streaming"
                 );
-                self.phase = Phase::Ack(start.reader);
+                self.phase = TransferPhase::Ack(start.reader);
             }
             Payload::File(_) => {
                 let sent = start.reader.place();
                 self.go_online();
-                self.phase = Phase::Log(start.reader, sent);
+                self.phase = TransferPhase::Log(start.reader, sent);
             }
         }
     }
 
     fn go_online(&self) {
         let replication = &self.replication;
-        self.replica.set_stage(Stage::Online);
+        self.replica.set_stage(ReplicaStage::Online);
         self.replica.note_heard(replication.engine.steady_ms());
         replication.primary.refresh_good(replication);
         tracing::info!("Synchronization with replica {} succeeded", self.replica.name());
@@ -442,7 +442,7 @@ fn read(mut file: File, left: u64) -> JoinHandle<io::Result<(File, Vec<u8>)>> {
     })
 }
 
-impl Future for Link<'_> {
+impl Future for ReplicaLink<'_> {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
@@ -477,7 +477,7 @@ impl Future for Link<'_> {
     }
 }
 
-impl Drop for Link<'_> {
+impl Drop for ReplicaLink<'_> {
     fn drop(&mut self) {
         if !self.why.is_empty() {
             tracing::info!(

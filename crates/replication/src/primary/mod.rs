@@ -20,19 +20,19 @@ use holdfast_engine::UNREAD_LOG_BYTES;
 use holdfast_engine::acks::Acked;
 use holdfast_engine::client::flag;
 use holdfast_engine::session::Session;
-use holdfast_log::{Ask, LogReader, Said, Why, first_wanted};
+use holdfast_log::{LogReader, PsyncRequest, Said, Why, first_wanted};
 use parking_lot::{Mutex, RwLock};
 
 use crate::Replication;
 
-pub use attached::{Attached, Stage};
+pub use attached::{AttachedReplica, ReplicaStage};
 
 /// `REPLCONF GETACK *`, which asks the replicas to report their offsets.
 pub(super) const GETACK: &[u8] = b"*3\r\n$8\r\nREPLCONF\r\n$6\r\nGETACK\r\n$1\r\n*\r\n";
 
 /// Replication counters since startup or the last CONFIG RESETSTAT.
 #[derive(Debug, Default)]
-pub struct Counts {
+pub struct SyncCounts {
     /// Number of full syncs requested.
     pub full: AtomicU64,
     /// Number of accepted partial resyncs.
@@ -52,11 +52,11 @@ pub struct Counts {
 /// The primary-side replication state.
 #[derive(Debug, Default)]
 pub struct Primary {
-    replicas: RwLock<BTreeMap<u64, Arc<Attached>>>,
+    replicas: RwLock<BTreeMap<u64, Arc<AttachedReplica>>>,
     /// Full synchronizations.
     pub syncs: sync::Syncs,
     /// Replication counters.
-    pub counts: Counts,
+    pub counts: SyncCounts,
     /// Replicas that were dropped for lagging.
     lagged: Mutex<cron::Lagged>,
     /// The log offset just after the last GETACK.
@@ -65,7 +65,7 @@ pub struct Primary {
     alone_since_ms: AtomicI64,
     /// Number of good replicas at the last count.
     good: AtomicU64,
-    clock: Mutex<cron::Clock>,
+    clock: Mutex<cron::CronTimes>,
     /// True while the writer throttling thread is running.
     pacing: AtomicBool,
     /// Bytes retained for full syncs, as last measured by the throttling thread.
@@ -76,7 +76,7 @@ pub struct Primary {
 #[derive(Debug)]
 pub struct Attachment {
     /// The replica.
-    pub replica: Arc<Attached>,
+    pub replica: Arc<AttachedReplica>,
     /// The data to send first.
     pub start: Begin,
 }
@@ -92,18 +92,18 @@ pub enum Begin {
 
 impl Primary {
     /// Returns the replica whose connection has the client id `id`.
-    pub fn replica_by_client(&self, id: u64) -> Option<Arc<Attached>> {
+    pub fn replica_by_client(&self, id: u64) -> Option<Arc<AttachedReplica>> {
         self.replicas.read().get(&id).cloned()
     }
 
     /// Returns the replicas in connection order.
-    pub fn replicas(&self) -> Vec<Arc<Attached>> {
+    pub fn replicas(&self) -> Vec<Arc<AttachedReplica>> {
         self.replicas.read().values().cloned().collect()
     }
 
     /// Returns the replica with this cluster node id. Picks its newest connection, because any older one is about to
     /// close.
-    pub fn replica(&self, node: NodeId) -> Option<Arc<Attached>> {
+    pub fn replica(&self, node: NodeId) -> Option<Arc<AttachedReplica>> {
         let replicas = self.replicas.read();
         replicas
             .values()
@@ -123,7 +123,7 @@ impl Primary {
 
     /// Starts keeping a backlog for reconnecting replicas.
     pub fn keep_backlog(&self, replication: &Replication) {
-        let _nobody_drops_it = self.replicas.read();
+        let _prevents_drop = self.replicas.read();
         replication.engine.role.set_backlog(true);
         replication
             .engine
@@ -175,13 +175,13 @@ impl Primary {
         &self,
         replication: &Arc<Replication>,
         session: &mut Session,
-        ask: Ask,
+        ask: PsyncRequest,
         is_old: bool,
     ) -> Attachment {
         let steady_ms = replication.engine.steady_ms();
         let client = Arc::clone(&session.client);
         let who = session.introduction.take().map(|who| *who).unwrap_or_default();
-        let replica = Arc::new(Attached::new(Arc::clone(&client), who, is_old, steady_ms));
+        let replica = Arc::new(AttachedReplica::new(Arc::clone(&client), who, is_old, steady_ms));
         let name = replica.name();
         tracing::info!("Replica {name} asks for synchronization");
         session.is_replica = true;
@@ -205,7 +205,7 @@ impl Primary {
                 replica.set_place(reader.place());
                 replica.note_ack(Some(reader.place()), None);
                 replica.set_catching_up(false);
-                replica.set_stage(Stage::Online);
+                replica.set_stage(ReplicaStage::Online);
                 tracing::info!(
                     "Partial resynchronization request from {name} accepted. Sending {} bytes of backlog starting from offset {}.",
                     reader.behind(),
@@ -215,7 +215,7 @@ impl Primary {
             }
             Err(why) => {
                 log_refusal(replication, &name, ask, why);
-                if matches!(ask, Ask::Rest { .. }) {
+                if matches!(ask, PsyncRequest::Rest { .. }) {
                     self.counts.refused.fetch_add(1, Ordering::Relaxed);
                 }
                 self.counts.full.fetch_add(1, Ordering::Relaxed);
@@ -227,7 +227,7 @@ impl Primary {
     }
 
     /// Unregisters a replica whose connection has closed.
-    pub fn detach(&self, replication: &Replication, replica: &Attached) {
+    pub fn detach(&self, replication: &Replication, replica: &AttachedReplica) {
         {
             let mut replicas = self.replicas.write();
             replicas.remove(&replica.client.id);
@@ -241,7 +241,7 @@ impl Primary {
     }
 
     /// Handles an offset reported by an attached replica.
-    pub fn hear(&self, replication: &Replication, replica: &Arc<Attached>, said: Said) {
+    pub fn hear(&self, replication: &Replication, replica: &Arc<AttachedReplica>, said: Said) {
         if let Said::Received(offset) | Said::Synced(offset) = said
             && offset > replication.engine.log.end_offset()
         {
@@ -259,7 +259,7 @@ impl Primary {
             Said::Noted | Said::AckWanted => return,
         }
         replica.note_heard(replication.engine.steady_ms());
-        if replica.stage() == Stage::Online {
+        if replica.stage() == ReplicaStage::Online {
             if let Some(cluster) = replication.hooks() {
                 cluster.acknowledged(replica);
                 return;
@@ -317,7 +317,7 @@ impl Primary {
 
     /// Resets the counters for CONFIG RESETSTAT.
     pub fn reset_counts(&self) {
-        let Counts {
+        let SyncCounts {
             full,
             partial,
             refused,
@@ -338,10 +338,10 @@ pub fn behind(replication: &Replication, offset: u64) -> usize {
 }
 
 /// Returns the online replicas that have not acknowledged the log up to `offset`.
-fn behind_of(replicas: &[Arc<Attached>], offset: u64) -> impl Iterator<Item = &Arc<Attached>> {
+fn behind_of(replicas: &[Arc<AttachedReplica>], offset: u64) -> impl Iterator<Item = &Arc<AttachedReplica>> {
     let online = replicas
         .iter()
-        .filter(|r| r.stage() == Stage::Online && !r.client.is_killed());
+        .filter(|r| r.stage() == ReplicaStage::Online && !r.client.is_killed());
     online.filter(move |r| r.acked() < offset)
 }
 
@@ -369,13 +369,13 @@ fn second_id(replication: &Replication) -> String {
     second.map_or_else(|| "0".repeat(40), |second| second.id.to_string())
 }
 
-fn log_refusal(replication: &Replication, name: &str, ask: Ask, why: Why) {
+fn log_refusal(replication: &Replication, name: &str, ask: PsyncRequest, why: Why) {
     match why {
         Why::Asked => tracing::info!("Full resync requested by replica {name}"),
         Why::OtherHistory => {
             let id = match ask {
-                Ask::Rest { id: Some(id), .. } => id.to_string(),
-                Ask::Rest { id: None, .. } | Ask::Everything => "?".to_owned(),
+                PsyncRequest::Rest { id: Some(id), .. } => id.to_string(),
+                PsyncRequest::Rest { id: None, .. } | PsyncRequest::Everything => "?".to_owned(),
             };
             tracing::info!(
                 "Partial resynchronization not accepted: Replication ID mismatch (Replica asked for '{id}', my replication IDs are '{}' and '{}')",

@@ -19,16 +19,16 @@ use bytes::Bytes;
 use holdfast_config::Param;
 use holdfast_engine::{crash, memory};
 use holdfast_files::rdb::Watcher;
-use holdfast_log::{Content, LogReader, ReplId};
-use holdfast_persistence::snapshots::{self, Claim, Cut, Notes, Progress, Purpose};
+use holdfast_log::{LogReader, ReplId, SnapshotContent};
+use holdfast_persistence::snapshots::{self, Claim, HeaderOptions, Progress, Purpose, SnapshotPoint};
 use holdfast_rdb::file::FileWriter;
-use holdfast_storage::snapshot::{Progress as Walked, Walker};
+use holdfast_storage::snapshot::{WalkProgress, Walker};
 use parking_lot::Mutex;
 use rand::Rng;
 use tokio::sync::mpsc::error::SendTimeoutError;
 use tokio::sync::{mpsc, oneshot};
 
-use super::{Attached, Stage, cron};
+use super::{AttachedReplica, ReplicaStage, cron};
 use crate::Replication;
 
 /// Size of a snapshot chunk sent to replicas, in bytes.
@@ -41,7 +41,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A part of a snapshot.
 #[derive(Debug)]
-pub enum Piece {
+pub enum SnapshotChunk {
     /// The next bytes of the snapshot.
     Bytes(Bytes),
     /// The snapshot is complete.
@@ -50,8 +50,8 @@ pub enum Piece {
 
 /// How a snapshot is delivered to a replica.
 pub enum Payload {
-    /// Streamed as it is produced. If the channel closes without [`Piece::End`], the snapshot is incomplete.
-    Stream(mpsc::Receiver<Piece>),
+    /// Streamed as it is produced. If the channel closes without [`SnapshotChunk::End`], the snapshot is incomplete.
+    Stream(mpsc::Receiver<SnapshotChunk>),
     /// Read from a file. The channel delivers the file and its length once it is written.
     File(oneshot::Receiver<(Box<dyn Read + Send>, u64)>),
 }
@@ -80,15 +80,15 @@ pub struct Start {
 
 /// The properties that must match for replicas to share a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Kind {
+struct SyncKind {
     on_disk: bool,
-    content: Content,
+    content: SnapshotContent,
 }
 
 #[derive(Debug)]
-struct Waiter {
-    replica: Arc<Attached>,
-    kind: Kind,
+struct WaitingReplica {
+    replica: Arc<AttachedReplica>,
+    kind: SyncKind,
     since: Instant,
     /// The earliest start time, which is delayed if the replica was previously dropped for lagging.
     not_before: Instant,
@@ -98,12 +98,12 @@ struct Waiter {
 /// Pending and running full syncs.
 #[derive(Debug, Default)]
 pub struct Syncs {
-    waiting: Mutex<Vec<Waiter>>,
+    waiting: Mutex<Vec<WaitingReplica>>,
 }
 
 /// Queues a replica for a snapshot, which arrives through the returned receiver. If the channel closes, no snapshot is
 /// coming.
-pub fn wait(replication: &Arc<Replication>, replica: &Arc<Attached>) -> oneshot::Receiver<Start> {
+pub fn wait(replication: &Arc<Replication>, replica: &Arc<AttachedReplica>) -> oneshot::Receiver<Start> {
     let (start, started) = oneshot::channel();
     let primary = &replication.primary;
     let now = Instant::now();
@@ -122,11 +122,11 @@ pub fn wait(replication: &Arc<Replication>, replica: &Arc<Attached>) -> oneshot:
             .put_off
             .fetch_add(1, std::sync::atomic::Ordering::Relaxed);
     }
-    let kind = Kind {
+    let kind = SyncKind {
         on_disk: !replica.who.eof || !replication.engine.config.flag(Param::ReplDisklessSync),
         content: replica.who.content,
     };
-    primary.syncs.waiting.lock().push(Waiter {
+    primary.syncs.waiting.lock().push(WaitingReplica {
         replica: Arc::clone(replica),
         kind,
         since: now,
@@ -151,7 +151,7 @@ pub fn begin_due(replication: &Arc<Replication>) -> bool {
         return false;
     };
     let now = Instant::now();
-    let group: Vec<Waiter> = waiting
+    let group: Vec<WaitingReplica> = waiting
         .extract_if(.., |w| w.kind == kind && w.not_before <= now)
         .collect();
     drop(waiting);
@@ -172,7 +172,7 @@ pub fn begin_due(replication: &Arc<Replication>) -> bool {
 }
 
 /// Returns the snapshot kind of a group that has waited long enough or has enough replicas.
-fn due(replication: &Replication, waiting: &[Waiter]) -> Option<Kind> {
+fn due(replication: &Replication, waiting: &[WaitingReplica]) -> Option<SyncKind> {
     let config = &replication.engine.config;
     let now = Instant::now();
     let delay = Duration::from_secs(config.int(Param::ReplDisklessSyncDelay).max(0) as u64);
@@ -186,13 +186,18 @@ fn due(replication: &Replication, waiting: &[Waiter]) -> Option<Kind> {
 }
 
 /// Produces a snapshot and sends it to a group of replicas.
-fn make(replication: &Arc<Replication>, claim: &Claim, kind: Kind, group: Vec<Waiter>) -> Result<(), String> {
+fn make(
+    replication: &Arc<Replication>,
+    claim: &Claim,
+    kind: SyncKind,
+    group: Vec<WaitingReplica>,
+) -> Result<(), String> {
     let began = Instant::now();
     // Pin the log before the snapshot point, so that this offset is retained until every replica has its own reader.
     let pin = replication.engine.log.reader(replication.engine.log.end_offset());
-    let notes = Notes {
+    let notes = HeaderOptions {
         content: kind.content,
-        ..Notes::default()
+        ..HeaderOptions::default()
     };
     replication.note_told();
     let cut = snapshots::cut(&replication.persistence, claim, notes).map_err(|e| e.to_string())?;
@@ -225,30 +230,30 @@ fn make(replication: &Arc<Replication>, claim: &Claim, kind: Kind, group: Vec<Wa
 }
 
 /// The destination of the snapshot for one replica.
-enum Target {
-    Socket(mpsc::Sender<Piece>),
+enum SyncTarget {
+    Socket(mpsc::Sender<SnapshotChunk>),
     File(oneshot::Sender<(Box<dyn Read + Send>, u64)>),
 }
 
 /// Notifies a replica's task that its snapshot is starting. Returns `None` if the replica has disconnected.
 fn begin(
     replication: &Replication,
-    waiter: Waiter,
+    waiter: WaitingReplica,
     id: ReplId,
     reader: LogReader,
-    kind: Kind,
-) -> Option<(Arc<Attached>, Target)> {
+    kind: SyncKind,
+) -> Option<(Arc<AttachedReplica>, SyncTarget)> {
     let replica = waiter.replica;
     replica.set_place(reader.place());
     replica.note_took(replication.engine.steady_ms());
     replica.set_catching_up(true);
     let (payload, target) = if kind.on_disk {
         let (file, made) = oneshot::channel();
-        (Payload::File(made), Target::File(file))
+        (Payload::File(made), SyncTarget::File(file))
     } else {
-        replica.set_stage(Stage::Sending);
+        replica.set_stage(ReplicaStage::Sending);
         let (pieces, sent) = mpsc::channel(MAX_QUEUED_CHUNKS);
-        (Payload::Stream(sent), Target::Socket(pieces))
+        (Payload::Stream(sent), SyncTarget::Socket(pieces))
     };
     let start = Start {
         id,
@@ -273,11 +278,11 @@ fn mark() -> [u8; 40] {
 /// Serializes the snapshot, passing each full chunk to `take`. An error from `take` aborts the scan.
 fn walk(
     replication: &Replication,
-    cut: Cut<'_>,
-    kind: Kind,
+    cut: SnapshotPoint<'_>,
+    kind: SyncKind,
     mut take: impl FnMut(&[u8]) -> Result<(), String>,
 ) -> Result<u64, String> {
-    let Cut {
+    let SnapshotPoint {
         mut walker, mut file, ..
     } = cut;
     let mut bytes = 0;
@@ -288,7 +293,7 @@ fn walk(
         })
     };
     let watcher = Progress(&replication.persistence);
-    while kind.content == Content::All && step(&mut walker, &mut file, &watcher)? {
+    while kind.content == SnapshotContent::All && step(&mut walker, &mut file, &watcher)? {
         if file.pending() >= CHUNK_BYTES {
             hand_over(&mut file)?;
             memory::publish();
@@ -311,14 +316,14 @@ fn step(walker: &mut Walker<'_>, file: &mut FileWriter, watcher: &Progress<'_>) 
     if new > 0 && !delay.is_zero() {
         std::thread::sleep(delay.saturating_mul(u32::try_from(new).unwrap_or(u32::MAX)));
     }
-    Ok(walked == Walked::More)
+    Ok(walked == WalkProgress::More)
 }
 
 fn into_sockets(
     replication: &Arc<Replication>,
-    cut: Cut<'_>,
-    kind: Kind,
-    mut targets: Vec<(Arc<Attached>, Target)>,
+    cut: SnapshotPoint<'_>,
+    kind: SyncKind,
+    mut targets: Vec<(Arc<AttachedReplica>, SyncTarget)>,
 ) -> Result<u64, String> {
     let runtime = holdfast_threads::runtime()
         .enable_time()
@@ -327,7 +332,7 @@ fn into_sockets(
     let bytes = walk(replication, cut, kind, |part| {
         let piece = Bytes::copy_from_slice(part);
         targets.retain(|(replica, target)| {
-            let piece = Piece::Bytes(piece.clone());
+            let piece = SnapshotChunk::Bytes(piece.clone());
             runtime.block_on(send(replication, replica, target, piece))
         });
         if targets.is_empty() {
@@ -340,15 +345,20 @@ fn into_sockets(
         targets.len()
     );
     for (replica, target) in &targets {
-        runtime.block_on(send(replication, replica, target, Piece::End));
+        runtime.block_on(send(replication, replica, target, SnapshotChunk::End));
     }
     Ok(bytes)
 }
 
 /// Sends a chunk to a replica's task, waiting for queue capacity. Returns `false` if the replica has disconnected or
 /// has read nothing for `repl-timeout`.
-async fn send(replication: &Replication, replica: &Attached, target: &Target, mut piece: Piece) -> bool {
-    let Target::Socket(pieces) = target else {
+async fn send(
+    replication: &Replication,
+    replica: &AttachedReplica,
+    target: &SyncTarget,
+    mut piece: SnapshotChunk,
+) -> bool {
+    let SyncTarget::Socket(pieces) = target else {
         return false;
     };
     loop {
@@ -381,18 +391,18 @@ fn temporary(replication: &Replication) -> PathBuf {
 
 fn into_file(
     replication: &Arc<Replication>,
-    cut: Cut<'_>,
-    kind: Kind,
-    targets: Vec<(Arc<Attached>, Target)>,
+    cut: SnapshotPoint<'_>,
+    kind: SyncKind,
+    targets: Vec<(Arc<AttachedReplica>, SyncTarget)>,
 ) -> Result<u64, String> {
     let path = temporary(replication);
     let made = write_file(replication, cut, kind, &path);
     if let Ok(bytes) = made {
         for (replica, target) in targets {
-            let Target::File(give) = target else { continue };
+            let SyncTarget::File(give) = target else { continue };
             match replication.persistence.saving.fs.open(&path) {
                 Ok(file) => {
-                    replica.set_stage(Stage::Sending);
+                    replica.set_stage(ReplicaStage::Sending);
                     replica.note_took(replication.engine.steady_ms());
                     let _gone_meanwhile = give.send((file, bytes));
                     replica.client.waker.wake();
@@ -408,7 +418,12 @@ fn into_file(
     made
 }
 
-fn write_file(replication: &Arc<Replication>, cut: Cut<'_>, kind: Kind, path: &Path) -> Result<u64, String> {
+fn write_file(
+    replication: &Arc<Replication>,
+    cut: SnapshotPoint<'_>,
+    kind: SyncKind,
+    path: &Path,
+) -> Result<u64, String> {
     let text = |e: std::io::Error| e.to_string();
     let mut out = replication.persistence.saving.fs.create(path).map_err(text)?;
     let bytes = walk(replication, cut, kind, |part| out.write_all(part).map_err(text))?;

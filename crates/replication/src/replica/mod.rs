@@ -27,7 +27,7 @@ use holdfast_resp::Reply;
 use holdfast_storage::keyspace::Locked;
 use parking_lot::{Condvar, Mutex};
 
-use super::Role;
+use super::ConfiguredRole;
 use crate::Replication;
 
 /// The state of a link, as reported by ROLE.
@@ -68,7 +68,7 @@ impl LinkState {
 
 /// The link to one primary. It lasts from one REPLICAOF to the next.
 #[derive(Debug)]
-pub struct Link {
+pub struct PrimaryLink {
     /// The primary's host name or address, as given.
     pub host: String,
     /// The primary's port.
@@ -95,7 +95,7 @@ pub struct Link {
     lacks_everything: AtomicBool,
 }
 
-impl Link {
+impl PrimaryLink {
     /// Creates a link. `down_since_ms` is carried over from the previous link.
     fn new(host: String, port: u16, node: Option<NodeId>, down_since_ms: i64) -> Self {
         Self {
@@ -191,7 +191,7 @@ impl Link {
 /// The replica-side replication state.
 #[derive(Debug, Default)]
 pub struct Follower {
-    link: Mutex<Option<Arc<Link>>>,
+    link: Mutex<Option<Arc<PrimaryLink>>>,
     changed: Condvar,
     has_thread: AtomicBool,
     /// True if the data is a complete copy of a primary's data at some log offset.
@@ -211,7 +211,7 @@ pub struct Follower {
 
 impl Follower {
     /// Returns the link to the primary, or `None` if this server is a primary.
-    pub fn link(&self) -> Option<Arc<Link>> {
+    pub fn link(&self) -> Option<Arc<PrimaryLink>> {
         self.link.lock().clone()
     }
 
@@ -243,7 +243,7 @@ impl Follower {
     }
 
     /// Returns the active link, blocking for up to `wait` if there is none.
-    fn next_link(&self, wait: Duration) -> Option<Arc<Link>> {
+    fn next_link(&self, wait: Duration) -> Option<Arc<PrimaryLink>> {
         let mut link = self.link.lock();
         if link.as_ref().is_none_or(|link| link.is_stopped()) {
             self.changed.wait_for(&mut link, wait);
@@ -264,7 +264,7 @@ impl Follower {
         let mut link = self.link.lock();
         if let Some(halted) = link.take_if(|link| link.is_stopped()) {
             let down_since_ms = halted.down_since_ms.load(Ordering::Relaxed);
-            *link = Some(Arc::new(Link::new(
+            *link = Some(Arc::new(PrimaryLink::new(
                 halted.host.clone(),
                 halted.port,
                 halted.node,
@@ -281,7 +281,7 @@ impl Follower {
     }
 
     /// Waits for up to `wait` until the server has loaded its data or the link is replaced.
-    fn wait_for_load(&self, replication: &Replication, link: &Arc<Link>, wait: Duration) {
+    fn wait_for_load(&self, replication: &Replication, link: &Arc<PrimaryLink>, wait: Duration) {
         let mut current = self.link.lock();
         if replication.engine.is_loading() && current.as_ref().is_some_and(|c| Arc::ptr_eq(c, link)) {
             self.changed.wait_for(&mut current, wait);
@@ -289,14 +289,14 @@ impl Follower {
     }
 
     /// Waits before the next attempt, returning early if the link is replaced.
-    fn pause(&self, link: &Arc<Link>, wait: Duration) {
+    fn pause(&self, link: &Arc<PrimaryLink>, wait: Duration) {
         let mut current = self.link.lock();
         if current.as_ref().is_some_and(|c| Arc::ptr_eq(c, link)) {
             self.changed.wait_for(&mut current, wait);
         }
     }
 
-    fn replace(&self, new: Option<Arc<Link>>) {
+    fn replace(&self, new: Option<Arc<PrimaryLink>>) {
         let mut link = self.link.lock();
         if let Some(old) = link.take() {
             old.stop();
@@ -316,7 +316,7 @@ pub fn follow(
     port: u16,
     node: Option<NodeId>,
 ) {
-    let was_primary = replication.role() == Role::Primary;
+    let was_primary = replication.role() == ConfiguredRole::Primary;
     let steady_ms = replication.engine.steady_ms();
     let down_since_ms = replication.follower.link().map_or(0, |old| match old.is_up() {
         true => steady_ms,
@@ -330,7 +330,7 @@ pub fn follow(
     note_in_config(replication, &[host.as_bytes(), port.to_string().as_bytes()]);
     replication
         .follower
-        .replace(Some(Arc::new(Link::new(host, port, node, down_since_ms))));
+        .replace(Some(Arc::new(PrimaryLink::new(host, port, node, down_since_ms))));
     if !replication.follower.has_thread.swap(true, Ordering::AcqRel) {
         let for_thread = Arc::clone(replication);
         if let Err(error) = holdfast_threads::spawn("replica", move || primary_link::run(&for_thread)) {
@@ -404,7 +404,7 @@ mod tests {
         let fs = Arc::new(holdfast_files::fs::MemoryFs::new());
         let replication = Replication::new(&holdfast_persistence::testing::persistence(fs, &[]));
         replication.engine.set_loading(true);
-        let link = Arc::new(Link::new("127.0.0.1".into(), 1, None, 0));
+        let link = Arc::new(PrimaryLink::new("127.0.0.1".into(), 1, None, 0));
         replication.follower.replace(Some(Arc::clone(&link)));
         let (tell, told) = mpsc::channel();
         std::thread::spawn({

@@ -9,16 +9,19 @@ use holdfast_engine::apply::{Applier, ApplyError};
 use holdfast_engine::client::{Client, flag};
 use holdfast_engine::routing::endpoint;
 use holdfast_engine::{APPLIER_ROW, memory};
-use holdfast_log::replica::{Auth, ClusterLink, Failure, Greeting, Handshake, Next, Pace, Wanted};
+use holdfast_log::replica::{
+    AttemptFailure, Auth, ClusterLink, Greeting, HandshakeStep, ReconnectBackoff, ReplicaHandshake,
+    ResumePoint,
+};
 use holdfast_log::{ReplId, first_wanted};
 use holdfast_resp::{CommandDecoder, DecodeLimits, DecodeScratch, Frame, encode_command};
 use rand::Rng;
 
 use super::super::failover;
-use super::scan::{Piece, Scan};
-use super::socket::{Broken, Socket};
+use super::scan::{Scan, StreamItem};
+use super::socket::{LinkError, Socket};
 use super::sync::full_sync;
-use super::{Link, LinkState};
+use super::{LinkState, PrimaryLink};
 use crate::Replication;
 
 /// Interval at which the idle thread checks for shutdown.
@@ -33,7 +36,8 @@ const ERROR_LOG_INTERVAL: Duration = Duration::from_secs(1);
 /// Runs the current link until shutdown.
 pub fn run(replication: &Arc<Replication>) {
     let follower = &replication.follower;
-    let (mut pace, mut served): (Pace, Option<Arc<Link>>) = (Pace::default(), None);
+    let (mut pace, mut served): (ReconnectBackoff, Option<Arc<PrimaryLink>>) =
+        (ReconnectBackoff::default(), None);
     // The history whose tail may differ from what the primary sent. Full syncs are requested until one succeeds.
     let mut spoiled = None;
     while !replication.engine.shutdown.is_cancelled() {
@@ -45,7 +49,7 @@ pub fn run(replication: &Arc<Replication>) {
             continue;
         }
         if !served.as_ref().is_some_and(|s| Arc::ptr_eq(s, &link)) {
-            (pace, served) = (Pace::default(), Some(Arc::clone(&link)));
+            (pace, served) = (ReconnectBackoff::default(), Some(Arc::clone(&link)));
         }
         let distrust = spoiled == Some(replication.history().id());
         let Err(broken) = follow(replication, &link, &mut pace, distrust);
@@ -57,45 +61,45 @@ pub fn run(replication: &Arc<Replication>) {
         } else if reached == LinkState::Connected {
             spoiled = None;
         }
-        if matches!(broken, Broken::Stopped) {
+        if matches!(broken, LinkError::Stopped) {
             continue;
         }
         say(&link, reached, &broken);
         let failure = if reached == LinkState::Transfer || broken.spoils_history() {
             follower.broken_syncs.fetch_add(1, Ordering::Relaxed);
-            Failure::Sync
+            AttemptFailure::Sync
         } else {
-            Failure::Link
+            AttemptFailure::Link
         };
         follower.pause(&link, pace.failed(failure, rand::rng().random()));
     }
 }
 
 /// Logs why a connection ended. The messages start like Redis's, because alerts match on them.
-fn say(link: &Link, reached: LinkState, broken: &Broken) {
+fn say(link: &PrimaryLink, reached: LinkState, broken: &LinkError) {
     let line = match (reached, broken) {
         // The standard library has no error kind for a failed name lookup.
-        (LinkState::Connecting, Broken::Io(error))
+        (LinkState::Connecting, LinkError::Io(error))
             if error.to_string().starts_with("failed to lookup address") =>
         {
             format!("Unable to connect to MASTER: {error}")
         }
-        (LinkState::Connecting | LinkState::Handshake, Broken::Io(error)) => {
+        (LinkState::Connecting | LinkState::Handshake, LinkError::Io(error)) => {
             format!("Error condition on socket for SYNC: {error}")
         }
-        (LinkState::Transfer, Broken::Io(error)) => format!("I/O error trying to sync with MASTER: {error}"),
-        (LinkState::Transfer, Broken::Closed) => {
+        (LinkState::Transfer, LinkError::Io(error)) => format!("I/O error trying to sync with MASTER: {error}"),
+        (LinkState::Transfer, LinkError::Closed) => {
             "I/O error trying to sync with MASTER: connection lost".to_owned()
         }
-        (LinkState::Transfer, Broken::Silence) => {
+        (LinkState::Transfer, LinkError::Silence) => {
             "Timeout receiving bulk data from MASTER... If the problem persists try to set the 'repl-timeout' \
              parameter to a larger value."
                 .to_owned()
         }
-        (LinkState::Connecting | LinkState::Handshake, Broken::Silence) => {
+        (LinkState::Connecting | LinkState::Handshake, LinkError::Silence) => {
             "Timeout connecting to the MASTER...".to_owned()
         }
-        (LinkState::Connected, Broken::Io(error)) => format!("Connection with master lost. {error}"),
+        (LinkState::Connected, LinkError::Io(error)) => format!("Connection with master lost. {error}"),
         (_, broken) => broken.to_string(),
     };
     tracing::warn!(primary = %format_args!("{}:{}", link.host, link.port), reached = reached.name(), "{line}");
@@ -107,10 +111,10 @@ fn say(link: &Link, reached: LinkState, broken: &Broken) {
 /// Runs one connection to the primary until it ends.
 fn follow(
     replication: &Arc<Replication>,
-    link: &Arc<Link>,
-    pace: &mut Pace,
+    link: &Arc<PrimaryLink>,
+    pace: &mut ReconnectBackoff,
     distrust: bool,
-) -> Result<std::convert::Infallible, Broken> {
+) -> Result<std::convert::Infallible, LinkError> {
     tracing::info!("Connecting to MASTER {}:{}", link.host, link.port);
     link.set_state(LinkState::Connecting, replication.engine.steady_ms());
     let mut socket = Socket::connect(replication, link)?;
@@ -119,7 +123,7 @@ fn follow(
     let shaken = shake_hands(replication, link, &mut socket, distrust);
     match &shaken {
         Ok(_) => failover::answered(replication, Ok(())),
-        Err(Broken::Refused(refusal)) => failover::answered(replication, Err(&refusal.to_string())),
+        Err(LinkError::Refused(refusal)) => failover::answered(replication, Err(&refusal.to_string())),
         Err(_) => {} // nobody has answered: it is asked again
     }
     let (next, everything) = shaken?;
@@ -145,7 +149,7 @@ fn follow(
         Arc::clone(&link.stop),
     );
     match next {
-        Next::Full { id, offset } => {
+        HandshakeStep::Full { id, offset } => {
             tracing::info!("Full resync from master: {id}:{offset}");
             link.lacks_everything.store(true, Ordering::Release);
             if !everything {
@@ -153,8 +157,8 @@ fn follow(
             }
             full_sync(replication, link, &mut socket, &mut applier, (id, offset))?;
         }
-        Next::Continue { id } => go_on(replication, link, id)?,
-        Next::Wait | Next::Send(_) => return Err(Broken::Stopped), // shake_hands ends with neither
+        HandshakeStep::Continue { id } => resume(replication, link, id)?,
+        HandshakeStep::Wait | HandshakeStep::Send(_) => return Err(LinkError::Stopped), // shake_hands ends with neither
     }
     let follower = &replication.follower;
     if let Err(error) = applier.select(follower.stream_db.load(Ordering::Relaxed)) {
@@ -182,22 +186,22 @@ fn follow(
 /// Performs the handshake. Returns the PSYNC reply and whether a full sync was requested.
 fn shake_hands(
     replication: &Replication,
-    link: &Link,
+    link: &PrimaryLink,
     socket: &mut Socket<'_>,
     distrust: bool,
-) -> Result<(Next, bool), Broken> {
+) -> Result<(HandshakeStep, bool), LinkError> {
     let greeting = greeting(replication, link, distrust);
     let wanted = greeting.wanted;
-    let (mut handshake, first) = Handshake::begin(greeting);
+    let (mut handshake, first) = ReplicaHandshake::begin(greeting);
     socket.send(&first);
     let mut alive = false;
     loop {
         match handshake.line(&socket.line()?)? {
-            Next::Wait => {}
-            Next::Send(bytes) => {
+            HandshakeStep::Wait => {}
+            HandshakeStep::Send(bytes) => {
                 if !std::mem::replace(&mut alive, true) {
                     tracing::info!("Master replied to PING, replication can continue...");
-                } else if let Wanted::Rest { id, end } = wanted {
+                } else if let ResumePoint::Rest { id, end } = wanted {
                     tracing::info!(
                         "Trying a partial resynchronization (request {id}:{}).",
                         first_wanted(end)
@@ -207,11 +211,11 @@ fn shake_hands(
                 }
                 socket.send(&bytes);
             }
-            answer @ (Next::Full { .. } | Next::Continue { .. }) => {
+            answer @ (HandshakeStep::Full { .. } | HandshakeStep::Continue { .. }) => {
                 for refused in handshake.refused() {
                     tracing::info!("(Non critical) Master does not understand REPLCONF: {refused}");
                 }
-                return Ok((answer, wanted == Wanted::Everything));
+                return Ok((answer, wanted == ResumePoint::Everything));
             }
         }
     }
@@ -227,13 +231,13 @@ fn place_in_cluster(replication: &Replication) -> Option<(Vec<u8>, u16)> {
 }
 
 /// Returns the replica's and primary's node ids, if the primary is in this node's cluster.
-fn cluster_link(replication: &Replication, link: &Link) -> Option<ClusterLink> {
+fn cluster_link(replication: &Replication, link: &PrimaryLink) -> Option<ClusterLink> {
     let primary = link.node?.to_string();
     let replica = replication.engine.routing.get()?.view().me.to_string();
     Some(ClusterLink { replica, primary })
 }
 
-fn greeting(replication: &Replication, link: &Link, distrust: bool) -> Greeting {
+fn greeting(replication: &Replication, link: &PrimaryLink, distrust: bool) -> Greeting {
     let config = &replication.engine.config;
     let text = |param| Some(config.text(param).to_vec()).filter(|text| !text.is_empty());
     let port = match config.int(Param::ReplicaAnnouncePort) {
@@ -256,23 +260,23 @@ fn greeting(replication: &Replication, link: &Link, distrust: bool) -> Greeting 
         ip,
         cluster: cluster_link(replication, link),
         wanted: if distrust || has_none {
-            Wanted::Everything
+            ResumePoint::Everything
         } else {
-            Wanted::Rest {
+            ResumePoint::Rest {
                 id: replication.history().id(),
                 end,
             }
         },
-        gives_way: replication.failover.note_asked(),
+        fails_over: replication.failover.note_asked(),
     }
 }
 
 /// Completes a partial resync, in which the primary resumes at the end of our log.
-fn go_on(replication: &Replication, link: &Link, id: Option<ReplId>) -> Result<(), Broken> {
+fn resume(replication: &Replication, link: &PrimaryLink, id: Option<ReplId>) -> Result<(), LinkError> {
     tracing::info!("Successful partial resynchronization with master.");
     let _role_stays = replication.engine.keyspace.lock_one(0);
     if link.is_stopped() {
-        return Err(Broken::Stopped);
+        return Err(LinkError::Stopped);
     }
     if let Some(id) = id
         && id != replication.history().id()
@@ -289,7 +293,7 @@ fn go_on(replication: &Replication, link: &Link, id: Option<ReplId>) -> Result<(
 /// The state for applying the primary's stream to the data and copying it to our log.
 struct Mirror<'l> {
     replication: &'l Arc<Replication>,
-    link: &'l Link,
+    link: &'l PrimaryLink,
     socket: Socket<'l>,
     applier: Applier,
     scan: Scan,
@@ -307,7 +311,7 @@ struct Mirror<'l> {
 }
 
 impl Mirror<'_> {
-    fn run(&mut self, pace: &mut Pace) -> Result<std::convert::Infallible, Broken> {
+    fn run(&mut self, pace: &mut ReconnectBackoff) -> Result<std::convert::Infallible, LinkError> {
         let (mut acked, mut held) = (Instant::now(), false);
         loop {
             // Anything that throttles writers (the disk, a snapshot) also throttles the primary's stream, so that we
@@ -360,7 +364,7 @@ impl Mirror<'_> {
     }
 
     /// Applies the commands that have been received completely.
-    fn apply(&mut self) -> Result<(), Broken> {
+    fn apply(&mut self) -> Result<(), LinkError> {
         let inbox = std::mem::take(&mut self.socket.inbox);
         let result = self.apply_from(&inbox);
         self.applier.flush();
@@ -379,16 +383,16 @@ impl Mirror<'_> {
         if taken > 0 && !agrees && !self.applier.in_transaction() {
             // Either the role has just changed and the rest of the log is our own, or this is a bug.
             return Err(if self.link.is_stopped() {
-                Broken::Stopped
+                LinkError::Stopped
             } else {
-                Broken::Offsets
+                LinkError::Offsets
             });
         }
         Ok(())
     }
 
     /// Applies the complete commands in `inbox` and returns the number of bytes consumed.
-    fn apply_from(&mut self, inbox: &[u8]) -> Result<usize, Broken> {
+    fn apply_from(&mut self, inbox: &[u8]) -> Result<usize, LinkError> {
         const LIMITS: DecodeLimits = DecodeLimits {
             max_bulk_len: usize::MAX,
             max_inline_len: 64 << 10,
@@ -415,11 +419,11 @@ impl Mirror<'_> {
             }
             match self.scan.next(rest)? {
                 None => break,
-                Some(Piece::Nothing(len)) => {
+                Some(StreamItem::Nothing(len)) => {
                     self.applier.aside(&rest[..len]);
                     at += len;
                 }
-                Some(Piece::Command(len)) => {
+                Some(StreamItem::Command(len)) => {
                     let raw = &rest[..len];
                     let mut decoder = std::mem::take(&mut self.decoder);
                     match decoder.next(&mut &*raw, &mut scratch, &LIMITS) {
@@ -436,7 +440,7 @@ impl Mirror<'_> {
         Ok(at)
     }
 
-    fn command(&mut self, frame: Frame<'_>, raw: &[u8]) -> Result<(), Broken> {
+    fn command(&mut self, frame: Frame<'_>, raw: &[u8]) -> Result<(), LinkError> {
         let asks = frame.name().eq_ignore_ascii_case(b"replconf")
             && frame
                 .get(1)
@@ -444,7 +448,7 @@ impl Mirror<'_> {
         self.ack_wanted |= asks;
         match self.applier.command(frame, raw) {
             Ok(()) => Ok(()),
-            Err(ApplyError::Stopped) => Err(Broken::Stopped),
+            Err(ApplyError::Stopped) => Err(LinkError::Stopped),
             Err(error @ (ApplyError::Unknown(_) | ApplyError::Failed { .. } | ApplyError::TooLong)) => {
                 let failed = &self.replication.follower.failed_commands;
                 let count = failed.fetch_add(1, Ordering::Relaxed) + 1;
@@ -462,7 +466,7 @@ impl Mirror<'_> {
                         .int(Param::PropagationErrorBehavior),
                 ) {
                     PropagationErrors::Ignore => Ok(()),
-                    PropagationErrors::Panic | PropagationErrors::PanicOnReplicas => Err(Broken::Failed),
+                    PropagationErrors::Panic | PropagationErrors::PanicOnReplicas => Err(LinkError::Failed),
                 }
             }
         }

@@ -29,7 +29,7 @@ const MAX_ARGUMENTS: i64 = i32::MAX as i64;
 
 /// A piece of the stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Piece {
+pub enum StreamItem {
     /// A command, with its length in bytes.
     Command(usize),
     /// Filler that contains no command, with its length in bytes.
@@ -55,12 +55,12 @@ impl Scan {
     ///
     /// # Errors
     /// See [`BadStream`].
-    pub fn next(&mut self, input: &[u8]) -> Result<Option<Piece>, BadStream> {
+    pub fn next(&mut self, input: &[u8]) -> Result<Option<StreamItem>, BadStream> {
         if self.at == 0 {
             match input {
                 [] => return Ok(None),
-                [b'\n', ..] => return Ok(Some(Piece::Nothing(1))),
-                [b'\r', b'\n', ..] => return Ok(Some(Piece::Nothing(2))),
+                [b'\n', ..] => return Ok(Some(StreamItem::Nothing(1))),
+                [b'\r', b'\n', ..] => return Ok(Some(StreamItem::Nothing(2))),
                 [b'\r'] => return Ok(None),
                 [b'*', ..] => {}
                 [other, ..] => return Err(BadStream::Byte(*other)),
@@ -79,7 +79,7 @@ impl Scan {
                 }
                 Some(..=0) => {
                     let end = std::mem::take(self).at;
-                    return Ok(Some(Piece::Command(end)));
+                    return Ok(Some(StreamItem::Command(end)));
                 }
                 Some(left) => {
                     match input.get(self.at) {
@@ -125,12 +125,12 @@ mod tests {
 
     const SET: &[u8] = b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$5\r\nhe\r\nl\r\n";
 
-    fn pieces(all: &[u8], step: usize) -> Vec<Piece> {
+    fn pieces(all: &[u8], step: usize) -> Vec<StreamItem> {
         let (mut scan, mut seen, mut from) = (Scan::default(), Vec::new(), 0);
         for end in (0..all.len()).step_by(step).skip(1).chain([all.len()]) {
             while let Some(piece) = scan.next(&all[from..end]).unwrap() {
                 from += match piece {
-                    Piece::Command(n) | Piece::Nothing(n) => n,
+                    StreamItem::Command(n) | StreamItem::Nothing(n) => n,
                 };
                 seen.push(piece);
             }
@@ -143,13 +143,13 @@ mod tests {
     fn commands_are_found_however_they_are_cut() {
         let all = [SET, b"\n", SET, b"\r\n", b"*0\r\n", b"*1\r\n$0\r\n\r\n", SET].concat();
         let want = [
-            Piece::Command(SET.len()),
-            Piece::Nothing(1),
-            Piece::Command(SET.len()),
-            Piece::Nothing(2),
-            Piece::Command(4),
-            Piece::Command(10),
-            Piece::Command(SET.len()),
+            StreamItem::Command(SET.len()),
+            StreamItem::Nothing(1),
+            StreamItem::Command(SET.len()),
+            StreamItem::Nothing(2),
+            StreamItem::Command(4),
+            StreamItem::Command(10),
+            StreamItem::Command(SET.len()),
         ];
         for step in 1..all.len() {
             assert_eq!(pieces(&all, step), want);

@@ -9,17 +9,17 @@ use std::time::{Duration, Instant};
 
 use holdfast_config::Param;
 use holdfast_engine::client::Client;
-use holdfast_log::replica::{BadPayload, Lines, Refusal, TooLong};
+use holdfast_log::replica::{BadPayload, HandshakeRefusal, LineBuffer, TooLong};
 use holdfast_persistence::loading::LoadError;
 use holdfast_wire::outbound;
 
-use super::Link;
+use super::PrimaryLink;
 use super::scan::BadStream;
 use crate::Replication;
 
 /// Why a link is down.
 #[derive(Debug, thiserror::Error)]
-pub enum Broken {
+pub enum LinkError {
     /// Stopped by REPLICAOF or shutdown.
     #[error("the primary is not followed any more")]
     Stopped,
@@ -37,7 +37,7 @@ pub enum Broken {
     Silence,
     /// The handshake failed.
     #[error("{0}")]
-    Refused(#[from] Refusal),
+    Refused(#[from] HandshakeRefusal),
     /// A reply line is too long.
     #[error("Bad protocol from MASTER: {0}")]
     Line(#[from] TooLong),
@@ -61,7 +61,7 @@ pub enum Broken {
     Offsets,
 }
 
-impl Broken {
+impl LinkError {
     /// Returns `true` if the most recently applied data may differ from what the primary sent.
     pub fn spoils_history(&self) -> bool {
         matches!(self, Self::Stream(_) | Self::Offsets | Self::Failed)
@@ -96,12 +96,12 @@ impl Stream {
 /// A blocking, interruptible connection to the primary.
 pub struct Socket<'l> {
     replication: &'l Replication,
-    link: &'l Link,
+    link: &'l PrimaryLink,
     stream: Stream,
     /// Bytes received but not yet consumed.
     pub inbox: Vec<u8>,
     read: Box<[u8]>,
-    lines: Lines,
+    lines: LineBuffer,
     heard: Instant,
     /// The write error that stopped all further sending, if any.
     deaf: Option<io::Error>,
@@ -114,7 +114,7 @@ impl<'l> Socket<'l> {
     ///
     /// # Errors
     /// Returns an error if none of the primary's addresses accepts the connection.
-    pub fn connect(replication: &'l Arc<Replication>, link: &'l Link) -> Result<Self, Broken> {
+    pub fn connect(replication: &'l Arc<Replication>, link: &'l PrimaryLink) -> Result<Self, LinkError> {
         let (tell, told) = mpsc::channel();
         let waiting = std::thread::current();
         *link.connecting.lock() = Some(waiting.clone());
@@ -131,7 +131,7 @@ impl<'l> Socket<'l> {
                 Err(TryRecvError::Empty)
                     if link.is_stopped() || replication.engine.shutdown.is_cancelled() =>
                 {
-                    return Err(Broken::Stopped);
+                    return Err(LinkError::Stopped);
                 }
                 Err(TryRecvError::Empty) => std::thread::park_timeout(READ_POLL_INTERVAL),
                 Err(TryRecvError::Disconnected) => {
@@ -141,13 +141,13 @@ impl<'l> Socket<'l> {
         }
     }
 
-    fn over(replication: &'l Replication, link: &'l Link, tcp: TcpStream) -> Result<Self, Broken> {
+    fn over(replication: &'l Replication, link: &'l PrimaryLink, tcp: TcpStream) -> Result<Self, LinkError> {
         tcp.set_nodelay(true)?;
         tcp.set_read_timeout(Some(READ_POLL_INTERVAL))?;
         tcp.set_write_timeout(Some(timeout(replication)))?;
         *link.socket.lock() = Some(tcp.try_clone()?);
         if link.is_stopped() {
-            return Err(Broken::Stopped);
+            return Err(LinkError::Stopped);
         }
         let stream = if replication.engine.config.flag(Param::TlsReplication) {
             let tls = outbound::over_tls(
@@ -167,7 +167,7 @@ impl<'l> Socket<'l> {
             stream,
             inbox: Vec::new(),
             read: vec![0; READ_BUFFER_BYTES].into(),
-            lines: Lines::default(),
+            lines: LineBuffer::default(),
             heard: Instant::now(),
             deaf: None,
             client: None,
@@ -208,7 +208,7 @@ impl<'l> Socket<'l> {
     ///
     /// # Errors
     /// Returns an error if the link is down.
-    pub fn fill(&mut self) -> Result<bool, Broken> {
+    pub fn fill(&mut self) -> Result<bool, LinkError> {
         if self.inbox.is_empty() && self.inbox.capacity() > MAX_IDLE_BUFFER_BYTES {
             self.inbox = Vec::new();
         }
@@ -224,7 +224,7 @@ impl<'l> Socket<'l> {
     ///
     /// # Errors
     /// Returns an error if the link is down or the line is too long.
-    pub fn line(&mut self) -> Result<Vec<u8>, Broken> {
+    pub fn line(&mut self) -> Result<Vec<u8>, LinkError> {
         loop {
             // Collapse consecutive empty lines, which the primary sends as keepalives while preparing the snapshot.
             let blank = self.inbox.iter().take_while(|b| **b == b'\n').count();
@@ -243,14 +243,14 @@ impl<'l> Socket<'l> {
     }
 
     /// Reads directly from the socket, bypassing the inbox. Returns 0 if nothing arrived after a short wait.
-    fn read_some(&mut self, buf: &mut [u8]) -> Result<usize, Broken> {
+    fn read_some(&mut self, buf: &mut [u8]) -> Result<usize, LinkError> {
         self.check()?;
         let read = match &mut self.stream {
             Stream::Plain(tcp) => tcp.read(buf),
             Stream::Tls(tls) => read_tls(tls, buf),
         };
         match read {
-            Ok(0) => Err(self.ended(Broken::Closed)),
+            Ok(0) => Err(self.ended(LinkError::Closed)),
             Ok(n) => {
                 self.heard = Instant::now();
                 let (now, n64) = (self.replication.engine.steady_ms(), n as u64);
@@ -272,17 +272,17 @@ impl<'l> Socket<'l> {
                 ) =>
             {
                 if self.deaf.is_some() || self.heard.elapsed() > timeout(self.replication) {
-                    return Err(self.ended(Broken::Silence));
+                    return Err(self.ended(LinkError::Silence));
                 }
                 Ok(0)
             }
-            Err(e) => Err(self.ended(Broken::Io(e))),
+            Err(e) => Err(self.ended(LinkError::Io(e))),
         }
     }
 
     /// Returns the reason the link is down, once there is nothing left to read.
-    fn ended(&mut self, seen: Broken) -> Broken {
-        let first = self.deaf.take().map(Broken::Io);
+    fn ended(&mut self, seen: LinkError) -> LinkError {
+        let first = self.deaf.take().map(LinkError::Io);
         self.check().err().or(first).unwrap_or(seen)
     }
 
@@ -290,7 +290,7 @@ impl<'l> Socket<'l> {
     ///
     /// # Errors
     /// Returns an error if the link is down.
-    pub fn read(&mut self, buf: &mut [u8], mut idle: impl FnMut(&mut Self)) -> Result<usize, Broken> {
+    pub fn read(&mut self, buf: &mut [u8], mut idle: impl FnMut(&mut Self)) -> Result<usize, LinkError> {
         if !self.inbox.is_empty() {
             let n = self.inbox.len().min(buf.len());
             buf[..n].copy_from_slice(&self.inbox[..n]);
@@ -310,12 +310,12 @@ impl<'l> Socket<'l> {
     ///
     /// # Errors
     /// Returns an error if the link was stopped or killed, or the server is shutting down.
-    pub fn check(&self) -> Result<(), Broken> {
+    pub fn check(&self) -> Result<(), LinkError> {
         if self.link.is_stopped() || self.replication.engine.shutdown.is_cancelled() {
-            return Err(Broken::Stopped);
+            return Err(LinkError::Stopped);
         }
         if self.client.as_ref().is_some_and(|client| client.is_killed()) {
-            return Err(Broken::Killed);
+            return Err(LinkError::Killed);
         }
         Ok(())
     }
@@ -376,7 +376,7 @@ mod tests {
         let port = listener.local_addr().unwrap().port();
         let fs = Arc::new(holdfast_files::fs::MemoryFs::new());
         let replication = Replication::new(&holdfast_persistence::testing::persistence(fs, &[]));
-        let link = Link::new("127.0.0.1".into(), port, None, 0);
+        let link = PrimaryLink::new("127.0.0.1".into(), port, None, 0);
         let mut socket = Socket::connect(&replication, &link).unwrap();
         let (mut primary, _) = listener.accept().unwrap();
         primary.write_all(b"data").unwrap();
@@ -386,6 +386,6 @@ mod tests {
         }
         assert!(socket.fill().unwrap());
         assert_eq!(socket.inbox, b"data");
-        assert!(matches!(socket.fill(), Err(Broken::Io(_))));
+        assert!(matches!(socket.fill(), Err(LinkError::Io(_))));
     }
 }

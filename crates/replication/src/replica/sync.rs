@@ -10,13 +10,13 @@ use std::time::{Duration, Instant};
 use holdfast_engine::apply::Applier;
 use holdfast_engine::scripting::run::read_library;
 use holdfast_log::ReplId;
-use holdfast_log::replica::{MARK, Payload};
+use holdfast_log::replica::{MARK, PayloadHeader};
 use holdfast_persistence::loading::{LoadError, LoadOptions, LoadProgress, load_stream};
 use holdfast_persistence::snapshots::Purpose;
 use holdfast_storage::keyspace::ShardSet;
 
-use super::socket::{Broken, Socket};
-use super::{Link, LinkState};
+use super::socket::{LinkError, Socket};
+use super::{LinkState, PrimaryLink};
 use crate::Replication;
 
 /// Interval between keepalives sent to the primary during the transfer.
@@ -28,26 +28,26 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 /// Returns an error if the link breaks or the payload is not a valid RDB. The old data is unchanged in that case.
 pub fn full_sync(
     replication: &Arc<Replication>,
-    link: &Link,
+    link: &PrimaryLink,
     socket: &mut Socket<'_>,
     applier: &mut Applier,
     (id, offset): (ReplId, u64),
-) -> Result<(), Broken> {
+) -> Result<(), LinkError> {
     link.sync_total.store(0, Ordering::Relaxed);
     link.sync_read.store(0, Ordering::Relaxed);
     link.set_state(LinkState::Transfer, replication.engine.steady_ms());
     let payload = loop {
         // Empty lines: the primary is still preparing.
-        if let Some(payload) = Payload::parse(&socket.line()?)? {
+        if let Some(payload) = PayloadHeader::parse(&socket.line()?)? {
             break payload;
         }
     };
     let total = match payload {
-        Payload::Length(total) => {
+        PayloadHeader::Length(total) => {
             tracing::info!("MASTER <-> REPLICA sync: receiving {total} bytes from master to memory");
             total
         }
-        Payload::Marked(_) => {
+        PayloadHeader::Marked(_) => {
             tracing::info!("MASTER <-> REPLICA sync: receiving streamed RDB from master with EOF to parser");
             0
         }
@@ -57,7 +57,7 @@ pub fn full_sync(
     let mut transfer = Transfer {
         link,
         socket,
-        left: matches!(payload, Payload::Length(_)).then_some(total),
+        left: matches!(payload, PayloadHeader::Length(_)).then_some(total),
         told: Instant::now(),
         broken: None,
     };
@@ -74,7 +74,7 @@ pub fn full_sync(
     let loaded = match loaded {
         Ok(loaded) => loaded,
         // If the link broke, report that instead of the resulting load error.
-        Err(error) => return Err(transfer.broken.take().unwrap_or(Broken::Load(error))),
+        Err(error) => return Err(transfer.broken.take().unwrap_or(LinkError::Load(error))),
     };
     transfer.end(payload, loaded.rest)?;
     let read = |code: &Vec<u8>| read_library(&replication.engine, code).map_err(|e| LoadError::Library(e.0));
@@ -86,10 +86,10 @@ pub fn full_sync(
         .persistence
         .snapshots
         .claim_unless(Purpose::FullSync, || link.is_stopped())
-        .ok_or(Broken::Stopped)?;
+        .ok_or(LinkError::Stopped)?;
     let locked = replication.engine.keyspace.lock(&ShardSet::All);
     if link.is_stopped() {
-        return Err(Broken::Stopped);
+        return Err(LinkError::Stopped);
     }
     let mut change = replication.engine.scripts.libraries.change();
     change.set.clear();
@@ -133,17 +133,17 @@ fn loaded_counts(keys: u64, expired: u64) -> holdfast_persistence::loading::Load
 
 /// A reader for the incoming snapshot.
 struct Transfer<'t, 'l> {
-    link: &'t Link,
+    link: &'t PrimaryLink,
     socket: &'t mut Socket<'l>,
     /// Number of bytes remaining, if known.
     left: Option<u64>,
     told: Instant,
     /// The error that ended the transfer, if any.
-    broken: Option<Broken>,
+    broken: Option<LinkError>,
 }
 
 impl Transfer<'_, '_> {
-    fn read_more(&mut self, buf: &mut [u8]) -> Result<usize, Broken> {
+    fn read_more(&mut self, buf: &mut [u8]) -> Result<usize, LinkError> {
         let most = match self.left {
             None => buf.len(),
             Some(left) => buf.len().min(usize::try_from(left).unwrap_or(usize::MAX)),
@@ -168,23 +168,23 @@ impl Transfer<'_, '_> {
 
     /// Consumes the data after the RDB: the EOF marker, or the remainder of the announced length. `rest` holds the
     /// bytes already read past the RDB.
-    fn end(&mut self, payload: Payload, mut rest: Vec<u8>) -> Result<(), Broken> {
+    fn end(&mut self, payload: PayloadHeader, mut rest: Vec<u8>) -> Result<(), LinkError> {
         let mut buf = [0; 4096];
         match payload {
-            Payload::Marked(mark) => {
+            PayloadHeader::Marked(mark) => {
                 while rest.len() < MARK {
                     let n = self.read_more(&mut buf[..MARK - rest.len()])?;
                     rest.extend_from_slice(&buf[..n]);
                 }
                 if rest[..MARK] != mark {
-                    return Err(Broken::Mark);
+                    return Err(LinkError::Mark);
                 }
                 rest.drain(..MARK);
                 // Any remaining bytes are the start of the replication stream.
                 rest.append(&mut self.socket.inbox);
                 self.socket.inbox = rest;
             }
-            Payload::Length(_) => while self.read_more(&mut buf)? > 0 {},
+            PayloadHeader::Length(_) => while self.read_more(&mut buf)? > 0 {},
         }
         Ok(())
     }

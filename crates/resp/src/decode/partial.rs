@@ -29,7 +29,7 @@ const KEPT_BYTES: usize = 64 << 10;
 
 /// The result of feeding input to the state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Progress {
+pub(super) enum DecodeProgress {
     /// The input is exhausted and the command is incomplete.
     Starved,
     /// The command is complete.
@@ -39,7 +39,7 @@ pub(super) enum Progress {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Stage {
+enum DecodeStage {
     #[default]
     Start,
     /// In the `*` line.
@@ -59,7 +59,7 @@ enum Stage {
 /// A command under construction.
 #[derive(Debug, Default)]
 pub(super) struct Partial {
-    stage: Stage,
+    stage: DecodeStage,
     /// The received part of an incomplete line.
     line: Vec<u8>,
     /// Small arguments, stored consecutively and separated by CRLF.
@@ -80,7 +80,7 @@ pub(super) struct Partial {
 
 impl Partial {
     pub(super) fn is_complete(&self) -> bool {
-        self.stage == Stage::Complete
+        self.stage == DecodeStage::Complete
     }
 
     pub(super) fn frame(&self) -> Frame<'_> {
@@ -97,7 +97,7 @@ impl Partial {
 
     /// Resets for the next command, retaining a limited amount of capacity.
     pub(super) fn reset(&mut self) {
-        self.stage = Stage::Start;
+        self.stage = DecodeStage::Start;
         for buf in [&mut self.line, &mut self.text] {
             buf.clear();
             buf.shrink_to(KEPT_BYTES);
@@ -111,7 +111,7 @@ impl Partial {
 
     /// Returns buffer space for the rest of the big argument.
     pub(super) fn big_buf(&mut self) -> Option<BigRead<'_>> {
-        if self.stage != Stage::BigBody {
+        if self.stage != DecodeStage::BigBody {
             return None;
         }
         let missing = self.arg_len + 2 - self.big.len();
@@ -127,31 +127,31 @@ impl Partial {
         &mut self,
         input: &mut &[u8],
         limits: &DecodeLimits,
-    ) -> Result<Progress, ProtocolError> {
+    ) -> Result<DecodeProgress, ProtocolError> {
         loop {
             match self.stage {
-                Stage::Start => match input.first() {
-                    None => return Ok(Progress::Starved),
-                    Some(b'*') => self.stage = Stage::Count,
-                    Some(_) => self.stage = Stage::Inline,
+                DecodeStage::Start => match input.first() {
+                    None => return Ok(DecodeProgress::Starved),
+                    Some(b'*') => self.stage = DecodeStage::Count,
+                    Some(_) => self.stage = DecodeStage::Inline,
                 },
-                Stage::Count => match take_line(&mut self.line, input, limits.max_inline_len) {
-                    Taken::More => return Ok(Progress::Starved),
+                DecodeStage::Count => match take_line(&mut self.line, input, limits.max_inline_len) {
+                    Taken::More => return Ok(DecodeProgress::Starved),
                     Taken::TooLong => return Err(ProtocolError::TooBigMultibulkCount),
                     Taken::Line(line) => {
                         let wire_len = line.len() + 2;
                         let count = arg_count(line, limits)?;
                         self.line.clear();
                         if count == 0 {
-                            return Ok(Progress::Empty);
+                            return Ok(DecodeProgress::Empty);
                         }
                         self.wire_len = wire_len;
                         self.missing_args = count;
-                        self.stage = Stage::Length;
+                        self.stage = DecodeStage::Length;
                     }
                 },
-                Stage::Length => match take_line(&mut self.line, input, limits.max_inline_len) {
-                    Taken::More => return Ok(Progress::Starved),
+                DecodeStage::Length => match take_line(&mut self.line, input, limits.max_inline_len) {
+                    Taken::More => return Ok(DecodeProgress::Starved),
                     Taken::TooLong => return Err(ProtocolError::TooBigBulkCount),
                     Taken::Line(line) => {
                         let header_len = line.len() + 2;
@@ -160,22 +160,22 @@ impl Partial {
                         self.begin_arg(header_len, len, limits)?;
                     }
                 },
-                Stage::Body => {
+                DecodeStage::Body => {
                     let (now, rest) = input.split_at(self.missing_bytes.min(input.len()));
                     *input = rest;
                     self.text.extend_from_slice(now);
                     self.missing_bytes -= now.len();
                     if self.missing_bytes > 0 {
-                        return Ok(Progress::Starved);
+                        return Ok(DecodeProgress::Starved);
                     }
                     self.slots
                         .push(Slot::new(self.text.len() - self.arg_len - 2, self.arg_len));
                     self.end_arg();
                 }
-                Stage::BigBody => {
+                DecodeStage::BigBody => {
                     while self.big.len() < self.arg_len + 2 {
                         if input.is_empty() {
-                            return Ok(Progress::Starved);
+                            return Ok(DecodeProgress::Starved);
                         }
                         let room = self.grow_big();
                         let (now, rest) = input.split_at(room.min(input.len()));
@@ -187,22 +187,22 @@ impl Partial {
                     self.shared.push(Bytes::from(std::mem::take(&mut self.big)));
                     self.end_arg();
                 }
-                Stage::Inline => {
+                DecodeStage::Inline => {
                     return match take_inline(&mut self.line, input, limits.max_inline_len) {
-                        Taken::More => Ok(Progress::Starved),
+                        Taken::More => Ok(DecodeProgress::Starved),
                         Taken::TooLong => Err(ProtocolError::TooBigInline),
                         Taken::Line(line) => {
                             split_into(line, &mut self.text, &mut self.slots)
                                 .map_err(|_| ProtocolError::UnbalancedQuotes)?;
                             if self.slots.is_empty() {
-                                return Ok(Progress::Empty);
+                                return Ok(DecodeProgress::Empty);
                             }
-                            self.stage = Stage::Complete;
-                            Ok(Progress::Complete)
+                            self.stage = DecodeStage::Complete;
+                            Ok(DecodeProgress::Complete)
                         }
                     };
                 }
-                Stage::Complete => return Ok(Progress::Complete),
+                DecodeStage::Complete => return Ok(DecodeProgress::Complete),
             }
         }
     }
@@ -230,19 +230,19 @@ impl Partial {
         self.arg_len = len;
         self.missing_args -= 1;
         if len >= BIG_ARG || self.text.len() > Slot::MAX_OFFSET - 2 * BIG_ARG {
-            self.stage = Stage::BigBody;
+            self.stage = DecodeStage::BigBody;
         } else {
             self.missing_bytes = len + 2;
-            self.stage = Stage::Body;
+            self.stage = DecodeStage::Body;
         }
         Ok(())
     }
 
     fn end_arg(&mut self) {
         self.stage = if self.missing_args == 0 {
-            Stage::Complete
+            DecodeStage::Complete
         } else {
-            Stage::Length
+            DecodeStage::Length
         };
     }
 

@@ -5,35 +5,35 @@
 
 use std::fmt::{self, Display, Formatter, Write};
 
-use super::Value;
+use super::RespValue;
 use crate::number::format_double;
 
-impl Display for Value {
+impl Display for RespValue {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         write_value(self, 0, f)
     }
 }
 
-fn write_value(value: &Value, indent: usize, f: &mut Formatter<'_>) -> fmt::Result {
+fn write_value(value: &RespValue, indent: usize, f: &mut Formatter<'_>) -> fmt::Result {
     match value {
-        Value::Simple(text) | Value::Verbatim(_, text) | Value::BigNumber(text) => {
+        RespValue::Simple(text) | RespValue::Verbatim(_, text) | RespValue::BigNumber(text) => {
             f.write_str(&String::from_utf8_lossy(text))
         }
-        Value::Error(text) => write!(f, "(error) {}", String::from_utf8_lossy(text)),
-        Value::Int(value) => write!(f, "(integer) {value}"),
-        Value::Bulk(bytes) => write_quoted(bytes, f),
-        Value::Null => f.write_str("(nil)"),
-        Value::Array(elements) => write_elements(elements, ')', "array", indent, f),
-        Value::Set(elements) => write_elements(elements, '~', "set", indent, f),
-        Value::Push(elements) => write_elements(elements, '>', "push", indent, f),
-        Value::Map(pairs) => write_pairs(pairs, '#', "hash", indent, f),
-        Value::Double(value) => {
+        RespValue::Error(text) => write!(f, "(error) {}", String::from_utf8_lossy(text)),
+        RespValue::Int(value) => write!(f, "(integer) {value}"),
+        RespValue::Bulk(bytes) => write_quoted(bytes, f),
+        RespValue::Null => f.write_str("(nil)"),
+        RespValue::Array(elements) => write_elements(elements, ')', "array", indent, f),
+        RespValue::Set(elements) => write_elements(elements, '~', "set", indent, f),
+        RespValue::Push(elements) => write_elements(elements, '>', "push", indent, f),
+        RespValue::Map(pairs) => write_pairs(pairs, '#', "hash", indent, f),
+        RespValue::Double(value) => {
             let mut text = Vec::new();
             format_double(*value, &mut text);
             write!(f, "(double) {}", String::from_utf8_lossy(&text))
         }
-        Value::Bool(value) => write!(f, "({value})"),
-        Value::Attribute(pairs, value) => {
+        RespValue::Bool(value) => write!(f, "({value})"),
+        RespValue::Attribute(pairs, value) => {
             write_pairs(pairs, '|', "attribute", indent, f)?;
             f.write_char('\n')?;
             write_value(value, indent, f)
@@ -42,7 +42,7 @@ fn write_value(value: &Value, indent: usize, f: &mut Formatter<'_>) -> fmt::Resu
 }
 
 fn write_elements(
-    elements: &[Value],
+    elements: &[RespValue],
     sign: char,
     kind: &str,
     indent: usize,
@@ -60,7 +60,7 @@ fn write_elements(
 }
 
 fn write_pairs(
-    pairs: &[(Value, Value)],
+    pairs: &[(RespValue, RespValue)],
     sign: char,
     kind: &str,
     indent: usize,
@@ -91,19 +91,19 @@ fn write_number(index: usize, width: usize, sign: char, indent: usize, f: &mut F
     write!(f, "{:width$}{sign} ", index + 1)
 }
 
-fn element_count(value: &Value) -> usize {
+fn element_count(value: &RespValue) -> usize {
     match value {
-        Value::Array(elements) | Value::Set(elements) | Value::Push(elements) => elements.len(),
-        Value::Map(pairs) | Value::Attribute(pairs, _) => pairs.len(),
-        Value::Simple(_)
-        | Value::Error(_)
-        | Value::Int(_)
-        | Value::Bulk(_)
-        | Value::Null
-        | Value::Double(_)
-        | Value::Bool(_)
-        | Value::Verbatim(..)
-        | Value::BigNumber(_) => 0,
+        RespValue::Array(elements) | RespValue::Set(elements) | RespValue::Push(elements) => elements.len(),
+        RespValue::Map(pairs) | RespValue::Attribute(pairs, _) => pairs.len(),
+        RespValue::Simple(_)
+        | RespValue::Error(_)
+        | RespValue::Int(_)
+        | RespValue::Bulk(_)
+        | RespValue::Null
+        | RespValue::Double(_)
+        | RespValue::Bool(_)
+        | RespValue::Verbatim(..)
+        | RespValue::BigNumber(_) => 0,
     }
 }
 

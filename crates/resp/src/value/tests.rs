@@ -5,72 +5,78 @@ use proptest::prelude::*;
 use super::*;
 use crate::encode::Proto;
 
-fn decode(bytes: &[u8]) -> Value {
+fn decode(bytes: &[u8]) -> RespValue {
     let (value, len) = decode_value(bytes).unwrap().expect("whole");
     assert_eq!(len, bytes.len());
     value
 }
 
-fn bulk(text: &str) -> Value {
-    Value::Bulk(text.as_bytes().to_vec())
+fn bulk(text: &str) -> RespValue {
+    RespValue::Bulk(text.as_bytes().to_vec())
 }
 
 #[test]
 fn every_type() {
-    assert_eq!(decode(b"+OK\r\n"), Value::Simple(b"OK".to_vec()));
-    assert_eq!(decode(b"-ERR x\r\n"), Value::Error(b"ERR x".to_vec()));
-    assert_eq!(decode(b"!5\r\nERR x\r\n"), Value::Error(b"ERR x".to_vec()));
-    assert_eq!(decode(b":-5\r\n"), Value::Int(-5));
+    assert_eq!(decode(b"+OK\r\n"), RespValue::Simple(b"OK".to_vec()));
+    assert_eq!(decode(b"-ERR x\r\n"), RespValue::Error(b"ERR x".to_vec()));
+    assert_eq!(decode(b"!5\r\nERR x\r\n"), RespValue::Error(b"ERR x".to_vec()));
+    assert_eq!(decode(b":-5\r\n"), RespValue::Int(-5));
     assert_eq!(decode(b"$3\r\na\r\n\r\n"), bulk("a\r\n"));
     for null in [&b"$-1\r\n"[..], b"*-1\r\n", b"_\r\n"] {
-        assert_eq!(decode(null), Value::Null);
+        assert_eq!(decode(null), RespValue::Null);
     }
     assert_eq!(
         decode(b"*2\r\n:1\r\n*0\r\n"),
-        Value::Array(vec![Value::Int(1), Value::Array(vec![])])
+        RespValue::Array(vec![RespValue::Int(1), RespValue::Array(vec![])])
     );
-    assert_eq!(decode(b"~1\r\n#t\r\n"), Value::Set(vec![Value::Bool(true)]));
-    assert_eq!(decode(b">1\r\n#f\r\n"), Value::Push(vec![Value::Bool(false)]));
+    assert_eq!(
+        decode(b"~1\r\n#t\r\n"),
+        RespValue::Set(vec![RespValue::Bool(true)])
+    );
+    assert_eq!(
+        decode(b">1\r\n#f\r\n"),
+        RespValue::Push(vec![RespValue::Bool(false)])
+    );
     assert_eq!(
         decode(b"%1\r\n+k\r\n,1.5\r\n"),
-        Value::Map(vec![(Value::Simple(b"k".to_vec()), Value::Double(1.5))])
+        RespValue::Map(vec![(RespValue::Simple(b"k".to_vec()), RespValue::Double(1.5))])
     );
-    assert_eq!(decode(b",-inf\r\n"), Value::Double(f64::NEG_INFINITY));
-    assert!(matches!(decode(b",nan\r\n"), Value::Double(nan) if nan.is_nan()));
+    assert_eq!(decode(b",-inf\r\n"), RespValue::Double(f64::NEG_INFINITY));
+    assert!(matches!(decode(b",nan\r\n"), RespValue::Double(nan) if nan.is_nan()));
     assert_eq!(
         decode(b"=6\r\ntxt:hi\r\n"),
-        Value::Verbatim(*b"txt", b"hi".to_vec())
+        RespValue::Verbatim(*b"txt", b"hi".to_vec())
     );
     assert_eq!(
         decode(b"(-12345678901234567890\r\n"),
-        Value::BigNumber(b"-12345678901234567890".to_vec())
+        RespValue::BigNumber(b"-12345678901234567890".to_vec())
     );
     assert_eq!(
         decode(b"|1\r\n+k\r\n:1\r\n+OK\r\n"),
-        Value::Attribute(
-            vec![(Value::Simple(b"k".to_vec()), Value::Int(1))],
-            Box::new(Value::Simple(b"OK".to_vec()))
+        RespValue::Attribute(
+            vec![(RespValue::Simple(b"k".to_vec()), RespValue::Int(1))],
+            Box::new(RespValue::Simple(b"OK".to_vec()))
         )
     );
 }
 
 #[test]
 fn what_is_no_reply() {
-    let cases: [(&[u8], ValueError); 14] = [
-        (b"x", ValueError::UnknownType(b'x')),
-        (b":x\r\n", ValueError::InvalidNumber),
-        (b":1\n", ValueError::MissingCrlf),
-        (b"+a\rb\r\n", ValueError::MissingCrlf),
-        (b"$1\r\nabc", ValueError::MissingCrlf),
-        (b"$x\r\n", ValueError::InvalidLength),
-        (b"$-2\r\n", ValueError::InvalidLength),
-        (b"~-1\r\n", ValueError::InvalidLength),
-        (b"*99999999999\r\n", ValueError::InvalidLength),
-        (b"=3\r\ntxt\r\n", ValueError::InvalidLength),
-        (b"#x\r\n", ValueError::InvalidNumber),
-        (b",x\r\n", ValueError::InvalidNumber),
-        (b"(1x\r\n", ValueError::InvalidNumber),
-        (&b"*1\r\n".repeat(MAX_DEPTH + 2), ValueError::TooDeep),
+    let cases: [(&[u8], RespValueError); 14] = [
+        (b"x", RespValueError::UnknownType(b'x')),
+        (b":x\r\n", RespValueError::InvalidNumber),
+        (b":1\n", RespValueError::MissingCrlf),
+        (b"+a\rb\r\n", RespValueError::MissingCrlf),
+        (b"$1\r\nabc", RespValueError::MissingCrlf),
+        (b"$x\r\n", RespValueError::InvalidLength),
+        (b"$-2\r\n", RespValueError::InvalidLength),
+        (b"~-1\r\n", RespValueError::InvalidLength),
+        (b"*99999999999\r\n", RespValueError::InvalidLength),
+        (b"=3\r\ntxt\r\n", RespValueError::InvalidLength),
+        (b"#x\r\n", RespValueError::InvalidNumber),
+        (b",x\r\n", RespValueError::InvalidNumber),
+        (b"(1x\r\n", RespValueError::InvalidNumber),
+        (&b"*1\r\n".repeat(MAX_DEPTH + 2), RespValueError::TooDeep),
     ];
     for (bytes, error) in cases {
         assert_eq!(decode_value(bytes), Err(error), "{}", bytes.escape_ascii());
@@ -133,31 +139,31 @@ fn values_fall_back_in_resp2() {
     assert_eq!(reply.as_bytes(), b"*4\r\n+a\r\n$3\r\n0.5\r\n+b\r\n*1\r\n:1\r\n");
 }
 
-fn value() -> impl Strategy<Value = Value> {
+fn value() -> impl Strategy<Value = RespValue> {
     let bytes = || proptest::collection::vec(any::<u8>(), 0..20);
     let line = || "[ -~]{0,20}".prop_map(String::into_bytes);
     let leaf = prop_oneof![
-        line().prop_map(Value::Simple),
-        line().prop_map(Value::Error),
-        any::<i64>().prop_map(Value::Int),
-        bytes().prop_map(Value::Bulk),
-        Just(Value::Null),
+        line().prop_map(RespValue::Simple),
+        line().prop_map(RespValue::Error),
+        any::<i64>().prop_map(RespValue::Int),
+        bytes().prop_map(RespValue::Bulk),
+        Just(RespValue::Null),
         any::<f64>()
             .prop_filter("not equal to itself", |v| !v.is_nan())
-            .prop_map(Value::Double),
-        any::<bool>().prop_map(Value::Bool),
-        bytes().prop_map(|text| Value::Verbatim(*b"txt", text)),
-        "-?[0-9]{1,40}".prop_map(|digits| Value::BigNumber(digits.into_bytes())),
+            .prop_map(RespValue::Double),
+        any::<bool>().prop_map(RespValue::Bool),
+        bytes().prop_map(|text| RespValue::Verbatim(*b"txt", text)),
+        "-?[0-9]{1,40}".prop_map(|digits| RespValue::BigNumber(digits.into_bytes())),
     ];
     leaf.prop_recursive(4, 60, 12, |inner| {
         let many = proptest::collection::vec(inner.clone(), 0..12);
         let pairs = proptest::collection::vec((inner.clone(), inner.clone()), 0..6);
         prop_oneof![
-            many.clone().prop_map(Value::Array),
-            many.clone().prop_map(Value::Set),
-            many.prop_map(Value::Push),
-            pairs.clone().prop_map(Value::Map),
-            (pairs, inner).prop_map(|(pairs, value)| Value::Attribute(pairs, Box::new(value))),
+            many.clone().prop_map(RespValue::Array),
+            many.clone().prop_map(RespValue::Set),
+            many.prop_map(RespValue::Push),
+            pairs.clone().prop_map(RespValue::Map),
+            (pairs, inner).prop_map(|(pairs, value)| RespValue::Attribute(pairs, Box::new(value))),
         ]
     })
 }

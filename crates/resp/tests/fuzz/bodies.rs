@@ -65,7 +65,7 @@ pub fn values(data: &[u8]) {
     assert!(len <= data.len());
     let _ = value.to_string();
     for proto in [Proto::Resp2, Proto::Resp3] {
-        let written = |value: &holdfast_resp::Value| {
+        let written = |value: &holdfast_resp::RespValue| {
             let mut reply = Reply::new(Vec::new(), proto);
             value.write(&mut reply);
             reply.into_inner()

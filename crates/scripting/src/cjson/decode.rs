@@ -5,16 +5,16 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use mlua::{Error, LuaString, Result, Table, Value};
 
-use super::settings::Settings;
-use super::token::{Token, Tokens};
-use crate::args::Args;
-use crate::pace::{Pace, STEPS_PER_VALUE};
+use super::settings::CjsonSettings;
+use super::token::{JsonToken, Tokens};
+use crate::args::LuaArgs;
+use crate::step_counter::{STEPS_PER_VALUE, StepCounter};
 
 /// Maximum nesting depth, regardless of the settings. Deeper nesting would exhaust mlua's value slots.
 const MAX_NESTING: usize = 6000;
 
 /// Implements `cjson.decode`.
-pub(super) fn decode(args: &Args<'_>, settings: &Settings) -> Result<Value> {
+pub(super) fn decode(args: &LuaArgs<'_>, settings: &CjsonSettings) -> Result<Value> {
     if args.len() != 1 {
         return Err(args.error(1, "expected 1 argument"));
     }
@@ -31,29 +31,29 @@ pub(super) fn decode(args: &Args<'_>, settings: &Settings) -> Result<Value> {
         tokens: Tokens::new(&text, settings.decode_invalid.load(Relaxed)),
         max_depth: max_depth.min(MAX_NESTING),
         open: Vec::new(),
-        pace: Pace::new(args.lua()),
+        pace: StepCounter::new(args.lua()),
     }
     .document()
 }
 
 /// An array or object that is not closed yet.
-struct Open {
+struct JsonDecodeFrame {
     table: Table,
-    place: Place,
+    place: JsonDestination,
 }
 
 /// The index or key for the next value of an open table.
-enum Place {
+enum JsonDestination {
     Index(usize),
     Key(Vec<u8>),
 }
 
 struct Decoder<'a> {
-    args: &'a Args<'a>,
+    args: &'a LuaArgs<'a>,
     tokens: Tokens<'a>,
     max_depth: usize,
-    open: Vec<Open>,
-    pace: Pace<'a>,
+    open: Vec<JsonDecodeFrame>,
+    pace: StepCounter<'a>,
 }
 
 impl Decoder<'_> {
@@ -66,7 +66,7 @@ impl Decoder<'_> {
             while let Some(value) = done.take() {
                 let Some(innermost) = self.open.last_mut() else {
                     return match self.tokens.next() {
-                        Token::End => Ok(value),
+                        JsonToken::End => Ok(value),
                         other => Err(self.unexpected("the end", other)),
                     };
                 };
@@ -79,43 +79,43 @@ impl Decoder<'_> {
 
     /// Starts reading a value at its first token. Scalars and empty tables are returned complete; other tables are left
     /// open.
-    fn begin(&mut self, token: Token) -> Result<Option<Value>> {
+    fn begin(&mut self, token: JsonToken) -> Result<Option<Value>> {
         let mut token = token;
         loop {
             match token {
-                Token::String => {
+                JsonToken::String => {
                     let string = self.args.lua().create_string(&self.tokens.string)?;
                     return Ok(Some(Value::String(string)));
                 }
-                Token::Number(number) => return Ok(Some(Value::Number(number))),
-                Token::Boolean(boolean) => return Ok(Some(Value::Boolean(boolean))),
-                Token::Null => return Ok(Some(Value::NULL)),
-                Token::ObjectBegin => {
+                JsonToken::Number(number) => return Ok(Some(Value::Number(number))),
+                JsonToken::Boolean(boolean) => return Ok(Some(Value::Boolean(boolean))),
+                JsonToken::Null => return Ok(Some(Value::NULL)),
+                JsonToken::ObjectBegin => {
                     let table = self.descend()?;
                     match self.tokens.next() {
-                        Token::ObjectEnd => return Ok(Some(Value::Table(table))),
+                        JsonToken::ObjectEnd => return Ok(Some(Value::Table(table))),
                         token => {
-                            let place = Place::Key(self.key(token)?);
-                            self.open.push(Open { table, place });
+                            let place = JsonDestination::Key(self.key(token)?);
+                            self.open.push(JsonDecodeFrame { table, place });
                             return Ok(None);
                         }
                     }
                 }
-                Token::ArrayBegin => {
+                JsonToken::ArrayBegin => {
                     let table = self.descend()?;
                     token = self.tokens.next();
-                    if let Token::ArrayEnd = token {
+                    if let JsonToken::ArrayEnd = token {
                         return Ok(Some(Value::Table(table)));
                     }
-                    let place = Place::Index(1);
-                    self.open.push(Open { table, place });
+                    let place = JsonDestination::Index(1);
+                    self.open.push(JsonDecodeFrame { table, place });
                 }
-                other @ (Token::ObjectEnd
-                | Token::ArrayEnd
-                | Token::Colon
-                | Token::Comma
-                | Token::End
-                | Token::Error(_)) => return Err(self.unexpected("value", other)),
+                other @ (JsonToken::ObjectEnd
+                | JsonToken::ArrayEnd
+                | JsonToken::Colon
+                | JsonToken::Comma
+                | JsonToken::End
+                | JsonToken::Error(_)) => return Err(self.unexpected("value", other)),
             }
         }
     }
@@ -127,34 +127,35 @@ impl Decoder<'_> {
             return Ok(None);
         };
         match (&mut innermost.place, token) {
-            (Place::Index(_), Token::ArrayEnd) | (Place::Key(_), Token::ObjectEnd) => {
+            (JsonDestination::Index(_), JsonToken::ArrayEnd)
+            | (JsonDestination::Key(_), JsonToken::ObjectEnd) => {
                 Ok(self.open.pop().map(|closed| Value::Table(closed.table)))
             }
-            (Place::Index(index), Token::Comma) => {
+            (JsonDestination::Index(index), JsonToken::Comma) => {
                 *index += 1;
                 Ok(None)
             }
-            (Place::Key(_), Token::Comma) => {
+            (JsonDestination::Key(_), JsonToken::Comma) => {
                 let token = self.tokens.next();
                 let key = self.key(token)?;
                 if let Some(innermost) = self.open.last_mut() {
-                    innermost.place = Place::Key(key);
+                    innermost.place = JsonDestination::Key(key);
                 }
                 Ok(None)
             }
-            (Place::Index(_), other) => Err(self.unexpected("comma or array end", other)),
-            (Place::Key(_), other) => Err(self.unexpected("comma or object end", other)),
+            (JsonDestination::Index(_), other) => Err(self.unexpected("comma or array end", other)),
+            (JsonDestination::Key(_), other) => Err(self.unexpected("comma or object end", other)),
         }
     }
 
     /// Reads a key and the colon after it.
-    fn key(&mut self, token: Token) -> Result<Vec<u8>> {
-        let Token::String = token else {
+    fn key(&mut self, token: JsonToken) -> Result<Vec<u8>> {
+        let JsonToken::String = token else {
             return Err(self.unexpected("object key string", token));
         };
         let key = std::mem::take(&mut self.tokens.string);
         match self.tokens.next() {
-            Token::Colon => Ok(key),
+            JsonToken::Colon => Ok(key),
             other => Err(self.unexpected("colon", other)),
         }
     }
@@ -169,7 +170,7 @@ impl Decoder<'_> {
         self.args.lua().create_table()
     }
 
-    fn unexpected(&self, expected: &str, found: Token) -> Error {
+    fn unexpected(&self, expected: &str, found: JsonToken) -> Error {
         let (found, character) = (found.name(), self.tokens.start + 1);
         self.args.raise(&format!(
             "Expected {expected} but found {found} at character {character}"
@@ -177,11 +178,11 @@ impl Decoder<'_> {
     }
 }
 
-impl Open {
+impl JsonDecodeFrame {
     fn put(&mut self, value: Value) -> Result<()> {
         match &self.place {
-            Place::Index(index) => self.table.raw_set(*index, value),
-            Place::Key(key) => self.table.raw_set(LuaString::wrap(key), value),
+            JsonDestination::Index(index) => self.table.raw_set(*index, value),
+            JsonDestination::Key(key) => self.table.raw_set(LuaString::wrap(key), value),
         }
     }
 }

@@ -8,10 +8,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use mlua::{Error, Function, Result, Table, Value};
 
 use super::number;
-use super::settings::Settings;
-use crate::args::{Args, as_double, type_name};
+use super::settings::CjsonSettings;
+use crate::args::{LuaArgs, as_double, type_name};
 use crate::limits::MAX_OUTPUT;
-use crate::pace::{Pace, STEPS_PER_VALUE};
+use crate::step_counter::{STEPS_PER_VALUE, StepCounter};
 
 /// Maximum nesting depth, regardless of the settings. Deeper nesting would exhaust mlua's value slots.
 const MAX_NESTING: usize = 3000;
@@ -20,14 +20,14 @@ const MAX_KEPT_BUFFER_BYTES: usize = 64 * 1024;
 
 /// State of `cjson.encode` for one library instance.
 pub(super) struct Encoder {
-    settings: Arc<Settings>,
+    settings: Arc<CjsonSettings>,
     /// Lua's `next`, which allows an iteration to be suspended and resumed.
     next: Function,
     buffer: RefCell<Vec<u8>>,
 }
 
 impl Encoder {
-    pub(super) fn new(next: Function, settings: Arc<Settings>) -> Self {
+    pub(super) fn new(next: Function, settings: Arc<CjsonSettings>) -> Self {
         Self {
             settings,
             next,
@@ -35,13 +35,13 @@ impl Encoder {
         }
     }
 
-    pub(super) fn encode(&self, args: &Args<'_>) -> Result<Value> {
+    pub(super) fn encode(&self, args: &LuaArgs<'_>) -> Result<Value> {
         if args.len() != 1 {
             return Err(args.error(1, "expected 1 argument"));
         }
         let load = |setting: &std::sync::atomic::AtomicI32| setting.load(Relaxed);
         let settings = &self.settings;
-        let mut run = Run {
+        let mut run = JsonEncoder {
             next: &self.next,
             out: self.buffer.take(),
             open: Vec::new(),
@@ -53,7 +53,7 @@ impl Encoder {
             sparse_safe: load(&settings.sparse_safe),
             invalid: load(&settings.encode_invalid),
             precision: usize::try_from(load(&settings.precision)).unwrap_or(1),
-            pace: Pace::new(args.lua()),
+            pace: StepCounter::new(args.lua()),
         };
         run.out.clear();
         run.document(args.value(1)).map_err(|error| args.placed(error))?;
@@ -67,12 +67,12 @@ impl Encoder {
 }
 
 /// A table that is being written.
-struct Open {
+struct JsonEncodeFrame {
     table: Table,
-    place: Place,
+    place: JsonTableCursor,
 }
 
-enum Place {
+enum JsonTableCursor {
     /// The next and the last index of an array.
     Index(i64, i64),
     /// The key that was written last, `nil` at first.
@@ -80,36 +80,36 @@ enum Place {
 }
 
 /// The JSON type that a table is encoded as.
-enum Shape {
+enum JsonShape {
     Array(i32),
     Object { has_tables: bool },
 }
 
 /// State of one `encode` call. Its errors have no location yet, because Lua cannot see the caller from inside an mlua
 /// iteration.
-struct Run<'a> {
+struct JsonEncoder<'a> {
     next: &'a Function,
     out: Vec<u8>,
-    open: Vec<Open>,
+    open: Vec<JsonEncodeFrame>,
     max_depth: usize,
     sparse_convert: bool,
     sparse_ratio: i32,
     sparse_safe: i32,
     invalid: i32,
     precision: usize,
-    pace: Pace<'a>,
+    pace: StepCounter<'a>,
 }
 
-impl Run<'_> {
+impl JsonEncoder<'_> {
     fn document(&mut self, value: &Value) -> Result<()> {
         self.value(value)?;
         while let Some(innermost) = self.open.last_mut() {
             match &mut innermost.place {
-                Place::Index(next, last) if *next > *last => {
+                JsonTableCursor::Index(next, last) if *next > *last => {
                     self.out.push(b']');
                     self.open.pop();
                 }
-                Place::Index(next, _) => {
+                JsonTableCursor::Index(next, _) => {
                     if *next > 1 {
                         self.out.push(b',');
                     }
@@ -117,7 +117,7 @@ impl Run<'_> {
                     *next += 1;
                     self.value(&value)?;
                 }
-                Place::Key(last) => {
+                JsonTableCursor::Key(last) => {
                     let is_first = last.is_nil();
                     let (key, value): (Value, Value) = self.next.call((&innermost.table, &*last))?;
                     if key.is_nil() {
@@ -130,7 +130,7 @@ impl Run<'_> {
                     }
                     self.key(&key)?;
                     if let Some(innermost) = self.open.last_mut() {
-                        innermost.place = Place::Key(key);
+                        innermost.place = JsonTableCursor::Key(key);
                     }
                     self.value(&value)?;
                 }
@@ -174,18 +174,18 @@ impl Run<'_> {
             )));
         }
         let place = match self.shape(table)? {
-            Shape::Array(length) => {
+            JsonShape::Array(length) => {
                 self.out.push(b'[');
-                Place::Index(1, i64::from(length))
+                JsonTableCursor::Index(1, i64::from(length))
             }
-            Shape::Object { has_tables: true } => {
+            JsonShape::Object { has_tables: true } => {
                 self.out.push(b'{');
-                Place::Key(Value::Nil)
+                JsonTableCursor::Key(Value::Nil)
             }
-            Shape::Object { has_tables: false } => return self.flat_object(table),
+            JsonShape::Object { has_tables: false } => return self.flat_object(table),
         };
         let table = table.clone();
-        self.open.push(Open { table, place });
+        self.open.push(JsonEncodeFrame { table, place });
         Ok(())
     }
 
@@ -237,7 +237,7 @@ impl Run<'_> {
     /// Classifies a table. It is an array if all keys are positive integers and it is not too sparse. As in lua-cjson,
     /// an index that does not fit in a C `int` counts as negative, which makes the table an object unless a smaller
     /// index follows.
-    fn shape(&mut self, table: &Table) -> Result<Shape> {
+    fn shape(&mut self, table: &Table) -> Result<JsonShape> {
         let (mut entries, mut last, mut only_indices, mut has_tables) = (0i32, 0i32, true, false);
         table.for_each(|key: Value, value: Value| {
             has_tables |= value.is_table();
@@ -256,14 +256,14 @@ impl Run<'_> {
         })?;
         self.pace.spend(entries.unsigned_abs() as usize)?;
         if !only_indices || last <= 0 {
-            return Ok(Shape::Object { has_tables });
+            return Ok(JsonShape::Object { has_tables });
         }
         let is_sparse = self.sparse_ratio > 0
             && last > entries.wrapping_mul(self.sparse_ratio)
             && last > self.sparse_safe;
         match (is_sparse, self.sparse_convert) {
-            (false, _) => Ok(Shape::Array(last)),
-            (true, true) => Ok(Shape::Object { has_tables }),
+            (false, _) => Ok(JsonShape::Array(last)),
+            (true, true) => Ok(JsonShape::Object { has_tables }),
             (true, false) => Err(cannot(&Value::Table(table.clone()), "excessively sparse array")),
         }
     }

@@ -12,20 +12,20 @@ use std::sync::Arc;
 use mlua::{Function, Lua, Result, Table, Value};
 
 use crate::args::add;
-pub use settings::Settings;
+pub use settings::CjsonSettings;
 
 /// Builds the `cjson` table. Uses the settings in the application data of `lua` if present, and private settings
 /// otherwise.
 pub(crate) fn table(lua: &Lua) -> Result<Table> {
     let settings = lua
-        .app_data_ref::<Arc<Settings>>()
+        .app_data_ref::<Arc<CjsonSettings>>()
         .map(|shared| Arc::clone(&shared));
     // Capture `next` now, because it may be hidden or replaced later.
     let next = lua.globals().raw_get("next")?;
     table_with(lua, &next, settings.unwrap_or_default())
 }
 
-fn table_with(lua: &Lua, next: &Function, settings: Arc<Settings>) -> Result<Table> {
+fn table_with(lua: &Lua, next: &Function, settings: Arc<CjsonSettings>) -> Result<Table> {
     let library = lua.create_table()?;
     library.raw_set("_NAME", "cjson")?;
     library.raw_set("_VERSION", "2.1.0")?;

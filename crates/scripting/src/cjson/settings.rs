@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicBool, AtomicI32, Ordering::Relaxed};
 
 use mlua::{Lua, Result, Table, Value};
 
-use crate::args::{Args, add};
+use crate::args::{LuaArgs, add};
 
 /// The settings of one library instance. Several Lua states may share them, because in Redis all scripts share one
 /// state.
 #[derive(Debug)]
-pub struct Settings {
+pub struct CjsonSettings {
     /// Whether an excessively sparse array is written as an object instead of raising an error.
     pub(super) sparse_convert: AtomicBool,
     /// Ratio of length to element count above which an array is too sparse. 0 disables the check.
@@ -28,7 +28,7 @@ pub struct Settings {
     pub(super) precision: AtomicI32,
 }
 
-impl Default for Settings {
+impl Default for CjsonSettings {
     fn default() -> Self {
         Self {
             sparse_convert: AtomicBool::new(false),
@@ -45,8 +45,8 @@ impl Default for Settings {
 }
 
 /// Adds the functions that get and set the settings.
-pub(super) fn add_functions(lua: &Lua, library: &Table, settings: &Arc<Settings>) -> Result<()> {
-    let add = |name, function: fn(&Args<'_>, &Settings) -> Result<Vec<Value>>| {
+pub(super) fn add_functions(lua: &Lua, library: &Table, settings: &Arc<CjsonSettings>) -> Result<()> {
+    let add = |name, function: fn(&LuaArgs<'_>, &CjsonSettings) -> Result<Vec<Value>>| {
         let settings = Arc::clone(settings);
         add(lua, library, name, move |args| {
             Ok(mlua::Variadic::from_iter(function(args, &settings)?))
@@ -95,7 +95,7 @@ pub(super) fn add_functions(lua: &Lua, library: &Table, settings: &Arc<Settings>
     })
 }
 
-fn at_most(args: &Args<'_>, most: usize) -> Result<()> {
+fn at_most(args: &LuaArgs<'_>, most: usize) -> Result<()> {
     if args.len() > most {
         return Err(args.error(most + 1, "found too many arguments"));
     }
@@ -103,7 +103,7 @@ fn at_most(args: &Args<'_>, most: usize) -> Result<()> {
 }
 
 /// Updates an integer setting if the argument is given, and returns the current value.
-fn integer(args: &Args<'_>, number: usize, setting: &AtomicI32, min: i32, max: i32) -> Result<Value> {
+fn integer(args: &LuaArgs<'_>, number: usize, setting: &AtomicI32, min: i32, max: i32) -> Result<Value> {
     if !args.is_missing_or_nil(number) {
         // Keep the low 32 bits, like a cast to a C `int`.
         let value = args.integer(number)? as i32;
@@ -117,7 +117,7 @@ fn integer(args: &Args<'_>, number: usize, setting: &AtomicI32, min: i32, max: i
 }
 
 /// Updates a boolean setting if a boolean, `on` or `off` is given, and returns the current value.
-fn switch(args: &Args<'_>, setting: &AtomicBool) -> Result<Value> {
+fn switch(args: &LuaArgs<'_>, setting: &AtomicBool) -> Result<Value> {
     match args.value(1) {
         Value::Nil => {}
         Value::Boolean(on) => setting.store(*on, Relaxed),
@@ -127,7 +127,7 @@ fn switch(args: &Args<'_>, setting: &AtomicBool) -> Result<Value> {
 }
 
 /// Returns the index of the first argument in `words`.
-fn option(args: &Args<'_>, words: &[&str]) -> Result<usize> {
+fn option(args: &LuaArgs<'_>, words: &[&str]) -> Result<usize> {
     let given = args.string(1)?;
     let given = given.as_bytes();
     let place = words.iter().position(|word| word.as_bytes() == &*given);

@@ -1,6 +1,6 @@
 use std::sync::Arc;
 
-use super::Settings;
+use super::CjsonSettings;
 use crate::lua_testing::{check, eval, lua, lua_with};
 
 #[test]
@@ -183,7 +183,7 @@ fn new_libraries_have_settings_of_their_own() {
 
 #[test]
 fn several_luas_can_share_settings() {
-    let shared = Arc::new(Settings::default());
+    let shared = Arc::new(CjsonSettings::default());
     let with_shared = || {
         let lua = mlua::Lua::new();
         lua.set_app_data(Arc::clone(&shared));

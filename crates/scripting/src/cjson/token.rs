@@ -4,7 +4,7 @@ use super::number;
 
 /// A JSON token.
 #[derive(Clone, Copy)]
-pub(super) enum Token {
+pub(super) enum JsonToken {
     ObjectBegin,
     ObjectEnd,
     ArrayBegin,
@@ -21,7 +21,7 @@ pub(super) enum Token {
     Error(&'static str),
 }
 
-impl Token {
+impl JsonToken {
     /// Returns the token's name for error messages.
     pub(super) fn name(self) -> &'static str {
         match self {
@@ -64,31 +64,31 @@ impl<'a> Tokens<'a> {
         }
     }
 
-    pub(super) fn next(&mut self) -> Token {
+    pub(super) fn next(&mut self) -> JsonToken {
         while matches!(self.at(0), b' ' | b'\t' | b'\n' | b'\r') {
             self.position += 1;
         }
         self.start = self.position;
         match self.at(0) {
-            b'{' => self.skip(1, Token::ObjectBegin),
-            b'}' => self.skip(1, Token::ObjectEnd),
-            b'[' => self.skip(1, Token::ArrayBegin),
-            b']' => self.skip(1, Token::ArrayEnd),
-            b':' => self.skip(1, Token::Colon),
-            b',' => self.skip(1, Token::Comma),
-            0 => Token::End,
+            b'{' => self.skip(1, JsonToken::ObjectBegin),
+            b'}' => self.skip(1, JsonToken::ObjectEnd),
+            b'[' => self.skip(1, JsonToken::ArrayBegin),
+            b']' => self.skip(1, JsonToken::ArrayEnd),
+            b':' => self.skip(1, JsonToken::Colon),
+            b',' => self.skip(1, JsonToken::Comma),
+            0 => JsonToken::End,
             b'"' => self.string(),
             b'-' | b'0'..=b'9' if !self.take_invalid_numbers && self.is_invalid_number() => {
-                Token::Error("invalid number")
+                JsonToken::Error("invalid number")
             }
             b'-' | b'0'..=b'9' => self.number(),
-            _ if self.rest().starts_with(b"true") => self.skip(4, Token::Boolean(true)),
-            _ if self.rest().starts_with(b"false") => self.skip(5, Token::Boolean(false)),
-            _ if self.rest().starts_with(b"null") => self.skip(4, Token::Null),
+            _ if self.rest().starts_with(b"true") => self.skip(4, JsonToken::Boolean(true)),
+            _ if self.rest().starts_with(b"false") => self.skip(5, JsonToken::Boolean(false)),
+            _ if self.rest().starts_with(b"null") => self.skip(4, JsonToken::Null),
             b'+' | b'i' | b'I' | b'n' | b'N' if self.take_invalid_numbers && self.is_invalid_number() => {
                 self.number()
             }
-            _ => Token::Error("invalid token"),
+            _ => JsonToken::Error("invalid token"),
         }
     }
 
@@ -101,15 +101,15 @@ impl<'a> Tokens<'a> {
         &self.text[self.position..]
     }
 
-    fn skip(&mut self, length: usize, token: Token) -> Token {
+    fn skip(&mut self, length: usize, token: JsonToken) -> JsonToken {
         self.position += length;
         token
     }
 
-    fn number(&mut self) -> Token {
+    fn number(&mut self) -> JsonToken {
         match number::parse(self.rest()) {
-            Some((value, length)) => self.skip(length, Token::Number(value)),
-            None => Token::Error("invalid number"),
+            Some((value, length)) => self.skip(length, JsonToken::Number(value)),
+            None => JsonToken::Error("invalid number"),
         }
     }
 
@@ -132,7 +132,7 @@ impl<'a> Tokens<'a> {
         }
     }
 
-    fn string(&mut self) -> Token {
+    fn string(&mut self) -> JsonToken {
         self.position += 1;
         self.string.clear();
         loop {
@@ -144,16 +144,16 @@ impl<'a> Tokens<'a> {
             self.string.extend_from_slice(&self.rest()[..plain]);
             self.position += plain;
             match self.at(0) {
-                b'"' => return self.skip(1, Token::String),
+                b'"' => return self.skip(1, JsonToken::String),
                 b'\\' => {
                     if let Err(reason) = self.escape() {
                         self.start = self.position;
-                        return Token::Error(reason);
+                        return JsonToken::Error(reason);
                     }
                 }
                 _ => {
                     self.start = self.position;
-                    return Token::Error("unexpected end of string");
+                    return JsonToken::Error("unexpected end of string");
                 }
             }
         }

@@ -2,9 +2,9 @@
 
 use mlua::{Error, Result, Table, Value};
 
-use crate::args::{Args, as_double};
+use crate::args::{LuaArgs, as_double};
 use crate::limits::MAX_OUTPUT;
-use crate::pace::{Pace, STEPS_PER_VALUE};
+use crate::step_counter::{STEPS_PER_VALUE, StepCounter};
 
 /// Tables nested deeper than this are written as `nil`: they may contain themselves.
 const MAX_NESTING: usize = 16;
@@ -12,7 +12,7 @@ const MAX_NESTING: usize = 16;
 const MAX_ARGUMENTS: usize = 4000;
 
 /// Packs all arguments in order into one string.
-pub(super) fn pack(args: &Args<'_>) -> Result<Value> {
+pub(super) fn pack(args: &LuaArgs<'_>) -> Result<Value> {
     if args.len() == 0 {
         return Err(args.error(0, "MessagePack pack needs input."));
     }
@@ -21,7 +21,7 @@ pub(super) fn pack(args: &Args<'_>) -> Result<Value> {
     }
     let mut packer = Packer {
         out: Vec::new(),
-        pace: Pace::new(args.lua()),
+        pace: StepCounter::new(args.lua()),
     };
     for value in args.values() {
         packer.value(value, 0).map_err(|error| args.placed(error))?;
@@ -33,7 +33,7 @@ pub(super) fn pack(args: &Args<'_>) -> Result<Value> {
 /// iteration.
 struct Packer<'a> {
     out: Vec<u8>,
-    pace: Pace<'a>,
+    pace: StepCounter<'a>,
 }
 
 impl Packer<'_> {

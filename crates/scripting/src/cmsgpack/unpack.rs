@@ -3,32 +3,32 @@
 
 use mlua::{Lua, MultiValue, Result, Table, Value};
 
-use crate::args::{Args, MAX_RESULTS};
-use crate::pace::{Pace, STEPS_PER_VALUE};
+use crate::args::{LuaArgs, MAX_RESULTS};
+use crate::step_counter::{STEPS_PER_VALUE, StepCounter};
 
 /// Maximum nesting depth. Deeper nesting would exhaust mlua's value slots.
 const MAX_NESTING: usize = 3000;
 
 /// Unpacks all values in the input.
-pub(super) fn unpack(args: &Args<'_>) -> Result<MultiValue> {
+pub(super) fn unpack(args: &LuaArgs<'_>) -> Result<MultiValue> {
     unpack_some(args, 0, 0)
 }
 
 /// Unpacks one value at an offset. Returns the next offset, followed by the value.
-pub(super) fn unpack_one(args: &Args<'_>) -> Result<MultiValue> {
+pub(super) fn unpack_one(args: &LuaArgs<'_>) -> Result<MultiValue> {
     let offset = args.integer_or(2, 0)?;
     unpack_some(args, 1, offset)
 }
 
 /// Unpacks up to the number of values given by the second argument. Returns the next offset, followed by the values.
-pub(super) fn unpack_limit(args: &Args<'_>) -> Result<MultiValue> {
+pub(super) fn unpack_limit(args: &LuaArgs<'_>) -> Result<MultiValue> {
     let limit = args.integer(2)?;
     let offset = args.integer_or(3, 0)?;
     unpack_some(args, limit, offset)
 }
 
 /// Unpacks up to `limit` values starting at `offset`. If both are 0, returns all values and omits the leading offset.
-fn unpack_some(args: &Args<'_>, limit: i64, offset: i64) -> Result<MultiValue> {
+fn unpack_some(args: &LuaArgs<'_>, limit: i64, offset: i64) -> Result<MultiValue> {
     let input = args.string(1)?;
     let input = input.as_bytes();
     // Error messages truncate each number to 32 bits, as in Redis.
@@ -45,28 +45,28 @@ fn unpack_some(args: &Args<'_>, limit: i64, offset: i64) -> Result<MultiValue> {
         )));
     }
     let everything = wanted == 0 && start == 0;
-    let mut reader = Reader {
+    let mut reader = MsgpackReader {
         lua: args.lua(),
         rest: &input[start..],
-        pace: Pace::new(args.lua()),
+        pace: StepCounter::new(args.lua()),
     };
     let mut results = Vec::new();
     while !reader.rest.is_empty() && (everything || results.len() < wanted) {
         if results.len() >= MAX_RESULTS {
-            return Err(args.raise(Malformed::TooManyResults.text()));
+            return Err(args.raise(MalformedMsgpack::TooManyResults.text()));
         }
         match reader.value() {
             Ok(value) => results.push(value),
-            Err(Failure::Malformed(reason @ Malformed::BadKey(_))) => {
+            Err(UnpackError::Malformed(reason @ MalformedMsgpack::BadKey(_))) => {
                 // The table operation raises this error, so it has no caller location.
                 return Err(mlua::Error::RuntimeError(reason.text().to_owned()));
             }
-            Err(Failure::Malformed(reason)) => return Err(args.raise(reason.text())),
+            Err(UnpackError::Malformed(reason)) => return Err(args.raise(reason.text())),
             // Table and string results occupy mlua's value slots, which have the same limit as the Lua stack.
-            Err(Failure::Lua(mlua::Error::StackError)) => {
-                return Err(args.raise(Malformed::TooManyResults.text()));
+            Err(UnpackError::Lua(mlua::Error::StackError)) => {
+                return Err(args.raise(MalformedMsgpack::TooManyResults.text()));
             }
-            Err(Failure::Lua(error)) => return Err(error),
+            Err(UnpackError::Lua(error)) => return Err(error),
         }
     }
     if !everything {
@@ -82,12 +82,12 @@ fn unpack_some(args: &Args<'_>, limit: i64, offset: i64) -> Result<MultiValue> {
 }
 
 /// Why a value could not be read.
-enum Failure {
-    Malformed(Malformed),
+enum UnpackError {
+    Malformed(MalformedMsgpack),
     Lua(mlua::Error),
 }
 
-enum Malformed {
+enum MalformedMsgpack {
     Truncated,
     BadFormat,
     TooDeep,
@@ -96,7 +96,7 @@ enum Malformed {
     BadKey(&'static str),
 }
 
-impl Malformed {
+impl MalformedMsgpack {
     fn text(&self) -> &'static str {
         match self {
             Self::Truncated => "Missing bytes in input.",
@@ -110,53 +110,55 @@ impl Malformed {
     }
 }
 
-impl From<Malformed> for Failure {
-    fn from(reason: Malformed) -> Self {
+impl From<MalformedMsgpack> for UnpackError {
+    fn from(reason: MalformedMsgpack) -> Self {
         Self::Malformed(reason)
     }
 }
 
-impl From<mlua::Error> for Failure {
+impl From<mlua::Error> for UnpackError {
     fn from(error: mlua::Error) -> Self {
         Self::Lua(error)
     }
 }
 
 /// A table that is being filled.
-struct Open {
+struct UnpackFrame {
     table: Table,
-    kind: Kind,
+    kind: MsgpackContainer,
 }
 
-enum Kind {
+enum MsgpackContainer {
     Array { filled: u32, length: u32 },
     Map { left: u32, key: Option<Value> },
 }
 
 /// The item at the reader's position.
-enum Item {
+enum MsgpackItem {
     Value(Value),
-    Open(Kind),
+    Open(MsgpackContainer),
 }
 
-struct Reader<'a> {
+struct MsgpackReader<'a> {
     lua: &'a Lua,
     rest: &'a [u8],
-    pace: Pace<'a>,
+    pace: StepCounter<'a>,
 }
 
-impl Reader<'_> {
+impl MsgpackReader<'_> {
     /// Reads one value, including all nested values.
-    fn value(&mut self) -> std::result::Result<Value, Failure> {
-        let mut open: Vec<Open> = Vec::new();
+    fn value(&mut self) -> std::result::Result<Value, UnpackError> {
+        let mut open: Vec<UnpackFrame> = Vec::new();
         loop {
             self.pace.spend(STEPS_PER_VALUE)?;
             let mut done = match self.item()? {
-                Item::Value(value) => Some(value),
-                Item::Open(_) if open.len() >= MAX_NESTING => return Err(Malformed::TooDeep.into()),
-                Item::Open(kind) => {
+                MsgpackItem::Value(value) => Some(value),
+                MsgpackItem::Open(_) if open.len() >= MAX_NESTING => {
+                    return Err(MalformedMsgpack::TooDeep.into());
+                }
+                MsgpackItem::Open(kind) => {
                     let table = self.lua.create_table()?;
-                    open.push(Open { table, kind });
+                    open.push(UnpackFrame { table, kind });
                     None
                 }
             };
@@ -176,12 +178,12 @@ impl Reader<'_> {
         }
     }
 
-    fn item(&mut self) -> std::result::Result<Item, Failure> {
+    fn item(&mut self) -> std::result::Result<MsgpackItem, UnpackError> {
         let [tag] = self.take()?;
         let value = match tag {
             0x00..=0x7f => Value::Number(f64::from(tag)),
-            0x80..=0x8f => return Ok(Item::Open(map(u32::from(tag & 15)))),
-            0x90..=0x9f => return Ok(Item::Open(array(u32::from(tag & 15)))),
+            0x80..=0x8f => return Ok(MsgpackItem::Open(map(u32::from(tag & 15)))),
+            0x90..=0x9f => return Ok(MsgpackItem::Open(array(u32::from(tag & 15)))),
             0xa0..=0xbf => self.string(u32::from(tag & 31))?,
             0xc0 => Value::Nil,
             0xc2 => Value::Boolean(false),
@@ -208,63 +210,71 @@ impl Reader<'_> {
                 let length = u32::from_be_bytes(self.take()?);
                 self.string(length)?
             }
-            0xdc => return Ok(Item::Open(array(u32::from(u16::from_be_bytes(self.take()?))))),
-            0xdd => return Ok(Item::Open(array(u32::from_be_bytes(self.take()?)))),
-            0xde => return Ok(Item::Open(map(u32::from(u16::from_be_bytes(self.take()?))))),
-            0xdf => return Ok(Item::Open(map(u32::from_be_bytes(self.take()?)))),
+            0xdc => {
+                return Ok(MsgpackItem::Open(array(u32::from(u16::from_be_bytes(
+                    self.take()?,
+                )))));
+            }
+            0xdd => return Ok(MsgpackItem::Open(array(u32::from_be_bytes(self.take()?)))),
+            0xde => {
+                return Ok(MsgpackItem::Open(map(u32::from(u16::from_be_bytes(
+                    self.take()?,
+                )))));
+            }
+            0xdf => return Ok(MsgpackItem::Open(map(u32::from_be_bytes(self.take()?)))),
             0xe0..=0xff => Value::Number(f64::from(tag as i8)),
-            0xc1 | 0xc4..=0xc9 | 0xd4..=0xd8 => return Err(Malformed::BadFormat.into()),
+            0xc1 | 0xc4..=0xc9 | 0xd4..=0xd8 => return Err(MalformedMsgpack::BadFormat.into()),
         };
-        Ok(Item::Value(value))
+        Ok(MsgpackItem::Value(value))
     }
 
-    fn string(&mut self, length: u32) -> std::result::Result<Value, Failure> {
+    fn string(&mut self, length: u32) -> std::result::Result<Value, UnpackError> {
         let Some((bytes, rest)) = self.rest.split_at_checked(length as usize) else {
-            return Err(Malformed::Truncated.into());
+            return Err(MalformedMsgpack::Truncated.into());
         };
         self.rest = rest;
         Ok(Value::String(self.lua.create_string(bytes)?))
     }
 
-    fn take<const N: usize>(&mut self) -> std::result::Result<[u8; N], Failure> {
+    fn take<const N: usize>(&mut self) -> std::result::Result<[u8; N], UnpackError> {
         let Some((bytes, rest)) = self.rest.split_first_chunk() else {
-            return Err(Malformed::Truncated.into());
+            return Err(MalformedMsgpack::Truncated.into());
         };
         self.rest = rest;
         Ok(*bytes)
     }
 }
 
-fn array(length: u32) -> Kind {
-    Kind::Array { filled: 0, length }
+fn array(length: u32) -> MsgpackContainer {
+    MsgpackContainer::Array { filled: 0, length }
 }
 
-fn map(left: u32) -> Kind {
-    Kind::Map { left, key: None }
+fn map(left: u32) -> MsgpackContainer {
+    MsgpackContainer::Map { left, key: None }
 }
 
-impl Open {
+impl UnpackFrame {
     fn is_full(&self) -> bool {
         match &self.kind {
-            Kind::Array { filled, length } => filled == length,
-            Kind::Map { left, key } => *left == 0 && key.is_none(),
+            MsgpackContainer::Array { filled, length } => filled == length,
+            MsgpackContainer::Map { left, key } => *left == 0 && key.is_none(),
         }
     }
 
-    fn put(&mut self, value: Value) -> std::result::Result<(), Failure> {
+    fn put(&mut self, value: Value) -> std::result::Result<(), UnpackError> {
         match &mut self.kind {
-            Kind::Array { filled, .. } => {
+            MsgpackContainer::Array { filled, .. } => {
                 *filled += 1;
                 self.table.raw_set(*filled, value)?;
             }
-            Kind::Map { left, key: waiting } => match waiting.take() {
+            MsgpackContainer::Map { left, key: waiting } => match waiting.take() {
                 None => {
                     *left -= 1;
                     *waiting = Some(value);
                 }
-                Some(Value::Nil) => return Err(Malformed::BadKey("table index is nil").into()),
+                Some(Value::Nil) => return Err(MalformedMsgpack::BadKey("table index is nil").into()),
                 Some(Value::Number(n)) if n.is_nan() => {
-                    return Err(Malformed::BadKey("table index is NaN").into());
+                    return Err(MalformedMsgpack::BadKey("table index is NaN").into());
                 }
                 Some(key) => self.table.raw_set(key, value)?,
             },

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, Deprecated, Group, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, Deprecated, Spec};
 use holdfast_engine::client::flag;
 use holdfast_engine::session::{Flow, Replies};
 use holdfast_engine::{REDIS_VERSION, VERSION, acl};
@@ -22,7 +22,7 @@ const AUTH: ServerCommand = ServerCommand {
         arity: -2,
         flags: flags!(Flags: NOSCRIPT, LOADING, STALE, FAST, NO_AUTH, ALLOW_BUSY),
         acl: flags!(Acl: CONNECTION),
-        group: Group::Connection,
+        group: CommandGroup::Connection,
         summary: "Authenticates the connection.",
         complexity: "O(N), N: passwords of the user",
         args: &[
@@ -40,7 +40,7 @@ const HELLO: ServerCommand = ServerCommand {
         arity: -1,
         flags: flags!(Flags: NOSCRIPT, LOADING, STALE, FAST, NO_AUTH, ALLOW_BUSY),
         acl: flags!(Acl: CONNECTION),
-        group: Group::Connection,
+        group: CommandGroup::Connection,
         since: "6.0.0",
         summary: "Chooses the protocol version, optionally authenticating and naming the connection.",
         complexity: "O(1)",
@@ -69,7 +69,7 @@ const RESET: ServerCommand = ServerCommand {
         arity: 1,
         flags: flags!(Flags: NOSCRIPT, LOADING, STALE, FAST, NO_AUTH, ALLOW_BUSY),
         acl: flags!(Acl: CONNECTION),
-        group: Group::Connection,
+        group: CommandGroup::Connection,
         since: "6.2.0",
         summary: "Puts the connection back into the state of a new one.",
         complexity: "O(1)",
@@ -84,7 +84,7 @@ const QUIT: ServerCommand = ServerCommand {
         arity: -1,
         flags: flags!(Flags: NOSCRIPT, LOADING, STALE, FAST, NO_AUTH, ALLOW_BUSY),
         acl: flags!(Acl: CONNECTION),
-        group: Group::Connection,
+        group: CommandGroup::Connection,
         summary: "Closes the connection.",
         complexity: "O(1)",
         deprecated: Some(Deprecated {

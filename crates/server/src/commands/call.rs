@@ -8,7 +8,7 @@ use holdfast_commands::args::Args;
 use holdfast_commands::spec::{Flags, Spec};
 use holdfast_engine::blocking::{self, Waiter};
 use holdfast_engine::execute;
-use holdfast_engine::registry::Entry;
+use holdfast_engine::registry::CommandEntry;
 use holdfast_engine::session::{Flow, Replies, ServerError, ServerRequest, ServerResult, Session, Wait};
 use holdfast_engine::worker::Worker;
 use holdfast_resp::Reply;
@@ -44,7 +44,7 @@ pub struct Call<'a, 'k> {
     /// The worker thread's state, which holds the reply buffer.
     pub w: &'a mut Worker,
     /// The command or subcommand itself.
-    pub entry: &'static Entry,
+    pub entry: &'static CommandEntry,
     /// The locks on all shards, when running inside EXEC.
     pub locked: Option<&'a mut Locked<'k>>,
 }
@@ -129,7 +129,7 @@ impl<'k> Call<'_, 'k> {
     /// Calls `f` with `shards` locked, or with the locks of the enclosing transaction.
     fn with_shards<R>(&mut self, shards: &ShardSet, f: impl FnOnce(&mut Locked<'_>, &mut Worker) -> R) -> R {
         let run = |locked: &mut Locked<'_>, w: &mut Worker| {
-            w.note_trackers();
+            w.collect_changed_keys();
             w.saw(locked.logged_to());
             let result = f(locked, w);
             execute::report_changes(w, locked);
@@ -161,7 +161,7 @@ pub fn help_lines(reply: &mut Reply, container: &str, lines: &[(&str, &str)]) {
 }
 
 /// Returns the arity error for a subcommand whose argument count only its handler can check.
-pub fn wrong_subcommand(entry: &Entry, args: Args<'_>) -> ServerError {
+pub fn wrong_subcommand(entry: &CommandEntry, args: Args<'_>) -> ServerError {
     let container = entry
         .spec
         .name

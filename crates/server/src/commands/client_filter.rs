@@ -5,7 +5,7 @@
 
 use std::sync::atomic::Ordering;
 
-use holdfast_commands::args::{Args, Cursor};
+use holdfast_commands::args::{ArgCursor, Args};
 use holdfast_commands::error::CmdError;
 use holdfast_engine::client::{Client, ClientClass, capability, flag, flags_text};
 use holdfast_resp::parse_i64;
@@ -77,7 +77,7 @@ pub enum Style {
 
 /// A set of filters that a connection must all match.
 #[derive(Debug)]
-pub struct Filter<'a> {
+pub struct ClientFilter<'a> {
     /// The requested ids in the order given, or `None` to match any id.
     pub ids: Option<Vec<i64>>,
     not_ids: Vec<i64>,
@@ -85,7 +85,7 @@ pub struct Filter<'a> {
     skip_me: bool,
 }
 
-impl<'a> Filter<'a> {
+impl<'a> ClientFilter<'a> {
     /// Creates a filter that matches the client at `addr`.
     pub fn addr(addr: &'a [u8]) -> Self {
         Self {
@@ -169,7 +169,7 @@ fn field(word: &[u8]) -> Option<(Field, bool)> {
 }
 
 /// Parses one or more ids, up to the next filter keyword.
-fn ids(rest: &mut Cursor<'_>, style: Style) -> Result<Vec<i64>, ServerError> {
+fn ids(rest: &mut ArgCursor<'_>, style: Style) -> Result<Vec<i64>, ServerError> {
     let mut ids = Vec::new();
     loop {
         let id = parse_i64(rest.word()?);

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, Group, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_engine::blocking;
 use holdfast_engine::session::Flow;
 
-use super::client_filter::{Filter, Style};
+use super::client_filter::{ClientFilter, Style};
 use super::{Call, ServerCommand, ServerError, ServerResult};
 use crate::commands::Action;
 
@@ -21,7 +21,7 @@ const CLIENT_KILL: ServerCommand = ServerCommand {
         arity: -3,
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
         acl: flags!(Acl: CONNECTION),
-        group: Group::Connection,
+        group: CommandGroup::Connection,
         since: "2.4.0",
         summary: "Closes the connections that match.",
         complexity: "O(N), N: connections",
@@ -63,7 +63,7 @@ const CLIENT_KILL: ServerCommand = ServerCommand {
 
 fn kill(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     if args.len() == 3 {
-        return match kill_all(call, &Filter::addr(args.get(2))) {
+        return match kill_all(call, &ClientFilter::addr(args.get(2))) {
             (0, _) => Err(ServerError::new("ERR No such client")),
             (_, flow) => {
                 call.w.reply.ok();
@@ -72,14 +72,14 @@ fn kill(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         };
     }
     let server = Arc::clone(call.server);
-    let filter = Filter::parse(&server, args, Style::Kill)?;
+    let filter = ClientFilter::parse(&server, args, Style::Kill)?;
     let (killed, flow) = kill_all(call, &filter);
     call.w.reply.int(killed);
     Ok(flow)
 }
 
 /// Closes the matching connections. Returns their count, and `Flow::Close` if the caller is one of them.
-fn kill_all(call: &mut Call<'_, '_>, filter: &Filter<'_>) -> (i64, Flow) {
+fn kill_all(call: &mut Call<'_, '_>, filter: &ClientFilter<'_>) -> (i64, Flow) {
     let server = Arc::clone(call.server);
     let me = call.session.client.id;
     let (mut killed, mut flow) = (0, Flow::Continue);

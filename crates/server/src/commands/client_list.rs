@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, Group, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_engine::client::{Client, write_client_line};
 use holdfast_engine::session::Flow;
 
-use super::client_filter::{Filter, Style};
+use super::client_filter::{ClientFilter, Style};
 use super::{Call, ServerCommand, ServerResult};
 use crate::commands::Action;
 
@@ -22,7 +22,7 @@ const CLIENT_INFO: ServerCommand = ServerCommand {
         arity: 2,
         flags: flags!(Flags: NOSCRIPT, LOADING, STALE),
         acl: flags!(Acl: CONNECTION),
-        group: Group::Connection,
+        group: CommandGroup::Connection,
         since: "6.2.0",
         summary: "Returns what CLIENT LIST shows, for this connection only.",
         complexity: "O(1)",
@@ -38,7 +38,7 @@ const CLIENT_LIST: ServerCommand = ServerCommand {
         arity: -2,
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
         acl: flags!(Acl: CONNECTION),
-        group: Group::Connection,
+        group: CommandGroup::Connection,
         since: "2.4.0",
         summary: "Lists the open connections.",
         complexity: "O(N), N: connections",
@@ -88,7 +88,7 @@ fn info(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
 
 fn list(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let server = Arc::clone(call.server);
-    let filter = Filter::parse(&server, args, Style::List)?;
+    let filter = ClientFilter::parse(&server, args, Style::List)?;
     let (me, steady_ms) = (call.session.client.id, call.w.steady_ms);
     let clients: Vec<Arc<Client>> = match &filter.ids {
         None => server.engine.clients.open().collect(),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use holdfast_commands::args::Args;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, Group, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_engine::session::Flow;
 use holdfast_engine::{PauseMode, blocking};
 use holdfast_resp::{Reply, parse_i64};
@@ -22,7 +22,7 @@ const CLIENT_PAUSE: ServerCommand = ServerCommand {
         arity: -3,
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
         acl: flags!(Acl: CONNECTION),
-        group: Group::Connection,
+        group: CommandGroup::Connection,
         since: "2.9.50",
         summary: "Holds back the commands of all clients for some time.",
         complexity: "O(1)",
@@ -43,7 +43,7 @@ const CLIENT_UNBLOCK: ServerCommand = ServerCommand {
         arity: -3,
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
         acl: flags!(Acl: CONNECTION),
-        group: Group::Connection,
+        group: CommandGroup::Connection,
         since: "5.0.0",
         summary: "Wakes a client that is blocked in a command.",
         complexity: "O(log(N)), N: connections",
@@ -66,7 +66,7 @@ const CLIENT_UNPAUSE: ServerCommand = ServerCommand {
         arity: 2,
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
         acl: flags!(Acl: CONNECTION),
-        group: Group::Connection,
+        group: CommandGroup::Connection,
         since: "6.2.0",
         summary: "Ends CLIENT PAUSE.",
         complexity: "O(N), N: paused clients",

@@ -4,10 +4,10 @@
 use holdfast_commands::args::Args;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, Group, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_engine::client::flag;
 use holdfast_engine::session::Flow;
-use holdfast_engine::tracking::{Collision, Options};
+use holdfast_engine::tracking::{Collision, TrackingOptions};
 use holdfast_resp::parse_i64;
 
 use super::{Call, ServerCommand, ServerError, ServerResult};
@@ -27,7 +27,7 @@ const CLIENT_CACHING: ServerCommand = ServerCommand {
         arity: 3,
         flags: flags!(Flags: NOSCRIPT, LOADING, STALE),
         acl: flags!(Acl: CONNECTION),
-        group: Group::Connection,
+        group: CommandGroup::Connection,
         since: "6.0.0",
         summary: "Says whether the keys that the next command reads are tracked.",
         complexity: "O(1)",
@@ -46,7 +46,7 @@ const CLIENT_GETREDIR: ServerCommand = ServerCommand {
         arity: 2,
         flags: flags!(Flags: NOSCRIPT, LOADING, STALE),
         acl: flags!(Acl: CONNECTION),
-        group: Group::Connection,
+        group: CommandGroup::Connection,
         since: "6.0.0",
         summary: "Returns the id of the client that gets this connection's invalidations.",
         complexity: "O(1)",
@@ -65,7 +65,7 @@ const CLIENT_TRACKING: ServerCommand = ServerCommand {
         arity: -3,
         flags: flags!(Flags: NOSCRIPT, LOADING, STALE),
         acl: flags!(Acl: CONNECTION),
-        group: Group::Connection,
+        group: CommandGroup::Connection,
         since: "6.0.0",
         summary: "Turns the tracking of keys for client-side caching on or off.",
         complexity: "O(1), or O(N) where prefixes are given or dropped, N: prefixes",
@@ -89,7 +89,7 @@ const CLIENT_TRACKINGINFO: ServerCommand = ServerCommand {
         arity: 2,
         flags: flags!(Flags: NOSCRIPT, LOADING, STALE),
         acl: flags!(Acl: CONNECTION),
-        group: Group::Connection,
+        group: CommandGroup::Connection,
         since: "6.2.0",
         summary: "Returns how keys are tracked for this connection.",
         complexity: "O(1)",
@@ -142,8 +142,8 @@ fn tracking(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     call.ok()
 }
 
-fn parse<'a>(call: &Call<'_, '_>, args: Args<'a>) -> Result<(Options, Vec<&'a [u8]>), ServerError> {
-    let mut options = Options::default();
+fn parse<'a>(call: &Call<'_, '_>, args: Args<'a>) -> Result<(TrackingOptions, Vec<&'a [u8]>), ServerError> {
+    let mut options = TrackingOptions::default();
     let mut prefixes = Vec::new();
     let mut rest = args.cursor(3);
     while rest.left() > 0 {
@@ -178,7 +178,7 @@ fn parse<'a>(call: &Call<'_, '_>, args: Args<'a>) -> Result<(Options, Vec<&'a [u
 }
 
 /// Rejects options that conflict with each other or with the client's current tracking mode.
-fn check(call: &Call<'_, '_>, options: Options, prefixes: &[&[u8]]) -> Result<(), ServerError> {
+fn check(call: &Call<'_, '_>, options: TrackingOptions, prefixes: &[&[u8]]) -> Result<(), ServerError> {
     let client = &call.session.client;
     let had = |bit: u32| client.has_flag(bit);
     if !options.bcast && !prefixes.is_empty() {

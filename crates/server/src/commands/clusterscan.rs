@@ -15,7 +15,7 @@
 use std::sync::{Arc, OnceLock};
 
 use holdfast_commands::args::Args;
-use holdfast_commands::spec::{Arg, Group as Family, KeySpec, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, KeySpec, Spec};
 use holdfast_commands::{ScanOptions, flags};
 use holdfast_consensus::SLOTS;
 use holdfast_consensus::state::{Route, View};
@@ -38,7 +38,7 @@ const CLUSTERSCAN: ServerCommand = ServerCommand {
         flags: flags!(Flags: READONLY),
         acl: flags!(Acl: KEYSPACE),
         keys: &[KeySpec::one(1, flags!(KeyFlags: NOT_KEY))],
-        group: Family::Cluster,
+        group: CommandGroup::Cluster,
         since: "9.1.0",
         summary: "Walks over the names of the keys of all nodes, some per call.",
         complexity: "O(1) per call, O(N) for a whole walk over N keys",

@@ -4,7 +4,7 @@ use std::sync::OnceLock;
 
 use holdfast_commands::flags;
 use holdfast_commands::introspect::command::{Catalogue, HELP};
-use holdfast_commands::spec::{Arg, Group, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_engine::registry::Registry;
 use holdfast_engine::session::Flow;
 
@@ -29,7 +29,7 @@ const COMMAND: ServerCommand = ServerCommand {
         arity: -1,
         flags: flags!(Flags: LOADING, STALE),
         acl: flags!(Acl: CONNECTION),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "2.8.13",
         summary: "Describes all commands.",
         complexity: "O(N), N: commands",
@@ -48,7 +48,7 @@ const COMMAND_COUNT: ServerCommand = ServerCommand {
         arity: 2,
         flags: flags!(Flags: LOADING, STALE),
         acl: flags!(Acl: CONNECTION),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "2.8.13",
         summary: "Returns the number of commands.",
         complexity: "O(1)",
@@ -66,7 +66,7 @@ const COMMAND_DOCS: ServerCommand = ServerCommand {
         arity: -2,
         flags: flags!(Flags: LOADING, STALE),
         acl: flags!(Acl: CONNECTION),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "7.0.0",
         summary: "Returns the documentation of commands.",
         complexity: "O(N), N: commands asked for",
@@ -86,7 +86,7 @@ const COMMAND_GETKEYS: ServerCommand = ServerCommand {
         arity: -3,
         flags: flags!(Flags: LOADING, STALE),
         acl: flags!(Acl: CONNECTION),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "2.8.13",
         summary: "Finds the keys in a full command.",
         complexity: "O(N), N: arguments of the command",
@@ -104,7 +104,7 @@ const COMMAND_GETKEYSANDFLAGS: ServerCommand = ServerCommand {
         arity: -3,
         flags: flags!(Flags: LOADING, STALE),
         acl: flags!(Acl: CONNECTION),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "7.0.0",
         summary: "Finds the keys in a full command, with what it does to each.",
         complexity: "O(N), N: arguments of the command",
@@ -122,7 +122,7 @@ const COMMAND_HELP: ServerCommand = ServerCommand {
         arity: 2,
         flags: flags!(Flags: LOADING, STALE),
         acl: flags!(Acl: CONNECTION),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "5.0.0",
         summary: "Lists the subcommands of COMMAND.",
         complexity: "O(1)",
@@ -141,7 +141,7 @@ const COMMAND_INFO: ServerCommand = ServerCommand {
         arity: -2,
         flags: flags!(Flags: LOADING, STALE),
         acl: flags!(Acl: CONNECTION),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "2.8.13",
         summary: "Describes the given commands.",
         complexity: "O(N), N: commands asked for",
@@ -161,7 +161,7 @@ const COMMAND_LIST: ServerCommand = ServerCommand {
         arity: -2,
         flags: flags!(Flags: LOADING, STALE),
         acl: flags!(Acl: CONNECTION),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "7.0.0",
         summary: "Lists the names of commands.",
         complexity: "O(N), N: commands",

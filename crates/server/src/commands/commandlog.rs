@@ -2,7 +2,7 @@
 
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, Group, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_engine::observe::command_log::{CommandLog, LogKind};
 use holdfast_engine::session::Flow;
 
@@ -32,7 +32,7 @@ const COMMANDLOG: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "commandlog",
         arity: -2,
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "8.1.0",
         summary: "Container of the commands about slow and large commands.",
         complexity: "Depends on the subcommand",
@@ -46,7 +46,7 @@ const COMMANDLOG_GET: ServerCommand = ServerCommand {
         name: "commandlog|get",
         arity: 4,
         flags: flags!(Flags: ADMIN, LOADING, STALE),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "8.1.0",
         summary: "Returns the latest entries of a log of commands.",
         complexity: "O(N), N: entries returned",
@@ -67,7 +67,7 @@ const COMMANDLOG_HELP: ServerCommand = ServerCommand {
         name: "commandlog|help",
         arity: 2,
         flags: flags!(Flags: LOADING, STALE),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "8.1.0",
         summary: "Lists the subcommands of COMMANDLOG.",
         complexity: "O(1)",
@@ -97,7 +97,7 @@ const COMMANDLOG_LEN: ServerCommand = ServerCommand {
         name: "commandlog|len",
         arity: 3,
         flags: flags!(Flags: ADMIN, LOADING, STALE),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "8.1.0",
         summary: "Counts the entries of a log of commands.",
         complexity: "O(1)",
@@ -121,7 +121,7 @@ const COMMANDLOG_RESET: ServerCommand = ServerCommand {
         name: "commandlog|reset",
         arity: 3,
         flags: flags!(Flags: ADMIN, LOADING, STALE),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "8.1.0",
         summary: "Empties a log of commands.",
         complexity: "O(N), N: entries in the log",

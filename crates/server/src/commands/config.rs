@@ -8,7 +8,7 @@ use holdfast_cluster::wide::settings;
 use holdfast_commands::args::Args;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, Group, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_config::{LogLevel, Param, SetError, UserLine};
 use holdfast_engine::logging;
 use holdfast_engine::session::Flow;
@@ -36,7 +36,7 @@ const CONFIG: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "config",
         arity: -2,
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "2.0.0",
         summary: "Container of the commands about the configuration.",
         complexity: "Depends on the subcommand",
@@ -50,7 +50,7 @@ const CONFIG_GET: ServerCommand = ServerCommand {
         name: "config|get",
         arity: -3,
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "2.0.0",
         summary: "Returns the parameters that match.",
         complexity: "O(N), N: patterns given",
@@ -65,7 +65,7 @@ const CONFIG_SET: ServerCommand = ServerCommand {
         name: "config|set",
         arity: -4,
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "2.0.0",
         summary: "Changes parameters while the server runs.",
         complexity: "O(N), N: parameters given",
@@ -85,7 +85,7 @@ const CONFIG_REWRITE: ServerCommand = ServerCommand {
         name: "config|rewrite",
         arity: 2,
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "2.8.0",
         summary: "Writes the running configuration to the configuration file.",
         complexity: "O(1)",
@@ -99,7 +99,7 @@ const CONFIG_RESETSTAT: ServerCommand = ServerCommand {
         name: "config|resetstat",
         arity: 2,
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "2.0.0",
         summary: "Sets the counters of INFO back.",
         complexity: "O(1)",
@@ -116,7 +116,7 @@ const CONFIG_HELP: ServerCommand = ServerCommand {
         name: "config|help",
         arity: 2,
         flags: flags!(Flags: LOADING, STALE),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "5.0.0",
         summary: "Lists the subcommands of CONFIG.",
         complexity: "O(1)",

@@ -3,7 +3,7 @@
 use holdfast_commands::args::Args;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, Group, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_engine::session::Flow;
 use holdfast_resp::Proto;
 
@@ -19,7 +19,7 @@ const PING: ServerCommand = ServerCommand {
         arity: -1,
         flags: flags!(Flags: FAST),
         acl: flags!(Acl: CONNECTION),
-        group: Group::Connection,
+        group: CommandGroup::Connection,
         summary: "Answers PONG or the given text.",
         complexity: "O(1)",
         tips: &["request_policy:all_shards", "response_policy:all_succeeded"],
@@ -35,7 +35,7 @@ const ECHO: ServerCommand = ServerCommand {
         arity: 2,
         flags: flags!(Flags: LOADING, STALE, FAST),
         acl: flags!(Acl: CONNECTION),
-        group: Group::Connection,
+        group: CommandGroup::Connection,
         summary: "Returns the given text.",
         complexity: "O(1)",
         args: &[Arg::string("message")],
@@ -50,7 +50,7 @@ const SELECT: ServerCommand = ServerCommand {
         arity: 2,
         flags: flags!(Flags: LOADING, STALE, FAST, LOGGED),
         acl: flags!(Acl: CONNECTION),
-        group: Group::Connection,
+        group: CommandGroup::Connection,
         summary: "Chooses the database of this connection.",
         complexity: "O(1)",
         args: &[Arg::integer("index")],

@@ -6,9 +6,9 @@ use std::time::Duration;
 use holdfast_commands::args::Args;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, Group, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_config::Param;
-use holdfast_replication::failover::{self, Wish};
+use holdfast_replication::failover::{self, FailoverOptions};
 
 use super::{Call, ServerCommand, ServerError, ServerResult};
 use crate::commands::Action;
@@ -21,7 +21,7 @@ const FAILOVER: ServerCommand = ServerCommand {
         name: "failover",
         arity: -1,
         flags: flags!(Flags: ADMIN, NOSCRIPT, STALE),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "6.2.0",
         summary: "Lets a replica that has all data take over, without losing a write.",
         complexity: "O(1)",
@@ -51,25 +51,25 @@ fn failover(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             "ERR FAILOVER not allowed in cluster mode. Use CLUSTER FAILOVER command instead.",
         ));
     }
-    let mut wish = Wish::default();
+    let mut options = FailoverOptions::default();
     let mut abort = false;
     let mut rest = args.cursor(1);
     while rest.left() > 0 {
-        if wish.timeout.is_none() && rest.left() > 1 && rest.accept("TIMEOUT") {
+        if options.timeout.is_none() && rest.left() > 1 && rest.accept("TIMEOUT") {
             let ms = rest.int()?;
             let ms = u64::try_from(ms).ok().filter(|ms| *ms > 0);
             let ms = ms.ok_or_else(|| ServerError::new("ERR FAILOVER timeout must be greater than 0"))?;
-            wish.timeout = Some(Duration::from_millis(ms));
+            options.timeout = Some(Duration::from_millis(ms));
         } else if !abort && rest.accept("ABORT") {
             abort = true;
-        } else if wish.target.is_none() && rest.left() > 2 && rest.accept("TO") {
+        } else if options.target.is_none() && rest.left() > 2 && rest.accept("TO") {
             let host = String::from_utf8_lossy(rest.word()?).into_owned();
             let port = rest.int()?;
             let port = u16::try_from(port)
                 .map_err(|_| ServerError::new("ERR FAILOVER target HOST and PORT is not a replica."))?;
-            wish.target = Some((host, port));
-        } else if !wish.force && rest.accept("FORCE") {
-            wish.force = true;
+            options.target = Some((host, port));
+        } else if !options.force && rest.accept("FORCE") {
+            options.force = true;
         } else {
             return Err(CmdError::Syntax.into());
         }
@@ -85,7 +85,7 @@ fn failover(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let done = if abort {
         failover::abort(&server.replication)
     } else {
-        failover::begin(&server.replication, wish)
+        failover::begin(&server.replication, options)
     };
     done.map_err(ServerError::new)?;
     call.ok()

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use holdfast_commands::args::{Args, Cursor};
+use holdfast_commands::args::{ArgCursor, Args};
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, Group, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_config::Param;
 use holdfast_engine::observe::cpu_ms;
 use holdfast_engine::observe::hot_keys::{MAX_REQUESTED_KEYS, Report, Request};
@@ -29,7 +29,7 @@ const HOTKEYS: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "hotkeys",
         arity: -2,
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "8.6.0",
         summary: "Container of the commands about keys that cost much.",
         complexity: "Depends on the subcommand",
@@ -43,7 +43,7 @@ const HOTKEYS_GET: ServerCommand = ServerCommand {
         name: "hotkeys|get",
         arity: 2,
         flags: flags!(Flags: ADMIN, NOSCRIPT),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "8.6.0",
         summary: "Returns the keys that cost most, as far as they have been looked at.",
         complexity: "O(K), K: keys that were asked for",
@@ -57,7 +57,7 @@ const HOTKEYS_HELP: ServerCommand = ServerCommand {
         name: "hotkeys|help",
         arity: 2,
         flags: flags!(Flags: LOADING, STALE),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "8.6.0",
         summary: "Lists the subcommands of HOTKEYS.",
         complexity: "O(1)",
@@ -85,7 +85,7 @@ const HOTKEYS_RESET: ServerCommand = ServerCommand {
         name: "hotkeys|reset",
         arity: 2,
         flags: flags!(Flags: ADMIN, NOSCRIPT),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "8.6.0",
         summary: "Forgets the keys that were found.",
         complexity: "O(1)",
@@ -106,7 +106,7 @@ const HOTKEYS_START: ServerCommand = ServerCommand {
         name: "hotkeys|start",
         arity: -2,
         flags: flags!(Flags: ADMIN, NOSCRIPT),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "8.6.0",
         summary: "Begins to look for the keys that cost most.",
         complexity: "O(1); from then on each command costs a little more",
@@ -137,7 +137,7 @@ const HOTKEYS_STOP: ServerCommand = ServerCommand {
         name: "hotkeys|stop",
         arity: 2,
         flags: flags!(Flags: ADMIN, NOSCRIPT),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "8.6.0",
         summary: "Ends the search for keys that cost much.",
         complexity: "O(1)",
@@ -229,7 +229,7 @@ fn parse(args: Args<'_>) -> Result<Request, ServerError> {
     Ok(request)
 }
 
-fn number(words: &mut Cursor<'_>, what: &str, least: u64, most: u64) -> Result<u64, ServerError> {
+fn number(words: &mut ArgCursor<'_>, what: &str, least: u64, most: u64) -> Result<u64, ServerError> {
     let number = words.int().ok().and_then(|number| u64::try_from(number).ok());
     number
         .filter(|number| (least..=most).contains(number))

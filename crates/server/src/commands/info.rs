@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, Group, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_engine::session::Flow;
 
 use super::{Call, ServerCommand, ServerResult};
@@ -20,7 +20,7 @@ const INFO: ServerCommand = ServerCommand {
         arity: -1,
         flags: flags!(Flags: LOADING, STALE),
         acl: flags!(Acl: DANGEROUS),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "1.0.0",
         summary: "Returns figures and state of the server.",
         complexity: "O(1)",

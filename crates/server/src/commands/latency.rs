@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, Group, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_config::Param;
 use holdfast_engine::observe::histogram::Distribution;
-use holdfast_engine::observe::latency::Event;
-use holdfast_engine::registry::{Entry, Registry};
+use holdfast_engine::observe::latency::LatencyEvent;
+use holdfast_engine::registry::{CommandEntry, Registry};
 use holdfast_engine::session::Flow;
 
 use super::latency_report::{advise, graph};
@@ -33,7 +33,7 @@ const LATENCY: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "latency",
         arity: -2,
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "2.8.13",
         summary: "Container of the commands about what took long.",
         complexity: "Depends on the subcommand",
@@ -53,7 +53,7 @@ const LATENCY_DOCTOR: ServerCommand = ServerCommand {
         name: "latency|doctor",
         arity: 2,
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "2.8.13",
         summary: "Returns a report on what took long, with advice.",
         complexity: "O(1)",
@@ -68,7 +68,7 @@ const LATENCY_GRAPH: ServerCommand = ServerCommand {
         name: "latency|graph",
         arity: 3,
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "2.8.13",
         summary: "Draws the latest events of a kind.",
         complexity: "O(1)",
@@ -84,7 +84,7 @@ const LATENCY_HELP: ServerCommand = ServerCommand {
         name: "latency|help",
         arity: 2,
         flags: flags!(Flags: LOADING, STALE),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "2.8.13",
         summary: "Lists the subcommands of LATENCY.",
         complexity: "O(1)",
@@ -117,7 +117,7 @@ const LATENCY_HISTOGRAM: ServerCommand = ServerCommand {
         name: "latency|histogram",
         arity: -2,
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "7.0.0",
         summary: "Returns how the times of commands are distributed.",
         complexity: "O(N), N: commands with times",
@@ -133,7 +133,7 @@ const LATENCY_HISTORY: ServerCommand = ServerCommand {
         name: "latency|history",
         arity: 3,
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "2.8.13",
         summary: "Returns the latest events of a kind.",
         complexity: "O(1)",
@@ -149,7 +149,7 @@ const LATENCY_LATEST: ServerCommand = ServerCommand {
         name: "latency|latest",
         arity: 2,
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "2.8.13",
         summary: "Returns the latest event of each kind.",
         complexity: "O(1)",
@@ -164,7 +164,7 @@ const LATENCY_RESET: ServerCommand = ServerCommand {
         name: "latency|reset",
         arity: -2,
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "2.8.13",
         summary: "Forgets events.",
         complexity: "O(1)",
@@ -192,7 +192,7 @@ fn latest(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
 
 fn history(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let latency = &call.server.engine.observe.latency;
-    let series = Event::find(args.get(2)).and_then(|event| latency.series(event));
+    let series = LatencyEvent::find(args.get(2)).and_then(|event| latency.series(event));
     let samples = series.unwrap_or_default().samples;
     let reply = &mut call.w.reply;
     reply.array(samples.len());
@@ -209,7 +209,7 @@ fn reset(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let forgotten = if args.len() == 2 {
         latency.forget_all()
     } else {
-        let events = args.from(2).filter_map(Event::find);
+        let events = args.from(2).filter_map(LatencyEvent::find);
         events.filter(|event| latency.forget(*event)).count()
     };
     call.w.reply.int(forgotten as i64);
@@ -218,7 +218,7 @@ fn reset(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
 
 fn draw(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let latency = &call.server.engine.observe.latency;
-    let found = Event::find(args.get(2)).and_then(|event| Some((event, latency.series(event)?)));
+    let found = LatencyEvent::find(args.get(2)).and_then(|event| Some((event, latency.series(event)?)));
     let Some((event, series)) = found else {
         return Err(ServerError(format!(
             "ERR No samples available for event '{}'",
@@ -246,7 +246,7 @@ fn doctor(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
 
 fn histogram(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let stats = Arc::clone(call.server);
-    let wanted: Vec<&'static Entry> = if args.len() == 2 {
+    let wanted: Vec<&'static CommandEntry> = if args.len() == 2 {
         Registry::get().all().collect()
     } else {
         let found = args.from(2).filter_map(|name| Registry::get().find_full(name));

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::fmt::Write;
 
-use holdfast_engine::observe::latency::{Event, Sample, Series};
+use holdfast_engine::observe::latency::{LatencyEvent, Sample, Series};
 
 /// Vertical resolution of a graph: the number of rows, and the characters for the levels within a row, from low to
 /// high.
@@ -12,7 +12,7 @@ const MARKS: [char; 3] = ['_', '-', '`'];
 const LINE_WIDTH: usize = 80;
 
 /// Draws an event's samples, one per column, with each sample's age below it.
-pub fn graph(event: Event, series: &Series, now: i64) -> String {
+pub fn graph(event: LatencyEvent, series: &Series, now: i64) -> String {
     let latencies = || series.samples.iter().map(|sample| sample.latency);
     let (low, high) = (latencies().min().unwrap_or(0), latencies().max().unwrap_or(0));
     let mut text = format!(
@@ -74,7 +74,7 @@ fn age(seconds: i64) -> String {
 
 /// Summary statistics of an event's samples. Latencies are in ms and the period is in seconds.
 #[derive(Debug, PartialEq)]
-struct Figures {
+struct LatencySummary {
     count: usize,
     mean: f64,
     /// Mean absolute deviation.
@@ -83,7 +83,7 @@ struct Figures {
     period: f64,
 }
 
-impl Figures {
+impl LatencySummary {
     fn of(samples: &VecDeque<Sample>) -> Option<Self> {
         let (first, last) = (samples.front()?, samples.back()?);
         let count = samples.len();
@@ -99,13 +99,13 @@ impl Figures {
 }
 
 /// Returns a report on all events, with advice. `slower_than` is the value of `slowlog-log-slower-than`.
-pub fn advise(events: &[(Event, Series)], slower_than: i64) -> String {
+pub fn advise(events: &[(LatencyEvent, Series)], slower_than: i64) -> String {
     if events.is_empty() {
         return "Nothing has taken as long as latency-monitor-threshold says.\n".to_owned();
     }
     let mut text = "These events took long:\n\n".to_owned();
     for (number, (event, series)) in events.iter().enumerate() {
-        let Some(f) = Figures::of(&series.samples) else {
+        let Some(f) = LatencySummary::of(&series.samples) else {
             continue;
         };
         let _always = writeln!(
@@ -121,11 +121,11 @@ pub fn advise(events: &[(Event, Series)], slower_than: i64) -> String {
         );
     }
     text.push_str("\nWhat can be done:\n\n");
-    let seen = |wanted: &[Event]| events.iter().any(|(event, _)| wanted.contains(event));
+    let seen = |wanted: &[LatencyEvent]| events.iter().any(|(event, _)| wanted.contains(event));
     let mut say = |advice: &str| {
         let _always = writeln!(text, "- {advice}");
     };
-    if seen(&[Event::Command, Event::CommandUnblocking]) {
+    if seen(&[LatencyEvent::Command, LatencyEvent::CommandUnblocking]) {
         if slower_than < 0 {
             say("SLOWLOG is off. CONFIG SET slowlog-log-slower-than 1000 lets it name the commands.");
         } else {
@@ -137,15 +137,15 @@ pub fn advise(events: &[(Event, Series)], slower_than: i64) -> String {
             "UNLINK, FLUSHALL ASYNC and lazyfree-lazy-user-del leave the freeing of large values to the background.",
         );
     }
-    if seen(&[Event::FastCommand]) {
+    if seen(&[LatencyEvent::FastCommand]) {
         say(
             "Commands that do little were slow: look whether the machine has enough processors and does not swap, and whether others on it need them.",
         );
     }
-    if seen(&[Event::ExpireCycle, Event::ExpireDel]) {
+    if seen(&[LatencyEvent::ExpireCycle, LatencyEvent::ExpireDel]) {
         say("Many keys expire at the same moment: spread their times, or lower active-expire-effort.");
     }
-    if seen(&[Event::EvictionCycle, Event::EvictionDel]) {
+    if seen(&[LatencyEvent::EvictionCycle, LatencyEvent::EvictionDel]) {
         say(
             "Eviction cannot follow: raise maxmemory, lower maxmemory-eviction-tenacity, or set lazyfree-lazy-eviction yes where values are large.",
         );
@@ -169,7 +169,7 @@ mod tests {
 
     #[test]
     fn one_sample_is_a_low_mark() {
-        let text = graph(Event::Command, &series(&[(100, 56)]), 100);
+        let text = graph(LatencyEvent::Command, &series(&[(100, 56)]), 100);
         let dashes = "-".repeat(80);
         assert_eq!(
             text,
@@ -180,7 +180,7 @@ mod tests {
     #[test]
     fn heights_follow_the_samples() {
         let text = graph(
-            Event::Command,
+            LatencyEvent::Command,
             &series(&[(0, 10), (3_000, 60), (3_590, 110)]),
             3_600,
         );
@@ -191,23 +191,23 @@ mod tests {
     #[test]
     fn figures() {
         assert_eq!(
-            Figures::of(&series(&[(0, 10), (10, 30)]).samples),
-            Some(Figures {
+            LatencySummary::of(&series(&[(0, 10), (10, 30)]).samples),
+            Some(LatencySummary {
                 count: 2,
                 mean: 20.0,
                 deviation: 10.0,
                 period: 10.0
             })
         );
-        assert_eq!(Figures::of(&VecDeque::new()), None);
+        assert_eq!(LatencySummary::of(&VecDeque::new()), None);
     }
 
     #[test]
     fn advice_fits_the_events() {
         let one = |event| advise(&[(event, series(&[(0, 20)]))], -1);
-        assert!(one(Event::Command).contains("SLOWLOG is off"));
-        assert!(!one(Event::ExpireCycle).contains("SLOWLOG"));
-        assert!(one(Event::EvictionDel).contains("maxmemory"));
+        assert!(one(LatencyEvent::Command).contains("SLOWLOG is off"));
+        assert!(!one(LatencyEvent::ExpireCycle).contains("SLOWLOG"));
+        assert!(one(LatencyEvent::EvictionDel).contains("maxmemory"));
         assert!(advise(&[], 0).starts_with("Nothing"));
     }
 }

@@ -3,7 +3,7 @@
 use holdfast_commands::args::Args;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, Group, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_engine::session::Flow;
 use holdfast_engine::{REDIS_VERSION, VERSION};
 use rand::Rng;
@@ -19,7 +19,7 @@ const LOLWUT: ServerCommand = ServerCommand {
         name: "lolwut",
         arity: -1,
         flags: flags!(Flags: READONLY, FAST),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "5.0.0",
         summary: "Draws a picture.",
         complexity: "O(N), N: its area",

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use holdfast_commands::args::Args;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, Group, KeySpec, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, KeySpec, Spec};
 use holdfast_engine::memory;
 use holdfast_engine::session::Flow;
 use holdfast_resp::Reply;
@@ -32,7 +32,7 @@ const MEMORY: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "memory",
         arity: -2,
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "4.0.0",
         summary: "Container of the commands about memory.",
         complexity: "Depends on the subcommand",
@@ -45,7 +45,7 @@ const MEMORY_DOCTOR: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "memory|doctor",
         arity: 2,
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "4.0.0",
         summary: "Returns a report on the use of memory.",
         complexity: "O(1)",
@@ -64,7 +64,7 @@ const MEMORY_HELP: ServerCommand = ServerCommand {
         name: "memory|help",
         arity: 2,
         flags: flags!(Flags: LOADING, STALE),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "4.0.0",
         summary: "Lists the subcommands of MEMORY.",
         complexity: "O(1)",
@@ -92,7 +92,7 @@ const MEMORY_MALLOC_STATS: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "memory|malloc-stats",
         arity: 2,
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "4.0.0",
         summary: "Returns the statistics of the allocator.",
         complexity: "Depends on the memory in use; may be slow",
@@ -110,7 +110,7 @@ const MEMORY_PURGE: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "memory|purge",
         arity: 2,
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "4.0.0",
         summary: "Gives memory that is not in use back to the system.",
         complexity: "Depends on the memory in use; may be slow",
@@ -130,7 +130,7 @@ const MEMORY_STATS: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "memory|stats",
         arity: 2,
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "4.0.0",
         summary: "Returns where the memory goes.",
         complexity: "O(1)",
@@ -150,7 +150,7 @@ const MEMORY_USAGE: ServerCommand = ServerCommand {
         arity: -3,
         flags: flags!(Flags: READONLY),
         keys: &[KeySpec::one(2, flags!(KeyFlags: RO))],
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "4.0.0",
         summary: "Estimates the memory used by a key.",
         complexity: "O(N), N: elements sampled",
@@ -194,7 +194,7 @@ fn malloc_stats(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
 fn doctor(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     let server = Arc::clone(call.server);
     let s = Snapshot::take(&server, call.w, call.locked.as_deref_mut());
-    let state = diagnosis::State {
+    let state = diagnosis::MemoryState {
         used: s.used,
         peak: s.peak,
         rss: s.rss,

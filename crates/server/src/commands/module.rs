@@ -2,7 +2,7 @@
 
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, Group, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_engine::session::Flow;
 
 use super::{Call, ServerCommand, ServerError, ServerResult, help};
@@ -22,7 +22,7 @@ const MODULE: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "module",
         arity: -2,
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "4.0.0",
         summary: "Container of the commands about modules.",
         complexity: "Depends on the subcommand",
@@ -36,7 +36,7 @@ const MODULE_HELP: ServerCommand = ServerCommand {
         name: "module|help",
         arity: 2,
         flags: flags!(Flags: LOADING, STALE),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "5.0.0",
         summary: "Lists the subcommands of MODULE.",
         complexity: "O(1)",
@@ -67,7 +67,7 @@ const MODULE_LIST: ServerCommand = ServerCommand {
         name: "module|list",
         arity: 2,
         flags: flags!(Flags: ADMIN, NOSCRIPT),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "4.0.0",
         summary: "Lists the loaded modules.",
         complexity: "O(1)",
@@ -85,7 +85,7 @@ const MODULE_LOAD: ServerCommand = ServerCommand {
         name: "module|load",
         arity: -3,
         flags: flags!(Flags: ADMIN, NOSCRIPT, NO_ASYNC_LOADING),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "4.0.0",
         summary: "Would load a module; this server has none.",
         complexity: "O(1)",
@@ -100,7 +100,7 @@ const MODULE_LOADEX: ServerCommand = ServerCommand {
         name: "module|loadex",
         arity: -3,
         flags: flags!(Flags: ADMIN, NOSCRIPT, NO_ASYNC_LOADING),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "7.0.0",
         summary: "Would load a module with its configuration; this server has none.",
         complexity: "O(1)",
@@ -125,7 +125,7 @@ const MODULE_UNLOAD: ServerCommand = ServerCommand {
         name: "module|unload",
         arity: 3,
         flags: flags!(Flags: ADMIN, NOSCRIPT, NO_ASYNC_LOADING),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "4.0.0",
         summary: "Would unload a module; this server has none.",
         complexity: "O(1)",

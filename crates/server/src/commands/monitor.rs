@@ -3,7 +3,7 @@
 
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Group, Spec};
+use holdfast_commands::spec::{CommandGroup, Spec};
 use holdfast_engine::session::Flow;
 
 use super::{Call, ServerCommand, ServerError, ServerResult};
@@ -17,7 +17,7 @@ const MONITOR: ServerCommand = ServerCommand {
         name: "monitor",
         arity: 1,
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "1.0.0",
         summary: "Shows every command that the server executes, as it does so.",
         complexity: "O(1); from then on each command costs O(M), M: clients that watch",

@@ -6,12 +6,12 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use holdfast_commands::args::Args;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, Group, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_engine::session::Flow;
 
 use super::{Call, ServerCommand, ServerError, ServerResult};
 use crate::commands::Action;
-use crate::ending::{self, CANNOT_END, Manner};
+use crate::shutdown::{self, SHUTDOWN_FAILED, ShutdownOptions};
 
 /// The commands declared in this module.
 pub const COMMANDS: &[&ServerCommand] = &[&SHUTDOWN, &TIME];
@@ -21,7 +21,7 @@ const SHUTDOWN: ServerCommand = ServerCommand {
         name: "shutdown",
         arity: -1,
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE, NO_MULTI, ALLOW_BUSY),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "1.0.0",
         summary: "Ends the server, saving the data set if asked to.",
         complexity: "O(N) when saving N keys, else O(1)",
@@ -45,7 +45,7 @@ const TIME: ServerCommand = ServerCommand {
         name: "time",
         arity: 1,
         flags: flags!(Flags: LOADING, STALE, FAST),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "2.6.0",
         summary: "Returns the server's clock.",
         complexity: "O(1)",
@@ -74,7 +74,7 @@ fn shutdown(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     }
     let server = Arc::clone(call.server);
     if abort {
-        return match server.ending.abort(&server) {
+        return match server.shutdown.abort(&server) {
             true => call.ok(),
             false => Err(ServerError::new("ERR No shutdown in progress.")),
         };
@@ -84,7 +84,7 @@ fn shutdown(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     {
         return Err(ServerError::new(text));
     }
-    let manner = Manner {
+    let options = ShutdownOptions {
         save: match (save, nosave) {
             (true, _) => Some(true),
             (_, true) => Some(false),
@@ -96,24 +96,24 @@ fn shutdown(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     server.engine.stats.add(call.w.id, &mut call.w.counters);
     if tokio::runtime::Handle::try_current().is_err() {
         // This thread serves no other clients.
-        let ends = server.ending.begin(&server, None) && ending::go(&server, manner);
+        let ends = server.shutdown.begin(&server, None) && shutdown::prepare(&server, options);
         if !ends {
-            return Err(ServerError::new(CANNOT_END));
+            return Err(ServerError::new(SHUTDOWN_FAILED));
         }
         server.engine.shutdown.cancel();
         return Ok(Flow::Close);
     }
     let (waiter, blocked) = call.wait_for_job();
-    if server.ending.begin(&server, Some(waiter)) {
-        let ending = Arc::clone(&server);
+    if server.shutdown.begin(&server, Some(waiter)) {
+        let shutdown = Arc::clone(&server);
         let thread = holdfast_threads::spawn("shutdown", move || {
-            if ending::go(&ending, manner) {
-                ending.engine.shutdown.cancel();
+            if shutdown::prepare(&shutdown, options) {
+                shutdown.engine.shutdown.cancel();
             }
         });
         if let Err(error) = thread {
             tracing::warn!(%error, "no thread for SHUTDOWN");
-            server.ending.give_up(&server);
+            server.shutdown.give_up(&server);
         }
     }
     Ok(blocked)

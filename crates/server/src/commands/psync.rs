@@ -9,11 +9,11 @@ use holdfast_cluster::Cluster;
 use holdfast_commands::args::Args;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, Group, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_config::Param;
 use holdfast_engine::client::client_line;
 use holdfast_engine::session::Flow;
-use holdfast_log::{Ask, Content, Introduction, ReplId, Said, first_wanted};
+use holdfast_log::{Introduction, PsyncRequest, ReplId, Said, SnapshotContent, first_wanted};
 use holdfast_replication::failover::NOT_TO_A_PRIMARY;
 use holdfast_replication::replica;
 use holdfast_resp::parse_i64;
@@ -30,7 +30,7 @@ const PSYNC: ServerCommand = ServerCommand {
         name: "psync",
         arity: -3,
         flags: flags!(Flags: ADMIN, NOSCRIPT, NO_ASYNC_LOADING, NO_MULTI),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "2.8.0",
         summary: "Begins replication: from an offset on, or with a snapshot.",
         complexity: "O(1), and O(N) in the background for a snapshot of N keys",
@@ -45,7 +45,7 @@ const SYNC: ServerCommand = ServerCommand {
         name: "sync",
         arity: 1,
         flags: flags!(Flags: ADMIN, NOSCRIPT, NO_ASYNC_LOADING, NO_MULTI),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "1.0.0",
         summary: "Begins replication with a snapshot, for replicas that know no offsets.",
         complexity: "O(N) in the background for a snapshot of N keys",
@@ -59,7 +59,7 @@ const REPLCONF: ServerCommand = ServerCommand {
         name: "replconf",
         arity: -1,
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE, ALLOW_BUSY, SYSCMD),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "3.0.0",
         summary: "Tells a primary what a replica can do, and how far it is.",
         complexity: "O(1)",
@@ -74,8 +74,8 @@ fn psync(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     }
     let offset = parse_i64(args.get(2)).ok_or(CmdError::NotInteger)?;
     let ask = match args.get(1) {
-        b"?" => Ask::Everything,
-        id => Ask::Rest {
+        b"?" => PsyncRequest::Everything,
+        id => PsyncRequest::Rest {
             id: ReplId::parse(id),
             offset,
         },
@@ -122,7 +122,7 @@ fn sync(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     if call.session.is_replica {
         return Ok(Flow::Continue);
     }
-    attach(call, args, Ask::Everything, true)
+    attach(call, args, PsyncRequest::Everything, true)
 }
 
 /// Returns `true` if this is a cluster primary that may not serve or does not know its role yet. It may have restarted
@@ -150,7 +150,7 @@ fn check_node(server: &Server, who: Option<&Introduction>) -> Result<(), ServerE
     }
 }
 
-fn attach(call: &mut Call<'_, '_>, args: Args<'_>, ask: Ask, is_old: bool) -> ServerResult {
+fn attach(call: &mut Call<'_, '_>, args: Args<'_>, ask: PsyncRequest, is_old: bool) -> ServerResult {
     let session = &mut *call.session;
     let server = Arc::clone(call.server);
     check_node(&server, session.introduction.as_deref())?;
@@ -166,7 +166,7 @@ fn attach(call: &mut Call<'_, '_>, args: Args<'_>, ask: Ask, is_old: bool) -> Se
         ));
     }
     if let Some(who) = &session.introduction
-        && who.content != Content::All
+        && who.content != SnapshotContent::All
         && !who.eof
     {
         return Err(ServerError::new("ERR Filtered replica requires EOF capability"));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, Group, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_engine::client::Client;
 use holdfast_engine::pubsub::PubSub;
 use holdfast_engine::registry::Registry;
@@ -35,7 +35,7 @@ const SUBSCRIBE: ServerCommand = ServerCommand {
         name: "subscribe",
         arity: -2,
         flags: flags!(Flags: PUBSUB, NOSCRIPT, LOADING, STALE),
-        group: Group::Pubsub,
+        group: CommandGroup::Pubsub,
         since: "2.0.0",
         summary: "Listens to channels.",
         complexity: "O(N), N: channels given",
@@ -50,7 +50,7 @@ const PSUBSCRIBE: ServerCommand = ServerCommand {
         name: "psubscribe",
         arity: -2,
         flags: flags!(Flags: PUBSUB, NOSCRIPT, LOADING, STALE),
-        group: Group::Pubsub,
+        group: CommandGroup::Pubsub,
         since: "2.0.0",
         summary: "Listens to the channels that match patterns.",
         complexity: "O(N), N: patterns given",
@@ -65,7 +65,7 @@ const UNSUBSCRIBE: ServerCommand = ServerCommand {
         name: "unsubscribe",
         arity: -1,
         flags: flags!(Flags: PUBSUB, NOSCRIPT, LOADING, STALE),
-        group: Group::Pubsub,
+        group: CommandGroup::Pubsub,
         since: "2.0.0",
         summary: "Stops listening to channels.",
         complexity: "O(N), N: channels given up",
@@ -80,7 +80,7 @@ const PUNSUBSCRIBE: ServerCommand = ServerCommand {
         name: "punsubscribe",
         arity: -1,
         flags: flags!(Flags: PUBSUB, NOSCRIPT, LOADING, STALE),
-        group: Group::Pubsub,
+        group: CommandGroup::Pubsub,
         since: "2.0.0",
         summary: "Stops listening to patterns.",
         complexity: "O(N), N: patterns given up",
@@ -95,7 +95,7 @@ const PUBLISH: ServerCommand = ServerCommand {
         name: "publish",
         arity: 3,
         flags: flags!(Flags: PUBSUB, LOADING, STALE, FAST, MAY_REPLICATE, LOGGED),
-        group: Group::Pubsub,
+        group: CommandGroup::Pubsub,
         since: "2.0.0",
         summary: "Sends a message to a channel.",
         complexity: "O(N+M), N: subscribers of the channel, M: patterns subscribed to by anyone",
@@ -109,7 +109,7 @@ const PUBSUB: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "pubsub",
         arity: -2,
-        group: Group::Pubsub,
+        group: CommandGroup::Pubsub,
         since: "2.8.0",
         summary: "Container of the commands about publish/subscribe.",
         complexity: "Depends on the subcommand",
@@ -123,7 +123,7 @@ const PUBSUB_CHANNELS: ServerCommand = ServerCommand {
         name: "pubsub|channels",
         arity: -2,
         flags: flags!(Flags: PUBSUB, LOADING, STALE),
-        group: Group::Pubsub,
+        group: CommandGroup::Pubsub,
         since: "2.8.0",
         summary: "Lists the channels that have subscribers.",
         complexity: "O(N), N: channels",
@@ -138,7 +138,7 @@ const PUBSUB_NUMSUB: ServerCommand = ServerCommand {
         name: "pubsub|numsub",
         arity: -2,
         flags: flags!(Flags: PUBSUB, LOADING, STALE),
-        group: Group::Pubsub,
+        group: CommandGroup::Pubsub,
         since: "2.8.0",
         summary: "Counts the subscribers of channels.",
         complexity: "O(N), N: channels given",
@@ -153,7 +153,7 @@ const PUBSUB_NUMPAT: ServerCommand = ServerCommand {
         name: "pubsub|numpat",
         arity: 2,
         flags: flags!(Flags: PUBSUB, LOADING, STALE),
-        group: Group::Pubsub,
+        group: CommandGroup::Pubsub,
         since: "2.8.0",
         summary: "Counts the patterns that clients are subscribed to.",
         complexity: "O(1)",
@@ -171,7 +171,7 @@ const PUBSUB_HELP: ServerCommand = ServerCommand {
         name: "pubsub|help",
         arity: 2,
         flags: flags!(Flags: LOADING, STALE),
-        group: Group::Pubsub,
+        group: CommandGroup::Pubsub,
         since: "6.2.0",
         summary: "Lists the subcommands of PUBSUB.",
         complexity: "O(1)",
@@ -205,7 +205,7 @@ const PUBSUB_HELP: ServerCommand = ServerCommand {
 };
 
 /// The operations for one kind of subscription: channel, pattern or sharded channel.
-pub(super) struct Kind {
+pub(super) struct SubscriptionKind {
     pub subscribe: &'static str,
     pub unsubscribe: &'static str,
     pub names: fn(&mut Session) -> &mut BTreeSet<Box<[u8]>>,
@@ -215,7 +215,7 @@ pub(super) struct Kind {
     pub count: fn(&Session) -> usize,
 }
 
-impl Kind {
+impl SubscriptionKind {
     fn add(&self, session: &mut Session, name: &[u8]) {
         if (self.names)(session).insert(name.into()) {
             session.client.note_interest(name, true);
@@ -231,7 +231,7 @@ impl Kind {
     }
 }
 
-const CHANNELS: Kind = Kind {
+const CHANNELS: SubscriptionKind = SubscriptionKind {
     subscribe: "subscribe",
     unsubscribe: "unsubscribe",
     names: |s| &mut s.channels,
@@ -240,7 +240,7 @@ const CHANNELS: Kind = Kind {
     count: |s| s.channels.len() + s.patterns.len(),
 };
 
-const PATTERNS: Kind = Kind {
+const PATTERNS: SubscriptionKind = SubscriptionKind {
     subscribe: "psubscribe",
     unsubscribe: "punsubscribe",
     names: |s| &mut s.patterns,
@@ -266,7 +266,7 @@ fn send_if_muted(call: &mut Call<'_, '_>, from: usize) {
     }
 }
 
-pub(super) fn subscribe(call: &mut Call<'_, '_>, args: Args<'_>, kind: &Kind) -> ServerResult {
+pub(super) fn subscribe(call: &mut Call<'_, '_>, args: Args<'_>, kind: &SubscriptionKind) -> ServerResult {
     let from = call.w.reply.len();
     for name in args.from(1) {
         kind.add(call.session, name);
@@ -291,7 +291,7 @@ pub(super) fn subscribe(call: &mut Call<'_, '_>, args: Args<'_>, kind: &Kind) ->
     Ok(Flow::Continue)
 }
 
-pub(super) fn unsubscribe(call: &mut Call<'_, '_>, args: Args<'_>, kind: &Kind) -> ServerResult {
+pub(super) fn unsubscribe(call: &mut Call<'_, '_>, args: Args<'_>, kind: &SubscriptionKind) -> ServerResult {
     let from = call.w.reply.len();
     let names: Vec<Box<[u8]>> = if args.len() > 1 {
         args.from(1).map(Box::from).collect()

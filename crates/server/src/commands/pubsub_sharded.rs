@@ -7,11 +7,11 @@ use std::sync::Arc;
 use holdfast_cluster::react;
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, Group, KeySpec, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, KeySpec, Spec};
 use holdfast_engine::pubsub::PubSub;
 use holdfast_engine::session::Flow;
 
-use super::pubsub::{Kind, show_channels, show_listeners, subscribe, tell_others, unsubscribe};
+use super::pubsub::{SubscriptionKind, show_channels, show_listeners, subscribe, tell_others, unsubscribe};
 use super::{Call, ServerCommand, ServerError, ServerResult};
 use crate::commands::Action;
 
@@ -30,7 +30,7 @@ const SSUBSCRIBE: ServerCommand = ServerCommand {
         arity: -2,
         flags: flags!(Flags: PUBSUB, NOSCRIPT, LOADING, STALE),
         keys: &[KeySpec::range(1, -1, 1, flags!(KeyFlags: NOT_KEY))],
-        group: Group::Pubsub,
+        group: CommandGroup::Pubsub,
         since: "7.0.0",
         summary: "Listens to shards' channels.",
         complexity: "O(N), N: channels given",
@@ -59,7 +59,7 @@ const SUNSUBSCRIBE: ServerCommand = ServerCommand {
         arity: -1,
         flags: flags!(Flags: PUBSUB, NOSCRIPT, LOADING, STALE),
         keys: &[KeySpec::range(1, -1, 1, flags!(KeyFlags: NOT_KEY))],
-        group: Group::Pubsub,
+        group: CommandGroup::Pubsub,
         since: "7.0.0",
         summary: "Stops listening to shards' channels.",
         complexity: "O(N), N: channels given up",
@@ -75,7 +75,7 @@ const SPUBLISH: ServerCommand = ServerCommand {
         arity: 3,
         flags: flags!(Flags: PUBSUB, LOADING, STALE, FAST, MAY_REPLICATE, LOGGED),
         keys: &[KeySpec::one(1, flags!(KeyFlags: NOT_KEY))],
-        group: Group::Pubsub,
+        group: CommandGroup::Pubsub,
         since: "7.0.0",
         summary: "Sends a message to a shard's channel.",
         complexity: "O(N), N: subscribers of the channel",
@@ -90,7 +90,7 @@ const PUBSUB_SHARDCHANNELS: ServerCommand = ServerCommand {
         name: "pubsub|shardchannels",
         arity: -2,
         flags: flags!(Flags: PUBSUB, LOADING, STALE),
-        group: Group::Pubsub,
+        group: CommandGroup::Pubsub,
         since: "7.0.0",
         summary: "Lists the shards' channels that have subscribers.",
         complexity: "O(N), N: shards' channels",
@@ -105,7 +105,7 @@ const PUBSUB_SHARDNUMSUB: ServerCommand = ServerCommand {
         name: "pubsub|shardnumsub",
         arity: -2,
         flags: flags!(Flags: PUBSUB, LOADING, STALE),
-        group: Group::Pubsub,
+        group: CommandGroup::Pubsub,
         since: "7.0.0",
         summary: "Counts the subscribers of shards' channels.",
         complexity: "O(N), N: channels given",
@@ -115,7 +115,7 @@ const PUBSUB_SHARDNUMSUB: ServerCommand = ServerCommand {
     run: Action::Server(|call, args| show_listeners(call, args, PubSub::shard_listeners)),
 };
 
-const SHARD_CHANNELS: Kind = Kind {
+const SHARD_CHANNELS: SubscriptionKind = SubscriptionKind {
     subscribe: "ssubscribe",
     unsubscribe: "sunsubscribe",
     names: |s| &mut s.shard_channels,

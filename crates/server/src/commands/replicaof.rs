@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, Deprecated, Group, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, Deprecated, Spec};
 use holdfast_engine::client::{ClientClass, client_line};
 use holdfast_engine::execute;
 use holdfast_engine::worker::Transaction;
-use holdfast_replication::{Role, replica};
+use holdfast_replication::{ConfiguredRole, replica};
 
 use super::{Call, ServerCommand, ServerError, ServerResult};
 use crate::commands::Action;
@@ -31,7 +31,7 @@ const REPLICAOF: ServerCommand = ServerCommand {
         arity: 3,
         flags: flags!(Flags: ADMIN, NOSCRIPT, STALE, NO_ASYNC_LOADING),
         acl: flags!(Acl: ADMIN, DANGEROUS),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "5.0.0",
         summary: "Makes the server a replica of another one, or a primary.",
         complexity: "O(1)",
@@ -48,7 +48,7 @@ const SLAVEOF: ServerCommand = ServerCommand {
         arity: REPLICAOF.spec.arity,
         flags: REPLICAOF.spec.flags,
         acl: REPLICAOF.spec.acl,
-        group: Group::Server,
+        group: CommandGroup::Server,
         summary: "Makes the server a replica of another one, or a primary: the old name of REPLICAOF.",
         complexity: "O(1)",
         args: ARGS,
@@ -93,7 +93,7 @@ fn replicaof(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     if host.bytes().any(|b| b == 0) {
         return Err(ServerError::new("ERR Invalid master host"));
     }
-    if let Role::Replica {
+    if let ConfiguredRole::Replica {
         host: old,
         port: old_port,
         node: None,

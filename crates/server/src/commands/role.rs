@@ -2,10 +2,10 @@
 
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Group, Spec};
+use holdfast_commands::spec::{CommandGroup, Spec};
 use holdfast_engine::session::Flow;
-use holdfast_replication::Role;
-use holdfast_replication::primary::Stage;
+use holdfast_replication::ConfiguredRole;
+use holdfast_replication::primary::ReplicaStage;
 use holdfast_replication::replica::LinkState;
 
 use super::{Call, ServerCommand, ServerResult};
@@ -20,7 +20,7 @@ const ROLE: ServerCommand = ServerCommand {
         arity: 1,
         flags: flags!(Flags: NOSCRIPT, LOADING, STALE, FAST),
         acl: flags!(Acl: ADMIN, DANGEROUS),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "2.8.12",
         summary: "Returns the replication role of this server.",
         complexity: "O(1)",
@@ -31,12 +31,12 @@ const ROLE: ServerCommand = ServerCommand {
 
 fn role(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     let server = call.server;
-    if let Role::Replica { host, port, .. } = server.replication.role() {
+    if let ConfiguredRole::Replica { host, port, .. } = server.replication.role() {
         return role_of_replica(call, &host, port);
     }
     let reply = &mut call.w.reply;
     let mut replicas = server.replication.primary.replicas();
-    replicas.retain(|r| r.stage() == Stage::Online);
+    replicas.retain(|r| r.stage() == ReplicaStage::Online);
     reply.array(3);
     reply.bulk(b"master");
     reply.int(server.engine.log.end_offset() as i64);

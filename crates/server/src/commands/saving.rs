@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use holdfast_commands::args::Args;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, Group, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_engine::session::Flow;
 use holdfast_engine::{blocking, memory};
 use holdfast_persistence::aof::rewrite;
@@ -29,7 +29,7 @@ const BGREWRITEAOF: ServerCommand = ServerCommand {
         name: "bgrewriteaof",
         arity: 1,
         flags: flags!(Flags: ADMIN, NOSCRIPT, NO_ASYNC_LOADING),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "1.0.0",
         summary: "Begins to replace the append-only file by a snapshot and what comes after it.",
         complexity: "O(1)",
@@ -43,7 +43,7 @@ const SAVE: ServerCommand = ServerCommand {
         name: "save",
         arity: 1,
         flags: flags!(Flags: ADMIN, NOSCRIPT, NO_ASYNC_LOADING, NO_MULTI),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "1.0.0",
         summary: "Writes the data to the snapshot file and answers when it is there.",
         complexity: "O(N), N: number of keys of all databases",
@@ -57,7 +57,7 @@ const BGSAVE: ServerCommand = ServerCommand {
         name: "bgsave",
         arity: -1,
         flags: flags!(Flags: ADMIN, NOSCRIPT, NO_ASYNC_LOADING),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "1.0.0",
         summary: "Begins to write the data to the snapshot file.",
         complexity: "O(1)",
@@ -73,7 +73,7 @@ const LASTSAVE: ServerCommand = ServerCommand {
         arity: 1,
         flags: flags!(Flags: LOADING, STALE, FAST),
         acl: flags!(Acl: ADMIN, DANGEROUS),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "1.0.0",
         summary: "Returns the Unix time of the last snapshot that was written.",
         complexity: "O(1)",

@@ -2,7 +2,7 @@
 
 use holdfast_commands::args::{self, Args};
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, Group, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_engine::observe::command_log::{LogEntry, LogKind};
 use holdfast_engine::session::Flow;
 use holdfast_resp::Reply;
@@ -23,7 +23,7 @@ const SLOWLOG: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "slowlog",
         arity: -2,
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "2.2.12",
         summary: "Container of the commands about slow commands.",
         complexity: "Depends on the subcommand",
@@ -37,7 +37,7 @@ const SLOWLOG_GET: ServerCommand = ServerCommand {
         name: "slowlog|get",
         arity: -2,
         flags: flags!(Flags: ADMIN, LOADING, STALE),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "2.2.12",
         summary: "Returns the latest slow commands.",
         complexity: "O(N), N: entries returned",
@@ -53,7 +53,7 @@ const SLOWLOG_HELP: ServerCommand = ServerCommand {
         name: "slowlog|help",
         arity: 2,
         flags: flags!(Flags: LOADING, STALE),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "6.2.0",
         summary: "Lists the subcommands of SLOWLOG.",
         complexity: "O(1)",
@@ -80,7 +80,7 @@ const SLOWLOG_LEN: ServerCommand = ServerCommand {
         name: "slowlog|len",
         arity: 2,
         flags: flags!(Flags: ADMIN, LOADING, STALE),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "2.2.12",
         summary: "Counts the commands in the log of slow ones.",
         complexity: "O(1)",
@@ -103,7 +103,7 @@ const SLOWLOG_RESET: ServerCommand = ServerCommand {
         name: "slowlog|reset",
         arity: 2,
         flags: flags!(Flags: ADMIN, LOADING, STALE),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "2.2.12",
         summary: "Empties the log of slow commands.",
         complexity: "O(N), N: entries in the log",

@@ -8,12 +8,12 @@ use std::sync::atomic::Ordering;
 
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, Flags, Group, KeySpec, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, Flags, KeySpec, Spec};
 use holdfast_engine::admission::{self, Moment, Requester, admit};
 use holdfast_engine::client::flag;
 use holdfast_engine::execute::{self, Caller};
 use holdfast_engine::observe;
-use holdfast_engine::registry::{Entry, Run};
+use holdfast_engine::registry::{CommandEntry, Run};
 use holdfast_engine::routing::check;
 use holdfast_engine::session::{Flow, Multi};
 use holdfast_engine::worker::Transaction;
@@ -31,7 +31,7 @@ const MULTI: ServerCommand = ServerCommand {
         arity: 1,
         flags: flags!(Flags: NOSCRIPT, LOADING, STALE, FAST, ALLOW_BUSY, LOGGED),
         acl: flags!(Acl: TRANSACTION),
-        group: Group::Transactions,
+        group: CommandGroup::Transactions,
         since: "1.2.0",
         summary: "Begins a transaction.",
         complexity: "O(1)",
@@ -46,7 +46,7 @@ const EXEC: ServerCommand = ServerCommand {
         arity: 1,
         flags: flags!(Flags: NOSCRIPT, LOADING, STALE, SKIP_SLOWLOG, LOGGED),
         acl: flags!(Acl: TRANSACTION),
-        group: Group::Transactions,
+        group: CommandGroup::Transactions,
         since: "1.2.0",
         summary: "Runs the queued commands of the transaction.",
         complexity: "Depends on the queued commands",
@@ -61,7 +61,7 @@ const DISCARD: ServerCommand = ServerCommand {
         arity: 1,
         flags: flags!(Flags: NOSCRIPT, LOADING, STALE, FAST, ALLOW_BUSY, LOGGED),
         acl: flags!(Acl: TRANSACTION),
-        group: Group::Transactions,
+        group: CommandGroup::Transactions,
         since: "2.0.0",
         summary: "Drops the queued commands of the transaction.",
         complexity: "O(N), N: queued commands",
@@ -77,7 +77,7 @@ const WATCH: ServerCommand = ServerCommand {
         flags: flags!(Flags: NOSCRIPT, LOADING, STALE, FAST, ALLOW_BUSY),
         acl: flags!(Acl: TRANSACTION),
         keys: &[KeySpec::range(1, -1, 1, flags!(KeyFlags: RO))],
-        group: Group::Transactions,
+        group: CommandGroup::Transactions,
         since: "2.2.0",
         summary: "Makes the next transaction depend on keys staying unchanged.",
         complexity: "O(1) per key",
@@ -93,7 +93,7 @@ const UNWATCH: ServerCommand = ServerCommand {
         arity: 1,
         flags: flags!(Flags: NOSCRIPT, LOADING, STALE, FAST, ALLOW_BUSY),
         acl: flags!(Acl: TRANSACTION),
-        group: Group::Transactions,
+        group: CommandGroup::Transactions,
         since: "2.2.0",
         summary: "Forgets the watched keys of this connection.",
         complexity: "O(1)",
@@ -166,7 +166,7 @@ fn exec(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
                 server.engine.scripts.busy.text_now()
             )));
         };
-        check::let_in(call.w);
+        check::mark_admitted(call.w);
         let requester = Requester::Exec(call.session, &multi.queue);
         if let Err(denial) = admit(
             Moment::Locked(&locked),
@@ -228,7 +228,7 @@ fn exec(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             }
         }
     }
-    let ends_subscription = |e: &Entry| {
+    let ends_subscription = |e: &CommandEntry| {
         matches!(
             e.spec.name,
             "unsubscribe" | "punsubscribe" | "sunsubscribe" | "hello"

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use holdfast_commands::args::Args;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, Group, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_config::Param;
-use holdfast_engine::acks::{NO_AOF, Need};
+use holdfast_engine::acks::{AckCondition, NO_AOF};
 use holdfast_engine::blocking::{self, ForAcks};
 use holdfast_engine::session::{Flow, Replies, Wait};
 use holdfast_resp::{Reply, parse_i64};
@@ -24,7 +24,7 @@ const WAIT: ServerCommand = ServerCommand {
         arity: 3,
         flags: flags!(Flags: BLOCKING),
         acl: flags!(Acl: CONNECTION),
-        group: Group::Generic,
+        group: CommandGroup::Generic,
         since: "3.0.0",
         summary: "Waits until replicas have received what this connection has written.",
         complexity: "O(N), N: replicas",
@@ -41,7 +41,7 @@ const WAITAOF: ServerCommand = ServerCommand {
         arity: 4,
         flags: flags!(Flags: BLOCKING),
         acl: flags!(Acl: CONNECTION),
-        group: Group::Generic,
+        group: CommandGroup::Generic,
         since: "7.2.0",
         summary: "Waits until what this connection has written is in append-only files, here and on replicas.",
         complexity: "O(N), N: replicas",
@@ -112,7 +112,7 @@ fn wait_for(
 ) -> ServerResult {
     let session = &*call.session;
     let engine = Arc::clone(&session.engine);
-    let need = Need {
+    let need = AckCondition {
         // Clamp the offset, because it may belong to a replication history that no longer exists.
         offset: session.seen_to.min(engine.log.end_offset()),
         replicas,

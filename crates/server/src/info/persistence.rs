@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use holdfast_engine::throttle::Cause;
-use holdfast_persistence::aof::State;
+use holdfast_persistence::aof::AofState;
 use holdfast_persistence::aof::rewrite::Rewriting;
 use holdfast_persistence::snapshots::Purpose;
 use holdfast_persistence::{images, saving};
@@ -105,7 +105,7 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
         gauge(
             "aof_enabled",
             Flag,
-            s.server.persistence.aof.state() != State::Off,
+            s.server.persistence.aof.state() != AofState::Off,
         )
         .help("Whether the AOF is enabled."),
         gauge("aof_rewrite_in_progress", Flag, rewriting_for(s).is_some())
@@ -204,7 +204,7 @@ fn saving_for(s: &Snapshot<'_>) -> Option<Duration> {
 /// Writes the fields that appear only while the AOF is enabled.
 fn aof_lines(s: &Snapshot<'_>, out: &mut InfoLines) {
     let aof = &s.server.persistence.aof;
-    if aof.state() == State::Off {
+    if aof.state() == AofState::Off {
         return;
     }
     let scheduled = rewriting(s).scheduled.load(Ordering::Relaxed);

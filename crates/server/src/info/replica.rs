@@ -1,7 +1,7 @@
 //! The fields of `# Replication` that only a replica has.
 
 use holdfast_config::Param;
-use holdfast_replication::Role;
+use holdfast_replication::ConfiguredRole;
 use holdfast_replication::replica::LinkState;
 
 use super::row::InfoUnit::{Bytes, Flag, Number, Percent, Seconds};
@@ -11,7 +11,7 @@ use super::snapshot::{Snapshot, ratio};
 /// Writes the replica fields if this server is a replica.
 pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
     let replication = &s.server.replication;
-    let Role::Replica { host, port, .. } = replication.role() else {
+    let ConfiguredRole::Replica { host, port, .. } = replication.role() else {
         return;
     };
     let link = replication.follower.link();

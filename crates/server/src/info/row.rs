@@ -52,7 +52,7 @@ pub enum InfoUnit {
     Number,
     /// 1 for true and 0 for false.
     Flag,
-    /// Returns the length in bytes.
+    /// Bytes.
     Bytes,
     /// Days.
     Days,
@@ -60,7 +60,7 @@ pub enum InfoUnit {
     Seconds,
     /// Milliseconds.
     Milliseconds,
-    /// One second, in microseconds.
+    /// Microseconds.
     Microseconds,
     /// A quotient multiplied by 100.
     Percent,
@@ -72,7 +72,7 @@ pub enum InfoUnit {
     KibibytesPerSecond,
 }
 
-/// Returns the value of a field.
+/// The value of a field.
 #[derive(Debug)]
 pub enum InfoValue {
     /// An integer, wide enough for both `u64` and `i64`.

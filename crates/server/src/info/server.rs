@@ -82,7 +82,7 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
 
 /// Writes the time remaining while a shutdown is waiting for replicas.
 fn pending_shutdown(s: &Snapshot<'_>, out: &mut InfoLines) {
-    if let Some(left) = s.server.ending.time_left() {
+    if let Some(left) = s.server.shutdown.time_left() {
         out.extend([gauge("shutdown_in_milliseconds", Milliseconds, left.as_millis())
             .help("Time left for replicas to catch up before shutdown.")]);
     }

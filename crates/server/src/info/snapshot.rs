@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use holdfast_engine::client::ClientClass;
-use holdfast_engine::memory::{self, Figures};
+use holdfast_engine::memory::{self, AllocatorStats};
 use holdfast_engine::stats::Counters;
 use holdfast_engine::worker::Worker;
 use holdfast_storage::keyspace::{Keyspace, Locked, Shard};
@@ -50,8 +50,6 @@ pub struct Connections {
 pub struct Snapshot<'a> {
     /// The server.
     pub server: &'a Server,
-    /// Unix time in ms.
-    pub now_ms: i64,
     /// Monotonic time in ms, read at the same moment as `now_ms`.
     pub steady_ms: i64,
     /// Counters of all threads.
@@ -63,7 +61,7 @@ pub struct Snapshot<'a> {
     /// Peak memory usage, in bytes.
     pub peak: u64,
     /// Allocator statistics.
-    pub figures: Figures,
+    pub figures: AllocatorStats,
     /// Resident bytes.
     pub rss: u64,
     /// The databases in order.
@@ -104,7 +102,6 @@ impl<'a> Snapshot<'a> {
         let used = memory::used();
         Self {
             server,
-            now_ms,
             steady_ms: w.steady_ms,
             totals: server.engine.totals(),
             rates: *server.rates.lock(),

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use holdfast_engine::observe::runs_others;
 use holdfast_engine::registry::Registry;
 use holdfast_engine::throttle::Cause;
-use holdfast_replication::primary::Counts;
+use holdfast_replication::primary::SyncCounts;
 
 use super::row::InfoUnit::{
     Bytes, KibibytesPerSecond, Microseconds, Milliseconds, Number, PerSecond, Percent,
@@ -228,7 +228,7 @@ fn command_nanos(s: &Snapshot<'_>) -> u64 {
 }
 
 /// Formats one of the primary's replication counters.
-fn count(s: &Snapshot<'_>, which: fn(&Counts) -> &AtomicU64) -> u64 {
+fn count(s: &Snapshot<'_>, which: fn(&SyncCounts) -> &AtomicU64) -> u64 {
     which(&s.server.replication.primary.counts).load(Ordering::Relaxed)
 }
 

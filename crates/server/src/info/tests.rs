@@ -1,7 +1,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use holdfast_config::{Invocation, parse_command_line};
+use holdfast_config::Invocation;
 use holdfast_engine::worker::Worker;
 
 use super::row::{InfoUnit, InfoValue, counter, fixed2, gauge};
@@ -43,11 +43,11 @@ const REDIS: &[(&str, &str)] = &[
 
 /// Returns the names of the single fields in `section` on a new server.
 fn field_names(section: &str) -> Vec<String> {
-    let Ok(Invocation::Run { config }) = parse_command_line(&[], &mut std::io::empty()) else {
+    let Ok(Invocation::Run { config }) = crate::parse_command_line(&[], &mut std::io::empty()) else {
         panic!("the command line starts no server");
     };
-    let (server, _garbage) = Server::new(*config, 1);
-    let snapshot = Snapshot::take(&server, &mut Worker::new(Arc::clone(&server), 0), None);
+    let (server, _garbage) = Server::new(*config, 1, holdfast_persistence::DiskOptions::default());
+    let snapshot = Snapshot::take(&server, &mut Worker::new(Arc::clone(&server.engine), 0), None);
     sections(&snapshot, &[section.as_bytes()])
         .flat_map(|(_, lines)| lines)
         .filter_map(|line| match line {

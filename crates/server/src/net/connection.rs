@@ -23,8 +23,8 @@ use holdfast_engine::session::{Arrival, Flow, Session};
 use holdfast_engine::stats::Counters;
 use holdfast_engine::worker::{READ_BUFFER, Worker};
 use holdfast_replication::primary::Attachment;
-use holdfast_replication::primary::link::Link;
-use holdfast_wire::stream::Stream;
+use holdfast_replication::primary::link::ReplicaLink;
+use holdfast_wire::stream::ClientStream;
 use tokio::io::ReadBuf;
 
 use crate::net::output::Output;
@@ -43,7 +43,7 @@ const MAX_KEPT_BUFFER_BYTES: usize = 256 << 10;
 /// A client connection, driven as a future by its worker.
 #[derive(Debug)]
 pub struct Connection {
-    stream: Stream,
+    stream: ClientStream,
     server: Arc<Server>,
     session: Session,
     /// Output not yet written to the socket.
@@ -58,7 +58,7 @@ pub struct Connection {
     waiting: Waiting,
     closing: bool,
     eof: bool,
-    /// Set once the client has become a replica. The task then continues as a [`Link`].
+    /// Set once the client has become a replica. The task then continues as a [`ReplicaLink`].
     attached: Option<Attachment>,
 }
 
@@ -72,7 +72,7 @@ pub async fn serve(mut connection: Connection) {
 
 impl Connection {
     /// Creates the connection for a client.
-    pub fn new(stream: Stream, server: Arc<Server>, client: Arc<Client>) -> Self {
+    pub fn new(stream: ClientStream, server: Arc<Server>, client: Arc<Client>) -> Self {
         Self {
             stream,
             session: server.session(client),
@@ -90,10 +90,10 @@ impl Connection {
     }
 
     /// Returns the replication link to continue with, if the client has become a replica.
-    fn as_link(&mut self) -> Option<Link<'_>> {
+    fn as_link(&mut self) -> Option<ReplicaLink<'_>> {
         let attachment = self.attached.take()?;
         let unsent = self.out.take_all();
-        Some(Link::new(
+        Some(ReplicaLink::new(
             &self.server.replication,
             &mut self.stream,
             &mut self.session,

@@ -11,13 +11,13 @@ use holdfast_config::Param;
 use holdfast_engine::SPARE_ROW;
 use holdfast_engine::client::{Client, flag};
 use holdfast_engine::worker::Worker;
-use holdfast_wire::stream::Stream;
+use holdfast_wire::stream::ClientStream;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::mpsc;
 
 use crate::net::connection::{self, Connection};
-use crate::panic_report::Needed;
+use crate::panic_report::AbortOnPanic;
 use crate::server::Server;
 
 /// Stack size of a worker, in bytes. Lua lets a script nest 200 C function calls, some of which have buffers on the
@@ -79,7 +79,7 @@ fn start_worker(
         let gate = Arc::clone(&server);
         runtime.block_on(async {
             tokio::spawn(async move {
-                let _needed = Needed;
+                let _needed = AbortOnPanic;
                 gate.engine.gate.serve(row).await;
             });
             work(server, receiver, count).await;
@@ -104,7 +104,7 @@ async fn work(server: Arc<Server>, mut receiver: mpsc::UnboundedReceiver<Accepte
         };
         let Some(accepted) = accepted else { return };
         let count = Arc::clone(&count);
-        let place = Place(count);
+        let place = ConnectionCount(count);
         if let Accepted::Tls(stream, peer) = accepted {
             let server = Arc::clone(&server);
             tokio::spawn(async move {
@@ -131,9 +131,9 @@ async fn work(server: Arc<Server>, mut receiver: mpsc::UnboundedReceiver<Accepte
 }
 
 /// A guard that decrements the worker's connection count on drop, even if a command panics.
-struct Place(Arc<AtomicUsize>);
+struct ConnectionCount(Arc<AtomicUsize>);
 
-impl Drop for Place {
+impl Drop for ConnectionCount {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
@@ -160,7 +160,7 @@ async fn shake_hands(
         .map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "no handshake within ten seconds"))??;
     Ok(enter(
         server,
-        Stream::Tls(Box::new(stream)),
+        ClientStream::Tls(Box::new(stream)),
         peer.to_string(),
         laddr,
         fd,
@@ -173,22 +173,22 @@ fn open(server: &Arc<Server>, accepted: Accepted) -> io::Result<Connection> {
         Accepted::Tcp(s, peer) | Accepted::Tls(s, peer) => {
             let laddr = s.local_addr()?.to_string();
             let fd = s.as_raw_fd();
-            let stream = Stream::Tcp(tokio::net::TcpStream::from_std(s)?);
+            let stream = ClientStream::Tcp(tokio::net::TcpStream::from_std(s)?);
             Ok(enter(server, stream, peer.to_string(), laddr, fd))
         }
         Accepted::Unix(s) => {
             let path = String::from_utf8_lossy(&server.engine.config.text(Param::Unixsocket)).into_owned();
             let fd = s.as_raw_fd();
             let addr = format!("{path}:0");
-            let stream = Stream::Unix(tokio::net::UnixStream::from_std(s)?);
+            let stream = ClientStream::Unix(tokio::net::UnixStream::from_std(s)?);
             Ok(enter(server, stream, addr.clone(), addr, fd))
         }
     }
 }
 
 /// Registers a new client and creates its connection.
-fn enter(server: &Arc<Server>, stream: Stream, addr: String, laddr: String, fd: i32) -> Connection {
-    let unix = matches!(stream, Stream::Unix(_));
+fn enter(server: &Arc<Server>, stream: ClientStream, addr: String, laddr: String, fd: i32) -> Connection {
+    let unix = matches!(stream, ClientStream::Unix(_));
     let client = Arc::new(Client::new(
         server.engine.clients.next_id(),
         addr,
@@ -197,7 +197,7 @@ fn enter(server: &Arc<Server>, stream: Stream, addr: String, laddr: String, fd: 
         server.engine.steady_ms(),
         unix,
     ));
-    client.set_flag(flag::TLS, matches!(stream, Stream::Tls(_)));
+    client.set_flag(flag::TLS, matches!(stream, ClientStream::Tls(_)));
     server.engine.apply_output_limit(&client);
     server.engine.clients.add(Arc::clone(&client));
     tracing::debug!(client = client.id, addr = client.addr, "accepted");
@@ -206,7 +206,7 @@ fn enter(server: &Arc<Server>, stream: Stream, addr: String, laddr: String, fd: 
 
 /// Accepts TCP connections until shutdown.
 pub async fn accept_tcp(server: Arc<Server>, listener: TcpListener, tls: bool, workers: Vec<WorkerHandle>) {
-    let _needed = Needed;
+    let _needed = AbortOnPanic;
     loop {
         match listener.accept().await {
             Ok((stream, peer)) => match stream.into_std() {
@@ -224,7 +224,7 @@ pub async fn accept_tcp(server: Arc<Server>, listener: TcpListener, tls: bool, w
 
 /// Accepts Unix socket connections until shutdown.
 pub async fn accept_unix(server: Arc<Server>, listener: UnixListener, workers: Vec<WorkerHandle>) {
-    let _needed = Needed;
+    let _needed = AbortOnPanic;
     loop {
         match listener.accept().await {
             Ok((stream, _)) => match stream.into_std() {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use holdfast_config::{Appendfsync, Param};
 use holdfast_engine::role::RoleOwner;
 use holdfast_engine::session::Session;
-use holdfast_files::fs::{FailingFs, Fault, Fs, MemoryFs, Survives};
+use holdfast_files::fs::{FailingFs, Fs, InjectedFault, MemoryFs, Survives};
 use holdfast_persistence::aof::{load, *};
 use holdfast_persistence::snapshots::Purpose;
 use holdfast_storage::keyspace::ShardSet;
@@ -97,7 +97,7 @@ impl Run {
     fn replace_log(&self) {
         let server = &self.desk.server;
         server.engine.log.start_at(10_000_000);
-        while server.persistence.aof.state() != State::Off {
+        while server.persistence.aof.state() != AofState::Off {
             std::thread::yield_now();
         }
     }
@@ -171,14 +171,14 @@ fn found(fs: MemoryFs) -> Vec<u32> {
 #[test]
 fn nothing_acknowledged_is_lost_wherever_the_machine_stops() {
     for words in [ALWAYS, COMMANDS] {
-        let counter = FailingFs::new(MemoryFs::new(), u64::MAX, Fault::Stop);
+        let counter = FailingFs::new(MemoryFs::new(), u64::MAX, InjectedFault::Stop);
         let fs: Arc<dyn Fs> = Arc::new(counter.clone());
         assert_eq!(campaign(&fs, words), (20, 20));
         let operations = counter.operations();
         assert!(operations > 50, "{operations}");
         for stop in 0..operations {
             let disk = MemoryFs::new();
-            let fs: Arc<dyn Fs> = Arc::new(FailingFs::new(disk.clone(), stop, Fault::Stop));
+            let fs: Arc<dyn Fs> = Arc::new(FailingFs::new(disk.clone(), stop, InjectedFault::Stop));
             let (acknowledged, written) = campaign(&fs, words);
             for survives in ALL {
                 let numbers = found(disk.after_crash(survives));
@@ -202,7 +202,10 @@ fn nothing_acknowledged_is_lost_wherever_the_machine_stops() {
 fn without_syncs_nothing_acknowledged_is_lost_with_the_process() {
     for policy in ["everysec", "no"] {
         let words = ["--appendonly", "yes", "--appendfsync", policy];
-        for fault in [Fault::Full, Fault::Error(std::io::ErrorKind::Other)] {
+        for fault in [
+            InjectedFault::Full,
+            InjectedFault::Error(std::io::ErrorKind::Other),
+        ] {
             for at in (0..90).step_by(2) {
                 let disk = MemoryFs::new();
                 let failing = FailingFs::new(disk.clone(), at, fault);
@@ -243,9 +246,9 @@ fn without_syncs_nothing_acknowledged_is_lost_with_the_process() {
 #[test]
 fn a_disk_that_fails_and_comes_back_loses_and_tears_nothing() {
     let faults = [
-        Fault::Full,
-        Fault::Error(std::io::ErrorKind::Other),
-        Fault::Error(std::io::ErrorKind::StorageFull),
+        InjectedFault::Full,
+        InjectedFault::Error(std::io::ErrorKind::Other),
+        InjectedFault::Error(std::io::ErrorKind::StorageFull),
     ];
     for fault in faults {
         for at in 0..90 {
@@ -294,9 +297,9 @@ fn a_disk_that_fails_and_comes_back_loses_and_tears_nothing() {
 fn while_the_disk_fails_writes_are_refused_and_reads_are_not() {
     let disk = MemoryFs::new();
     // Everything up to the first write works.
-    let counter = FailingFs::new(MemoryFs::new(), u64::MAX, Fault::Full);
+    let counter = FailingFs::new(MemoryFs::new(), u64::MAX, InjectedFault::Full);
     drop(Run::start(Arc::new(counter.clone()), ALWAYS).expect("it starts"));
-    let failing = FailingFs::new(disk, counter.operations() - 1, Fault::Full);
+    let failing = FailingFs::new(disk, counter.operations() - 1, InjectedFault::Full);
     let mut run = Run::start(Arc::new(failing.clone()), ALWAYS).expect("it starts");
     let server = Arc::clone(&run.desk.server);
     run.run("SET a 1");
@@ -327,7 +330,7 @@ fn a_log_that_begins_anew_is_followed_by_a_new_base() {
     server.engine.log.start_at(10_000_000);
     run.next = 0;
     run.run("SET other 1");
-    while server.persistence.aof.state() != State::Off {
+    while server.persistence.aof.state() != AofState::Off {
         std::thread::yield_now();
     }
     assert_eq!(
@@ -336,7 +339,7 @@ fn a_log_that_begins_anew_is_followed_by_a_new_base() {
         "nobody waits for what cannot come"
     );
     assert!(run.rewrite());
-    assert_eq!(server.persistence.aof.state(), State::On);
+    assert_eq!(server.persistence.aof.state(), AofState::On);
     assert!(run.write(2));
     let mut again = Run::start(Arc::new(disk.after_crash(Survives::Synced)), ALWAYS).expect("it starts");
     assert_eq!(again.numbers(), [0, 1]);
@@ -348,7 +351,7 @@ fn a_log_that_begins_anew_is_followed_by_a_new_base() {
 #[test]
 fn without_a_base_for_new_data_writes_are_refused() {
     let disk = MemoryFs::new();
-    let failing = FailingFs::new(disk.clone(), u64::MAX, Fault::Full);
+    let failing = FailingFs::new(disk.clone(), u64::MAX, InjectedFault::Full);
     let mut run = Run::start(Arc::new(failing.clone()), ALWAYS).expect("it starts");
     assert!(run.write(3));
     failing.fail_from_now_on();
@@ -371,7 +374,7 @@ fn without_a_base_for_new_data_writes_are_refused() {
 /// Once the AOF is turned off, no client relies on it.
 #[test]
 fn who_turns_a_file_off_that_has_no_base_may_write() {
-    let failing = FailingFs::new(MemoryFs::new(), u64::MAX, Fault::Full);
+    let failing = FailingFs::new(MemoryFs::new(), u64::MAX, InjectedFault::Full);
     let mut run = Run::start(Arc::new(failing.clone()), ALWAYS).expect("it starts");
     failing.fail_from_now_on();
     run.replace_log();
@@ -411,7 +414,7 @@ fn a_file_that_is_turned_on_does_not_hold_the_configuration_while_it_waits_for_s
         .expect("it is set");
     drop(all);
     setter.join().expect("no panic").expect("it begins");
-    assert!(server.persistence.aof.state() != State::Off);
+    assert!(server.persistence.aof.state() != AofState::Off);
 }
 
 /// EXEC holds shards that the other client's snapshot point needs.
@@ -479,9 +482,13 @@ fn who_learns_late_that_it_is_a_replica_is_where_its_file_is_unless_it_has_writt
 
 #[test]
 fn the_last_line_costs_no_data_wherever_the_machine_stops_or_the_disk_fails() {
-    let counter = FailingFs::new(MemoryFs::new(), u64::MAX, Fault::Stop);
+    let counter = FailingFs::new(MemoryFs::new(), u64::MAX, InjectedFault::Stop);
     assert_eq!(to_the_end(Arc::new(counter.clone())).0, 5);
-    for fault in [Fault::Stop, Fault::Full, Fault::Error(std::io::ErrorKind::Other)] {
+    for fault in [
+        InjectedFault::Stop,
+        InjectedFault::Full,
+        InjectedFault::Error(std::io::ErrorKind::Other),
+    ] {
         for at in 0..counter.operations() {
             let disk = MemoryFs::new();
             let (acknowledged, written, end) = to_the_end(Arc::new(FailingFs::new(disk.clone(), at, fault)));

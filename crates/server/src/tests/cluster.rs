@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use holdfast_cluster as cluster;
 use holdfast_cluster::testing::{Agreed, EVER};
 use holdfast_config::Param;
-use holdfast_consensus::state::{Endpoint, Entry as Change, FailoverKind, Fence, Newcomer};
-use holdfast_consensus::{NodeId, ShardId, SlotSet};
-use holdfast_replication::Role;
+use holdfast_consensus::state::{ClusterEntry as Change, Endpoint, FailoverKind, Fence, Newcomer};
+use holdfast_consensus::{NodeGroupId, NodeId, SlotSet};
+use holdfast_replication::ConfiguredRole;
 
 use super::*;
 
@@ -44,7 +44,7 @@ fn newcomer(n: u8, slots: SlotSet) -> Newcomer {
             bus_port: 17_000,
             hostname: String::new(),
         },
-        shard: ShardId::from_bytes([n; 20]),
+        node_group: NodeGroupId::from_bytes([n; 20]),
         slots,
     }
 }
@@ -383,7 +383,7 @@ fn a_replica_reads_for_those_who_say_readonly() {
             ("READONLY\nRESET\nGET a", "+OK +RESET -MOVED 15495 127.0.0.1:1 "),
         ],
     );
-    let following = Role::Replica {
+    let following = ConfiguredRole::Replica {
         host: "127.0.0.1".into(),
         port: 1,
         node: Some(node.other),
@@ -398,18 +398,18 @@ fn a_replica_reads_for_those_who_say_readonly() {
     // After promotion, the node serves all clients.
     let epoch = {
         let view = node.desk.server.cluster.get().expect("cluster mode").view();
-        view.my_shard().map_or(0, |shard| shard.epoch)
+        view.my_node_group().map_or(0, |node_group| node_group.epoch)
     };
     node.agree(Change::Failover {
         fence: Fence {
-            shard: ShardId::from_bytes([2; 20]),
+            node_group: NodeGroupId::from_bytes([2; 20]),
             epoch,
         },
         to: node.me,
         kind: FailoverKind::Forced,
         life: 0,
     });
-    assert_eq!(node.desk.server.replication.role(), Role::Primary);
+    assert_eq!(node.desk.server.replication.role(), ConfiguredRole::Primary);
     node.check(&mut s, &[("SET a 1", "+OK "), ("GET b", "$-1 ")]);
 }
 
@@ -730,10 +730,10 @@ fn the_order_to_drop_a_lost_shards_data_ends_when_the_node_is_a_replica_again() 
     });
     cluster::react::cron(&node.desk.cluster(), &mut node.desk.w);
     let view = cluster(&node);
-    let shard = view.my_shard().expect("it has one").clone();
+    let node_group = view.my_node_group().expect("it has one").clone();
     let fence = Fence {
-        shard: shard.id,
-        epoch: shard.epoch,
+        node_group: node_group.id,
+        epoch: node_group.epoch,
     };
     node.agree(Change::Failover {
         fence,

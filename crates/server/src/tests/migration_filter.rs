@@ -1,14 +1,14 @@
 //! The filter that selects the commands of migrating slots from the log.
 
-use holdfast_cluster::migration::filter::{Filter, NoPart};
+use holdfast_cluster::migration::filter::{NoPart, SlotFilter};
 use holdfast_consensus::SlotSet;
 use holdfast_resp::{CommandDecoder, DecodeLimits, DecodeScratch, encode_command};
 use proptest::prelude::*;
 
 /// `{a}` is in slot 15495, `{b}` in 3300.
-fn of_a() -> Filter {
+fn of_a() -> SlotFilter {
     crate::registry();
-    Filter::new(SlotSet::from_iter([15495]), 0)
+    SlotFilter::new(SlotSet::from_iter([15495]), 0)
 }
 
 fn log(lines: &[&str]) -> Vec<u8> {

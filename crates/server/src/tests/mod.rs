@@ -22,7 +22,7 @@ use std::sync::mpsc::Receiver;
 
 use holdfast_config::Invocation;
 use holdfast_engine::client::{Client, flag};
-use holdfast_engine::registry::{Entry, Registry};
+use holdfast_engine::registry::{CommandEntry, Registry};
 use holdfast_engine::session::{Flow, Session};
 use holdfast_engine::throttle::Cause;
 use holdfast_engine::worker::Worker;
@@ -31,7 +31,7 @@ use holdfast_files::fs::MemoryFs;
 use holdfast_persistence::testing::disk;
 use holdfast_resp::encode_command;
 use holdfast_storage::effects::Garbage;
-use holdfast_storage::evict::Policy;
+use holdfast_storage::evict::EvictionPolicy;
 
 use crate::{Server, parse_command_line};
 
@@ -218,11 +218,11 @@ fn a_key_without_expiry_is_not_evicted_under_a_volatile_policy() {
     let mut desk = Desk::new();
     let mut s = desk.session();
     desk.run(&mut s, "SET stays v\nSET goes v EX 100");
-    desk.w.policy = Policy::VolatileLru;
+    desk.w.policy = EvictionPolicy::VolatileLru;
     // The candidate was sampled while it still had an expiry.
     assert!(!execute::evict(&mut desk.w, 0, b"stays"));
     assert!(execute::evict(&mut desk.w, 0, b"goes"));
-    desk.w.policy = Policy::AllKeysLru;
+    desk.w.policy = EvictionPolicy::AllKeysLru;
     assert!(execute::evict(&mut desk.w, 0, b"stays"));
 }
 
@@ -233,7 +233,7 @@ fn what_is_evicted_is_free_when_the_next_key_is_chosen() {
     for i in 0..200 {
         desk.run(&mut s, &format!("RPUSH big {i} {}", "x".repeat(5_000)));
     }
-    desk.w.policy = Policy::AllKeysLru;
+    desk.w.policy = EvictionPolicy::AllKeysLru;
     assert!(execute::evict(&mut desk.w, 0, b"big"));
     assert!(desk.garbage.try_recv().is_err());
 }
@@ -523,7 +523,7 @@ fn no_arguments_panic_and_every_command_has_one_reply() {
     let mut rng = rand::rngs::SmallRng::seed_from_u64(seed);
     let mut desk = Desk::new();
     let mut s = desk.session();
-    let entries: Vec<&Entry> = Registry::get()
+    let entries: Vec<&CommandEntry> = Registry::get()
         .all()
         .filter(|e| !LEFT_OUT.contains(&e.spec.name.split('|').next().unwrap_or_default()))
         .filter(|e| !e.spec.name.contains("subscribe") && !e.spec.name.starts_with("auth"))

@@ -1,8 +1,8 @@
 //! Commands on a server whose replication role changes.
 
-use holdfast_engine::acks::Need;
+use holdfast_engine::acks::AckCondition;
 use holdfast_engine::execute;
-use holdfast_storage::evict::Policy;
+use holdfast_storage::evict::EvictionPolicy;
 use holdfast_storage::keyspace::ShardSet;
 
 use super::Desk;
@@ -12,7 +12,7 @@ fn nothing_is_evicted_once_this_server_is_a_replica() {
     let mut desk = Desk::new();
     let mut s = desk.session();
     desk.run(&mut s, "SET k v");
-    desk.w.policy = Policy::AllKeysLru;
+    desk.w.policy = EvictionPolicy::AllKeysLru;
     let server = std::sync::Arc::clone(&desk.server);
     let all = server.engine.keyspace.lock(&ShardSet::All);
     server.replication.become_replica(&all, "primary".into(), 1, None);
@@ -75,7 +75,7 @@ fn a_replica_that_acknowledges_more_than_was_logged_is_dropped() {
     let history = server.replication.history().id();
     desk.run(&mut writes, "SET k v");
     let end = server.engine.log.end_offset();
-    let need = Need {
+    let need = AckCondition {
         offset: end,
         replicas: 1,
         local: None,

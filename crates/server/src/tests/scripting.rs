@@ -2,7 +2,7 @@
 
 use std::thread;
 
-use holdfast_engine::scripting::busy::{BUSY_SCRIPT, Kind, Unkillable};
+use holdfast_engine::scripting::busy::{BUSY_SCRIPT, ScriptKind, Unkillable};
 use holdfast_engine::scripting::cache::sha_of;
 use holdfast_resp::encode_command;
 
@@ -178,7 +178,7 @@ fn an_endless_script_makes_others_busy_and_is_ended() {
         ),
     ] {
         assert_eq!(
-            server.engine.scripts.busy.kill(Kind::Script),
+            server.engine.scripts.busy.kill(ScriptKind::Script),
             Err(Unkillable::None)
         );
         let mut runner = desk.session();

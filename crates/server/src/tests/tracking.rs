@@ -78,7 +78,7 @@ fn keys_that_go_away_by_themselves_are_told() {
     assert_eq!(desk.run(&mut reader, ""), K);
     desk.run(&mut writer, "SET k v");
     desk.run(&mut reader, "GET k");
-    desk.w.policy = Policy::AllKeysLru;
+    desk.w.policy = EvictionPolicy::AllKeysLru;
     assert!(execute::evict(&mut desk.w, 0, b"k"));
     assert_eq!(desk.run(&mut reader, ""), K);
     // A client whose own read expires the key gets the invalidation after the reply, and the new read is tracked.
@@ -94,7 +94,7 @@ fn an_eviction_is_nobodys_own_change() {
     let mut desk = Desk::new();
     let (mut reader, _) = pair(&mut desk, "NOLOOP");
     desk.run(&mut reader, "SET k v\nGET k");
-    desk.w.policy = Policy::AllKeysLru;
+    desk.w.policy = EvictionPolicy::AllKeysLru;
     assert!(execute::evict(&mut desk.w, 0, b"k"));
     assert_eq!(desk.run(&mut reader, ""), K);
 }

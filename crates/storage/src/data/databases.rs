@@ -131,7 +131,7 @@ mod tests {
 
     use crate::data::{Data, Expiry};
     use crate::effects::{Effects, Event};
-    use crate::keyspace::{Keyspace, Place, ShardSet, Waiting, WatchFlag};
+    use crate::keyspace::{Keyspace, ShardSet, WaitTicket, Waiting, WatchFlag};
 
     fn with_data<R>(keyspace: &Keyspace, effects: &mut Effects, f: impl FnOnce(&mut Data<'_, '_>) -> R) -> R {
         let mut locked = keyspace.lock(&ShardSet::All);
@@ -182,7 +182,7 @@ mod tests {
             let client: Waiting = Arc::new(());
             d.locked()
                 .shard(shard)
-                .wait_for(0, b"k", Place::default(), &client);
+                .wait_for(0, b"k", WaitTicket::default(), &client);
             let (here, there, none) = (watch(d, 0, b"k"), watch(d, 1, b"k"), watch(d, 0, b"none"));
             d.effects.clear();
             d.swap_databases(0, 1);

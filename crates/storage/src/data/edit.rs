@@ -9,7 +9,7 @@ use super::{Collection, Data, WrongType, discard, keep_state, note_touched, remo
 use crate::effects::{Effects, Event};
 use crate::encoding::table::Pos;
 use crate::keyspace::{Keyspace, Shard};
-use crate::snapshot::Cut;
+use crate::snapshot::SnapshotCut;
 use crate::value::{Kind, ValueMut};
 
 /// A guard for modifying a collection. Release it with [`Edit::finish`] or [`Edit::unchanged`], which remove the key if
@@ -134,7 +134,7 @@ impl<T: Collection> Edit<'_, T> {
             // The snapshot continues scanning the old value. The caller gets a copy, which costs as much as the change
             // itself.
             let copy = value.as_ref().duplicate();
-            Cut::of(&origin).removed(&origin, std::mem::replace(&mut value, copy));
+            SnapshotCut::of(&origin).removed(&origin, std::mem::replace(&mut value, copy));
         }
         T::from_value(value).unwrap_or_else(T::empty)
     }

@@ -4,7 +4,7 @@
 //! stall clients. A write to the hash removes all of them.
 
 use super::{Data, OnExpired, note_touched};
-use crate::effects::{Class, Event, FieldRemoval, Gone};
+use crate::effects::{Class, Event, FieldRemoval, RemovalCause};
 use crate::encoding::table::Pos;
 use crate::value::{ValueMut, ValueRef};
 
@@ -71,7 +71,7 @@ impl Data<'_, '_> {
         }
         if hash.all_due(now_ms) {
             self.effects.expired_fields += hash.expiring_len() as u64;
-            self.remove_silently(db, s, pos, Gone::Emptied, key);
+            self.remove_silently(db, s, pos, RemovalCause::Emptied, key);
             return None;
         }
         hash.hide_until(i64::MIN);

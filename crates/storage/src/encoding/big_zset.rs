@@ -8,8 +8,8 @@ use std::ops::Range;
 
 use super::member_index::MemberIndex;
 use super::member_slab::{MemberId, MemberSlab};
-use super::prefetch::Stage;
-use super::score_tree::{ById, ByScore, Entry, ScoreTree, Search, TreeIter};
+use super::prefetch::PrefetchStage;
+use super::score_tree::{ById, ByScore, ScoreEntry, ScoreTree, TreeIter, TreeSearch};
 use super::undo::{UndoSlot, weight};
 
 /// The score and bytes of the last member that a snapshot has scanned.
@@ -70,11 +70,11 @@ impl BigZset {
 
     /// Prefetches the memory that a lookup of the member reads.
     #[inline]
-    pub(crate) fn prefetch(&self, member: &[u8], stage: Stage) {
+    pub(crate) fn prefetch(&self, member: &[u8], stage: PrefetchStage) {
         let hash = self.hash(member);
         match stage {
-            Stage::Slot => self.index.prefetch(hash),
-            Stage::Element => {
+            PrefetchStage::Slot => self.index.prefetch(hash),
+            PrefetchStage::Element => {
                 // The first id with a matching tag is most likely the right one.
                 self.index.find(hash, |id| {
                     self.slab.prefetch(id);
@@ -93,7 +93,7 @@ impl BigZset {
                 if self.undo.is_open() {
                     self.keep_old(member, Some(old), Some(score));
                 }
-                self.move_to(Entry { score: old, id }, score, member);
+                self.move_to(ScoreEntry { score: old, id }, score, member);
             }
             return Some(old);
         }
@@ -102,8 +102,10 @@ impl BigZset {
         }
         let id = self.slab.alloc(score, member);
         let slab = &self.slab;
-        self.tree
-            .insert(Entry { score, id }, place_of(slab, Entry { score, id }, member));
+        self.tree.insert(
+            ScoreEntry { score, id },
+            place_of(slab, ScoreEntry { score, id }, member),
+        );
         self.index
             .insert(hash, id, |id| hash_with(&self.hasher, slab.member(id)));
         None
@@ -117,7 +119,7 @@ impl BigZset {
         if self.undo.is_open() {
             self.keep_old(member, Some(score), None);
         }
-        let rank = self.rank_of(Entry { score, id }, member);
+        let rank = self.rank_of(ScoreEntry { score, id }, member);
         self.tree.remove_run(rank, 1, |_| ());
         self.index.remove(hash, id);
         self.slab.free(id);
@@ -131,7 +133,7 @@ impl BigZset {
         let mut run = Vec::new();
         while left > 0 {
             left -= self.tree.remove_run(ranks.start, left, |entry| run.push(entry));
-            for Entry { score, id } in run.drain(..) {
+            for ScoreEntry { score, id } in run.drain(..) {
                 if self.undo.is_open() {
                     let member: Box<[u8]> = self.slab.member(id).into();
                     self.keep_old(&member, Some(score), None);
@@ -150,7 +152,7 @@ impl BigZset {
     pub fn rank(&self, member: &[u8]) -> Option<usize> {
         let id = self.find(self.hash(member), member)?;
         let score = self.slab.get(id).0;
-        Some(self.rank_of(Entry { score, id }, member))
+        Some(self.rank_of(ScoreEntry { score, id }, member))
     }
 
     /// Returns the number of members with a lower score, or also an equal score if `or_equal` is set.
@@ -208,7 +210,7 @@ impl BigZset {
         self.index.find(hash, |id| self.slab.member(id) == member)
     }
 
-    fn rank_of(&self, entry: Entry, member: &[u8]) -> usize {
+    fn rank_of(&self, entry: ScoreEntry, member: &[u8]) -> usize {
         self.tree.rank(place_of(&self.slab, entry, member))
     }
 
@@ -266,7 +268,7 @@ impl BigZset {
     }
 
     /// Updates a member's score, in place if its rank does not change.
-    fn move_to(&mut self, old: Entry, score: f64, member: &[u8]) {
+    fn move_to(&mut self, old: ScoreEntry, score: f64, member: &[u8]) {
         let rank = self.rank_of(old, member);
         let stays = if score > old.score {
             self.tree.get(rank + 1).is_none_or(|next| {
@@ -285,13 +287,13 @@ impl BigZset {
             return;
         }
         self.tree.remove_run(rank, 1, |_| ());
-        let entry = Entry { score, id: old.id };
+        let entry = ScoreEntry { score, id: old.id };
         self.tree.insert(entry, place_of(&self.slab, entry, member));
     }
 }
 
 /// Returns a search for the entry's position, ordered by score and then by bytes.
-fn place_of<'a>(slab: &'a MemberSlab, entry: Entry, member: &'a [u8]) -> impl Search + 'a {
+fn place_of<'a>(slab: &'a MemberSlab, entry: ScoreEntry, member: &'a [u8]) -> impl TreeSearch + 'a {
     ByScore {
         score: entry.score,
         tie: move |id| id != entry.id && slab.member(id) < member,

@@ -117,15 +117,15 @@ impl<K: Ord + Copy, V: Clone, const N: usize> BlockMap<K, V, N> {
     }
 
     /// Iterates over all entries in ascending order.
-    pub fn iter(&self) -> Iter<'_, K, V> {
+    pub fn iter(&self) -> BlockMapIter<'_, K, V> {
         self.range(..)
     }
 
     /// Returns a double-ended iterator over a range of keys.
-    pub fn range(&self, range: impl RangeBounds<K>) -> Iter<'_, K, V> {
+    pub fn range(&self, range: impl RangeBounds<K>) -> BlockMapIter<'_, K, V> {
         let (from, to) = (range.start_bound().cloned(), range.end_bound().cloned());
         if !is_range(from, to) {
-            return Iter::default();
+            return BlockMapIter::default();
         }
         // The block that begins before the range may reach into it.
         let first = match from {
@@ -138,7 +138,7 @@ impl<K: Ord + Copy, V: Clone, const N: usize> BlockMap<K, V, N> {
             (Some(first), _) => Bound::Included(first),
             (None, from) => from,
         };
-        Iter {
+        BlockMapIter {
             from,
             to,
             blocks: self.blocks.range((begin, to)),
@@ -161,7 +161,7 @@ fn is_range<K: Ord>(from: Bound<K>, to: Bound<K>) -> bool {
 
 /// A double-ended iterator over the entries of a [`BlockMap`], in ascending order.
 #[derive(Clone, Debug)]
-pub struct Iter<'a, K, V> {
+pub struct BlockMapIter<'a, K, V> {
     from: Bound<K>,
     to: Bound<K>,
     blocks: btree_map::Range<'a, K, Block<K, V>>,
@@ -169,7 +169,7 @@ pub struct Iter<'a, K, V> {
     back: std::slice::Iter<'a, (K, V)>,
 }
 
-impl<K, V> Default for Iter<'_, K, V> {
+impl<K, V> Default for BlockMapIter<'_, K, V> {
     fn default() -> Self {
         Self {
             from: Bound::Unbounded,
@@ -181,7 +181,7 @@ impl<K, V> Default for Iter<'_, K, V> {
     }
 }
 
-impl<'a, K: Ord + Copy, V> Iter<'a, K, V> {
+impl<'a, K: Ord + Copy, V> BlockMapIter<'a, K, V> {
     /// Returns the entries of `block` that lie within the bounds.
     fn within(&self, block: &'a [(K, V)]) -> std::slice::Iter<'a, (K, V)> {
         let begin = match self.from {
@@ -198,7 +198,7 @@ impl<'a, K: Ord + Copy, V> Iter<'a, K, V> {
     }
 }
 
-impl<'a, K: Ord + Copy, V> Iterator for Iter<'a, K, V> {
+impl<'a, K: Ord + Copy, V> Iterator for BlockMapIter<'a, K, V> {
     type Item = (K, &'a V);
 
     fn next(&mut self) -> Option<Self::Item> {
@@ -214,7 +214,7 @@ impl<'a, K: Ord + Copy, V> Iterator for Iter<'a, K, V> {
     }
 }
 
-impl<K: Ord + Copy, V> DoubleEndedIterator for Iter<'_, K, V> {
+impl<K: Ord + Copy, V> DoubleEndedIterator for BlockMapIter<'_, K, V> {
     fn next_back(&mut self) -> Option<Self::Item> {
         loop {
             if let Some((key, value)) = self.back.next_back() {

@@ -80,7 +80,7 @@ const _: () = {
 
 /// The fixed part of an entry, decoded.
 #[derive(Clone, Copy)]
-struct Shape {
+struct EntryHeader {
     payload: u8,
     flags: u8,
     klen: usize,
@@ -88,7 +88,7 @@ struct Shape {
     vlen: usize,
 }
 
-impl Shape {
+impl EntryHeader {
     fn new(payload: u8, klen: usize, vlen: usize, ttl: bool, raw: bool) -> Self {
         let long = klen > 255 || vlen > 255;
         Self {
@@ -148,7 +148,7 @@ impl Entry {
     /// only from `new`.
     fn new_word<T>(key: &[u8], payload: u8, value: T, expire_at_ms: Option<i64>) -> Self {
         const { assert!(size_of::<T>() == 8 && align_of::<T>() <= ALIGN) };
-        let shape = Shape::new(payload, key.len(), 0, expire_at_ms.is_some(), false);
+        let shape = EntryHeader::new(payload, key.len(), 0, expire_at_ms.is_some(), false);
         let entry = Self::alloc(shape, key, expire_at_ms);
         // SAFETY: every payload but the inline one has a word of 8 bytes at this 8-aligned offset; `value` moves there.
         unsafe { entry.0.as_ptr().add(shape.word_at()).cast::<T>().write(value) };
@@ -161,7 +161,7 @@ impl Entry {
             let heap = Value::Heap(Box::new(HeapStr::from(Bytes::copy_from_slice(value))));
             return Self::new(key, heap, expire_at_ms);
         }
-        let shape = Shape::new(P_INLINE, key.len(), value.len(), expire_at_ms.is_some(), raw);
+        let shape = EntryHeader::new(P_INLINE, key.len(), value.len(), expire_at_ms.is_some(), raw);
         let mut entry = Self::alloc(shape, key, expire_at_ms);
         entry.inline_mut(shape).copy_from_slice(value);
         entry
@@ -338,7 +338,7 @@ impl Entry {
     pub fn replace_str(&mut self, value: &[u8], expire_at_ms: Option<i64>, raw: bool) -> Option<Value> {
         debug_assert!(value.len() <= INLINE_MAX);
         let old = self.shape();
-        let new = Shape::new(P_INLINE, old.klen, value.len(), expire_at_ms.is_some(), raw);
+        let new = EntryHeader::new(P_INLINE, old.klen, value.len(), expire_at_ms.is_some(), raw);
         if old.payload == P_INLINE && old.key_at() == new.key_at() && old.layout() == new.layout() {
             self.write_header(new, expire_at_ms);
             self.inline_mut(new).copy_from_slice(value);
@@ -415,7 +415,7 @@ impl Entry {
         self.shape().layout().size()
     }
 
-    fn shape(&self) -> Shape {
+    fn shape(&self) -> EntryHeader {
         let flags = self.byte(1);
         let (klen, vlen) = if flags & LONG == 0 {
             (self.byte(2) as usize, self.byte(3) as usize)
@@ -427,7 +427,7 @@ impl Entry {
                 (p.read() as usize, p.add(1).read() as usize)
             }
         };
-        Shape {
+        EntryHeader {
             payload: self.byte(0),
             flags,
             klen,
@@ -448,7 +448,7 @@ impl Entry {
         unsafe { self.0.as_ptr().add(4).cast::<u32>().read() }
     }
 
-    fn inline_mut(&mut self, s: Shape) -> &mut [u8] {
+    fn inline_mut(&mut self, s: EntryHeader) -> &mut [u8] {
         // SAFETY: the caller passes the entry's own shape; the range lies inside the allocation. Bytes may be
         // uninitialised right after `alloc`, which zeroes the value range for that reason.
         unsafe { std::slice::from_raw_parts_mut(self.0.as_ptr().add(s.value_at()), s.vlen) }
@@ -456,7 +456,7 @@ impl Entry {
 
     /// Allocates an entry and writes its header, lengths and key. An inline value is zeroed. The word is left
     /// uninitialized, and the caller must write it immediately.
-    fn alloc(shape: Shape, key: &[u8], expire_at_ms: Option<i64>) -> Self {
+    fn alloc(shape: EntryHeader, key: &[u8], expire_at_ms: Option<i64>) -> Self {
         assert!(key.len() <= KEY_MAX, "key longer than the protocol allows");
         let layout = shape.layout();
         // SAFETY: the layout has a size of at least 16.
@@ -477,7 +477,7 @@ impl Entry {
         entry
     }
 
-    fn write_header(&mut self, s: Shape, expire_at_ms: Option<i64>) {
+    fn write_header(&mut self, s: EntryHeader, expire_at_ms: Option<i64>) {
         debug_assert_eq!(s.flags & TTL != 0, expire_at_ms.is_some());
         let p = self.0.as_ptr();
         // SAFETY: header, expiry and lengths lie inside the allocation made for this shape (or one of equal layout).
@@ -499,7 +499,13 @@ impl Entry {
     }
 
     /// Converts the allocation to another shape with the same content. `shift` moves the part after the expiry.
-    fn reshape(&mut self, old: Shape, new: Shape, at: Option<i64>, shift: impl Fn(*const u8, *mut u8)) {
+    fn reshape(
+        &mut self,
+        old: EntryHeader,
+        new: EntryHeader,
+        at: Option<i64>,
+        shift: impl Fn(*const u8, *mut u8),
+    ) {
         let (from, to) = (old.layout(), new.layout());
         let grow = to.size() > from.size();
         // SAFETY: the pointer was allocated with the layout `from`; growing happens before the bytes move up, shrinking

@@ -35,11 +35,11 @@ pub enum IntsetError {
     Order,
 }
 
-struct Format;
+struct IntsetFormat;
 
 // SAFETY: the size is computed from the eight bytes alone; the tag is below 4.
 #[allow(unsafe_code)]
-unsafe impl ThinFormat for Format {
+unsafe impl ThinFormat for IntsetFormat {
     const LEAD: usize = HEADER;
     const TAG: usize = 2;
 
@@ -101,10 +101,10 @@ impl Width {
 /// Holds at most `u32::MAX` members (callers convert long before).
 #[derive(Clone)]
 #[repr(transparent)]
-pub struct Intset(ThinBuf<Format>);
+pub struct Intset(ThinBuf<IntsetFormat>);
 
 impl Intset {
-    pub(super) const POINTER_TAG: usize = Format::TAG;
+    pub(super) const POINTER_TAG: usize = IntsetFormat::TAG;
 
     /// Creates an empty set.
     pub fn new() -> Self {
@@ -235,8 +235,8 @@ impl Intset {
     }
 
     /// Returns a double-ended iterator over the members in ascending order.
-    pub fn iter(&self) -> Iter<'_> {
-        Iter {
+    pub fn iter(&self) -> IntsetIter<'_> {
+        IntsetIter {
             width: self.width(),
             members: self.members(),
             range: 0..self.len(),
@@ -265,22 +265,22 @@ impl fmt::Debug for Intset {
 
 impl<'a> IntoIterator for &'a Intset {
     type Item = i64;
-    type IntoIter = Iter<'a>;
+    type IntoIter = IntsetIter<'a>;
 
-    fn into_iter(self) -> Iter<'a> {
+    fn into_iter(self) -> IntsetIter<'a> {
         self.iter()
     }
 }
 
 /// A double-ended iterator over the members of an intset, in ascending order.
 #[derive(Clone, Debug)]
-pub struct Iter<'a> {
+pub struct IntsetIter<'a> {
     width: Width,
     members: &'a [u8],
     range: std::ops::Range<usize>,
 }
 
-impl Iterator for Iter<'_> {
+impl Iterator for IntsetIter<'_> {
     type Item = i64;
 
     fn next(&mut self) -> Option<i64> {
@@ -294,7 +294,7 @@ impl Iterator for Iter<'_> {
     }
 }
 
-impl DoubleEndedIterator for Iter<'_> {
+impl DoubleEndedIterator for IntsetIter<'_> {
     fn next_back(&mut self) -> Option<i64> {
         self.range
             .next_back()
@@ -302,8 +302,8 @@ impl DoubleEndedIterator for Iter<'_> {
     }
 }
 
-impl ExactSizeIterator for Iter<'_> {}
-impl std::iter::FusedIterator for Iter<'_> {}
+impl ExactSizeIterator for IntsetIter<'_> {}
+impl std::iter::FusedIterator for IntsetIter<'_> {}
 
 #[cfg(test)]
 mod tests {

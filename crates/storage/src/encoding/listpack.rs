@@ -52,11 +52,11 @@ pub enum ListpackError {
     Count,
 }
 
-struct Format;
+struct ListpackFormat;
 
 // SAFETY: the size is read from the four bytes alone; the tag is below 4.
 #[allow(unsafe_code)]
-unsafe impl ThinFormat for Format {
+unsafe impl ThinFormat for ListpackFormat {
     const LEAD: usize = 4;
     const TAG: usize = 1;
 
@@ -87,10 +87,10 @@ impl Position {
 /// Callers keep it below [`MAX_BYTES`] by checking [`Listpack::has_room`]. A change that would exceed 4 GiB panics.
 #[derive(Clone)]
 #[repr(transparent)]
-pub struct Listpack(ThinBuf<Format>);
+pub struct Listpack(ThinBuf<ListpackFormat>);
 
 impl Listpack {
-    pub(super) const POINTER_TAG: usize = Format::TAG;
+    pub(super) const POINTER_TAG: usize = ListpackFormat::TAG;
 
     /// Creates an empty listpack.
     pub fn new() -> Self {
@@ -102,7 +102,10 @@ impl Listpack {
     /// Reads a listpack from untrusted bytes, validating every entry. Non-canonical entries (an integer as text, a
     /// needlessly long head) are accepted and rewritten.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, ListpackError> {
-        if bytes.len() < EMPTY_BYTES || bytes[bytes.len() - 1] != END || Format::size(bytes) != bytes.len() {
+        if bytes.len() < EMPTY_BYTES
+            || bytes[bytes.len() - 1] != END
+            || ListpackFormat::size(bytes) != bytes.len()
+        {
             return Err(ListpackError::Size);
         }
         let end = bytes.len() - 1;
@@ -120,7 +123,7 @@ impl Listpack {
         let mut pack = if canonical {
             Self(ThinBuf::copy_of(bytes).ok_or(ListpackError::Size)?)
         } else {
-            Self::reencoded(&Iter {
+            Self::reencoded(&ListpackIter {
                 bytes,
                 front: HEADER,
                 back: end,
@@ -133,7 +136,7 @@ impl Listpack {
     /// Builds a listpack with every value in canonical encoding. The caller must set the entry count. Values are
     /// encoded twice (to measure, then to write), because a list of encoded entries would be many times larger than
     /// short values.
-    fn reencoded(items: &Iter<'_>) -> Self {
+    fn reencoded(items: &ListpackIter<'_>) -> Self {
         let entries = || items.clone().map(Encoded::of_item);
         let mut pack = Self::new();
         let mut gap = pack.resize(HEADER, 0, entries().map(|entry| entry.span()).sum());
@@ -201,9 +204,9 @@ impl Listpack {
     // ---- reading ----
 
     /// Returns a double-ended iterator over all values.
-    pub fn iter(&self) -> Iter<'_> {
+    pub fn iter(&self) -> ListpackIter<'_> {
         let bytes = self.as_bytes();
-        Iter {
+        ListpackIter {
             bytes,
             front: HEADER,
             back: bytes.len() - 1,
@@ -211,8 +214,8 @@ impl Listpack {
     }
 
     /// Returns the values from `start` to the end.
-    pub fn iter_from(&self, start: Position) -> Iter<'_> {
-        Iter {
+    pub fn iter_from(&self, start: Position) -> ListpackIter<'_> {
+        ListpackIter {
             front: start.offset(),
             ..self.iter()
         }
@@ -421,9 +424,10 @@ impl Listpack {
         for (k, pos) in positions.iter().enumerate() {
             let from = pos.offset() + span_at(self.as_bytes(), pos.offset());
             let run_end = positions.get(k + 1).map_or(end, |next| next.offset());
-            self.0
-                .body_mut()
-                .copy_within(from - Format::LEAD..run_end - Format::LEAD, to - Format::LEAD);
+            self.0.body_mut().copy_within(
+                from - ListpackFormat::LEAD..run_end - ListpackFormat::LEAD,
+                to - ListpackFormat::LEAD,
+            );
             to += run_end - from;
         }
         self.resize(to, end - to, 0);
@@ -480,7 +484,7 @@ impl Listpack {
     fn resize(&mut self, at: usize, old: usize, new: usize) -> &mut [u8] {
         let total = self.total_bytes();
         let resized = u32::try_from(total - old + new).expect("callers keep a listpack below MAX_BYTES");
-        let (from, to) = (at + old - Format::LEAD, at + new - Format::LEAD);
+        let (from, to) = (at + old - ListpackFormat::LEAD, at + new - ListpackFormat::LEAD);
         let tail = total - at - old;
         if new < old {
             self.0.body_mut().copy_within(from..from + tail, to);
@@ -491,7 +495,7 @@ impl Listpack {
         if new > old {
             self.0.body_mut().copy_within(from..from + tail, to);
         }
-        &mut self.0.body_mut()[at - Format::LEAD..]
+        &mut self.0.body_mut()[at - ListpackFormat::LEAD..]
     }
 }
 
@@ -551,16 +555,16 @@ impl fmt::Debug for Listpack {
 
 impl<'a> IntoIterator for &'a Listpack {
     type Item = Item<'a>;
-    type IntoIter = Iter<'a>;
+    type IntoIter = ListpackIter<'a>;
 
-    fn into_iter(self) -> Iter<'a> {
+    fn into_iter(self) -> ListpackIter<'a> {
         self.iter()
     }
 }
 
 /// A double-ended iterator over the values of a listpack.
 #[derive(Clone, Debug, Default)]
-pub struct Iter<'a> {
+pub struct ListpackIter<'a> {
     bytes: &'a [u8],
     /// Start of the next entry from the front.
     front: usize,
@@ -568,7 +572,7 @@ pub struct Iter<'a> {
     back: usize,
 }
 
-impl Iter<'_> {
+impl ListpackIter<'_> {
     /// Returns the position of the next entry from the front.
     pub fn position(&self) -> Option<Position> {
         (self.front < self.back).then_some(Position::new(self.front))
@@ -602,7 +606,7 @@ impl Iter<'_> {
     }
 }
 
-impl<'a> Iterator for Iter<'a> {
+impl<'a> Iterator for ListpackIter<'a> {
     type Item = Item<'a>;
 
     #[inline]
@@ -616,7 +620,7 @@ impl<'a> Iterator for Iter<'a> {
     }
 }
 
-impl DoubleEndedIterator for Iter<'_> {
+impl DoubleEndedIterator for ListpackIter<'_> {
     #[inline]
     fn next_back(&mut self) -> Option<Self::Item> {
         if self.front >= self.back {
@@ -627,4 +631,4 @@ impl DoubleEndedIterator for Iter<'_> {
     }
 }
 
-impl std::iter::FusedIterator for Iter<'_> {}
+impl std::iter::FusedIterator for ListpackIter<'_> {}

@@ -26,8 +26,8 @@ const NONE: u32 = u32::MAX;
 /// ```
 #[derive(Debug, Clone)]
 pub(crate) struct MemberIndex {
-    buckets: Chunked<Bucket>,
-    overflow: Chunked<Bucket>,
+    buckets: Chunked<IndexBucket>,
+    overflow: Chunked<IndexBucket>,
     /// Overflow buckets not in use, linked by `overflow`.
     vacant: u32,
     overflow_used: usize,
@@ -36,16 +36,16 @@ pub(crate) struct MemberIndex {
 
 #[derive(Debug, Clone)]
 #[repr(C, align(64))]
-struct Bucket {
+struct IndexBucket {
     tags: [u8; SLOTS],
     ids: [MemberId; SLOTS],
     overflow: u32,
 }
 
-const _: () = assert!(size_of::<Bucket>() == 64, "a bucket is one cache line");
+const _: () = assert!(size_of::<IndexBucket>() == 64, "a bucket is one cache line");
 
-impl Bucket {
-    const EMPTY: Bucket = Bucket {
+impl IndexBucket {
+    const EMPTY: IndexBucket = IndexBucket {
         tags: [0; SLOTS],
         ids: [0; SLOTS],
         overflow: NONE,
@@ -62,7 +62,7 @@ type Link = Option<u32>;
 impl MemberIndex {
     pub(crate) fn new() -> Self {
         let mut buckets = Chunked::new();
-        buckets.push(Bucket::EMPTY);
+        buckets.push(IndexBucket::EMPTY);
         Self {
             buckets,
             overflow: Chunked::new(),
@@ -177,14 +177,14 @@ impl MemberIndex {
         }) as usize
     }
 
-    fn bucket(&self, home: usize, link: Link) -> &Bucket {
+    fn bucket(&self, home: usize, link: Link) -> &IndexBucket {
         match link {
             None => &self.buckets[home],
             Some(number) => &self.overflow[number as usize],
         }
     }
 
-    fn bucket_mut(&mut self, home: usize, link: Link) -> &mut Bucket {
+    fn bucket_mut(&mut self, home: usize, link: Link) -> &mut IndexBucket {
         match link {
             None => &mut self.buckets[home],
             Some(number) => &mut self.overflow[number as usize],
@@ -230,7 +230,7 @@ impl MemberIndex {
     }
 
     /// Passes each bucket of a chain to `each` and frees the overflow buckets.
-    fn drain(&mut self, first: Bucket, mut each: impl FnMut(&mut Self, &Bucket)) {
+    fn drain(&mut self, first: IndexBucket, mut each: impl FnMut(&mut Self, &IndexBucket)) {
         let mut bucket = first;
         loop {
             each(self, &bucket);
@@ -238,17 +238,17 @@ impl MemberIndex {
                 return;
             }
             let number = bucket.overflow;
-            bucket = std::mem::replace(&mut self.overflow[number as usize], Bucket::EMPTY);
+            bucket = std::mem::replace(&mut self.overflow[number as usize], IndexBucket::EMPTY);
             self.release(number);
         }
     }
 
     /// Adds a bucket and moves into it the entries of its buddy that now hash to it.
     fn split_one(&mut self, hash_of: impl Fn(MemberId) -> u64) {
-        self.buckets.push(Bucket::EMPTY);
+        self.buckets.push(IndexBucket::EMPTY);
         let (low, _) = self.masks();
         let home = (self.buckets.len() - 1) & low as usize;
-        let first = std::mem::replace(&mut self.buckets[home], Bucket::EMPTY);
+        let first = std::mem::replace(&mut self.buckets[home], IndexBucket::EMPTY);
         self.drain(first, |index, bucket| {
             // Compute all hashes first, so that the cache misses overlap.
             let mut homes = [0; SLOTS];
@@ -281,11 +281,11 @@ impl MemberIndex {
     fn acquire(&mut self) -> u32 {
         self.overflow_used += 1;
         if self.vacant == NONE {
-            self.overflow.push(Bucket::EMPTY);
+            self.overflow.push(IndexBucket::EMPTY);
             return (self.overflow.len() - 1) as u32;
         }
         let number = self.vacant;
-        let bucket = std::mem::replace(&mut self.overflow[number as usize], Bucket::EMPTY);
+        let bucket = std::mem::replace(&mut self.overflow[number as usize], IndexBucket::EMPTY);
         self.vacant = bucket.overflow;
         number
     }
@@ -298,9 +298,9 @@ impl MemberIndex {
             return;
         }
         let head = std::mem::replace(&mut self.vacant, number);
-        self.overflow[number as usize] = Bucket {
+        self.overflow[number as usize] = IndexBucket {
             overflow: head,
-            ..Bucket::EMPTY
+            ..IndexBucket::EMPTY
         };
     }
 }

@@ -60,7 +60,7 @@ pub(crate) struct MemberSlab {
 
 #[derive(Debug, Clone)]
 struct Page {
-    body: Body,
+    body: SlabBody,
     /// Members in the page.
     used: u16,
     /// First vacant slot below the high-water mark.
@@ -70,7 +70,7 @@ struct Page {
 }
 
 #[derive(Debug, Clone)]
-enum Body {
+enum SlabBody {
     /// Packed slots of `slot_len` bytes; the buffer's length is the high-water mark.
     Small {
         slot_len: u8,
@@ -141,10 +141,10 @@ impl MemberSlab {
     pub(crate) fn prefetch(&self, id: MemberId) {
         let (number, slot) = split(id);
         match &self.pages[number as usize].body {
-            Body::Small { slot_len, buffer } => {
+            SlabBody::Small { slot_len, buffer } => {
                 prefetch(buffer.as_ptr().wrapping_add(slot * *slot_len as usize));
             }
-            Body::Large(slots) => prefetch(slots.as_ptr().wrapping_add(slot).cast()),
+            SlabBody::Large(slots) => prefetch(slots.as_ptr().wrapping_add(slot).cast()),
         }
     }
 
@@ -153,11 +153,11 @@ impl MemberSlab {
     pub(crate) fn get(&self, id: MemberId) -> (f64, &[u8]) {
         let (number, slot) = split(id);
         match &self.pages[number as usize].body {
-            Body::Small { slot_len, buffer } => {
+            SlabBody::Small { slot_len, buffer } => {
                 let slot = &buffer[slot * *slot_len as usize..][..*slot_len as usize];
                 (read_score(slot), &slot[SLOT_HEADER..][..slot[8] as usize])
             }
-            Body::Large(slots) => match &slots[slot] {
+            SlabBody::Large(slots) => match &slots[slot] {
                 LargeSlot::Held { score, member } => (*score, member),
                 LargeSlot::Vacant { .. } => (0.0, &[]),
             },
@@ -174,11 +174,11 @@ impl MemberSlab {
     pub(crate) fn set_score(&mut self, id: MemberId, new: f64) {
         let (number, slot) = split(id);
         match &mut self.pages[number as usize].body {
-            Body::Small { slot_len, buffer } => {
+            SlabBody::Small { slot_len, buffer } => {
                 let start = slot * *slot_len as usize;
                 buffer[start..start + 8].copy_from_slice(&new.to_le_bytes());
             }
-            Body::Large(slots) => match &mut slots[slot] {
+            SlabBody::Large(slots) => match &mut slots[slot] {
                 LargeSlot::Held { score, .. } => *score = new,
                 LargeSlot::Vacant { .. } => {}
             },
@@ -198,9 +198,9 @@ impl MemberSlab {
     /// Makes an empty page of `class` the head of its list.
     fn open_page(&mut self, class: usize) -> u32 {
         let body = if class == LARGE_CLASS {
-            Body::Large(Vec::new())
+            SlabBody::Large(Vec::new())
         } else {
-            Body::Small {
+            SlabBody::Small {
                 slot_len: (class * 2) as u8,
                 buffer: Vec::new(),
             }
@@ -233,7 +233,7 @@ impl MemberSlab {
         let page = &mut self.pages[number as usize];
         self.bytes -= page.body.heap_bytes();
         self.allocations -= 1;
-        page.body = Body::Large(Vec::new());
+        page.body = SlabBody::Large(Vec::new());
         page.next = std::mem::replace(&mut self.vacant_pages, number);
     }
 
@@ -284,10 +284,10 @@ impl Page {
     fn is_full(&self) -> bool {
         self.vacant == NO_SLOT
             && match &self.body {
-                Body::Small { slot_len, buffer } => {
+                SlabBody::Small { slot_len, buffer } => {
                     buffer.len() >= page_slots(*slot_len as usize) * *slot_len as usize
                 }
-                Body::Large(slots) => slots.len() >= PAGE_SLOTS,
+                SlabBody::Large(slots) => slots.len() >= PAGE_SLOTS,
             }
     }
 
@@ -295,7 +295,7 @@ impl Page {
     fn put(&mut self, score: f64, member: &[u8]) -> usize {
         self.used += 1;
         match &mut self.body {
-            Body::Small { slot_len, buffer } => {
+            SlabBody::Small { slot_len, buffer } => {
                 let slot_len = *slot_len as usize;
                 let slot = if self.vacant == NO_SLOT {
                     let end = buffer.len() + slot_len;
@@ -316,7 +316,7 @@ impl Page {
                 bytes[SLOT_HEADER..][..member.len()].copy_from_slice(member);
                 slot
             }
-            Body::Large(slots) => {
+            SlabBody::Large(slots) => {
                 let held = LargeSlot::Held {
                     score,
                     member: member.into(),
@@ -340,12 +340,12 @@ impl Page {
         self.used -= 1;
         let next = std::mem::replace(&mut self.vacant, slot as u16);
         match &mut self.body {
-            Body::Small { slot_len, buffer } => {
+            SlabBody::Small { slot_len, buffer } => {
                 let slot_len = *slot_len as usize;
                 buffer[slot * slot_len..][..2].copy_from_slice(&next.to_le_bytes());
                 (slot_len / 2, 0)
             }
-            Body::Large(slots) => match std::mem::replace(&mut slots[slot], LargeSlot::Vacant { next }) {
+            SlabBody::Large(slots) => match std::mem::replace(&mut slots[slot], LargeSlot::Vacant { next }) {
                 LargeSlot::Held { member, .. } => (LARGE_CLASS, member.len()),
                 LargeSlot::Vacant { .. } => (LARGE_CLASS, 0),
             },
@@ -353,11 +353,11 @@ impl Page {
     }
 }
 
-impl Body {
+impl SlabBody {
     fn heap_bytes(&self) -> usize {
         match self {
-            Body::Small { buffer, .. } => buffer.capacity(),
-            Body::Large(slots) => slots.capacity() * size_of::<LargeSlot>(),
+            SlabBody::Small { buffer, .. } => buffer.capacity(),
+            SlabBody::Large(slots) => slots.capacity() * size_of::<LargeSlot>(),
         }
     }
 }

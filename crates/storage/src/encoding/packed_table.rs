@@ -30,10 +30,10 @@ use rand::Rng;
 
 pub use bucket::Entry;
 
-use super::prefetch::{Stage, prefetch};
+use super::prefetch::{PrefetchStage, prefetch};
 use super::sample::select;
 use super::undo::{OldEntry, UndoSlot, weight};
-use bucket::{Bucket, Place, Places, Sizes, View};
+use bucket::{BucketPosition, BucketPositions, BucketView, PackedBucket, Sizes};
 
 /// A table of members.
 pub type SetTable = PackedTable<false>;
@@ -60,12 +60,12 @@ const RANDOM_TRIES: usize = 1000;
 /// space.
 #[derive(Clone)]
 pub struct PackedTable<const VALUES: bool> {
-    chunks: Vec<Vec<Bucket>>,
+    chunks: Vec<Vec<PackedBucket>>,
     buckets: usize,
     len: usize,
     sizes: Sizes,
     /// The largest number of entries in any bucket since the table was last empty.
-    most_in_bucket: usize,
+    max_in_bucket: usize,
     /// Undo state for a snapshot that has partly scanned the table. Its cursor is a position in the space of
     /// bit-reversed hashes.
     pub(crate) undo: UndoSlot<u64, OldEntry>,
@@ -80,13 +80,13 @@ impl<const VALUES: bool> Default for PackedTable<VALUES> {
 impl<const VALUES: bool> PackedTable<VALUES> {
     /// Creates an empty table with one bucket.
     pub fn new() -> Self {
-        let chunks = vec![vec![Bucket::default()]];
+        let chunks = vec![vec![PackedBucket::default()]];
         PackedTable {
             chunks,
             buckets: 1,
             len: 0,
             sizes: Sizes::default(),
-            most_in_bucket: 0,
+            max_in_bucket: 0,
             undo: UndoSlot::default(),
         }
     }
@@ -153,18 +153,18 @@ impl<const VALUES: bool> PackedTable<VALUES> {
 
     /// Prefetches the cache lines that a lookup of the field reads.
     #[inline]
-    pub(crate) fn prefetch(&self, field: &[u8], stage: Stage) {
+    pub(crate) fn prefetch(&self, field: &[u8], stage: PrefetchStage) {
         let index = self.index_of(hash::hash(field));
         let bucket = &self.chunks[index >> CHUNK_BITS][index & (CHUNK - 1)];
         match stage {
-            Stage::Slot => prefetch((&raw const *bucket).cast()),
-            Stage::Element => bucket.prefetch(),
+            PrefetchStage::Slot => prefetch((&raw const *bucket).cast()),
+            PrefetchStage::Element => bucket.prefetch(),
         }
     }
 
     /// Iterates over all entries in bucket order, without allocating or copying.
-    pub fn iter(&self) -> Iter<'_, VALUES> {
-        Iter {
+    pub fn iter(&self) -> PackedTableIter<'_, VALUES> {
+        PackedTableIter {
             table: self,
             next_bucket: 0,
             view: None,
@@ -242,8 +242,8 @@ impl<const VALUES: bool> PackedTable<VALUES> {
     pub fn heap_bytes(&self) -> usize {
         let full = self.chunks.len().saturating_sub(1) * CHUNK;
         let last = self.chunks.last().map_or(0, Vec::capacity);
-        self.chunks.capacity() * size_of::<Vec<Bucket>>()
-            + (full + last) * size_of::<Bucket>()
+        self.chunks.capacity() * size_of::<Vec<PackedBucket>>()
+            + (full + last) * size_of::<PackedBucket>()
             + self.sizes.packed
             + self.sizes.large
     }
@@ -253,7 +253,7 @@ impl<const VALUES: bool> PackedTable<VALUES> {
         1 + self.chunks.len() + self.buckets.min(self.len) + self.sizes.large_len
     }
 
-    fn find(&self, field: &[u8]) -> Option<(View<'_, VALUES>, Place)> {
+    fn find(&self, field: &[u8]) -> Option<(BucketView<'_, VALUES>, BucketPosition)> {
         let hash = hash::hash(field);
         let view = self.view(self.index_of(hash));
         view.find(hash::tag(hash), field).map(|place| (view, place))
@@ -280,11 +280,11 @@ impl<const VALUES: bool> PackedTable<VALUES> {
         if self.len == 0 {
             return None;
         }
-        // Pick random cells of a `buckets` by `most_in_bucket` grid until one holds an entry. This makes all entries
+        // Pick random cells of a `buckets` by `max_in_bucket` grid until one holds an entry. This makes all entries
         // equally likely.
         for _ in 0..RANDOM_TRIES {
             let index = rng.random_range(0..self.buckets);
-            let nth = rng.random_range(0..self.most_in_bucket.max(1));
+            let nth = rng.random_range(0..self.max_in_bucket.max(1));
             if nth < self.view(index).len() {
                 return Some((index, nth));
             }
@@ -298,7 +298,7 @@ impl<const VALUES: bool> PackedTable<VALUES> {
 
     /// Notifies a running snapshot that an entry is about to be changed or added.
     #[cold]
-    fn keep_old(&mut self, hash: u64, field: &[u8], found: Option<&Place>) {
+    fn keep_old(&mut self, hash: u64, field: &[u8], found: Option<&BucketPosition>) {
         let old = found.map(|place| OldEntry {
             value: self.view(self.index_of(hash)).entry(place).1.into(),
             expire_at_ms: None,
@@ -370,7 +370,7 @@ impl<const VALUES: bool> PackedTable<VALUES> {
         done
     }
 
-    fn remove_at(&mut self, index: usize, place: &Place) {
+    fn remove_at(&mut self, index: usize, place: &BucketPosition) {
         if self.undo.is_open() {
             let field: Box<[u8]> = self.view(index).entry(place).0.into();
             self.keep_old(hash::hash(&field), &field, Some(place));
@@ -412,15 +412,15 @@ impl<const VALUES: bool> PackedTable<VALUES> {
         let new = self.buckets;
         let bit = top_bit(new);
         let buddy = new ^ bit;
-        let mut moved = Bucket::default();
+        let mut moved = PackedBucket::default();
         self.edit(buddy, |bucket| {
             moved = bucket.split::<VALUES>(|field| hash::hash(field) & bit as u64 != 0);
         });
         match self.chunks.last_mut() {
-            Some(chunk) if chunk.len() < CHUNK => chunk.push(Bucket::default()),
+            Some(chunk) if chunk.len() < CHUNK => chunk.push(PackedBucket::default()),
             _ => {
                 let mut chunk = Vec::with_capacity(CHUNK);
-                chunk.push(Bucket::default());
+                chunk.push(PackedBucket::default());
                 self.chunks.push(chunk);
             }
         }
@@ -432,7 +432,7 @@ impl<const VALUES: bool> PackedTable<VALUES> {
     fn join_one(&mut self) {
         let last = self.buckets - 1;
         let buddy = last ^ top_bit(last);
-        let mut moved = Bucket::default();
+        let mut moved = PackedBucket::default();
         self.edit(last, |bucket| moved = std::mem::take(bucket));
         self.edit(buddy, |bucket| bucket.absorb::<VALUES>(moved));
         self.buckets -= 1;
@@ -453,17 +453,17 @@ impl<const VALUES: bool> PackedTable<VALUES> {
     }
 
     #[inline]
-    fn view(&self, index: usize) -> View<'_, VALUES> {
+    fn view(&self, index: usize) -> BucketView<'_, VALUES> {
         self.chunks[index >> CHUNK_BITS][index & (CHUNK - 1)].view()
     }
 
     /// Modifies a bucket and updates the size totals. All bucket changes go through here.
-    fn edit(&mut self, index: usize, change: impl FnOnce(&mut Bucket)) {
+    fn edit(&mut self, index: usize, change: impl FnOnce(&mut PackedBucket)) {
         let bucket = &mut self.chunks[index >> CHUNK_BITS][index & (CHUNK - 1)];
         let before = bucket.sizes();
         change(bucket);
         let after = bucket.sizes();
-        self.most_in_bucket = self.most_in_bucket.max(bucket.view::<VALUES>().len());
+        self.max_in_bucket = self.max_in_bucket.max(bucket.view::<VALUES>().len());
         self.sizes = Sizes {
             packed: self.sizes.packed + after.packed - before.packed,
             large: self.sizes.large + after.large - before.large,
@@ -495,14 +495,14 @@ fn top_bit(number: usize) -> usize {
 
 /// An iterator over a table's entries, in bucket order.
 #[derive(Clone)]
-pub struct Iter<'a, const VALUES: bool> {
+pub struct PackedTableIter<'a, const VALUES: bool> {
     table: &'a PackedTable<VALUES>,
     next_bucket: usize,
-    view: Option<(View<'a, VALUES>, Places<'a, VALUES>)>,
+    view: Option<(BucketView<'a, VALUES>, BucketPositions<'a, VALUES>)>,
     left: usize,
 }
 
-impl<'a, const VALUES: bool> Iterator for Iter<'a, VALUES> {
+impl<'a, const VALUES: bool> Iterator for PackedTableIter<'a, VALUES> {
     type Item = Entry<'a>;
 
     fn next(&mut self) -> Option<Entry<'a>> {
@@ -527,5 +527,5 @@ impl<'a, const VALUES: bool> Iterator for Iter<'a, VALUES> {
     }
 }
 
-impl<const VALUES: bool> ExactSizeIterator for Iter<'_, VALUES> {}
-impl<const VALUES: bool> std::iter::FusedIterator for Iter<'_, VALUES> {}
+impl<const VALUES: bool> ExactSizeIterator for PackedTableIter<'_, VALUES> {}
+impl<const VALUES: bool> std::iter::FusedIterator for PackedTableIter<'_, VALUES> {}

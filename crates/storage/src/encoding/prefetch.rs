@@ -4,7 +4,7 @@
 
 /// The step of an element lookup to prefetch for. The second step depends on the first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Stage {
+pub(crate) enum PrefetchStage {
     /// The table slot for the element's hash.
     Slot,
     /// The element that the slot points to.

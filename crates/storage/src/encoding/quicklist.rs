@@ -19,16 +19,16 @@ mod node;
 
 use std::collections::VecDeque;
 
-pub use iter::Iter;
-use iter::NodeIter;
-use node::Inner;
-pub use node::{ListLimits, Node, NodeRef, remove_equal};
+use iter::ListNodeIter;
+pub use iter::QuicklistIter;
+use node::ListNodeStorage;
+pub use node::{ListLimits, ListNode, NodeRef, remove_equal};
 
 use super::listpack::{self, Item, Listpack};
 
 /// Which end of a list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum End {
+pub enum ListEnd {
     /// The head: LEFT.
     Front,
     /// The tail: RIGHT.
@@ -38,7 +38,7 @@ pub enum End {
 /// A list of any length. The limits may change between calls; a node that exceeds a new limit is left as is.
 #[derive(Clone, Debug, Default)]
 pub struct Quicklist {
-    nodes: VecDeque<Node>,
+    nodes: VecDeque<ListNode>,
     len: usize,
 }
 
@@ -52,16 +52,16 @@ impl Quicklist {
     }
 
     /// Creates a list of the elements of `nodes`, in order.
-    pub fn from_nodes(nodes: impl IntoIterator<Item = Node>) -> Self {
-        let nodes: VecDeque<Node> = nodes.into_iter().filter(|node| node.count() > 0).collect();
-        let len = nodes.iter().map(Node::count).sum();
+    pub fn from_nodes(nodes: impl IntoIterator<Item = ListNode>) -> Self {
+        let nodes: VecDeque<ListNode> = nodes.into_iter().filter(|node| node.count() > 0).collect();
+        let len = nodes.iter().map(ListNode::count).sum();
         Self { nodes, len }
     }
 
     /// Returns a copy of the list that shares its nodes copy-on-write.
     pub fn fork(&mut self) -> Self {
         Self {
-            nodes: self.nodes.iter_mut().map(Node::fork).collect(),
+            nodes: self.nodes.iter_mut().map(ListNode::fork).collect(),
             len: self.len,
         }
     }
@@ -78,7 +78,7 @@ impl Quicklist {
 
     /// Returns the nodes in order.
     pub fn nodes(&self) -> impl ExactSizeIterator<Item = NodeRef<'_>> {
-        self.nodes.iter().map(Node::view)
+        self.nodes.iter().map(ListNode::view)
     }
 
     /// Returns the heap usage in bytes of the node array and the nodes. Node sizes are estimated from the first
@@ -89,11 +89,11 @@ impl Quicklist {
         } else {
             samples.min(self.nodes.len())
         };
-        let seen: usize = self.nodes.iter().take(samples).map(Node::bytes).sum();
+        let seen: usize = self.nodes.iter().take(samples).map(ListNode::bytes).sum();
         let all = (seen as u128 * self.nodes.len() as u128)
             .checked_div(samples as u128)
             .unwrap_or(0);
-        all as usize + self.nodes.capacity() * size_of::<Node>()
+        all as usize + self.nodes.capacity() * size_of::<ListNode>()
     }
 
     /// Takes the listpack out of a single-node list if its size is at most half the limit.
@@ -115,7 +115,7 @@ impl Quicklist {
         if self.nodes.len() != 1 {
             return None;
         }
-        let Inner::Packed(pack) = self.nodes.front_mut()?.inner.own() else {
+        let ListNodeStorage::Packed(pack) = self.nodes.front_mut()?.inner.own() else {
             return None;
         };
         let pack = std::mem::take(pack);
@@ -151,44 +151,44 @@ impl Quicklist {
     }
 
     /// Returns the element at one end.
-    pub fn peek(&self, end: End) -> Option<Item<'_>> {
+    pub fn peek(&self, end: ListEnd) -> Option<Item<'_>> {
         match end {
-            End::Front => self.nodes.front()?.at(0),
-            End::Back => self.nodes.back().and_then(|node| node.at(node.count() - 1)),
+            ListEnd::Front => self.nodes.front()?.at(0),
+            ListEnd::Back => self.nodes.back().and_then(|node| node.at(node.count() - 1)),
         }
     }
 
     /// Adds an element at one end.
-    pub fn push(&mut self, end: End, value: &[u8], limits: ListLimits) {
+    pub fn push(&mut self, end: ListEnd, value: &[u8], limits: ListLimits) {
         let added = match end {
-            End::Front => self
+            ListEnd::Front => self
                 .nodes
                 .front_mut()
                 .is_some_and(|node| node.try_insert(0, value, limits)),
-            End::Back => self
+            ListEnd::Back => self
                 .nodes
                 .back_mut()
                 .is_some_and(|node| node.try_insert(node.count(), value, limits)),
         };
         if !added {
             match end {
-                End::Front => {
+                ListEnd::Front => {
                     if let Some(full) = self.nodes.front_mut() {
                         full.straighten();
                     }
-                    self.nodes.push_front(Node::of_first(value, limits));
+                    self.nodes.push_front(ListNode::of_first(value, limits));
                 }
-                End::Back => self.nodes.push_back(Node::of_value(value, limits)),
+                ListEnd::Back => self.nodes.push_back(ListNode::of_value(value, limits)),
             }
         }
         self.len += 1;
     }
 
     /// Removes the element at one end, if there is one.
-    pub fn pop(&mut self, end: End) {
+    pub fn pop(&mut self, end: ListEnd) {
         let node = match end {
-            End::Front => self.nodes.front_mut(),
-            End::Back => self.nodes.back_mut(),
+            ListEnd::Front => self.nodes.front_mut(),
+            ListEnd::Back => self.nodes.back_mut(),
         };
         let Some(node) = node else {
             return;
@@ -199,8 +199,8 @@ impl Quicklist {
             return;
         }
         match end {
-            End::Front => self.nodes.pop_front(),
-            End::Back => self.nodes.pop_back(),
+            ListEnd::Front => self.nodes.pop_front(),
+            ListEnd::Back => self.nodes.pop_back(),
         };
         self.len -= 1;
         self.release_slack();
@@ -243,7 +243,7 @@ impl Quicklist {
             return false;
         };
         let count = self.nodes[n].count();
-        if let Inner::Packed(pack) = self.nodes[n].inner.own()
+        if let ListNodeStorage::Packed(pack) = self.nodes[n].inner.own()
             && let Some(pos) = pack.seek(entry as i64)
         {
             let bytes = pack.total_bytes() - pack.span(pos) + Listpack::entry_bound(value.len());
@@ -253,7 +253,7 @@ impl Quicklist {
             }
         }
         if self.nodes[n].count() == 1 {
-            self.nodes[n] = Node::of_value(value, limits);
+            self.nodes[n] = ListNode::of_value(value, limits);
             return true;
         }
         self.nodes[n].remove(entry..entry + 1);
@@ -266,7 +266,7 @@ impl Quicklist {
     pub fn insert(&mut self, index: usize, value: &[u8], limits: ListLimits) {
         match self.seek(index) {
             Some(place) => self.insert_at(place, value, limits),
-            None => self.push(End::Back, value, limits),
+            None => self.push(ListEnd::Back, value, limits),
         }
     }
 
@@ -280,7 +280,7 @@ impl Quicklist {
         if entry == 0 {
             let before = n.checked_sub(1).and_then(|before| self.nodes.get_mut(before));
             if !before.is_some_and(|node| node.try_insert(node.count(), value, limits)) {
-                self.nodes.insert(n, Node::of_value(value, limits));
+                self.nodes.insert(n, ListNode::of_value(value, limits));
             }
             return;
         }
@@ -290,7 +290,7 @@ impl Quicklist {
                 .get_mut(n + 1)
                 .is_some_and(|node| node.try_insert(0, value, limits))
             {
-                self.nodes.insert(n + 1, Node::of_value(value, limits));
+                self.nodes.insert(n + 1, ListNode::of_value(value, limits));
             }
             return;
         }
@@ -298,7 +298,7 @@ impl Quicklist {
         let added = self.nodes[n].try_insert(entry, value, limits) || tail.try_insert(0, value, limits);
         self.nodes.insert(n + 1, tail);
         if !added {
-            self.nodes.insert(n + 1, Node::of_value(value, limits));
+            self.nodes.insert(n + 1, ListNode::of_value(value, limits));
         }
         let last = if added { n + 1 } else { n + 2 };
         self.join(last, limits);
@@ -322,7 +322,7 @@ impl Quicklist {
     }
 
     /// Removes up to `most` elements equal to `value`, starting from `end`. Returns the number removed.
-    pub fn remove_equal(&mut self, end: End, value: &[u8], most: usize, limits: ListLimits) -> usize {
+    pub fn remove_equal(&mut self, end: ListEnd, value: &[u8], most: usize, limits: ListLimits) -> usize {
         let mut removed = 0;
         let count = self.nodes.len();
         let mut touched = false;
@@ -331,8 +331,8 @@ impl Quicklist {
                 break;
             }
             let n = match end {
-                End::Front => k,
-                End::Back => count - 1 - k,
+                ListEnd::Front => k,
+                ListEnd::Back => count - 1 - k,
             };
             let hits = self.nodes[n].remove_equal(end, value, most - removed);
             removed += hits;
@@ -347,7 +347,7 @@ impl Quicklist {
 
     /// Drops empty nodes and joins small neighbours, in one pass.
     fn join_all(&mut self, limits: ListLimits) {
-        let mut joined: VecDeque<Node> = VecDeque::with_capacity(self.nodes.len());
+        let mut joined: VecDeque<ListNode> = VecDeque::with_capacity(self.nodes.len());
         for node in self.nodes.drain(..).filter(|node| node.count() > 0) {
             let left_over = match joined.back_mut() {
                 Some(last) => last.try_join(node, limits),
@@ -367,33 +367,33 @@ impl Quicklist {
     }
 
     /// Iterates over the elements in order.
-    pub fn iter(&self) -> Iter<'_> {
-        Iter {
+    pub fn iter(&self) -> QuicklistIter<'_> {
+        QuicklistIter {
             nodes: self.nodes.iter(),
-            current: NodeIter::Done,
+            current: ListNodeIter::Done,
             left: self.len,
-            end: End::Front,
+            end: ListEnd::Front,
         }
     }
 
     /// Iterates over the elements in reverse order.
-    pub fn iter_rev(&self) -> Iter<'_> {
-        Iter {
-            end: End::Back,
+    pub fn iter_rev(&self) -> QuicklistIter<'_> {
+        QuicklistIter {
+            end: ListEnd::Back,
             ..self.iter()
         }
     }
 
     /// Iterates over up to `count` elements starting at index `start`.
-    pub fn iter_range(&self, start: usize, count: usize) -> Iter<'_> {
+    pub fn iter_range(&self, start: usize, count: usize) -> QuicklistIter<'_> {
         match self.seek(start) {
-            Some((n, entry)) => Iter {
+            Some((n, entry)) => QuicklistIter {
                 nodes: self.nodes.range(n + 1..),
                 current: self.nodes[n].iter_from(entry),
                 left: count.min(self.len - start),
-                end: End::Front,
+                end: ListEnd::Front,
             },
-            None => Iter::of_pack(listpack::Iter::default(), 0, End::Front),
+            None => QuicklistIter::of_pack(listpack::ListpackIter::default(), 0, ListEnd::Front),
         }
     }
 }
@@ -402,10 +402,10 @@ impl Quicklist {
 const STRIDE: usize = 16;
 
 /// Locates element `index` in `nodes`. Returns `Err` with the remaining distance if it lies past their end.
-fn seek_forward(nodes: &[Node], mut index: usize) -> Result<Place, usize> {
+fn seek_forward(nodes: &[ListNode], mut index: usize) -> Result<Place, usize> {
     let mut base = 0;
     for chunk in nodes.chunks(STRIDE) {
-        let count: usize = chunk.iter().map(Node::count).sum();
+        let count: usize = chunk.iter().map(ListNode::count).sum();
         if index >= count {
             index -= count;
             base += chunk.len();
@@ -423,10 +423,10 @@ fn seek_forward(nodes: &[Node], mut index: usize) -> Result<Place, usize> {
 
 /// Locates the element `from_end` positions from the end of `nodes` (1 is the last). Returns `Err` with the remaining
 /// distance if it lies before their start.
-fn seek_backward(nodes: &[Node], mut from_end: usize) -> Result<Place, usize> {
+fn seek_backward(nodes: &[ListNode], mut from_end: usize) -> Result<Place, usize> {
     let mut end = nodes.len();
     for chunk in nodes.rchunks(STRIDE) {
-        let count: usize = chunk.iter().map(Node::count).sum();
+        let count: usize = chunk.iter().map(ListNode::count).sum();
         end -= chunk.len();
         if from_end > count {
             from_end -= count;

@@ -1,7 +1,7 @@
 //! The ordered index of a large sorted set: a counted B+tree over (score, id). Finding an entry's rank and finding the
 //! entry at a rank are both O(log n).
 //!
-//! It must not know members or how ties are broken. The caller's [`Search`] guides each search by reporting which
+//! It must not know members or how ties are broken. The caller's [`TreeSearch`] guides each search by reporting which
 //! entries precede the target position.
 
 mod node;
@@ -10,13 +10,13 @@ mod search;
 mod tests;
 
 use super::member_slab::MemberId;
-use node::{Edge, Leaf, Node, Totals};
-pub(crate) use search::{ById, ByScore, Search};
+use node::{Edge, Leaf, NodeCounts, TreeNode};
+pub(crate) use search::{ById, ByScore, TreeSearch};
 use std::ops::Range;
 
 /// A member's score and id, as the tree keeps them.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) struct Entry {
+pub(crate) struct ScoreEntry {
     /// Never NaN.
     pub(crate) score: f64,
     pub(crate) id: MemberId,
@@ -35,17 +35,17 @@ pub(crate) struct Entry {
 /// Leaves are not linked: an iterator finds the next leaf by its rank, which costs a few nanoseconds per entry.
 #[derive(Debug, Clone)]
 pub(crate) struct ScoreTree {
-    root: Node,
+    root: TreeNode,
     len: usize,
-    totals: Totals,
+    totals: NodeCounts,
 }
 
 impl ScoreTree {
     pub(crate) fn new() -> Self {
         Self {
-            root: Node::new_leaf(),
+            root: TreeNode::new_leaf(),
             len: 0,
-            totals: Totals { leaves: 1, inners: 0 },
+            totals: NodeCounts { leaves: 1, inners: 0 },
         }
     }
 
@@ -56,13 +56,13 @@ impl ScoreTree {
 
     /// Returns the rank of the search position, which is the number of entries before it.
     #[inline]
-    pub(crate) fn rank(&self, mut search: impl Search) -> usize {
+    pub(crate) fn rank(&self, mut search: impl TreeSearch) -> usize {
         let mut rank = 0;
         let mut node = &self.root;
         loop {
             match node {
-                Node::Leaf(leaf) => return rank + leaf.rank(&mut search),
-                Node::Inner(inner) => {
+                TreeNode::Leaf(leaf) => return rank + leaf.rank(&mut search),
+                TreeNode::Inner(inner) => {
                     let at = inner.child_towards(&mut search);
                     rank += inner.count_before(at);
                     node = inner.child(at);
@@ -72,28 +72,28 @@ impl ScoreTree {
     }
 
     /// Returns the entry with this rank.
-    pub(crate) fn get(&self, rank: usize) -> Option<Entry> {
+    pub(crate) fn get(&self, rank: usize) -> Option<ScoreEntry> {
         let (leaf, at) = self.leaf(rank)?;
         Some(leaf.get(at))
     }
 
     /// Inserts an entry at the search position.
-    pub(crate) fn insert(&mut self, entry: Entry, mut search: impl Search) {
+    pub(crate) fn insert(&mut self, entry: ScoreEntry, mut search: impl TreeSearch) {
         self.len += 1;
         let edge = Edge {
             first: true,
             last: true,
         };
         if let Some(right) = self.root.insert(entry, edge, &mut search, &mut self.totals) {
-            let left = std::mem::replace(&mut self.root, Node::new_leaf());
-            self.root = Node::new_inner(left, right);
+            let left = std::mem::replace(&mut self.root, TreeNode::new_leaf());
+            self.root = TreeNode::new_inner(left, right);
             self.totals.inners += 1;
         }
     }
 
     /// Removes up to `most` entries from a single leaf, starting at `rank`, and passes them to `each` in order. Returns
     /// the number removed, which is 0 only if the rank is out of range or `most` is 0.
-    pub(crate) fn remove_run(&mut self, rank: usize, most: usize, mut each: impl FnMut(Entry)) -> usize {
+    pub(crate) fn remove_run(&mut self, rank: usize, most: usize, mut each: impl FnMut(ScoreEntry)) -> usize {
         if rank >= self.len || most == 0 {
             return 0;
         }
@@ -145,8 +145,8 @@ impl ScoreTree {
         let mut node = &self.root;
         loop {
             match node {
-                Node::Leaf(leaf) => return Some((leaf, rank)),
-                Node::Inner(inner) => {
+                TreeNode::Leaf(leaf) => return Some((leaf, rank)),
+                TreeNode::Inner(inner) => {
                     let (at, within) = inner.child_at_rank(rank);
                     rank = within;
                     node = inner.child(at);
@@ -168,9 +168,9 @@ pub(crate) struct TreeIter<'a> {
 }
 
 impl Iterator for TreeIter<'_> {
-    type Item = Entry;
+    type Item = ScoreEntry;
 
-    fn next(&mut self) -> Option<Entry> {
+    fn next(&mut self) -> Option<ScoreEntry> {
         let rank = self.ranks.next()?;
         let (leaf, at) = match self.front {
             Some((leaf, at)) if at < leaf.len() => (leaf, at),
@@ -186,7 +186,7 @@ impl Iterator for TreeIter<'_> {
 }
 
 impl DoubleEndedIterator for TreeIter<'_> {
-    fn next_back(&mut self) -> Option<Entry> {
+    fn next_back(&mut self) -> Option<ScoreEntry> {
         let rank = self.ranks.next_back()?;
         let (leaf, at) = match self.back {
             Some((leaf, end)) if end > 0 => (leaf, end - 1),

@@ -46,7 +46,7 @@ struct Stashed {
     entry: Entry,
 }
 
-struct Chunk {
+struct BucketChunk {
     buckets: Vec<Bucket>,
     stash: Vec<Stashed>,
     /// Lower bound on the expiry times in this chunk (Unix ms); `i64::MAX` if no entry has an expiry.
@@ -64,8 +64,8 @@ pub struct Pos {
 
 /// The hash table of keys for one database in one shard.
 #[derive(Default)]
-pub struct Table {
-    chunks: Vec<Chunk>,
+pub struct KeyTable {
+    chunks: Vec<BucketChunk>,
     buckets: usize,
     len: usize,
     volatile: usize,
@@ -75,7 +75,7 @@ fn tag_of(hash: u64) -> u8 {
     ((hash >> 56) as u8).max(1)
 }
 
-impl Table {
+impl KeyTable {
     /// Returns the number of entries.
     pub fn len(&self) -> usize {
         self.len
@@ -96,7 +96,7 @@ impl Table {
         self.chunks
             .iter()
             .map(|c| {
-                size_of::<Chunk>()
+                size_of::<BucketChunk>()
                     + c.buckets.capacity() * size_of::<Bucket>()
                     + c.stash.capacity() * size_of::<Stashed>()
             })
@@ -193,7 +193,7 @@ impl Table {
         }
     }
 
-    /// Returns a mutable reference to the entry at `pos`. The key must not change. Call [`Table::note_expiry`] after
+    /// Returns a mutable reference to the entry at `pos`. The key must not change. Call [`KeyTable::note_expiry`] after
     /// changing the expiry.
     #[inline]
     pub fn get_mut(&mut self, pos: Pos) -> &mut Entry {
@@ -286,7 +286,7 @@ impl Table {
         }
     }
 
-    /// Performs a scan step like [`Table::scan`], with mutable access to the entries. Their keys and expiry times must
+    /// Performs a scan step like [`KeyTable::scan`], with mutable access to the entries. Their keys and expiry times must
     /// not change.
     pub fn walk(&mut self, cursor: u64, mut visit: impl FnMut(&mut Entry)) -> u64 {
         if self.buckets == 0 {
@@ -375,7 +375,7 @@ impl Table {
         None
     }
 
-    /// Returns the number of chunks: the unit of [`Table::expired_in_chunk`].
+    /// Returns the number of chunks: the unit of [`KeyTable::expired_in_chunk`].
     pub fn chunk_count(&self) -> usize {
         self.chunks.len()
     }
@@ -450,7 +450,7 @@ impl Table {
 
     fn push_bucket(&mut self) {
         if self.buckets.is_multiple_of(CHUNK) {
-            self.chunks.push(Chunk {
+            self.chunks.push(BucketChunk {
                 buckets: Vec::new(),
                 stash: Vec::new(),
                 min_expire_ms: i64::MAX,
@@ -618,7 +618,7 @@ fn match_tags(tags: &[u8; SLOTS], tag: u8) -> u64 {
     x.wrapping_sub(0x0001_0101_0101_0101) & !x & 0x0080_8080_8080_8080
 }
 
-impl std::fmt::Debug for Table {
+impl std::fmt::Debug for KeyTable {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Table")
             .field("len", &self.len)
@@ -640,11 +640,11 @@ mod tests {
         foldhash::fast::FixedState::with_seed(7).hash_one(key)
     }
 
-    fn insert(t: &mut Table, key: &[u8], ttl: Option<i64>) {
+    fn insert(t: &mut KeyTable, key: &[u8], ttl: Option<i64>) {
         t.insert(hash(key), Entry::new_str(key, key, ttl, false), hash);
     }
 
-    fn remove(t: &mut Table, key: &[u8]) -> bool {
+    fn remove(t: &mut KeyTable, key: &[u8]) -> bool {
         match t.find(hash(key), key) {
             Some(pos) => {
                 assert_eq!(t.remove(pos, hash).key(), key);
@@ -657,7 +657,7 @@ mod tests {
     #[test]
     fn behaves_like_a_map() {
         let mut rng = rand::rngs::SmallRng::seed_from_u64(1);
-        let mut t = Table::default();
+        let mut t = KeyTable::default();
         let mut model: HashMap<Vec<u8>, Option<i64>> = HashMap::new();
         for round in 0..60_000 {
             let grow = (round / 10_000) % 2 == 0;
@@ -699,7 +699,7 @@ mod tests {
     fn a_scan_sees_all_that_stays_while_the_table_changes() {
         let mut rng = rand::rngs::SmallRng::seed_from_u64(2);
         for case in 0..60u32 {
-            let mut t = Table::default();
+            let mut t = KeyTable::default();
             let stay: Vec<Vec<u8>> = (0..rng.random_range(1..600))
                 .map(|i| format!("stay{i}").into_bytes())
                 .collect();
@@ -743,7 +743,7 @@ mod tests {
     #[test]
     fn random_reaches_every_entry() {
         let mut rng = rand::rngs::SmallRng::seed_from_u64(3);
-        let mut t = Table::default();
+        let mut t = KeyTable::default();
         for i in 0..300u32 {
             insert(&mut t, &i.to_le_bytes(), (i % 10 == 0).then_some(5));
         }
@@ -762,7 +762,7 @@ mod tests {
 
     #[test]
     fn overhead_is_below_fifteen_bytes_an_entry() {
-        let mut t = Table::default();
+        let mut t = KeyTable::default();
         for i in 0..200_000u32 {
             insert(&mut t, &i.to_le_bytes(), None);
         }

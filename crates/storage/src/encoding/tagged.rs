@@ -23,7 +23,7 @@ use std::ptr::NonNull;
 use super::intset::Intset;
 use super::listpack::Listpack;
 use super::packed_table::HashTable;
-use crate::types::hash::Fields;
+use crate::types::hash::HashFields;
 
 /// Bits of the pointer that tell owners apart.
 const TAG_MASK: usize = 3;
@@ -65,8 +65,8 @@ unsafe impl<T> ThinOwner for MarkedBox<T> {
     const TAGS: u8 = 1 << MARK;
 }
 
-// SAFETY: `Fields` is `repr(transparent)` over a Tagged2, which carries the tag of one of its variants at all times.
-unsafe impl ThinOwner for Fields {
+// SAFETY: `HashFields` is `repr(transparent)` over a Tagged2, which carries the tag of one of its variants at all times.
+unsafe impl ThinOwner for HashFields {
     const TAGS: u8 = <Listpack as ThinOwner>::TAGS | <Box<HashTable> as ThinOwner>::TAGS;
 }
 

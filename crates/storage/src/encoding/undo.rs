@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use super::big_zset::BigZset;
 use super::packed_table::SetTable;
-use crate::snapshot::{Element, Meta, SnapshotError};
+use crate::snapshot::{Element, KeyMeta, SnapshotError};
 use crate::value::Kind;
 
 /// Element count at which a collection is scanned in slices instead of being copied.
@@ -41,7 +41,7 @@ pub(crate) trait UndoLedger: Any + Send + Sync + std::fmt::Debug {
 
 /// A collection's identity and metadata at the snapshot point.
 #[derive(Debug)]
-pub struct Origin {
+pub struct UndoOrigin {
     pub(crate) id: u64,
     pub(crate) db: u32,
     pub(crate) key: Box<[u8]>,
@@ -51,9 +51,9 @@ pub struct Origin {
     pub(crate) cut: Arc<dyn UndoLedger>,
 }
 
-impl Origin {
-    pub(crate) fn meta(&self) -> Meta<'_> {
-        Meta {
+impl UndoOrigin {
+    pub(crate) fn meta(&self) -> KeyMeta<'_> {
+        KeyMeta {
             db: self.db,
             key: &self.key,
             expire_at_ms: self.expire_at_ms,
@@ -76,36 +76,36 @@ pub(crate) trait Undoable {
         elements >= BIG_ELEMENTS || (elements > 1 && self.bytes() >= BIG_BYTES)
     }
     /// Starts keeping pre-images.
-    fn open(&mut self, origin: Arc<Origin>);
+    fn open(&mut self, origin: Arc<UndoOrigin>);
     /// Returns the collection's origin while its scan is unfinished and the snapshot is still running.
-    fn origin(&self) -> Option<&Arc<Origin>>;
+    fn origin(&self) -> Option<&Arc<UndoOrigin>>;
     /// Passes elements to `each` as they were at the snapshot point, up to a total [`weight`] of about `most`. Returns
     /// `true` when the scan is complete.
     fn walk(&mut self, most: usize, each: &mut dyn FnMut(Element<'_>)) -> bool;
 }
 
 /// An optional [`Undo`], present only while a snapshot is partway through the collection. Always empty in a clone.
-pub(crate) struct UndoSlot<C, V: Payload>(Option<Box<Undo<C, V>>>);
+pub(crate) struct UndoSlot<C, V: UndoPayload>(Option<Box<Undo<C, V>>>);
 
-impl<C, V: Payload> Default for UndoSlot<C, V> {
+impl<C, V: UndoPayload> Default for UndoSlot<C, V> {
     fn default() -> Self {
         Self(None)
     }
 }
 
-impl<C, V: Payload> Clone for UndoSlot<C, V> {
+impl<C, V: UndoPayload> Clone for UndoSlot<C, V> {
     fn clone(&self) -> Self {
         Self(None)
     }
 }
 
-impl<C, V: Payload> std::fmt::Debug for UndoSlot<C, V> {
+impl<C, V: UndoPayload> std::fmt::Debug for UndoSlot<C, V> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(if self.0.is_some() { "walked" } else { "idle" })
     }
 }
 
-impl<C: Default + Send + 'static, V: Payload> UndoSlot<C, V> {
+impl<C: Default + Send + 'static, V: UndoPayload> UndoSlot<C, V> {
     /// Returns `true` if undo state is present. Its snapshot may already have ended.
     #[inline]
     pub(crate) fn is_open(&self) -> bool {
@@ -120,12 +120,12 @@ impl<C: Default + Send + 'static, V: Payload> UndoSlot<C, V> {
         self.0.as_deref_mut()
     }
 
-    pub(crate) fn origin(&self) -> Option<&Arc<Origin>> {
+    pub(crate) fn origin(&self) -> Option<&Arc<UndoOrigin>> {
         let origin = &self.0.as_ref()?.origin;
         (!origin.cut.is_over()).then_some(origin)
     }
 
-    pub(crate) fn open(&mut self, origin: Arc<Origin>) {
+    pub(crate) fn open(&mut self, origin: Arc<UndoOrigin>) {
         self.0 = Some(Box::new(Undo {
             origin,
             cursor: C::default(),
@@ -156,7 +156,7 @@ impl<C: Default + Send + 'static, V: Payload> UndoSlot<C, V> {
 const BATCH_WEIGHT: usize = 256;
 
 /// The data of an element other than its name.
-pub(crate) trait Payload: Send + 'static {
+pub(crate) trait UndoPayload: Send + 'static {
     /// Returns the heap usage in bytes.
     fn heap_bytes(&self) -> usize;
 }
@@ -168,21 +168,21 @@ pub(crate) struct OldEntry {
     pub(crate) expire_at_ms: Option<i64>,
 }
 
-impl Payload for OldEntry {
+impl UndoPayload for OldEntry {
     fn heap_bytes(&self) -> usize {
         self.value.len()
     }
 }
 
-impl Payload for f64 {
+impl UndoPayload for f64 {
     fn heap_bytes(&self) -> usize {
         0
     }
 }
 
 /// The state of one snapshot scan. `C` is the cursor type and `V` is the element payload.
-pub(crate) struct Undo<C, V: Payload> {
-    origin: Arc<Origin>,
+pub(crate) struct Undo<C, V: UndoPayload> {
+    origin: Arc<UndoOrigin>,
     /// Scan position. Elements before it have been visited.
     pub(crate) cursor: C,
     /// Elements that changed ahead of the cursor, or moved there, since the snapshot point. The scan skips them.
@@ -196,7 +196,7 @@ pub(crate) struct Undo<C, V: Payload> {
     finished: bool,
 }
 
-impl<C, V: Payload> Undo<C, V> {
+impl<C, V: UndoPayload> Undo<C, V> {
     /// Records that an element is about to change. `old` is its current payload, if it exists and is ahead of the
     /// cursor. `ahead` is true if it will exist ahead of the cursor after the change.
     pub(crate) fn note(&mut self, name: &[u8], old: Option<V>, ahead: bool) {
@@ -233,7 +233,7 @@ impl<C, V: Payload> Undo<C, V> {
     }
 }
 
-impl<C, V: Payload> Drop for Undo<C, V> {
+impl<C, V: UndoPayload> Drop for Undo<C, V> {
     fn drop(&mut self) {
         self.origin.cut.sub_bytes(self.old_bytes);
         if !self.finished && !self.origin.cut.is_over() {
@@ -254,10 +254,10 @@ macro_rules! undoable {
             fn bytes(&self) -> usize {
                 self.heap_bytes()
             }
-            fn open(&mut self, origin: Arc<Origin>) {
+            fn open(&mut self, origin: Arc<UndoOrigin>) {
                 self.undo.open(origin);
             }
-            fn origin(&self) -> Option<&Arc<Origin>> {
+            fn origin(&self) -> Option<&Arc<UndoOrigin>> {
                 self.undo.origin()
             }
             fn walk(&mut self, most: usize, each: &mut dyn FnMut(Element<'_>)) -> bool {

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::undo::Origin;
+use super::undo::UndoOrigin;
 use crate::snapshot::SnapshotError;
 use crate::value::HeapStr;
 
@@ -23,7 +23,7 @@ pub(crate) const PIECE_BYTES: usize = if cfg!(test) { 1 << 10 } else { 64 << 10 
 #[derive(Debug)]
 pub struct WalkedStr {
     pub(crate) text: HeapStr,
-    pub(crate) origin: Arc<Origin>,
+    pub(crate) origin: Arc<UndoOrigin>,
     /// Index of the first piece not yet scanned.
     cursor: usize,
     old: BTreeMap<usize, Box<[u8]>>,
@@ -31,7 +31,7 @@ pub struct WalkedStr {
 }
 
 impl WalkedStr {
-    pub(crate) fn new(text: HeapStr, origin: Arc<Origin>) -> Self {
+    pub(crate) fn new(text: HeapStr, origin: Arc<UndoOrigin>) -> Self {
         Self {
             text,
             origin,

@@ -49,7 +49,7 @@ impl Locked<'_> {
             let new = new.shard(number);
             for db in 0..keyspace.databases {
                 let (before, after) = (&shard.dbs[db as usize].table, &new.dbs[db as usize].table);
-                let kind_in = |table: &crate::encoding::table::Table, key: &[u8]| {
+                let kind_in = |table: &crate::encoding::table::KeyTable, key: &[u8]| {
                     let at = table.find(keyspace.table_hash(key), key);
                     at.map(|at| table.get(at).kind())
                 };
@@ -84,18 +84,18 @@ mod tests {
     use super::*;
     use crate::data::{Data, Expiry};
     use crate::effects::Event;
-    use crate::keyspace::{Place, Waiting};
-    use crate::snapshot::{Element, Meta, Progress, Sink, Walker};
+    use crate::keyspace::{WaitTicket, Waiting};
+    use crate::snapshot::{Element, KeyMeta, SnapshotSink, WalkProgress, Walker};
     use crate::value::ValueRef;
 
     /// Counts keys.
     struct Keys(usize);
 
-    impl Sink for Keys {
-        fn value(&mut self, _: &Meta<'_>, _: ValueRef<'_>) {
+    impl SnapshotSink for Keys {
+        fn value(&mut self, _: &KeyMeta<'_>, _: ValueRef<'_>) {
             self.0 += 1;
         }
-        fn begin(&mut self, _: &Meta<'_>, _: Kind, _: usize) {
+        fn begin(&mut self, _: &KeyMeta<'_>, _: Kind, _: usize) {
             self.0 += 1;
         }
         fn element(&mut self, _: Element<'_>) {}
@@ -146,7 +146,7 @@ mod tests {
         keyspace
             .lock_one(shard)
             .shard(shard)
-            .wait_for(1, b"new7", Place::default(), &client);
+            .wait_for(1, b"new7", WaitTicket::default(), &client);
         let mut effects = Effects::default();
         keyspace.lock(&ShardSet::All).exchange(twin, &mut effects);
         assert!((0..100).all(|i| !exists(&keyspace, 0, &format!("old{i}"))));
@@ -176,7 +176,7 @@ mod tests {
         for _ in 0..3 {
             let mut walker = Walker::begin(&mut keyspace.lock(&ShardSet::All)).unwrap();
             let mut sink = Keys(0);
-            while walker.step(&mut sink).unwrap() == Progress::More {}
+            while walker.step(&mut sink).unwrap() == WalkProgress::More {}
             assert_eq!(sink.0, 500);
         }
     }

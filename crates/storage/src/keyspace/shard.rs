@@ -7,16 +7,16 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::waiting::{Place, Queue, Waiting};
-use crate::encoding::table::Table;
+use super::waiting::{WaitQueue, WaitTicket, Waiting};
+use crate::encoding::table::KeyTable;
 use crate::field_expiry::FieldIndex;
-use crate::snapshot::Cut;
+use crate::snapshot::SnapshotCut;
 
 /// The part of a database that is stored in one shard.
 #[derive(Debug, Default)]
 pub struct Db {
     /// The keys.
-    pub table: Table,
+    pub table: KeyTable,
     /// Hashes whose fields expire.
     pub fields: FieldIndex,
     /// This database's number when the running snapshot started.
@@ -30,7 +30,7 @@ pub type WatchFlag = Arc<AtomicBool>;
 
 /// The observers of changes to a key.
 #[derive(Debug, Default)]
-struct Watched {
+struct KeyWatchers {
     /// Flags of the clients that have called WATCH, by address. A flag that has been set is removed.
     flags: BTreeMap<usize, WatchFlag>,
     /// Present while the key is migrating to another server. The flag is set if the key has changed since the migration
@@ -38,7 +38,7 @@ struct Watched {
     travels: Option<AtomicBool>,
 }
 
-impl Watched {
+impl KeyWatchers {
     fn touch(&self) {
         self.flags.values().for_each(|f| f.store(true, Ordering::Release));
         self.touch_quietly();
@@ -56,7 +56,7 @@ impl Watched {
 }
 
 type KeyMap<T> = HashMap<(u32, Box<[u8]>), T, foldhash::fast::RandomState>;
-type Queues = HashMap<Box<[u8]>, Queue, foldhash::fast::RandomState>;
+type Queues = HashMap<Box<[u8]>, WaitQueue, foldhash::fast::RandomState>;
 
 /// The data protected by one lock: the keys of some hash slots in all databases, with their watchers and blocked
 /// clients.
@@ -67,11 +67,11 @@ pub struct Shard {
     /// Log offset just past this shard's most recent change, or 0 if no change has been logged.
     pub(super) logged_to: u64,
     /// Keys that are being watched for changes.
-    watched: KeyMap<Watched>,
+    watched: KeyMap<KeyWatchers>,
     /// Queues of blocked clients, by database and key. No queue is empty.
     awaited: BTreeMap<u32, Queues>,
     /// The snapshot that has not yet finished scanning this shard.
-    pub(crate) snapshot: Option<Arc<Cut>>,
+    pub(crate) snapshot: Option<Arc<SnapshotCut>>,
     /// Current snapshot epoch. The snapshot has not yet visited entries with an older epoch.
     pub(crate) epoch: u8,
     /// Number of snapshots aborted since the last completed one.
@@ -174,7 +174,7 @@ impl Shard {
     }
 
     /// Adds a client to a key's wait queue.
-    pub fn wait_for(&mut self, db: u32, key: &[u8], place: Place, client: &Waiting) {
+    pub fn wait_for(&mut self, db: u32, key: &[u8], place: WaitTicket, client: &Waiting) {
         let queues = self.awaited.entry(db).or_default();
         match queues.get_mut(key) {
             Some(queue) => queue.enter(place, client),
@@ -183,7 +183,7 @@ impl Shard {
     }
 
     /// Removes a client from a key's wait queue.
-    pub fn stop_waiting(&mut self, db: u32, key: &[u8], place: Place) {
+    pub fn stop_waiting(&mut self, db: u32, key: &[u8], place: WaitTicket) {
         let Some(queues) = self.awaited.get_mut(&db) else {
             return;
         };
@@ -196,7 +196,7 @@ impl Shard {
     }
 
     /// Returns the queue of clients blocked on a key, if any.
-    pub fn queue(&self, db: u32, key: &[u8]) -> Option<&Queue> {
+    pub fn queue(&self, db: u32, key: &[u8]) -> Option<&WaitQueue> {
         self.awaited.get(&db)?.get(key)
     }
 

@@ -14,7 +14,7 @@ fn set(shards: &[u16]) -> ShardSet {
 /// Simulates a script's write by adding a waiter to one key of the shard.
 fn count(locked: &mut Locked<'_>, shard: u16) {
     static CLASSES: AtomicU64 = AtomicU64::new(0);
-    let place = Place {
+    let place = WaitTicket {
         class: CLASSES.fetch_add(1, Ordering::Relaxed),
         ticket: 0,
     };

@@ -11,7 +11,7 @@ pub type Waiting = Arc<dyn Any + Send + Sync>;
 
 /// A client's position in the wait queues of its keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
+pub struct WaitTicket {
     /// Equivalence class of the client's command. If a key cannot serve one client, it cannot serve any client of the
     /// same class.
     pub class: u64,
@@ -21,23 +21,23 @@ pub struct Place {
 
 /// The clients blocked on one key. Adding, removing and finding the next client take logarithmic time.
 #[derive(Debug, Default)]
-pub struct Queue(BTreeMap<Place, Waiting>);
+pub struct WaitQueue(BTreeMap<WaitTicket, Waiting>);
 
-impl Queue {
+impl WaitQueue {
     /// Adds a client. A client that names a key twice is added once.
-    pub(super) fn enter(&mut self, place: Place, client: &Waiting) {
+    pub(super) fn enter(&mut self, place: WaitTicket, client: &Waiting) {
         self.0.entry(place).or_insert_with(|| Arc::clone(client));
     }
 
     /// Removes a client. Returns `true` if no client is left.
-    pub(super) fn leave(&mut self, place: Place) -> bool {
+    pub(super) fn leave(&mut self, place: WaitTicket) -> bool {
         self.0.remove(&place);
         self.0.is_empty()
     }
 
     /// Returns the first client of `from.class` whose ticket is not below `from.ticket`.
-    pub fn next(&self, from: Place) -> Option<(Place, &Waiting)> {
-        let last = Place {
+    pub fn next(&self, from: WaitTicket) -> Option<(WaitTicket, &Waiting)> {
+        let last = WaitTicket {
             ticket: u64::MAX,
             ..from
         };
@@ -46,9 +46,9 @@ impl Queue {
     }
 
     /// Returns the position of the first client of each class.
-    pub fn fronts(&self) -> impl Iterator<Item = Place> {
-        let behind = |place: &Place| {
-            let next_class = Place {
+    pub fn fronts(&self) -> impl Iterator<Item = WaitTicket> {
+        let behind = |place: &WaitTicket| {
+            let next_class = WaitTicket {
                 class: place.class.checked_add(1)?,
                 ticket: 0,
             };
@@ -65,9 +65,9 @@ mod tests {
 
     #[test]
     fn clients_stand_in_the_order_of_their_tickets_in_each_class() {
-        let mut queue = Queue::default();
+        let mut queue = WaitQueue::default();
         let client: Waiting = Arc::new(());
-        let place = |class, ticket| Place { class, ticket };
+        let place = |class, ticket| WaitTicket { class, ticket };
         let places = [place(7, 1), place(0, 2), place(7, 3), place(u64::MAX, 4)];
         places.iter().for_each(|&place| queue.enter(place, &client));
         queue.enter(places[0], &client);
@@ -75,7 +75,7 @@ mod tests {
             queue.fronts().collect::<Vec<_>>(),
             [places[1], places[0], places[3]]
         );
-        let next = |queue: &Queue, from| queue.next(from).map(|(place, _)| place);
+        let next = |queue: &WaitQueue, from| queue.next(from).map(|(place, _)| place);
         assert_eq!(next(&queue, place(7, 2)), Some(places[2]));
         assert_eq!(next(&queue, place(7, 4)), None);
         assert!(!queue.leave(places[0]) && !queue.leave(places[0]));

@@ -13,8 +13,8 @@ use parking_lot::Mutex;
 use super::SnapshotError;
 use super::pressure::{Gauge, PressureWatcher};
 use crate::encoding::entry::Entry;
-use crate::encoding::table::Table;
-use crate::encoding::undo::{Origin, UndoLedger};
+use crate::encoding::table::KeyTable;
+use crate::encoding::undo::{UndoLedger, UndoOrigin};
 use crate::value::{HeapStr, Value, ValueMut};
 
 /// A pre-image: a value as it was at the snapshot point, queued for the walker.
@@ -58,9 +58,9 @@ impl std::fmt::Debug for Spent {
 
 /// A FIFO queue of pre-images, stored in batches so that a long queue is never reallocated as a whole.
 #[derive(Debug, Default)]
-pub(super) struct Images(Mutex<VecDeque<Vec<Image>>>);
+pub(super) struct ImageQueue(Mutex<VecDeque<Vec<Image>>>);
 
-impl Images {
+impl ImageQueue {
     const IMAGES_PER_BATCH: usize = 64;
 
     fn push(&self, image: Image) {
@@ -86,13 +86,13 @@ pub(super) type Place = (u32, Box<[u8]>);
 
 /// The state shared between a snapshot's walker and the writers.
 #[derive(Debug, Default)]
-pub struct Cut {
-    pub(super) images: Images,
+pub struct SnapshotCut {
+    pub(super) images: ImageQueue,
     pub(super) pressure: Gauge,
     /// Collections removed from the keyspace while being scanned, by origin id.
     pub(super) removed: Mutex<HashMap<u64, Image>>,
     /// Tables of databases flushed before they were fully scanned, with their database numbers at the snapshot point.
-    pub(super) tables: Mutex<Vec<(u32, Table)>>,
+    pub(super) tables: Mutex<Vec<(u32, KeyTable)>>,
     /// Current locations of the big collections still to be scanned, by origin id.
     pub(super) bigs: Mutex<HashMap<u64, Place>>,
     /// Undo state of finished collections, which the walker frees while it holds no lock.
@@ -103,7 +103,7 @@ pub struct Cut {
     pub(super) failed: OnceLock<SnapshotError>,
 }
 
-impl UndoLedger for Cut {
+impl UndoLedger for SnapshotCut {
     fn is_over(&self) -> bool {
         self.over.load(Ordering::Acquire)
     }
@@ -125,9 +125,9 @@ impl UndoLedger for Cut {
     }
 }
 
-impl Cut {
+impl SnapshotCut {
     /// Returns the snapshot that is scanning the collection with this `origin`.
-    pub(crate) fn of(origin: &Origin) -> &Self {
+    pub(crate) fn of(origin: &UndoOrigin) -> &Self {
         let ledger: &dyn Any = &*origin.cut;
         ledger.downcast_ref().expect("only a `Cut` creates origins")
     }
@@ -189,7 +189,7 @@ impl Cut {
     }
 
     /// Takes ownership of a collection that was removed while being scanned, so that the scan can finish.
-    pub(crate) fn removed(&self, origin: &Origin, value: Value) {
+    pub(crate) fn removed(&self, origin: &UndoOrigin, value: Value) {
         let mut image = Image {
             db: origin.db,
             key: origin.key.clone(),
@@ -206,7 +206,7 @@ impl Cut {
     }
 
     /// Takes ownership of a flushed database's table. `db` is its number at the snapshot point.
-    pub(crate) fn emptied(&self, db: u32, table: Table) {
+    pub(crate) fn emptied(&self, db: u32, table: KeyTable) {
         self.tables.lock().push((db, table));
     }
 
@@ -232,7 +232,7 @@ impl Cut {
 /// Saves the pre-image of an entry from an older epoch before it changes. `db` is the current database number and
 /// `cut_db` is the number at the snapshot point.
 #[cold]
-pub(crate) fn keep(cut: &Arc<Cut>, entry: &mut Entry, epoch: u8, db: u32, cut_db: u32) {
+pub(crate) fn keep(cut: &Arc<SnapshotCut>, entry: &mut Entry, epoch: u8, db: u32, cut_db: u32) {
     entry.set_epoch(epoch);
     if cut.is_over() || open_big(cut, entry, db, cut_db) {
         return;
@@ -249,7 +249,7 @@ pub(crate) fn keep(cut: &Arc<Cut>, entry: &mut Entry, epoch: u8, db: u32, cut_db
 }
 
 /// Prepares a big collection to be scanned in slices. Returns `false` if the value is not a big collection.
-fn open_big(cut: &Arc<Cut>, entry: &mut Entry, db: u32, cut_db: u32) -> bool {
+fn open_big(cut: &Arc<SnapshotCut>, entry: &mut Entry, db: u32, cut_db: u32) -> bool {
     let (key, expire_at_ms, access): (Box<[u8]>, _, _) =
         (entry.key().into(), entry.expire_at_ms(), entry.access());
     let Some(big) = entry.value_mut().into_undoable() else {
@@ -257,14 +257,14 @@ fn open_big(cut: &Arc<Cut>, entry: &mut Entry, db: u32, cut_db: u32) -> bool {
     };
     let id = cut.next_id.fetch_add(1, Ordering::Relaxed);
     cut.moved(id, db, &key);
-    big.open(Arc::new(Origin {
+    big.open(Arc::new(UndoOrigin {
         id,
         db: cut_db,
         key,
         expire_at_ms,
         access,
         len: big.elements(),
-        cut: Arc::<Cut>::clone(cut),
+        cut: Arc::<SnapshotCut>::clone(cut),
     }));
     true
 }

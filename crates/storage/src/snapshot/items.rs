@@ -2,7 +2,7 @@
 
 /// A key and its metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Meta<'a> {
+pub struct KeyMeta<'a> {
     /// Database number at the snapshot point.
     pub db: u32,
     /// Key.

@@ -39,7 +39,7 @@ const HYSTERESIS_BYTES: usize = if cfg!(test) { 64 } else { 256 << 10 };
 pub(super) struct Gauge {
     bytes: AtomicUsize,
     peak: AtomicUsize,
-    watched: OnceLock<Watched>,
+    watched: OnceLock<PressureWatch>,
     /// The last level reported, or `None` once reporting has stopped.
     told: Mutex<Option<Pressure>>,
     /// True if the last level reported was not [`Pressure::None`].
@@ -47,7 +47,7 @@ pub(super) struct Gauge {
 }
 
 #[derive(Debug)]
-struct Watched {
+struct PressureWatch {
     limit: usize,
     watcher: Arc<dyn PressureWatcher>,
 }
@@ -62,7 +62,7 @@ impl Gauge {
     }
 
     pub(super) fn watch(&self, limit: usize, watcher: Arc<dyn PressureWatcher>) {
-        let first = self.watched.set(Watched { limit, watcher });
+        let first = self.watched.set(PressureWatch { limit, watcher });
         debug_assert!(first.is_ok(), "a cut has one watcher");
         *self.told.lock() = Some(Pressure::None);
     }
@@ -73,7 +73,7 @@ impl Gauge {
         if now > self.peak.load(Ordering::Relaxed) {
             self.peak.fetch_max(now, Ordering::Relaxed);
         }
-        if let Some(Watched { limit, .. }) = self.watched.get()
+        if let Some(PressureWatch { limit, .. }) = self.watched.get()
             && [limit / 2, *limit]
                 .iter()
                 .any(|&mark| before < mark && now >= mark)
@@ -95,7 +95,7 @@ impl Gauge {
 
     #[cold]
     fn tell(&self) {
-        let Some(Watched { limit, watcher }) = self.watched.get() else {
+        let Some(PressureWatch { limit, watcher }) = self.watched.get() else {
             return;
         };
         // Hold this lock while reporting, so that the last report reflects the latest state.

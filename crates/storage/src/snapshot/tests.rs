@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
-use super::{Element, Meta, Progress, Sink, SnapshotError, Walker};
+use super::{Element, KeyMeta, SnapshotError, SnapshotSink, WalkProgress, Walker};
 use crate::data::{Data, Expiry};
 use crate::effects::{Effects, Event};
-use crate::encoding::quicklist::End;
+use crate::encoding::quicklist::ListEnd;
 use crate::keyspace::{Keyspace, ShardSet};
 use crate::types::hash::{Hash, HashLimits};
 use crate::types::list::{List, ListLimits};
@@ -48,7 +48,7 @@ fn plain(value: ValueRef<'_>) -> Plain {
             Plain::Hash(fields.collect())
         }
         ValueRef::Stream(stream) => {
-            let of = |entry: crate::types::stream::Entry<'_>| {
+            let of = |entry: crate::types::stream::StreamEntry<'_>| {
                 let fields: Vec<_> = entry.fields.map(|(f, v)| (f.to_vec(), v.to_vec())).collect();
                 format!("{:?} {fields:?}", entry.id).into_bytes()
             };
@@ -73,13 +73,13 @@ impl Recorder {
     }
 }
 
-impl Sink for Recorder {
-    fn value(&mut self, meta: &Meta<'_>, value: ValueRef<'_>) {
+impl SnapshotSink for Recorder {
+    fn value(&mut self, meta: &KeyMeta<'_>, value: ValueRef<'_>) {
         assert!(self.open.is_none(), "a value inside of another");
         self.add((meta.db, meta.key.to_vec()), meta.expire_at_ms, plain(value));
     }
 
-    fn begin(&mut self, meta: &Meta<'_>, kind: Kind, len: usize) {
+    fn begin(&mut self, meta: &KeyMeta<'_>, kind: Kind, len: usize) {
         assert!(self.open.is_none(), "a collection inside of another");
         let empty = match kind {
             Kind::Set => Plain::Set(Vec::new()),
@@ -201,9 +201,9 @@ fn command(keyspace: &Keyspace, rng: &mut SmallRng, now: i64) {
             let key = format!("list{n}");
             let mut list = d.edit_or_create::<List>(key.as_bytes()).unwrap();
             let end = if rng.random_bool(0.5) {
-                End::Front
+                ListEnd::Front
             } else {
-                End::Back
+                ListEnd::Back
             };
             let limits = ListLimits::default();
             match rng.random_range(0..10) {
@@ -343,7 +343,7 @@ fn a_walk_sees_the_data_of_its_beginning() {
                 usize::MAX
             };
             let done = loop {
-                if walker.step(&mut sink).expect("no state is lost") == Progress::Done {
+                if walker.step(&mut sink).expect("no state is lost") == WalkProgress::Done {
                     break true;
                 }
                 left -= 1;
@@ -382,7 +382,7 @@ fn a_snapshot_that_is_given_up_frees_its_images_and_fails() {
         now += 1;
         command(&keyspace, &mut rng, now);
     }
-    assert_eq!(walker.step(&mut sink), Ok(Progress::More));
+    assert_eq!(walker.step(&mut sink), Ok(WalkProgress::More));
     cut.give_up();
     (0..500).for_each(|i| command(&keyspace, &mut rng, now + i));
     assert_eq!(walker.step(&mut sink), Err(SnapshotError::GivenUp));
@@ -420,6 +420,6 @@ fn epochs_may_come_round_by_walks_that_are_given_up() {
     }
     let mut walker = Walker::begin(&mut keyspace.lock(&ShardSet::All)).expect("no other runs");
     let mut sink = Recorder::default();
-    while walker.step(&mut sink).expect("no state is lost") == Progress::More {}
+    while walker.step(&mut sink).expect("no state is lost") == WalkProgress::More {}
     assert_eq!(sink.seen.len(), 600);
 }

@@ -5,10 +5,10 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::cut::{Cut, Image, keep};
-use super::{Meta, Progress, Sink, SnapshotError, meta_of};
+use super::cut::{Image, SnapshotCut, keep};
+use super::{KeyMeta, SnapshotError, SnapshotSink, WalkProgress, meta_of};
 use crate::encoding::entry::Entry;
-use crate::encoding::table::Table;
+use crate::encoding::table::KeyTable;
 use crate::encoding::undo::UndoLedger;
 use crate::encoding::undo::Undoable;
 use crate::keyspace::{Keyspace, Locked, Shard};
@@ -28,7 +28,7 @@ const SLICE_BYTES: usize = 32 << 10;
 #[derive(Debug)]
 pub struct Walker<'k> {
     keyspace: &'k Keyspace,
-    cut: Arc<Cut>,
+    cut: Arc<SnapshotCut>,
     next_shard: u16,
     /// Origin id of the big collection currently being written to the sink.
     open: Option<u64>,
@@ -45,7 +45,7 @@ impl<'k> Walker<'k> {
         if locked.keyspace().running_cut().is_some() {
             return None;
         }
-        let cut = Arc::new(Cut::default());
+        let cut = Arc::new(SnapshotCut::default());
         for (_, shard) in locked.each() {
             shard.begin_snapshot(&cut);
         }
@@ -59,7 +59,7 @@ impl<'k> Walker<'k> {
     }
 
     /// Returns the state shared with writers.
-    pub fn cut(&self) -> &Arc<Cut> {
+    pub fn cut(&self) -> &Arc<SnapshotCut> {
         &self.cut
     }
 
@@ -74,7 +74,7 @@ impl<'k> Walker<'k> {
     }
 
     /// Scans one slice. Locks at most one shard, and only during the call.
-    pub fn step(&mut self, sink: &mut impl Sink) -> Result<Progress, SnapshotError> {
+    pub fn step(&mut self, sink: &mut impl SnapshotSink) -> Result<WalkProgress, SnapshotError> {
         self.cut.pressure.look();
         if let Some(error) = self.cut.failed.get() {
             return Err(*error);
@@ -83,7 +83,7 @@ impl<'k> Walker<'k> {
             if self.walk_big(id, sink)? {
                 self.open = None;
             }
-            return Ok(Progress::More);
+            return Ok(WalkProgress::More);
         }
         if let Some(images) = self.cut.images.pop() {
             for image in images {
@@ -91,12 +91,12 @@ impl<'k> Walker<'k> {
                 emit_image(image, sink);
                 self.cut.sub_bytes(bytes);
             }
-            return Ok(Progress::More);
+            return Ok(WalkProgress::More);
         }
         let emptied = self.cut.tables.lock().pop();
         if let Some((db, table)) = emptied {
             self.emit_table(db, table, sink);
-            return Ok(Progress::More);
+            return Ok(WalkProgress::More);
         }
         // Start with removed collections, which are kept in memory only for the snapshot.
         let removed = self.cut.removed.lock().keys().next().copied();
@@ -105,19 +105,19 @@ impl<'k> Walker<'k> {
             if !self.begin_big(id, sink)? {
                 self.open = Some(id);
             }
-            return Ok(Progress::More);
+            return Ok(WalkProgress::More);
         }
         if (self.next_shard as usize) < self.keyspace.shard_count() {
             self.walk_shard(sink);
-            return Ok(Progress::More);
+            return Ok(WalkProgress::More);
         }
         self.cut.over.store(true, Ordering::Release);
         self.cut.pressure.close();
-        Ok(Progress::Done)
+        Ok(WalkProgress::Done)
     }
 
     /// Scans one slice of the next shard.
-    fn walk_shard(&mut self, sink: &mut impl Sink) {
+    fn walk_shard(&mut self, sink: &mut impl SnapshotSink) {
         let mut locked = self.keyspace.lock_one(self.next_shard);
         let shard = locked.shard(self.next_shard);
         let end = sink.written() + SLICE_BYTES;
@@ -144,7 +144,7 @@ impl<'k> Walker<'k> {
     }
 
     /// Writes the former contents of a flushed database.
-    fn emit_table(&self, db: u32, mut table: Table, sink: &mut impl Sink) {
+    fn emit_table(&self, db: u32, mut table: KeyTable, sink: &mut impl SnapshotSink) {
         let Some(epoch) = self.keyspace_epoch() else {
             return;
         };
@@ -168,7 +168,7 @@ impl<'k> Walker<'k> {
     }
 
     /// Starts writing a big collection and scans its first slice. Returns `true` if the collection is finished.
-    fn begin_big(&mut self, id: u64, sink: &mut impl Sink) -> Result<bool, SnapshotError> {
+    fn begin_big(&mut self, id: u64, sink: &mut impl SnapshotSink) -> Result<bool, SnapshotError> {
         self.with_big(id, |big| {
             let origin = big.origin().ok_or(SnapshotError::Lost)?;
             sink.begin(&origin.meta(), big.kind(), origin.len);
@@ -178,7 +178,7 @@ impl<'k> Walker<'k> {
     }
 
     /// Scans one slice of a big collection. Returns `true` if the collection is finished.
-    fn walk_big(&mut self, id: u64, sink: &mut impl Sink) -> Result<bool, SnapshotError> {
+    fn walk_big(&mut self, id: u64, sink: &mut impl SnapshotSink) -> Result<bool, SnapshotError> {
         let done = self.with_big(id, |big| {
             Ok(big.walk(SLICE_ENTRIES, &mut |element| sink.element(element)))
         })?;
@@ -242,7 +242,14 @@ impl Drop for Walker<'_> {
 }
 
 /// Writes an entry from an older epoch to the sink, or queues it for later if it is large.
-fn take(cut: &Arc<Cut>, entry: &mut Entry, epoch: u8, db: u32, cut_db: u32, sink: &mut impl Sink) {
+fn take(
+    cut: &Arc<SnapshotCut>,
+    entry: &mut Entry,
+    epoch: u8,
+    db: u32,
+    cut_db: u32,
+    sink: &mut impl SnapshotSink,
+) {
     let large = match entry.value() {
         ValueRef::Heap(text) => text.as_slice().len() >= LONG_STRING_BYTES,
         ValueRef::List(list) => list.node_count() > 1,
@@ -261,8 +268,8 @@ fn take(cut: &Arc<Cut>, entry: &mut Entry, epoch: u8, db: u32, cut_db: u32, sink
 }
 
 /// Writes a pre-image. No lock is held.
-fn emit_image(image: Image, sink: &mut impl Sink) {
-    let meta = Meta {
+fn emit_image(image: Image, sink: &mut impl SnapshotSink) {
+    let meta = KeyMeta {
         db: image.db,
         key: &image.key,
         expire_at_ms: image.expire_at_ms,
@@ -272,7 +279,7 @@ fn emit_image(image: Image, sink: &mut impl Sink) {
 }
 
 impl Shard {
-    fn begin_snapshot(&mut self, cut: &Arc<Cut>) {
+    fn begin_snapshot(&mut self, cut: &Arc<SnapshotCut>) {
         // Aborted snapshots leave entries with different epochs. Reset them all to one epoch before the counter wraps,
         // which should never happen in practice.
         if self.unfinished == u8::MAX - 1 {
@@ -301,7 +308,7 @@ impl Shard {
         self.snapshot = None;
     }
 
-    fn end_snapshot_of(&mut self, cut: &Arc<Cut>) {
+    fn end_snapshot_of(&mut self, cut: &Arc<SnapshotCut>) {
         if self.snapshot.as_ref().is_some_and(|own| Arc::ptr_eq(own, cut)) {
             self.end_snapshot();
         }

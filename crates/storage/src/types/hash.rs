@@ -1,4 +1,4 @@
-//! The hash type: fields and values ([`Fields`]), plus field expiry times once any are set. Knows limits and encodings,
+//! The hash type: fields and values ([`HashFields`]), plus field expiry times once any are set. Knows limits and encodings,
 //! but not keys, clients, replies or the clock.
 //!
 //! ```text
@@ -23,13 +23,13 @@ use rand::Rng;
 
 use crate::encoding::listpack::{Item, Listpack};
 use crate::encoding::packed_table::HashTable;
-use crate::encoding::prefetch::Stage;
+use crate::encoding::prefetch::PrefetchStage;
 use crate::encoding::sample::select;
 use crate::encoding::tagged::{MarkedBox, OneOf2, Tagged2};
-use crate::encoding::undo::{Origin, Undoable};
+use crate::encoding::undo::{UndoOrigin, Undoable};
 use crate::snapshot::Element;
 use crate::value::Kind;
-pub use fields::Fields;
+pub use fields::HashFields;
 use times::FieldTimes;
 
 #[cfg(test)]
@@ -64,12 +64,12 @@ pub type Pair<'a> = (Item<'a>, Item<'a>);
 
 /// A map from fields to values, 8 bytes.
 #[derive(Clone)]
-pub struct Hash(Tagged2<Fields, MarkedBox<Timed>>);
+pub struct Hash(Tagged2<HashFields, MarkedBox<Timed>>);
 
 /// A hash with expiring fields. `times` is never empty.
 #[derive(Clone)]
 struct Timed {
-    fields: Fields,
+    fields: HashFields,
     times: FieldTimes,
 }
 
@@ -98,13 +98,13 @@ impl Undoable for Hash {
         self.fields().as_table().map_or(0, HashTable::heap_bytes)
     }
 
-    fn open(&mut self, origin: Arc<Origin>) {
+    fn open(&mut self, origin: Arc<UndoOrigin>) {
         if let Some(table) = self.fields_mut().as_table_mut() {
             table.undo.open(origin);
         }
     }
 
-    fn origin(&self) -> Option<&Arc<Origin>> {
+    fn origin(&self) -> Option<&Arc<UndoOrigin>> {
         self.fields().as_table()?.undo.origin()
     }
 
@@ -142,8 +142,8 @@ impl std::fmt::Debug for Hash {
     }
 }
 
-impl From<Fields> for Hash {
-    fn from(fields: Fields) -> Self {
+impl From<HashFields> for Hash {
+    fn from(fields: HashFields) -> Self {
         Hash(Tagged2::from_a(fields))
     }
 }
@@ -151,13 +151,13 @@ impl From<Fields> for Hash {
 impl Hash {
     /// Creates an empty hash.
     pub fn new() -> Self {
-        Fields::new().into()
+        HashFields::new().into()
     }
 
     /// Creates a hash from a listpack of alternating fields and values, converting it if it exceeds the limit. Returns
     /// `None` if a field is duplicated or has no value.
     pub fn from_listpack(pack: Listpack, limits: &HashLimits) -> Option<Self> {
-        Fields::from_listpack(pack, limits).map(Self::from)
+        HashFields::from_listpack(pack, limits).map(Self::from)
     }
 
     /// Prepares for setting up to `additions` fields, converting to a table up front if that exceeds the listpack
@@ -244,8 +244,8 @@ impl Hash {
     }
 
     /// Iterates over the fields and values, in insertion order for a listpack and in arbitrary order for a table.
-    pub fn iter(&self) -> Iter<'_> {
-        Iter {
+    pub fn iter(&self) -> HashIter<'_> {
+        HashIter {
             fields: self.fields().iter(),
             hidden: self.hiding(),
         }
@@ -304,7 +304,7 @@ impl Hash {
 
     /// Prefetches the memory that a lookup of the field reads.
     #[inline]
-    pub(crate) fn prefetch(&self, field: &[u8], stage: Stage) {
+    pub(crate) fn prefetch(&self, field: &[u8], stage: PrefetchStage) {
         self.fields().prefetch(field, stage);
     }
 
@@ -438,14 +438,14 @@ impl Hash {
         })
     }
 
-    fn fields(&self) -> &Fields {
+    fn fields(&self) -> &HashFields {
         match self.0.as_ref() {
             OneOf2::A(fields) => fields,
             OneOf2::B(timed) => &timed.fields,
         }
     }
 
-    fn fields_mut(&mut self) -> &mut Fields {
+    fn fields_mut(&mut self) -> &mut HashFields {
         match self.0.as_mut() {
             OneOf2::A(fields) => fields,
             OneOf2::B(timed) => &mut timed.fields,
@@ -473,12 +473,12 @@ impl Hash {
 
 /// The fields of a hash with their values.
 #[derive(Clone)]
-pub struct Iter<'a> {
-    fields: fields::Iter<'a>,
+pub struct HashIter<'a> {
+    fields: fields::HashFieldsIter<'a>,
     hidden: Option<&'a FieldTimes>,
 }
 
-impl<'a> Iterator for Iter<'a> {
+impl<'a> Iterator for HashIter<'a> {
     type Item = Pair<'a>;
 
     fn next(&mut self) -> Option<Pair<'a>> {

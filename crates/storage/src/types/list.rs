@@ -11,7 +11,7 @@ use std::borrow::Cow;
 use std::ops::Range;
 
 use crate::encoding::listpack::{Item, Listpack};
-pub use crate::encoding::quicklist::{End, Iter, ListLimits, Node, NodeRef};
+pub use crate::encoding::quicklist::{ListEnd, ListLimits, ListNode, NodeRef, QuicklistIter};
 use crate::encoding::quicklist::{Quicklist, remove_equal};
 use crate::encoding::tagged::{OneOf2, Tagged2};
 
@@ -37,7 +37,7 @@ impl List {
     }
 
     /// Creates a list from `nodes` in order, as when loading an RDB. A single small node becomes a listpack.
-    pub fn from_nodes(nodes: impl IntoIterator<Item = Node>, limits: &ListLimits) -> Self {
+    pub fn from_nodes(nodes: impl IntoIterator<Item = ListNode>, limits: &ListLimits) -> Self {
         let mut list = Quicklist::from_nodes(nodes);
         let mut only = list.nodes();
         let fits = match (only.next(), only.next()) {
@@ -164,44 +164,46 @@ impl List {
     }
 
     /// Returns the element at one end.
-    pub fn peek(&self, end: End) -> Option<Item<'_>> {
+    pub fn peek(&self, end: ListEnd) -> Option<Item<'_>> {
         match (self.0.as_ref(), end) {
-            (OneOf2::A(pack), End::Front) => pack.get(0),
-            (OneOf2::A(pack), End::Back) => pack.get(-1),
+            (OneOf2::A(pack), ListEnd::Front) => pack.get(0),
+            (OneOf2::A(pack), ListEnd::Back) => pack.get(-1),
             (OneOf2::B(list), end) => list.peek(end),
         }
     }
 
     /// Iterates over the elements in order.
-    pub fn iter(&self) -> Iter<'_> {
+    pub fn iter(&self) -> QuicklistIter<'_> {
         match self.0.as_ref() {
-            OneOf2::A(pack) => Iter::of_pack(pack.iter(), pack.len(), End::Front),
+            OneOf2::A(pack) => QuicklistIter::of_pack(pack.iter(), pack.len(), ListEnd::Front),
             OneOf2::B(list) => list.iter(),
         }
     }
 
     /// Iterates over the elements in reverse order.
-    pub fn iter_rev(&self) -> Iter<'_> {
+    pub fn iter_rev(&self) -> QuicklistIter<'_> {
         match self.0.as_ref() {
-            OneOf2::A(pack) => Iter::of_pack(pack.iter(), pack.len(), End::Back),
+            OneOf2::A(pack) => QuicklistIter::of_pack(pack.iter(), pack.len(), ListEnd::Back),
             OneOf2::B(list) => list.iter_rev(),
         }
     }
 
     /// Iterates over the elements starting from `end`.
-    pub fn iter_end(&self, end: End) -> Iter<'_> {
+    pub fn iter_end(&self, end: ListEnd) -> QuicklistIter<'_> {
         match end {
-            End::Front => self.iter(),
-            End::Back => self.iter_rev(),
+            ListEnd::Front => self.iter(),
+            ListEnd::Back => self.iter_rev(),
         }
     }
 
     /// Iterates over up to `count` elements starting at index `start`.
-    pub fn iter_range(&self, start: usize, count: usize) -> Iter<'_> {
+    pub fn iter_range(&self, start: usize, count: usize) -> QuicklistIter<'_> {
         match self.0.as_ref() {
             OneOf2::A(pack) => match pack.seek(start as i64) {
-                Some(pos) => Iter::of_pack(pack.iter_from(pos), count.min(pack.len() - start), End::Front),
-                None => Iter::of_pack(pack.iter(), 0, End::Front),
+                Some(pos) => {
+                    QuicklistIter::of_pack(pack.iter_from(pos), count.min(pack.len() - start), ListEnd::Front)
+                }
+                None => QuicklistIter::of_pack(pack.iter(), 0, ListEnd::Front),
             },
             OneOf2::B(list) => list.iter_range(start, count),
         }
@@ -210,27 +212,32 @@ impl List {
     // ---- changing ----
 
     /// Adds an element at one end.
-    pub fn push(&mut self, end: End, value: &[u8], limits: &ListLimits) {
+    pub fn push(&mut self, end: ListEnd, value: &[u8], limits: &ListLimits) {
         self.make_room(value, limits);
         match (self.0.as_mut(), end) {
-            (OneOf2::A(pack), End::Front) => pack.push_front(value),
-            (OneOf2::A(pack), End::Back) => pack.push_back(value),
+            (OneOf2::A(pack), ListEnd::Front) => pack.push_front(value),
+            (OneOf2::A(pack), ListEnd::Back) => pack.push_back(value),
             (OneOf2::B(list), end) => list.push(end, value, *limits),
         }
     }
 
     /// Prepends an element.
     pub fn push_front(&mut self, value: &[u8], limits: &ListLimits) {
-        self.push(End::Front, value, limits);
+        self.push(ListEnd::Front, value, limits);
     }
 
     /// Appends an element.
     pub fn push_back(&mut self, value: &[u8], limits: &ListLimits) {
-        self.push(End::Back, value, limits);
+        self.push(ListEnd::Back, value, limits);
     }
 
     /// Passes the element at `end` to `take` without copying it, then removes it.
-    pub fn pop<R>(&mut self, end: End, limits: &ListLimits, take: impl FnOnce(Item<'_>) -> R) -> Option<R> {
+    pub fn pop<R>(
+        &mut self,
+        end: ListEnd,
+        limits: &ListLimits,
+        take: impl FnOnce(Item<'_>) -> R,
+    ) -> Option<R> {
         let taken = take(self.peek(end)?);
         self.remove_end(end, 1, limits);
         Some(taken)
@@ -240,7 +247,7 @@ impl List {
     /// removed.
     pub fn pop_many(
         &mut self,
-        end: End,
+        end: ListEnd,
         count: usize,
         limits: &ListLimits,
         take: impl FnMut(Item<'_>),
@@ -253,22 +260,22 @@ impl List {
 
     /// Removes the first element and returns it.
     pub fn pop_front(&mut self, limits: &ListLimits) -> Option<Vec<u8>> {
-        self.pop(End::Front, limits, |item| item.to_vec())
+        self.pop(ListEnd::Front, limits, |item| item.to_vec())
     }
 
     /// Removes the last element and returns it.
     pub fn pop_back(&mut self, limits: &ListLimits) -> Option<Vec<u8>> {
-        self.pop(End::Back, limits, |item| item.to_vec())
+        self.pop(ListEnd::Back, limits, |item| item.to_vec())
     }
 
     /// Removes `count` elements from one end. `count` must not exceed the length.
-    fn remove_end(&mut self, end: End, count: usize, limits: &ListLimits) {
+    fn remove_end(&mut self, end: ListEnd, count: usize, limits: &ListLimits) {
         match self.0.as_mut() {
             OneOf2::B(list) if count == 1 => list.pop(end),
             OneOf2::A(_) | OneOf2::B(_) => {
                 let start = match end {
-                    End::Front => 0,
-                    End::Back => self.len() - count,
+                    ListEnd::Front => 0,
+                    ListEnd::Back => self.len() - count,
                 };
                 self.remove_range(start, count);
             }
@@ -333,7 +340,7 @@ impl List {
 
     /// Removes elements that equal `value`: the first `count`, the last `-count` if negative, all if 0. Returns how many.
     pub fn remove(&mut self, count: i64, value: &[u8], limits: &ListLimits) -> usize {
-        let end = if count < 0 { End::Back } else { End::Front };
+        let end = if count < 0 { ListEnd::Back } else { ListEnd::Front };
         let most = if count == 0 {
             usize::MAX
         } else {
@@ -356,7 +363,7 @@ impl List {
         if bytes <= limits.max_bytes() && limits.max_entries().is_none_or(|max| pack.len() < max) {
             return;
         }
-        let list = Quicklist::from_nodes([Node::packed(std::mem::take(pack))]);
+        let list = Quicklist::from_nodes([ListNode::packed(std::mem::take(pack))]);
         self.0 = Tagged2::from_b(Box::new(list));
     }
 

@@ -11,7 +11,7 @@ use crate::encoding::integer::{MAX_INTEGER_TEXT, parse_canonical};
 use crate::encoding::intset::{self, Intset};
 use crate::encoding::listpack::{self, Item, Listpack};
 use crate::encoding::packed_table::{self, SetTable};
-use crate::encoding::prefetch::Stage;
+use crate::encoding::prefetch::PrefetchStage;
 use crate::encoding::sample::select;
 use crate::encoding::tagged::{OneOf3, Tagged3};
 
@@ -215,11 +215,11 @@ impl Set {
 
     /// Iterates over the members: ascending for an intset, in insertion order for a listpack, and in arbitrary order
     /// for a table.
-    pub fn iter(&self) -> Iter<'_> {
-        Iter(match self.0.as_ref() {
-            OneOf3::A(ints) => Source::Intset(ints.iter()),
-            OneOf3::B(pack) => Source::Listpack(pack.iter()),
-            OneOf3::C(table) => Source::Table(table.iter()),
+    pub fn iter(&self) -> SetIter<'_> {
+        SetIter(match self.0.as_ref() {
+            OneOf3::A(ints) => SetIterSource::Intset(ints.iter()),
+            OneOf3::B(pack) => SetIterSource::Listpack(pack.iter()),
+            OneOf3::C(table) => SetIterSource::Table(table.iter()),
         })
     }
 
@@ -301,7 +301,7 @@ impl Set {
 
     /// Prefetches the memory that a lookup of the element reads.
     #[inline]
-    pub(crate) fn prefetch(&self, element: &[u8], stage: Stage) {
+    pub(crate) fn prefetch(&self, element: &[u8], stage: PrefetchStage) {
         match self.0.as_ref() {
             OneOf3::A(_) | OneOf3::B(_) => {}
             OneOf3::C(table) => table.prefetch(element, stage),
@@ -393,31 +393,31 @@ fn longest_text(ints: &Intset) -> usize {
 
 /// The members of a set.
 #[derive(Clone)]
-pub struct Iter<'a>(Source<'a>);
+pub struct SetIter<'a>(SetIterSource<'a>);
 
 #[derive(Clone)]
-enum Source<'a> {
-    Intset(intset::Iter<'a>),
-    Listpack(listpack::Iter<'a>),
-    Table(packed_table::Iter<'a, false>),
+enum SetIterSource<'a> {
+    Intset(intset::IntsetIter<'a>),
+    Listpack(listpack::ListpackIter<'a>),
+    Table(packed_table::PackedTableIter<'a, false>),
 }
 
-impl<'a> Iterator for Iter<'a> {
+impl<'a> Iterator for SetIter<'a> {
     type Item = Item<'a>;
 
     fn next(&mut self) -> Option<Item<'a>> {
         match &mut self.0 {
-            Source::Intset(ints) => ints.next().map(Item::Int),
-            Source::Listpack(items) => items.next(),
-            Source::Table(entries) => entries.next().map(|(member, _)| Item::Bytes(member)),
+            SetIterSource::Intset(ints) => ints.next().map(Item::Int),
+            SetIterSource::Listpack(items) => items.next(),
+            SetIterSource::Table(entries) => entries.next().map(|(member, _)| Item::Bytes(member)),
         }
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
         match &self.0 {
-            Source::Intset(ints) => ints.size_hint(),
-            Source::Listpack(items) => items.size_hint(),
-            Source::Table(entries) => entries.size_hint(),
+            SetIterSource::Intset(ints) => ints.size_hint(),
+            SetIterSource::Listpack(items) => items.size_hint(),
+            SetIterSource::Table(entries) => entries.size_hint(),
         }
     }
 }

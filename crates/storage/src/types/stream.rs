@@ -32,9 +32,9 @@ mod tests;
 
 pub use cursor::Range;
 pub use dedup::{Dedup, DedupLimits};
-pub use group::{Consumer, ConsumerId, Group, IdSet, MAX_DELIVERIES, Pending};
+pub use group::{Consumer, ConsumerGroup, ConsumerId, IdSet, MAX_DELIVERIES, PendingEntry};
 pub use id::StreamId;
-pub use node::{Entry, Fields};
+pub use node::{StreamEntry, StreamFields};
 pub use refs::{Deleted, References};
 pub use restore::{Damaged, Restore};
 pub use trim::{Bound, Trim};
@@ -73,14 +73,14 @@ pub enum AppendError {
 
 /// A stream, 8 bytes. A clone shares nodes and pending entries copy-on-write.
 #[derive(Clone)]
-pub struct Stream(Box<Inner>);
+pub struct Stream(Box<StreamData>);
 
 /// Macro nodes indexed by first id. A clone shares them, and the first change afterwards copies one block of about 100
 /// KiB.
 type Nodes = BlockMap<StreamId, Listpack, 32>;
 
 #[derive(Clone, Default)]
-struct Inner {
+struct StreamData {
     nodes: Nodes,
     /// Number of live entries.
     len: u64,
@@ -92,7 +92,7 @@ struct Inner {
     max_deleted_id: StreamId,
     /// Number of entries ever added, at most [`MAX_ENTRIES_ADDED`].
     entries_added: u64,
-    groups: BTreeMap<Box<[u8]>, Group>,
+    groups: BTreeMap<Box<[u8]>, ConsumerGroup>,
     /// Producer-assigned message ids for deduplication, if any were given.
     dedup: Option<Box<Dedup>>,
 }
@@ -225,7 +225,7 @@ impl Stream {
     }
 
     /// Returns the entry with this id.
-    pub fn get(&self, id: StreamId) -> Option<Entry<'_>> {
+    pub fn get(&self, id: StreamId) -> Option<StreamEntry<'_>> {
         self.range(id, id).next()
     }
 
@@ -264,7 +264,7 @@ impl Stream {
         let Some((first, pack)) = inner.nodes.range(..=id).next_back() else {
             return false;
         };
-        let found = node::NodeIter::new(first, pack)
+        let found = node::StreamNodeIter::new(first, pack)
             // Deleted entries may have greater ids than later entries, because XSETID can move the last id below them.
             .filter(|raw| !raw.deleted)
             .take_while(|raw| raw.entry.id <= id)
@@ -297,22 +297,22 @@ impl Stream {
     }
 
     /// Iterates over the groups in name order.
-    pub fn groups(&self) -> impl ExactSizeIterator<Item = (&[u8], &Group)> {
+    pub fn groups(&self) -> impl ExactSizeIterator<Item = (&[u8], &ConsumerGroup)> {
         self.0.groups.iter().map(|(name, group)| (&**name, group))
     }
 
     /// Returns the group with this name.
-    pub fn group(&self, name: &[u8]) -> Option<&Group> {
+    pub fn group(&self, name: &[u8]) -> Option<&ConsumerGroup> {
         self.0.groups.get(name)
     }
 
     /// Returns a mutable reference to the group with this name.
-    pub fn group_mut(&mut self, name: &[u8]) -> Option<&mut Group> {
+    pub fn group_mut(&mut self, name: &[u8]) -> Option<&mut ConsumerGroup> {
         self.0.groups.get_mut(name)
     }
 
     /// Adds a group. Returns `false` if the name is taken.
-    pub fn create_group(&mut self, name: &[u8], group: Group) -> bool {
+    pub fn create_group(&mut self, name: &[u8], group: ConsumerGroup) -> bool {
         if self.0.groups.contains_key(name) {
             return false;
         }
@@ -369,10 +369,12 @@ impl Stream {
         };
         let groups: usize = self
             .groups()
-            .map(|(name, group)| size_of::<(Box<[u8]>, Group)>() * 3 / 2 + name.len() + group.memory_usage())
+            .map(|(name, group)| {
+                size_of::<(Box<[u8]>, ConsumerGroup)>() * 3 / 2 + name.len() + group.memory_usage()
+            })
             .sum();
         let dedup = self.dedup().map_or(0, Dedup::memory_usage);
-        size_of::<Inner>() + packs + self.0.nodes.memory_usage() + groups + dedup
+        size_of::<StreamData>() + packs + self.0.nodes.memory_usage() + groups + dedup
     }
 
     /// Returns the approximate number of allocations to free.

@@ -16,7 +16,7 @@ use rand::seq::index;
 
 use crate::encoding::big_zset::{BigIter, BigZset};
 use crate::encoding::listpack::{Item, Listpack};
-use crate::encoding::prefetch::Stage;
+use crate::encoding::prefetch::PrefetchStage;
 use crate::encoding::tagged::{OneOf2, Tagged2};
 use packed::PackedIter;
 pub use range::{LexBound, ScoreRange};
@@ -42,7 +42,7 @@ impl Default for ZsetLimits {
 
 /// The result of [`Zset::insert`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Outcome {
+pub enum InsertOutcome {
     /// The member is new.
     Added,
     /// The member's score changed.
@@ -132,7 +132,7 @@ impl Zset {
             return Err(ZsetError::Duplicate);
         }
         drop(seen);
-        let mut previous: Option<packed::Pair<'_>> = None;
+        let mut previous: Option<packed::ScoredPair<'_>> = None;
         let sorted = packed::pairs(&pack).all(|pair| {
             let in_order = previous.as_ref().is_none_or(|previous| {
                 pair.member
@@ -190,24 +190,24 @@ impl Zset {
     }
 
     /// Adds a member or changes its score. `score` must not be NaN.
-    pub fn insert(&mut self, member: &[u8], score: f64, limits: &ZsetLimits) -> Outcome {
+    pub fn insert(&mut self, member: &[u8], score: f64, limits: &ZsetLimits) -> InsertOutcome {
         debug_assert!(!score.is_nan(), "the caller refuses NaN");
         let pack = match self.0.as_mut() {
             OneOf2::A(pack) => pack,
             OneOf2::B(big) => {
                 return match big.insert(member, score) {
-                    None => Outcome::Added,
-                    Some(old) if old == score => Outcome::Unchanged,
-                    Some(_) => Outcome::Updated,
+                    None => InsertOutcome::Added,
+                    Some(old) if old == score => InsertOutcome::Unchanged,
+                    Some(_) => InsertOutcome::Updated,
                 };
             }
         };
         if let Some((at, old)) = packed::find(pack, member) {
             if old == score {
-                return Outcome::Unchanged;
+                return InsertOutcome::Unchanged;
             }
             packed::update(pack, at, member, score);
-            return Outcome::Updated;
+            return InsertOutcome::Updated;
         }
         let fits = pack.len() / 2 < limits.max_listpack_entries
             && member.len() <= limits.max_listpack_value
@@ -222,7 +222,7 @@ impl Zset {
             big.insert(member, score);
             self.0 = Tagged2::from_b(Box::new(big));
         }
-        Outcome::Added
+        InsertOutcome::Added
     }
 
     /// Removes a member; returns its score.
@@ -293,14 +293,14 @@ impl Zset {
     }
 
     /// Returns a double-ended iterator over all members and scores.
-    pub fn iter(&self) -> Iter<'_> {
+    pub fn iter(&self) -> ZsetIter<'_> {
         self.range(0..usize::MAX)
     }
 
     /// Returns a double-ended iterator over the members with these ranks (use `rev()` for descending order). The range
     /// is clamped to the set's size.
-    pub fn range(&self, ranks: Range<usize>) -> Iter<'_> {
-        Iter(match self.0.as_ref() {
+    pub fn range(&self, ranks: Range<usize>) -> ZsetIter<'_> {
+        ZsetIter(match self.0.as_ref() {
             OneOf2::A(pack) => Either::Packed(PackedIter::new(pack, ranks, pack.len() / 2)),
             OneOf2::B(big) => Either::Big(big.iter(ranks)),
         })
@@ -400,7 +400,7 @@ impl Zset {
 
     /// Prefetches the memory that a lookup of the element reads.
     #[inline]
-    pub(crate) fn prefetch(&self, element: &[u8], stage: Stage) {
+    pub(crate) fn prefetch(&self, element: &[u8], stage: PrefetchStage) {
         match self.0.as_ref() {
             OneOf2::A(_) => {}
             OneOf2::B(big) => big.prefetch(element, stage),
@@ -421,7 +421,7 @@ const PAIR_OVERHEAD: usize = 64;
 
 /// Members and scores in order: iterator of [`Zset::range`].
 #[derive(Debug, Clone)]
-pub struct Iter<'a>(Either<'a>);
+pub struct ZsetIter<'a>(Either<'a>);
 
 #[derive(Debug, Clone)]
 enum Either<'a> {
@@ -429,7 +429,7 @@ enum Either<'a> {
     Big(BigIter<'a>),
 }
 
-impl<'a> Iterator for Iter<'a> {
+impl<'a> Iterator for ZsetIter<'a> {
     type Item = (Item<'a>, f64);
 
     fn next(&mut self) -> Option<Self::Item> {
@@ -448,7 +448,7 @@ impl<'a> Iterator for Iter<'a> {
     }
 }
 
-impl DoubleEndedIterator for Iter<'_> {
+impl DoubleEndedIterator for ZsetIter<'_> {
     fn next_back(&mut self) -> Option<Self::Item> {
         match &mut self.0 {
             Either::Packed(pairs) => pairs.next_back(),
@@ -459,13 +459,13 @@ impl DoubleEndedIterator for Iter<'_> {
     }
 }
 
-impl ExactSizeIterator for Iter<'_> {}
+impl ExactSizeIterator for ZsetIter<'_> {}
 
 impl<'a> IntoIterator for &'a Zset {
     type Item = (Item<'a>, f64);
-    type IntoIter = Iter<'a>;
+    type IntoIter = ZsetIter<'a>;
 
-    fn into_iter(self) -> Iter<'a> {
+    fn into_iter(self) -> ZsetIter<'a> {
         self.iter()
     }
 }

@@ -5,7 +5,7 @@ use crate::{
     redis::{Redis, Reply},
 };
 use holdfast_storage::bitfield::{FieldType, Overflow};
-use holdfast_storage::bitops::{BitOp, Unit, combine, count_range, not, position};
+use holdfast_storage::bitops::{BitOp, IndexUnit, combine, count_range, not, position};
 use rand::{Rng, SeedableRng, rngs::SmallRng};
 
 /// Generates random bytes with long runs of zeros and ones.
@@ -32,11 +32,11 @@ fn ranges_count_and_find_the_same() {
         redis.call(&cmd!["SET", "k", bytes]);
         for _ in 0..5 {
             let (unit, name) = if rng.random() {
-                (Unit::Bit, "BIT")
+                (IndexUnit::Bit, "BIT")
             } else {
-                (Unit::Byte, "BYTE")
+                (IndexUnit::Byte, "BYTE")
             };
-            let span = bytes.len() as i64 * if unit == Unit::Bit { 8 } else { 1 } + 3;
+            let span = bytes.len() as i64 * if unit == IndexUnit::Bit { 8 } else { 1 } + 3;
             let (start, end) = (
                 rng.random_range(-2 * span..span),
                 rng.random_range(-2 * span..span),
@@ -49,14 +49,18 @@ fn ranges_count_and_find_the_same() {
             assert_eq!(count_range(&bytes, start, end, unit) as i64, theirs, "{context}");
             let theirs = redis.call(&cmd!["BITPOS", "k", digit, from, to, name]).int();
             assert_eq!(position(&bytes, bit, start, Some(end), unit), theirs, "{context}");
-            if unit == Unit::Byte {
+            if unit == IndexUnit::Byte {
                 let theirs = redis.call(&cmd!["BITPOS", "k", digit, from]).int();
                 assert_eq!(position(&bytes, bit, start, None, unit), theirs, "{context}");
             }
         }
         for (bit, digit) in [(false, "0"), (true, "1")] {
             let theirs = redis.call(&cmd!["BITPOS", "k", digit]).int();
-            assert_eq!(position(&bytes, bit, 0, None, Unit::Byte), theirs, "{bytes:?}");
+            assert_eq!(
+                position(&bytes, bit, 0, None, IndexUnit::Byte),
+                theirs,
+                "{bytes:?}"
+            );
         }
     }
 }

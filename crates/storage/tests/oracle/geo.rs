@@ -4,7 +4,7 @@ use crate::{
     cmd,
     redis::{Redis, Reply},
 };
-use holdfast_storage::geo::{LATITUDE_LIMIT, Point, Shape, Unit, format_distance};
+use holdfast_storage::geo::{DistanceUnit, GeoShape, LATITUDE_LIMIT, Point, format_distance};
 use holdfast_storage::{geosearch, longdouble, numeric};
 use rand::{Rng, SeedableRng, rngs::SmallRng};
 
@@ -60,7 +60,7 @@ fn points_are_stored_and_written_alike() {
         assert_eq!(a.geohash().to_vec(), theirs, "{a:?}");
         for unit in ["m", "km", "ft", "mi"] {
             let theirs = redis.call(&cmd!["GEODIST", "g", "a", "b", unit]).text();
-            let metres = Unit::parse(unit.as_bytes()).unwrap().metres();
+            let metres = DistanceUnit::parse(unit.as_bytes()).unwrap().metres();
             assert_eq!(format_distance(a.distance_m(b) / metres), theirs, "{a:?} {b:?}");
         }
     }
@@ -95,8 +95,8 @@ fn searches(seed: u64, cluster: Option<(Point, f64)>) {
             cmd!["BYBOX", text(a), text(b), "m"].to_vec()
         };
         let shape = match by.len() {
-            3 => Shape::Radius { metres: a },
-            _ => Shape::Box {
+            3 => GeoShape::Radius { metres: a },
+            _ => GeoShape::Box {
                 width_m: a,
                 height_m: b,
             },

@@ -5,7 +5,7 @@
 use holdfast_consensus::SlotSet;
 use holdfast_files::aof::Commands;
 use holdfast_storage::slot::key_slot;
-use holdfast_storage::snapshot::{Element, Meta, Sink};
+use holdfast_storage::snapshot::{Element, KeyMeta, SnapshotSink};
 use holdfast_storage::value::{Kind, ValueRef};
 
 /// A snapshot sink that writes only the keys in the given slots.
@@ -26,19 +26,19 @@ impl<'a> OfSlots<'a> {
         }
     }
 
-    fn wants(&self, meta: &Meta<'_>) -> bool {
+    fn wants(&self, meta: &KeyMeta<'_>) -> bool {
         self.slots.contains(key_slot(meta.key))
     }
 }
 
-impl Sink for OfSlots<'_> {
-    fn value(&mut self, meta: &Meta<'_>, value: ValueRef<'_>) {
+impl SnapshotSink for OfSlots<'_> {
+    fn value(&mut self, meta: &KeyMeta<'_>, value: ValueRef<'_>) {
         if self.wants(meta) {
             self.commands.value(meta, value);
         }
     }
 
-    fn begin(&mut self, meta: &Meta<'_>, kind: Kind, len: usize) {
+    fn begin(&mut self, meta: &KeyMeta<'_>, kind: Kind, len: usize) {
         self.skips = !self.wants(meta);
         if !self.skips {
             self.commands.begin(meta, kind, len);

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use holdfast_consensus::state::Migration;
 use holdfast_engine::Engine;
-use holdfast_engine::routing::handoff::{Handoff, Hold};
+use holdfast_engine::routing::slot_pause::{SlotPause, SlotPauseGuard};
 
 use super::super::Migrations;
 
@@ -17,14 +17,14 @@ pub(super) struct Pause<'a> {
     migrations: &'a Migrations,
     migration: &'a Migration,
     began: Instant,
-    _hold: Hold,
+    _hold: SlotPauseGuard,
 }
 
 impl<'a> Pause<'a> {
     /// Pauses writes to the slots. No write to them is in progress when this returns.
     pub(super) fn begin(
         engine: &'a Engine,
-        handoff: &Arc<Handoff>,
+        slot_pause: &Arc<SlotPause>,
         migrations: &'a Migrations,
         migration: &'a Migration,
     ) -> Self {
@@ -33,7 +33,7 @@ impl<'a> Pause<'a> {
             migrations,
             migration,
             began: Instant::now(),
-            _hold: handoff.hold(&engine.keyspace, migration.slots.clone()),
+            _hold: slot_pause.hold(&engine.keyspace, migration.slots.clone()),
         }
     }
 

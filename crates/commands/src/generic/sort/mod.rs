@@ -14,15 +14,15 @@ use std::ops::Range;
 use holdfast_storage::data::Expiry;
 use holdfast_storage::effects::{Class, Event};
 use holdfast_storage::encoding::listpack::Item;
-use holdfast_storage::types::list::{End, List};
+use holdfast_storage::types::list::{List, ListEnd};
 use holdfast_storage::value::{Value, ValueRef};
 
 use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, Begin, Find, Group, KeySpec, Spec};
-use options::{By, Options};
+use crate::spec::{Arg, BeginSearch, CommandGroup, Find, KeySpec, Spec};
+use options::{SortBy, SortOptions};
 use pattern::Pattern;
 
 /// `SORT key [BY pattern] [LIMIT offset count] [GET pattern [GET pattern ...]] [ASC|DESC] [ALPHA] [STORE destination]`
@@ -37,17 +37,17 @@ pub(crate) const SORT: Command = Command {
             KeySpec {
                 notes: "keys of BY and GET: their names depend on the elements",
                 flags: flags!(KeyFlags: RO, ACCESS),
-                begin: Begin::Unknown,
+                begin: BeginSearch::Unknown,
                 find: Find::Unknown,
             },
             KeySpec {
                 notes: "the key after STORE, which may stand at any place",
                 flags: flags!(KeyFlags: OW, UPDATE),
-                begin: Begin::Unknown,
+                begin: BeginSearch::Unknown,
                 find: Find::Unknown,
             },
         ],
-        group: Group::Generic,
+        group: CommandGroup::Generic,
         since: "1.0.0",
         summary: "Sorts the elements of a list, set or sorted set, and may store the result.",
         complexity: "O(N+M*log(M)), N: elements, M: elements returned; O(N) without sorting",
@@ -83,11 +83,11 @@ pub(crate) const SORT_RO: Command = Command {
             KeySpec {
                 notes: "keys of BY and GET: their names depend on the elements",
                 flags: flags!(KeyFlags: RO, ACCESS),
-                begin: Begin::Unknown,
+                begin: BeginSearch::Unknown,
                 find: Find::Unknown,
             },
         ],
-        group: Group::Generic,
+        group: CommandGroup::Generic,
         since: "7.0.0",
         summary: "Sorts the elements of a list, set or sorted set.",
         complexity: "O(N+M*log(M)), N: elements, M: elements returned; O(N) without sorting",
@@ -114,7 +114,7 @@ fn sort(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     run(
         ctx,
         args,
-        Options::parse(args.cursor(2), true, ctx.limits.cluster)?,
+        SortOptions::parse(args.cursor(2), true, ctx.limits.cluster)?,
     )
 }
 
@@ -122,11 +122,11 @@ fn sort_ro(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     run(
         ctx,
         args,
-        Options::parse(args.cursor(2), false, ctx.limits.cluster)?,
+        SortOptions::parse(args.cursor(2), false, ctx.limits.cluster)?,
     )
 }
 
-fn run(ctx: &mut Ctx<'_, '_>, args: Args<'_>, mut options: Options<'_>) -> CmdResult {
+fn run(ctx: &mut Ctx<'_, '_>, args: Args<'_>, mut options: SortOptions<'_>) -> CmdResult {
     let loaded = load(ctx, args.get(1), &mut options)?;
     let range = options.range(loaded.elements.len());
     let number = if ctx.obeys() {
@@ -135,9 +135,11 @@ fn run(ctx: &mut Ctx<'_, '_>, args: Args<'_>, mut options: Options<'_>) -> CmdRe
         order::strict_number
     };
     let sorted = match options.by {
-        By::Nothing => loaded.elements,
-        By::Element => order::by_element(loaded.elements, &options, &range, number)?,
-        By::Pattern(pattern) => order::by_pattern(ctx, loaded.elements, pattern, &options, &range, number)?,
+        SortBy::Nothing => loaded.elements,
+        SortBy::Element => order::by_element(loaded.elements, &options, &range, number)?,
+        SortBy::Pattern(pattern) => {
+            order::by_pattern(ctx, loaded.elements, pattern, &options, &range, number)?
+        }
     };
     let chosen = if loaded.is_cut {
         &sorted[..]
@@ -151,22 +153,22 @@ fn run(ctx: &mut Ctx<'_, '_>, args: Args<'_>, mut options: Options<'_>) -> CmdRe
 }
 
 /// Elements in the order of their collection.
-struct Loaded {
+struct SortInput {
     elements: Vec<Vec<u8>>,
     /// LIMIT has been applied.
     is_cut: bool,
 }
 
-fn load(ctx: &mut Ctx<'_, '_>, key: &[u8], options: &mut Options<'_>) -> Result<Loaded, CmdError> {
+fn load(ctx: &mut Ctx<'_, '_>, key: &[u8], options: &mut SortOptions<'_>) -> Result<SortInput, CmdError> {
     let text = |item: Item<'_>| item.to_vec();
     let whole = |elements| {
-        Ok(Loaded {
+        Ok(SortInput {
             elements,
             is_cut: false,
         })
     };
     let cut = |elements| {
-        Ok(Loaded {
+        Ok(SortInput {
             elements,
             is_cut: true,
         })
@@ -175,9 +177,13 @@ fn load(ctx: &mut Ctx<'_, '_>, key: &[u8], options: &mut Options<'_>) -> Result<
     match ctx.data.get(key) {
         None => whole(Vec::new()),
         Some(ValueRef::List(list)) => match options.by {
-            By::Nothing => {
+            SortBy::Nothing => {
                 let Range { start, end } = options.range(list.len());
-                let from_end = if options.descending { End::Back } else { End::Front };
+                let from_end = if options.descending {
+                    ListEnd::Back
+                } else {
+                    ListEnd::Front
+                };
                 cut(list
                     .iter_end(from_end)
                     .skip(start)
@@ -185,18 +191,18 @@ fn load(ctx: &mut Ctx<'_, '_>, key: &[u8], options: &mut Options<'_>) -> Result<
                     .map(text)
                     .collect())
             }
-            By::Element | By::Pattern(_) => whole(list.iter().map(text).collect()),
+            SortBy::Element | SortBy::Pattern(_) => whole(list.iter().map(text).collect()),
         },
         Some(ValueRef::Set(set)) => {
             // Sets are unordered. Stored results are replicated, and a script's reads determine its writes, so neither
             // may depend on the order in memory.
-            if matches!(options.by, By::Nothing) && (options.store.is_some() || in_script) {
-                (options.by, options.alpha) = (By::Element, true);
+            if matches!(options.by, SortBy::Nothing) && (options.store.is_some() || in_script) {
+                (options.by, options.alpha) = (SortBy::Element, true);
             }
             whole(set.iter().map(text).collect())
         }
         Some(ValueRef::Zset(zset)) => match options.by {
-            By::Nothing => {
+            SortBy::Nothing => {
                 let Range { start, end } = options.range(zset.len());
                 let len = zset.len();
                 let members = if options.descending {
@@ -209,7 +215,7 @@ fn load(ctx: &mut Ctx<'_, '_>, key: &[u8], options: &mut Options<'_>) -> Result<
                 };
                 cut(members)
             }
-            By::Element | By::Pattern(_) => whole(zset.iter().map(|(m, _)| text(m)).collect()),
+            SortBy::Element | SortBy::Pattern(_) => whole(zset.iter().map(|(m, _)| text(m)).collect()),
         },
         Some(
             ValueRef::Int(_)

@@ -5,12 +5,12 @@ use std::ops::Range;
 use smallvec::SmallVec;
 
 use super::pattern::Pattern;
-use crate::args::Cursor;
+use crate::args::ArgCursor;
 use crate::error::CmdError;
 
 /// The sort key.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum By<'a> {
+pub(super) enum SortBy<'a> {
     /// The elements themselves.
     Element,
     /// Values of other keys.
@@ -21,8 +21,8 @@ pub(super) enum By<'a> {
 
 /// The options of SORT.
 #[derive(Debug)]
-pub(super) struct Options<'a> {
-    pub(super) by: By<'a>,
+pub(super) struct SortOptions<'a> {
+    pub(super) by: SortBy<'a>,
     pub(super) get: SmallVec<[Pattern<'a>; 4]>,
     pub(super) descending: bool,
     /// Compared as text, not as numbers.
@@ -32,11 +32,11 @@ pub(super) struct Options<'a> {
     count: i64,
 }
 
-impl<'a> Options<'a> {
+impl<'a> SortOptions<'a> {
     /// Parses all arguments after the key. If an option is repeated, the last one wins.
-    pub(super) fn parse(mut rest: Cursor<'a>, may_store: bool, cluster: bool) -> Result<Self, CmdError> {
+    pub(super) fn parse(mut rest: ArgCursor<'a>, may_store: bool, cluster: bool) -> Result<Self, CmdError> {
         let mut o = Self {
-            by: By::Element,
+            by: SortBy::Element,
             get: SmallVec::new(),
             descending: false,
             alpha: false,
@@ -63,7 +63,7 @@ impl<'a> Options<'a> {
                     return Err(CmdError::msg("ERR BY option of SORT denied in Cluster mode."));
                 }
                 unsorted |= !pattern.depends_on_element();
-                o.by = By::Pattern(pattern);
+                o.by = SortBy::Pattern(pattern);
             } else if rest.left() >= 2 && rest.accept("GET") {
                 if cluster {
                     return Err(CmdError::msg("ERR GET option of SORT denied in Cluster mode."));
@@ -74,7 +74,7 @@ impl<'a> Options<'a> {
             }
         }
         if unsorted {
-            o.by = By::Nothing;
+            o.by = SortBy::Nothing;
         }
         Ok(o)
     }

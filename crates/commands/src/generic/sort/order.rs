@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use holdfast_storage::numeric;
 
-use super::options::Options;
+use super::options::SortOptions;
 use super::pattern::Pattern;
 use crate::ctx::Ctx;
 use crate::error::CmdError;
@@ -18,7 +18,7 @@ type Element = Vec<u8>;
 /// Sorts by element value. Only the positions in `range` are guaranteed to be sorted.
 pub(super) fn by_element(
     mut elements: Vec<Element>,
-    options: &Options<'_>,
+    options: &SortOptions<'_>,
     range: &Range<usize>,
     number: ReadNumber,
 ) -> Result<Vec<Element>, CmdError> {
@@ -39,7 +39,7 @@ pub(super) fn by_pattern(
     ctx: &mut Ctx<'_, '_>,
     elements: Vec<Element>,
     pattern: Pattern<'_>,
-    options: &Options<'_>,
+    options: &SortOptions<'_>,
     range: &Range<usize>,
     number: ReadNumber,
 ) -> Result<Vec<Element>, CmdError> {
@@ -59,7 +59,11 @@ pub(super) fn by_pattern(
     Ok(by_number(weighted, options, range))
 }
 
-fn by_number(mut weighted: Vec<(f64, Element)>, options: &Options<'_>, range: &Range<usize>) -> Vec<Element> {
+fn by_number(
+    mut weighted: Vec<(f64, Element)>,
+    options: &SortOptions<'_>,
+    range: &Range<usize>,
+) -> Vec<Element> {
     arrange(&mut weighted, range, options.descending, |a, b| {
         a.0.partial_cmp(&b.0)
             .unwrap_or(Ordering::Equal)

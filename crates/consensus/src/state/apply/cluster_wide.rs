@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::{Change, ClusterState, Outcome, Rejected};
+use super::{ClusterChange, ClusterState, Outcome, Rejected};
 use crate::state::{MAX_BLOB, MAX_BLOBS};
 
 impl ClusterState {
@@ -18,7 +18,7 @@ impl ClusterState {
         }
         let changed = set(&mut self.acl, user, rules)?;
         Ok(if changed {
-            vec![Change::Acl(user.clone())]
+            vec![ClusterChange::Acl(user.clone())]
         } else {
             Vec::new()
         })
@@ -29,7 +29,7 @@ impl ClusterState {
     pub(super) fn set_function(&mut self, index: u64, library: &Bytes, code: Option<&Bytes>) -> Outcome {
         set(&mut self.functions, library, code)?;
         self.functions_index = index;
-        Ok(vec![Change::Functions])
+        Ok(vec![ClusterChange::Functions])
     }
 
     pub(super) fn replace_functions(&mut self, index: u64, libraries: &BTreeMap<Bytes, Bytes>) -> Outcome {
@@ -44,13 +44,13 @@ impl ClusterState {
         }
         self.functions.clone_from(libraries);
         self.functions_index = index;
-        Ok(vec![Change::Functions])
+        Ok(vec![ClusterChange::Functions])
     }
 
     pub(super) fn set_setting(&mut self, name: &str, value: Option<&Bytes>) -> Outcome {
         let changed = set(&mut self.settings, &name.to_owned(), value)?;
         Ok(if changed {
-            vec![Change::Setting(name.to_owned())]
+            vec![ClusterChange::Setting(name.to_owned())]
         } else {
             Vec::new()
         })

@@ -5,7 +5,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use super::{Change, ClusterState, NodeId, Outcome, Rejected};
+use super::{ClusterChange, ClusterState, NodeId, Outcome, Rejected};
 use crate::slots::SlotSet;
 use crate::state::{Former, FormerCluster, MAX_NODES};
 
@@ -41,7 +41,7 @@ impl ClusterState {
     }
 
     fn restore_if_all_told(&mut self) -> Outcome {
-        let mut changes = vec![Change::Former];
+        let mut changes = vec![ClusterChange::Former];
         if !self.former.awaited.is_empty() {
             return Ok(changes);
         }
@@ -79,10 +79,17 @@ impl ClusterState {
             // The node's replica may have replaced it.
             let is_heir =
                 |now: &NodeId| now == id || told.get(now).is_some_and(|heir| heir.primary == Some(*id));
-            let Some(now) = self.shard_of(*id).map(|shard| shard.primary).filter(is_heir) else {
+            let Some(now) = self
+                .node_group_of(*id)
+                .map(|node_group| node_group.primary)
+                .filter(is_heir)
+            else {
                 continue;
             };
-            let is_owner = |slot: u16| self.owner(slot).is_some_and(|shard| shard.primary == now);
+            let is_owner = |slot: u16| {
+                self.owner(slot)
+                    .is_some_and(|node_group| node_group.primary == now)
+            };
             let leaving: Vec<_> = former
                 .leaving
                 .iter()
@@ -158,8 +165,8 @@ impl ClusterState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::testing::{founded, newcomer, node, shard};
-    use crate::state::{Entry, OpenSlot};
+    use crate::state::testing::{founded, newcomer, node, node_group};
+    use crate::state::{ClusterEntry, OpenSlot};
 
     struct Story {
         state: ClusterState,
@@ -172,14 +179,14 @@ mod tests {
             let mut state = founded();
             for n in 2..=nodes {
                 state
-                    .apply(u64::from(n), &Entry::NodeJoin(newcomer(n, &[])))
+                    .apply(u64::from(n), &ClusterEntry::NodeJoin(newcomer(n, &[])))
                     .unwrap();
             }
             let others = (1..=nodes).map(node).collect();
             Self { state, others }
         }
 
-        fn apply(&mut self, entry: &Entry) -> Result<(), Rejected> {
+        fn apply(&mut self, entry: &ClusterEntry) -> Result<(), Rejected> {
             let applied = self.state.apply(self.state.index + 1, entry);
             assert_eq!(self.state.check(), Ok(()));
             applied.map(drop)
@@ -211,7 +218,7 @@ mod tests {
                 ..Former::default()
             };
             let others = self.others.clone();
-            self.apply(&Entry::Former {
+            self.apply(&ClusterEntry::Former {
                 node: node(n),
                 former,
                 others,
@@ -219,7 +226,7 @@ mod tests {
         }
 
         fn primary_of(&self, n: u8) -> NodeId {
-            self.state.shard_of(node(n)).unwrap().primary
+            self.state.node_group_of(node(n)).unwrap().primary
         }
     }
 
@@ -235,7 +242,7 @@ mod tests {
         s.tells(2, 2, &[(8001, 16383)], None).unwrap();
         assert!(s.state.former.is_empty());
         assert_eq!(s.state.assigned(), 16384);
-        assert_eq!(s.state.slots_of(shard(1)).ranges(), [(0, 8000)]);
+        assert_eq!(s.state.slots_of(node_group(1)).ranges(), [(0, 8000)]);
         assert_eq!([3, 4].map(|n| s.primary_of(n)), [node(1), node(2)]);
         assert_eq!(s.tells(4, 9, &[(0, 16383)], None), Err(Rejected::LaidOut));
     }
@@ -249,8 +256,8 @@ mod tests {
         s.tells(3, 0, &[], Some(1)).unwrap();
         s.tells(4, 4, &[(100, 16383)], None).unwrap();
         s.tells(2, 7, &[(0, 99)], None).unwrap();
-        assert_eq!(s.state.slots_of(shard(2)).ranges(), [(0, 99)]);
-        assert_eq!(s.state.slots_of(shard(4)).ranges(), [(100, 16383)]);
+        assert_eq!(s.state.slots_of(node_group(2)).ranges(), [(0, 99)]);
+        assert_eq!(s.state.slots_of(node_group(4)).ranges(), [(100, 16383)]);
         assert_eq!([1, 3].map(|n| s.primary_of(n)), [node(2), node(2)]);
     }
 
@@ -259,17 +266,17 @@ mod tests {
         let mut s = Story::of(4);
         s.others.push(node(9));
         assert_eq!(
-            s.apply(&Entry::GiveUp { node: node(9) }),
+            s.apply(&ClusterEntry::GiveUp { node: node(9) }),
             Err(Rejected::UnknownNode(node(9)))
         );
         s.tells(1, 1, &[(0, 8000)], None).unwrap();
-        s.apply(&Entry::GiveUp { node: node(9) }).unwrap();
+        s.apply(&ClusterEntry::GiveUp { node: node(9) }).unwrap();
         s.tells_with(0, 2, 2, &[(8001, 16383)], Some(9)).unwrap();
         s.tells_with(7, 3, 2, &[(8001, 16383)], Some(9)).unwrap();
         assert_eq!(s.state.assigned(), 0);
         // Node 4 joined but never reports its former role.
-        s.apply(&Entry::NodeLeave { node: node(4) }).unwrap();
-        assert_eq!(s.state.slots_of(shard(3)).ranges(), [(8001, 16383)]);
+        s.apply(&ClusterEntry::NodeLeave { node: node(4) }).unwrap();
+        assert_eq!(s.state.slots_of(node_group(3)).ranges(), [(8001, 16383)]);
         assert_eq!(s.primary_of(2), node(3));
     }
 
@@ -281,11 +288,11 @@ mod tests {
         s.tells_with(0, 3, 1, &[(0, 8000)], Some(1)).unwrap();
         s.tells_with(5, 4, 1, &[(8000, 16383)], Some(2)).unwrap();
         assert_eq!(
-            s.state.slots_of(shard(1)).ranges(),
+            s.state.slots_of(node_group(1)).ranges(),
             [(0, 8000)],
             "nobody has more"
         );
-        assert_eq!(s.state.slots_of(shard(4)).ranges(), [(8001, 16383)]);
+        assert_eq!(s.state.slots_of(node_group(4)).ranges(), [(8001, 16383)]);
         assert_eq!([3, 2].map(|n| s.primary_of(n)), [node(1), node(4)]);
     }
 
@@ -293,7 +300,7 @@ mod tests {
     fn slots_that_were_on_their_way_are_so_from_the_first_moment() {
         let mut s = Story::of(3);
         let others = s.others.clone();
-        let tells = |n: u8, former: Former| Entry::Former {
+        let tells = |n: u8, former: Former| ClusterEntry::Former {
             node: node(n),
             former,
             others: others.clone(),
@@ -321,8 +328,8 @@ mod tests {
         s.apply(&tells(3, replica)).unwrap();
         let open: Vec<_> = s.state.open_slots.iter().collect();
         let both = OpenSlot {
-            migrating_to: Some(shard(2)),
-            importing: Some(shard(2)),
+            migrating_to: Some(node_group(2)),
+            importing: Some(node_group(2)),
         };
         assert_eq!(open, [(&7, &both)]);
         assert_eq!(
@@ -350,7 +357,7 @@ mod tests {
         let mut s = Story::of(2);
         s.tells_with(9, 1, 3, &[(0, 16383)], None).unwrap();
         s.tells_with(0, 2, 7, &[(0, 16383)], None).unwrap();
-        assert_eq!(s.state.slots_of(shard(1)).len(), 16384);
+        assert_eq!(s.state.slots_of(node_group(1)).len(), 16384);
         assert_eq!(s.primary_of(2), node(1));
     }
 
@@ -358,7 +365,7 @@ mod tests {
     fn nobody_with_slots_comes_in_between() {
         let mut s = Story::of(2);
         s.tells(1, 1, &[(0, 8000)], None).unwrap();
-        let join = Entry::NodeJoin(newcomer(3, &[(9000, 9000)]));
+        let join = ClusterEntry::NodeJoin(newcomer(3, &[(9000, 9000)]));
         assert_eq!(s.apply(&join), Err(Rejected::HadSlots));
         s.tells(2, 1, &[(8001, 16383)], None).unwrap();
         assert_eq!(s.state.assigned(), 16384);
@@ -370,7 +377,7 @@ mod tests {
         s.tells(1, 5, &[(0, 16383)], None).unwrap();
         s.tells(2, 5, &[(0, 16383)], Some(1)).unwrap();
         s.tells(3, 2, &[(0, 16383)], Some(2)).unwrap(); // it was away when 1 took over
-        assert_eq!(s.state.slots_of(shard(1)).ranges(), [(0, 16383)]);
+        assert_eq!(s.state.slots_of(node_group(1)).ranges(), [(0, 16383)]);
         assert_eq!([2, 3].map(|n| s.primary_of(n)), [node(1), node(1)]);
     }
 
@@ -380,9 +387,12 @@ mod tests {
         s.tells(1, 1, &[], None).unwrap();
         s.tells(2, 0, &[], Some(1)).unwrap();
         assert_eq!(s.state.former.told.len(), 2);
-        let shards = vec![(node(1), vec![node(2)])];
-        assert_eq!(s.apply(&Entry::Layout { shards }), Err(Rejected::HadSlots));
-        s.apply(&Entry::AssignSlots {
+        let node_groups = vec![(node(1), vec![node(2)])];
+        assert_eq!(
+            s.apply(&ClusterEntry::Layout { node_groups }),
+            Err(Rejected::HadSlots)
+        );
+        s.apply(&ClusterEntry::AssignSlots {
             node: node(2),
             slots: SlotSet::all(),
         })

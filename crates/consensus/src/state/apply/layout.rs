@@ -7,25 +7,25 @@ use super::{ClusterState, NodeId, Outcome, Rejected};
 use crate::slots::{SLOTS, SlotSet};
 
 impl ClusterState {
-    /// Applies the initial layout. `shards` lists each primary with its replicas. Slots are divided among the primaries
+    /// Applies the initial layout. `node_groups` lists each primary with its replicas. Slots are divided among the primaries
     /// in order, as redis-cli does.
-    pub(super) fn lay_out(&mut self, shards: &[(NodeId, Vec<NodeId>)]) -> Outcome {
+    pub(super) fn lay_out(&mut self, node_groups: &[(NodeId, Vec<NodeId>)]) -> Outcome {
         if self.assigned() > 0 {
             return Err(Rejected::LaidOut);
         }
         if !self.former.is_empty() {
             return Err(Rejected::HadSlots);
         }
-        if shards.is_empty() || shards.len() > usize::from(SLOTS) {
+        if node_groups.is_empty() || node_groups.len() > usize::from(SLOTS) {
             return Err(Rejected::Limit("primaries"));
         }
         let mut seen = BTreeSet::new();
-        let members = shards
+        let members = node_groups
             .iter()
             .flat_map(|(primary, replicas)| std::iter::once(primary).chain(replicas));
         for id in members {
-            let shard = self.primary_shard(*id)?;
-            if !shard.replicas.is_empty() {
+            let node_group = self.primary_node_group(*id)?;
+            if !node_group.replicas.is_empty() {
                 return Err(Rejected::HasReplicas(*id));
             }
             if !seen.insert(*id) {
@@ -33,7 +33,7 @@ impl ClusterState {
             }
         }
         let mut changes = Vec::new();
-        for ((primary, replicas), slots) in shards.iter().zip(shares(shards.len())) {
+        for ((primary, replicas), slots) in node_groups.iter().zip(shares(node_groups.len())) {
             for replica in replicas {
                 changes.extend(self.set_replica(*replica, *primary)?);
             }
@@ -56,23 +56,23 @@ fn shares(parts: usize) -> impl Iterator<Item = SlotSet> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::Entry;
-    use crate::state::testing::{founded, newcomer, node, shard};
+    use crate::state::ClusterEntry;
+    use crate::state::testing::{founded, newcomer, node, node_group};
 
     fn of(nodes: u8) -> ClusterState {
         let mut state = founded();
         for n in 2..=nodes {
             state
-                .apply(u64::from(n), &Entry::NodeJoin(newcomer(n, &[])))
+                .apply(u64::from(n), &ClusterEntry::NodeJoin(newcomer(n, &[])))
                 .unwrap();
         }
         state
     }
 
-    fn entry(shards: &[(u8, &[u8])]) -> Entry {
+    fn entry(node_groups: &[(u8, &[u8])]) -> ClusterEntry {
         let ids = |ids: &[u8]| ids.iter().copied().map(node).collect();
-        Entry::Layout {
-            shards: shards.iter().map(|(p, r)| (node(*p), ids(r))).collect(),
+        ClusterEntry::Layout {
+            node_groups: node_groups.iter().map(|(p, r)| (node(*p), ids(r))).collect(),
         }
     }
 
@@ -85,21 +85,21 @@ mod tests {
         assert_eq!(state.check(), Ok(()));
         assert_eq!(state.assigned(), usize::from(SLOTS));
         let sizes: Vec<usize> = [1, 2, 3]
-            .map(|n| state.slots_of(shard(n)).len())
+            .map(|n| state.slots_of(node_group(n)).len())
             .into_iter()
             .collect();
         assert_eq!(sizes, [5461, 5461, 5462]);
-        assert_eq!(state.shard_of(node(5)).unwrap().primary, node(2));
+        assert_eq!(state.node_group_of(node(5)).unwrap().primary, node(2));
         let before = state.clone();
         let again = state.apply(11, &entry(&[(6, &[]), (5, &[])]));
         assert_eq!(again, Err(Rejected::LaidOut));
-        assert_eq!(state.slots_by_shard(), before.slots_by_shard());
+        assert_eq!(state.slots_by_node_group(), before.slots_by_node_group());
     }
 
     #[test]
     fn who_is_unknown_named_twice_or_has_replicas_keeps_all_from_changing() {
         let mut state = of(4);
-        let rejected = |state: &mut ClusterState, entry: &Entry| {
+        let rejected = |state: &mut ClusterState, entry: &ClusterEntry| {
             let before = state.clone();
             let why = state.apply(state.index, entry).unwrap_err();
             assert_eq!(*state, before);
@@ -112,7 +112,7 @@ mod tests {
             Rejected::SameNode
         );
         assert_eq!(rejected(&mut state, &entry(&[])), Rejected::Limit("primaries"));
-        let set = Entry::SetReplica {
+        let set = ClusterEntry::SetReplica {
             node: node(2),
             primary: node(1),
         };

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Change, ClusterState, NodeId, Outcome, Rejected};
-use crate::state::{Endpoint, MAX_NODES, Newcomer, Node, Shard};
+use super::{ClusterChange, ClusterState, NodeId, Outcome, Rejected};
+use crate::state::{Endpoint, MAX_NODES, Newcomer, Node, NodeGroup};
 
 impl ClusterState {
     /// Adds a node. A repeated join by the same Raft member is a no-op. An existing node ID with a different Raft ID is
@@ -19,8 +19,8 @@ impl ClusterState {
         if newcomer.raft_id == 0 || self.node_of_raft(newcomer.raft_id).is_some() {
             return Err(Rejected::Taken(format!("raft member {}", newcomer.raft_id)));
         }
-        if self.shards.contains_key(&newcomer.shard) {
-            return Err(Rejected::Taken(newcomer.shard.to_string()));
+        if self.node_groups.contains_key(&newcomer.node_group) {
+            return Err(Rejected::Taken(newcomer.node_group.to_string()));
         }
         if !newcomer.endpoint.is_valid() {
             return Err(Rejected::InvalidAddress);
@@ -34,17 +34,17 @@ impl ClusterState {
         if let Some(slot) = newcomer.slots.iter().find(|slot| self.owner(*slot).is_some()) {
             return Err(Rejected::SlotBusy(slot));
         }
-        self.add_shard(newcomer.shard, newcomer.id);
+        self.add_node_group(newcomer.node_group, newcomer.id);
         self.put_node(Node {
             id: newcomer.id,
             raft_id: newcomer.raft_id,
             endpoint: newcomer.endpoint.clone(),
-            shard: newcomer.shard,
+            node_group: newcomer.node_group,
             voter: false,
         });
-        let mut changes = vec![Change::Joined(newcomer.id)];
+        let mut changes = vec![ClusterChange::Joined(newcomer.id)];
         if !newcomer.slots.is_empty() {
-            self.give(&newcomer.slots, Some(newcomer.shard), &mut changes);
+            self.give(&newcomer.slots, Some(newcomer.node_group), &mut changes);
         }
         Ok(changes)
     }
@@ -58,12 +58,12 @@ impl ClusterState {
         if node.voter && self.voters().count() == 1 {
             return Err(Rejected::InvalidVoters);
         }
-        let (raft_id, shard) = (node.raft_id, self.shard(node.shard)?);
-        if shard.primary == id {
-            if self.has_slots(shard.id) {
+        let (raft_id, node_group) = (node.raft_id, self.node_group(node.node_group)?);
+        if node_group.primary == id {
+            if self.has_slots(node_group.id) {
                 return Err(Rejected::HasSlots(id));
             }
-            if !shard.replicas.is_empty() {
+            if !node_group.replicas.is_empty() {
                 return Err(Rejected::HasReplicas(id));
             }
         }
@@ -71,7 +71,7 @@ impl ClusterState {
         self.nodes.remove(&id);
         self.rafts.remove(&raft_id);
         self.windows.remove(&raft_id);
-        let mut changes = vec![Change::Left(id, raft_id)];
+        let mut changes = vec![ClusterChange::Left(id, raft_id)];
         if self.former.told.remove(&id).is_some() {
             self.former.given_up.insert(id);
         } else if self.former.awaited.contains(&id) {
@@ -89,7 +89,7 @@ impl ClusterState {
             return Ok(Vec::new());
         }
         node.endpoint = endpoint.clone();
-        Ok(vec![Change::Moved(id)])
+        Ok(vec![ClusterChange::Moved(id)])
     }
 
     pub(super) fn set_voters(&mut self, voters: &[NodeId]) -> Outcome {
@@ -105,14 +105,14 @@ impl ClusterState {
             let voter = set.contains(&node.id);
             if node.voter != voter {
                 node.voter = voter;
-                changes = vec![Change::Voters];
+                changes = vec![ClusterChange::Voters];
             }
         }
         Ok(changes)
     }
 
     /// Adds a node group with the smallest free number. The caller must have checked that the ID is unused.
-    pub(super) fn add_shard(&mut self, id: crate::ids::ShardId, primary: NodeId) {
+    pub(super) fn add_node_group(&mut self, id: crate::ids::NodeGroupId, primary: NodeId) {
         // Usually the numbers have no gaps.
         let dense = self.numbers.len() as u16;
         let is_dense = self
@@ -125,9 +125,9 @@ impl ClusterState {
             .expect("there are at most MAX_NODES shards");
         let epoch = self.next_epoch();
         self.numbers.insert(number, id);
-        self.shards.insert(
+        self.node_groups.insert(
             id,
-            Shard {
+            NodeGroup {
                 id,
                 number,
                 primary,
@@ -142,24 +142,24 @@ impl ClusterState {
     /// Removes a node from its node group. If the node was the primary, also removes the group; the caller must have
     /// checked that the group has no slots or other members.
     pub(super) fn take_out(&mut self, id: NodeId) {
-        let Some(shard_id) = self.nodes.get(&id).map(|node| node.shard) else {
+        let Some(node_group_id) = self.nodes.get(&id).map(|node| node.node_group) else {
             return;
         };
-        let Some(shard) = self.shards.get_mut(&shard_id) else {
+        let Some(node_group) = self.node_groups.get_mut(&node_group_id) else {
             return;
         };
-        shard.replicas.remove(&id);
-        shard.in_sync.remove(&id);
-        if shard.primary == id {
-            let number = shard.number;
-            self.shards.remove(&shard_id);
+        node_group.replicas.remove(&id);
+        node_group.in_sync.remove(&id);
+        if node_group.primary == id {
+            let number = node_group.number;
+            self.node_groups.remove(&node_group_id);
             self.numbers.remove(&number);
-            self.forget_marks(shard_id);
+            self.forget_marks(node_group_id);
         }
     }
 
     /// Clears the SETSLOT marks and cancels the migrations that refer to a removed node group.
-    fn forget_marks(&mut self, gone: crate::ids::ShardId) {
+    fn forget_marks(&mut self, gone: crate::ids::NodeGroupId) {
         let running: Vec<_> = self
             .migrations
             .values()
@@ -167,14 +167,17 @@ impl ClusterState {
             .map(|migration| migration.id)
             .collect();
         for id in running {
-            self.end_migration(id, crate::state::Phase::Cancelled("the shard is gone".to_owned()));
+            self.end_migration(
+                id,
+                crate::state::MigrationPhase::Cancelled("the shard is gone".to_owned()),
+            );
         }
         let marks = std::mem::take(&mut self.open_slots);
         self.open_slots = marks
             .into_iter()
             .filter_map(|(slot, mut mark)| {
-                mark.migrating_to = mark.migrating_to.filter(|shard| *shard != gone);
-                mark.importing = mark.importing.filter(|shard| *shard != gone);
+                mark.migrating_to = mark.migrating_to.filter(|node_group| *node_group != gone);
+                mark.importing = mark.importing.filter(|node_group| *node_group != gone);
                 (mark != Default::default()).then_some((slot, mark))
             })
             .collect::<BTreeMap<_, _>>();

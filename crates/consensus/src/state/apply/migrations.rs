@@ -1,10 +1,10 @@
-//! Atomic slot migrations. A failover on either side cancels the migration (see `shards`), so a commit never involves
+//! Atomic slot migrations. A failover on either side cancels the migration (see `node_groups`), so a commit never involves
 //! two different primaries of one node group.
 
-use super::{Change, ClusterState, Fence, Outcome, Rejected};
+use super::{ClusterChange, ClusterState, Fence, Outcome, Rejected};
 use crate::ids::MigrationId;
 use crate::slots::SlotSet;
-use crate::state::{MAX_BLOB, MAX_MIGRATIONS, Migration, Phase, REMEMBERED_MIGRATIONS};
+use crate::state::{MAX_BLOB, MAX_MIGRATIONS, Migration, MigrationPhase, REMEMBERED_MIGRATIONS};
 
 impl ClusterState {
     pub(super) fn migration_begin(
@@ -25,7 +25,7 @@ impl ClusterState {
         }
         self.fenced(from)?;
         self.fenced(to)?;
-        if from.shard == to.shard {
+        if from.node_group == to.node_group {
             return Err(Rejected::SameNode);
         }
         if slots.is_empty() {
@@ -36,7 +36,7 @@ impl ClusterState {
         }
         if let Some(slot) = slots
             .iter()
-            .find(|s| self.owner(*s).map(|shard| shard.id) != Some(from.shard))
+            .find(|s| self.owner(*s).map(|node_group| node_group.id) != Some(from.node_group))
         {
             return Err(Rejected::NotOwner(slot));
         }
@@ -46,21 +46,21 @@ impl ClusterState {
         }
         let migration = Migration {
             id,
-            from: from.shard,
-            to: to.shard,
+            from: from.node_group,
+            to: to.node_group,
             slots: slots.clone(),
-            phase: Phase::Running,
+            phase: MigrationPhase::Running,
             begun: self.index,
         };
         self.migrations.insert(id, migration);
-        Ok(vec![Change::Migration(id)])
+        Ok(vec![ClusterChange::Migration(id)])
     }
 
     pub(super) fn migration_commit(&mut self, id: MigrationId) -> Outcome {
         let migration = self.migrations.get(&id).ok_or(Rejected::UnknownMigration(id))?;
         let (slots, to) = (migration.slots.clone(), migration.to);
-        self.end_migration(id, Phase::Committed);
-        let mut changes = vec![Change::Migration(id)];
+        self.end_migration(id, MigrationPhase::Committed);
+        let mut changes = vec![ClusterChange::Migration(id)];
         self.give(&slots, Some(to), &mut changes);
         Ok(changes)
     }
@@ -72,11 +72,11 @@ impl ClusterState {
         if reason.len() > MAX_BLOB {
             return Err(Rejected::Limit("bytes of a reason"));
         }
-        self.end_migration(id, Phase::Cancelled(reason.to_owned()));
-        Ok(vec![Change::Migration(id)])
+        self.end_migration(id, MigrationPhase::Cancelled(reason.to_owned()));
+        Ok(vec![ClusterChange::Migration(id)])
     }
 
-    pub(super) fn end_migration(&mut self, id: MigrationId, phase: Phase) {
+    pub(super) fn end_migration(&mut self, id: MigrationId, phase: MigrationPhase) {
         if let Some(mut migration) = self.migrations.remove(&id) {
             migration.phase = phase;
             self.finished_migrations.push_back(migration);

@@ -6,52 +6,54 @@ mod former;
 mod layout;
 mod members;
 mod migrations;
-mod shards;
+mod node_groups;
 mod slots;
 
-use super::{Applied, Change, ClusterState, Entry, Fence, Node, Rejected, Shard};
-use crate::ids::{NodeId, RaftId, ShardId};
+use super::{Applied, ClusterChange, ClusterEntry, ClusterState, Fence, Node, NodeGroup, Rejected};
+use crate::ids::{NodeGroupId, NodeId, RaftId};
 
-type Outcome = Result<Vec<Change>, Rejected>;
+type Outcome = Result<Vec<ClusterChange>, Rejected>;
 
 impl ClusterState {
     /// Applies the entry at log index `index`. The index advances even if the entry is rejected.
     ///
     /// # Errors
     /// Returns the reason if the entry is invalid. The state is otherwise unchanged.
-    pub fn apply(&mut self, index: u64, entry: &Entry) -> Result<Applied, Rejected> {
+    pub fn apply(&mut self, index: u64, entry: &ClusterEntry) -> Result<Applied, Rejected> {
         self.index = self.index.max(index);
         let changes = match entry {
-            Entry::Barrier => Ok(Vec::new()),
-            Entry::NodeJoin(newcomer) => self.join(newcomer),
-            Entry::NodeLeave { node } => self.leave(*node),
-            Entry::NodeInfo { node, endpoint } => self.node_info(*node, endpoint),
-            Entry::SetVoters { voters } => self.set_voters(voters),
-            Entry::AssignSlots { node, slots } => self.assign_slots(*node, slots),
-            Entry::TakeSlots { node, slots } => self.take_slots(*node, slots),
-            Entry::RemoveSlots { slots, node } => self.remove_slots(slots, *node),
-            Entry::MoveSlots { to, slots, fences } => self.move_slots(*to, slots, fences),
-            Entry::MarkMigrating { slot, to } => self.mark_migrating(*slot, *to),
-            Entry::MarkImporting { slot, importer } => self.mark_importing(*slot, *importer),
-            Entry::Layout { shards } => self.lay_out(shards),
-            Entry::Former { node, former, others } => self.tell_former(*node, former, others),
-            Entry::GiveUp { node } => self.give_up(*node),
-            Entry::SetReplica { node, primary } => self.set_replica(*node, *primary),
-            Entry::Detach { node, shard } => self.detach(*node, *shard),
-            Entry::InSync { fence, add, remove } => self.change_in_sync(*fence, add, remove),
-            Entry::Failover {
+            ClusterEntry::Barrier => Ok(Vec::new()),
+            ClusterEntry::NodeJoin(newcomer) => self.join(newcomer),
+            ClusterEntry::NodeLeave { node } => self.leave(*node),
+            ClusterEntry::NodeInfo { node, endpoint } => self.node_info(*node, endpoint),
+            ClusterEntry::SetVoters { voters } => self.set_voters(voters),
+            ClusterEntry::AssignSlots { node, slots } => self.assign_slots(*node, slots),
+            ClusterEntry::TakeSlots { node, slots } => self.take_slots(*node, slots),
+            ClusterEntry::RemoveSlots { slots, node } => self.remove_slots(slots, *node),
+            ClusterEntry::MoveSlots { to, slots, fences } => self.move_slots(*to, slots, fences),
+            ClusterEntry::MarkMigrating { slot, to } => self.mark_migrating(*slot, *to),
+            ClusterEntry::MarkImporting { slot, importer } => self.mark_importing(*slot, *importer),
+            ClusterEntry::Layout { node_groups } => self.lay_out(node_groups),
+            ClusterEntry::Former { node, former, others } => self.tell_former(*node, former, others),
+            ClusterEntry::GiveUp { node } => self.give_up(*node),
+            ClusterEntry::SetReplica { node, primary } => self.set_replica(*node, *primary),
+            ClusterEntry::Detach { node, node_group } => self.detach(*node, *node_group),
+            ClusterEntry::InSync { fence, add, remove } => self.change_in_sync(*fence, add, remove),
+            ClusterEntry::Failover {
                 fence,
                 to,
                 kind,
                 life,
             } => self.failover(*fence, *to, *kind, *life),
-            Entry::MigrationBegin { id, from, to, slots } => self.migration_begin(*id, *from, *to, slots),
-            Entry::MigrationCommit { id } => self.migration_commit(*id),
-            Entry::MigrationCancel { id, reason } => self.migration_cancel(*id, reason),
-            Entry::Acl { user, rules } => self.set_acl(user, rules.as_ref()),
-            Entry::Function { library, code } => self.set_function(index, library, code.as_ref()),
-            Entry::ReplaceFunctions { libraries } => self.replace_functions(index, libraries),
-            Entry::Setting { name, value } => self.set_setting(name, value.as_ref()),
+            ClusterEntry::MigrationBegin { id, from, to, slots } => {
+                self.migration_begin(*id, *from, *to, slots)
+            }
+            ClusterEntry::MigrationCommit { id } => self.migration_commit(*id),
+            ClusterEntry::MigrationCancel { id, reason } => self.migration_cancel(*id, reason),
+            ClusterEntry::Acl { user, rules } => self.set_acl(user, rules.as_ref()),
+            ClusterEntry::Function { library, code } => self.set_function(index, library, code.as_ref()),
+            ClusterEntry::ReplaceFunctions { libraries } => self.replace_functions(index, libraries),
+            ClusterEntry::Setting { name, value } => self.set_setting(name, value.as_ref()),
         }?;
         Ok(Applied { index, changes })
     }
@@ -66,7 +68,7 @@ impl ClusterState {
         index: u64,
         origin: RaftId,
         number: u64,
-        entry: &Entry,
+        entry: &ClusterEntry,
     ) -> Result<Applied, Rejected> {
         self.index = self.index.max(index);
         if !self.windows.entry(origin).or_default().note(number) {
@@ -75,7 +77,7 @@ impl ClusterState {
         let result = self.apply(index, entry);
         if let Ok(applied) = &result {
             for change in &applied.changes {
-                if let Change::Left(_, raft_id) = change {
+                if let ClusterChange::Left(_, raft_id) = change {
                     self.windows.remove(raft_id);
                 }
             }
@@ -90,29 +92,29 @@ impl ClusterState {
         self.nodes.get(&id).ok_or(Rejected::UnknownNode(id))
     }
 
-    pub(super) fn shard(&self, id: ShardId) -> Result<&Shard, Rejected> {
-        self.shards.get(&id).ok_or(Rejected::UnknownShard(id))
+    pub(super) fn node_group(&self, id: NodeGroupId) -> Result<&NodeGroup, Rejected> {
+        self.node_groups.get(&id).ok_or(Rejected::UnknownNodeGroup(id))
     }
 
     /// Returns a node's node group, or an error if the node is not its primary.
-    pub(super) fn primary_shard(&self, id: NodeId) -> Result<&Shard, Rejected> {
-        let shard = self.shard(self.node(id)?.shard)?;
-        if shard.primary == id {
-            Ok(shard)
+    pub(super) fn primary_node_group(&self, id: NodeId) -> Result<&NodeGroup, Rejected> {
+        let node_group = self.node_group(self.node(id)?.node_group)?;
+        if node_group.primary == id {
+            Ok(node_group)
         } else {
             Err(Rejected::NotPrimary(id))
         }
     }
 
-    pub(super) fn fenced(&self, fence: Fence) -> Result<&Shard, Rejected> {
-        let shard = self.shard(fence.shard)?;
-        if shard.epoch == fence.epoch {
-            return Ok(shard);
+    pub(super) fn fenced(&self, fence: Fence) -> Result<&NodeGroup, Rejected> {
+        let node_group = self.node_group(fence.node_group)?;
+        if node_group.epoch == fence.epoch {
+            return Ok(node_group);
         }
         Err(Rejected::StaleEpoch {
-            shard: fence.shard,
+            node_group: fence.node_group,
             given: fence.epoch,
-            current: shard.epoch,
+            current: node_group.epoch,
         })
     }
 

@@ -2,35 +2,38 @@
 
 use std::collections::BTreeMap;
 
-use super::{Change, ClusterState, Fence, NodeId, Outcome, Rejected, ShardId};
+use super::{ClusterChange, ClusterState, Fence, NodeGroupId, NodeId, Outcome, Rejected};
 use crate::slots::{SLOTS, SlotSet};
 use crate::state::{FormerCluster, OpenSlot};
 
 impl ClusterState {
     pub(super) fn assign_slots(&mut self, node: NodeId, slots: &SlotSet) -> Outcome {
-        let shard = self.primary_shard(node)?.id;
+        let node_group = self.primary_node_group(node)?.id;
         some(slots)?;
         if let Some(slot) = slots.iter().find(|slot| self.owner(*slot).is_some()) {
             return Err(Rejected::SlotBusy(slot));
         }
-        Ok(self.give_without_keys(slots, Some(shard)))
+        Ok(self.give_without_keys(slots, Some(node_group)))
     }
 
     pub(super) fn take_slots(&mut self, node: NodeId, slots: &SlotSet) -> Outcome {
-        let shard = self.primary_shard(node)?.id;
+        let node_group = self.primary_node_group(node)?.id;
         some(slots)?;
         self.none_travels(slots)?;
-        Ok(self.give_without_keys(slots, Some(shard)))
+        Ok(self.give_without_keys(slots, Some(node_group)))
     }
 
     /// Reassigns slots without moving keys. A migrating slot has keys in two node groups, and the group that is not the
     /// new owner keeps its keys and an importing mark. This supports `redis-cli --cluster fix`, which assigns such a
     /// slot to one group and then moves the other group's keys there.
-    fn give_without_keys(&mut self, slots: &SlotSet, to: Option<ShardId>) -> Vec<Change> {
+    fn give_without_keys(&mut self, slots: &SlotSet, to: Option<NodeGroupId>) -> Vec<ClusterChange> {
         let marked = self.open_slots.iter().filter(|(slot, _)| slots.contains(**slot));
         let keys_elsewhere: Vec<_> = marked
             .filter_map(|(slot, mark)| {
-                let source = mark.migrating_to.and(self.owner(*slot)).map(|shard| shard.id);
+                let source = mark
+                    .migrating_to
+                    .and(self.owner(*slot))
+                    .map(|node_group| node_group.id);
                 let has_keys = [source, mark.importing].into_iter().flatten();
                 let importing = Some(has_keys.into_iter().find(|id| Some(*id) != to)?);
                 let migrating_to = None;
@@ -47,7 +50,7 @@ impl ClusterState {
         self.give(slots, to, &mut changes);
         self.open_slots.extend(keys_elsewhere);
         if changes.is_empty() {
-            changes.push(Change::Marks);
+            changes.push(ClusterChange::Marks);
         }
         changes
     }
@@ -55,12 +58,14 @@ impl ClusterState {
     pub(super) fn remove_slots(&mut self, slots: &SlotSet, node: Option<NodeId>) -> Outcome {
         some(slots)?;
         let only = node
-            .map(|node| self.node(node).map(|node| node.shard))
+            .map(|node| self.node(node).map(|node| node.node_group))
             .transpose()?;
         for slot in slots.iter() {
             match (self.owner(slot), only) {
                 (None, _) => return Err(Rejected::SlotUnassigned(slot)),
-                (Some(owner), Some(shard)) if owner.id != shard => return Err(Rejected::NotOwner(slot)),
+                (Some(owner), Some(node_group)) if owner.id != node_group => {
+                    return Err(Rejected::NotOwner(slot));
+                }
                 (Some(_), _) => {}
             }
         }
@@ -78,17 +83,17 @@ impl ClusterState {
         for fence in fences {
             self.fenced(*fence)?;
         }
-        let shard = self.primary_shard(to)?.id;
+        let node_group = self.primary_node_group(to)?.id;
         self.none_travels(slots)?;
         let mut changes = Vec::new();
-        self.give(slots, Some(shard), &mut changes);
+        self.give(slots, Some(node_group), &mut changes);
         Ok(changes)
     }
 
     pub(super) fn mark_migrating(&mut self, slot: u16, to: Option<NodeId>) -> Outcome {
         let owner = self.owner(slot).ok_or(Rejected::SlotUnassigned(slot))?.id;
         let to = to
-            .map(|node| self.primary_shard(node).map(|shard| shard.id))
+            .map(|node| self.primary_node_group(node).map(|node_group| node_group.id))
             .transpose()?;
         if to == Some(owner) {
             return Err(Rejected::SameNode);
@@ -102,16 +107,16 @@ impl ClusterState {
             return Err(Rejected::SlotUnassigned(slot));
         }
         let importing = importer
-            .map(|node| self.primary_shard(node).map(|shard| shard.id))
+            .map(|node| self.primary_node_group(node).map(|node_group| node_group.id))
             .transpose()?;
-        if importing.is_some() && self.owner(slot).map(|shard| shard.id) == importing {
+        if importing.is_some() && self.owner(slot).map(|node_group| node_group.id) == importing {
             return Err(Rejected::SameNode);
         }
         self.none_travels(&SlotSet::from_iter([slot]))?;
         Ok(self.mark(slot, |mark| mark.importing = importing))
     }
 
-    fn mark(&mut self, slot: u16, change: impl FnOnce(&mut OpenSlot)) -> Vec<Change> {
+    fn mark(&mut self, slot: u16, change: impl FnOnce(&mut OpenSlot)) -> Vec<ClusterChange> {
         let before = self.open_slots.get(&slot).copied().unwrap_or_default();
         let mut after = before;
         change(&mut after);
@@ -123,22 +128,27 @@ impl ClusterState {
         } else {
             self.open_slots.insert(slot, after);
         }
-        vec![Change::Marks]
+        vec![ClusterChange::Marks]
     }
 
     /// Sets the owner of these slots, clears their marks, and appends the ownership changes to `changes`. Slots that
     /// the node group already owned are not reported.
-    pub(super) fn give(&mut self, slots: &SlotSet, to: Option<ShardId>, changes: &mut Vec<Change>) {
+    pub(super) fn give(
+        &mut self,
+        slots: &SlotSet,
+        to: Option<NodeGroupId>,
+        changes: &mut Vec<ClusterChange>,
+    ) {
         let number = to
-            .and_then(|id| self.shards.get(&id))
-            .map_or(0, |shard| shard.number);
+            .and_then(|id| self.node_groups.get(&id))
+            .map_or(0, |node_group| node_group.number);
         if to.is_some() {
             // The former Redis Cluster's layout is now irrelevant.
             self.former = FormerCluster::default();
         }
-        let mut lost: BTreeMap<Option<ShardId>, SlotSet> = BTreeMap::new();
+        let mut lost: BTreeMap<Option<NodeGroupId>, SlotSet> = BTreeMap::new();
         for slot in slots.iter() {
-            let from = self.owner(slot).map(|shard| shard.id);
+            let from = self.owner(slot).map(|node_group| node_group.id);
             self.open_slots.remove(&slot);
             if from != to {
                 lost.entry(from).or_default().insert(slot);
@@ -147,7 +157,7 @@ impl ClusterState {
         }
         changes.extend(
             lost.into_iter()
-                .map(|(from, slots)| Change::Slots { slots, from, to }),
+                .map(|(from, slots)| ClusterChange::Slots { slots, from, to }),
         );
     }
 

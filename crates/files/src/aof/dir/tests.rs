@@ -3,8 +3,8 @@
 use std::io::{BufReader, Write};
 
 use super::*;
-use crate::aof::{AofReader, Item};
-use crate::fs::{FailingFs, Fault, MemoryFs, Survives};
+use crate::aof::{AofItem, AofReader};
+use crate::fs::{FailingFs, InjectedFault, MemoryFs, Survives};
 
 const ROOT: &str = "/data";
 
@@ -35,7 +35,7 @@ fn found(fs: &MemoryFs) -> Vec<u32> {
     let mut numbers = Vec::new();
     for (path, _) in dir.parts() {
         let mut reader = AofReader::new(BufReader::new(fs.open(&path).unwrap()), 0);
-        while let Ok(Some(Item::Command(args))) = reader.next_item() {
+        while let Ok(Some(AofItem::Command(args))) = reader.next_item() {
             if *args[0] == *b"N" {
                 numbers.push(std::str::from_utf8(&args[1]).unwrap().parse().unwrap());
             }
@@ -91,7 +91,7 @@ fn campaign(fs: Arc<dyn Fs>, acknowledged: &mut u32) -> Result<(), AofDirError> 
 #[test]
 fn nothing_acknowledged_is_lost_at_any_point() {
     let operations = {
-        let fs = FailingFs::new(disk(), u64::MAX, Fault::Stop);
+        let fs = FailingFs::new(disk(), u64::MAX, InjectedFault::Stop);
         campaign(Arc::new(fs.clone()), &mut 0).unwrap();
         fs.operations()
     };
@@ -100,7 +100,7 @@ fn nothing_acknowledged_is_lost_at_any_point() {
         let fs = disk();
         let mut acknowledged = 0;
         let end = campaign(
-            Arc::new(FailingFs::new(fs.clone(), stop, Fault::Stop)),
+            Arc::new(FailingFs::new(fs.clone(), stop, InjectedFault::Stop)),
             &mut acknowledged,
         );
         assert!(end.is_err(), "operation {stop}");
@@ -144,11 +144,11 @@ fn an_old_single_file_becomes_the_base_at_every_point() {
         fs
     };
     let open_on = |fs: Arc<dyn Fs>| AofDir::open(fs, Path::new(ROOT), "appendonlydir", "appendonly.aof");
-    let whole = FailingFs::new(make(), u64::MAX, Fault::Stop);
+    let whole = FailingFs::new(make(), u64::MAX, InjectedFault::Stop);
     open_on(Arc::new(whole.clone())).unwrap();
     for stop in 0..whole.operations() {
         let fs = make();
-        let _cut_off = open_on(Arc::new(FailingFs::new(fs.clone(), stop, Fault::Stop)));
+        let _cut_off = open_on(Arc::new(FailingFs::new(fs.clone(), stop, InjectedFault::Stop)));
         for survives in [Survives::Everything, Survives::Synced] {
             assert_eq!(
                 found(&fs.after_crash(survives)),
@@ -295,11 +295,11 @@ fn many_starts(fs: &Arc<dyn Fs>, acknowledged: &mut u32) -> Result<(), AofDirErr
 
 #[test]
 fn increments_of_many_starts_are_joined_and_lose_nothing_at_any_point() {
-    let fs = FailingFs::new(disk(), u64::MAX, Fault::Stop);
+    let fs = FailingFs::new(disk(), u64::MAX, InjectedFault::Stop);
     many_starts(&(Arc::new(fs.clone()) as Arc<dyn Fs>), &mut 0).unwrap();
     let files = fs.list(&Path::new(ROOT).join("appendonlydir")).unwrap();
     assert!(files.len() <= MIN_MERGE_FILES + 1, "{files:?}");
-    for fault in [Fault::Stop, Fault::Full] {
+    for fault in [InjectedFault::Stop, InjectedFault::Full] {
         for stop in 0..fs.operations() {
             let disk = disk();
             let mut acknowledged = 0;
@@ -343,7 +343,7 @@ fn what_was_begun_without_a_base_is_removed_by_the_next_start() {
 
 #[test]
 fn an_error_leaves_what_there_was_and_the_next_attempt_works() {
-    for fault in [Fault::Full, Fault::Error(io::ErrorKind::Other)] {
+    for fault in [InjectedFault::Full, InjectedFault::Error(io::ErrorKind::Other)] {
         for at in 0..12 {
             let fs = disk();
             campaign(Arc::new(fs.clone()), &mut 0).unwrap();
@@ -372,7 +372,7 @@ fn an_error_leaves_what_there_was_and_the_next_attempt_works() {
 /// A leftover base would waste as much space as the data set.
 #[test]
 fn a_base_that_cannot_be_named_does_not_stay() {
-    for fault in [Fault::Full, Fault::Error(io::ErrorKind::Other)] {
+    for fault in [InjectedFault::Full, InjectedFault::Error(io::ErrorKind::Other)] {
         let fs = disk();
         campaign(Arc::new(fs.clone()), &mut 0).unwrap();
         let files = || fs.list(&Path::new(ROOT).join("appendonlydir")).unwrap();

@@ -3,8 +3,8 @@
 use std::io::BufReader;
 
 use super::*;
-use crate::aof::{AofReader, Item};
-use crate::fs::{FailingFs, Fault, MemoryFs, Survives};
+use crate::aof::{AofItem, AofReader};
+use crate::fs::{FailingFs, InjectedFault, MemoryFs, Survives};
 
 /// Number of small groups appended before preallocation starts.
 const APPENDED_GROUPS: u32 = 2;
@@ -23,18 +23,18 @@ fn command(n: u32, size: usize) -> Vec<u8> {
 /// Returns the command numbers that a restart would load after truncating a torn tail.
 fn found(fs: &MemoryFs) -> Vec<u32> {
     match ending(fs, path()).unwrap() {
-        Some(Ending::Room(at) | Ending::Torn(at)) => fs.truncate(path(), at).unwrap(),
-        Some(Ending::Damaged(at)) => panic!("damaged at {at}"),
+        Some(IncrementTail::Room(at) | IncrementTail::Torn(at)) => fs.truncate(path(), at).unwrap(),
+        Some(IncrementTail::Damaged(at)) => panic!("damaged at {at}"),
         None => {}
     }
     let mut reader = AofReader::new(BufReader::new(fs.open(path()).unwrap()), 0);
     let mut numbers = Vec::new();
     loop {
         match reader.next_item() {
-            Ok(Some(Item::Command(args))) => {
+            Ok(Some(AofItem::Command(args))) => {
                 numbers.push(std::str::from_utf8(&args[1]).unwrap().parse().unwrap())
             }
-            Ok(Some(Item::Time(_))) => {}
+            Ok(Some(AofItem::Time(_))) => {}
             // Appended data may be torn, as in any AOF.
             Ok(None) | Err(crate::aof::AofError::Truncated { .. }) => return numbers,
             Err(error) => panic!("{error}"),
@@ -67,7 +67,7 @@ fn campaign(fs: &dyn Fs, synced: &mut u32, written: &mut u32) -> io::Result<()> 
 
 #[test]
 fn what_was_synced_is_found_wherever_the_machine_stops_and_nothing_half() {
-    let count = FailingFs::new(MemoryFs::new(), u64::MAX, Fault::Stop);
+    let count = FailingFs::new(MemoryFs::new(), u64::MAX, InjectedFault::Stop);
     let (mut synced, mut written) = (0, 0);
     campaign(&count, &mut synced, &mut written).unwrap();
     assert_eq!((synced, written), (16, 16));
@@ -75,7 +75,7 @@ fn what_was_synced_is_found_wherever_the_machine_stops_and_nothing_half() {
         let disk = MemoryFs::new();
         (synced, written) = (0, 0);
         let stopped = campaign(
-            &FailingFs::new(disk.clone(), at, Fault::Stop),
+            &FailingFs::new(disk.clone(), at, InjectedFault::Stop),
             &mut synced,
             &mut written,
         );
@@ -127,9 +127,9 @@ fn any_sectors_of_the_last_group_may_be_missing() {
             bytes[range.clone()].copy_from_slice(&before[range]);
         }
         let expected = match bytes {
-            ref bytes if *bytes == before => Ending::Room(at),
-            ref bytes if *bytes == after => Ending::Room(increment.len()),
-            _ => Ending::Torn(at),
+            ref bytes if *bytes == before => IncrementTail::Room(at),
+            ref bytes if *bytes == after => IncrementTail::Room(increment.len()),
+            _ => IncrementTail::Torn(at),
         };
         put(&fs, &bytes);
         assert_eq!(ending(&fs, path()).unwrap(), Some(expected), "{missing:b}");
@@ -151,7 +151,7 @@ fn what_had_been_synced_is_not_cut_off_if_it_has_changed() {
         put(&fs, &bytes);
         let found = ending(&fs, path()).unwrap();
         assert!(
-            matches!(found, Some(Ending::Damaged(at)) if at < place as u64),
+            matches!(found, Some(IncrementTail::Damaged(at)) if at < place as u64),
             "{found:?}"
         );
     }
@@ -165,7 +165,10 @@ fn what_had_been_synced_is_not_cut_off_if_it_has_changed() {
     let empty = room(0, ROOM, 0);
     bytes[hole.clone()].copy_from_slice(&empty[hole]);
     put(&fs, &bytes);
-    assert_eq!(ending(&fs, path()).unwrap(), Some(Ending::Torn(from as u64)));
+    assert_eq!(
+        ending(&fs, path()).unwrap(),
+        Some(IncrementTail::Torn(from as u64))
+    );
 }
 
 #[test]
@@ -212,7 +215,10 @@ fn at_every_place_the_rest_of_the_room_is_passed_over() {
             seen += 1;
         }
         assert_eq!(seen, 5);
-        assert_eq!(ending(&fs, path()).unwrap(), Some(Ending::Room(increment.len())));
+        assert_eq!(
+            ending(&fs, path()).unwrap(),
+            Some(IncrementTail::Room(increment.len()))
+        );
         increment.leave_room().unwrap();
         assert_eq!(fs.content(path()).unwrap().len() as u64, increment.len());
     }
@@ -266,10 +272,13 @@ fn zeros_at_the_end_were_never_written() {
     let own = fs.content(path()).unwrap();
     for zeros in [PADDING_LINE_BYTES, ROOM - 1, 2 * ROOM + 5] {
         put(&fs, &[&own[..], &vec![0; zeros as usize]].concat());
-        assert_eq!(ending(&fs, path()).unwrap(), Some(Ending::Torn(own.len() as u64)));
+        assert_eq!(
+            ending(&fs, path()).unwrap(),
+            Some(IncrementTail::Torn(own.len() as u64))
+        );
     }
     put(&fs, &[0; 100]);
-    assert_eq!(ending(&fs, path()).unwrap(), Some(Ending::Torn(0)));
+    assert_eq!(ending(&fs, path()).unwrap(), Some(IncrementTail::Torn(0)));
     put(&fs, &[b"REDIS0011", &[0; 100][..]].concat());
     assert_eq!(ending(&fs, path()).unwrap(), None);
 }
@@ -331,7 +340,7 @@ fn room_follows_on_room_and_a_disk_that_is_nearly_full_has_none() {
             },
             "{room}"
         );
-        let expected = (!tight).then_some(Ending::Room(increment.len()));
+        let expected = (!tight).then_some(IncrementTail::Room(increment.len()));
         assert_eq!(ending(&fs, path()).unwrap(), expected);
         assert_eq!(found(&fs.after_crash(Survives::Synced)).len(), written as usize);
     }

@@ -1,8 +1,8 @@
 //! Tests of the encryption layer: on-disk contents, reads and crash recovery.
 
 use super::*;
-use crate::aof::{AofDir, AofError, AofReader, Item};
-use crate::fs::{FailingFs, Fault, MemoryFs, Survives};
+use crate::aof::{AofDir, AofError, AofItem, AofReader};
+use crate::fs::{FailingFs, InjectedFault, MemoryFs, Survives};
 
 const ONE: &str = "one 000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f\n";
 const TWO: &str = "two ff0102030405060708090a0b0c0d0e0f101112131415161718191A1B1C1D1E1F\n";
@@ -269,7 +269,7 @@ fn a_file_is_cut_to_any_length() {
 #[test]
 fn a_full_disk_loses_nothing_that_was_taken() {
     let (disk, _) = disk();
-    let failing = FailingFs::new(disk.clone(), 3, Fault::Full);
+    let failing = FailingFs::new(disk.clone(), 3, InjectedFault::Full);
     let fs = EncryptedFs::new(Arc::new(failing.clone()), ring(ONE));
     let mut file = fs.create(path()).unwrap();
     file.write_all(b"first").unwrap();
@@ -321,7 +321,7 @@ fn an_append_only_file_ends_where_its_last_whole_block_does() {
         let end = loop {
             match reader.next_item() {
                 Ok(Some(item)) => {
-                    assert_eq!(item, Item::Command(vec![b"PING".to_vec()]));
+                    assert_eq!(item, AofItem::Command(vec![b"PING".to_vec()]));
                     commands += 1;
                 }
                 Ok(None) => break None,
@@ -358,10 +358,10 @@ fn numbers(fs: &Arc<dyn Fs>) -> Vec<u32> {
         let mut reader = AofReader::new(io::BufReader::new(fs.open(path).unwrap()), 0);
         loop {
             match reader.next_item() {
-                Ok(Some(Item::Command(args))) => {
+                Ok(Some(AofItem::Command(args))) => {
                     numbers.push(std::str::from_utf8(&args[1]).unwrap().parse().unwrap());
                 }
-                Ok(Some(Item::Time(_)) | None) => break,
+                Ok(Some(AofItem::Time(_)) | None) => break,
                 Err(AofError::Truncated { .. }) if index + 1 == parts.len() => break,
                 Err(error) => panic!("{}: {error}", path.display()),
             }
@@ -404,7 +404,7 @@ fn an_encrypted_log_survives_stops_at_any_operation() {
     let layered =
         |fs: &dyn Fn() -> Arc<dyn Fs>| -> Arc<dyn Fs> { Arc::new(EncryptedFs::new(fs(), ring(ONE))) };
     let operations = |disk: MemoryFs, acknowledged: u32| {
-        let failing = FailingFs::new(disk, u64::MAX, Fault::Stop);
+        let failing = FailingFs::new(disk, u64::MAX, InjectedFault::Stop);
         run_and_write(&layered(&|| Arc::new(failing.clone())), &mut acknowledged.clone()).unwrap();
         failing.operations()
     };
@@ -413,7 +413,7 @@ fn an_encrypted_log_survives_stops_at_any_operation() {
         for survives in [Survives::Everything, Survives::Synced, Survives::HalfOfTheRest] {
             let once = fresh.after_crash(Survives::Everything);
             let mut acknowledged = 0;
-            let failing = FailingFs::new(once.clone(), first, Fault::Stop);
+            let failing = FailingFs::new(once.clone(), first, InjectedFault::Stop);
             assert!(run_and_write(&layered(&|| Arc::new(failing.clone())), &mut acknowledged).is_err());
             let once = once.after_crash(survives);
             let found = numbers(&layered(&|| Arc::new(once.clone())));
@@ -430,7 +430,7 @@ fn an_encrypted_log_survives_stops_at_any_operation() {
             for second in 0..operations(once.after_crash(Survives::Everything), there) {
                 let twice = once.after_crash(Survives::Everything);
                 let mut acknowledged = there;
-                let failing = FailingFs::new(twice.clone(), second, Fault::Stop);
+                let failing = FailingFs::new(twice.clone(), second, InjectedFault::Stop);
                 assert!(run_and_write(&layered(&|| Arc::new(failing.clone())), &mut acknowledged).is_err());
                 let twice = twice.after_crash(survives);
                 let found = numbers(&layered(&|| Arc::new(twice.clone())));

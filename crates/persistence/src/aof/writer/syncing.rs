@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use holdfast_config::Appendfsync;
 
-use super::{Failure, MAX_IDLE_SLEEP, Message, Writer};
-use crate::aof::Place;
+use super::{MAX_IDLE_SLEEP, Message, WriteFailure, Writer};
+use crate::aof::AofPosition;
 use crate::aof::sync::Done;
 
 /// Interval between syncs under `everysec`.
@@ -29,7 +29,7 @@ impl Writer {
     }
 
     /// Syncs if a sync is due. Returns how long to sleep.
-    pub(super) fn sync_as_due(&mut self) -> Result<Duration, Failure> {
+    pub(super) fn sync_as_due(&mut self) -> Result<Duration, WriteFailure> {
         match self.policy() {
             Appendfsync::No => {
                 if self.syncing.is_none() {
@@ -53,7 +53,7 @@ impl Writer {
         self.make_safe(self.written);
     }
 
-    fn sync_each_second(&mut self) -> Result<Duration, Failure> {
+    fn sync_each_second(&mut self) -> Result<Duration, WriteFailure> {
         if let Some((since, counted)) = &mut self.syncing {
             let left = LATE_SYNC_THRESHOLD.saturating_sub(since.elapsed());
             if left.is_zero() && !*counted {
@@ -99,12 +99,12 @@ impl Writer {
                 self.is_unsynced = false;
                 self.make_safe(place);
             }
-            Some((_, Err(error))) => self.fail(&Failure::Io(error)),
+            Some((_, Err(error))) => self.fail(&WriteFailure::Io(error)),
             None => {} // of an increment that has been left
         }
     }
 
-    pub(in crate::aof) fn sync_now(&mut self) -> Result<(), Failure> {
+    pub(in crate::aof) fn sync_now(&mut self) -> Result<(), WriteFailure> {
         self.wait_for_syncer();
         let began = Instant::now();
         self.file()?.sync()?;
@@ -131,7 +131,7 @@ impl Writer {
         }
     }
 
-    pub(in crate::aof) fn make_safe(&mut self, place: Place) {
+    pub(in crate::aof) fn make_safe(&mut self, place: AofPosition) {
         // After an error on a file, later results for that file are not trusted.
         if self.file.is_none() || place.offset < self.safe.offset {
             return;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Group, Spec};
+use holdfast_commands::spec::{CommandGroup, Spec};
 use holdfast_engine::acl;
 use holdfast_engine::session::Flow;
 
@@ -16,7 +16,7 @@ pub(super) const ACL_LOAD: ServerCommand = ServerCommand {
         name: "acl|load",
         arity: 2,
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "6.0.0",
         summary: "Reads the ACL file anew.",
         complexity: "O(N), N: users in the file and connections",
@@ -30,7 +30,7 @@ pub(super) const ACL_SAVE: ServerCommand = ServerCommand {
         name: "acl|save",
         arity: 2,
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "6.0.0",
         summary: "Writes the users to the ACL file.",
         complexity: "O(N), N: users",

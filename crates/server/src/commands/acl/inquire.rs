@@ -3,7 +3,7 @@
 use holdfast_acl::{Catalog, Denied};
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Acl, Arg, Group, Spec};
+use holdfast_commands::spec::{Acl, Arg, CommandGroup, Spec};
 use holdfast_engine::acl::catalog;
 use holdfast_engine::registry::Registry;
 use holdfast_engine::session::Flow;
@@ -18,7 +18,7 @@ pub(super) const ACL_CAT: ServerCommand = ServerCommand {
         name: "acl|cat",
         arity: -2,
         flags: flags!(Flags: NOSCRIPT, LOADING, STALE),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "6.0.0",
         summary: "Lists the categories, or the commands of one.",
         complexity: "O(N), N: categories or commands",
@@ -33,7 +33,7 @@ pub(super) const ACL_DRYRUN: ServerCommand = ServerCommand {
         name: "acl|dryrun",
         arity: -4,
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "7.0.0",
         summary: "Tells whether a user may run a command, without running it.",
         complexity: "O(N), N: keys and patterns",
@@ -52,7 +52,7 @@ pub(super) const ACL_GENPASS: ServerCommand = ServerCommand {
         name: "acl|genpass",
         arity: -2,
         flags: flags!(Flags: NOSCRIPT, LOADING, STALE),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "6.0.0",
         summary: "Returns a random password.",
         complexity: "O(N), N: bits asked for",
@@ -67,7 +67,7 @@ pub(super) const ACL_WHOAMI: ServerCommand = ServerCommand {
         name: "acl|whoami",
         arity: 2,
         flags: flags!(Flags: NOSCRIPT, LOADING, STALE),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "6.0.0",
         summary: "Returns the name of this connection's user.",
         complexity: "O(1)",

@@ -2,7 +2,7 @@
 
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, Group, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_engine::session::Flow;
 
 use super::{Call, ServerCommand, ServerResult};
@@ -13,7 +13,7 @@ pub(super) const ACL_LOG: ServerCommand = ServerCommand {
         name: "acl|log",
         arity: -2,
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "6.0.0",
         summary: "Lists what was denied lately, or forgets about it.",
         complexity: "O(N), N: entries returned",

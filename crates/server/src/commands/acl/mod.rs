@@ -7,7 +7,7 @@ mod log;
 mod users;
 
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Group, Spec};
+use holdfast_commands::spec::{CommandGroup, Spec};
 
 use super::{Call, ServerCommand, ServerError, ServerResult, help};
 use crate::commands::Action;
@@ -34,7 +34,7 @@ const ACL: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "acl",
         arity: -2,
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "6.0.0",
         summary: "Container of the commands about users and their permissions.",
         complexity: "Depends on the subcommand",
@@ -48,7 +48,7 @@ const ACL_HELP: ServerCommand = ServerCommand {
         name: "acl|help",
         arity: 2,
         flags: flags!(Flags: LOADING, STALE),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "6.0.0",
         summary: "Lists the subcommands of ACL.",
         complexity: "O(1)",

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use holdfast_acl::Selector;
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, Group, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_engine::acl::{self, defaults};
 use holdfast_engine::session::Flow;
 
@@ -17,7 +17,7 @@ pub(super) const ACL_SETUSER: ServerCommand = ServerCommand {
         name: "acl|setuser",
         arity: -3,
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "6.0.0",
         summary: "Makes a user, or changes what one may do.",
         complexity: "O(N), N: rules given",
@@ -32,7 +32,7 @@ pub(super) const ACL_GETUSER: ServerCommand = ServerCommand {
         name: "acl|getuser",
         arity: 3,
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "6.0.0",
         summary: "Returns the rules of a user.",
         complexity: "O(N), N: rules of the user",
@@ -47,7 +47,7 @@ pub(super) const ACL_DELUSER: ServerCommand = ServerCommand {
         name: "acl|deluser",
         arity: -3,
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "6.0.0",
         summary: "Removes users and closes their connections.",
         complexity: "O(N), N: connections",
@@ -62,7 +62,7 @@ pub(super) const ACL_LIST: ServerCommand = ServerCommand {
         name: "acl|list",
         arity: 2,
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "6.0.0",
         summary: "Lists the users as lines of an ACL file.",
         complexity: "O(N), N: users",
@@ -76,7 +76,7 @@ pub(super) const ACL_USERS: ServerCommand = ServerCommand {
         name: "acl|users",
         arity: 2,
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "6.0.0",
         summary: "Lists the names of the users.",
         complexity: "O(N), N: users",

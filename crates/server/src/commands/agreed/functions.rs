@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use holdfast_cluster::wide::adopt;
-use holdfast_cluster::wide::functions::Memory;
-use holdfast_consensus::state::Entry as Change;
+use holdfast_cluster::wide::functions::LibrarySync;
+use holdfast_consensus::state::ClusterEntry;
 use holdfast_engine::scripting::libraries::{AddError, Library};
 
 use super::{Answer, later, propose};
@@ -45,7 +45,7 @@ pub(in super::super) fn delete(call: &mut Call<'_, '_>, name: &[u8]) -> ServerRe
                 false => Err("ERR Library not found".to_owned()),
             };
         }
-        let change = Change::Function {
+        let change = ClusterEntry::Function {
             library: name.clone().into(),
             code: None,
         };
@@ -59,7 +59,7 @@ pub(in super::super) fn flush(call: &mut Call<'_, '_>) -> ServerResult {
     let server = Arc::clone(call.server);
     later(call, async move {
         let libraries = BTreeMap::new();
-        propose(&server, Change::ReplaceFunctions { libraries }).await?;
+        propose(&server, ClusterEntry::ReplaceFunctions { libraries }).await?;
         Ok(Answer::Ok)
     })
 }
@@ -79,7 +79,7 @@ pub(in super::super) fn restore_alone(
             set.add(library, false).map_err(words)?;
         }
         let names: Vec<Vec<u8>> = set.iter().map(|library| library.name.clone()).collect();
-        propose(&server, Change::ReplaceFunctions { libraries: wanted }).await?;
+        propose(&server, ClusterEntry::ReplaceFunctions { libraries: wanted }).await?;
         names.iter().for_each(|name| own(&server, name));
         Ok(Answer::Ok)
     })
@@ -110,8 +110,8 @@ pub(in super::super) fn restore(
     })
 }
 
-fn put(library: Library) -> Change {
-    Change::Function {
+fn put(library: Library) -> ClusterEntry {
+    ClusterEntry::Function {
         library: library.name.into(),
         code: Some(library.code.into()),
     }
@@ -141,7 +141,7 @@ fn own(server: &Server, name: &[u8]) {
     }
 }
 
-fn memory(server: &Server) -> Option<&Memory> {
+fn memory(server: &Server) -> Option<&LibrarySync> {
     server.cluster.get().map(|cluster| cluster.wide.functions())
 }
 

@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use holdfast_cluster::react;
-use holdfast_consensus::state::Entry as Change;
+use holdfast_consensus::state::ClusterEntry;
 use holdfast_engine::blocking;
 use holdfast_engine::session::Flow;
 use holdfast_engine::worker::{Source, Worker};
@@ -125,7 +125,7 @@ fn write(reply: &mut Reply, outcome: Outcome) {
 ///
 /// # Errors
 /// Returns the error reply if the proposal fails.
-pub(super) async fn propose(server: &Arc<Server>, change: Change) -> Result<(), String> {
+pub(super) async fn propose(server: &Arc<Server>, change: ClusterEntry) -> Result<(), String> {
     let Some(cluster) = server.cluster.get() else {
         return Ok(());
     };

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_consensus::state::Entry as Change;
+use holdfast_consensus::state::ClusterEntry;
 
 use super::{Answer, later, propose, users};
 use crate::commands::{Call, ServerResult};
@@ -18,7 +18,7 @@ pub(in super::super) fn set(
     later(call, async move {
         for (name, value) in wide {
             let value = Some(value.into());
-            propose(&server, Change::Setting { name, value }).await?;
+            propose(&server, ClusterEntry::Setting { name, value }).await?;
         }
         if default_changed {
             users::default_has_changed(&server).await?;

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use holdfast_acl::{Account, User};
-use holdfast_consensus::state::Entry as Change;
+use holdfast_consensus::state::ClusterEntry;
 use holdfast_engine::acl::{self, defaults};
 
 use super::{Answer, Outcome, later, propose};
@@ -53,7 +53,7 @@ async fn load_file(server: &Arc<Server>) -> Outcome {
         let account = now.iter().find(|account| account.name() == name);
         account.map(|account| account.user().text())
     };
-    let mut changes: Vec<Change> = declared
+    let mut changes: Vec<ClusterEntry> = declared
         .iter()
         .filter(|declared| text_now(&declared.name) != Some(declared.user.text()))
         .map(|declared| put(&declared.name, &declared.user))
@@ -88,15 +88,15 @@ pub(super) async fn default_has_changed(server: &Arc<Server>) -> Result<(), Stri
     propose(server, put(name, &user)).await
 }
 
-fn put(name: &[u8], user: &User) -> Change {
-    Change::Acl {
+fn put(name: &[u8], user: &User) -> ClusterEntry {
+    ClusterEntry::Acl {
         user: name.to_vec().into(),
         rules: Some(user.text().into()),
     }
 }
 
-fn gone(name: &[u8]) -> Change {
-    Change::Acl {
+fn gone(name: &[u8]) -> ClusterEntry {
+    ClusterEntry::Acl {
         user: name.to_vec().into(),
         rules: Some(bytes::Bytes::new()),
     }

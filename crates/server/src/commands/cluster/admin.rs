@@ -6,27 +6,27 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use holdfast_cluster::{Cluster, handover, react, slots};
-use holdfast_consensus::state::{Entry, FailoverKind, Fence, Node, Rejected, Route};
+use holdfast_cluster::{Cluster, failover, react, slots};
+use holdfast_consensus::state::{ClusterEntry, FailoverKind, Fence, Node, Rejected, Route};
 use holdfast_consensus::{NodeId, SLOTS, SlotSet};
 use holdfast_engine::routing::plane::{Pending, PlaneError};
 
 use super::super::{ServerError, wrong_subcommand};
-use super::job::{Ask, Then};
+use super::job::{ClusterCall, ClusterReply};
 
 /// Timeout for flushing a former replica's data.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(30);
 
-type Outcome = Result<Then, ServerError>;
+type Outcome = Result<ClusterReply, ServerError>;
 
 /// Proposes the entries one at a time and replies OK once all are committed.
-fn propose(ask: &Ask<'_, '_>, entries: Vec<Entry>) -> Then {
+fn propose(ask: &ClusterCall<'_, '_>, entries: Vec<ClusterEntry>) -> ClusterReply {
     let Some(first) = entries.first() else {
         return later_ok();
     };
     let first = ask.cluster.plane().propose(first.clone());
     let cluster = Arc::clone(ask.cluster);
-    Then::Later(Box::pin(async move {
+    ClusterReply::Later(Box::pin(async move {
         first.await?;
         for entry in entries.into_iter().skip(1) {
             cluster.plane().propose(entry).await?;
@@ -36,19 +36,19 @@ fn propose(ask: &Ask<'_, '_>, entries: Vec<Entry>) -> Then {
 }
 
 /// Proposes the entry and returns OK once it is committed.
-async fn agree(cluster: &Cluster, entry: Entry) -> Result<String, PlaneError> {
+async fn agree(cluster: &Cluster, entry: ClusterEntry) -> Result<String, PlaneError> {
     cluster.plane().propose(entry).await?;
 
     Ok("OK".to_owned())
 }
 
 /// Replies OK without proposing anything.
-fn later_ok() -> Then {
-    Then::Later(Box::pin(std::future::ready(Ok("OK".to_owned()))))
+fn later_ok() -> ClusterReply {
+    ClusterReply::Later(Box::pin(std::future::ready(Ok("OK".to_owned()))))
 }
 
-fn ok_after(pending: Pending<()>) -> Then {
-    Then::Later(Box::pin(async move {
+fn ok_after(pending: Pending<()>) -> ClusterReply {
+    ClusterReply::Later(Box::pin(async move {
         pending.await?;
         Ok("OK".to_owned())
     }))
@@ -62,7 +62,7 @@ fn text(word: &[u8]) -> std::borrow::Cow<'_, str> {
     String::from_utf8_lossy(word)
 }
 
-impl Ask<'_, '_> {
+impl ClusterCall<'_, '_> {
     /// Looks up a node by id.
     pub(super) fn node(&self, name: &[u8]) -> Option<&Node> {
         let id = NodeId::parse(std::str::from_utf8(name).ok()?)?;
@@ -103,7 +103,7 @@ fn slot(word: &[u8]) -> Result<u16, ServerError> {
 /// Collects a command's slots and rejects duplicates. If `taken` is set, each slot must be assigned (`true`) or
 /// unassigned (`false`).
 fn named(
-    ask: &Ask<'_, '_>,
+    ask: &ClusterCall<'_, '_>,
     slots: impl Iterator<Item = Result<u16, ServerError>>,
     taken: Option<bool>,
 ) -> Result<SlotSet, ServerError> {
@@ -123,11 +123,11 @@ fn named(
     Ok(set)
 }
 
-fn listed(ask: &Ask<'_, '_>, taken: Option<bool>) -> Result<SlotSet, ServerError> {
+fn listed(ask: &ClusterCall<'_, '_>, taken: Option<bool>) -> Result<SlotSet, ServerError> {
     named(ask, ask.args.from(2).map(slot), taken)
 }
 
-fn in_ranges(ask: &Ask<'_, '_>, taken: Option<bool>) -> Result<SlotSet, ServerError> {
+fn in_ranges(ask: &ClusterCall<'_, '_>, taken: Option<bool>) -> Result<SlotSet, ServerError> {
     let words: Vec<&[u8]> = ask.args.from(2).collect();
     if !words.len().is_multiple_of(2) {
         let name = ask.entry.spec.name;
@@ -152,20 +152,20 @@ fn in_ranges(ask: &Ask<'_, '_>, taken: Option<bool>) -> Result<SlotSet, ServerEr
     named(ask, all.into_iter().map(Ok), taken)
 }
 
-fn assign(ask: &Ask<'_, '_>, slots: SlotSet) -> Then {
+fn assign(ask: &ClusterCall<'_, '_>, slots: SlotSet) -> ClusterReply {
     let node = ask.view.me;
-    propose(ask, vec![Entry::AssignSlots { node, slots }])
+    propose(ask, vec![ClusterEntry::AssignSlots { node, slots }])
 }
 
-fn unassign(ask: &Ask<'_, '_>, slots: SlotSet) -> Outcome {
-    if ask.view.my_shard().is_some() && !ask.view.is_primary() {
+fn unassign(ask: &ClusterCall<'_, '_>, slots: SlotSet) -> Outcome {
+    if ask.view.my_node_group().is_some() && !ask.view.is_primary() {
         return Err(error("A replica takes slots from nobody: send this to a master."));
     }
     let cluster = Arc::clone(ask.cluster);
-    Ok(Then::Later(Box::pin(async move {
+    Ok(ClusterReply::Later(Box::pin(async move {
         // Catch up first: another node may just have become the owner, because `redis-cli --cluster fix` visits the
         // nodes in turn.
-        cluster.plane().propose(Entry::Barrier).await?;
+        cluster.plane().propose(ClusterEntry::Barrier).await?;
         let view = cluster.view();
         // On a node whose keys are about to be moved to the slot's owner, the command only means that this node is not
         // the owner.
@@ -174,7 +174,7 @@ fn unassign(ask: &Ask<'_, '_>, slots: SlotSet) -> Outcome {
         if !slots.is_empty() {
             cluster
                 .plane()
-                .propose(Entry::RemoveSlots { slots, node: None })
+                .propose(ClusterEntry::RemoveSlots { slots, node: None })
                 .await?;
         }
         Ok("OK".to_owned())
@@ -183,56 +183,59 @@ fn unassign(ask: &Ask<'_, '_>, slots: SlotSet) -> Outcome {
 
 /// Handles CLUSTER DELSLOTS directly followed by ADDSLOTS of the same slots in a transaction, so that the slots are
 /// never unassigned.
-pub fn take_slots(ask: &mut Ask<'_, '_>) -> Outcome {
+pub fn take_slots(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     let slots = named(ask, ask.args.from(2).map(slot), None)?;
     let node = ask.view.me;
-    Ok(propose(ask, vec![Entry::TakeSlots { node, slots }]))
+    Ok(propose(ask, vec![ClusterEntry::TakeSlots { node, slots }]))
 }
 
 /// CLUSTER ADDSLOTS slot...
-pub fn add_slots(ask: &mut Ask<'_, '_>) -> Outcome {
+pub fn add_slots(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     let slots = listed(ask, Some(false))?;
     Ok(assign(ask, slots))
 }
 
 /// CLUSTER ADDSLOTSRANGE first last...
-pub fn add_slots_range(ask: &mut Ask<'_, '_>) -> Outcome {
+pub fn add_slots_range(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     let slots = in_ranges(ask, Some(false))?;
     Ok(assign(ask, slots))
 }
 
 /// CLUSTER DELSLOTS slot...
-pub fn delete_slots(ask: &mut Ask<'_, '_>) -> Outcome {
+pub fn delete_slots(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     let slots = listed(ask, None)?;
     unassign(ask, slots)
 }
 
 /// CLUSTER DELSLOTSRANGE first last...
-pub fn delete_slots_range(ask: &mut Ask<'_, '_>) -> Outcome {
+pub fn delete_slots_range(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     let slots = in_ranges(ask, None)?;
     unassign(ask, slots)
 }
 
 /// CLUSTER FLUSHSLOTS
-pub fn flush_slots(ask: &mut Ask<'_, '_>) -> Outcome {
+pub fn flush_slots(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     if ask.has_keys() {
         return Err(error("DB must be empty to perform CLUSTER FLUSHSLOTS."));
     }
     let mine = ask
         .view
-        .my_shard()
-        .map(|shard| ask.view.state.slots_of(shard.id))
+        .my_node_group()
+        .map(|node_group| ask.view.state.slots_of(node_group.id))
         .unwrap_or_default();
     if mine.is_empty() {
         return Ok(later_ok());
     }
     let node = Some(ask.view.me);
-    Ok(propose(ask, vec![Entry::RemoveSlots { slots: mine, node }]))
+    Ok(propose(
+        ask,
+        vec![ClusterEntry::RemoveSlots { slots: mine, node }],
+    ))
 }
 
 /// CLUSTER SETSLOT slot MIGRATING|IMPORTING|NODE node-id, or STABLE
-pub fn set_slot(ask: &mut Ask<'_, '_>) -> Outcome {
-    if ask.view.my_shard().is_some() && !ask.view.is_primary() {
+pub fn set_slot(ask: &mut ClusterCall<'_, '_>) -> Outcome {
+    if ask.view.my_node_group().is_some() && !ask.view.is_primary() {
         return Err(error("Please use SETSLOT only with masters."));
     }
     let slot = ask.slot(2)?;
@@ -250,14 +253,14 @@ pub fn set_slot(ask: &mut Ask<'_, '_>) -> Outcome {
 }
 
 /// Resolves the primary that a slot is migrating to or being imported from.
-fn partner(ask: &Ask<'_, '_>, name: &[u8]) -> Result<NodeId, ServerError> {
+fn partner(ask: &ClusterCall<'_, '_>, name: &[u8]) -> Result<NodeId, ServerError> {
     let node = ask
         .node(name)
         .ok_or_else(|| error(format_args!("I don't know about node {}", text(name))))?;
     primary(ask, node.id)
 }
 
-fn primary(ask: &Ask<'_, '_>, node: NodeId) -> Result<NodeId, ServerError> {
+fn primary(ask: &ClusterCall<'_, '_>, node: NodeId) -> Result<NodeId, ServerError> {
     if ask.view.state.is_primary(node) {
         Ok(node)
     } else {
@@ -265,15 +268,15 @@ fn primary(ask: &Ask<'_, '_>, node: NodeId) -> Result<NodeId, ServerError> {
     }
 }
 
-fn migrating(ask: &Ask<'_, '_>, slot: u16, name: &[u8]) -> Outcome {
+fn migrating(ask: &ClusterCall<'_, '_>, slot: u16, name: &[u8]) -> Outcome {
     if !ask.owns(slot) {
         return Err(error(format_args!("I'm not the owner of hash slot {slot}")));
     }
     let to = Some(partner(ask, name)?);
-    Ok(propose(ask, vec![Entry::MarkMigrating { slot, to }]))
+    Ok(propose(ask, vec![ClusterEntry::MarkMigrating { slot, to }]))
 }
 
-fn importing(ask: &Ask<'_, '_>, slot: u16, name: &[u8]) -> Outcome {
+fn importing(ask: &ClusterCall<'_, '_>, slot: u16, name: &[u8]) -> Outcome {
     if ask.owns(slot) {
         return Err(error(format_args!("I'm already the owner of hash slot {slot}")));
     }
@@ -282,28 +285,28 @@ fn importing(ask: &Ask<'_, '_>, slot: u16, name: &[u8]) -> Outcome {
     // The loss of the slot may not have been recorded yet.
     react::to_view(ask.cluster);
     let cluster = Arc::clone(ask.cluster);
-    Ok(Then::Later(Box::pin(async move {
+    Ok(ClusterReply::Later(Box::pin(async move {
         react::clear_lost(&cluster, slot).await;
-        agree(&cluster, Entry::MarkImporting { slot, importer }).await
+        agree(&cluster, ClusterEntry::MarkImporting { slot, importer }).await
     })))
 }
 
-fn stable(ask: &Ask<'_, '_>, slot: u16) -> Then {
+fn stable(ask: &ClusterCall<'_, '_>, slot: u16) -> ClusterReply {
     let Some(marks) = ask.view.state.open_slots.get(&slot).copied() else {
         return later_ok();
     };
     let mut entries = Vec::new();
     if marks.migrating_to.is_some() && ask.owns(slot) {
-        entries.push(Entry::MarkMigrating { slot, to: None });
+        entries.push(ClusterEntry::MarkMigrating { slot, to: None });
     }
-    let mine = ask.view.my_shard().map(|shard| shard.id);
+    let mine = ask.view.my_node_group().map(|node_group| node_group.id);
     if marks.importing.is_some() && marks.importing == mine {
-        entries.push(Entry::MarkImporting { slot, importer: None });
+        entries.push(ClusterEntry::MarkImporting { slot, importer: None });
     }
     propose(ask, entries)
 }
 
-fn give(ask: &Ask<'_, '_>, slot: u16, name: &[u8]) -> Outcome {
+fn give(ask: &ClusterCall<'_, '_>, slot: u16, name: &[u8]) -> Outcome {
     let to = ask.known_node(name)?.id;
     primary(ask, to)?;
     let moved = SlotSet::from_iter([slot]);
@@ -311,7 +314,7 @@ fn give(ask: &Ask<'_, '_>, slot: u16, name: &[u8]) -> Outcome {
     if ask.owns(slot) && to != ask.view.me {
         let keyspace = &ask.server.engine.keyspace;
         // Pause writes, because keys written after the count would be lost with the slot.
-        hold = Some(ask.cluster.routing.handoff.hold(keyspace, moved.clone()));
+        hold = Some(ask.cluster.routing.slot_pause.hold(keyspace, moved.clone()));
         let locked = keyspace.lock_one(keyspace.shard_of(slot));
         if slots::count(keyspace, &locked, slot) > 0 {
             return Err(error(format_args!(
@@ -320,24 +323,26 @@ fn give(ask: &Ask<'_, '_>, slot: u16, name: &[u8]) -> Outcome {
         }
     }
     let state = &ask.view.state;
-    let owner = state.owner(slot).map(|shard| shard.primary);
+    let owner = state.owner(slot).map(|node_group| node_group.primary);
     if owner == Some(to) && !state.open_slots.contains_key(&slot) {
         return Ok(later_ok()); // redis-cli tells every node; the first has told them all
     }
-    let shards = [state.owner(slot), state.shard_of(to)];
-    let fences: BTreeSet<_> = shards
+    let node_groups = [state.owner(slot), state.node_group_of(to)];
+    let fences: BTreeSet<_> = node_groups
         .into_iter()
         .flatten()
-        .map(|shard| (shard.id, shard.epoch))
+        .map(|node_group| (node_group.id, node_group.epoch))
         .collect();
-    let fences = fences.into_iter().map(|(shard, epoch)| Fence { shard, epoch });
-    let entry = Entry::MoveSlots {
+    let fences = fences
+        .into_iter()
+        .map(|(node_group, epoch)| Fence { node_group, epoch });
+    let entry = ClusterEntry::MoveSlots {
         to,
         slots: moved,
         fences: fences.collect(),
     };
     let cluster = Arc::clone(ask.cluster);
-    Ok(Then::Later(Box::pin(async move {
+    Ok(ClusterReply::Later(Box::pin(async move {
         let answer = agree(&cluster, entry).await;
         drop(hold);
         answer
@@ -345,14 +350,14 @@ fn give(ask: &Ask<'_, '_>, slot: u16, name: &[u8]) -> Outcome {
 }
 
 /// CLUSTER BUMPEPOCH: never bumps the epoch, because only the Raft group assigns epochs.
-pub fn bump_epoch(ask: &mut Ask<'_, '_>) -> Outcome {
-    let epoch = ask.view.my_shard().map_or(0, |shard| shard.epoch);
+pub fn bump_epoch(ask: &mut ClusterCall<'_, '_>) -> Outcome {
+    let epoch = ask.view.my_node_group().map_or(0, |node_group| node_group.epoch);
     ask.reply.simple(&format!("STILL {epoch}"));
-    Ok(Then::Answered)
+    Ok(ClusterReply::Answered)
 }
 
 /// CLUSTER SET-CONFIG-EPOCH epoch: validated and then ignored, because only the Raft group assigns epochs.
-pub fn set_config_epoch(ask: &mut Ask<'_, '_>) -> Outcome {
+pub fn set_config_epoch(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     let epoch = ask.args.int(2)?;
     if epoch < 0 {
         return Err(error(format_args!("Invalid config epoch specified: {epoch}")));
@@ -363,11 +368,11 @@ pub fn set_config_epoch(ask: &mut Ask<'_, '_>) -> Outcome {
         ));
     }
     ask.reply.ok();
-    Ok(Then::Answered)
+    Ok(ClusterReply::Answered)
 }
 
 /// CLUSTER MEET ip port [bus-port]
-pub fn meet(ask: &mut Ask<'_, '_>) -> Outcome {
+pub fn meet(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     if ask.args.len() > 5 {
         return Err(wrong_subcommand(ask.entry, ask.args));
     }
@@ -395,14 +400,14 @@ pub fn meet(ask: &mut Ask<'_, '_>) -> Outcome {
 }
 
 /// CLUSTER FORGET node-id. A dead node's slots become unassigned if no other member of its node group can take them.
-pub fn forget(ask: &mut Ask<'_, '_>) -> Outcome {
+pub fn forget(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     let name = ask.args.get(2);
     let Some(node) = ask.node(name).map(|node| node.id) else {
         let id = std::str::from_utf8(name).ok().and_then(NodeId::parse);
         let has_departed = |id| ask.cluster.has_departed(id, ask.server.engine.steady_ms());
         let former = &ask.view.state.former;
         if let Some(node) = id.filter(|id| former.awaited.contains(id)) {
-            return Ok(propose(ask, vec![Entry::GiveUp { node }]));
+            return Ok(propose(ask, vec![ClusterEntry::GiveUp { node }]));
         }
         if id.is_some_and(|id| former.given_up.contains(&id)) {
             return Ok(later_ok());
@@ -420,16 +425,20 @@ pub fn forget(ask: &mut Ask<'_, '_>) -> Outcome {
     if node == ask.view.me {
         return Err(error("I tried hard but I can't forget myself..."));
     }
-    if ask.view.my_shard().is_some_and(|shard| shard.primary == node) {
+    if ask
+        .view
+        .my_node_group()
+        .is_some_and(|node_group| node_group.primary == node)
+    {
         return Err(error("Can't forget my master!"));
     }
     let release = release_shard(ask, node)?;
     let cluster = Arc::clone(ask.cluster);
-    Ok(Then::Later(Box::pin(async move {
+    Ok(ClusterReply::Later(Box::pin(async move {
         if let Some(release) = release {
             agree(&cluster, release).await?;
         }
-        match agree(&cluster, Entry::NodeLeave { node }).await {
+        match agree(&cluster, ClusterEntry::NodeLeave { node }).await {
             // Another node may have removed it first.
             Ok(_) | Err(PlaneError::Rejected(Rejected::UnknownNode(_))) => Ok("OK".to_owned()),
             Err(PlaneError::Rejected(Rejected::HasSlots(node))) => Err(PlaneError::Failed(format!(
@@ -442,30 +451,31 @@ pub fn forget(ask: &mut Ask<'_, '_>) -> Outcome {
 
 /// Returns the entry, if any, that must be committed before a dead primary can be removed. It promotes a replica, or
 /// unassigns the slots if the primary is the last member of its node group.
-fn release_shard(ask: &Ask<'_, '_>, node: NodeId) -> Result<Option<Entry>, ServerError> {
+fn release_shard(ask: &ClusterCall<'_, '_>, node: NodeId) -> Result<Option<ClusterEntry>, ServerError> {
     let is_dead = |id: &NodeId| *id != ask.view.me && ask.cluster.plane().peer(*id).failed;
-    let shard = ask.view.state.shard_of(node);
-    let Some(shard) = shard.filter(|shard| shard.primary == node && is_dead(&node)) else {
+    let node_group = ask.view.state.node_group_of(node);
+    let Some(node_group) = node_group.filter(|node_group| node_group.primary == node && is_dead(&node))
+    else {
         return Ok(None);
     };
-    if let Some(alive) = shard.replicas.iter().find(|id| !is_dead(id)) {
+    if let Some(alive) = node_group.replicas.iter().find(|id| !is_dead(id)) {
         return Err(error(format_args!(
             "Node {node} has the replica {alive}, which can take its place: send CLUSTER FAILOVER TAKEOVER to that replica first"
         )));
     }
     // All replicas are dead. Promote one anyway, because it has the data if it ever returns.
-    if let Some(heir) = shard.in_sync.first().or(shard.replicas.first()) {
-        return Ok(Some(Entry::Failover {
+    if let Some(heir) = node_group.in_sync.first().or(node_group.replicas.first()) {
+        return Ok(Some(ClusterEntry::Failover {
             fence: Fence {
-                shard: shard.id,
-                epoch: shard.epoch,
+                node_group: node_group.id,
+                epoch: node_group.epoch,
             },
             to: *heir,
             kind: FailoverKind::Forced,
             life: 0,
         }));
     }
-    let slots = ask.view.state.slots_of(shard.id);
+    let slots = ask.view.state.slots_of(node_group.id);
     if slots.is_empty() {
         return Ok(None);
     }
@@ -474,14 +484,14 @@ fn release_shard(ask: &Ask<'_, '_>, node: NodeId) -> Result<Option<Entry>, Serve
          gives them to other nodes, without keys",
         slots.len()
     );
-    Ok(Some(Entry::RemoveSlots {
+    Ok(Some(ClusterEntry::RemoveSlots {
         slots,
         node: Some(node),
     }))
 }
 
 /// CLUSTER REPLICATE node-id
-pub fn replicate(ask: &mut Ask<'_, '_>) -> Outcome {
+pub fn replicate(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     let me = ask.view.me;
     let primary = ask.known_node(ask.args.get(2))?.id;
     if primary == me {
@@ -490,18 +500,18 @@ pub fn replicate(ask: &mut Ask<'_, '_>) -> Outcome {
     if !ask.view.state.is_primary(primary) {
         return Err(error("I can only replicate a master, not a replica."));
     }
-    let mine = ask.view.my_shard().map(|shard| shard.id);
-    let has_slots = mine.is_some_and(|shard| ask.view.state.has_slots(shard));
+    let mine = ask.view.my_node_group().map(|node_group| node_group.id);
+    let has_slots = mine.is_some_and(|node_group| ask.view.state.has_slots(node_group));
     if ask.view.is_primary() && (has_slots || ask.has_keys()) {
         return Err(error(
             "To set a master the node must be empty and without assigned slots.",
         ));
     }
-    Ok(propose(ask, vec![Entry::SetReplica { node: me, primary }]))
+    Ok(propose(ask, vec![ClusterEntry::SetReplica { node: me, primary }]))
 }
 
 /// CLUSTER FAILOVER [FORCE|TAKEOVER]
-pub fn failover(ask: &mut Ask<'_, '_>) -> Outcome {
+pub fn failover(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     if ask.args.len() > 3 {
         return Err(wrong_subcommand(ask.entry, ask.args));
     }
@@ -510,10 +520,14 @@ pub fn failover(ask: &mut Ask<'_, '_>) -> Outcome {
         Some(word) if matches!(&word[..], b"force" | b"takeover") => FailoverKind::Forced,
         Some(_) => return Err(ServerError::new("ERR syntax error")),
     };
-    let Some(shard) = ask.view.my_shard().filter(|shard| shard.primary != ask.view.me) else {
+    let Some(node_group) = ask
+        .view
+        .my_node_group()
+        .filter(|node_group| node_group.primary != ask.view.me)
+    else {
         return Err(error("You should send CLUSTER FAILOVER to a replica"));
     };
-    if kind == FailoverKind::Manual && ask.cluster.plane().peer(shard.primary).failed {
+    if kind == FailoverKind::Manual && ask.cluster.plane().peer(node_group.primary).failed {
         return Err(error(
             "Master is down or failed, please use CLUSTER FAILOVER FORCE",
         ));
@@ -524,16 +538,16 @@ pub fn failover(ask: &mut Ask<'_, '_>) -> Outcome {
         ));
     }
     let fence = Fence {
-        shard: shard.id,
-        epoch: shard.epoch,
+        node_group: node_group.id,
+        epoch: node_group.epoch,
     };
     if kind == FailoverKind::Manual {
-        return Ok(ok_after(handover::take_over(ask.cluster, fence)));
+        return Ok(ok_after(failover::take_over(ask.cluster, fence)));
     }
     let (to, life) = (ask.view.me, 0);
     Ok(propose(
         ask,
-        vec![Entry::Failover {
+        vec![ClusterEntry::Failover {
             fence,
             to,
             kind,
@@ -543,7 +557,7 @@ pub fn failover(ask: &mut Ask<'_, '_>) -> Outcome {
 }
 
 /// CLUSTER RESET [HARD|SOFT]
-pub fn reset(ask: &mut Ask<'_, '_>) -> Outcome {
+pub fn reset(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     if ask.args.len() > 3 {
         return Err(wrong_subcommand(ask.entry, ask.args));
     }
@@ -557,7 +571,7 @@ pub fn reset(ask: &mut Ask<'_, '_>) -> Outcome {
     // redis-cli does before a reset.
     let has_keys = ask.view.is_primary() && ask.has_keys();
     let cluster = Arc::clone(ask.cluster);
-    Ok(Then::Later(Box::pin(async move {
+    Ok(ClusterReply::Later(Box::pin(async move {
         if has_keys {
             data_left_behind(&cluster).await?;
             if !slots::is_empty(&cluster.engine.keyspace) {
@@ -594,7 +608,7 @@ async fn data_left_behind(cluster: &Arc<Cluster>) -> Result<(), PlaneError> {
 }
 
 /// CLUSTER SAVECONFIG: a no-op, because every change is on disk before it takes effect.
-pub fn save_config(ask: &mut Ask<'_, '_>) -> Outcome {
+pub fn save_config(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     ask.reply.ok();
-    Ok(Then::Answered)
+    Ok(ClusterReply::Answered)
 }

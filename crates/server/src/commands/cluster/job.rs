@@ -9,7 +9,7 @@ use holdfast_cluster::{Cluster, react};
 use holdfast_commands::args::Args;
 use holdfast_consensus::state::View;
 use holdfast_engine::client::flag;
-use holdfast_engine::registry::Entry;
+use holdfast_engine::registry::CommandEntry;
 use holdfast_engine::routing::plane::Pending;
 use holdfast_engine::session::Flow;
 use holdfast_engine::worker::Worker;
@@ -22,7 +22,7 @@ use crate::commands::agreed::follow;
 use crate::server::Server;
 
 /// The context passed to a subcommand handler.
-pub struct Ask<'a, 'k> {
+pub struct ClusterCall<'a, 'k> {
     /// The server.
     pub server: &'a Arc<Server>,
     /// Its cluster.
@@ -30,7 +30,7 @@ pub struct Ask<'a, 'k> {
     /// The view that the reply is based on.
     pub view: Arc<View>,
     /// The subcommand itself.
-    pub entry: &'static Entry,
+    pub entry: &'static CommandEntry,
     /// Its arguments.
     pub args: Args<'a>,
     /// The client's database.
@@ -44,7 +44,7 @@ pub struct Ask<'a, 'k> {
 }
 
 /// The outcome of a subcommand handler.
-pub enum Then {
+pub enum ClusterReply {
     /// The reply has been written.
     Answered,
     /// The reply is the simple string that this future returns.
@@ -53,7 +53,7 @@ pub enum Then {
     LaterReply(Pending<Vec<u8>>),
 }
 
-impl Then {
+impl ClusterReply {
     /// Returns the deferred reply, or `None` if the reply has already been written.
     fn pending(self) -> Option<Pending<Vec<u8>>> {
         match self {
@@ -67,7 +67,7 @@ impl Then {
 }
 
 /// A subcommand handler.
-pub type Handler = fn(&mut Ask<'_, '_>) -> Result<Then, ServerError>;
+pub type Handler = fn(&mut ClusterCall<'_, '_>) -> Result<ClusterReply, ServerError>;
 
 /// Subcommands that need a commit or otherwise change state.
 const ADMINISTRATIVE: &[(&str, Handler)] = &[
@@ -110,7 +110,7 @@ const READ_ONLY_SUBCOMMANDS: &[(&str, Handler)] = &[
     ("slots", show::slots),
 ];
 
-fn handler(entry: &Entry) -> Option<Handler> {
+fn handler(entry: &CommandEntry) -> Option<Handler> {
     let name = entry.short_name();
     let found = ADMINISTRATIVE
         .iter()
@@ -119,7 +119,7 @@ fn handler(entry: &Entry) -> Option<Handler> {
     found.map(|(_, handler)| *handler)
 }
 
-fn is_administrative(entry: &Entry) -> bool {
+fn is_administrative(entry: &CommandEntry) -> bool {
     entry.spec.name.starts_with("cluster|")
         && ADMINISTRATIVE.iter().any(|(name, _)| *name == entry.short_name())
 }
@@ -136,7 +136,7 @@ pub fn run(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             "ERR a change of the cluster must stand alone or in a transaction of nothing but CLUSTER subcommands",
         ));
     }
-    let mut ask = Ask {
+    let mut ask = ClusterCall {
         server: &server,
         cluster,
         view: cluster.view(),
@@ -185,14 +185,14 @@ fn refuse(reply: &mut Reply, text: &str) {
 }
 
 /// Returns `true` if EXEC should run this queue as a job.
-pub fn takes(server: &Server, queue: &[(&'static Entry, OwnedFrame)]) -> bool {
+pub fn takes(server: &Server, queue: &[(&'static CommandEntry, OwnedFrame)]) -> bool {
     server.cluster.get().is_some()
         && tokio::runtime::Handle::try_current().is_ok()
         && queue.iter().any(|(entry, _)| is_administrative(entry))
         && queue.iter().all(|(entry, _)| handler_of(entry).is_some())
 }
 
-fn handler_of(entry: &Entry) -> Option<Handler> {
+fn handler_of(entry: &CommandEntry) -> Option<Handler> {
     entry
         .spec
         .name
@@ -202,7 +202,7 @@ fn handler_of(entry: &Entry) -> Option<Handler> {
 }
 
 /// Runs a queue that [`takes`] has accepted: one subcommand after the other.
-pub fn run_queue(call: &mut Call<'_, '_>, queue: Vec<(&'static Entry, OwnedFrame)>) -> ServerResult {
+pub fn run_queue(call: &mut Call<'_, '_>, queue: Vec<(&'static CommandEntry, OwnedFrame)>) -> ServerResult {
     let server = Arc::clone(call.server);
     if is_watch_broken(call) {
         call.session.discard();
@@ -232,7 +232,7 @@ pub fn run_queue(call: &mut Call<'_, '_>, queue: Vec<(&'static Entry, OwnedFrame
 }
 
 /// Returns `true` if the queue starts with DELSLOTS followed by ADDSLOTS of the same slots, which count as one change.
-fn is_taken_next(queue: &[(&'static Entry, OwnedFrame)]) -> bool {
+fn is_taken_next(queue: &[(&'static CommandEntry, OwnedFrame)]) -> bool {
     let [(first, these), (second, those), ..] = queue else {
         return false;
     };
@@ -255,14 +255,14 @@ fn is_watch_broken(call: &mut Call<'_, '_>) -> bool {
 
 async fn one_of_queue(
     server: &Arc<Server>,
-    (entry, handler, frame): (&'static Entry, Option<Handler>, &OwnedFrame),
+    (entry, handler, frame): (&'static CommandEntry, Option<Handler>, &OwnedFrame),
     db: u32,
     tls: bool,
     proto: Proto,
 ) -> Vec<u8> {
     let mut reply = Reply::new(Vec::new(), proto);
     let then = match (server.cluster.get(), handler, frame.frame()) {
-        (Some(cluster), Some(handler), Some(frame)) => handler(&mut Ask {
+        (Some(cluster), Some(handler), Some(frame)) => handler(&mut ClusterCall {
             server,
             cluster,
             view: cluster.view(),
@@ -275,7 +275,7 @@ async fn one_of_queue(
         }),
         _ => Err(super::off()),
     };
-    match then.map(Then::pending) {
+    match then.map(ClusterReply::pending) {
         Ok(None) => {}
         Ok(Some(pending)) => {
             let result = pending.await;

@@ -6,15 +6,15 @@ use holdfast_consensus::SLOTS;
 use holdfast_consensus::state::Route;
 
 use super::super::ServerError;
-use super::job::{Ask, Then};
+use super::job::{ClusterCall, ClusterReply};
 
-type Outcome = Result<Then, ServerError>;
+type Outcome = Result<ClusterReply, ServerError>;
 
 /// CLUSTER KEYSLOT key
-pub fn key_slot(ask: &mut Ask<'_, '_>) -> Outcome {
+pub fn key_slot(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     let slot = holdfast_storage::slot::key_slot(ask.args.get(2));
     ask.reply.int(i64::from(slot));
-    Ok(Then::Answered)
+    Ok(ClusterReply::Answered)
 }
 
 fn slot(number: i64) -> Option<u16> {
@@ -22,7 +22,7 @@ fn slot(number: i64) -> Option<u16> {
 }
 
 /// CLUSTER COUNTKEYSINSLOT slot
-pub fn count_keys(ask: &mut Ask<'_, '_>) -> Outcome {
+pub fn count_keys(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     let slot = slot(ask.args.int(2)?).ok_or_else(|| ServerError::new("ERR Invalid slot"))?;
     let keyspace = &ask.server.engine.keyspace;
     let count = match ask.locked {
@@ -30,11 +30,11 @@ pub fn count_keys(ask: &mut Ask<'_, '_>) -> Outcome {
         None => slots::count(keyspace, &keyspace.lock_one(keyspace.shard_of(slot)), slot),
     };
     ask.reply.int(count as i64);
-    Ok(Then::Answered)
+    Ok(ClusterReply::Answered)
 }
 
 /// CLUSTER GETKEYSINSLOT slot count
-pub fn get_keys(ask: &mut Ask<'_, '_>) -> Outcome {
+pub fn get_keys(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     let (number, most) = (ask.args.int(2)?, ask.args.int(3)?);
     let (Some(slot), Ok(most)) = (slot(number), usize::try_from(most)) else {
         return Err(ServerError::new("ERR Invalid slot or number of keys"));
@@ -51,7 +51,7 @@ pub fn get_keys(ask: &mut Ask<'_, '_>) -> Outcome {
     for key in keys {
         ask.reply.bulk(&key);
     }
-    Ok(Then::Answered)
+    Ok(ClusterReply::Answered)
 }
 
 /// A SLOT-STATS metric.
@@ -75,7 +75,7 @@ type Figures = (u16, [u64; 4]);
 
 /// CLUSTER SLOT-STATS SLOTSRANGE first last, or ORDERBY metric [LIMIT n] [ASC|DESC]: as Valkey 8 and Redis 8.2 document
 /// it.
-pub fn slot_stats(ask: &mut Ask<'_, '_>) -> Outcome {
+pub fn slot_stats(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     let counted = ask.server.engine.config.flag(Param::ClusterSlotStatsEnabled);
     let mut rest = ask.args.cursor(2);
     let chosen = if rest.accept("SLOTSRANGE") {
@@ -138,11 +138,11 @@ pub fn slot_stats(ask: &mut Ask<'_, '_>) -> Outcome {
             ask.reply.int(value as i64);
         }
     }
-    Ok(Then::Answered)
+    Ok(ClusterReply::Answered)
 }
 
 /// Returns the metrics of the slots in `range` that this node group owns.
-fn figures(ask: &Ask<'_, '_>, range: std::ops::RangeInclusive<u16>) -> Vec<Figures> {
+fn figures(ask: &ClusterCall<'_, '_>, range: std::ops::RangeInclusive<u16>) -> Vec<Figures> {
     let keyspace = &ask.server.engine.keyspace;
     let counts = match ask.locked {
         Some(locked) => slots::count_locked(keyspace, locked),

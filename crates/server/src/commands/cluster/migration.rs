@@ -13,8 +13,8 @@ use std::sync::Arc;
 
 use holdfast_cluster::migration::{BY_OPERATOR, comes_here, goes_from_here};
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, Group, Spec};
-use holdfast_consensus::state::{Entry, Fence, Migration, Phase, Shard};
+use holdfast_commands::spec::{Arg, CommandGroup, Spec};
+use holdfast_consensus::state::{ClusterEntry, Fence, Migration, MigrationPhase, NodeGroup};
 use holdfast_consensus::{MigrationId, NodeId, SlotSet};
 use holdfast_engine::routing::plane::PlaneError;
 use holdfast_resp::parse_i64;
@@ -22,12 +22,12 @@ use rand::Rng;
 
 use super::super::{ServerCommand, ServerError};
 use super::RUN;
-use super::job::{Ask, Then};
+use super::job::{ClusterCall, ClusterReply};
 use crate::server::Server;
 use report::status;
 use sync::CLUSTER_SYNCSLOTS;
 
-type Outcome = Result<Then, ServerError>;
+type Outcome = Result<ClusterReply, ServerError>;
 
 /// The commands declared in this module.
 pub const COMMANDS: &[&ServerCommand] = &[
@@ -43,7 +43,7 @@ const CLUSTER_CANCELSLOTMIGRATIONS: ServerCommand = ServerCommand {
         name: "cluster|cancelslotmigrations",
         arity: 2,
         flags: flags!(Flags: ADMIN, STALE, NO_ASYNC_LOADING),
-        group: Group::Cluster,
+        group: CommandGroup::Cluster,
         since: "9.0.0",
         summary: "Gives up all migrations of slots from this node.",
         complexity: "O(N), N: migrations given up",
@@ -57,7 +57,7 @@ const CLUSTER_GETSLOTMIGRATIONS: ServerCommand = ServerCommand {
         name: "cluster|getslotmigrations",
         arity: 2,
         flags: flags!(Flags: ADMIN, STALE, NO_ASYNC_LOADING),
-        group: Group::Cluster,
+        group: CommandGroup::Cluster,
         since: "9.0.0",
         summary: "Tells how migrations of slots from and to this node stand.",
         complexity: "O(N), N: migrations",
@@ -72,7 +72,7 @@ const CLUSTER_MIGRATESLOTS: ServerCommand = ServerCommand {
         name: "cluster|migrateslots",
         arity: -7,
         flags: flags!(Flags: ADMIN, STALE, NO_ASYNC_LOADING),
-        group: Group::Cluster,
+        group: CommandGroup::Cluster,
         since: "9.0.0",
         summary: "Begins to move hash slots of this node with their keys to other nodes.",
         complexity: "O(N), N: slots",
@@ -99,7 +99,7 @@ const CLUSTER_MIGRATION: ServerCommand = ServerCommand {
         name: "cluster|migration",
         arity: -4,
         flags: flags!(Flags: ADMIN, STALE, NO_ASYNC_LOADING),
-        group: Group::Cluster,
+        group: CommandGroup::Cluster,
         since: "8.4.0",
         summary: "Begins to move hash slots with their keys to this node, gives it up, or tells how it stands.",
         complexity: "O(N), N: slots",
@@ -153,10 +153,10 @@ fn add_range(slots: &mut SlotSet, first: &[u8], last: &[u8]) -> Result<(), Serve
     Ok(())
 }
 
-fn fence(shard: &Shard) -> Fence {
+fn fence(node_group: &NodeGroup) -> Fence {
     Fence {
-        shard: shard.id,
-        epoch: shard.epoch,
+        node_group: node_group.id,
+        epoch: node_group.epoch,
     }
 }
 
@@ -165,13 +165,13 @@ fn new_id() -> MigrationId {
 }
 
 /// Returns this node's node group, or an error if this node is not its primary.
-fn as_primary<'a>(ask: &'a Ask<'_, '_>) -> Result<&'a Shard, ServerError> {
-    let shard = ask.view.my_shard().filter(|_| ask.view.is_primary());
-    shard.ok_or_else(|| ServerError::new("ERR Slot migration can only be used on primary nodes."))
+fn as_primary<'a>(ask: &'a ClusterCall<'_, '_>) -> Result<&'a NodeGroup, ServerError> {
+    let node_group = ask.view.my_node_group().filter(|_| ask.view.is_primary());
+    node_group.ok_or_else(|| ServerError::new("ERR Slot migration can only be used on primary nodes."))
 }
 
 /// Checks that every slot belongs to `owner` and is not already migrating.
-fn may_travel(ask: &Ask<'_, '_>, slots: &SlotSet, owner: &Shard) -> Result<(), ServerError> {
+fn may_travel(ask: &ClusterCall<'_, '_>, slots: &SlotSet, owner: &NodeGroup) -> Result<(), ServerError> {
     let state = &ask.view.state;
     let other = slots
         .iter()
@@ -191,7 +191,7 @@ fn may_travel(ask: &Ask<'_, '_>, slots: &SlotSet, owner: &Shard) -> Result<(), S
 }
 
 /// CLUSTER MIGRATESLOTS SLOTSRANGE start end [start end ...] NODE id [SLOTSRANGE ...]
-pub fn migrate_slots(ask: &mut Ask<'_, '_>) -> Outcome {
+pub fn migrate_slots(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     let from = as_primary(ask)?;
     let mut words = ask.args.from(2).peekable();
     let (mut entries, mut all) = (Vec::new(), SlotSet::new());
@@ -223,7 +223,7 @@ pub fn migrate_slots(ask: &mut Ask<'_, '_>) -> Outcome {
         }
         all.extend_from(&slots);
         may_travel(ask, &slots, from)?;
-        entries.push(Entry::MigrationBegin {
+        entries.push(ClusterEntry::MigrationBegin {
             id: new_id(),
             from: fence(from),
             to: fence(to),
@@ -231,29 +231,33 @@ pub fn migrate_slots(ask: &mut Ask<'_, '_>) -> Outcome {
         });
     }
     let server = Arc::clone(ask.server);
-    Ok(Then::Later(Box::pin(async move {
+    Ok(ClusterReply::Later(Box::pin(async move {
         begin_all(&server, entries).await?;
         Ok("OK".to_owned())
     })))
 }
 
 /// Validates a target node and returns its node group.
-fn target<'a>(ask: &'a Ask<'_, '_>, name: &[u8]) -> Result<&'a Shard, ServerError> {
+fn target<'a>(ask: &'a ClusterCall<'_, '_>, name: &[u8]) -> Result<&'a NodeGroup, ServerError> {
     let shown = String::from_utf8_lossy(name).into_owned();
     let id = NodeId::parse(&shown).filter(|id| ask.view.state.nodes.contains_key(id));
     let id = id.ok_or_else(|| error(format_args!("Unknown node {shown}")))?;
-    let shard = ask.view.state.shard_of(id).filter(|shard| shard.primary == id);
-    shard.ok_or_else(|| error(format_args!("Node {shown} is not a primary")))
+    let node_group = ask
+        .view
+        .state
+        .node_group_of(id)
+        .filter(|node_group| node_group.primary == id);
+    node_group.ok_or_else(|| error(format_args!("Node {shown} is not a primary")))
 }
 
 /// Starts all the migrations. If one fails to start, cancels those already started.
-async fn begin_all(server: &Arc<Server>, entries: Vec<Entry>) -> Result<(), PlaneError> {
+async fn begin_all(server: &Arc<Server>, entries: Vec<ClusterEntry>) -> Result<(), PlaneError> {
     let mut begun = Vec::new();
     for entry in entries {
         let Some(cluster) = server.cluster.get() else {
             break;
         };
-        let Entry::MigrationBegin { id, .. } = &entry else {
+        let ClusterEntry::MigrationBegin { id, .. } = &entry else {
             continue;
         };
         let id = *id;
@@ -262,7 +266,7 @@ async fn begin_all(server: &Arc<Server>, entries: Vec<Entry>) -> Result<(), Plan
             begun.push(id);
             let reason = "another one of the same command could not begin";
             for id in begun {
-                let cancel = Entry::MigrationCancel {
+                let cancel = ClusterEntry::MigrationCancel {
                     id,
                     reason: reason.to_owned(),
                 };
@@ -284,7 +288,7 @@ async fn cancel_all(server: &Arc<Server>, ids: Vec<MigrationId>) -> Result<usize
         let Some(cluster) = server.cluster.get() else {
             break;
         };
-        let cancel = Entry::MigrationCancel {
+        let cancel = ClusterEntry::MigrationCancel {
             id,
             reason: BY_OPERATOR.to_owned(),
         };
@@ -298,7 +302,7 @@ async fn cancel_all(server: &Arc<Server>, ids: Vec<MigrationId>) -> Result<usize
 }
 
 /// CLUSTER CANCELSLOTMIGRATIONS
-pub fn cancel_slot_migrations(ask: &mut Ask<'_, '_>) -> Outcome {
+pub fn cancel_slot_migrations(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     as_primary(ask)?;
     let running = ask.view.state.migrations.values();
     let ids = running
@@ -306,14 +310,14 @@ pub fn cancel_slot_migrations(ask: &mut Ask<'_, '_>) -> Outcome {
         .map(|m| m.id)
         .collect();
     let server = Arc::clone(ask.server);
-    Ok(Then::Later(Box::pin(async move {
+    Ok(ClusterReply::Later(Box::pin(async move {
         cancel_all(&server, ids).await?;
         Ok("OK".to_owned())
     })))
 }
 
 /// CLUSTER MIGRATION IMPORT | STATUS | CANCEL
-pub fn migration(ask: &mut Ask<'_, '_>) -> Outcome {
+pub fn migration(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     match ask.args.get(2).to_ascii_uppercase().as_slice() {
         b"IMPORT" => import(ask),
         b"STATUS" => status(ask),
@@ -322,7 +326,7 @@ pub fn migration(ask: &mut Ask<'_, '_>) -> Outcome {
     }
 }
 
-fn import(ask: &mut Ask<'_, '_>) -> Outcome {
+fn import(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     let to = as_primary(ask)?;
     let words: Vec<&[u8]> = ask.args.from(3).collect();
     if !words.len().is_multiple_of(2) {
@@ -353,21 +357,21 @@ fn import(ask: &mut Ask<'_, '_>) -> Outcome {
     }
     may_travel(ask, &slots, from)?;
     let id = new_id();
-    let entry = Entry::MigrationBegin {
+    let entry = ClusterEntry::MigrationBegin {
         id,
         from: fence(from),
         to: fence(to),
         slots,
     };
     let server = Arc::clone(ask.server);
-    Ok(Then::LaterReply(Box::pin(async move {
+    Ok(ClusterReply::LaterReply(Box::pin(async move {
         begin_all(&server, vec![entry]).await?;
         Ok(format!("${}\r\n{id}\r\n", id.as_str().len()).into_bytes())
     })))
 }
 
 /// Returns the migrations selected by `ID id` or `ALL`, among those that this node takes part in.
-fn named(ask: &Ask<'_, '_>) -> Result<Vec<Migration>, ServerError> {
+fn named(ask: &ClusterCall<'_, '_>) -> Result<Vec<Migration>, ServerError> {
     let state = &ask.view.state;
     let all = state.migrations.values().chain(&state.finished_migrations);
     let here = all.filter(|m| goes_from_here(&ask.view, m) || comes_here(&ask.view, m));
@@ -381,11 +385,11 @@ fn named(ask: &Ask<'_, '_>) -> Result<Vec<Migration>, ServerError> {
     }
 }
 
-fn cancel(ask: &mut Ask<'_, '_>) -> Outcome {
-    let running = |m: &&Migration| m.phase == Phase::Running;
+fn cancel(ask: &mut ClusterCall<'_, '_>) -> Outcome {
+    let running = |m: &&Migration| m.phase == MigrationPhase::Running;
     let ids = named(ask)?.iter().filter(running).map(|m| m.id).collect();
     let server = Arc::clone(ask.server);
-    Ok(Then::LaterReply(Box::pin(async move {
+    Ok(ClusterReply::LaterReply(Box::pin(async move {
         let count = cancel_all(&server, ids).await?;
         Ok(format!(":{count}\r\n").into_bytes())
     })))

@@ -19,7 +19,7 @@ pub use job::{run_queue, takes};
 
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Group, Spec};
+use holdfast_commands::spec::{CommandGroup, Spec};
 use holdfast_engine::client::flag;
 
 use super::{Call, ServerCommand, ServerError, ServerResult};
@@ -41,7 +41,7 @@ const ASKING: ServerCommand = ServerCommand {
         arity: 1,
         flags: flags!(Flags: FAST),
         acl: flags!(Acl: CONNECTION),
-        group: Group::Cluster,
+        group: CommandGroup::Cluster,
         since: "3.0.0",
         summary: "Lets the next command use a hash slot that is being imported.",
         complexity: "O(1)",
@@ -54,7 +54,7 @@ const CLUSTER: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "cluster",
         arity: -2,
-        group: Group::Cluster,
+        group: CommandGroup::Cluster,
         since: "3.0.0",
         summary: "Container of the commands about the cluster.",
         complexity: "Depends on the subcommand",
@@ -68,7 +68,7 @@ const CLUSTER_HELP: ServerCommand = ServerCommand {
         name: "cluster|help",
         arity: 2,
         flags: flags!(Flags: LOADING, STALE),
-        group: Group::Cluster,
+        group: CommandGroup::Cluster,
         since: "5.0.0",
         summary: "Lists the subcommands of CLUSTER.",
         complexity: "O(1)",
@@ -82,7 +82,7 @@ const CLUSTER_INFO: ServerCommand = ServerCommand {
         name: "cluster|info",
         arity: 2,
         flags: flags!(Flags: STALE),
-        group: Group::Cluster,
+        group: CommandGroup::Cluster,
         since: "3.0.0",
         summary: "Returns the state of the cluster as this node sees it.",
         complexity: "O(1)",
@@ -98,7 +98,7 @@ const READONLY: ServerCommand = ServerCommand {
         arity: 1,
         flags: flags!(Flags: LOADING, STALE, FAST),
         acl: flags!(Acl: CONNECTION),
-        group: Group::Cluster,
+        group: CommandGroup::Cluster,
         since: "3.0.0",
         summary: "Lets this connection read from a replica.",
         complexity: "O(1)",
@@ -113,7 +113,7 @@ const READWRITE: ServerCommand = ServerCommand {
         arity: 1,
         flags: flags!(Flags: LOADING, STALE, FAST),
         acl: flags!(Acl: CONNECTION),
-        group: Group::Cluster,
+        group: CommandGroup::Cluster,
         since: "3.0.0",
         summary: "Sends this connection's reads to the primary again.",
         complexity: "O(1)",

@@ -5,17 +5,17 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use holdfast_config::{EndpointType, Param};
-use holdfast_consensus::state::{Node, Shard};
-use holdfast_consensus::{NodeId, ShardId, SlotSet};
+use holdfast_consensus::state::{Node, NodeGroup};
+use holdfast_consensus::{NodeGroupId, NodeId, SlotSet};
 use holdfast_engine::routing::endpoint;
 use holdfast_engine::routing::plane::PeerStatus;
 
 use super::super::ServerError;
-use super::job::{Ask, Then};
+use super::job::{ClusterCall, ClusterReply};
 
-type Outcome = Result<Then, ServerError>;
+type Outcome = Result<ClusterReply, ServerError>;
 
-impl Ask<'_, '_> {
+impl ClusterCall<'_, '_> {
     fn peer(&self, node: NodeId) -> PeerStatus {
         if node == self.view.me {
             let is_whole = || self.server.replication.follower.is_whole();
@@ -29,42 +29,45 @@ impl Ask<'_, '_> {
         self.cluster.plane().peer(node)
     }
 
-    fn shard_of(&self, node: &Node) -> Option<&Shard> {
-        self.view.state.shards.get(&node.shard)
+    fn node_group_of(&self, node: &Node) -> Option<&NodeGroup> {
+        self.view.state.node_groups.get(&node.node_group)
     }
 }
 
 /// CLUSTER MYID
-pub fn my_id(ask: &mut Ask<'_, '_>) -> Outcome {
+pub fn my_id(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     let me = ask.view.me;
     ask.reply.bulk(me.as_str().as_bytes());
-    Ok(Then::Answered)
+    Ok(ClusterReply::Answered)
 }
 
 /// CLUSTER MYSHARDID
-pub fn my_shard_id(ask: &mut Ask<'_, '_>) -> Outcome {
-    let shard = ask.view.my_shard().map(|shard| shard.id);
-    let shard = shard.ok_or_else(|| ServerError::new("ERR this node has no shard yet"))?;
-    ask.reply.bulk(shard.as_str().as_bytes());
-    Ok(Then::Answered)
+pub fn my_shard_id(ask: &mut ClusterCall<'_, '_>) -> Outcome {
+    let node_group = ask.view.my_node_group().map(|node_group| node_group.id);
+    let node_group = node_group.ok_or_else(|| ServerError::new("ERR this node has no shard yet"))?;
+    ask.reply.bulk(node_group.as_str().as_bytes());
+    Ok(ClusterReply::Answered)
 }
 
 /// CLUSTER COUNT-FAILURE-REPORTS node-id. There are no failure reports, because the Raft leader detects failures
 /// directly.
-pub fn count_failure_reports(ask: &mut Ask<'_, '_>) -> Outcome {
+pub fn count_failure_reports(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     let node = ask.known_node(ask.args.get(2))?.id;
     let failed = ask.peer(node).failed;
     ask.reply.int(i64::from(failed));
-    Ok(Then::Answered)
+    Ok(ClusterReply::Answered)
 }
 
 /// CLUSTER INFO
-pub fn info(ask: &mut Ask<'_, '_>) -> Outcome {
+pub fn info(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     let state = &ask.view.state;
     let assigned = state.assigned();
     let (mut failed, mut suspected) = (0, 0);
-    for (id, slots) in state.slots_by_shard() {
-        let primary = state.shards.get(&id).map(|shard| ask.peer(shard.primary));
+    for (id, slots) in state.slots_by_node_group() {
+        let primary = state
+            .node_groups
+            .get(&id)
+            .map(|node_group| ask.peer(node_group.primary));
         match primary {
             Some(primary) if primary.failed => failed += slots.len(),
             Some(primary) if primary.suspected => suspected += slots.len(),
@@ -72,9 +75,9 @@ pub fn info(ask: &mut Ask<'_, '_>) -> Outcome {
         }
     }
     let serving = state
-        .shards
+        .node_groups
         .keys()
-        .filter(|shard| state.has_slots(**shard))
+        .filter(|node_group| state.has_slots(**node_group))
         .count();
     let group = ask.cluster.plane().group();
     let mut out = String::new();
@@ -95,7 +98,7 @@ pub fn info(ask: &mut Ask<'_, '_>) -> Outcome {
     line("cluster_current_epoch", &state.epoch);
     line(
         "cluster_my_epoch",
-        &ask.view.my_shard().map_or(0, |shard| shard.epoch),
+        &ask.view.my_node_group().map_or(0, |node_group| node_group.epoch),
     );
     line("cluster_stats_messages_sent", &group.sent);
     line("cluster_stats_messages_received", &group.received);
@@ -115,30 +118,35 @@ pub fn info(ask: &mut Ask<'_, '_>) -> Outcome {
     line("cluster_raft_voters", &voters.len());
     line("cluster_raft_voter_ids", &voters.join(","));
     // The number of nodes that could replace this one automatically.
-    let in_sync = ask.view.my_shard().map_or(0, |shard| shard.in_sync.len());
+    let in_sync = ask
+        .view
+        .my_node_group()
+        .map_or(0, |node_group| node_group.in_sync.len());
     line("cluster_in_sync_replicas", &in_sync);
     ask.reply.verbatim("txt", out.as_bytes());
-    Ok(Then::Answered)
+    Ok(ClusterReply::Answered)
 }
 
 /// CLUSTER NODES
-pub fn nodes(ask: &mut Ask<'_, '_>) -> Outcome {
-    let slots = ask.view.state.slots_by_shard();
+pub fn nodes(ask: &mut ClusterCall<'_, '_>) -> Outcome {
+    let slots = ask.view.state.slots_by_node_group();
     let mut out = String::new();
     for node in ask.view.state.nodes.values() {
         out.push_str(&node_line(ask, node, &slots));
         out.push('\n');
     }
     ask.reply.verbatim("txt", out.as_bytes());
-    Ok(Then::Answered)
+    Ok(ClusterReply::Answered)
 }
 
 /// `id ip:port@bus-port[,hostname] flags primary ping pong epoch link slots...`
-fn node_line(ask: &Ask<'_, '_>, node: &Node, slots: &BTreeMap<ShardId, SlotSet>) -> String {
+fn node_line(ask: &ClusterCall<'_, '_>, node: &Node, slots: &BTreeMap<NodeGroupId, SlotSet>) -> String {
     let Node { id, endpoint: at, .. } = node;
     let (peer, is_me) = (ask.peer(*id), *id == ask.view.me);
-    let shard = ask.shard_of(node);
-    let primary = shard.map(|shard| shard.primary).filter(|primary| primary != id);
+    let node_group = ask.node_group_of(node);
+    let primary = node_group
+        .map(|node_group| node_group.primary)
+        .filter(|primary| primary != id);
     let mut line = format!("{id} {}:{}@{}", at.ip, endpoint::port(at, ask.tls), at.bus_port);
     if !at.hostname.is_empty() {
         let _always = write!(line, ",{}", at.hostname);
@@ -165,13 +173,17 @@ fn node_line(ask: &Ask<'_, '_>, node: &Node, slots: &BTreeMap<ShardId, SlotSet>)
         flags.join(","),
         primary.map_or("-".to_owned(), |primary| primary.to_string()),
         peer.heard_ms,
-        shard.map_or(0, |shard| shard.epoch),
+        node_group.map_or(0, |node_group| node_group.epoch),
         if peer.linked { "connected" } else { "disconnected" },
     );
     if primary.is_some() {
         return line;
     }
-    for (first, last) in slots.get(&node.shard).map(SlotSet::ranges).unwrap_or_default() {
+    for (first, last) in slots
+        .get(&node.node_group)
+        .map(SlotSet::ranges)
+        .unwrap_or_default()
+    {
         let _always = if first == last {
             write!(line, " {first}")
         } else {
@@ -187,18 +199,23 @@ fn node_line(ask: &Ask<'_, '_>, node: &Node, slots: &BTreeMap<ShardId, SlotSet>)
 }
 
 /// Returns the ` [slot->-target]` and ` [slot-<-source]` markers for this node's migrating and importing slots.
-fn marks(ask: &Ask<'_, '_>, me: &Node) -> Vec<String> {
+fn marks(ask: &ClusterCall<'_, '_>, me: &Node) -> Vec<String> {
     let state = &ask.view.state;
-    let primary = |shard: ShardId| state.shards.get(&shard).map(|shard| shard.primary);
+    let primary = |node_group: NodeGroupId| {
+        state
+            .node_groups
+            .get(&node_group)
+            .map(|node_group| node_group.primary)
+    };
     let mut marks = Vec::new();
     for (slot, open) in &state.open_slots {
-        let owner = state.owner(*slot).map(|shard| shard.id);
-        if owner == Some(me.shard)
+        let owner = state.owner(*slot).map(|node_group| node_group.id);
+        if owner == Some(me.node_group)
             && let Some(target) = open.migrating_to.and_then(primary)
         {
             marks.push(format!(" [{slot}->-{target}]"));
         }
-        if open.importing == Some(me.shard)
+        if open.importing == Some(me.node_group)
             && let Some(source) = owner.and_then(primary).or(Some(me.id))
         {
             marks.push(format!(" [{slot}-<-{source}]"));
@@ -208,12 +225,14 @@ fn marks(ask: &Ask<'_, '_>, me: &Node) -> Vec<String> {
 }
 
 /// CLUSTER REPLICAS node-id, CLUSTER SLAVES node-id
-pub fn replicas(ask: &mut Ask<'_, '_>) -> Outcome {
+pub fn replicas(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     let node = ask.known_node(ask.args.get(2))?;
-    let shard = ask.shard_of(node).filter(|shard| shard.primary == node.id);
-    let shard = shard.ok_or_else(|| ServerError::new("ERR The specified node is not a master"))?;
+    let node_group = ask
+        .node_group_of(node)
+        .filter(|node_group| node_group.primary == node.id);
+    let node_group = node_group.ok_or_else(|| ServerError::new("ERR The specified node is not a master"))?;
     let none = BTreeMap::new();
-    let lines: Vec<String> = shard
+    let lines: Vec<String> = node_group
         .replicas
         .iter()
         .filter_map(|id| ask.view.state.nodes.get(id))
@@ -223,34 +242,34 @@ pub fn replicas(ask: &mut Ask<'_, '_>) -> Outcome {
     for line in lines {
         ask.reply.bulk(line.as_bytes());
     }
-    Ok(Then::Answered)
+    Ok(ClusterReply::Answered)
 }
 
 /// CLUSTER SLOTS: each range with its primary and the replicas that can be read from.
-pub fn slots(ask: &mut Ask<'_, '_>) -> Outcome {
+pub fn slots(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     let preferred: EndpointType = endpoint::preferred(&ask.server.engine.config);
     let state = std::sync::Arc::clone(&ask.view.state);
-    let mut ranges: Vec<(u16, u16, ShardId)> = Vec::new();
-    for (shard, slots) in state.slots_by_shard() {
+    let mut ranges: Vec<(u16, u16, NodeGroupId)> = Vec::new();
+    for (node_group, slots) in state.slots_by_node_group() {
         ranges.extend(
             slots
                 .ranges()
                 .into_iter()
-                .map(|(first, last)| (first, last, shard)),
+                .map(|(first, last)| (first, last, node_group)),
         );
     }
     ranges.sort_unstable_by_key(|(first, ..)| *first);
     ask.reply.array(ranges.len());
-    for (first, last, shard) in ranges {
+    for (first, last, node_group) in ranges {
         let members: Vec<&Node> = state
-            .shards
-            .get(&shard)
-            .map(|shard| {
+            .node_groups
+            .get(&node_group)
+            .map(|node_group| {
                 let is_readable = |id: &NodeId| {
                     let peer = ask.peer(*id);
-                    *id == shard.primary || !(peer.failed || peer.lacks_data)
+                    *id == node_group.primary || !(peer.failed || peer.lacks_data)
                 };
-                let members = shard.members().filter(is_readable);
+                let members = node_group.members().filter(is_readable);
                 members.filter_map(|id| state.nodes.get(&id)).collect()
             })
             .unwrap_or_default();
@@ -261,16 +280,16 @@ pub fn slots(ask: &mut Ask<'_, '_>) -> Outcome {
             endpoint::show(ask.reply, node, preferred, ask.tls);
         }
     }
-    Ok(Then::Answered)
+    Ok(ClusterReply::Answered)
 }
 
 /// CLUSTER SHARDS
-pub fn shards(ask: &mut Ask<'_, '_>) -> Outcome {
+pub fn shards(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     let state = std::sync::Arc::clone(&ask.view.state);
-    let slots = state.slots_by_shard();
-    ask.reply.array(state.shards.len());
-    for shard in state.shards.values() {
-        let ranges = slots.get(&shard.id).map(SlotSet::ranges).unwrap_or_default();
+    let slots = state.slots_by_node_group();
+    ask.reply.array(state.node_groups.len());
+    for node_group in state.node_groups.values() {
+        let ranges = slots.get(&node_group.id).map(SlotSet::ranges).unwrap_or_default();
         ask.reply.map(2);
         ask.reply.bulk(b"slots");
         ask.reply.array(2 * ranges.len());
@@ -278,17 +297,20 @@ pub fn shards(ask: &mut Ask<'_, '_>) -> Outcome {
             ask.reply.int(i64::from(first));
             ask.reply.int(i64::from(last));
         }
-        let nodes: Vec<&Node> = shard.members().filter_map(|id| state.nodes.get(&id)).collect();
+        let nodes: Vec<&Node> = node_group
+            .members()
+            .filter_map(|id| state.nodes.get(&id))
+            .collect();
         ask.reply.bulk(b"nodes");
         ask.reply.array(nodes.len());
         for node in nodes {
-            shard_node(ask, node, shard.primary == node.id);
+            shard_node(ask, node, node_group.primary == node.id);
         }
     }
-    Ok(Then::Answered)
+    Ok(ClusterReply::Answered)
 }
 
-fn shard_node(ask: &mut Ask<'_, '_>, node: &Node, is_primary: bool) {
+fn shard_node(ask: &mut ClusterCall<'_, '_>, node: &Node, is_primary: bool) {
     let preferred = endpoint::preferred(&ask.server.engine.config);
     let peer = ask.peer(node.id);
     let at = &node.endpoint;
@@ -327,7 +349,7 @@ fn shard_node(ask: &mut Ask<'_, '_>, node: &Node, is_primary: bool) {
 }
 
 /// CLUSTER LINKS
-pub fn links(ask: &mut Ask<'_, '_>) -> Outcome {
+pub fn links(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     let links = ask.cluster.plane().links();
     ask.reply.array(links.len());
     for link in links {
@@ -346,7 +368,7 @@ pub fn links(ask: &mut Ask<'_, '_>) -> Outcome {
         reply.bulk(b"send-buffer-used");
         reply.int(link.queued as i64);
     }
-    Ok(Then::Answered)
+    Ok(ClusterReply::Answered)
 }
 
 const HELP: &[(&str, &str)] = &[
@@ -426,7 +448,7 @@ const HELP: &[(&str, &str)] = &[
 ];
 
 /// CLUSTER HELP
-pub fn help(ask: &mut Ask<'_, '_>) -> Outcome {
+pub fn help(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     super::super::help_lines(ask.reply, "CLUSTER", HELP);
-    Ok(Then::Answered)
+    Ok(ClusterReply::Answered)
 }

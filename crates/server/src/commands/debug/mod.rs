@@ -10,7 +10,7 @@ mod tables;
 
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Group, Spec};
+use holdfast_commands::spec::{CommandGroup, Spec};
 use holdfast_engine::session::Flow;
 
 use super::{Call, ServerCommand, ServerHandler, ServerResult, wrong_subcommand};
@@ -24,7 +24,7 @@ const DEBUG: ServerCommand = ServerCommand {
         name: "debug",
         arity: -2,
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE, SYSCMD),
-        group: Group::Server,
+        group: CommandGroup::Server,
         since: "1.0.0",
         summary: "Container of commands for tests.",
         complexity: "Depends on the subcommand",
@@ -34,7 +34,7 @@ const DEBUG: ServerCommand = ServerCommand {
 };
 
 /// One subcommand.
-struct Row {
+struct DebugSubcommand {
     name: &'static str,
     /// Arguments after the name, as HELP shows them.
     usage: &'static str,
@@ -53,8 +53,8 @@ const fn row(
     usage: &'static str,
     help: &'static str,
     run: ServerHandler,
-) -> Row {
-    Row {
+) -> DebugSubcommand {
+    DebugSubcommand {
         name,
         usage,
         help,
@@ -64,7 +64,7 @@ const fn row(
 }
 
 /// All subcommands, sorted by name.
-const ROWS: &[Row] = &[
+const ROWS: &[DebugSubcommand] = &[
     row(
         "ASSERT",
         (0, ANY),

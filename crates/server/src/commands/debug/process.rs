@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use holdfast_commands::args::Args;
-use holdfast_engine::crash::{self, Phase};
+use holdfast_engine::crash::{self, PanicPhase};
 use holdfast_engine::memory;
 use holdfast_resp::encode_command;
 use holdfast_storage::{glob, numeric};
@@ -173,11 +173,11 @@ pub(super) fn panic(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let phase = match phase.map(<[u8]>::to_ascii_uppercase).as_deref() {
         Some(b"HERE") => panic!("as DEBUG PANIC HERE asked for"),
         Some(b"LOCKED") => call.with_key(b"k", |_, _| panic!("as DEBUG PANIC LOCKED asked for")),
-        Some(b"CHANGED") => Phase::Changed,
-        Some(b"LOGGED") => Phase::Logged,
-        Some(b"UNLOCKED") => Phase::Unlocked,
-        Some(b"CRON") => Phase::Cron,
-        Some(b"SAVE") => Phase::Save,
+        Some(b"CHANGED") => PanicPhase::Changed,
+        Some(b"LOGGED") => PanicPhase::Logged,
+        Some(b"UNLOCKED") => PanicPhase::Unlocked,
+        Some(b"CRON") => PanicPhase::Cron,
+        Some(b"SAVE") => PanicPhase::Save,
         Some(_) | None => end("PANIC"),
     };
     crash::arm(phase);

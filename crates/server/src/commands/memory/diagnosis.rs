@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 /// Memory statistics, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct State {
+pub(super) struct MemoryState {
     pub used: u64,
     pub peak: u64,
     /// Resident set size, as reported by the kernel.
@@ -25,7 +25,7 @@ const MIN_DIFFERENCE_BYTES: u64 = 10 << 20;
 const BIG_CLIENT_BYTES: u64 = 200 << 10;
 
 /// A diagnostic rule: its condition and its message.
-type Rule = (fn(&State) -> bool, &'static str);
+type Rule = (fn(&MemoryState) -> bool, &'static str);
 
 const RULES: &[Rule] = &[
     (
@@ -66,7 +66,7 @@ fn exceeds(whole: u64, part: u64, tenths: u64) -> bool {
 }
 
 /// Returns the MEMORY DOCTOR report.
-pub(super) fn report(state: &State) -> String {
+pub(super) fn report(state: &MemoryState) -> String {
     if state.used < MIN_USED_BYTES {
         return "There is very little memory in use: nothing can be told yet.\n".to_owned();
     }
@@ -86,8 +86,8 @@ mod tests {
 
     const MB: u64 = 1 << 20;
 
-    fn healthy() -> State {
-        State {
+    fn healthy() -> MemoryState {
+        MemoryState {
             used: 100 * MB,
             peak: 110 * MB,
             rss: 120 * MB,
@@ -103,7 +103,7 @@ mod tests {
     fn each_rule_speaks_for_itself() {
         let none = "No problem";
         assert!(report(&healthy()).starts_with(none));
-        type Case = (fn(&mut State), &'static str);
+        type Case = (fn(&mut MemoryState), &'static str);
         let cases: [Case; 7] = [
             (|s| s.used = 4 * MB, "very little"),
             (|s| s.peak = 151 * MB, "* Peak"),
@@ -122,14 +122,14 @@ mod tests {
 
     #[test]
     fn small_differences_are_no_matter() {
-        let state = State {
+        let state = MemoryState {
             used: 6 * MB,
             peak: 6 * MB,
             rss: 15 * MB,
             allocated: 6 * MB,
             active: 8 * MB,
             resident: 12 * MB,
-            ..State::default()
+            ..MemoryState::default()
         };
         assert!(report(&state).starts_with("No problem"));
     }

@@ -7,7 +7,7 @@ use std::cell::RefCell;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant};
 
-use super::target::{Address, Target, TargetError};
+use super::target::{Address, MigrateTarget, TargetError};
 
 /// How long an unused connection stays open.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -19,7 +19,7 @@ const MAX_CACHED_CONNECTIONS: usize = 16;
 #[derive(Debug, Default)]
 struct Kept {
     /// Idle connections, most recently used last.
-    idle: Vec<(Address, Target, Instant)>,
+    idle: Vec<(Address, MigrateTarget, Instant)>,
     /// True while this thread's task for closing idle connections is running.
     watched: bool,
 }
@@ -48,21 +48,21 @@ fn with_kept<R>(f: impl FnOnce(&mut Kept) -> R) -> R {
 /// Returns a connection to `address`, reusing a cached one if possible.
 ///
 /// # Errors
-/// Returns the same errors as [`Target::open`].
-pub async fn connect(address: &Address) -> Result<Target, TargetError> {
+/// Returns the same errors as [`MigrateTarget::open`].
+pub async fn connect(address: &Address) -> Result<MigrateTarget, TargetError> {
     let open = with_kept(|kept| {
-        let same = |(other, ..): &(Address, Target, Instant)| other.is_same(address);
+        let same = |(other, ..): &(Address, MigrateTarget, Instant)| other.is_same(address);
         kept.idle.iter().position(same).map(|at| kept.idle.remove(at).1)
     });
-    match open.and_then(|target| target.again(address.patience)) {
+    match open.and_then(|target| target.again(address.time_limit)) {
         Some(target) => Ok(target),
-        None => Target::open(address).await,
+        None => MigrateTarget::open(address).await,
     }
 }
 
 /// Caches a connection, unless it was abandoned mid-request. Must be called inside the thread's runtime.
-pub fn keep(address: &Address, target: Target) {
-    let Some(target) = target.again(address.patience) else {
+pub fn keep(address: &Address, target: MigrateTarget) {
+    let Some(target) = target.again(address.time_limit) else {
         return;
     };
     let watched = with_kept(|kept| {

@@ -16,7 +16,7 @@ use holdfast_commands::args::Args;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
 use holdfast_commands::limits::Limits;
-use holdfast_commands::spec::{Arg, Begin, Find, Group, KeySpec, Spec};
+use holdfast_commands::spec::{Arg, BeginSearch, CommandGroup, Find, KeySpec, Spec};
 use holdfast_config::Param;
 use holdfast_consensus::state::Route;
 use holdfast_engine::session::Flow;
@@ -29,7 +29,7 @@ use holdfast_storage::keyspace::{Keyspace, Locked, ShardSet};
 use holdfast_wire::bind;
 use rustls::ClientConfig;
 
-use self::target::{Address, Parcel, Target, TargetError};
+use self::target::{Address, DumpedKey, MigrateTarget, TargetError};
 use super::{Call, ServerCommand, ServerError, ServerResult};
 use crate::commands::Action;
 use crate::server::Server;
@@ -50,7 +50,7 @@ const MIGRATE: ServerCommand = ServerCommand {
             KeySpec {
                 notes: "",
                 flags: flags!(KeyFlags: RW, ACCESS, DELETE, INCOMPLETE),
-                begin: Begin::Keyword("KEYS", -2),
+                begin: BeginSearch::Keyword("KEYS", -2),
                 find: Find::Range {
                     last: -1,
                     step: 1,
@@ -58,7 +58,7 @@ const MIGRATE: ServerCommand = ServerCommand {
                 },
             },
         ],
-        group: Group::Generic,
+        group: CommandGroup::Generic,
         since: "2.6.0",
         summary: "Moves keys to another server.",
         complexity: "That of DUMP and DEL here and of RESTORE there, and the time to send O(N) bytes",
@@ -102,7 +102,7 @@ const MAX_SEND_ROUNDS: usize = 16;
 
 /// The parsed MIGRATE request.
 #[derive(Clone, Debug)]
-struct Plan {
+struct MigrateRequest {
     address: Address,
     /// The source database.
     from_db: u32,
@@ -113,7 +113,7 @@ struct Plan {
     keys: Vec<Box<[u8]>>,
 }
 
-impl Plan {
+impl MigrateRequest {
     fn parse(
         args: Args<'_>,
         from_db: u32,
@@ -148,13 +148,13 @@ impl Plan {
                 return Err(CmdError::Syntax);
             }
         }
-        let (patience_ms, db) = (args.int(5)?, args.int(4)?);
+        let (time_limit_ms, db) = (args.int(5)?, args.int(4)?);
         Ok(Self {
             address: Address {
                 host: String::from_utf8_lossy(args.get(1)).into_owned(),
                 port: String::from_utf8_lossy(args.get(2)).into_owned(),
                 db,
-                patience: match u64::try_from(patience_ms) {
+                time_limit: match u64::try_from(time_limit_ms) {
                     Ok(ms @ 1..) => Duration::from_millis(ms),
                     Ok(0) | Err(_) => DEFAULT_TIMEOUT,
                 },
@@ -217,18 +217,18 @@ fn tls(server: &Server) -> Result<Option<Arc<ClientConfig>>, TargetError> {
 fn migrate(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let server = Arc::clone(call.server);
     let tls = tls(&server).map_err(ServerError::new)?;
-    let plan = Plan::parse(args, call.session.db, &call.w.limits, tls)?;
+    let plan = MigrateRequest::parse(args, call.session.db, &call.w.limits, tls)?;
     // Run synchronously inside EXEC and scripts, and when there is no runtime for a background job.
     if call.locked.is_some() || tokio::runtime::Handle::try_current().is_err() {
         return call.with_all(|locked, w| standing_still(&plan, locked, w));
     }
-    let journey = Journey::begin(Arc::clone(&server), plan, call.w).map_err(ServerError::new)?;
-    if journey.parcels.is_empty() {
+    let transfer = BackgroundMigrate::begin(Arc::clone(&server), plan, call.w).map_err(ServerError::new)?;
+    if transfer.dumps.is_empty() {
         return no_key(&mut call.w.reply);
     }
     let proto = call.session.proto;
     call.reply_later(async move {
-        let result = journey.run().await;
+        let result = transfer.run().await;
         Worker::with(|w, _| {
             let mut reply = Reply::new(Vec::new(), proto);
             match result {
@@ -249,24 +249,33 @@ fn no_key(reply: &mut Reply) -> ServerResult {
 }
 
 /// Checks that the keys may be migrated and serializes those that exist. Their shards must be locked.
-fn pack_first(plan: &Plan, locked: &mut Locked<'_>, w: &mut Worker) -> Result<Vec<Parcel>, MigrateError> {
+fn pack_first(
+    plan: &MigrateRequest,
+    locked: &mut Locked<'_>,
+    w: &mut Worker,
+) -> Result<Vec<DumpedKey>, MigrateError> {
     plan.permit(&w.engine)?;
     let shard = |key| locked.look(shard_of(locked.keyspace(), key));
     // A concurrent MIGRATE would see a key moved by this one as deleted, and delete it on the target.
     if !plan.copy && plan.keys.iter().any(|key| shard(key).travels(plan.from_db, key)) {
         return Err(MigrateError::Travels);
     }
-    let mut parcels = pack(plan, &plan.keys, locked, w);
-    parcels.retain(|parcel| parcel.payload.is_some());
-    Ok(parcels)
+    let mut dumps = pack(plan, &plan.keys, locked, w);
+    dumps.retain(|dump| dump.payload.is_some());
+    Ok(dumps)
 }
 
 /// Serializes the current values of the keys. Their shards must be locked.
-fn pack(plan: &Plan, keys: &[Box<[u8]>], locked: &mut Locked<'_>, w: &mut Worker) -> Vec<Parcel> {
+fn pack(
+    plan: &MigrateRequest,
+    keys: &[Box<[u8]>],
+    locked: &mut Locked<'_>,
+    w: &mut Worker,
+) -> Vec<DumpedKey> {
     let now_ms = w.now_ms;
     let mut data = Data::new(locked, plan.from_db, now_ms, &mut w.effects, &mut w.rng);
     data.access = w.access;
-    let mut parcels = Vec::new();
+    let mut dumps = Vec::new();
     for key in keys {
         let value = data.get(key);
         let payload = value.map(|value| payload::dump(value, plan.compress, plan.dialect));
@@ -274,7 +283,7 @@ fn pack(plan: &Plan, keys: &[Box<[u8]>], locked: &mut Locked<'_>, w: &mut Worker
             Some(at) => at.saturating_sub(now_ms).max(1),
             None => 0,
         };
-        parcels.push(Parcel {
+        dumps.push(DumpedKey {
             key: key.clone(),
             ttl_ms,
             payload,
@@ -283,7 +292,7 @@ fn pack(plan: &Plan, keys: &[Box<[u8]>], locked: &mut Locked<'_>, w: &mut Worker
     // The lookups above may have removed expired keys.
     execute::log_removals(w);
     execute::report_changes(w, locked);
-    parcels
+    dumps
 }
 
 /// The result of sending a set of parcels.
@@ -296,9 +305,9 @@ struct Sent {
     ended: Result<(), TargetError>,
 }
 
-async fn send(target: &mut Target, parcels: &[Parcel], replace: bool) -> Sent {
+async fn send(target: &mut MigrateTarget, dumps: &[DumpedKey], replace: bool) -> Sent {
     let (mut arrived, mut refused) = (Vec::new(), None);
-    let ended = target.deliver(parcels, replace, |i, answer| match answer {
+    let ended = target.deliver(dumps, replace, |i, answer| match answer {
         Ok(()) => arrived.push(i),
         Err(text) => refused = refused.take().or(Some(TargetError::Refused(text))),
     });
@@ -310,13 +319,13 @@ async fn send(target: &mut Target, parcels: &[Parcel], replace: bool) -> Sent {
     }
 }
 
-fn standing_still(plan: &Plan, locked: &mut Locked<'_>, w: &mut Worker) -> ServerResult {
-    let parcels = pack_first(plan, locked, w).map_err(ServerError::new)?;
-    if parcels.is_empty() {
+fn standing_still(plan: &MigrateRequest, locked: &mut Locked<'_>, w: &mut Worker) -> ServerResult {
+    let dumps = pack_first(plan, locked, w).map_err(ServerError::new)?;
+    if dumps.is_empty() {
         return no_key(&mut w.reply);
     }
-    let sent = send_standing_still(plan, &parcels)?;
-    let keys: Vec<&[u8]> = sent.arrived.iter().map(|&i| &*parcels[i].key).collect();
+    let sent = send_standing_still(plan, &dumps)?;
+    let keys: Vec<&[u8]> = sent.arrived.iter().map(|&i| &*dumps[i].key).collect();
     execute::delete_keys(w, plan.from_db, if plan.copy { &[] } else { &keys }, locked);
     match sent.refused.or(sent.ended.err()) {
         None => {
@@ -329,14 +338,14 @@ fn standing_still(plan: &Plan, locked: &mut Locked<'_>, w: &mut Worker) -> Serve
 
 /// Sends the parcels, blocking this thread with all locks held. The I/O runs on a helper thread, because this one is
 /// already inside its own event loop.
-fn send_standing_still(plan: &Plan, parcels: &[Parcel]) -> Result<Sent, ServerError> {
+fn send_standing_still(plan: &MigrateRequest, dumps: &[DumpedKey]) -> Result<Sent, ServerError> {
     let failed = |_| ServerError::new("ERR no thread could be started");
     std::thread::scope(|scope| {
         let thread = holdfast_threads::spawn_scoped(scope, "migrate", || {
             let runtime = holdfast_threads::runtime().enable_all().build()?;
             Ok(runtime.block_on(async {
-                match Target::open(&plan.address).await {
-                    Ok(mut target) => send(&mut target, parcels, plan.replace).await,
+                match MigrateTarget::open(&plan.address).await {
+                    Ok(mut target) => send(&mut target, dumps, plan.replace).await,
                     Err(error) => Sent {
                         arrived: Vec::new(),
                         refused: None,
@@ -353,38 +362,38 @@ fn send_standing_still(plan: &Plan, parcels: &[Parcel]) -> Result<Sent, ServerEr
 }
 
 /// A background MIGRATE, during which other clients keep running.
-struct Journey {
+struct BackgroundMigrate {
     server: Arc<Server>,
-    plan: Plan,
+    plan: MigrateRequest,
     /// Parcels that are unsent, or sent but not yet settled. Unless COPY was given, their shards mark these keys as in
     /// flight.
-    parcels: Vec<Parcel>,
+    dumps: Vec<DumpedKey>,
 }
 
-impl Journey {
-    fn begin(server: Arc<Server>, plan: Plan, w: &mut Worker) -> Result<Self, MigrateError> {
-        let mut journey = Self {
+impl BackgroundMigrate {
+    fn begin(server: Arc<Server>, plan: MigrateRequest, w: &mut Worker) -> Result<Self, MigrateError> {
+        let mut transfer = Self {
             server: Arc::clone(&server),
             plan,
-            parcels: Vec::new(),
+            dumps: Vec::new(),
         };
         let mut locked = server
             .engine
             .keyspace
-            .lock(&journey.plan.shards(&server.engine.keyspace));
-        w.note_trackers();
-        let parcels = pack_first(&journey.plan, &mut locked, w)?;
-        journey.depart(parcels, &mut locked);
+            .lock(&transfer.plan.shards(&server.engine.keyspace));
+        w.collect_changed_keys();
+        let dumps = pack_first(&transfer.plan, &mut locked, w)?;
+        transfer.depart(dumps, &mut locked);
         drop(locked);
         execute::react(w);
-        Ok(journey)
+        Ok(transfer)
     }
 
-    fn depart(&mut self, parcels: Vec<Parcel>, locked: &mut Locked<'_>) {
-        self.parcels = parcels;
-        for parcel in self.parcels.iter().filter(|_| !self.plan.copy) {
-            let shard = shard_of(&self.server.engine.keyspace, &parcel.key);
-            locked.shard(shard).depart(self.plan.from_db, &parcel.key);
+    fn depart(&mut self, dumps: Vec<DumpedKey>, locked: &mut Locked<'_>) {
+        self.dumps = dumps;
+        for dump in self.dumps.iter().filter(|_| !self.plan.copy) {
+            let shard = shard_of(&self.server.engine.keyspace, &dump.key);
+            locked.shard(shard).depart(self.plan.from_db, &dump.key);
         }
     }
 
@@ -404,20 +413,20 @@ impl Journey {
         Ok(())
     }
 
-    async fn travel(&mut self, target: &mut Target) -> Result<(), MigrateError> {
+    async fn travel(&mut self, target: &mut MigrateTarget) -> Result<(), MigrateError> {
         let (mut replace, mut refused) = (self.plan.replace, None);
         for round in 0..MAX_SEND_ROUNDS {
             let began = Instant::now();
-            let mut sent = send(target, &self.parcels, replace).await;
+            let mut sent = send(target, &self.dumps, replace).await;
             let is_lost = sent.ended.is_err() && sent.arrived.is_empty() && sent.refused.is_none();
-            if round == 0 && is_lost && target.is_old() && began.elapsed() < self.plan.address.patience {
+            if round == 0 && is_lost && target.is_old() && began.elapsed() < self.plan.address.time_limit {
                 // The target had closed the cached connection, but we had not noticed yet.
-                *target = Target::open(&self.plan.address).await?;
-                sent = send(target, &self.parcels, replace).await;
+                *target = MigrateTarget::open(&self.plan.address).await?;
+                sent = send(target, &self.dumps, replace).await;
             }
             self.settle(&sent.arrived)?;
             refused = refused.or(sent.refused);
-            if self.parcels.is_empty() || sent.ended.is_err() {
+            if self.dumps.is_empty() || sent.ended.is_err() {
                 return refused
                     .or(sent.ended.err())
                     .map_or(Ok(()), |error| Err(error.into()));
@@ -426,8 +435,8 @@ impl Journey {
             replace = true;
         }
         // The keys stay here, so delete their stale copies on the target.
-        self.parcels.iter_mut().for_each(|parcel| parcel.payload = None);
-        let sent = send(target, &self.parcels, replace).await;
+        self.dumps.iter_mut().for_each(|dump| dump.payload = None);
+        let sent = send(target, &self.dumps, replace).await;
         let failed = refused.or(sent.refused).or(sent.ended.err());
         Err(failed.map_or(MigrateError::Restless, Into::into))
     }
@@ -436,7 +445,7 @@ impl Journey {
     /// stay here.
     fn settle(&mut self, arrived: &[usize]) -> Result<(), MigrateError> {
         if self.plan.copy {
-            self.parcels.clear();
+            self.dumps.clear();
             return Ok(());
         }
         Worker::with(|w, _| {
@@ -453,35 +462,35 @@ impl Journey {
             .engine
             .keyspace
             .lock(&self.plan.shards(&server.engine.keyspace));
-        let sent = std::mem::take(&mut self.parcels);
+        let sent = std::mem::take(&mut self.dumps);
         let changed: Vec<bool> = sent
             .iter()
-            .map(|parcel| {
-                let shard = shard_of(&server.engine.keyspace, &parcel.key);
-                locked.shard(shard).arrive(db, &parcel.key)
+            .map(|dump| {
+                let shard = shard_of(&server.engine.keyspace, &dump.key);
+                locked.shard(shard).arrive(db, &dump.key)
             })
             .collect();
         self.plan.permit(&server.engine)?;
         let (again, done): (Vec<usize>, Vec<usize>) = arrived.iter().partition(|&&i| changed[i]);
         let done: Vec<&[u8]> = done.iter().map(|&i| &*sent[i].key).collect();
-        w.note_trackers();
+        w.collect_changed_keys();
         execute::delete_keys(w, db, &done, &mut locked);
         let again: Vec<Box<[u8]>> = again.iter().map(|&i| sent[i].key.clone()).collect();
-        let parcels = pack(&self.plan, &again, &mut locked, w);
-        self.depart(parcels, &mut locked);
+        let dumps = pack(&self.plan, &again, &mut locked, w);
+        self.depart(dumps, &mut locked);
         drop(locked);
         execute::react(w);
         Ok(())
     }
 }
 
-impl Drop for Journey {
+impl Drop for BackgroundMigrate {
     /// Clears the keys' in-flight marks, whatever the outcome.
     fn drop(&mut self) {
-        for parcel in self.parcels.iter().filter(|_| !self.plan.copy) {
-            let shard = shard_of(&self.server.engine.keyspace, &parcel.key);
+        for dump in self.dumps.iter().filter(|_| !self.plan.copy) {
+            let shard = shard_of(&self.server.engine.keyspace, &dump.key);
             let mut locked = self.server.engine.keyspace.lock_one(shard);
-            locked.shard(shard).arrive(self.plan.from_db, &parcel.key);
+            locked.shard(shard).arrive(self.plan.from_db, &dump.key);
         }
     }
 }

@@ -23,7 +23,7 @@ const MAX_LINE: usize = 64 << 10;
 
 /// The desired state of one key on the target.
 #[derive(Debug)]
-pub struct Parcel {
+pub struct DumpedKey {
     /// The key.
     pub key: Box<[u8]>,
     /// Time to live in ms, or 0 for no expiry.
@@ -42,7 +42,7 @@ pub struct Address {
     /// Database.
     pub db: i64,
     /// Timeout for each connect, write and read.
-    pub patience: Duration,
+    pub time_limit: Duration,
     /// The arguments for AUTH, if any.
     pub auth: Vec<Vec<u8>>,
     /// True if both servers are cluster nodes, where the target is still importing the slot.
@@ -83,9 +83,9 @@ pub enum TargetError {
 
 /// An open connection.
 #[derive(Debug)]
-pub struct Target {
+pub struct MigrateTarget {
     stream: Either<TcpStream, Box<TlsStream<TcpStream>>>,
-    patience: Duration,
+    time_limit: Duration,
     asking: bool,
     /// True while replies are outstanding.
     busy: bool,
@@ -96,18 +96,18 @@ pub struct Target {
     taken: usize,
 }
 
-impl Target {
+impl MigrateTarget {
     /// Connects, authenticates and selects the database.
     pub async fn open(address: &Address) -> Result<Self, TargetError> {
-        let patience = address.patience;
+        let time_limit = address.time_limit;
         let port: u16 = address.port.parse().map_err(|_| TargetError::Connect)?;
-        let places = timeout(patience, tokio::net::lookup_host((&*address.host, port)));
+        let places = timeout(time_limit, tokio::net::lookup_host((&*address.host, port)));
         let places: Vec<_> = match places.await {
             Ok(Ok(places)) => places.collect(),
             Ok(Err(_)) | Err(_) => return Err(TargetError::Connect),
         };
         // Redis uses a non-blocking connect, so it reports a failed connect as a write error.
-        let stream = timeout(patience, TcpStream::connect(&places[..]));
+        let stream = timeout(time_limit, TcpStream::connect(&places[..]));
         let stream = stream.await.map_err(|_| TargetError::Write)?;
         let stream = stream.map_err(|_| TargetError::Write)?;
         let _best_effort = stream.set_nodelay(true);
@@ -116,7 +116,7 @@ impl Target {
                 None => Either::Left(stream),
                 Some(config) => Either::Right(over_tls(address, config, stream).await?),
             },
-            patience,
+            time_limit,
             asking: address.asking,
             busy: false,
             is_old: false,
@@ -142,9 +142,9 @@ impl Target {
 
     /// Prepares the connection for reuse. Returns `None` if replies are outstanding, or if the target has closed it or
     /// sent unexpected data.
-    pub fn again(mut self, patience: Duration) -> Option<Self> {
+    pub fn again(mut self, time_limit: Duration) -> Option<Self> {
         let silent = self.tcp().peek(&mut [0]).now_or_never().is_none();
-        (self.patience, self.is_old) = (patience, true);
+        (self.time_limit, self.is_old) = (time_limit, true);
         (silent && !self.busy && self.taken == self.input.len()).then_some(self)
     }
 
@@ -171,7 +171,7 @@ impl Target {
     /// `each` has not seen.
     pub async fn deliver(
         &mut self,
-        parcels: &[Parcel],
+        dumps: &[DumpedKey],
         replace: bool,
         mut each: impl FnMut(usize, Result<(), String>),
     ) -> Result<(), TargetError> {
@@ -179,16 +179,16 @@ impl Target {
         const BATCH_BYTES: usize = 1 << 20;
         self.busy = true;
         let mut answered = 0;
-        while answered < parcels.len() {
+        while answered < dumps.len() {
             let mut bytes = Vec::new();
             let mut sent = answered;
-            while sent < parcels.len() && bytes.len() < BATCH_BYTES {
-                self.encode(&mut bytes, &parcels[sent], replace);
+            while sent < dumps.len() && bytes.len() < BATCH_BYTES {
+                self.encode(&mut bytes, &dumps[sent], replace);
                 sent += 1;
             }
             self.write(&bytes).await?;
-            for (i, parcel) in parcels.iter().enumerate().take(sent).skip(answered) {
-                if self.asking && parcel.payload.is_none() {
+            for (i, dump) in dumps.iter().enumerate().take(sent).skip(answered) {
+                if self.asking && dump.payload.is_none() {
                     // Skip the reply to ASKING. Only the reply to DEL matters.
                     let _asked = self.reply().await?;
                 }
@@ -200,21 +200,21 @@ impl Target {
         Ok(())
     }
 
-    fn encode(&self, bytes: &mut Vec<u8>, parcel: &Parcel, replace: bool) {
-        let Some(payload) = &parcel.payload else {
+    fn encode(&self, bytes: &mut Vec<u8>, dump: &DumpedKey, replace: bool) {
+        let Some(payload) = &dump.payload else {
             if self.asking {
                 encode_command(bytes, &[b"ASKING"]);
             }
-            return encode_command(bytes, &[b"DEL", &parcel.key]);
+            return encode_command(bytes, &[b"DEL", &dump.key]);
         };
-        let ttl = parcel.ttl_ms.to_string();
+        let ttl = dump.ttl_ms.to_string();
         let words: [&[u8]; 5] = [
             if self.asking {
                 b"RESTORE-ASKING"
             } else {
                 b"RESTORE"
             },
-            &parcel.key,
+            &dump.key,
             ttl.as_bytes(),
             payload,
             b"REPLACE",
@@ -224,13 +224,13 @@ impl Target {
 
     async fn write(&mut self, bytes: &[u8]) -> Result<(), TargetError> {
         for part in bytes.chunks(64 << 10) {
-            match timeout(self.patience, self.stream.write_all(part)).await {
+            match timeout(self.time_limit, self.stream.write_all(part)).await {
                 Ok(Ok(())) => {}
                 Ok(Err(_)) | Err(_) => return Err(TargetError::Write),
             }
         }
         // TLS buffers data until it is flushed.
-        match timeout(self.patience, self.stream.flush()).await {
+        match timeout(self.time_limit, self.stream.flush()).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(_)) | Err(_) => Err(TargetError::Write),
         }
@@ -238,7 +238,7 @@ impl Target {
 
     /// Reads the next single-line reply. The inner result holds the message of an error reply.
     async fn reply(&mut self) -> Result<Result<(), String>, TargetError> {
-        let line = match timeout(self.patience, self.line()).await {
+        let line = match timeout(self.time_limit, self.line()).await {
             Ok(Ok(line)) => line,
             Ok(Err(_)) | Err(_) => return Err(TargetError::Read),
         };
@@ -276,7 +276,7 @@ async fn over_tls(
 ) -> Result<Box<TlsStream<TcpStream>>, TargetError> {
     let name = ServerName::try_from(address.host.clone()).map_err(|_| TargetError::Connect)?;
     let stream = TlsConnector::from(Arc::clone(config)).connect(name, stream);
-    match timeout(address.patience, stream).await {
+    match timeout(address.time_limit, stream).await {
         Ok(Ok(stream)) => Ok(Box::new(stream)),
         Ok(Err(_)) | Err(_) => Err(TargetError::Connect),
     }

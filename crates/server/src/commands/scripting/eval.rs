@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, Begin, Find, Group, KeySpec, Spec};
-use holdfast_engine::scripting::busy::Kind;
+use holdfast_commands::spec::{Arg, BeginSearch, CommandGroup, Find, KeySpec, Spec};
+use holdfast_engine::scripting::busy::ScriptKind;
 use holdfast_engine::scripting::cache::{Script, parse_sha, sha_of};
-use holdfast_engine::scripting::local::{Loaded, Local};
-use holdfast_engine::scripting::run::{self, Job};
+use holdfast_engine::scripting::local::{CompiledScript, Local};
+use holdfast_engine::scripting::run::{self, ScriptJob};
 use holdfast_scripting::ScriptFlags;
 
 use super::{ANY_READ, ANY_USE, number_of_keys};
@@ -27,14 +27,14 @@ const EVAL: ServerCommand = ServerCommand {
         keys: &[KeySpec {
             notes: ANY_USE,
             flags: flags!(KeyFlags: RW, ACCESS, UPDATE),
-            begin: Begin::Index(2),
+            begin: BeginSearch::Index(2),
             find: Find::KeyNum {
                 num: 0,
                 first: 1,
                 step: 1,
             },
         }],
-        group: Group::Scripting,
+        group: CommandGroup::Scripting,
         since: "2.6.0",
         summary: "Runs a Lua script.",
         complexity: "As what the script does",
@@ -58,14 +58,14 @@ const EVAL_RO: ServerCommand = ServerCommand {
         keys: &[KeySpec {
             notes: ANY_READ,
             flags: flags!(KeyFlags: RO, ACCESS),
-            begin: Begin::Index(2),
+            begin: BeginSearch::Index(2),
             find: Find::KeyNum {
                 num: 0,
                 first: 1,
                 step: 1,
             },
         }],
-        group: Group::Scripting,
+        group: CommandGroup::Scripting,
         since: "7.0.0",
         summary: "Runs a Lua script that does not write.",
         complexity: "As what the script does",
@@ -87,7 +87,7 @@ const EVALSHA: ServerCommand = ServerCommand {
         flags: flags!(Flags: NOSCRIPT, STALE, SKIP_MONITOR, NO_MANDATORY_KEYS, MOVABLEKEYS, MAY_REPLICATE, LOGGED),
         acl: flags!(Acl: SCRIPTING),
         keys: &[KeySpec::counted(2, flags!(KeyFlags: RW, ACCESS, UPDATE))],
-        group: Group::Scripting,
+        group: CommandGroup::Scripting,
         since: "2.6.0",
         summary: "Runs a Lua script that the server knows, by its SHA1.",
         complexity: "As what the script does",
@@ -109,7 +109,7 @@ const EVALSHA_RO: ServerCommand = ServerCommand {
         flags: flags!(Flags: READONLY, NOSCRIPT, STALE, SKIP_MONITOR, NO_MANDATORY_KEYS, MOVABLEKEYS),
         acl: flags!(Acl: SCRIPTING),
         keys: &[KeySpec::counted(2, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::Scripting,
+        group: CommandGroup::Scripting,
         since: "7.0.0",
         summary: "Runs a Lua script that the server knows and that does not write, by its SHA1.",
         complexity: "As what the script does",
@@ -178,7 +178,7 @@ fn by_sha(call: &mut Call<'_, '_>, args: Args<'_>, read_only: bool) -> ServerRes
 fn run_loaded(
     call: &mut Call<'_, '_>,
     local: &mut Local,
-    loaded: &Loaded,
+    loaded: &CompiledScript,
     args: Args<'_>,
     keys: usize,
     read_only: bool,
@@ -189,8 +189,8 @@ fn run_loaded(
     if read_only && writes {
         return Err(ServerError::new(super::fcall::WRITES));
     }
-    let job = Job {
-        kind: Kind::Script,
+    let job = ScriptJob {
+        kind: ScriptKind::Script,
         name: &script.hex,
         flags: script.flags,
         read_only,
@@ -210,7 +210,7 @@ pub(super) fn load(
     source: &[u8],
     stays: bool,
     steady_ms: i64,
-) -> Result<Loaded, ServerError> {
+) -> Result<CompiledScript, ServerError> {
     let script = match server.engine.scripts.cache.get(&sha_of(source)) {
         Some(script) => script,
         None => Arc::new(Script::new(source).map_err(|e| ServerError(format!("ERR {e}")))?),
@@ -221,17 +221,17 @@ pub(super) fn load(
         .scripts
         .cache
         .insert(Arc::clone(&loaded.script), stays, steady_ms);
-    let loaded = Loaded { script, ..loaded };
+    let loaded = CompiledScript { script, ..loaded };
     local.keep(&loaded);
     Ok(loaded)
 }
 
-fn compile(local: &mut Local, script: Arc<Script>) -> Result<Loaded, ServerError> {
+fn compile(local: &mut Local, script: Arc<Script>) -> Result<CompiledScript, ServerError> {
     let code = local
         .vm
         .compile(script.body())
         .map_err(|text| ServerError(format!("ERR Error compiling script (new function): {text}")))?;
-    let loaded = Loaded { script, code };
+    let loaded = CompiledScript { script, code };
     local.keep(&loaded);
     Ok(loaded)
 }

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, Begin, Find, Group, KeySpec, Spec};
-use holdfast_engine::scripting::busy::Kind;
+use holdfast_commands::spec::{Arg, BeginSearch, CommandGroup, Find, KeySpec, Spec};
+use holdfast_engine::scripting::busy::ScriptKind;
 use holdfast_engine::scripting::local::Local;
-use holdfast_engine::scripting::run::{self, Job};
+use holdfast_engine::scripting::run::{self, ScriptJob};
 use holdfast_scripting::{ScriptError, ScriptFlags};
 
 use super::{ANY_READ, ANY_USE, number_of_keys};
@@ -28,14 +28,14 @@ const FCALL: ServerCommand = ServerCommand {
         keys: &[KeySpec {
             notes: ANY_USE,
             flags: flags!(KeyFlags: RW, ACCESS, UPDATE),
-            begin: Begin::Index(2),
+            begin: BeginSearch::Index(2),
             find: Find::KeyNum {
                 num: 0,
                 first: 1,
                 step: 1,
             },
         }],
-        group: Group::Scripting,
+        group: CommandGroup::Scripting,
         since: "7.0.0",
         summary: "Calls a function of a library.",
         complexity: "As what the function does",
@@ -59,14 +59,14 @@ const FCALL_RO: ServerCommand = ServerCommand {
         keys: &[KeySpec {
             notes: ANY_READ,
             flags: flags!(KeyFlags: RO, ACCESS),
-            begin: Begin::Index(2),
+            begin: BeginSearch::Index(2),
             find: Find::KeyNum {
                 num: 0,
                 first: 1,
                 step: 1,
             },
         }],
-        group: Group::Scripting,
+        group: CommandGroup::Scripting,
         since: "7.0.0",
         summary: "Calls a function of a library that does not write.",
         complexity: "As what the function does",
@@ -108,8 +108,8 @@ fn run_function(call: &mut Call<'_, '_>, local: &mut Local, args: Args<'_>, read
     if read_only && !function.flags.has(ScriptFlags::NO_WRITES) {
         return Err(ServerError::new(WRITES));
     }
-    let job = Job {
-        kind: Kind::Function,
+    let job = ScriptJob {
+        kind: ScriptKind::Function,
         name: &String::from_utf8_lossy(&function.name),
         flags: function.flags,
         read_only,

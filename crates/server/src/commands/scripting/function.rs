@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering;
 
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, Group, Spec};
-use holdfast_engine::scripting::busy::{BUSY_SCRIPT, Kind};
+use holdfast_commands::spec::{Arg, CommandGroup, Spec};
+use holdfast_engine::scripting::busy::{BUSY_SCRIPT, ScriptKind};
 use holdfast_engine::scripting::libraries::Change;
 use holdfast_engine::session::Flow;
 use holdfast_engine::worker::Source;
@@ -29,7 +29,7 @@ const FUNCTION: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "function",
         arity: -2,
-        group: Group::Scripting,
+        group: CommandGroup::Scripting,
         since: "7.0.0",
         summary: "Libraries of Lua functions.",
         complexity: "Depends on the subcommand",
@@ -44,7 +44,7 @@ const DELETE: ServerCommand = ServerCommand {
         arity: 3,
         flags: flags!(Flags: WRITE, NOSCRIPT, LOGGED),
         acl: flags!(Acl: SCRIPTING),
-        group: Group::Scripting,
+        group: CommandGroup::Scripting,
         since: "7.0.0",
         summary: "Removes a library with its functions.",
         complexity: "O(N), N: functions",
@@ -61,7 +61,7 @@ const FLUSH: ServerCommand = ServerCommand {
         arity: -2,
         flags: flags!(Flags: WRITE, NOSCRIPT, LOGGED),
         acl: flags!(Acl: SCRIPTING),
-        group: Group::Scripting,
+        group: CommandGroup::Scripting,
         since: "7.0.0",
         summary: "Removes all libraries.",
         complexity: "O(N), N: functions",
@@ -78,7 +78,7 @@ const HELP: ServerCommand = ServerCommand {
         arity: 2,
         flags: flags!(Flags: LOADING, STALE),
         acl: flags!(Acl: SCRIPTING),
-        group: Group::Scripting,
+        group: CommandGroup::Scripting,
         since: "7.0.0",
         summary: "Explains the subcommands of FUNCTION.",
         complexity: "O(1)",
@@ -93,7 +93,7 @@ const KILL: ServerCommand = ServerCommand {
         arity: 2,
         flags: flags!(Flags: NOSCRIPT, ALLOW_BUSY),
         acl: flags!(Acl: SCRIPTING),
-        group: Group::Scripting,
+        group: CommandGroup::Scripting,
         since: "7.0.0",
         summary: "Ends the function that runs, if it has not written.",
         complexity: "O(1)",
@@ -109,7 +109,7 @@ const LIST: ServerCommand = ServerCommand {
         arity: -2,
         flags: flags!(Flags: NOSCRIPT),
         acl: flags!(Acl: SCRIPTING),
-        group: Group::Scripting,
+        group: CommandGroup::Scripting,
         since: "7.0.0",
         summary: "Lists libraries and their functions.",
         complexity: "O(N), N: functions",
@@ -129,7 +129,7 @@ const LOAD: ServerCommand = ServerCommand {
         arity: -3,
         flags: flags!(Flags: WRITE, DENYOOM, NOSCRIPT, LOGGED),
         acl: flags!(Acl: SCRIPTING),
-        group: Group::Scripting,
+        group: CommandGroup::Scripting,
         since: "7.0.0",
         summary: "Makes a library of functions.",
         complexity: "O(1), or as what the library's code does",
@@ -149,7 +149,7 @@ const STATS: ServerCommand = ServerCommand {
         arity: 2,
         flags: flags!(Flags: NOSCRIPT, ALLOW_BUSY),
         acl: flags!(Acl: SCRIPTING),
-        group: Group::Scripting,
+        group: CommandGroup::Scripting,
         since: "7.0.0",
         summary: "Tells which function runs, and how many there are.",
         complexity: "O(1)",
@@ -229,7 +229,7 @@ fn show_help(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
 }
 
 fn kill(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
-    kill_kind(call, Kind::Function)
+    kill_kind(call, ScriptKind::Function)
 }
 
 fn list(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
@@ -335,11 +335,11 @@ pub(super) fn begin_change<'s>(call: &Call<'_, '_>, server: &'s Server) -> Resul
 fn stats(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     let scripts = &call.server.engine.scripts;
     // A busy EVAL script is not a function, so FUNCTION STATS cannot report on it.
-    if scripts.busy.flag.load(Ordering::Relaxed) && scripts.busy.oldest(Kind::Function).is_none() {
+    if scripts.busy.flag.load(Ordering::Relaxed) && scripts.busy.oldest(ScriptKind::Function).is_none() {
         return Err(ServerError::new(BUSY_SCRIPT));
     }
     let (libraries, functions) = scripts.libraries.get().counts();
-    let running = scripts.busy.oldest(Kind::Function);
+    let running = scripts.busy.oldest(ScriptKind::Function);
     let reply = &mut call.w.reply;
     reply.map(2);
     reply.bulk(b"running_script");

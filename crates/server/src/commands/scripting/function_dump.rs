@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, Group, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_config::Param;
 use holdfast_engine::execute;
 use holdfast_engine::session::Flow;
 use holdfast_rdb::payload::{open, seal};
 use holdfast_rdb::read;
-use holdfast_rdb::write::Writer;
+use holdfast_rdb::write::RdbWriter;
 
 use super::function::{begin_change, read_library};
 use crate::commands::{Action, Call, ServerCommand, ServerError, ServerResult, agreed, wrong_subcommand};
@@ -31,7 +31,7 @@ const DUMP: ServerCommand = ServerCommand {
         arity: 2,
         flags: flags!(Flags: NOSCRIPT),
         acl: flags!(Acl: SCRIPTING),
-        group: Group::Scripting,
+        group: CommandGroup::Scripting,
         since: "7.0.0",
         summary: "Returns all libraries as one string.",
         complexity: "O(N), N: functions",
@@ -46,7 +46,7 @@ const RESTORE: ServerCommand = ServerCommand {
         arity: -3,
         flags: flags!(Flags: WRITE, DENYOOM, NOSCRIPT, LOGGED),
         acl: flags!(Acl: SCRIPTING),
-        group: Group::Scripting,
+        group: CommandGroup::Scripting,
         since: "7.0.0",
         summary: "Brings back libraries out of a string of FUNCTION DUMP.",
         complexity: "O(N), N: functions",
@@ -70,7 +70,7 @@ const RESTORE: ServerCommand = ServerCommand {
 
 fn dump(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     let server = call.server;
-    let mut out = Writer::new(Vec::new(), server.engine.config.flag(Param::Rdbcompression));
+    let mut out = RdbWriter::new(Vec::new(), server.engine.config.flag(Param::Rdbcompression));
     for library in server.engine.scripts.libraries.get().iter() {
         out.byte(OPCODE_FUNCTION)
             .and_then(|()| out.string(&library.code))

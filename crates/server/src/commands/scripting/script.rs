@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, Group, Spec};
-use holdfast_engine::scripting::busy::{BUSY_FUNCTION, BUSY_SCRIPT, Kind, Unkillable};
+use holdfast_commands::spec::{Arg, CommandGroup, Spec};
+use holdfast_engine::scripting::busy::{BUSY_FUNCTION, BUSY_SCRIPT, ScriptKind, Unkillable};
 use holdfast_engine::scripting::cache::parse_sha;
 use holdfast_engine::scripting::local::Local;
 use holdfast_engine::session::Flow;
@@ -20,7 +20,7 @@ const SCRIPT: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "script",
         arity: -2,
-        group: Group::Scripting,
+        group: CommandGroup::Scripting,
         since: "2.6.0",
         summary: "The cache of Lua scripts.",
         complexity: "Depends on the subcommand",
@@ -35,7 +35,7 @@ const DEBUG: ServerCommand = ServerCommand {
         arity: 3,
         flags: flags!(Flags: NOSCRIPT),
         acl: flags!(Acl: SCRIPTING),
-        group: Group::Scripting,
+        group: CommandGroup::Scripting,
         since: "3.2.0",
         summary: "Turns the debugger of scripts on or off; there is none to be turned on.",
         complexity: "O(1)",
@@ -58,7 +58,7 @@ const EXISTS: ServerCommand = ServerCommand {
         arity: -3,
         flags: flags!(Flags: NOSCRIPT),
         acl: flags!(Acl: SCRIPTING),
-        group: Group::Scripting,
+        group: CommandGroup::Scripting,
         since: "2.6.0",
         summary: "Tells which scripts the server knows.",
         complexity: "O(N), N: digests asked about",
@@ -75,7 +75,7 @@ const FLUSH: ServerCommand = ServerCommand {
         arity: -2,
         flags: flags!(Flags: NOSCRIPT, LOGGED),
         acl: flags!(Acl: SCRIPTING),
-        group: Group::Scripting,
+        group: CommandGroup::Scripting,
         since: "2.6.0",
         summary: "Forgets all scripts.",
         complexity: "O(N), N: scripts",
@@ -96,7 +96,7 @@ const HELP: ServerCommand = ServerCommand {
         arity: 2,
         flags: flags!(Flags: LOADING, STALE),
         acl: flags!(Acl: SCRIPTING),
-        group: Group::Scripting,
+        group: CommandGroup::Scripting,
         since: "5.0.0",
         summary: "Explains the subcommands of SCRIPT.",
         complexity: "O(1)",
@@ -111,7 +111,7 @@ const KILL: ServerCommand = ServerCommand {
         arity: 2,
         flags: flags!(Flags: NOSCRIPT, ALLOW_BUSY),
         acl: flags!(Acl: SCRIPTING),
-        group: Group::Scripting,
+        group: CommandGroup::Scripting,
         since: "2.6.0",
         summary: "Ends the script that runs, if it has not written.",
         complexity: "O(1)",
@@ -127,7 +127,7 @@ const LOAD: ServerCommand = ServerCommand {
         arity: 3,
         flags: flags!(Flags: NOSCRIPT, STALE, LOGGED),
         acl: flags!(Acl: SCRIPTING),
-        group: Group::Scripting,
+        group: CommandGroup::Scripting,
         since: "2.6.0",
         summary: "Makes a script known without running it.",
         complexity: "O(N), N: length of the script",
@@ -144,7 +144,7 @@ const SHOW: ServerCommand = ServerCommand {
         arity: 3,
         flags: flags!(Flags: NOSCRIPT),
         acl: flags!(Acl: SCRIPTING),
-        group: Group::Scripting,
+        group: CommandGroup::Scripting,
         since: "8.0.0",
         summary: "Shows the source of a script that the server knows.",
         complexity: "O(1)",
@@ -205,16 +205,16 @@ fn show_help(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
 }
 
 fn kill(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
-    kill_kind(call, Kind::Script)
+    kill_kind(call, ScriptKind::Script)
 }
 
 /// SCRIPT KILL and FUNCTION KILL.
-pub(super) fn kill_kind(call: &mut Call<'_, '_>, kind: Kind) -> ServerResult {
+pub(super) fn kill_kind(call: &mut Call<'_, '_>, kind: ScriptKind) -> ServerResult {
     match call.server.engine.scripts.busy.kill(kind) {
         Ok(()) => call.ok(),
         Err(Unkillable::None) => Err(ServerError::new("NOTBUSY No scripts in execution right now.")),
-        Err(Unkillable::Other(Kind::Script)) => Err(ServerError::new(BUSY_SCRIPT)),
-        Err(Unkillable::Other(Kind::Function)) => Err(ServerError::new(BUSY_FUNCTION)),
+        Err(Unkillable::Other(ScriptKind::Script)) => Err(ServerError::new(BUSY_SCRIPT)),
+        Err(Unkillable::Other(ScriptKind::Function)) => Err(ServerError::new(BUSY_FUNCTION)),
         Err(Unkillable::Wrote) => Err(ServerError::new(
             "UNKILLABLE Sorry the script already executed write commands against the dataset. You can either wait the script termination or kill the server in a hard way using the SHUTDOWN NOSAVE command.",
         )),

@@ -193,7 +193,7 @@ impl Connection {
                 // The remaining output reflects writes that may be lost.
                 return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
             }
-            if self.session.client.let_go_in.load(Ordering::Relaxed) != 0 {
+            if self.session.client.released_in.load(Ordering::Relaxed) != 0 {
                 // The gate may have closed again since it released this client, so register again.
                 self.out.ask_again();
             }

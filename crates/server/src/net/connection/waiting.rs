@@ -85,7 +85,7 @@ impl Connection {
                 if (!*held || self.session.engine.is_holding()) && timer.as_mut().poll(cx).is_pending() {
                     return false;
                 }
-                self.session.let_go_ms = self.session.engine.steady_ms();
+                self.session.released_at_ms = self.session.engine.steady_ms();
                 if let Waiting::Pause { frame, .. } = std::mem::replace(&mut self.waiting, Waiting::Nothing) {
                     self.run_one(&frame, cx);
                 }

@@ -67,17 +67,20 @@ fn a_server_whose_disk_fails_at_the_start_serves_what_it_has_and_writes_when_it_
             .expect("it starts")
             .write(3)
     );
-    for fault in [Fault::Full, Fault::Error(std::io::ErrorKind::Other)] {
+    for fault in [
+        InjectedFault::Full,
+        InjectedFault::Error(std::io::ErrorKind::Other),
+    ] {
         for at in 0..20 {
             let disk = disk.after_crash(Survives::Everything);
             let failing = FailingFs::new(disk.clone(), at, fault);
             let Ok(mut run) = Run::start(Arc::new(failing.clone()), ALWAYS) else {
-                assert_ne!(fault, Fault::Full, "it can be read");
+                assert_ne!(fault, InjectedFault::Full, "it can be read");
                 assert_eq!(found(disk), [0, 1, 2], "operation {at}");
                 continue;
             };
             assert_eq!(run.numbers(), [0, 1, 2], "operation {at}, {fault:?}");
-            if fault == Fault::Full && at == 0 {
+            if fault == InjectedFault::Full && at == 0 {
                 assert!(
                     run.run("SET a 1")
                         .starts_with("-MISCONF Errors writing to the AOF file: ")
@@ -135,6 +138,6 @@ fn a_file_that_is_turned_off_before_it_has_begun_stays_off_and_leaves_nothing() 
     until("the rewrite ends", || {
         server.persistence.snapshots.running().is_none()
     });
-    assert_eq!(server.persistence.aof.state(), State::Off);
+    assert_eq!(server.persistence.aof.state(), AofState::Off);
     assert_eq!(files(), Vec::<PathBuf>::new());
 }

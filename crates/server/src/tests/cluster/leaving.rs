@@ -7,16 +7,16 @@ use holdfast_commands::args::Args;
 use holdfast_engine::apply::Applier;
 use holdfast_engine::execute::Caller;
 use holdfast_engine::registry::Run;
-use holdfast_engine::routing::handoff::Handoff;
+use holdfast_engine::routing::slot_pause::SlotPause;
 use holdfast_engine::worker::Source;
 use holdfast_resp::OwnedFrame;
 
 use super::*;
 
 impl Node {
-    fn handoff(&self) -> Arc<Handoff> {
+    fn slot_pause(&self) -> Arc<SlotPause> {
         let cluster = self.desk.server.cluster.get().expect("cluster mode");
-        Arc::clone(&cluster.routing.handoff)
+        Arc::clone(&cluster.routing.slot_pause)
     }
 
     fn cron(&mut self) {
@@ -25,10 +25,10 @@ impl Node {
 
     fn fence(&self) -> Fence {
         let view = self.desk.server.cluster.get().expect("cluster mode").view();
-        let shard = view.my_shard().expect("a shard");
+        let node_group = view.my_node_group().expect("a shard");
         Fence {
-            shard: shard.id,
-            epoch: shard.epoch,
+            node_group: node_group.id,
+            epoch: node_group.epoch,
         }
     }
 
@@ -116,7 +116,7 @@ fn slots_are_handed_over_once_a_script_has_come_to_its_end() {
     let mut node = Node::new();
     let (mut runs, mut hears) = (node.desk.session(), node.desk.session());
     node.desk.run(&mut hears, "SUBSCRIBE begun");
-    let (server, handoff) = (Arc::clone(&node.desk.server), node.handoff());
+    let (server, slot_pause) = (Arc::clone(&node.desk.server), node.slot_pause());
     let hold = thread::scope(|scope| {
         let script = scope.spawn(|| {
             let mut w = Worker::new(Arc::clone(&server.engine), 0);
@@ -129,8 +129,8 @@ fn slots_are_handed_over_once_a_script_has_come_to_its_end() {
         while !hears.client.has_mail() && !script.is_finished() {
             thread::yield_now();
         }
-        let hold = scope.spawn(|| handoff.hold(&server.engine.keyspace, SlotSet::from_iter([A])));
-        while !handoff.is_on() {
+        let hold = scope.spawn(|| slot_pause.hold(&server.engine.keyspace, SlotSet::from_iter([A])));
+        while !slot_pause.is_on() {
             thread::yield_now();
         }
         node.desk.run(&mut hears, "SUBSCRIBE go");
@@ -169,7 +169,7 @@ fn who_waits_for_a_key_takes_nothing_of_a_slot_that_is_handed_over() {
     execute::run_locked(&mut node.desk.w, &caller, entry, handler, args, &mut locked);
     drop(locked);
     let hold = node
-        .handoff()
+        .slot_pause()
         .hold(&server.engine.keyspace, SlotSet::from_iter([A]));
     blocking::serve_ready(&mut node.desk.w);
     node.desk.w.reply.clear();
@@ -256,7 +256,7 @@ fn nothing_is_written_to_an_empty_slot_that_is_given_away() {
     });
     assert_eq!(told, "+OK ");
     node.check(&mut writes, &[("SET a 1", MOVED_A)]);
-    assert!(!node.handoff().is_on());
+    assert!(!node.slot_pause().is_on());
 }
 
 /// An acknowledgement from a replica that cannot be promoted must not stand in for one that can.

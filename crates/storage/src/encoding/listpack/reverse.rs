@@ -1,7 +1,7 @@
 //! Reversal of a listpack's entries.
 
 use super::entry::span_at;
-use super::{Format, HEADER, Iter, Listpack, Position};
+use super::{HEADER, Listpack, ListpackFormat, ListpackIter, Position};
 use crate::encoding::thin::ThinFormat;
 
 impl Listpack {
@@ -10,7 +10,7 @@ impl Listpack {
         let mut reversed = self.clone();
         let (bytes, end) = (self.as_bytes(), self.end());
         let body = reversed.0.body_mut();
-        let (mut from, mut to) = (HEADER, end - Format::LEAD);
+        let (mut from, mut to) = (HEADER, end - ListpackFormat::LEAD);
         while from < end {
             let span = span_at(bytes, from);
             to -= span;
@@ -21,8 +21,8 @@ impl Listpack {
     }
 
     /// Returns the values before the entry at `end`.
-    pub fn iter_before(&self, end: Position) -> Iter<'_> {
-        Iter {
+    pub fn iter_before(&self, end: Position) -> ListpackIter<'_> {
+        ListpackIter {
             back: end.offset(),
             ..self.iter()
         }

@@ -29,7 +29,7 @@ pub type Entry<'a> = (&'a [u8], &'a [u8]);
 
 /// A 16-byte bucket: a fat pointer to the blob, or a thin pointer to a blob plus its large entries.
 #[derive(Clone)]
-pub(super) enum Bucket {
+pub(super) enum PackedBucket {
     Packed(Box<[u8]>),
     Mixed(Box<Mixed>),
 }
@@ -43,7 +43,7 @@ pub(super) struct Mixed {
 
 /// An entry's location as offsets into the blob. Valid until the next edit.
 #[derive(Clone, Copy)]
-pub(super) struct Place {
+pub(super) struct BucketPosition {
     index: usize,
     record: usize,
     data: usize,
@@ -68,30 +68,30 @@ impl Lengths {
 
 /// A borrowed bucket; `VALUES` says whether records carry a value's length.
 #[derive(Clone, Copy)]
-pub(super) struct View<'a, const VALUES: bool> {
+pub(super) struct BucketView<'a, const VALUES: bool> {
     blob: &'a [u8],
     large: &'a [Box<[u8]>],
 }
 
 #[derive(Clone)]
 /// The entries of a bucket in the order in which they were added.
-pub(super) struct Places<'a, const VALUES: bool> {
+pub(super) struct BucketPositions<'a, const VALUES: bool> {
     blob: &'a [u8],
     left: usize,
-    next: Place,
+    next: BucketPosition,
 }
 
-impl Default for Bucket {
+impl Default for PackedBucket {
     fn default() -> Self {
-        Bucket::Packed(Box::default())
+        PackedBucket::Packed(Box::default())
     }
 }
 
-impl Bucket {
-    pub(super) fn view<const VALUES: bool>(&self) -> View<'_, VALUES> {
+impl PackedBucket {
+    pub(super) fn view<const VALUES: bool>(&self) -> BucketView<'_, VALUES> {
         match self {
-            Bucket::Packed(blob) => View { blob, large: &[] },
-            Bucket::Mixed(mixed) => View {
+            PackedBucket::Packed(blob) => BucketView { blob, large: &[] },
+            PackedBucket::Mixed(mixed) => BucketView {
                 blob: &mixed.blob,
                 large: &mixed.large,
             },
@@ -102,11 +102,11 @@ impl Bucket {
     #[inline]
     pub(super) fn prefetch(&self) {
         match self {
-            Bucket::Packed(blob) => {
+            PackedBucket::Packed(blob) => {
                 prefetch(blob.as_ptr());
                 prefetch(blob.as_ptr().wrapping_add(blob.len() / 2));
             }
-            Bucket::Mixed(mixed) => prefetch((&raw const **mixed).cast()),
+            PackedBucket::Mixed(mixed) => prefetch((&raw const **mixed).cast()),
         }
     }
 
@@ -137,11 +137,11 @@ impl Bucket {
     }
 
     /// Removes an entry.
-    pub(super) fn remove<const VALUES: bool>(&mut self, place: &Place) {
+    pub(super) fn remove<const VALUES: bool>(&mut self, place: &BucketPosition) {
         let view = self.view::<VALUES>();
         let count = view.len();
         if count <= 1 {
-            *self = Bucket::default();
+            *self = PackedBucket::default();
             return;
         }
         let blob = view.blob;
@@ -162,7 +162,7 @@ impl Bucket {
     }
 
     /// Replaces an entry's value, in place if the length is unchanged.
-    pub(super) fn set_value<const VALUES: bool>(&mut self, place: &Place, value: &[u8]) {
+    pub(super) fn set_value<const VALUES: bool>(&mut self, place: &BucketPosition, value: &[u8]) {
         let old = place.lengths;
         let large = old.field + value.len() >= LARGE_ENTRY_BYTES;
         if !old.large && old.value == value.len() {
@@ -198,7 +198,7 @@ impl Bucket {
     }
 
     /// Moves the entries for which `moves(field)` is true into a new bucket and returns it.
-    pub(super) fn split<const VALUES: bool>(&mut self, mut moves: impl FnMut(&[u8]) -> bool) -> Bucket {
+    pub(super) fn split<const VALUES: bool>(&mut self, mut moves: impl FnMut(&[u8]) -> bool) -> PackedBucket {
         let view = self.view::<VALUES>();
         let (mut stay, mut leave): (Parts<VALUES>, Parts<VALUES>) = Default::default();
         let mut sides: SmallVec<[bool; 8]> = SmallVec::new();
@@ -210,7 +210,7 @@ impl Bucket {
             (if leaves { &mut leave } else { &mut stay }).push((view, place));
         }
         if leave.is_empty() {
-            return Bucket::default();
+            return PackedBucket::default();
         }
         let blobs = (assemble(&stay), assemble(&leave));
         drop((stay, leave));
@@ -218,12 +218,12 @@ impl Bucket {
         for (data, leaves) in self.take_large().into_iter().zip(sides) {
             (if leaves { &mut large_leave } else { &mut large_stay }).push(data);
         }
-        *self = Bucket::from_parts(blobs.0, large_stay);
-        Bucket::from_parts(blobs.1, large_leave)
+        *self = PackedBucket::from_parts(blobs.0, large_stay);
+        PackedBucket::from_parts(blobs.1, large_leave)
     }
 
     /// Moves all entries of `other` into this bucket. The two must have no fields in common.
-    pub(super) fn absorb<const VALUES: bool>(&mut self, mut other: Bucket) {
+    pub(super) fn absorb<const VALUES: bool>(&mut self, mut other: PackedBucket) {
         let (ours, theirs) = (self.view::<VALUES>(), other.view::<VALUES>());
         if ours.len() == 0 {
             *self = other;
@@ -240,18 +240,18 @@ impl Bucket {
         drop(parts);
         let mut large = self.take_large();
         large.extend(other.take_large());
-        *self = Bucket::from_parts(blob, large);
+        *self = PackedBucket::from_parts(blob, large);
     }
 
     /// Returns the blob's size, and the total size and number of the large entries. Sizes are in bytes.
     pub(super) fn sizes(&self) -> Sizes {
         match self {
-            Bucket::Packed(blob) => Sizes {
+            PackedBucket::Packed(blob) => Sizes {
                 packed: blob.len(),
                 large: 0,
                 large_len: 0,
             },
-            Bucket::Mixed(mixed) => Sizes {
+            PackedBucket::Mixed(mixed) => Sizes {
                 packed: mixed.blob.len(),
                 large: mixed.large.iter().map(|data| data.len()).sum::<usize>()
                     + size_of::<Mixed>()
@@ -261,31 +261,31 @@ impl Bucket {
         }
     }
 
-    fn from_parts(blob: Box<[u8]>, large: Vec<Box<[u8]>>) -> Bucket {
+    fn from_parts(blob: Box<[u8]>, large: Vec<Box<[u8]>>) -> PackedBucket {
         if large.is_empty() {
-            Bucket::Packed(blob)
+            PackedBucket::Packed(blob)
         } else {
-            Bucket::Mixed(Box::new(Mixed { blob, large }))
+            PackedBucket::Mixed(Box::new(Mixed { blob, large }))
         }
     }
 
     fn edit(&mut self, blob: Box<[u8]>, change: impl FnOnce(&mut Vec<Box<[u8]>>)) {
         let mut large = self.take_large();
         change(&mut large);
-        *self = Bucket::from_parts(blob, large);
+        *self = PackedBucket::from_parts(blob, large);
     }
 
     fn take_large(&mut self) -> Vec<Box<[u8]>> {
         match self {
-            Bucket::Packed(_) => Vec::new(),
-            Bucket::Mixed(mixed) => std::mem::take(&mut mixed.large),
+            PackedBucket::Packed(_) => Vec::new(),
+            PackedBucket::Mixed(mixed) => std::mem::take(&mut mixed.large),
         }
     }
 
     fn blob_mut(&mut self) -> &mut [u8] {
         match self {
-            Bucket::Packed(blob) => blob,
-            Bucket::Mixed(mixed) => &mut mixed.blob,
+            PackedBucket::Packed(blob) => blob,
+            PackedBucket::Mixed(mixed) => &mut mixed.blob,
         }
     }
 }
@@ -298,7 +298,7 @@ pub(super) struct Sizes {
     pub(super) large_len: usize,
 }
 
-impl<'a, const VALUES: bool> View<'a, VALUES> {
+impl<'a, const VALUES: bool> BucketView<'a, VALUES> {
     pub(super) fn len(&self) -> usize {
         match self.blob {
             [low, high, ..] => usize::from(u16::from_le_bytes([*low, *high])),
@@ -307,7 +307,7 @@ impl<'a, const VALUES: bool> View<'a, VALUES> {
     }
 
     /// Finds the entry with this field. Compares tags eight at a time, then lengths, then bytes.
-    pub(super) fn find(&self, tag: u8, field: &[u8]) -> Option<Place> {
+    pub(super) fn find(&self, tag: u8, field: &[u8]) -> Option<BucketPosition> {
         // Start loading the cache line that probably holds the data while the first line is still in flight.
         black_box(self.blob.get(self.blob.len() / 2 + 32).copied());
         let count = self.len();
@@ -329,15 +329,15 @@ impl<'a, const VALUES: bool> View<'a, VALUES> {
     }
 
     /// Returns the entry at the zero-based `index`, in insertion order.
-    pub(super) fn nth(&self, index: usize) -> Option<Place> {
+    pub(super) fn nth(&self, index: usize) -> Option<BucketPosition> {
         (index < self.len())
             .then(|| self.places().advance_to(index))
             .flatten()
     }
 
-    pub(super) fn places(&self) -> Places<'a, VALUES> {
+    pub(super) fn places(&self) -> BucketPositions<'a, VALUES> {
         let left = self.len();
-        let next = Place {
+        let next = BucketPosition {
             index: 0,
             record: COUNT_BYTES + left,
             data: self.blob.len(),
@@ -349,7 +349,7 @@ impl<'a, const VALUES: bool> View<'a, VALUES> {
                 large: false,
             },
         };
-        Places {
+        BucketPositions {
             blob: self.blob,
             left,
             next,
@@ -357,7 +357,7 @@ impl<'a, const VALUES: bool> View<'a, VALUES> {
     }
 
     #[inline]
-    pub(super) fn entry(&self, place: &Place) -> Entry<'a> {
+    pub(super) fn entry(&self, place: &BucketPosition) -> Entry<'a> {
         let Lengths {
             field, value, large, ..
         } = place.lengths;
@@ -384,9 +384,9 @@ impl<'a, const VALUES: bool> View<'a, VALUES> {
     }
 }
 
-impl<const VALUES: bool> Places<'_, VALUES> {
+impl<const VALUES: bool> BucketPositions<'_, VALUES> {
     /// Skips to the entry at `index`, which has not been passed yet.
-    fn advance_to(&mut self, index: usize) -> Option<Place> {
+    fn advance_to(&mut self, index: usize) -> Option<BucketPosition> {
         loop {
             let place = self.next()?;
             if place.index >= index {
@@ -396,18 +396,18 @@ impl<const VALUES: bool> Places<'_, VALUES> {
     }
 }
 
-impl<const VALUES: bool> Iterator for Places<'_, VALUES> {
-    type Item = Place;
+impl<const VALUES: bool> Iterator for BucketPositions<'_, VALUES> {
+    type Item = BucketPosition;
 
     #[inline]
-    fn next(&mut self) -> Option<Place> {
+    fn next(&mut self) -> Option<BucketPosition> {
         if self.left == 0 {
             return None;
         }
         self.left -= 1;
         let lengths = decode_record::<VALUES>(&self.blob[self.next.record..]);
         let data = self.next.data - lengths.inline();
-        let place = Place {
+        let place = BucketPosition {
             data,
             lengths,
             ..self.next
@@ -420,10 +420,10 @@ impl<const VALUES: bool> Iterator for Places<'_, VALUES> {
     }
 }
 
-type Parts<'a, const VALUES: bool> = SmallVec<[(View<'a, VALUES>, Place); 32]>;
+type Parts<'a, const VALUES: bool> = SmallVec<[(BucketView<'a, VALUES>, BucketPosition); 32]>;
 
 /// Builds a blob from the given entries, in order.
-fn assemble<const VALUES: bool>(parts: &[(View<'_, VALUES>, Place)]) -> Box<[u8]> {
+fn assemble<const VALUES: bool>(parts: &[(BucketView<'_, VALUES>, BucketPosition)]) -> Box<[u8]> {
     if parts.is_empty() {
         return Box::default();
     }

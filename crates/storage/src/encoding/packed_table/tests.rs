@@ -50,8 +50,8 @@ fn check<const VALUES: bool>(table: &PackedTable<VALUES>) {
         sizes.large_len += one.large_len;
         let view = bucket.view::<VALUES>();
         entries += view.len();
-        assert!(view.len() <= table.most_in_bucket);
-        assert_eq!(matches!(bucket, Bucket::Mixed(_)), one.large_len > 0);
+        assert!(view.len() <= table.max_in_bucket);
+        assert_eq!(matches!(bucket, PackedBucket::Mixed(_)), one.large_len > 0);
         for place in view.places() {
             assert_eq!(table.index_of(hash::hash(view.entry(&place).0)), index);
         }
@@ -171,7 +171,7 @@ proptest! {
 
 #[test]
 fn bucket_is_16_bytes() {
-    assert_eq!(size_of::<Bucket>(), 16);
+    assert_eq!(size_of::<PackedBucket>(), 16);
 }
 
 #[test]

@@ -2,34 +2,34 @@
 
 use std::collections::vec_deque;
 
-use super::{End, Node};
+use super::{ListEnd, ListNode};
 use crate::encoding::listpack::{self, Item, Needle};
 
 /// The remaining elements of the current node.
 #[derive(Clone, Debug)]
-pub(super) enum NodeIter<'a> {
-    Packed(listpack::Iter<'a>),
+pub(super) enum ListNodeIter<'a> {
+    Packed(listpack::ListpackIter<'a>),
     /// A node stored in reverse order.
-    Reversed(listpack::Iter<'a>),
+    Reversed(listpack::ListpackIter<'a>),
     Plain(&'a [u8]),
     Done,
 }
 
 /// A one-directional iterator over all or part of a list.
 #[derive(Clone, Debug)]
-pub struct Iter<'a> {
-    pub(super) nodes: vec_deque::Iter<'a, Node>,
-    pub(super) current: NodeIter<'a>,
+pub struct QuicklistIter<'a> {
+    pub(super) nodes: vec_deque::Iter<'a, ListNode>,
+    pub(super) current: ListNodeIter<'a>,
     pub(super) left: usize,
-    pub(super) end: End,
+    pub(super) end: ListEnd,
 }
 
-impl<'a> Iter<'a> {
+impl<'a> QuicklistIter<'a> {
     /// Creates an iterator over the next `left` values of a single listpack, starting from `end`.
-    pub(crate) fn of_pack(pack: listpack::Iter<'a>, left: usize, end: End) -> Self {
+    pub(crate) fn of_pack(pack: listpack::ListpackIter<'a>, left: usize, end: ListEnd) -> Self {
         Self {
             nodes: vec_deque::Iter::default(),
-            current: NodeIter::Packed(pack),
+            current: ListNodeIter::Packed(pack),
             left,
             end,
         }
@@ -44,25 +44,25 @@ impl<'a> Iter<'a> {
 
     fn next_of_node(&mut self) -> Option<Item<'a>> {
         match &mut self.current {
-            NodeIter::Packed(pack) => match self.end {
-                End::Front => pack.next(),
-                End::Back => pack.next_back(),
+            ListNodeIter::Packed(pack) => match self.end {
+                ListEnd::Front => pack.next(),
+                ListEnd::Back => pack.next_back(),
             },
-            NodeIter::Reversed(pack) => match self.end {
-                End::Front => pack.next_back(),
-                End::Back => pack.next(),
+            ListNodeIter::Reversed(pack) => match self.end {
+                ListEnd::Front => pack.next_back(),
+                ListEnd::Back => pack.next(),
             },
-            NodeIter::Plain(element) => {
+            ListNodeIter::Plain(element) => {
                 let item = Item::Bytes(element);
-                self.current = NodeIter::Done;
+                self.current = ListNodeIter::Done;
                 Some(item)
             }
-            NodeIter::Done => None,
+            ListNodeIter::Done => None,
         }
     }
 }
 
-impl<'a> Iterator for Iter<'a> {
+impl<'a> Iterator for QuicklistIter<'a> {
     type Item = Item<'a>;
 
     #[inline]
@@ -76,8 +76,8 @@ impl<'a> Iterator for Iter<'a> {
                 return Some(item);
             }
             let node = match self.end {
-                End::Front => self.nodes.next(),
-                End::Back => self.nodes.next_back(),
+                ListEnd::Front => self.nodes.next(),
+                ListEnd::Back => self.nodes.next_back(),
             };
             self.current = node?.iter();
         }
@@ -88,5 +88,5 @@ impl<'a> Iterator for Iter<'a> {
     }
 }
 
-impl ExactSizeIterator for Iter<'_> {}
-impl std::iter::FusedIterator for Iter<'_> {}
+impl ExactSizeIterator for QuicklistIter<'_> {}
+impl std::iter::FusedIterator for QuicklistIter<'_> {}

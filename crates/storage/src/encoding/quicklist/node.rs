@@ -4,8 +4,8 @@ use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::End;
-use super::iter::NodeIter;
+use super::ListEnd;
+use super::iter::ListNodeIter;
 use crate::encoding::listpack::{Item, Listpack, Position};
 
 /// Maximum node size in bytes when the configured limit is an entry count.
@@ -59,14 +59,14 @@ impl ListLimits {
 
 /// A node of a big list. RDB stores lists as the same nodes.
 #[derive(Clone, Debug)]
-pub struct Node {
-    pub(super) inner: Inner,
+pub struct ListNode {
+    pub(super) inner: ListNodeStorage,
     /// Number of elements: the listpack's number of entries, kept here so that a search does not touch the listpack.
     count: u32,
 }
 
 #[derive(Clone, Debug)]
-pub(super) enum Inner {
+pub(super) enum ListNodeStorage {
     Packed(Listpack),
     /// Elements stored in reverse, so that a front push is an append and moves nothing.
     Reversed(Listpack),
@@ -76,7 +76,7 @@ pub(super) enum Inner {
     SharedPlain(Arc<Box<[u8]>>),
 }
 
-impl Inner {
+impl ListNodeStorage {
     /// Makes the content unshared and puts it in normal order.
     pub(super) fn own(&mut self) -> &mut Self {
         match self {
@@ -99,18 +99,18 @@ pub enum NodeRef<'a> {
 }
 
 /// A node's content as stored, possibly reversed.
-enum Content<'a> {
+enum ListNodeContent<'a> {
     Packed(&'a Listpack),
     Reversed(&'a Listpack),
     Plain(&'a [u8]),
 }
 
-impl Node {
+impl ListNode {
     /// Creates a packed node. Empty nodes are dropped when a list is built.
     pub fn packed(pack: Listpack) -> Self {
         let count = pack.len() as u32;
         Self {
-            inner: Inner::Packed(pack),
+            inner: ListNodeStorage::Packed(pack),
             count,
         }
     }
@@ -118,7 +118,7 @@ impl Node {
     /// Creates a single-element node.
     pub fn plain(element: impl Into<Box<[u8]>>) -> Self {
         Self {
-            inner: Inner::Plain(element.into()),
+            inner: ListNodeStorage::Plain(element.into()),
             count: 1,
         }
     }
@@ -135,8 +135,8 @@ impl Node {
     /// Creates a head node with one element, prepared for further front pushes.
     pub(super) fn of_first(value: &[u8], limits: ListLimits) -> Self {
         let mut node = Self::of_value(value, limits);
-        if let Inner::Packed(pack) = &mut node.inner {
-            node.inner = Inner::Reversed(std::mem::take(pack));
+        if let ListNodeStorage::Packed(pack) = &mut node.inner {
+            node.inner = ListNodeStorage::Reversed(std::mem::take(pack));
         }
         node
     }
@@ -144,17 +144,17 @@ impl Node {
     /// Returns the node's content in normal order. This makes a copy if the node is reversed.
     pub fn view(&self) -> NodeRef<'_> {
         match &self.inner {
-            Inner::Packed(pack) => NodeRef::Packed(Cow::Borrowed(pack)),
-            Inner::Reversed(pack) => NodeRef::Packed(Cow::Owned(pack.reversed())),
-            Inner::Plain(element) => NodeRef::Plain(element),
-            Inner::SharedPacked(pack) => NodeRef::Packed(Cow::Borrowed(pack)),
-            Inner::SharedPlain(element) => NodeRef::Plain(element),
+            ListNodeStorage::Packed(pack) => NodeRef::Packed(Cow::Borrowed(pack)),
+            ListNodeStorage::Reversed(pack) => NodeRef::Packed(Cow::Owned(pack.reversed())),
+            ListNodeStorage::Plain(element) => NodeRef::Plain(element),
+            ListNodeStorage::SharedPacked(pack) => NodeRef::Packed(Cow::Borrowed(pack)),
+            ListNodeStorage::SharedPlain(element) => NodeRef::Plain(element),
         }
     }
 
     /// Converts a reversed node to normal order, for when it is no longer the head.
     pub(super) fn straighten(&mut self) {
-        if let Inner::Reversed(_) = self.inner {
+        if let ListNodeStorage::Reversed(_) = self.inner {
             self.inner.own();
         }
     }
@@ -162,12 +162,12 @@ impl Node {
     /// Returns a copy of the node that shares its content copy-on-write.
     pub(super) fn fork(&mut self) -> Self {
         self.straighten();
-        match std::mem::replace(&mut self.inner, Inner::Plain(Box::default())) {
-            Inner::Packed(pack) => self.inner = Inner::SharedPacked(Arc::new(pack)),
-            Inner::Plain(element) => self.inner = Inner::SharedPlain(Arc::new(element)),
-            shared @ (Inner::Reversed(_) | Inner::SharedPacked(_) | Inner::SharedPlain(_)) => {
-                self.inner = shared
-            }
+        match std::mem::replace(&mut self.inner, ListNodeStorage::Plain(Box::default())) {
+            ListNodeStorage::Packed(pack) => self.inner = ListNodeStorage::SharedPacked(Arc::new(pack)),
+            ListNodeStorage::Plain(element) => self.inner = ListNodeStorage::SharedPlain(Arc::new(element)),
+            shared @ (ListNodeStorage::Reversed(_)
+            | ListNodeStorage::SharedPacked(_)
+            | ListNodeStorage::SharedPlain(_)) => self.inner = shared,
         }
         self.clone()
     }
@@ -179,50 +179,50 @@ impl Node {
 
     pub(super) fn bytes(&self) -> usize {
         match self.content() {
-            Content::Packed(pack) | Content::Reversed(pack) => pack.total_bytes(),
-            Content::Plain(element) => element.len(),
+            ListNodeContent::Packed(pack) | ListNodeContent::Reversed(pack) => pack.total_bytes(),
+            ListNodeContent::Plain(element) => element.len(),
         }
     }
 
     pub(super) fn at(&self, entry: usize) -> Option<Item<'_>> {
         match self.content() {
-            Content::Packed(pack) => pack.get(entry as i64),
-            Content::Reversed(pack) => pack.get(-1 - entry as i64),
-            Content::Plain(element) => (entry == 0).then_some(Item::Bytes(element)),
+            ListNodeContent::Packed(pack) => pack.get(entry as i64),
+            ListNodeContent::Reversed(pack) => pack.get(-1 - entry as i64),
+            ListNodeContent::Plain(element) => (entry == 0).then_some(Item::Bytes(element)),
         }
     }
 
     /// Iterates over the elements starting at index `entry`.
-    pub(super) fn iter_from(&self, entry: usize) -> NodeIter<'_> {
+    pub(super) fn iter_from(&self, entry: usize) -> ListNodeIter<'_> {
         match self.content() {
             _all if entry == 0 => self.iter(),
-            Content::Packed(pack) => match pack.seek(entry as i64) {
-                Some(pos) => NodeIter::Packed(pack.iter_from(pos)),
-                None => NodeIter::Done,
+            ListNodeContent::Packed(pack) => match pack.seek(entry as i64) {
+                Some(pos) => ListNodeIter::Packed(pack.iter_from(pos)),
+                None => ListNodeIter::Done,
             },
-            Content::Reversed(pack) => match pack.seek(-(entry as i64)) {
-                Some(pos) => NodeIter::Reversed(pack.iter_before(pos)),
-                None => NodeIter::Done,
+            ListNodeContent::Reversed(pack) => match pack.seek(-(entry as i64)) {
+                Some(pos) => ListNodeIter::Reversed(pack.iter_before(pos)),
+                None => ListNodeIter::Done,
             },
-            Content::Plain(_) => NodeIter::Done,
+            ListNodeContent::Plain(_) => ListNodeIter::Done,
         }
     }
 
-    pub(super) fn iter(&self) -> NodeIter<'_> {
+    pub(super) fn iter(&self) -> ListNodeIter<'_> {
         match self.content() {
-            Content::Packed(pack) => NodeIter::Packed(pack.iter()),
-            Content::Reversed(pack) => NodeIter::Reversed(pack.iter()),
-            Content::Plain(element) => NodeIter::Plain(element),
+            ListNodeContent::Packed(pack) => ListNodeIter::Packed(pack.iter()),
+            ListNodeContent::Reversed(pack) => ListNodeIter::Reversed(pack.iter()),
+            ListNodeContent::Plain(element) => ListNodeIter::Plain(element),
         }
     }
 
-    fn content(&self) -> Content<'_> {
+    fn content(&self) -> ListNodeContent<'_> {
         match &self.inner {
-            Inner::Packed(pack) => Content::Packed(pack),
-            Inner::Reversed(pack) => Content::Reversed(pack),
-            Inner::Plain(element) => Content::Plain(element),
-            Inner::SharedPacked(pack) => Content::Packed(pack),
-            Inner::SharedPlain(element) => Content::Plain(element),
+            ListNodeStorage::Packed(pack) => ListNodeContent::Packed(pack),
+            ListNodeStorage::Reversed(pack) => ListNodeContent::Reversed(pack),
+            ListNodeStorage::Plain(element) => ListNodeContent::Plain(element),
+            ListNodeStorage::SharedPacked(pack) => ListNodeContent::Packed(pack),
+            ListNodeStorage::SharedPlain(element) => ListNodeContent::Plain(element),
         }
     }
 
@@ -234,10 +234,13 @@ impl Node {
             self.inner.own();
         }
         let (pack, reversed) = match &mut self.inner {
-            Inner::Reversed(pack) => (pack, true),
+            ListNodeStorage::Reversed(pack) => (pack, true),
             inner => match inner.own() {
-                Inner::Packed(pack) => (pack, false),
-                Inner::Plain(_) | Inner::Reversed(_) | Inner::SharedPacked(_) | Inner::SharedPlain(_) => {
+                ListNodeStorage::Packed(pack) => (pack, false),
+                ListNodeStorage::Plain(_)
+                | ListNodeStorage::Reversed(_)
+                | ListNodeStorage::SharedPacked(_)
+                | ListNodeStorage::SharedPlain(_) => {
                     return false;
                 }
             },
@@ -261,7 +264,7 @@ impl Node {
 
     /// Removes the elements in `range`.
     pub(super) fn remove(&mut self, range: Range<usize>) {
-        if let Inner::Reversed(pack) = &mut self.inner
+        if let ListNodeStorage::Reversed(pack) = &mut self.inner
             && range.start == 0
         {
             pack.remove_range(-(range.len() as i64), range.len());
@@ -269,25 +272,27 @@ impl Node {
             return;
         }
         match self.inner.own() {
-            Inner::Packed(pack) => {
+            ListNodeStorage::Packed(pack) => {
                 pack.remove_range(range.start as i64, range.len());
                 self.count -= range.len() as u32;
             }
-            Inner::Plain(_) | Inner::Reversed(_) | Inner::SharedPacked(_) | Inner::SharedPlain(_) => {
-                *self = Self::packed(Listpack::new())
-            }
+            ListNodeStorage::Plain(_)
+            | ListNodeStorage::Reversed(_)
+            | ListNodeStorage::SharedPacked(_)
+            | ListNodeStorage::SharedPlain(_) => *self = Self::packed(Listpack::new()),
         }
     }
 
     /// Removes the element at one end.
-    pub(super) fn pop(&mut self, end: End) {
+    pub(super) fn pop(&mut self, end: ListEnd) {
         match (&mut self.inner, end) {
-            (Inner::Packed(pack), End::Back) | (Inner::Reversed(pack), End::Front) => {
+            (ListNodeStorage::Packed(pack), ListEnd::Back)
+            | (ListNodeStorage::Reversed(pack), ListEnd::Front) => {
                 pack.pop_back();
                 self.count -= 1;
             }
-            (_, End::Back) => self.remove(self.count() - 1..self.count()),
-            (_, End::Front) => self.remove(0..1),
+            (_, ListEnd::Back) => self.remove(self.count() - 1..self.count()),
+            (_, ListEnd::Front) => self.remove(0..1),
         }
     }
 
@@ -301,7 +306,7 @@ impl Node {
         if !limits.allows(bytes + limits.max_bytes() / 4, (self.count + next.count) as usize) {
             return Some(next);
         }
-        if let Inner::Packed(pack) = self.inner.own() {
+        if let ListNodeStorage::Packed(pack) = self.inner.own() {
             pack.append(&tail);
         }
         self.count += next.count;
@@ -310,55 +315,58 @@ impl Node {
 
     /// Splits the node before element `entry` and returns the tail.
     pub(super) fn split_off(&mut self, entry: usize) -> Self {
-        let Inner::Packed(pack) = self.inner.own() else {
+        let ListNodeStorage::Packed(pack) = self.inner.own() else {
             return Self::packed(Listpack::new());
         };
         let tail = pack.split_off(entry);
         let count = self.count - entry as u32;
         self.count = entry as u32;
         Self {
-            inner: Inner::Packed(tail),
+            inner: ListNodeStorage::Packed(tail),
             count,
         }
     }
 
     /// Removes up to `most` elements equal to `value`, starting from `end`. Returns the number removed.
-    pub(super) fn remove_equal(&mut self, end: End, value: &[u8], most: usize) -> usize {
-        if let Inner::SharedPacked(pack) = &self.inner
+    pub(super) fn remove_equal(&mut self, end: ListEnd, value: &[u8], most: usize) -> usize {
+        if let ListNodeStorage::SharedPacked(pack) = &self.inner
             && !pack.iter().any(|item| item.eq_bytes(value))
         {
             // Avoid copying a shared node that has no match.
             return 0;
         }
         match self.inner.own() {
-            Inner::Packed(pack) => {
+            ListNodeStorage::Packed(pack) => {
                 let removed = remove_equal(pack, end, value, most);
                 self.count -= removed as u32;
                 removed
             }
-            Inner::Plain(element) if **element == *value => {
+            ListNodeStorage::Plain(element) if **element == *value => {
                 self.remove(0..1);
                 1
             }
-            Inner::Plain(_) | Inner::Reversed(_) | Inner::SharedPacked(_) | Inner::SharedPlain(_) => 0,
+            ListNodeStorage::Plain(_)
+            | ListNodeStorage::Reversed(_)
+            | ListNodeStorage::SharedPacked(_)
+            | ListNodeStorage::SharedPlain(_) => 0,
         }
     }
 }
 
 /// Removes up to `most` entries equal to `value` from a listpack, starting from `end`. Returns the number removed.
-pub fn remove_equal(pack: &mut Listpack, end: End, value: &[u8], most: usize) -> usize {
+pub fn remove_equal(pack: &mut Listpack, end: ListEnd, value: &[u8], most: usize) -> usize {
     let mut hits: Vec<Position> = Vec::new();
     let mut from = pack.first();
     while let Some(pos) = from.and_then(|from| pack.find(value, from, 0)) {
-        if end == End::Front && hits.len() == most {
+        if end == ListEnd::Front && hits.len() == most {
             break;
         }
         hits.push(pos);
         from = pack.next(pos);
     }
     let kept = match end {
-        End::Front => 0,
-        End::Back => hits.len().saturating_sub(most),
+        ListEnd::Front => 0,
+        ListEnd::Back => hits.len().saturating_sub(most),
     };
     pack.remove_many(&hits[kept..]);
     hits.len() - kept

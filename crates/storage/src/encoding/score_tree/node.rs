@@ -4,7 +4,7 @@
 //! empty, and is at least a quarter full except along edges that grew by appending.
 
 use super::search::SCORES_PER_LINE;
-use super::{Entry, Search};
+use super::{ScoreEntry, TreeSearch};
 
 /// Entries per leaf. At 12 bytes each, plus a spare score and a length, they fill the allocator's 768-byte size class.
 const LEAF_CAPACITY: usize = 63;
@@ -15,18 +15,18 @@ const INNER_CAPACITY: usize = 31;
 const LEAF_SCORES: usize = LEAF_CAPACITY.next_multiple_of(SCORES_PER_LINE);
 const INNER_SCORES: usize = INNER_CAPACITY.next_multiple_of(SCORES_PER_LINE);
 
-const _: () = assert!(size_of::<Leaf>() <= 768 && size_of::<Inner>() <= 1024);
+const _: () = assert!(size_of::<Leaf>() <= 768 && size_of::<InnerNode>() <= 1024);
 
 /// The tree's node counts.
 #[derive(Debug, Clone)]
-pub(super) struct Totals {
+pub(super) struct NodeCounts {
     pub(super) leaves: usize,
     pub(super) inners: usize,
 }
 
-impl Totals {
+impl NodeCounts {
     pub(super) fn heap_bytes(&self) -> usize {
-        self.leaves * size_of::<Leaf>() + self.inners * size_of::<Inner>()
+        self.leaves * size_of::<Leaf>() + self.inners * size_of::<InnerNode>()
     }
 }
 
@@ -39,9 +39,9 @@ pub(super) struct Edge {
 }
 
 #[derive(Debug, Clone)]
-pub(super) enum Node {
+pub(super) enum TreeNode {
     Leaf(Box<Leaf>),
-    Inner(Box<Inner>),
+    Inner(Box<InnerNode>),
 }
 
 #[derive(Debug, Clone)]
@@ -53,75 +53,75 @@ pub(super) struct Leaf {
 }
 
 #[derive(Debug, Clone)]
-pub(super) struct Inner {
+pub(super) struct InnerNode {
     /// First scores, first ids and counts of the children; vacant scores are NaN.
     scores: [f64; INNER_SCORES],
     ids: [u32; INNER_CAPACITY],
     counts: [u32; INNER_CAPACITY],
-    children: [Option<Node>; INNER_CAPACITY],
+    children: [Option<TreeNode>; INNER_CAPACITY],
     len: u16,
 }
 
 /// The summary that an inner node stores for each child.
 #[derive(Debug, Clone, Copy, PartialEq)]
-struct Head {
-    first: Entry,
+struct ChildSummary {
+    first: ScoreEntry,
     count: u32,
 }
 
-impl Node {
+impl TreeNode {
     pub(super) fn new_leaf() -> Self {
-        Node::Leaf(Box::new(Leaf::empty()))
+        TreeNode::Leaf(Box::new(Leaf::empty()))
     }
 
-    pub(super) fn new_inner(left: Node, right: Node) -> Self {
-        let mut inner = Box::new(Inner::empty());
+    pub(super) fn new_inner(left: TreeNode, right: TreeNode) -> Self {
+        let mut inner = Box::new(InnerNode::empty());
         inner.insert_child(0, left);
         inner.insert_child(1, right);
-        Node::Inner(inner)
+        TreeNode::Inner(inner)
     }
 
     /// Inserts an entry. Returns the new right sibling if the node split.
-    pub(super) fn insert<S: Search>(
+    pub(super) fn insert<S: TreeSearch>(
         &mut self,
-        entry: Entry,
+        entry: ScoreEntry,
         edge: Edge,
         search: &mut S,
-        totals: &mut Totals,
-    ) -> Option<Node> {
+        totals: &mut NodeCounts,
+    ) -> Option<TreeNode> {
         match self {
-            Node::Leaf(leaf) => {
+            TreeNode::Leaf(leaf) => {
                 let right = leaf.insert(entry, edge, search)?;
                 totals.leaves += 1;
-                Some(Node::Leaf(right))
+                Some(TreeNode::Leaf(right))
             }
-            Node::Inner(inner) => {
+            TreeNode::Inner(inner) => {
                 let right = inner.insert(entry, edge, search, totals)?;
                 totals.inners += 1;
-                Some(Node::Inner(right))
+                Some(TreeNode::Inner(right))
             }
         }
     }
 
     /// Removes up to `most` entries from one leaf, starting at `rank`, which must exist. Returns the number removed.
-    pub(super) fn remove_run<F: FnMut(Entry)>(
+    pub(super) fn remove_run<F: FnMut(ScoreEntry)>(
         &mut self,
         rank: usize,
         most: usize,
         each: &mut F,
-        totals: &mut Totals,
+        totals: &mut NodeCounts,
     ) -> usize {
         match self {
-            Node::Leaf(leaf) => leaf.remove_run(rank, most, each),
-            Node::Inner(inner) => inner.remove_run(rank, most, each, totals),
+            TreeNode::Leaf(leaf) => leaf.remove_run(rank, most, each),
+            TreeNode::Inner(inner) => inner.remove_run(rank, most, each, totals),
         }
     }
 
     /// Sets the score of the entry at `rank`, which must exist.
     pub(super) fn set_score(&mut self, rank: usize, score: f64) {
         match self {
-            Node::Leaf(leaf) => leaf.scores[rank] = score,
-            Node::Inner(inner) => {
+            TreeNode::Leaf(leaf) => leaf.scores[rank] = score,
+            TreeNode::Inner(inner) => {
                 let (at, within) = inner.child_at_rank(rank);
                 inner.child_mut(at).set_score(within, score);
                 inner.refresh_first(at);
@@ -130,38 +130,38 @@ impl Node {
     }
 
     /// Takes the child of an inner node that has only one.
-    pub(super) fn only_child(&mut self) -> Option<Node> {
+    pub(super) fn only_child(&mut self) -> Option<TreeNode> {
         match self {
-            Node::Leaf(_) => None,
-            Node::Inner(inner) if inner.len == 1 => inner.children[0].take(),
-            Node::Inner(_) => None,
+            TreeNode::Leaf(_) => None,
+            TreeNode::Inner(inner) if inner.len == 1 => inner.children[0].take(),
+            TreeNode::Inner(_) => None,
         }
     }
 
-    fn head(&self) -> Head {
+    fn head(&self) -> ChildSummary {
         match self {
-            Node::Leaf(leaf) => Head {
+            TreeNode::Leaf(leaf) => ChildSummary {
                 first: leaf.get(0),
                 count: u32::from(leaf.len),
             },
-            Node::Inner(inner) => Head {
+            TreeNode::Inner(inner) => ChildSummary {
                 first: inner.first(0),
                 count: inner.counts[..inner.len()].iter().sum(),
             },
         }
     }
 
-    fn first(&self) -> Entry {
+    fn first(&self) -> ScoreEntry {
         match self {
-            Node::Leaf(leaf) => leaf.get(0),
-            Node::Inner(inner) => inner.first(0),
+            TreeNode::Leaf(leaf) => leaf.get(0),
+            TreeNode::Inner(inner) => inner.first(0),
         }
     }
 
     fn is_underfull(&self) -> bool {
         match self {
-            Node::Leaf(leaf) => leaf.len() < LEAF_CAPACITY / 4,
-            Node::Inner(inner) => inner.len() < INNER_CAPACITY / 4,
+            TreeNode::Leaf(leaf) => leaf.len() < LEAF_CAPACITY / 4,
+            TreeNode::Inner(inner) => inner.len() < INNER_CAPACITY / 4,
         }
     }
 }
@@ -171,14 +171,14 @@ impl Leaf {
         self.len as usize
     }
 
-    pub(super) fn get(&self, at: usize) -> Entry {
-        Entry {
+    pub(super) fn get(&self, at: usize) -> ScoreEntry {
+        ScoreEntry {
             score: self.scores[at],
             id: self.ids[at],
         }
     }
 
-    pub(super) fn rank<S: Search>(&self, search: &mut S) -> usize {
+    pub(super) fn rank<S: TreeSearch>(&self, search: &mut S) -> usize {
         search.place(&self.scores, &self.ids[..self.len()])
     }
 
@@ -190,7 +190,7 @@ impl Leaf {
         }
     }
 
-    fn insert<S: Search>(&mut self, entry: Entry, edge: Edge, search: &mut S) -> Option<Box<Leaf>> {
+    fn insert<S: TreeSearch>(&mut self, entry: ScoreEntry, edge: Edge, search: &mut S) -> Option<Box<Leaf>> {
         let at = self.rank(search);
         if self.len() < LEAF_CAPACITY {
             self.insert_at(at, entry);
@@ -211,7 +211,7 @@ impl Leaf {
         Some(right)
     }
 
-    fn insert_at(&mut self, at: usize, entry: Entry) {
+    fn insert_at(&mut self, at: usize, entry: ScoreEntry) {
         let len = self.len();
         self.scores.copy_within(at..len, at + 1);
         self.ids.copy_within(at..len, at + 1);
@@ -220,7 +220,7 @@ impl Leaf {
         self.len += 1;
     }
 
-    fn remove_run<F: FnMut(Entry)>(&mut self, from: usize, most: usize, each: &mut F) -> usize {
+    fn remove_run<F: FnMut(ScoreEntry)>(&mut self, from: usize, most: usize, each: &mut F) -> usize {
         let to = self.len().min(from.saturating_add(most));
         (from..to).for_each(|at| each(self.get(at)));
         self.cut(from, to);
@@ -257,10 +257,10 @@ impl Leaf {
     }
 }
 
-impl Inner {
+impl InnerNode {
     /// Returns the index of the child that the search descends into.
     #[inline]
-    pub(super) fn child_towards<S: Search>(&self, search: &mut S) -> usize {
+    pub(super) fn child_towards<S: TreeSearch>(&self, search: &mut S) -> usize {
         // A position before the first child's first entry also belongs to the first child.
         search
             .place(&self.scores, &self.ids[..self.len()])
@@ -281,11 +281,11 @@ impl Inner {
         self.counts[..at].iter().sum::<u32>() as usize
     }
 
-    pub(super) fn child(&self, at: usize) -> &Node {
+    pub(super) fn child(&self, at: usize) -> &TreeNode {
         self.children[at].as_ref().expect("children stand at 0..len")
     }
 
-    fn child_mut(&mut self, at: usize) -> &mut Node {
+    fn child_mut(&mut self, at: usize) -> &mut TreeNode {
         self.children[at].as_mut().expect("children stand at 0..len")
     }
 
@@ -303,14 +303,14 @@ impl Inner {
         }
     }
 
-    fn first(&self, at: usize) -> Entry {
-        Entry {
+    fn first(&self, at: usize) -> ScoreEntry {
+        ScoreEntry {
             score: self.scores[at],
             id: self.ids[at],
         }
     }
 
-    fn set_first(&mut self, at: usize, first: Entry) {
+    fn set_first(&mut self, at: usize, first: ScoreEntry) {
         self.scores[at] = first.score;
         self.ids[at] = first.id;
     }
@@ -320,18 +320,18 @@ impl Inner {
     }
 
     fn refresh(&mut self, at: usize) {
-        let Head { first, count } = self.child(at).head();
+        let ChildSummary { first, count } = self.child(at).head();
         self.set_first(at, first);
         self.counts[at] = count;
     }
 
-    fn insert<S: Search>(
+    fn insert<S: TreeSearch>(
         &mut self,
-        entry: Entry,
+        entry: ScoreEntry,
         edge: Edge,
         search: &mut S,
-        totals: &mut Totals,
-    ) -> Option<Box<Inner>> {
+        totals: &mut NodeCounts,
+    ) -> Option<Box<InnerNode>> {
         let at = self.child_towards(search);
         let child_edge = Edge {
             first: edge.first && at == 0,
@@ -346,7 +346,7 @@ impl Inner {
         self.insert_or_split(at + 1, right, edge)
     }
 
-    fn insert_or_split(&mut self, at: usize, child: Node, edge: Edge) -> Option<Box<Inner>> {
+    fn insert_or_split(&mut self, at: usize, child: TreeNode, edge: Edge) -> Option<Box<InnerNode>> {
         if self.len() < INNER_CAPACITY {
             self.insert_child(at, child);
             return None;
@@ -356,7 +356,7 @@ impl Inner {
             Edge { first: true, .. } if at == 1 => 1,
             Edge { .. } => INNER_CAPACITY / 2,
         };
-        let mut right = Box::new(Inner::empty());
+        let mut right = Box::new(InnerNode::empty());
         self.move_tail(keep, &mut right);
         if at <= keep && keep < INNER_CAPACITY {
             self.insert_child(at, child);
@@ -366,12 +366,12 @@ impl Inner {
         Some(right)
     }
 
-    fn remove_run<F: FnMut(Entry)>(
+    fn remove_run<F: FnMut(ScoreEntry)>(
         &mut self,
         rank: usize,
         most: usize,
         each: &mut F,
-        totals: &mut Totals,
+        totals: &mut NodeCounts,
     ) -> usize {
         let (at, within) = self.child_at_rank(rank);
         let removed = self.child_mut(at).remove_run(within, most, each, totals);
@@ -388,10 +388,10 @@ impl Inner {
     }
 
     /// Merges the child `at` with the next one, or spreads their entries evenly if they do not fit in one.
-    fn even_out(&mut self, at: usize, totals: &mut Totals) {
+    fn even_out(&mut self, at: usize, totals: &mut NodeCounts) {
         let (left, right) = self.children.split_at_mut(at + 1);
         let merged = match (&mut left[at], &mut right[0]) {
-            (Some(Node::Leaf(left)), Some(Node::Leaf(right))) => {
+            (Some(TreeNode::Leaf(left)), Some(TreeNode::Leaf(right))) => {
                 let half = (left.len() + right.len()) / 2;
                 if left.len() + right.len() <= LEAF_CAPACITY {
                     left.move_head(right, right.len());
@@ -402,7 +402,7 @@ impl Inner {
                 }
                 right.len == 0
             }
-            (Some(Node::Inner(left)), Some(Node::Inner(right))) => {
+            (Some(TreeNode::Inner(left)), Some(TreeNode::Inner(right))) => {
                 let half = (left.len() + right.len()) / 2;
                 if left.len() + right.len() <= INNER_CAPACITY {
                     left.move_head(right, right.len());
@@ -413,8 +413,8 @@ impl Inner {
                 }
                 right.len == 0
             }
-            (Some(Node::Leaf(_)), Some(Node::Inner(_)) | None)
-            | (Some(Node::Inner(_)), Some(Node::Leaf(_)) | None)
+            (Some(TreeNode::Leaf(_)), Some(TreeNode::Inner(_)) | None)
+            | (Some(TreeNode::Inner(_)), Some(TreeNode::Leaf(_)) | None)
             | (None, _) => return,
         };
         self.refresh(at);
@@ -425,7 +425,7 @@ impl Inner {
         }
     }
 
-    fn insert_child(&mut self, at: usize, child: Node) {
+    fn insert_child(&mut self, at: usize, child: TreeNode) {
         let len = self.len();
         self.scores.copy_within(at..len, at + 1);
         self.ids.copy_within(at..len, at + 1);
@@ -437,10 +437,10 @@ impl Inner {
     }
 
     /// Drops an emptied child.
-    fn remove_child(&mut self, at: usize, totals: &mut Totals) {
+    fn remove_child(&mut self, at: usize, totals: &mut NodeCounts) {
         match &self.children[at] {
-            Some(Node::Leaf(_)) => totals.leaves -= 1,
-            Some(Node::Inner(_)) => totals.inners -= 1,
+            Some(TreeNode::Leaf(_)) => totals.leaves -= 1,
+            Some(TreeNode::Inner(_)) => totals.inners -= 1,
             None => {}
         }
         self.children[at] = None;
@@ -459,7 +459,7 @@ impl Inner {
     }
 
     /// Moves the children `from..` to the front of `right`.
-    fn move_tail(&mut self, from: usize, right: &mut Inner) {
+    fn move_tail(&mut self, from: usize, right: &mut InnerNode) {
         let (len, moved, held) = (self.len(), self.len() - from, right.len());
         right.scores.copy_within(..held, moved);
         right.ids.copy_within(..held, moved);
@@ -475,7 +475,7 @@ impl Inner {
     }
 
     /// Moves the first `moved` children of `right` to the end of this node.
-    fn move_head(&mut self, right: &mut Inner, moved: usize) {
+    fn move_head(&mut self, right: &mut InnerNode, moved: usize) {
         let len = self.len();
         self.scores[len..len + moved].copy_from_slice(&right.scores[..moved]);
         self.ids[len..len + moved].copy_from_slice(&right.ids[..moved]);
@@ -487,20 +487,20 @@ impl Inner {
 }
 
 #[cfg(test)]
-impl Node {
+impl TreeNode {
     /// Checks each inner node's child summaries, counts the nodes and returns the depth.
-    pub(super) fn audit(&self, totals: &mut Totals) -> usize {
+    pub(super) fn audit(&self, totals: &mut NodeCounts) -> usize {
         match self {
-            Node::Leaf(leaf) => {
+            TreeNode::Leaf(leaf) => {
                 totals.leaves += 1;
                 assert!(leaf.scores[leaf.len()..].iter().all(|score| score.is_nan()));
                 0
             }
-            Node::Inner(inner) => {
+            TreeNode::Inner(inner) => {
                 totals.inners += 1;
                 let depths: Vec<usize> = (0..inner.len())
                     .map(|at| {
-                        let known = Head {
+                        let known = ChildSummary {
                             first: inner.first(at),
                             count: inner.counts[at],
                         };

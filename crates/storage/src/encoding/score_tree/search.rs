@@ -6,7 +6,7 @@
 use super::MemberId;
 
 /// A search target: a position that divides the entries into those before it and the rest.
-pub(crate) trait Search {
+pub(crate) trait TreeSearch {
     /// Returns how many of these sorted entries precede the position. `scores` is longer than `ids` and padded with
     /// NaN, so a search by score compares a fixed number of scores and needs no length.
     fn place(&mut self, scores: &[f64], ids: &[MemberId]) -> usize;
@@ -21,7 +21,7 @@ pub(crate) struct ByScore<F> {
     pub(crate) tie: F,
 }
 
-impl<F: FnMut(MemberId) -> bool> Search for ByScore<F> {
+impl<F: FnMut(MemberId) -> bool> TreeSearch for ByScore<F> {
     #[inline]
     fn place(&mut self, scores: &[f64], ids: &[MemberId]) -> usize {
         let lower = count(scores, |score| score < self.score);
@@ -59,7 +59,7 @@ fn count(scores: &[f64], holds: impl Fn(f64) -> bool) -> usize {
 #[derive(Debug)]
 pub(crate) struct ById<F>(pub(crate) F);
 
-impl<F: FnMut(MemberId) -> bool> Search for ById<F> {
+impl<F: FnMut(MemberId) -> bool> TreeSearch for ById<F> {
     #[inline]
     fn place(&mut self, _scores: &[f64], ids: &[MemberId]) -> usize {
         ids.partition_point(|&id| (self.0)(id))

@@ -3,21 +3,21 @@
 use super::*;
 use proptest::prelude::*;
 
-fn before(sought: Entry) -> impl Search {
+fn before(sought: ScoreEntry) -> impl TreeSearch {
     ByScore {
         score: sought.score,
         tie: move |id| id < sought.id,
     }
 }
 
-fn add(tree: &mut ScoreTree, model: &mut Vec<Entry>, entry: Entry) {
+fn add(tree: &mut ScoreTree, model: &mut Vec<ScoreEntry>, entry: ScoreEntry) {
     let at = model.partition_point(|other| (other.score, other.id) < (entry.score, entry.id));
     assert_eq!(tree.rank(before(entry)), at);
     tree.insert(entry, before(entry));
     model.insert(at, entry);
 }
 
-fn same(tree: &ScoreTree, model: &[Entry]) {
+fn same(tree: &ScoreTree, model: &[ScoreEntry]) {
     assert_eq!(tree.len(), model.len());
     assert!(tree.iter(0..usize::MAX).eq(model.iter().copied()));
     assert!(tree.iter(0..usize::MAX).rev().eq(model.iter().rev().copied()));
@@ -25,7 +25,7 @@ fn same(tree: &ScoreTree, model: &[Entry]) {
 
 /// Counts the nodes and checks each inner node's child summaries.
 fn audit(tree: &ScoreTree) {
-    let mut totals = Totals { leaves: 0, inners: 0 };
+    let mut totals = NodeCounts { leaves: 0, inners: 0 };
     tree.root.audit(&mut totals);
     assert_eq!(
         (totals.leaves, totals.inners),
@@ -51,7 +51,7 @@ proptest! {
                         1 => -f64::from(id),
                         _ => f64::from((pick * 7919 + turn * 104_729) % spread),
                     };
-                    add(&mut tree, &mut model, Entry { score, id });
+                    add(&mut tree, &mut model, ScoreEntry { score, id });
                 },
                 5..=7 if !model.is_empty() => {
                     let rank = pick as usize % model.len();
@@ -91,7 +91,7 @@ fn filling_in_order_fills_the_leaves() {
     for sign in [1.0, -1.0] {
         let mut tree = ScoreTree::new();
         for id in 0..10_000 {
-            let entry = Entry {
+            let entry = ScoreEntry {
                 score: sign * f64::from(id),
                 id,
             };
@@ -110,7 +110,7 @@ fn filling_in_order_fills_the_leaves() {
 fn both_ends_of_one_iterator_meet() {
     let mut tree = ScoreTree::new();
     for id in 0..500 {
-        let entry = Entry { score: 1.0, id };
+        let entry = ScoreEntry { score: 1.0, id };
         tree.insert(entry, before(entry));
     }
     let mut iter = tree.iter(100..400);

@@ -9,7 +9,7 @@ use rand::Rng;
 
 use crate::encoding::listpack::{self, Item, Listpack, Position};
 use crate::encoding::packed_table::{self, HashTable};
-use crate::encoding::prefetch::Stage;
+use crate::encoding::prefetch::PrefetchStage;
 use crate::encoding::sample::select;
 use crate::encoding::tagged::{OneOf2, Tagged2};
 
@@ -21,15 +21,15 @@ use super::{HashLimits, Pair};
 /// A map from fields to values, 8 bytes.
 #[derive(Clone)]
 #[repr(transparent)]
-pub struct Fields(Tagged2<Listpack, Box<HashTable>>);
+pub struct HashFields(Tagged2<Listpack, Box<HashTable>>);
 
-impl Default for Fields {
+impl Default for HashFields {
     fn default() -> Self {
         Self::new()
     }
 }
 
-impl std::fmt::Debug for Fields {
+impl std::fmt::Debug for HashFields {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Fields")
             .field("encoding", &self.encoding())
@@ -38,10 +38,10 @@ impl std::fmt::Debug for Fields {
     }
 }
 
-impl Fields {
+impl HashFields {
     /// Creates an empty hash.
     pub fn new() -> Self {
-        Fields::of_listpack(Listpack::new())
+        HashFields::of_listpack(Listpack::new())
     }
 
     /// Creates a hash from a listpack of alternating fields and values, converting it if it exceeds the limit. Returns
@@ -58,9 +58,9 @@ impl Fields {
         }
         let packed = table.len() <= limits.max_listpack_entries;
         Some(if packed {
-            Fields::of_listpack(pack)
+            HashFields::of_listpack(pack)
         } else {
-            Fields::of_table(table)
+            HashFields::of_table(table)
         })
     }
 
@@ -146,10 +146,10 @@ impl Fields {
     }
 
     /// Iterates over the fields and values, in insertion order for a listpack and in arbitrary order for a table.
-    pub fn iter(&self) -> Iter<'_> {
-        Iter(match self.0.as_ref() {
-            OneOf2::A(pack) => Source::Listpack(Pairs(pack.iter())),
-            OneOf2::B(table) => Source::Table(table.iter()),
+    pub fn iter(&self) -> HashFieldsIter<'_> {
+        HashFieldsIter(match self.0.as_ref() {
+            OneOf2::A(pack) => HashIterSource::Listpack(Pairs(pack.iter())),
+            OneOf2::B(table) => HashIterSource::Table(table.iter()),
         })
     }
 
@@ -210,7 +210,7 @@ impl Fields {
 
     /// Prefetches the memory that a lookup of the field reads.
     #[inline]
-    pub(crate) fn prefetch(&self, field: &[u8], stage: Stage) {
+    pub(crate) fn prefetch(&self, field: &[u8], stage: PrefetchStage) {
         match self.0.as_ref() {
             OneOf2::A(_) => {}
             OneOf2::B(table) => table.prefetch(field, stage),
@@ -250,11 +250,11 @@ impl Fields {
     }
 
     fn of_listpack(pack: Listpack) -> Self {
-        Fields(Tagged2::from_a(pack))
+        HashFields(Tagged2::from_a(pack))
     }
 
     fn of_table(table: HashTable) -> Self {
-        Fields(Tagged2::from_b(Box::new(table)))
+        HashFields(Tagged2::from_b(Box::new(table)))
     }
 
     /// Converts to the table encoding if necessary and returns the table.
@@ -264,7 +264,7 @@ impl Fields {
             for (field, value) in Pairs(pack.iter()) {
                 field.with_bytes(|field| value.with_bytes(|value| table.insert(field, value)));
             }
-            *self = Fields::of_table(table);
+            *self = HashFields::of_table(table);
         }
         match self.0.as_mut() {
             OneOf2::B(table) => table,
@@ -283,17 +283,17 @@ fn as_pair<'a>((field, value): packed_table::Entry<'a>) -> Pair<'a> {
 
 /// The fields of a hash with their values.
 #[derive(Clone)]
-pub struct Iter<'a>(Source<'a>);
+pub struct HashFieldsIter<'a>(HashIterSource<'a>);
 
 #[derive(Clone)]
-enum Source<'a> {
+enum HashIterSource<'a> {
     Listpack(Pairs<'a>),
-    Table(packed_table::Iter<'a, true>),
+    Table(packed_table::PackedTableIter<'a, true>),
 }
 
 /// An iterator over a listpack's entries in pairs.
 #[derive(Clone)]
-struct Pairs<'a>(listpack::Iter<'a>);
+struct Pairs<'a>(listpack::ListpackIter<'a>);
 
 impl<'a> Iterator for Pairs<'a> {
     type Item = Pair<'a>;
@@ -303,13 +303,13 @@ impl<'a> Iterator for Pairs<'a> {
     }
 }
 
-impl<'a> Iterator for Iter<'a> {
+impl<'a> Iterator for HashFieldsIter<'a> {
     type Item = Pair<'a>;
 
     fn next(&mut self) -> Option<Pair<'a>> {
         match &mut self.0 {
-            Source::Listpack(pairs) => pairs.next(),
-            Source::Table(entries) => entries.next().map(as_pair),
+            HashIterSource::Listpack(pairs) => pairs.next(),
+            HashIterSource::Table(entries) => entries.next().map(as_pair),
         }
     }
 }

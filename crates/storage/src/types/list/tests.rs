@@ -121,8 +121,8 @@ fn nodes_build_the_same_list_again() {
             list.push_front(&[b'L'; 9000], &DEFAULT);
         }
         let nodes = list.nodes().map(|node| match node {
-            NodeRef::Packed(pack) => Node::packed(Listpack::from_bytes(pack.as_bytes()).unwrap()),
-            NodeRef::Plain(element) => Node::plain(element),
+            NodeRef::Packed(pack) => ListNode::packed(Listpack::from_bytes(pack.as_bytes()).unwrap()),
+            NodeRef::Plain(element) => ListNode::plain(element),
         });
         let again = List::from_nodes(nodes, &DEFAULT);
         assert_eq!(contents(&again), contents(&list));
@@ -207,8 +207,8 @@ fn op() -> impl Strategy<Value = Op> {
     ]
 }
 
-fn end(front: bool) -> End {
-    if front { End::Front } else { End::Back }
+fn end(front: bool) -> ListEnd {
+    if front { ListEnd::Front } else { ListEnd::Back }
 }
 
 fn apply(op: Op, list: &mut List, model: &mut VecDeque<Vec<u8>>, limits: &mut ListLimits) {
@@ -303,11 +303,11 @@ fn check(list: &List, model: &VecDeque<Vec<u8>>) {
     assert_eq!(counts.iter().sum::<usize>(), model.len());
     assert!(list.encoding() == "listpack" || counts.iter().all(|&count| count > 0));
     assert_eq!(
-        list.peek(End::Front).map(|item| item.to_vec()).as_ref(),
+        list.peek(ListEnd::Front).map(|item| item.to_vec()).as_ref(),
         model.front()
     );
     assert_eq!(
-        list.peek(End::Back).map(|item| item.to_vec()).as_ref(),
+        list.peek(ListEnd::Back).map(|item| item.to_vec()).as_ref(),
         model.back()
     );
 }

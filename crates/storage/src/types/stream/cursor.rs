@@ -2,8 +2,8 @@
 
 use super::Nodes;
 use super::id::StreamId;
-use super::node::{Entry, NodeIter};
-use crate::encoding::block_map::Iter;
+use super::node::{StreamEntry, StreamNodeIter};
+use crate::encoding::block_map::BlockMapIter;
 use crate::encoding::listpack::Listpack;
 
 /// An iterator over the live entries between two ids.
@@ -11,9 +11,9 @@ use crate::encoding::listpack::Listpack;
 pub struct Range<'a> {
     from: StreamId,
     to: StreamId,
-    nodes: Iter<'a, StreamId, Listpack>,
-    front: Option<NodeIter<'a>>,
-    back: Option<NodeIter<'a>>,
+    nodes: BlockMapIter<'a, StreamId, Listpack>,
+    front: Option<StreamNodeIter<'a>>,
+    back: Option<StreamNodeIter<'a>>,
 }
 
 impl<'a> Range<'a> {
@@ -22,7 +22,7 @@ impl<'a> Range<'a> {
             return Self {
                 from,
                 to,
-                nodes: Iter::default(),
+                nodes: BlockMapIter::default(),
                 front: None,
                 back: None,
             };
@@ -41,8 +41,8 @@ impl<'a> Range<'a> {
 
 impl<'a> Range<'a> {
     /// Marks the iterator as exhausted at both ends.
-    fn finish(&mut self) -> Option<Entry<'a>> {
-        self.nodes = Iter::default();
+    fn finish(&mut self) -> Option<StreamEntry<'a>> {
+        self.nodes = BlockMapIter::default();
         self.front = None;
         self.back = None;
         None
@@ -50,14 +50,14 @@ impl<'a> Range<'a> {
 }
 
 impl<'a> Iterator for Range<'a> {
-    type Item = Entry<'a>;
+    type Item = StreamEntry<'a>;
 
-    fn next(&mut self) -> Option<Entry<'a>> {
+    fn next(&mut self) -> Option<StreamEntry<'a>> {
         loop {
             if self.front.is_none()
                 && let Some((first, pack)) = self.nodes.next()
             {
-                self.front = Some(NodeIter::new(first, pack));
+                self.front = Some(StreamNodeIter::new(first, pack));
             }
             // The back cursor may already hold the last remaining node.
             let node = self.front.as_mut().or(self.back.as_mut())?;
@@ -72,12 +72,12 @@ impl<'a> Iterator for Range<'a> {
 }
 
 impl<'a> DoubleEndedIterator for Range<'a> {
-    fn next_back(&mut self) -> Option<Entry<'a>> {
+    fn next_back(&mut self) -> Option<StreamEntry<'a>> {
         loop {
             if self.back.is_none()
                 && let Some((first, pack)) = self.nodes.next_back()
             {
-                self.back = Some(NodeIter::new(first, pack));
+                self.back = Some(StreamNodeIter::new(first, pack));
             }
             let node = self.back.as_mut().or(self.front.as_mut())?;
             match node.rfind(|raw| !raw.deleted && raw.entry.id <= self.to) {

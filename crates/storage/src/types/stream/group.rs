@@ -16,7 +16,7 @@ pub const MAX_DELIVERIES: u64 = i64::MAX as u64;
 
 /// An entry that was delivered but not acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Pending {
+pub struct PendingEntry {
     /// Time of the last delivery, in Unix ms. For entries released back to the group, this is instead a small sequence
     /// number that orders them for the next reader.
     pub delivered_ms: i64,
@@ -77,12 +77,12 @@ impl Consumer {
 
 /// A consumer group.
 #[derive(Clone, Debug)]
-pub struct Group {
+pub struct ConsumerGroup {
     /// The last id that was delivered.
     pub last_id: StreamId,
     /// Number of entries the group has read, out of all entries ever added. `None` if unknown.
     pub entries_read: Option<u64>,
-    pending: BlockMap<StreamId, Pending, 256>,
+    pending: BlockMap<StreamId, PendingEntry, 256>,
     names: BTreeMap<Box<[u8]>, ConsumerId>,
     consumers: Vec<Option<Consumer>>,
     /// Reusable slots of deleted consumers.
@@ -91,7 +91,7 @@ pub struct Group {
     given_back: i64,
 }
 
-impl Group {
+impl ConsumerGroup {
     /// Creates a group without consumers.
     pub fn new(last_id: StreamId, entries_read: Option<u64>) -> Self {
         Self {
@@ -187,7 +187,7 @@ impl Group {
     }
 
     /// Returns the pending entry with this id.
-    pub fn pending(&self, id: StreamId) -> Option<&Pending> {
+    pub fn pending(&self, id: StreamId) -> Option<&PendingEntry> {
         self.pending.get(&id)
     }
 
@@ -195,7 +195,7 @@ impl Group {
     pub fn pending_range(
         &self,
         range: impl RangeBounds<StreamId>,
-    ) -> impl DoubleEndedIterator<Item = (StreamId, &Pending)> {
+    ) -> impl DoubleEndedIterator<Item = (StreamId, &PendingEntry)> {
         self.pending.range(range)
     }
 
@@ -204,7 +204,7 @@ impl Group {
     /// # Panics
     /// Panics if the consumer does not exist.
     pub fn assign(&mut self, id: StreamId, owner: ConsumerId, delivered_ms: i64, deliveries: u64) {
-        let pending = Pending {
+        let pending = PendingEntry {
             delivered_ms,
             deliveries: deliveries.min(MAX_DELIVERIES),
             owner: Some(owner),
@@ -221,7 +221,7 @@ impl Group {
 
     /// Releases the entry back to the group, leaving it pending without an owner.
     pub fn give_back(&mut self, id: StreamId, deliveries: u64) {
-        let pending = Pending {
+        let pending = PendingEntry {
             delivered_ms: self.given_back,
             deliveries: deliveries.min(MAX_DELIVERIES),
             owner: None,
@@ -253,7 +253,7 @@ impl Group {
 
     // ---- loading ----
 
-    /// Adds a pending entry whose owner is set later by [`Group::restore_owner`]. Returns `false` if the id is already
+    /// Adds a pending entry whose owner is set later by [`ConsumerGroup::restore_owner`]. Returns `false` if the id is already
     /// pending.
     pub fn restore_pending(&mut self, id: StreamId, delivered_ms: i64, deliveries: u64) -> bool {
         /// Delivery times before this Unix ms value (in 2004) cannot be real, so they identify released entries.
@@ -261,7 +261,7 @@ impl Group {
         if delivered_ms < MIN_REAL_DELIVERY_MS {
             self.given_back = self.given_back.max(delivered_ms + 1);
         }
-        let pending = Pending {
+        let pending = PendingEntry {
             delivered_ms,
             deliveries: deliveries.min(MAX_DELIVERIES),
             owner: None,

@@ -4,7 +4,7 @@
 //! Source: the XINFO GROUPS page, and the replies of Redis 8.8 and Valkey 9.1.
 
 use super::Stream;
-use super::group::Group;
+use super::group::ConsumerGroup;
 use super::id::StreamId;
 
 impl Stream {
@@ -46,7 +46,7 @@ impl Stream {
 
     /// Returns the number of entries not yet delivered to a group, or `None` if unknown. The result is negative if the
     /// group's entries-read counter was set above the number of entries ever added.
-    pub fn lag(&self, group: &Group) -> Option<i64> {
+    pub fn lag(&self, group: &ConsumerGroup) -> Option<i64> {
         let added = self.0.entries_added;
         if added == 0 {
             return Some(0);

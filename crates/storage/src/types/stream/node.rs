@@ -13,7 +13,7 @@
 use smallvec::SmallVec;
 
 use super::id::StreamId;
-use crate::encoding::listpack::{Item, Iter, Listpack, Position};
+use crate::encoding::listpack::{Item, Listpack, ListpackIter, Position};
 
 const DELETED: i64 = 1;
 const SAME_FIELDS: i64 = 2;
@@ -31,23 +31,23 @@ type Items<'a> = SmallVec<[Item<'a>; 16]>;
 
 /// A decoded stream entry.
 #[derive(Clone, Debug)]
-pub struct Entry<'a> {
+pub struct StreamEntry<'a> {
     /// Its id.
     pub id: StreamId,
     /// Its fields with their values.
-    pub fields: Fields<'a>,
+    pub fields: StreamFields<'a>,
 }
 
 /// An iterator over an entry's fields and values, in their original order.
 #[derive(Clone, Debug)]
-pub struct Fields<'a> {
+pub struct StreamFields<'a> {
     /// The master entry's field names, if this entry shares them.
-    names: Option<Iter<'a>>,
-    items: Iter<'a>,
+    names: Option<ListpackIter<'a>>,
+    items: ListpackIter<'a>,
     left: usize,
 }
 
-impl<'a> Iterator for Fields<'a> {
+impl<'a> Iterator for StreamFields<'a> {
     type Item = (Item<'a>, Item<'a>);
 
     #[inline]
@@ -68,11 +68,11 @@ impl<'a> Iterator for Fields<'a> {
     }
 }
 
-impl ExactSizeIterator for Fields<'_> {}
+impl ExactSizeIterator for StreamFields<'_> {}
 
 /// The live and deleted entry counts stored in a master entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Counts {
+pub(super) struct MasterEntryCounts {
     pub(super) live: u64,
     pub(super) deleted: u64,
 }
@@ -90,9 +90,9 @@ pub(super) fn create<'f>(fields: impl Iterator<Item = &'f [u8]>) -> Listpack {
 }
 
 /// Reads the entry counts from the master entry. They are never negative in a valid node.
-pub(super) fn counts(pack: &Listpack) -> Counts {
+pub(super) fn counts(pack: &Listpack) -> MasterEntryCounts {
     let mut items = pack.iter();
-    Counts {
+    MasterEntryCounts {
         live: unsigned(items.next()),
         deleted: unsigned(items.next()),
     }
@@ -157,7 +157,7 @@ fn set_count(pack: &mut Listpack, which: i64, count: u64) {
 /// An entry as stored in the node, possibly deleted.
 #[derive(Clone, Debug)]
 pub(super) struct RawEntry<'a> {
-    pub(super) entry: Entry<'a>,
+    pub(super) entry: StreamEntry<'a>,
     pub(super) deleted: bool,
     /// Position of the entry's flags.
     pub(super) position: Position,
@@ -165,14 +165,14 @@ pub(super) struct RawEntry<'a> {
 
 /// A double-ended iterator over a node's entries, including deleted ones.
 #[derive(Clone, Debug)]
-pub(super) struct NodeIter<'a> {
+pub(super) struct StreamNodeIter<'a> {
     first: StreamId,
-    names: Iter<'a>,
+    names: ListpackIter<'a>,
     name_count: usize,
-    entries: Iter<'a>,
+    entries: ListpackIter<'a>,
 }
 
-impl<'a> NodeIter<'a> {
+impl<'a> StreamNodeIter<'a> {
     pub(super) fn new(first: StreamId, pack: &'a Listpack) -> Self {
         let mut items = pack.iter();
         items.pass(2);
@@ -188,8 +188,8 @@ impl<'a> NodeIter<'a> {
     }
 
     /// Reads and consumes the entry at the front of `items`. Returns `None` if there is no entry.
-    fn read(&self, items: &mut Iter<'a>) -> Option<RawEntry<'a>> {
-        let position = Iter::position(items)?;
+    fn read(&self, items: &mut ListpackIter<'a>) -> Option<RawEntry<'a>> {
+        let position = ListpackIter::position(items)?;
         let flags = signed(items.next());
         let id = StreamId {
             ms: self.first.ms.wrapping_add(signed(items.next()) as u64),
@@ -200,7 +200,7 @@ impl<'a> NodeIter<'a> {
         } else {
             (None, unsigned(items.next()) as usize)
         };
-        let fields = Fields {
+        let fields = StreamFields {
             items: items.clone(),
             left,
             names,
@@ -208,14 +208,14 @@ impl<'a> NodeIter<'a> {
         let each = if fields.names.is_some() { 1 } else { 2 };
         items.pass(left.saturating_mul(each).saturating_add(1));
         Some(RawEntry {
-            entry: Entry { id, fields },
+            entry: StreamEntry { id, fields },
             deleted: flags & DELETED != 0,
             position,
         })
     }
 }
 
-impl<'a> Iterator for NodeIter<'a> {
+impl<'a> Iterator for StreamNodeIter<'a> {
     type Item = RawEntry<'a>;
 
     #[inline]
@@ -227,7 +227,7 @@ impl<'a> Iterator for NodeIter<'a> {
     }
 }
 
-impl DoubleEndedIterator for NodeIter<'_> {
+impl DoubleEndedIterator for StreamNodeIter<'_> {
     #[inline]
     fn next_back(&mut self) -> Option<Self::Item> {
         let count = unsigned(Some(self.entries.next_back()?)) as usize;
@@ -241,7 +241,7 @@ impl DoubleEndedIterator for NodeIter<'_> {
 ///
 /// # Errors
 /// Returns an error if the node is inconsistent.
-pub(super) fn check(first: StreamId, pack: &Listpack) -> Result<(Counts, StreamId), DamagedNode> {
+pub(super) fn check(first: StreamId, pack: &Listpack) -> Result<(MasterEntryCounts, StreamId), DamagedNode> {
     let mut items = pack.iter();
     let live = number(items.next())?;
     let deleted = number(items.next())?;
@@ -252,7 +252,7 @@ pub(super) fn check(first: StreamId, pack: &Listpack) -> Result<(Counts, StreamI
     if number(items.next())? != 0 {
         return Err(DamagedNode);
     }
-    let mut seen = Counts { live: 0, deleted: 0 };
+    let mut seen = MasterEntryCounts { live: 0, deleted: 0 };
     let (mut last, mut any) = (None, false);
     while let Some(flags) = items.next() {
         let flags = number(Some(flags))?;

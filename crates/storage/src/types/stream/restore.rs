@@ -1,7 +1,7 @@
 //! Rebuilds a stream from a file or from another server's data. All input is validated.
 
 use super::id::StreamId;
-use super::{Group, Stream, node};
+use super::{ConsumerGroup, Stream, node};
 use crate::encoding::listpack::{Listpack, ListpackError};
 
 /// Why a stored stream cannot be used.
@@ -87,8 +87,8 @@ impl Stream {
         })
     }
 
-    /// Adds a group, to be populated with [`Group::restore_pending`], [`Group::create_consumer`] and
-    /// [`Group::restore_owner`].
+    /// Adds a group, to be populated with [`ConsumerGroup::restore_pending`], [`ConsumerGroup::create_consumer`] and
+    /// [`ConsumerGroup::restore_owner`].
     ///
     /// # Errors
     /// Returns an error if the name is taken.
@@ -97,9 +97,9 @@ impl Stream {
         name: &[u8],
         last_id: StreamId,
         entries_read: Option<u64>,
-    ) -> Result<&mut Group, Damaged> {
+    ) -> Result<&mut ConsumerGroup, Damaged> {
         let entries_read = entries_read.map(|read| read.min(super::MAX_ENTRIES_ADDED));
-        if !self.create_group(name, Group::new(last_id, entries_read)) {
+        if !self.create_group(name, ConsumerGroup::new(last_id, entries_read)) {
             return Err(Damaged::Twice);
         }
         self.group_mut(name).ok_or(Damaged::Twice)

@@ -25,7 +25,7 @@ fn add(stream: &mut Stream, id: StreamId, pairs: &Pairs) -> Result<(), AppendErr
     )
 }
 
-fn pairs(entry: Entry<'_>) -> (StreamId, Pairs) {
+fn pairs(entry: StreamEntry<'_>) -> (StreamId, Pairs) {
     let fields = entry
         .fields
         .map(|(field, value)| (field.to_vec(), value.to_vec()))
@@ -174,7 +174,7 @@ fn exact_trimming_takes_what_is_asked() {
 /// Builds a stream with entries 1 to 10. Group g has read up to 8 and has 2 and 3 pending.
 fn read_by_a_group() -> Stream {
     let mut stream = numbered(10);
-    let mut group = Group::new(id(8, 0), None);
+    let mut group = ConsumerGroup::new(id(8, 0), None);
     let consumer = group.create_consumer(b"c", 0).unwrap();
     group.assign(id(2, 0), consumer, 0, 1);
     group.assign(id(3, 0), consumer, 0, 1);
@@ -223,7 +223,7 @@ fn what_is_pending_is_kept_forgotten_or_respected() {
 
 #[test]
 fn consumers_come_and_go() {
-    let mut group = Group::new(StreamId::ZERO, Some(0));
+    let mut group = ConsumerGroup::new(StreamId::ZERO, Some(0));
     let a = group.create_consumer(b"a", 1).unwrap();
     let b = group.create_consumer(b"b", 2).unwrap();
     assert_eq!(group.create_consumer(b"a", 3), None);
@@ -244,8 +244,8 @@ fn consumers_come_and_go() {
 #[test]
 fn a_new_consumer_costs_the_same_however_many_there_are() {
     const MANY: u32 = 200_000;
-    let mut group = Group::new(StreamId::ZERO, None);
-    let create = |group: &mut Group, i: u32| group.create_consumer(&i.to_le_bytes(), 0).unwrap();
+    let mut group = ConsumerGroup::new(StreamId::ZERO, None);
+    let create = |group: &mut ConsumerGroup, i: u32| group.create_consumer(&i.to_le_bytes(), 0).unwrap();
     let first: Vec<_> = (0..MANY).map(|i| create(&mut group, i)).collect();
     for i in (0..MANY).step_by(2) {
         group.remove_consumer(&i.to_le_bytes()).unwrap();

@@ -3,7 +3,7 @@
 
 use super::id::StreamId;
 use super::refs::References;
-use super::{Inner, Stream, node};
+use super::{Stream, StreamData, node};
 
 /// The entries to keep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,13 +67,13 @@ impl Stream {
             }
             let whole = match trim.bound {
                 Bound::MaxLen(max) => inner.len.saturating_sub(live) >= max,
-                Bound::MinId(id) => node::NodeIter::new(first, pack)
+                Bound::MinId(id) => node::StreamNodeIter::new(first, pack)
                     .next_back()
                     .is_none_or(|last| last.entry.id < id),
             };
             if whole {
                 if want_ids {
-                    node::NodeIter::new(first, pack)
+                    node::StreamNodeIter::new(first, pack)
                         .filter(|raw| !raw.deleted)
                         .for_each(|raw| leaves(raw.entry.id));
                 }
@@ -105,14 +105,14 @@ impl Stream {
             looked_at = looked_at.saturating_add(live);
             let whole = match trim.bound {
                 Bound::MaxLen(_) => looked_at <= surplus,
-                Bound::MinId(id) => node::NodeIter::new(first, pack)
+                Bound::MinId(id) => node::StreamNodeIter::new(first, pack)
                     .next_back()
                     .is_none_or(|last| last.entry.id < id),
             };
             if most == 0 || (trim.approximate && (!whole || live > most)) {
                 break;
             }
-            for raw in node::NodeIter::new(first, pack).filter(|raw| !raw.deleted) {
+            for raw in node::StreamNodeIter::new(first, pack).filter(|raw| !raw.deleted) {
                 let out = match trim.bound {
                     Bound::MaxLen(_) => false,
                     Bound::MinId(id) => raw.entry.id >= id,
@@ -137,7 +137,12 @@ impl Stream {
 }
 
 /// Partially trims the node that starts at `first` by marking its leading entries as deleted.
-fn trim_inside(inner: &mut Inner, first: StreamId, bound: Bound, leaves: &mut impl FnMut(StreamId)) -> u64 {
+fn trim_inside(
+    inner: &mut StreamData,
+    first: StreamId,
+    bound: Bound,
+    leaves: &mut impl FnMut(StreamId),
+) -> u64 {
     let surplus = match bound {
         Bound::MaxLen(max) => inner.len.saturating_sub(max),
         Bound::MinId(_) => u64::MAX,
@@ -146,7 +151,7 @@ fn trim_inside(inner: &mut Inner, first: StreamId, bound: Bound, leaves: &mut im
         return 0;
     };
     let mut marks = Vec::new();
-    for raw in node::NodeIter::new(first, pack).filter(|raw| !raw.deleted) {
+    for raw in node::StreamNodeIter::new(first, pack).filter(|raw| !raw.deleted) {
         let stays = match bound {
             Bound::MaxLen(_) => marks.len() as u64 >= surplus,
             Bound::MinId(id) => raw.entry.id >= id,

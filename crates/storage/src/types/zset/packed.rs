@@ -5,26 +5,26 @@
 
 use std::ops::Range;
 
-use crate::encoding::listpack::{Item, Iter, Listpack, Position};
+use crate::encoding::listpack::{Item, Listpack, ListpackIter, Position};
 
 /// Magnitude below which whole-number scores are stored as integers. C's `%.17g` prints these without an exponent.
 const INT_SCORE_LIMIT: f64 = 1e17;
 
 /// A member and score, with their listpack position.
-pub(super) struct Pair<'a> {
+pub(super) struct ScoredPair<'a> {
     pub(super) at: Position,
     pub(super) member: Item<'a>,
     pub(super) score: f64,
 }
 
 /// Iterates over the pairs in ascending order.
-pub(super) fn pairs(pack: &Listpack) -> impl Iterator<Item = Pair<'_>> {
+pub(super) fn pairs(pack: &Listpack) -> impl Iterator<Item = ScoredPair<'_>> {
     let mut items = pack.iter();
     std::iter::from_fn(move || {
         let at = items.position()?;
         let member = items.next()?;
         let score = score_of(items.next()?).unwrap_or(0.0);
-        Some(Pair { at, member, score })
+        Some(ScoredPair { at, member, score })
     })
 }
 
@@ -76,13 +76,13 @@ pub(super) fn update(pack: &mut Listpack, at: Position, member: &[u8], score: f6
 }
 
 /// Counts the leading pairs for which `before` is true.
-pub(super) fn count(pack: &Listpack, mut before: impl FnMut(&Pair<'_>) -> bool) -> usize {
+pub(super) fn count(pack: &Listpack, mut before: impl FnMut(&ScoredPair<'_>) -> bool) -> usize {
     pairs(pack).take_while(|pair| before(pair)).count()
 }
 
-fn pair_at(pack: &Listpack, at: Position) -> Option<Pair<'_>> {
+fn pair_at(pack: &Listpack, at: Position) -> Option<ScoredPair<'_>> {
     let score = score_of(pack.at(pack.next(at)?))?;
-    Some(Pair {
+    Some(ScoredPair {
         at,
         member: pack.at(at),
         score,
@@ -90,7 +90,7 @@ fn pair_at(pack: &Listpack, at: Position) -> Option<Pair<'_>> {
 }
 
 /// Returns `true` if `pair` sorts before (`score`, `member`), comparing scores and then bytes.
-pub(super) fn stands_before(pair: &Pair<'_>, score: f64, member: &[u8]) -> bool {
+pub(super) fn stands_before(pair: &ScoredPair<'_>, score: f64, member: &[u8]) -> bool {
     pair.score < score || (pair.score == score && pair.member.with_bytes(|bytes| bytes < member))
 }
 
@@ -131,7 +131,7 @@ impl ScoreText {
 /// An iterator over the pairs in a rank range. Pairs outside the range are skipped lazily.
 #[derive(Debug, Clone)]
 pub(super) struct PackedIter<'a> {
-    items: Iter<'a>,
+    items: ListpackIter<'a>,
     ranks: Range<usize>,
     /// The ranks that `items` still has.
     held: Range<usize>,

@@ -73,14 +73,14 @@ fn apply(zset: &mut Zset, model: &mut Model, step: &Step, limits: &ZsetLimits) {
     match step {
         Step::Insert(member, score) => {
             let expected = match model.iter().position(|(_, other)| other == member) {
-                Some(at) if model[at].0 == *score => Outcome::Unchanged,
+                Some(at) if model[at].0 == *score => InsertOutcome::Unchanged,
                 Some(at) => {
                     model[at].0 = *score;
-                    Outcome::Updated
+                    InsertOutcome::Updated
                 }
                 None => {
                     model.push((*score, member.clone()));
-                    Outcome::Added
+                    InsertOutcome::Added
                 }
             };
             model.sort_by(order);

@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use holdfast_cluster::migration::{BY_OPERATOR, comes_here, goes_from_here, table};
 use holdfast_consensus::SlotSet;
-use holdfast_consensus::state::Phase;
+use holdfast_consensus::state::MigrationPhase;
 use holdfast_resp::Reply;
 
-use super::{Ask, Outcome, Then, named};
+use super::{ClusterCall, ClusterReply, Outcome, named};
 
-pub(super) fn status(ask: &mut Ask<'_, '_>) -> Outcome {
+pub(super) fn status(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     let migrations = named(ask)?;
     let rows: Vec<_> = migrations
         .iter()
@@ -34,10 +34,10 @@ pub(super) fn status(ask: &mut Ask<'_, '_>) -> Outcome {
             "import"
         };
         let (state, why) = match &m.phase {
-            Phase::Running => ("in_progress", told.last_error.as_str()),
-            Phase::Committed => ("completed", ""),
-            Phase::Cancelled(why) if why == BY_OPERATOR => ("canceled", why.as_str()),
-            Phase::Cancelled(why) => ("failed", why.as_str()),
+            MigrationPhase::Running => ("in_progress", told.last_error.as_str()),
+            MigrationPhase::Committed => ("completed", ""),
+            MigrationPhase::Cancelled(why) if why == BY_OPERATOR => ("canceled", why.as_str()),
+            MigrationPhase::Cancelled(why) => ("failed", why.as_str()),
         };
         reply.map(12);
         text(reply, "id", m.id.as_str());
@@ -53,11 +53,11 @@ pub(super) fn status(ask: &mut Ask<'_, '_>) -> Outcome {
         int(reply, "end_time", told.ended_ms);
         int(reply, "write_pause_ms", told.pause_ms as i64);
     }
-    Ok(Then::Answered)
+    Ok(ClusterReply::Answered)
 }
 
 /// CLUSTER GETSLOTMIGRATIONS
-pub fn get_slot_migrations(ask: &mut Ask<'_, '_>) -> Outcome {
+pub fn get_slot_migrations(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     let state = &ask.view.state;
     // List the newest first, because those are of most interest.
     let all = state
@@ -98,7 +98,7 @@ pub fn get_slot_migrations(ask: &mut Ask<'_, '_>) -> Outcome {
         text(reply, "message", message);
         int(reply, "cow_size", told.images as i64);
     }
-    Ok(Then::Answered)
+    Ok(ClusterReply::Answered)
 }
 
 fn ranges(slots: &SlotSet) -> String {
@@ -107,9 +107,11 @@ fn ranges(slots: &SlotSet) -> String {
     text.join(" ")
 }
 
-fn primary(ask: &Ask<'_, '_>, shard: holdfast_consensus::ShardId) -> String {
-    let shard = ask.view.state.shards.get(&shard);
-    shard.map(|shard| shard.primary.to_string()).unwrap_or_default()
+fn primary(ask: &ClusterCall<'_, '_>, node_group: holdfast_consensus::NodeGroupId) -> String {
+    let node_group = ask.view.state.node_groups.get(&node_group);
+    node_group
+        .map(|node_group| node_group.primary.to_string())
+        .unwrap_or_default()
 }
 
 fn text(reply: &mut Reply, name: &str, value: &str) {

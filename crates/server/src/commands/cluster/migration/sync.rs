@@ -10,7 +10,7 @@ use holdfast_cluster::migration::import;
 use holdfast_cluster::{in_sync, strays};
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, Group, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_consensus::MigrationId;
 use holdfast_engine::acl::Acl;
 use holdfast_engine::session::Flow;
@@ -28,7 +28,7 @@ pub(super) const CLUSTER_SYNCSLOTS: ServerCommand = ServerCommand {
         name: "cluster|syncslots",
         arity: 4,
         flags: flags!(Flags: ADMIN, NOSCRIPT, NO_MULTI),
-        group: Group::Cluster,
+        group: CommandGroup::Cluster,
         since: "9.0.0",
         summary: "What nodes say to each other while slots migrate.",
         complexity: "O(N), N: keys that an earlier try has left",
@@ -64,8 +64,8 @@ fn sync_slots(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             Ok(Flow::Continue)
         }
         b"REPLICAS" => {
-            let patience = Duration::from_millis(u64::try_from(args.int(3)?).unwrap_or(0));
-            replicas(call, &server, patience)
+            let time_limit = Duration::from_millis(u64::try_from(args.int(3)?).unwrap_or(0));
+            replicas(call, &server, time_limit)
         }
         _ => Err(ServerError::new("ERR syntax error")),
     }
@@ -77,7 +77,7 @@ fn brings_none() -> ServerError {
 
 /// Replies with the number of in-sync replicas that still lack data imported by this connection, once that number is
 /// zero or the timeout expires. WAIT is unsuitable because it also counts replicas that cannot be promoted.
-fn replicas(call: &mut Call<'_, '_>, server: &Arc<Server>, patience: Duration) -> ServerResult {
+fn replicas(call: &mut Call<'_, '_>, server: &Arc<Server>, time_limit: Duration) -> ServerResult {
     if call.session.importing.is_none() {
         return Err(brings_none());
     }
@@ -93,7 +93,7 @@ fn replicas(call: &mut Call<'_, '_>, server: &Arc<Server>, patience: Duration) -
             let cluster = server.cluster.get();
             cluster.map_or(0, |cluster| in_sync::lacking(cluster, &cluster.view(), offset))
         };
-        while lacking() > 0 && began.elapsed() < patience {
+        while lacking() > 0 && began.elapsed() < time_limit {
             tokio::time::sleep(ACK_POLL_INTERVAL).await;
         }
         format!(":{}\r\n", lacking()).into_bytes()

@@ -14,12 +14,12 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use holdfast_cluster::handover;
+use holdfast_cluster::failover;
 use holdfast_config::Param;
-use holdfast_engine::Hold;
+use holdfast_engine::WritePause;
 use holdfast_engine::blocking::{self, Waiter};
 use holdfast_engine::routing::failover_time;
-use holdfast_persistence::aof::State as AofState;
+use holdfast_persistence::aof::AofState;
 use holdfast_persistence::saving;
 use holdfast_persistence::snapshots::Purpose;
 use holdfast_replication::primary;
@@ -30,22 +30,22 @@ use parking_lot::{Condvar, Mutex};
 use crate::server::Server;
 
 /// Error reply for a SHUTDOWN that failed or was aborted.
-pub const CANNOT_END: &str = "ERR Errors trying to SHUTDOWN. Check logs.";
+pub const SHUTDOWN_FAILED: &str = "ERR Errors trying to SHUTDOWN. Check logs.";
 
 /// Polling interval while waiting for replicas to catch up.
 const REPLICA_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// State of the shutdown sequence.
 #[derive(Debug, Default)]
-pub struct Ending {
-    state: Mutex<State>,
+pub struct Shutdown {
+    state: Mutex<ShutdownState>,
     /// Signaled when the wait for replicas is aborted.
     aborted: Condvar,
 }
 
 #[derive(Debug, Default)]
-struct State {
-    stage: Stage,
+struct ShutdownState {
+    stage: ShutdownStage,
     /// Number of times a shutdown has waited for replicas.
     waits: u64,
     /// Clients that have called SHUTDOWN.
@@ -53,7 +53,7 @@ struct State {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Stage {
+enum ShutdownStage {
     /// No shutdown is in progress.
     #[default]
     None,
@@ -65,7 +65,7 @@ enum Stage {
 
 /// Shutdown options, from SHUTDOWN or a signal.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Manner {
+pub struct ShutdownOptions {
     /// Whether to save. `None` means save if save points are configured.
     pub save: Option<bool>,
     /// Whether to skip waiting for replicas.
@@ -74,15 +74,15 @@ pub struct Manner {
     pub force: bool,
 }
 
-impl Ending {
+impl Shutdown {
     /// Requests a shutdown. Returns `false` if one is already in progress. `waiter` is notified of the outcome.
     pub fn begin(&self, server: &Server, waiter: Option<Arc<Waiter>>) -> bool {
         let mut state = self.state.lock();
         state.asked.retain(|w| !w.is_done());
         state.asked.extend(waiter);
-        let first = state.stage == Stage::None;
+        let first = state.stage == ShutdownStage::None;
         if first {
-            state.stage = Stage::Saving;
+            state.stage = ShutdownStage::Saving;
             *server.engine.shutdown_since.lock() = Some(Instant::now());
         }
         first
@@ -92,11 +92,11 @@ impl Ending {
     /// `false` if no shutdown is waiting for replicas.
     pub fn abort(&self, server: &Server) -> bool {
         let mut state = self.state.lock();
-        if !matches!(state.stage, Stage::Waiting(_)) {
+        if !matches!(state.stage, ShutdownStage::Waiting(_)) {
             return false;
         }
         tracing::info!("Shutdown manually aborted.");
-        server.engine.hold_writes(Hold::End, false);
+        server.engine.hold_writes(WritePause::Shutdown, false);
         let asked = state.leave(server);
         drop(state);
         self.aborted.notify_all();
@@ -107,8 +107,8 @@ impl Ending {
     /// Returns the remaining time to wait for replicas, or `None` if the server is not waiting for them.
     pub fn time_left(&self) -> Option<Duration> {
         match self.state.lock().stage {
-            Stage::Waiting(until) => Some(until.saturating_duration_since(Instant::now())),
-            Stage::None | Stage::Saving => None,
+            ShutdownStage::Waiting(until) => Some(until.saturating_duration_since(Instant::now())),
+            ShutdownStage::None | ShutdownStage::Saving => None,
         }
     }
 
@@ -119,10 +119,10 @@ impl Ending {
     }
 }
 
-impl State {
+impl ShutdownState {
     /// Resets the shutdown state and returns the clients to notify.
     fn leave(&mut self, server: &Server) -> Vec<Arc<Waiter>> {
-        self.stage = Stage::None;
+        self.stage = ShutdownStage::None;
         *server.engine.shutdown_since.lock() = None;
         std::mem::take(&mut self.asked)
     }
@@ -132,32 +132,32 @@ impl State {
 fn refuse(server: &Server, asked: &[Arc<Waiter>]) {
     for waiter in asked.iter().filter(|w| !w.is_done()) {
         let mut reply = Reply::new(Vec::new(), waiter.proto);
-        reply.error(CANNOT_END);
+        reply.error(SHUTDOWN_FAILED);
         blocking::unblock(&server.engine, None, waiter, reply.as_bytes());
     }
 }
 
-/// Runs the shutdown sequence after the caller has [begun](Ending::begin) it. Blocks, so it must not run on a thread
+/// Runs the shutdown sequence after the caller has [begun](Shutdown::begin) it. Blocks, so it must not run on a thread
 /// that serves clients. Returns `false` if the server keeps running; the requesting clients have then been notified.
-pub fn go(server: &Arc<Server>, manner: Manner) -> bool {
+pub fn prepare(server: &Arc<Server>, options: ShutdownOptions) -> bool {
     // SHUTDOWN NOSAVE is the escape from a runaway script that keeps its keys locked, so it must not wait in that case.
-    let is_way_out = manner.save == Some(false) && server.engine.scripts.busy.text().is_some();
-    let gives_way = || {
+    let is_way_out = options.save == Some(false) && server.engine.scripts.busy.text().is_some();
+    let fails_over = || {
         let time = timeout(server).min(failover_time(&server.engine.config));
         server
             .cluster
             .get()
-            .is_some_and(|cluster| handover::before_end(cluster, Instant::now() + time))
+            .is_some_and(|cluster| failover::before_shutdown(cluster, Instant::now() + time))
     };
-    if !manner.now && !is_way_out && !gives_way() && !wait_for_replicas(server) {
+    if !options.now && !is_way_out && !fails_over() && !wait_for_replicas(server) {
         return false;
     }
-    let saved = save_before_end(server, manner.save);
-    if saved.is_ok() || manner.force {
+    let saved = save_before_shutdown(server, options.save);
+    if saved.is_ok() || options.force {
         return true;
     }
-    server.engine.hold_writes(Hold::End, false);
-    server.ending.give_up(server);
+    server.engine.hold_writes(WritePause::Shutdown, false);
+    server.shutdown.give_up(server);
     false
 }
 
@@ -175,28 +175,28 @@ fn wait_for_replicas(server: &Server) -> bool {
         return true;
     }
     let until = Instant::now() + timeout(server);
-    let ending = &server.ending;
+    let shutdown = &server.shutdown;
     tracing::info!("Waiting for replicas before shutting down.");
     let wait = {
-        let mut state = ending.state.lock();
-        state.stage = Stage::Waiting(until);
+        let mut state = shutdown.state.lock();
+        state.stage = ShutdownStage::Waiting(until);
         state.waits += 1;
-        server.engine.hold_writes(Hold::End, true);
+        server.engine.hold_writes(WritePause::Shutdown, true);
         state.waits
     };
     // Wait for writers that were already admitted and still hold their shards.
     drop(server.engine.keyspace.lock(&ShardSet::All));
     let end = server.engine.log.end_offset();
     server.replication.primary.ask_for_acks(&server.replication, end);
-    let mut state = ending.state.lock();
+    let mut state = shutdown.state.lock();
     loop {
         // Another shutdown may have started since this one was aborted.
-        if state.stage != Stage::Waiting(until) || state.waits != wait {
+        if state.stage != ShutdownStage::Waiting(until) || state.waits != wait {
             return false;
         }
         let behind = primary::behind(&server.replication, end);
         if behind == 0 || Instant::now() >= until {
-            state.stage = Stage::Saving;
+            state.stage = ShutdownStage::Saving;
             drop(state);
             primary::name_those_behind(&server.replication, end);
             let all = server.replication.primary.count();
@@ -206,7 +206,7 @@ fn wait_for_replicas(server: &Server) -> bool {
             );
             return true;
         }
-        ending.aborted.wait_for(&mut state, REPLICA_POLL_INTERVAL);
+        shutdown.aborted.wait_for(&mut state, REPLICA_POLL_INTERVAL);
     }
 }
 
@@ -214,7 +214,7 @@ fn wait_for_replicas(server: &Server) -> bool {
 ///
 /// # Errors
 /// Returns an error if the save fails. The server then keeps running.
-pub fn save_before_end(server: &Server, save_asked: Option<bool>) -> Result<(), String> {
+pub fn save_before_shutdown(server: &Server, save_asked: Option<bool>) -> Result<(), String> {
     // Until the AOF base exists, a restart would find only the previous file, or nothing.
     let until = Instant::now() + server.persistence.disk.first_base_timeout;
     while server.persistence.aof.state() == AofState::Beginning && Instant::now() < until {
@@ -257,7 +257,7 @@ pub fn save_before_end(server: &Server, save_asked: Option<bool>) -> Result<(), 
     if wanted || server.persistence.aof.state() == AofState::On {
         // Freeze the log at the offset that the files will record, so that replicas can resume from it.
         server.engine.pause(i64::MAX / 2, holdfast_engine::PauseMode::All);
-        server.replication.set_at_end(true);
+        server.replication.set_shutting_down(true);
     }
     if !wanted {
         return Ok(());
@@ -271,7 +271,7 @@ pub fn save_before_end(server: &Server, save_asked: Option<bool>) -> Result<(), 
     let saved = saving::save(&server.persistence, &claim, || {}).map_err(|e| e.to_string());
     if saved.is_err() {
         tracing::warn!("Error trying to save the DB, can't exit.");
-        server.replication.set_at_end(false);
+        server.replication.set_shutting_down(false);
         server.engine.unpause();
         follower.resume();
     }

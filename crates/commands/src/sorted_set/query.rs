@@ -7,7 +7,7 @@ use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `ZCARD key`
 pub(crate) const ZCARD: Command = Command {
@@ -17,7 +17,7 @@ pub(crate) const ZCARD: Command = Command {
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: SORTEDSET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO))],
-        group: Group::SortedSet,
+        group: CommandGroup::SortedSet,
         since: "1.2.0",
         summary: "Returns the number of members.",
         complexity: "O(1)",
@@ -35,7 +35,7 @@ pub(crate) const ZSCORE: Command = Command {
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: SORTEDSET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::SortedSet,
+        group: CommandGroup::SortedSet,
         since: "1.2.0",
         summary: "Returns the score of a member.",
         complexity: "O(1)",
@@ -53,7 +53,7 @@ pub(crate) const ZMSCORE: Command = Command {
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: SORTEDSET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::SortedSet,
+        group: CommandGroup::SortedSet,
         since: "6.2.0",
         summary: "Returns the scores of several members.",
         complexity: "O(N), N: members given",
@@ -71,7 +71,7 @@ pub(crate) const ZRANK: Command = Command {
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: SORTEDSET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::SortedSet,
+        group: CommandGroup::SortedSet,
         since: "2.0.0",
         summary: "Returns the rank of a member, counted from the lowest score.",
         complexity: "O(log(N)), N: members of the set",
@@ -93,7 +93,7 @@ pub(crate) const ZREVRANK: Command = Command {
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: SORTEDSET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::SortedSet,
+        group: CommandGroup::SortedSet,
         since: "2.0.0",
         summary: "Returns the rank of a member, counted from the highest score.",
         complexity: "O(log(N)), N: members of the set",
@@ -115,7 +115,7 @@ pub(crate) const ZCOUNT: Command = Command {
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: SORTEDSET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::SortedSet,
+        group: CommandGroup::SortedSet,
         since: "2.0.0",
         summary: "Counts the members with scores in a range.",
         complexity: "O(log(N)), N: members of the set",
@@ -133,7 +133,7 @@ pub(crate) const ZLEXCOUNT: Command = Command {
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: SORTEDSET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::SortedSet,
+        group: CommandGroup::SortedSet,
         since: "2.8.9",
         summary: "Counts the members in a lexicographical range.",
         complexity: "O(log(N)), N: members of the set",

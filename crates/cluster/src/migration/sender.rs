@@ -27,7 +27,7 @@ const MAX_LINE_BYTES: usize = 64 << 10;
 
 /// Why nothing more can be sent.
 #[derive(Debug, thiserror::Error)]
-pub enum Broken {
+pub enum SendError {
     /// The connection could not be established or has failed.
     #[error("the connection to the target: {0}")]
     Io(#[from] io::Error),
@@ -54,12 +54,12 @@ enum Stream {
 }
 
 /// A flow-controlled connection to the target of a migration.
-pub struct Courier<'a> {
+pub struct SlotSender<'a> {
     stream: Stream,
     /// Polled periodically; returns `true` to cancel the transfer.
     stopped: &'a dyn Fn() -> bool,
     /// Timeout for an unresponsive target.
-    patience: Duration,
+    time_limit: Duration,
     inbox: Vec<u8>,
     marks: VecDeque<u64>,
     last_mark: u64,
@@ -68,7 +68,7 @@ pub struct Courier<'a> {
     pub sent: u64,
 }
 
-impl std::fmt::Debug for Courier<'_> {
+impl std::fmt::Debug for SlotSender<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Courier")
             .field("sent", &self.sent)
@@ -76,40 +76,40 @@ impl std::fmt::Debug for Courier<'_> {
     }
 }
 
-impl<'a> Courier<'a> {
+impl<'a> SlotSender<'a> {
     /// Connects the way a replica connects to its primary: over TLS if `tls-replication` is set, authenticating with
     /// `masteruser` and `masterauth`.
     ///
     /// # Errors
-    /// See [`Broken`].
+    /// See [`SendError`].
     pub fn connect(
         engine: &Engine,
         host: &str,
         port: u16,
-        patience: Duration,
+        time_limit: Duration,
         stopped: &'a dyn Fn() -> bool,
-    ) -> Result<Self, Broken> {
+    ) -> Result<Self, SendError> {
         let mut last = io::Error::new(ErrorKind::NotFound, "the target has no address");
         for address in (host, port).to_socket_addrs()? {
             if stopped() {
-                return Err(Broken::Stopped);
+                return Err(SendError::Stopped);
             }
             match outbound::connect(&engine.config, address, CONNECT_TIMEOUT)
-                .and_then(|tcp| over(engine, tcp, host, patience))
+                .and_then(|tcp| over(engine, tcp, host, time_limit))
             {
                 Ok(stream) => {
-                    let mut courier = Self {
+                    let mut sender = Self {
                         stream,
                         stopped,
-                        patience,
+                        time_limit,
                         inbox: Vec::new(),
                         marks: VecDeque::new(),
                         last_mark: 0,
                         since_mark: 0,
                         sent: 0,
                     };
-                    courier.log_in(engine)?;
-                    return Ok(courier);
+                    sender.log_in(engine)?;
+                    return Ok(sender);
                 }
                 Err(error) => last = error,
             }
@@ -117,7 +117,7 @@ impl<'a> Courier<'a> {
         Err(last.into())
     }
 
-    fn log_in(&mut self, engine: &Engine) -> Result<(), Broken> {
+    fn log_in(&mut self, engine: &Engine) -> Result<(), SendError> {
         let (user, password) = (
             engine.config.text(Param::Masteruser),
             engine.config.text(Param::Masterauth),
@@ -130,44 +130,44 @@ impl<'a> Courier<'a> {
             words.push(&user);
         }
         words.push(&password);
-        self.ask_ok(&words, self.patience)
+        self.ask_ok(&words, self.time_limit)
     }
 
     /// Sends a command and waits for its OK.
     ///
     /// # Errors
-    /// See [`Broken`].
-    pub fn ask_ok(&mut self, words: &[&[u8]], patience: Duration) -> Result<(), Broken> {
-        match self.ask(words, patience)?.as_slice() {
+    /// See [`SendError`].
+    pub fn ask_ok(&mut self, words: &[&[u8]], time_limit: Duration) -> Result<(), SendError> {
+        match self.ask(words, time_limit)?.as_slice() {
             b"+OK" => Ok(()),
-            _ => Err(Broken::Confused),
+            _ => Err(SendError::Confused),
         }
     }
 
     /// Sends a command and waits for its integer reply.
     ///
     /// # Errors
-    /// See [`Broken`].
-    pub fn ask_number(&mut self, words: &[&[u8]], patience: Duration) -> Result<i64, Broken> {
-        let line = self.ask(words, patience)?;
+    /// See [`SendError`].
+    pub fn ask_number(&mut self, words: &[&[u8]], time_limit: Duration) -> Result<i64, SendError> {
+        let line = self.ask(words, time_limit)?;
         let number = line.strip_prefix(b":").and_then(parse_i64);
-        number.ok_or(Broken::Confused)
+        number.ok_or(SendError::Confused)
     }
 
-    fn ask(&mut self, words: &[&[u8]], patience: Duration) -> Result<Vec<u8>, Broken> {
+    fn ask(&mut self, words: &[&[u8]], time_limit: Duration) -> Result<Vec<u8>, SendError> {
         self.settle()?;
         let mut bytes = Vec::new();
         encode_command(&mut bytes, words);
         self.write(&bytes)?;
-        self.line(patience)
+        self.line(time_limit)
     }
 
     /// Sends complete or partial commands, blocking while too many bytes are in flight. `whole` means that `bytes` ends
     /// on a command boundary, so a mark may follow.
     ///
     /// # Errors
-    /// See [`Broken`].
-    pub fn send(&mut self, bytes: &[u8], whole: bool) -> Result<(), Broken> {
+    /// See [`SendError`].
+    pub fn send(&mut self, bytes: &[u8], whole: bool) -> Result<(), SendError> {
         self.write(bytes)?;
         self.sent += bytes.len() as u64;
         self.since_mark += bytes.len();
@@ -183,8 +183,8 @@ impl<'a> Courier<'a> {
     /// Waits until the target has executed everything sent so far.
     ///
     /// # Errors
-    /// See [`Broken`].
-    pub fn settle(&mut self) -> Result<(), Broken> {
+    /// See [`SendError`].
+    pub fn settle(&mut self) -> Result<(), SendError> {
         if self.since_mark > 0 {
             self.mark()?;
         }
@@ -194,7 +194,7 @@ impl<'a> Courier<'a> {
         Ok(())
     }
 
-    fn mark(&mut self) -> Result<(), Broken> {
+    fn mark(&mut self) -> Result<(), SendError> {
         self.last_mark += 1;
         self.since_mark = 0;
         self.marks.push_back(self.last_mark);
@@ -204,17 +204,17 @@ impl<'a> Courier<'a> {
         self.write(&bytes)
     }
 
-    fn take_mark(&mut self) -> Result<(), Broken> {
-        let line = self.line(self.patience)?;
+    fn take_mark(&mut self) -> Result<(), SendError> {
+        let line = self.line(self.time_limit)?;
         let number = line.strip_prefix(b":").and_then(parse_i64);
         let wanted = self.marks.pop_front().and_then(|mark| i64::try_from(mark).ok());
         if number.is_none() || number != wanted {
-            return Err(Broken::Confused);
+            return Err(SendError::Confused);
         }
         Ok(())
     }
 
-    fn write(&mut self, bytes: &[u8]) -> Result<(), Broken> {
+    fn write(&mut self, bytes: &[u8]) -> Result<(), SendError> {
         // The socket's write timeout detects a target that has stopped reading.
         for piece in bytes.chunks(MARK_INTERVAL_BYTES) {
             self.check()?;
@@ -223,34 +223,34 @@ impl<'a> Courier<'a> {
                 Stream::Tls(tls) => tls.write_all(piece).and_then(|()| tls.flush()),
             };
             written.map_err(|error| match error.kind() {
-                ErrorKind::WouldBlock | ErrorKind::TimedOut => Broken::Silence(self.patience),
-                _ => Broken::Io(error),
+                ErrorKind::WouldBlock | ErrorKind::TimedOut => SendError::Silence(self.time_limit),
+                _ => SendError::Io(error),
             })?;
         }
         Ok(())
     }
 
-    fn check(&self) -> Result<(), Broken> {
+    fn check(&self) -> Result<(), SendError> {
         if (self.stopped)() {
-            return Err(Broken::Stopped);
+            return Err(SendError::Stopped);
         }
         Ok(())
     }
 
     /// Reads the next line, without its terminator.
-    fn line(&mut self, patience: Duration) -> Result<Vec<u8>, Broken> {
+    fn line(&mut self, time_limit: Duration) -> Result<Vec<u8>, SendError> {
         let began = Instant::now();
         loop {
             if let Some(end) = self.inbox.windows(2).position(|two| two == b"\r\n") {
                 let line = self.inbox[..end].to_vec();
                 self.inbox.drain(..end + 2);
                 return match line.strip_prefix(b"-") {
-                    Some(error) => Err(Broken::Refused(String::from_utf8_lossy(error).into_owned())),
+                    Some(error) => Err(SendError::Refused(String::from_utf8_lossy(error).into_owned())),
                     None => Ok(line),
                 };
             }
             if self.inbox.len() > MAX_LINE_BYTES {
-                return Err(Broken::Confused);
+                return Err(SendError::Confused);
             }
             self.check()?;
             let mut read = [0; 4096];
@@ -259,7 +259,7 @@ impl<'a> Courier<'a> {
                 Stream::Tls(tls) => tls.read(&mut read),
             };
             match got {
-                Ok(0) => return Err(Broken::Closed),
+                Ok(0) => return Err(SendError::Closed),
                 Ok(n) => self.inbox.extend_from_slice(&read[..n]),
                 Err(error)
                     if matches!(
@@ -267,8 +267,8 @@ impl<'a> Courier<'a> {
                         ErrorKind::WouldBlock | ErrorKind::TimedOut | ErrorKind::Interrupted
                     ) =>
                 {
-                    if began.elapsed() > patience {
-                        return Err(Broken::Silence(patience));
+                    if began.elapsed() > time_limit {
+                        return Err(SendError::Silence(time_limit));
                     }
                 }
                 Err(error) => return Err(error.into()),
@@ -277,9 +277,9 @@ impl<'a> Courier<'a> {
     }
 }
 
-fn over(engine: &Engine, tcp: TcpStream, host: &str, patience: Duration) -> io::Result<Stream> {
+fn over(engine: &Engine, tcp: TcpStream, host: &str, time_limit: Duration) -> io::Result<Stream> {
     tcp.set_nodelay(true)?;
-    tcp.set_write_timeout(Some(patience))?;
+    tcp.set_write_timeout(Some(time_limit))?;
     tcp.set_read_timeout(Some(READ_POLL_INTERVAL))?;
     if !engine.config.flag(Param::TlsReplication) {
         return Ok(Stream::Plain(tcp));

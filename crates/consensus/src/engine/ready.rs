@@ -12,18 +12,19 @@ use raft::{Ready, StateRole};
 
 use super::leadership::Leadership;
 use super::{
-    Awaiting, Contact, Engine, Event, Persist, decode_snapshot_state, members_of, mix, timing, wire,
+    Awaiting, ConsensusEngine, ConsensusEvent, Contact, Persist, decode_snapshot_state, members_of, mix,
+    timing, wire,
 };
 use crate::codec::{self, Malformed};
 use crate::proto;
-use crate::state::{Applied, Change, ClusterState, Entry, MemberChange, Rejected};
+use crate::state::{Applied, ClusterChange, ClusterEntry, ClusterState, MemberChange, Rejected};
 
 /// Number of entries before the snapshot that compaction retains for slightly lagging members.
 const RETAINED_ENTRIES: u64 = 256;
 /// Size of the in-memory log that triggers an early compaction, in bytes.
 const MAX_LOG_BYTES: usize = 32 << 20;
 
-impl Engine {
+impl ConsensusEngine {
     /// Starts Raft after startup or a reset. A sole voter elects itself immediately.
     pub(super) fn begin_raft(&mut self) {
         self.contact = Contact {
@@ -222,10 +223,10 @@ impl Engine {
                     .skipped(&self.state, self.meta.raft_id, &mut self.out);
                 self.view_stale = true;
                 self.status_due = true;
-                self.out.events.push(Event::Replaced);
+                self.out.events.push(ConsensusEvent::Replaced);
                 // The node health reported by the leader also applies to the new state.
-                self.out.events.push(Event::Down(self.down.clone()));
-                let readable = self.readable.clone().map(Event::Readable);
+                self.out.events.push(ConsensusEvent::Down(self.down.clone()));
+                let readable = self.readable.clone().map(ConsensusEvent::Readable);
                 self.out.events.extend(readable);
             }
             Err(why) => self.refuse(why),
@@ -260,7 +261,7 @@ impl Engine {
             Ok(proposal) => proposal,
             Err(why) => {
                 self.halted = true;
-                self.out.events.push(Event::Halted(why));
+                self.out.events.push(ConsensusEvent::Halted(why));
                 return;
             }
         };
@@ -287,29 +288,29 @@ impl Engine {
         self.view_stale = true;
         for change in &applied.changes {
             match change {
-                Change::Joined(id) => {
+                ClusterChange::Joined(id) => {
                     let raft_id = state.nodes.get(id).map(|node| node.raft_id);
                     self.members.extend(raft_id.map(|raft_id| (raft_id, *id)));
                 }
-                Change::Left(_, raft_id) => drop(self.members.remove(raft_id)),
-                Change::Role(id) => {
+                ClusterChange::Left(_, raft_id) => drop(self.members.remove(raft_id)),
+                ClusterChange::Role(id) => {
                     // The server's last report described the data of its previous node group.
                     self.report.ready &= *id != self.meta.node;
                     self.status_due = true;
                 }
-                Change::Slots { .. } | Change::Promoted { .. } => self.status_due = true,
-                Change::Moved(_)
-                | Change::Voters
-                | Change::Marks
-                | Change::InSync(_)
-                | Change::Migration(_)
-                | Change::Acl(_)
-                | Change::Functions
-                | Change::Setting(_)
-                | Change::Former => {}
+                ClusterChange::Slots { .. } | ClusterChange::Promoted { .. } => self.status_due = true,
+                ClusterChange::Moved(_)
+                | ClusterChange::Voters
+                | ClusterChange::Marks
+                | ClusterChange::InSync(_)
+                | ClusterChange::Migration(_)
+                | ClusterChange::Acl(_)
+                | ClusterChange::Functions
+                | ClusterChange::Setting(_)
+                | ClusterChange::Former => {}
             }
         }
-        self.out.events.push(Event::Changed {
+        self.out.events.push(ConsensusEvent::Changed {
             index,
             changes: applied.changes.clone(),
         });
@@ -357,7 +358,7 @@ impl Engine {
     }
 }
 
-pub(super) fn decode_proposal(data: &[u8]) -> Result<(u64, u64, Entry), Malformed> {
+pub(super) fn decode_proposal(data: &[u8]) -> Result<(u64, u64, ClusterEntry), Malformed> {
     let proposal = proto::Proposal::decode(data).map_err(|_| Malformed("proposal"))?;
     let entry = proposal
         .entry
@@ -368,7 +369,7 @@ pub(super) fn decode_proposal(data: &[u8]) -> Result<(u64, u64, Entry), Malforme
 
 /// Returns the Raft membership change for an entry. It depends only on the state and the entry, so the proposer and
 /// every node that applies it get the same result.
-pub(super) fn member_changes(state: &ClusterState, entry: &Entry) -> ConfChangeV2 {
+pub(super) fn member_changes(state: &ClusterState, entry: &ClusterEntry) -> ConfChangeV2 {
     let mut wanted: BTreeMap<u64, ConfChangeType> = BTreeMap::new();
     match entry.member_change() {
         Some(MemberChange::Join(newcomer)) if !state.nodes.contains_key(&newcomer.id) => {

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use mlua::{Lua, Result};
 
-use crate::api::State;
+use crate::api::ApiState;
 
 /// Steps between two checks: about a millisecond of matching.
 const STEPS_PER_CHECK: usize = 1 << 17;
@@ -14,12 +14,12 @@ pub(crate) const STEPS_PER_VALUE: usize = 16;
 
 /// Counts the steps of one call of a library function.
 #[derive(Debug)]
-pub(crate) struct Pace<'l> {
+pub(crate) struct StepCounter<'l> {
     lua: &'l Lua,
     left: usize,
 }
 
-impl<'l> Pace<'l> {
+impl<'l> StepCounter<'l> {
     pub(crate) fn new(lua: &'l Lua) -> Self {
         Self {
             lua,
@@ -44,7 +44,7 @@ impl<'l> Pace<'l> {
         self.left = STEPS_PER_CHECK;
         let state = self
             .lua
-            .app_data_ref::<Rc<State>>()
+            .app_data_ref::<Rc<ApiState>>()
             .map(|state| Rc::clone(&state));
         state.map_or(Ok(()), |state| state.tick())
     }

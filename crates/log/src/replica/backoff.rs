@@ -4,7 +4,7 @@ use std::time::Duration;
 
 /// The stage at which the last attempt failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Failure {
+pub enum AttemptFailure {
     /// The connection failed, or the primary rejected it.
     Link,
     /// A full synchronization started and then failed, which is expensive for the primary.
@@ -14,7 +14,7 @@ pub enum Failure {
 /// Exponential backoff. The first delay is short, so a replica recovers quickly from a brief outage. Delays grow to one
 /// second, the retry interval of Redis. After a failed full synchronization, the first delay is longer.
 #[derive(Debug, Default)]
-pub struct Pace {
+pub struct ReconnectBackoff {
     failures: u32,
     syncs: u32,
 }
@@ -23,7 +23,7 @@ const INITIAL_DELAY_MS: u64 = 20;
 const INITIAL_SYNC_DELAY_MS: u64 = 100;
 const MAX_DELAY_MS: u64 = 1_000;
 
-impl Pace {
+impl ReconnectBackoff {
     /// Resets the backoff once the link is up and streaming.
     pub fn succeeded(&mut self) {
         *self = Self::default();
@@ -31,10 +31,10 @@ impl Pace {
 
     /// Records a failure and returns the delay before the next attempt. `chance` is a random number for jitter, so that
     /// replicas do not all reconnect together.
-    pub fn failed(&mut self, failure: Failure, chance: u32) -> Duration {
+    pub fn failed(&mut self, failure: AttemptFailure, chance: u32) -> Duration {
         let (count, first) = match failure {
-            Failure::Link => (&mut self.failures, INITIAL_DELAY_MS),
-            Failure::Sync => (&mut self.syncs, INITIAL_SYNC_DELAY_MS),
+            AttemptFailure::Link => (&mut self.failures, INITIAL_DELAY_MS),
+            AttemptFailure::Sync => (&mut self.syncs, INITIAL_SYNC_DELAY_MS),
         };
         *count = count.saturating_add(1);
         let ms = first.saturating_mul(1 << (*count - 1).min(16)).min(MAX_DELAY_MS);
@@ -49,17 +49,17 @@ mod tests {
 
     #[test]
     fn waits_grow_to_a_bound_and_begin_again() {
-        let mut pace = Pace::default();
+        let mut pace = ReconnectBackoff::default();
         let waits: Vec<u128> = (0..40)
-            .map(|_| pace.failed(Failure::Link, 0).as_millis())
+            .map(|_| pace.failed(AttemptFailure::Link, 0).as_millis())
             .collect();
         assert_eq!(waits[..7], [20, 40, 80, 160, 320, 640, 1000]);
         assert!(waits[6..].iter().all(|ms| *ms == 1000));
         let syncs: Vec<u128> = (0..40)
-            .map(|_| pace.failed(Failure::Sync, 7).as_millis())
+            .map(|_| pace.failed(AttemptFailure::Sync, 7).as_millis())
             .collect();
         assert!(syncs.is_sorted() && syncs[0] > 80 && syncs[39] > 800 && syncs[39] <= 1_000);
         pace.succeeded();
-        assert_eq!(pace.failed(Failure::Link, 0).as_millis(), 20);
+        assert_eq!(pace.failed(AttemptFailure::Link, 0).as_millis(), 20);
     }
 }

@@ -27,10 +27,12 @@ impl Cluster {
         }
         let dead: Vec<&Node> = view
             .state
-            .shards
+            .node_groups
             .values()
-            .filter(|shard| view.state.has_slots(shard.id) && self.plane().peer(shard.primary).failed)
-            .filter_map(|shard| view.state.nodes.get(&shard.primary))
+            .filter(|node_group| {
+                view.state.has_slots(node_group.id) && self.plane().peer(node_group.primary).failed
+            })
+            .filter_map(|node_group| view.state.nodes.get(&node_group.primary))
             .collect();
         Some(format!(
             "primaries are dead, and no replica can take their place by itself: {}",

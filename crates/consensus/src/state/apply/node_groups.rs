@@ -1,15 +1,15 @@
 //! Applies changes to primary and replica roles and to in-sync sets.
 
-use super::{Change, ClusterState, Fence, NodeId, Outcome, Rejected, ShardId};
-use crate::state::{FailoverKind, Phase};
+use super::{ClusterChange, ClusterState, Fence, NodeGroupId, NodeId, Outcome, Rejected};
+use crate::state::{FailoverKind, MigrationPhase};
 
 impl ClusterState {
     pub(super) fn set_replica(&mut self, node: NodeId, primary: NodeId) -> Outcome {
         if node == primary {
             return Err(Rejected::SameNode);
         }
-        let old = self.shard(self.node(node)?.shard)?.clone();
-        let target = self.primary_shard(primary)?.id;
+        let old = self.node_group(self.node(node)?.node_group)?.clone();
+        let target = self.primary_node_group(primary)?.id;
         if old.id == target {
             return if old.primary == node {
                 Err(Rejected::SameNode)
@@ -30,94 +30,96 @@ impl ClusterState {
             self.take_out(*member);
         }
         for member in &moved {
-            if let Some(shard) = self.shards.get_mut(&target) {
-                shard.replicas.insert(*member);
+            if let Some(node_group) = self.node_groups.get_mut(&target) {
+                node_group.replicas.insert(*member);
             }
             if let Some(node) = self.nodes.get_mut(member) {
-                node.shard = target;
+                node.node_group = target;
             }
         }
-        Ok(moved.into_iter().map(Change::Role).collect())
+        Ok(moved.into_iter().map(ClusterChange::Role).collect())
     }
 
-    pub(super) fn detach(&mut self, node: NodeId, shard: ShardId) -> Outcome {
-        let old = self.shard(self.node(node)?.shard)?;
+    pub(super) fn detach(&mut self, node: NodeId, node_group: NodeGroupId) -> Outcome {
+        let old = self.node_group(self.node(node)?.node_group)?;
         if old.primary == node {
             return Err(Rejected::NotReplica(node));
         }
-        if self.shards.contains_key(&shard) {
-            return Err(Rejected::Taken(shard.to_string()));
+        if self.node_groups.contains_key(&node_group) {
+            return Err(Rejected::Taken(node_group.to_string()));
         }
         self.take_out(node);
-        self.add_shard(shard, node);
+        self.add_node_group(node_group, node);
         if let Some(node) = self.nodes.get_mut(&node) {
-            node.shard = shard;
+            node.node_group = node_group;
         }
-        Ok(vec![Change::Role(node)])
+        Ok(vec![ClusterChange::Role(node)])
     }
 
     pub(super) fn change_in_sync(&mut self, fence: Fence, add: &[NodeId], remove: &[NodeId]) -> Outcome {
-        let shard = self.fenced(fence)?;
-        if let Some(foreign) = add.iter().find(|id| !shard.replicas.contains(id)) {
+        let node_group = self.fenced(fence)?;
+        if let Some(foreign) = add.iter().find(|id| !node_group.replicas.contains(id)) {
             return Err(Rejected::NotReplica(*foreign));
         }
-        let mut after = shard.in_sync.clone();
+        let mut after = node_group.in_sync.clone();
         after.extend(add.iter().copied());
         for id in remove {
             after.remove(id);
         }
-        if after == shard.in_sync {
+        if after == node_group.in_sync {
             return Ok(Vec::new());
         }
-        if let Some(shard) = self.shards.get_mut(&fence.shard) {
-            shard.in_sync = after;
+        if let Some(node_group) = self.node_groups.get_mut(&fence.node_group) {
+            node_group.in_sync = after;
         }
-        Ok(vec![Change::InSync(fence.shard)])
+        Ok(vec![ClusterChange::InSync(fence.node_group)])
     }
 
     /// Promotes a replica. The other in-sync replicas stay in sync: they have every acknowledged write, and the new
     /// primary waits for them until it removes them from the set. The old primary may have unacknowledged writes, so it
     /// is in sync again only when the new primary says so.
     pub(super) fn failover(&mut self, fence: Fence, to: NodeId, kind: FailoverKind, life: u64) -> Outcome {
-        let shard = self.fenced(fence)?;
-        if !shard.replicas.contains(&to) {
+        let node_group = self.fenced(fence)?;
+        if !node_group.replicas.contains(&to) {
             return Err(Rejected::NotReplica(to));
         }
         match kind {
             // Unless the leader confirmed that the replica's data is complete, it may have restarted empty.
-            FailoverKind::Automatic | FailoverKind::Manual if life == 0 || !shard.in_sync.contains(&to) => {
+            FailoverKind::Automatic | FailoverKind::Manual
+                if life == 0 || !node_group.in_sync.contains(&to) =>
+            {
                 return Err(Rejected::NotInSync(to));
             }
             FailoverKind::Automatic | FailoverKind::Manual | FailoverKind::Forced => {}
         }
         let epoch = self.next_epoch();
-        let Some(shard) = self.shards.get_mut(&fence.shard) else {
-            return Err(Rejected::UnknownShard(fence.shard));
+        let Some(node_group) = self.node_groups.get_mut(&fence.node_group) else {
+            return Err(Rejected::UnknownNodeGroup(fence.node_group));
         };
-        let from = std::mem::replace(&mut shard.primary, to);
-        shard.epoch = epoch;
-        shard.life = life;
-        shard.replicas.remove(&to);
-        shard.in_sync.remove(&to);
-        shard.replicas.insert(from);
+        let from = std::mem::replace(&mut node_group.primary, to);
+        node_group.epoch = epoch;
+        node_group.life = life;
+        node_group.replicas.remove(&to);
+        node_group.in_sync.remove(&to);
+        node_group.replicas.insert(from);
         if kind == FailoverKind::Forced {
             // The new primary may lack writes that the other replicas have, so they are not in sync with it.
-            shard.in_sync.clear();
+            node_group.in_sync.clear();
         }
-        let mut changes = vec![Change::Promoted {
-            shard: fence.shard,
+        let mut changes = vec![ClusterChange::Promoted {
+            node_group: fence.node_group,
             from,
             to,
         }];
         let interrupted: Vec<_> = self
             .migrations
             .values()
-            .filter(|migration| migration.from == fence.shard || migration.to == fence.shard)
+            .filter(|migration| migration.from == fence.node_group || migration.to == fence.node_group)
             .map(|migration| migration.id)
             .collect();
         for id in interrupted {
-            self.end_migration(id, Phase::Cancelled("failover".to_owned()));
-            changes.push(Change::Migration(id));
+            self.end_migration(id, MigrationPhase::Cancelled("failover".to_owned()));
+            changes.push(ClusterChange::Migration(id));
         }
         Ok(changes)
     }

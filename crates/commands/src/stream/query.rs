@@ -2,13 +2,13 @@
 
 use holdfast_storage::types::stream::Stream;
 
-use super::id::{self, End};
+use super::id::{self, IntervalEnd};
 use super::reply;
 use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `XLEN key`
 pub(crate) const XLEN: Command = Command {
@@ -18,7 +18,7 @@ pub(crate) const XLEN: Command = Command {
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: STREAM),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO))],
-        group: Group::Stream,
+        group: CommandGroup::Stream,
         since: "5.0.0",
         summary: "Returns the number of entries of a stream.",
         complexity: "O(1)",
@@ -36,7 +36,7 @@ pub(crate) const XRANGE: Command = Command {
         flags: flags!(Flags: READONLY),
         acl: flags!(Acl: STREAM),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::Stream,
+        group: CommandGroup::Stream,
         since: "5.0.0",
         summary: "Returns the entries between two ids.",
         complexity: "O(N), N: entries returned",
@@ -59,7 +59,7 @@ pub(crate) const XREVRANGE: Command = Command {
         flags: flags!(Flags: READONLY),
         acl: flags!(Acl: STREAM),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::Stream,
+        group: CommandGroup::Stream,
         since: "5.0.0",
         summary: "Returns the entries between two ids, the last one first.",
         complexity: "O(N), N: entries returned",
@@ -89,8 +89,8 @@ fn xrevrange(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 
 fn range(ctx: &mut Ctx<'_, '_>, args: Args<'_>, backwards: bool) -> CmdResult {
     let (first, last) = if backwards { (3, 2) } else { (2, 3) };
-    let from = id::interval(args.get(first), End::Start)?;
-    let to = id::interval(args.get(last), End::End)?;
+    let from = id::interval(args.get(first), IntervalEnd::Start)?;
+    let to = id::interval(args.get(last), IntervalEnd::End)?;
     let mut count = None;
     let mut rest = args.cursor(4);
     while rest.left() > 0 {

@@ -8,9 +8,9 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::handle::Shared;
+use super::handle::DriverShared;
 use super::peers::Peers;
-use super::room::{Guarded, Room};
+use super::preauth::{Guarded, PreauthPool};
 
 /// The first bytes that a peer sends without TLS: the HTTP/2 prior-knowledge preface.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -25,10 +25,10 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 pub(super) fn guard(
     listener: TcpListener,
     by_tls: bool,
-    shared: Arc<Shared>,
+    shared: Arc<DriverShared>,
 ) -> ReceiverStream<std::io::Result<Guarded>> {
     let (inside, accepted) = mpsc::channel(16);
-    let room = Arc::new(Room::default());
+    let room = Arc::new(PreauthPool::default());
     tokio::spawn(async move {
         loop {
             let next = tokio::select! {

@@ -6,7 +6,7 @@ use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::flags;
 use crate::items;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `SCARD key`
 pub(crate) const SCARD: Command = Command {
@@ -16,7 +16,7 @@ pub(crate) const SCARD: Command = Command {
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: SET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO))],
-        group: Group::Set,
+        group: CommandGroup::Set,
         since: "1.0.0",
         summary: "Returns the number of members.",
         complexity: "O(1)",
@@ -34,7 +34,7 @@ pub(crate) const SISMEMBER: Command = Command {
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: SET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO))],
-        group: Group::Set,
+        group: CommandGroup::Set,
         since: "1.0.0",
         summary: "Tells whether a set has a member.",
         complexity: "O(1)",
@@ -52,7 +52,7 @@ pub(crate) const SMISMEMBER: Command = Command {
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: SET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::Set,
+        group: CommandGroup::Set,
         since: "6.2.0",
         summary: "Tells for several members whether a set has them.",
         complexity: "O(N), N: members given",
@@ -70,7 +70,7 @@ pub(crate) const SMEMBERS: Command = Command {
         flags: flags!(Flags: READONLY),
         acl: flags!(Acl: SET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
-        group: Group::Set,
+        group: CommandGroup::Set,
         since: "1.0.0",
         summary: "Returns all members of a set.",
         complexity: "O(N), N: members of the set",

@@ -19,10 +19,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use holdfast_consensus::NodeId;
-use holdfast_consensus::state::{Entry, FailoverKind, Fence, View};
-use holdfast_engine::Hold;
+use holdfast_consensus::state::{ClusterEntry, FailoverKind, Fence, View};
+use holdfast_engine::WritePause;
 use holdfast_engine::routing::plane::{Pending, PlaneError};
-use holdfast_replication::primary::Stage;
+use holdfast_replication::primary::ReplicaStage;
 use holdfast_storage::keyspace::ShardSet;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -43,7 +43,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A replica's request for a manual failover.
 #[derive(Clone, Copy, Debug)]
-pub struct Wish {
+pub struct FailoverRequest {
     /// The replica.
     pub to: NodeId,
     /// The epoch of the replica's node group.
@@ -54,11 +54,11 @@ pub struct Wish {
 
 /// The state of a manual failover. See the module's documentation.
 #[derive(Debug, Default)]
-pub struct HandOver {
-    came: Mutex<Option<Wish>>,
+pub struct ManualFailover {
+    came: Mutex<Option<FailoverRequest>>,
     /// Notified when a failover request arrives.
     pub changed: Notify,
-    running: Mutex<Option<Running>>,
+    running: Mutex<Option<ActiveFailover>>,
     /// The node group's epoch, set when the primary has asked this replica to take over.
     offer: Mutex<Option<u64>>,
     /// True while this node is acting on an offer to take over.
@@ -66,7 +66,7 @@ pub struct HandOver {
 }
 
 #[derive(Debug)]
-struct Running {
+struct ActiveFailover {
     to: NodeId,
     epoch: u64,
     heard: Instant,
@@ -74,10 +74,10 @@ struct Running {
     is_sealed: bool,
 }
 
-impl HandOver {
+impl ManualFailover {
     /// Records a replica's failover request. Overwriting an earlier request is harmless, because replicas repeat them.
-    pub fn asked(&self, wish: Wish) {
-        *self.came.lock() = Some(wish);
+    pub fn asked(&self, request: FailoverRequest) {
+        *self.came.lock() = Some(request);
         self.changed.notify_one();
     }
 
@@ -95,14 +95,16 @@ pub fn take_over(cluster: &Arc<Cluster>, fence: Fence) -> Pending<()> {
         let deadline = Instant::now() + TAKEOVER_TIMEOUT;
         loop {
             let view = cluster.view();
-            let shard = view.my_shard().filter(|shard| shard.id == fence.shard);
-            let Some(shard) = shard else {
+            let node_group = view
+                .my_node_group()
+                .filter(|node_group| node_group.id == fence.node_group);
+            let Some(node_group) = node_group else {
                 return Err(failed("this node has left its shard meanwhile"));
             };
-            if shard.primary == view.me {
+            if node_group.primary == view.me {
                 return Ok(());
             }
-            if shard.epoch != fence.epoch {
+            if node_group.epoch != fence.epoch {
                 return Err(failed("another node has taken over meanwhile"));
             }
             if Instant::now() >= deadline {
@@ -110,7 +112,7 @@ pub fn take_over(cluster: &Arc<Cluster>, fence: Fence) -> Pending<()> {
             }
             cluster
                 .plane()
-                .hand_over(fence.epoch, cluster.engine.log.end_offset());
+                .manual_failover(fence.epoch, cluster.engine.log.end_offset());
             tokio::time::sleep(REQUEST_INTERVAL).await;
         }
     })
@@ -119,45 +121,47 @@ pub fn take_over(cluster: &Arc<Cluster>, fence: Fence) -> Pending<()> {
 /// Takes over from a primary that is shutting down, if this node is eligible for promotion and is not also shutting
 /// down.
 fn accept(cluster: &Arc<Cluster>, view: &View, epoch: u64) {
-    let shard = view
-        .my_shard()
-        .filter(|shard| shard.epoch == epoch && shard.primary != view.me);
-    let Some(shard) = shard else {
+    let node_group = view
+        .my_node_group()
+        .filter(|node_group| node_group.epoch == epoch && node_group.primary != view.me);
+    let Some(node_group) = node_group else {
         return;
     };
     let is_fit = react::priority(cluster) > 0
         && cluster.replication.follower.is_up()
         && !cluster.engine.shutdown_elapsed().is_some();
-    if !is_fit || cluster.hand_over.accepts.swap(true, Ordering::AcqRel) {
+    if !is_fit || cluster.manual_failover.accepts.swap(true, Ordering::AcqRel) {
         return;
     }
     tracing::info!("The primary of my shard is about to end: I take over");
     let fence = Fence {
-        shard: shard.id,
+        node_group: node_group.id,
         epoch,
     };
-    let (taken, hand_over) = (take_over(cluster, fence), Arc::clone(&cluster.hand_over));
+    let (taken, manual_failover) = (take_over(cluster, fence), Arc::clone(&cluster.manual_failover));
     tokio::spawn(async move {
         if let Err(error) = taken.await {
             tracing::info!("I did not take over: {error}");
         }
-        hand_over.accepts.store(false, Ordering::Release);
+        manual_failover.accepts.store(false, Ordering::Release);
     });
 }
 
 /// Prepares for shutdown by transferring the slots to an in-sync replica and the Raft leadership to another node.
 /// Blocks until that is done or `until` is reached. If no node can take over, the cluster replaces this node after it
 /// exits. Returns `true` if a replica took over, in which case it has all the data.
-pub fn before_end(cluster: &Arc<Cluster>, until: Instant) -> bool {
+pub fn before_shutdown(cluster: &Arc<Cluster>, until: Instant) -> bool {
     let view = cluster.view();
-    let shard = view.my_shard().filter(|shard| view.state.has_slots(shard.id));
-    let is_replaced = shard.is_some_and(|shard| {
+    let node_group = view
+        .my_node_group()
+        .filter(|node_group| view.state.has_slots(node_group.id));
+    let is_replaced = node_group.is_some_and(|node_group| {
         let mut replicas = in_sync::nearest(cluster, &view).into_iter();
-        replicas.any(|replica| has_taken_over(cluster, replica, shard.epoch, until))
+        replicas.any(|replica| has_taken_over(cluster, replica, node_group.epoch, until))
     });
     let others = view.state.voters().any(|voter| voter.id != view.me);
     while others && cluster.plane().group().role == "leader" && Instant::now() < until {
-        cluster.plane().resign();
+        cluster.plane().step_down();
         std::thread::sleep(REQUEST_INTERVAL);
     }
     is_replaced
@@ -172,7 +176,7 @@ fn has_taken_over(cluster: &Cluster, replica: NodeId, epoch: u64, until: Instant
         }
         // The sealing thread holds this lock until it has locked all shards, and a script may hold a shard
         // indefinitely.
-        let Some(running) = cluster.hand_over.running.try_lock_until(until) else {
+        let Some(running) = cluster.manual_failover.running.try_lock_until(until) else {
             return false;
         };
         let has_begun = running.is_some();
@@ -195,14 +199,14 @@ fn failed(why: &str) -> PlaneError {
 /// Advances the primary's side of a manual failover. Called on every request or new view, and several times a second.
 /// Must be called inside a runtime with no locks held.
 pub fn look(cluster: &Arc<Cluster>) {
-    let hand_over = &cluster.hand_over;
+    let manual_failover = &cluster.manual_failover;
     let view = cluster.view();
-    let offer = hand_over.offer.lock().take();
+    let offer = manual_failover.offer.lock().take();
     if let Some(epoch) = offer {
         accept(cluster, &view, epoch);
     }
-    let wish = hand_over.came.lock().take();
-    let mut running = hand_over.running.lock();
+    let request = manual_failover.came.lock().take();
+    let mut running = manual_failover.running.lock();
     if let Some(now) = &*running {
         let is_decided = !is_its(&view, now.epoch);
         let has_given_up = !now.is_sealed && now.heard.elapsed() > REQUEST_SILENCE_TIMEOUT;
@@ -214,46 +218,50 @@ pub fn look(cluster: &Arc<Cluster>) {
             release(cluster);
         }
     }
-    let Some(wish) = wish.filter(|wish| is_its(&view, wish.epoch) && !cluster.engine.shutdown.is_cancelled())
+    let Some(request) =
+        request.filter(|request| is_its(&view, request.epoch) && !cluster.engine.shutdown.is_cancelled())
     else {
         return;
     };
     let now = running.get_or_insert_with(|| {
-        tracing::warn!("Manual failover requested by replica {}.", wish.to);
+        tracing::warn!("Manual failover requested by replica {}.", request.to);
         cluster.replication.failover.hold_log(true);
-        cluster.engine.hold_writes(Hold::HandOver, true);
-        Running {
-            to: wish.to,
-            epoch: wish.epoch,
+        cluster.engine.hold_writes(WritePause::ManualFailover, true);
+        ActiveFailover {
+            to: request.to,
+            epoch: request.epoch,
             heard: Instant::now(),
             is_sealed: false,
         }
     });
-    if now.to != wish.to || now.is_sealed {
+    if now.to != request.to || now.is_sealed {
         return;
     }
     now.heard = Instant::now();
-    if seal(cluster, wish) {
+    if seal(cluster, request) {
         now.is_sealed = true;
-        agree(cluster, &view, wish);
+        agree(cluster, &view, request);
     }
 }
 
 /// Returns `true` if this node is the primary of its node group in this epoch.
 fn is_its(view: &View, epoch: u64) -> bool {
-    view.is_primary() && view.my_shard().is_some_and(|shard| shard.epoch == epoch)
+    view.is_primary()
+        && view
+            .my_node_group()
+            .is_some_and(|node_group| node_group.epoch == epoch)
 }
 
 /// Forbids further writes if the replica has reached the end of the log. The replica must be replicating from this
 /// node, because otherwise the same offset refers to different data.
-fn seal(cluster: &Cluster, wish: Wish) -> bool {
+fn seal(cluster: &Cluster, request: FailoverRequest) -> bool {
     let _all = cluster.engine.keyspace.lock(&ShardSet::All);
     // Functions are logged without shards being locked.
     let _functions = cluster.engine.scripts.libraries.change();
-    let replica = cluster.replication.primary.replica(wish.to);
+    let replica = cluster.replication.primary.replica(request.to);
     let follows =
-        replica.is_some_and(|replica| replica.stage() == Stage::Online && !replica.client.is_killed());
-    let has_all = follows && cluster.engine.log.end_offset() == wish.offset;
+        replica.is_some_and(|replica| replica.stage() == ReplicaStage::Online && !replica.client.is_killed());
+    let has_all = follows && cluster.engine.log.end_offset() == request.offset;
     if has_all {
         cluster.routing.set_sealed(true);
     }
@@ -265,26 +273,28 @@ fn release(cluster: &Cluster) {
     in_sync::watch::refresh(cluster);
     cluster.routing.set_sealed(false);
     cluster.replication.failover.hold_log(false);
-    cluster.engine.hold_writes(Hold::HandOver, false);
+    cluster.engine.hold_writes(WritePause::ManualFailover, false);
 }
 
 /// Proposes the failover. Success shows up in the view; on failure this node resumes as primary.
-fn agree(cluster: &Arc<Cluster>, view: &View, wish: Wish) {
-    let Some(shard) = view.my_shard() else {
+fn agree(cluster: &Arc<Cluster>, view: &View, request: FailoverRequest) {
+    let Some(node_group) = view.my_node_group() else {
         return;
     };
     let fence = Fence {
-        shard: shard.id,
-        epoch: shard.epoch,
+        node_group: node_group.id,
+        epoch: node_group.epoch,
     };
     tracing::info!(
         "Manual failover: replica {} has everything, it takes over",
-        wish.to
+        request.to
     );
     // The replica has proved that it is caught up, even if it was marked as lagging earlier.
-    let in_sync = (!shard.in_sync.contains(&wish.to)).then(|| {
-        let (add, remove) = (vec![wish.to], Vec::new());
-        cluster.plane().propose(Entry::InSync { fence, add, remove })
+    let in_sync = (!node_group.in_sync.contains(&request.to)).then(|| {
+        let (add, remove) = (vec![request.to], Vec::new());
+        cluster
+            .plane()
+            .propose(ClusterEntry::InSync { fence, add, remove })
     });
     let cluster = Arc::clone(cluster);
     tokio::spawn(async move {
@@ -292,10 +302,10 @@ fn agree(cluster: &Arc<Cluster>, view: &View, wish: Wish) {
             if let Some(in_sync) = in_sync {
                 in_sync.await?;
             }
-            let (to, kind, life) = (wish.to, FailoverKind::Manual, 0);
+            let (to, kind, life) = (request.to, FailoverKind::Manual, 0);
             cluster
                 .plane()
-                .propose(Entry::Failover {
+                .propose(ClusterEntry::Failover {
                     fence,
                     to,
                     kind,
@@ -309,20 +319,20 @@ fn agree(cluster: &Arc<Cluster>, view: &View, wish: Wish) {
         };
         tracing::warn!("Manual failover: {error}");
         if matches!(error, PlaneError::Unknown(_)) {
-            while is_its(&cluster.view(), wish.epoch) && !cluster.engine.shutdown.is_cancelled() {
-                if cluster.plane().propose(Entry::Barrier).await.is_ok() {
+            while is_its(&cluster.view(), request.epoch) && !cluster.engine.shutdown.is_cancelled() {
+                if cluster.plane().propose(ClusterEntry::Barrier).await.is_ok() {
                     break;
                 }
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
         }
-        end(&cluster, wish.epoch);
+        end(&cluster, request.epoch);
     });
 }
 
 /// Ends the failed manual failover of this epoch. Does not affect a failover that has since started in a newer epoch.
 fn end(cluster: &Cluster, epoch: u64) {
-    let mut running = cluster.hand_over.running.lock();
+    let mut running = cluster.manual_failover.running.lock();
     if running.as_ref().is_some_and(|now| now.epoch == epoch) {
         *running = None;
         release(cluster);
@@ -363,8 +373,8 @@ mod tests {
     #[test]
     fn an_old_agreement_does_not_end_a_newer_giving_way() {
         let cluster = &single_node();
-        let hand_over = &cluster.hand_over;
-        *hand_over.running.lock() = Some(Running {
+        let manual_failover = &cluster.manual_failover;
+        *manual_failover.running.lock() = Some(ActiveFailover {
             to: cluster.view().me,
             epoch: 6,
             heard: Instant::now(),
@@ -381,8 +391,8 @@ mod tests {
     fn who_ends_does_not_wait_for_ever_for_shards_that_a_script_keeps() {
         let cluster = &single_node();
         let view = cluster.view();
-        let epoch = view.my_shard().expect("a shard").epoch;
-        let _sealing = cluster.hand_over.running.lock();
+        let epoch = view.my_node_group().expect("a shard").epoch;
+        let _sealing = cluster.manual_failover.running.lock();
         let until = Instant::now() + REQUEST_INTERVAL;
         assert!(!has_taken_over(cluster, view.me, epoch, until));
     }

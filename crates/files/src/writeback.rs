@@ -18,7 +18,7 @@ const SYNC_TIME_DIVISOR: u32 = 3;
 const MAX_UNSYNCED_BYTES: usize = 4 << 20;
 
 /// A writer that syncs its file incrementally.
-pub struct Behind<'a> {
+pub struct Writeback<'a> {
     out: &'a mut dyn WriteFile,
     in_pieces: bool,
     written: u64,
@@ -27,7 +27,7 @@ pub struct Behind<'a> {
     sync_took: Duration,
 }
 
-impl<'a> Behind<'a> {
+impl<'a> Writeback<'a> {
     /// Wraps an empty file. If `in_pieces` is false, nothing is synced until the final sync.
     pub fn new(out: &'a mut dyn WriteFile, in_pieces: bool) -> Self {
         Self {
@@ -117,7 +117,7 @@ mod tests {
     #[test]
     fn it_syncs_however_long_that_takes_and_tells_what_fails() {
         let mut file = SlowFile::default();
-        let mut behind = Behind::new(&mut file, true);
+        let mut behind = Writeback::new(&mut file, true);
         let part = vec![0; SYNC_INTERVAL_BYTES / 2];
         let mut written = 0;
         let failed = loop {
@@ -137,7 +137,7 @@ mod tests {
     #[test]
     fn it_leaves_all_to_the_end_if_told_so() {
         let mut file = SlowFile::default();
-        let mut behind = Behind::new(&mut file, false);
+        let mut behind = Writeback::new(&mut file, false);
         behind.write(&vec![0; 2 * MAX_UNSYNCED_BYTES]).unwrap();
         assert_eq!(file.syncs, 0);
     }

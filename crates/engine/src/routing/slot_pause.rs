@@ -14,11 +14,11 @@ use holdfast_consensus::SlotSet;
 use holdfast_storage::keyspace::Keyspace;
 use parking_lot::RwLock;
 
-use crate::registry::{Entry, KeyPlan};
+use crate::registry::{CommandEntry, KeyPlan};
 
 /// The slots whose writes are paused for a handoff.
 #[derive(Debug, Default)]
-pub struct Handoff {
+pub struct SlotPause {
     on: AtomicBool,
     /// One set for each handoff.
     slots: RwLock<Vec<SlotSet>>,
@@ -26,12 +26,12 @@ pub struct Handoff {
 
 /// A guard that pauses writes to a set of slots until it is dropped.
 #[derive(Debug)]
-pub struct Hold {
-    handoff: Arc<Handoff>,
+pub struct SlotPauseGuard {
+    slot_pause: Arc<SlotPause>,
     slots: SlotSet,
 }
 
-impl Handoff {
+impl SlotPause {
     /// Returns `true` if a handoff is in progress. The result is reliable while the caller holds a shard lock.
     #[inline]
     pub fn is_on(&self) -> bool {
@@ -44,12 +44,12 @@ impl Handoff {
     }
 
     /// Returns `true` if a keyless command must wait because it modifies all slots.
-    pub fn holds_unkeyed(&self, entry: &Entry) -> bool {
+    pub fn holds_unkeyed(&self, entry: &CommandEntry) -> bool {
         self.is_on() && entry.keys == KeyPlan::All && entry.is(Flags::WRITE)
     }
 
     /// Pauses writes to the slots. No write to them is in progress when this returns. The caller must hold no locks.
-    pub fn hold(self: &Arc<Self>, keyspace: &Keyspace, slots: SlotSet) -> Hold {
+    pub fn hold(self: &Arc<Self>, keyspace: &Keyspace, slots: SlotSet) -> SlotPauseGuard {
         let mut all = self.slots.write();
         all.push(slots.clone());
         self.on.store(true, Ordering::Release);
@@ -58,20 +58,20 @@ impl Handoff {
         for shard in 0..keyspace.shard_count() {
             drop(keyspace.lock_one(shard as u16));
         }
-        Hold {
-            handoff: Arc::clone(self),
+        SlotPauseGuard {
+            slot_pause: Arc::clone(self),
             slots,
         }
     }
 }
 
-impl Drop for Hold {
+impl Drop for SlotPauseGuard {
     /// Releases the paused writers, which then run here or are redirected.
     fn drop(&mut self) {
-        let mut all = self.handoff.slots.write();
+        let mut all = self.slot_pause.slots.write();
         if let Some(own) = all.iter().position(|slots| *slots == self.slots) {
             all.swap_remove(own);
         }
-        self.handoff.on.store(!all.is_empty(), Ordering::Release);
+        self.slot_pause.on.store(!all.is_empty(), Ordering::Release);
     }
 }

@@ -3,13 +3,13 @@
 
 use std::collections::BTreeSet;
 
-use crate::ids::{NodeId, ShardId};
+use crate::ids::{NodeGroupId, NodeId};
 
 /// One primary and its replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Shard {
+pub struct NodeGroup {
     /// The node group's ID.
-    pub id: ShardId,
+    pub id: NodeGroupId,
     /// The group's number in the slot owner table. Never 0. It may be reused after the group is removed.
     pub number: u16,
     /// The node that serves its slots.
@@ -26,7 +26,7 @@ pub struct Shard {
     pub life: u64,
 }
 
-impl Shard {
+impl NodeGroup {
     /// Iterates over the primary and then the replicas.
     pub fn members(&self) -> impl Iterator<Item = NodeId> + '_ {
         std::iter::once(self.primary).chain(self.replicas.iter().copied())

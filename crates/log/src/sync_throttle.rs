@@ -9,7 +9,7 @@
 //! Writers slow down as the remaining space shrinks. Even a slow replica therefore finishes with the log that it needs,
 //! instead of starting another full synchronization. A replica reads no log while it loads its snapshot, so a minimum
 //! rate of 256 KB/s keeps writers from stalling. A replica is dropped if the retained data still reaches twice the
-//! bound ([`Look::is_full`]).
+//! bound ([`ThrottleSample::is_full`]).
 //!
 //! Must not know: clocks, what is written, or by which client.
 
@@ -23,7 +23,7 @@ const MIN_BYTES_PER_SEC: u64 = 256 << 10;
 
 /// The write rate limiter for full synchronizations.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Door {
+pub struct FullSyncThrottle {
     looked_ms: u64,
     end: u64,
     /// Remaining write allowance, in bytes. Negative if writers have exceeded the rate.
@@ -33,7 +33,7 @@ pub struct Door {
 
 /// Input to the rate limiter, sampled every few milliseconds.
 #[derive(Clone, Copy, Debug)]
-pub struct Look {
+pub struct ThrottleSample {
     /// Monotonic time, in milliseconds.
     pub now_ms: u64,
     /// Bytes retained for synchronizing replicas.
@@ -44,7 +44,7 @@ pub struct Look {
     pub end: u64,
 }
 
-impl Look {
+impl ThrottleSample {
     /// Returns `true` if retained data has reached twice the bound. Writers are then blocked, and the replica that is
     /// furthest behind should be dropped.
     pub fn is_full(&self) -> bool {
@@ -52,9 +52,9 @@ impl Look {
     }
 }
 
-impl Door {
+impl FullSyncThrottle {
     /// Returns `true` if writers may proceed until the next sample.
-    pub fn is_open(&mut self, look: Look) -> bool {
+    pub fn is_open(&mut self, look: ThrottleSample) -> bool {
         let passed_ms = look.now_ms.saturating_sub(self.looked_ms);
         let grown = i64::try_from(look.end.saturating_sub(self.end)).unwrap_or(i64::MAX);
         (self.looked_ms, self.end) = (look.now_ms, look.end);
@@ -96,7 +96,7 @@ mod tests {
 
     /// Runs the simulation and returns the peak bytes retained, the total written, and the longest writer stall in ms.
     fn run_and_wait(ms: u64, rate: u64, drain: u64) -> (u64, u64, u64) {
-        let mut door = Door::default();
+        let mut door = FullSyncThrottle::default();
         let (mut end, mut place, mut most, mut open) = (0, 0, 0, true);
         let (mut waited, mut longest) = (0, 0);
         for now_ms in 0..ms {
@@ -104,7 +104,7 @@ mod tests {
             if now_ms.is_multiple_of(SAMPLE_INTERVAL_MS) {
                 let held = end - place;
                 let bound = BOUND;
-                open = door.is_open(Look {
+                open = door.is_open(ThrottleSample {
                     now_ms,
                     held,
                     bound,

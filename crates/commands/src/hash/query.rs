@@ -5,7 +5,7 @@ use holdfast_storage::types::hash::Hash;
 use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::flags;
-use crate::spec::{Arg, Group, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// `HLEN key`
 pub(crate) const HLEN: Command = Command {
@@ -15,7 +15,7 @@ pub(crate) const HLEN: Command = Command {
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: HASH),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO))],
-        group: Group::Hash,
+        group: CommandGroup::Hash,
         since: "2.0.0",
         summary: "Returns the number of fields.",
         complexity: "O(1)",
@@ -33,7 +33,7 @@ pub(crate) const HEXISTS: Command = Command {
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: HASH),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO))],
-        group: Group::Hash,
+        group: CommandGroup::Hash,
         since: "2.0.0",
         summary: "Tells whether a hash has a field.",
         complexity: "O(1)",
@@ -51,7 +51,7 @@ pub(crate) const HSTRLEN: Command = Command {
         flags: flags!(Flags: READONLY, FAST),
         acl: flags!(Acl: HASH),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO))],
-        group: Group::Hash,
+        group: CommandGroup::Hash,
         since: "3.2.0",
         summary: "Returns the length of a field's value.",
         complexity: "O(1)",

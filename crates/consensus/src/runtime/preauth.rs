@@ -37,9 +37,9 @@ const MAX_PRE_AUTH_BYTES: usize = 64 << 10;
 
 /// The waiting room: all connections that have not authenticated yet.
 #[derive(Default)]
-pub(super) struct Room {
+pub(super) struct PreauthPool {
     /// The connections, in order of arrival.
-    places: Mutex<Vec<Arc<Place>>>,
+    places: Mutex<Vec<Arc<PreauthPermit>>>,
 }
 
 /// A connection's authentication state.
@@ -52,13 +52,13 @@ enum Standing {
 }
 
 /// A connection's entry in the waiting room.
-struct Place {
+struct PreauthPermit {
     /// The connection's source address, or its network prefix for IPv6.
     origin: IpAddr,
     state: Mutex<(Standing, Option<Waker>)>,
 }
 
-impl Place {
+impl PreauthPermit {
     fn set(&self, standing: Standing) {
         let mut state = self.state.lock();
         state.0 = standing;
@@ -78,10 +78,10 @@ impl Place {
     }
 }
 
-impl Room {
+impl PreauthPool {
     /// Admits a connection. If the waiting room is full, another connection is closed.
     pub(super) fn enter(self: &Arc<Self>, from: IpAddr) -> Stay {
-        let place = Arc::new(Place {
+        let place = Arc::new(PreauthPermit {
             origin: origin(from),
             state: Mutex::default(),
         });
@@ -99,19 +99,19 @@ impl Room {
         }
     }
 
-    fn leave(&self, place: &Arc<Place>) {
+    fn leave(&self, place: &Arc<PreauthPermit>) {
         self.places.lock().retain(|other| !Arc::ptr_eq(other, place));
     }
 }
 
 /// Returns the index of the oldest connection from the address with the most connections.
-fn longest_of_busiest(places: &[Arc<Place>]) -> usize {
+fn longest_of_busiest(places: &[Arc<PreauthPermit>]) -> usize {
     let mut counts = BTreeMap::<IpAddr, usize>::new();
     for place in places {
         *counts.entry(place.origin).or_default() += 1;
     }
     let most = counts.values().copied().max().unwrap_or_default();
-    let is_busiest = |place: &Arc<Place>| counts.get(&place.origin) == Some(&most);
+    let is_busiest = |place: &Arc<PreauthPermit>| counts.get(&place.origin) == Some(&most);
     places.iter().position(is_busiest).unwrap_or_default()
 }
 
@@ -125,8 +125,8 @@ fn origin(ip: IpAddr) -> IpAddr {
 
 /// Guard for a connection's entry in the waiting room. Dropping it removes the entry.
 pub(super) struct Stay {
-    room: Arc<Room>,
-    place: Arc<Place>,
+    room: Arc<PreauthPool>,
+    place: Arc<PreauthPermit>,
     until: Instant,
 }
 
@@ -146,14 +146,14 @@ impl Drop for Stay {
 
 /// Connection information available to a gRPC call.
 #[derive(Clone)]
-pub(super) struct Caller {
+pub(super) struct BusCaller {
     pub(super) from: Option<SocketAddr>,
     pub(super) to: Option<SocketAddr>,
-    room: Arc<Room>,
-    place: Arc<Place>,
+    room: Arc<PreauthPool>,
+    place: Arc<PreauthPermit>,
 }
 
-impl Caller {
+impl BusCaller {
     /// Returns the caller of a request received on a [`Guarded`] connection, with or without TLS.
     pub(super) fn of<T>(request: &tonic::Request<T>) -> Option<&Self> {
         let extensions = request.extensions();
@@ -176,7 +176,7 @@ impl Caller {
 pub(super) struct Guarded {
     stream: TcpStream,
     stay: Stay,
-    patience: Pin<Box<Sleep>>,
+    time_limit: Pin<Box<Sleep>>,
     is_peer: bool,
     /// Bytes that may still be read before authentication.
     left: usize,
@@ -187,7 +187,7 @@ impl Guarded {
     pub(super) fn new(stream: TcpStream, stay: Stay, peers: Arc<Peers>) -> Self {
         Self {
             stream,
-            patience: Box::pin(tokio::time::sleep_until(stay.until)),
+            time_limit: Box::pin(tokio::time::sleep_until(stay.until)),
             stay,
             is_peer: false,
             left: MAX_PRE_AUTH_BYTES,
@@ -203,7 +203,7 @@ impl Guarded {
         self.is_peer = match self.stay.place.poll_standing(cx) {
             Poll::Ready(standing) => standing == Standing::Peer,
             Poll::Pending => {
-                ready!(self.patience.as_mut().poll(cx));
+                ready!(self.time_limit.as_mut().poll(cx));
                 false
             }
         };
@@ -260,10 +260,10 @@ impl AsyncWrite for Guarded {
 }
 
 impl Connected for Guarded {
-    type ConnectInfo = Caller;
+    type ConnectInfo = BusCaller;
 
-    fn connect_info(&self) -> Caller {
-        Caller {
+    fn connect_info(&self) -> BusCaller {
+        BusCaller {
             from: self.stream.peer_addr().ok(),
             to: self.stream.local_addr().ok(),
             room: Arc::clone(&self.stay.room),
@@ -282,7 +282,7 @@ mod tests {
 
     #[test]
     fn a_full_room_sends_away_the_oldest_connection_of_the_busiest_address() {
-        let room = Arc::new(Room::default());
+        let room = Arc::new(PreauthPool::default());
         let ip = |text: &str| text.parse::<IpAddr>().unwrap();
         let peer = room.enter(ip("10.0.0.1"));
         let many = |count: usize| -> Vec<Stay> {
@@ -313,7 +313,7 @@ mod tests {
             stream.write_all(&vec![1; 4 * MAX_PRE_AUTH_BYTES]).unwrap();
         });
         let (stream, from) = listener.accept().await.unwrap();
-        let room = Arc::new(Room::default());
+        let room = Arc::new(PreauthPool::default());
         let mut guarded = Guarded::new(stream, room.enter(from.ip()), Arc::default());
         let mut total = 0;
         let mut bytes = vec![0; MAX_PRE_AUTH_BYTES];
