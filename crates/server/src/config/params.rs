@@ -49,7 +49,7 @@ const NO_CHILD: &str = "there is no child process";
 const NO_DEFRAG: &str = "the allocator offers no active defragmentation";
 const NO_GOSSIP: &str = "the cluster has no gossip";
 const NO_REHASH: &str = "tables grow in small steps and are never rehashed as a whole";
-const BY_RUSTLS: &str = "the TLS library chooses";
+const BY_RUSTLS: &str = "the TLS library controls this";
 
 macro_rules! table {
     ($($id:ident => $row:expr;)+) => {
@@ -94,25 +94,24 @@ impl Param {
 
 table! {
     AclPubsubDefault => Row::new("acl-pubsub-default", Choice(AclPubsubDefault::CHOICES), "resetchannels",
-        "Channels that a new ACL user may use: all of them, or none until they are granted.");
+        "Default Pub/Sub permissions of a new ACL user: all channels or none.");
     Aclfile => Row::new("aclfile", Text, "",
-        "File that holds the ACL users, one on each line; empty: users stand in this file.").fixed();
-    AcllogMaxLen => Row::new("acllog-max-len", int(0, LONG_MAX), "128", "Entries that ACL LOG keeps.");
+        "File that defines ACL users, one per line. If empty, users are defined in the configuration file.").fixed();
+    AcllogMaxLen => Row::new("acllog-max-len", int(0, LONG_MAX), "128", "Maximum entries in ACL LOG.");
     ActiveDefragCycleMax => Row::new("active-defrag-cycle-max", int(1, 99), "25",
-        "Most CPU, in percent, for defragmentation.").ignored(NO_DEFRAG);
+        "Maximum CPU percentage for defragmentation.").ignored(NO_DEFRAG);
     ActiveDefragCycleMin => Row::new("active-defrag-cycle-min", int(1, 99), "1",
-        "Least CPU, in percent, for defragmentation.").ignored(NO_DEFRAG);
+        "Minimum CPU percentage for defragmentation.").ignored(NO_DEFRAG);
     ActiveDefragIgnoreBytes => Row::new("active-defrag-ignore-bytes", memory(1), "104857600",
-        "Waste below which nothing is defragmented.").ignored(NO_DEFRAG);
+        "Minimum wasted bytes to start defragmentation.").ignored(NO_DEFRAG);
     ActiveDefragMaxScanFields => Row::new("active-defrag-max-scan-fields", int(1, LONG_MAX), "1000",
         "Size of a collection above which it is defragmented in steps.").ignored(NO_DEFRAG);
     ActiveDefragThresholdLower => Row::new("active-defrag-threshold-lower", int(0, 1000), "10",
         "Fragmentation, in percent, at which defragmentation starts.").ignored(NO_DEFRAG);
     ActiveDefragThresholdUpper => Row::new("active-defrag-threshold-upper", int(0, 1000), "100",
-        "Fragmentation, in percent, at which it uses its full effort.").ignored(NO_DEFRAG);
+        "Fragmentation, in percent, at which defragmentation uses maximum effort.").ignored(NO_DEFRAG);
     ActiveExpireEffort => Row::new("active-expire-effort", int(1, 10), "1",
-        "How hard the background looks for expired keys: 1 is least CPU, 10 is least memory held by dead \
-         keys.");
+        "Effort spent on background expiry. Higher values use more CPU and free expired keys sooner.");
     Activedefrag => Row::new("activedefrag", Bool, "no",
         "Defragment memory while the server runs.").ignored(NO_DEFRAG).check_set(no_defrag);
     Activerehashing => Row::new("activerehashing", Bool, "yes",
@@ -122,11 +121,11 @@ table! {
     AofDisableAutoGc => Row::new("aof-disable-auto-gc", Bool, "no",
         "Keep old files of the append-only directory after a rewrite.");
     AofLoadTruncated => Row::new("aof-load-truncated", Bool, "yes",
-        "Load an append-only file whose end is cut off, instead of refusing to start.");
+        "Load a truncated append-only file instead of refusing to start.");
     AofRewriteIncrementalFsync => Row::new("aof-rewrite-incremental-fsync", Bool, "yes",
-        "Flush to the disk in steps while the append-only file is rewritten.");
+        "Fsync incrementally while rewriting the append-only file.");
     AofTimestampEnabled => Row::new("aof-timestamp-enabled", Bool, "no",
-        "Write timestamps into the append-only file, so that it can be cut at a point in time.");
+        "Write timestamps to the append-only file, for point-in-time recovery.");
     AofUseRdbPreamble => Row::new("aof-use-rdb-preamble", Bool, "yes",
         "Write the base of the append-only file in the RDB format.");
     AofRewriteCpulist => Row::new("aof_rewrite_cpulist", Text, "",
@@ -134,66 +133,66 @@ table! {
     Appenddirname => Row::new("appenddirname", Text, "appendonlydir",
         "Directory of the append-only files, inside `dir`.").fixed().check(append_dir_name);
     Appendfilename => Row::new("appendfilename", Text, "appendonly.aof",
-        "First part of the names of the append-only files.").fixed().check(append_file_name);
+        "Name prefix of the append-only files.").fixed().check(append_file_name);
     Appendfsync => Row::new("appendfsync", Choice(Appendfsync::CHOICES), "everysec",
-        "When the append-only file reaches the disk: `always` before a write is acknowledged, `everysec` \
-         once a second, `no` when the system likes. If only the server ends, no acknowledged write is lost with any of \
-         them.");
+        "When to fsync the append-only file: `always` before acknowledging a write, `everysec` once per \
+         second, `no` leaves it to the OS. With every policy, acknowledged writes survive a process crash.");
     Appendonly => Row::new("appendonly", Bool, "no", "Log every write to the append-only file.");
     AutoAofRewriteMinSize => Row::new("auto-aof-rewrite-min-size", memory(0), "67108864",
-        "Size below which the append-only file is not rewritten by itself.");
+        "Minimum size of the append-only file for an automatic rewrite.");
     AutoAofRewritePercentage => Row::new("auto-aof-rewrite-percentage", NATURAL, "100",
-        "Growth, in percent since the last rewrite, at which the append-only file is rewritten; 0 never.");
+        "Rewrite the append-only file when it has grown by this percentage since the last rewrite; 0 disables \
+         automatic rewrites.");
     AvailabilityZone => Row::new("availability-zone", Text, "",
-        "Zone of this server, shown by INFO and HELLO for clients that prefer a near server.");
+        "Availability zone reported by INFO and HELLO, for clients that prefer a nearby server.");
     BgsaveCpulist => Row::new("bgsave_cpulist", Text, "",
         "CPUs for the process that writes a snapshot.").fixed().ignored(NO_CHILD);
     Bind => Row::new("bind", Kind::Words { max: 16 }, "* -::*",
-        "Addresses to listen on; `*` is every one. An address behind `-` may be missing on this machine.");
+        "Addresses to listen on; `*` means all. An address prefixed with `-` is skipped if it is unavailable.");
     BindSourceAddr => Row::new("bind-source-addr", Text, "", "Local address of outgoing connections.");
     BioCpulist => Row::new("bio_cpulist", Text, "",
-        "CPUs for background threads.").fixed().ignored("the system places background threads");
+        "CPUs for background threads.").fixed().ignored("the OS schedules background threads");
     BusyReplyThreshold => Row::new("busy-reply-threshold", int(0, LONG_MAX), "5000",
-        "Milliseconds after which a running script makes others be answered BUSY.").alias("lua-time-limit");
+        "Milliseconds a script may run before other clients get BUSY.").alias("lua-time-limit");
     ClientOutputBufferLimit => Row::new("client-output-buffer-limit", Kind::OutputLimits,
         "normal 0 0 0 slave 268435456 67108864 60 pubsub 33554432 8388608 60",
-        "Class, hard limit, soft limit and seconds above the soft limit at which a client that does not \
-         read is disconnected; 0 is no limit.");
+        "Output buffer limits: client class, hard limit, soft limit, seconds. A client is disconnected at the \
+         hard limit, or after exceeding the soft limit for that many seconds; 0 means no limit.");
     ClientQueryBufferLimit => Row::new("client-query-buffer-limit", memory(1 << 20), "1073741824",
-        "Most bytes of unparsed input of one client.");
+        "Maximum bytes of unparsed input per client.");
     ClusterAllowPubsubshardWhenDown => Row::new("cluster-allow-pubsubshard-when-down", Bool, "yes",
         "Serve sharded Pub/Sub while the cluster is down.");
     ClusterAllowReadsWhenDown => Row::new("cluster-allow-reads-when-down", Bool, "no",
-        "Serve reads of own slots while the cluster is down.");
+        "Serve reads for this node's slots while the cluster is down.");
     ClusterAllowReplicaMigration => Row::new("cluster-allow-replica-migration", Bool, "yes",
         "Let a replica move to a primary that has none.");
     ClusterAnnounceBusPort => Row::new("cluster-announce-bus-port", PORT, "0",
-        "Port of the cluster bus that others are told; 0 is the real one.");
+        "Cluster bus port to advertise; 0 uses the actual port.");
     ClusterAnnounceHostname => Row::new("cluster-announce-hostname", Text, "",
-        "Host name that clients are told.").check(hostname);
+        "Host name to advertise to clients.").check(hostname);
     ClusterAnnounceHumanNodename => Row::new("cluster-announce-human-nodename", Text, "",
         "Name of this node in logs.").check(node_name);
     ClusterAnnounceIp => Row::new("cluster-announce-ip", Text, "",
-        "Address that others are told; empty is the real one.");
+        "IP address to advertise; empty uses the actual address.");
     ClusterAnnouncePort => Row::new("cluster-announce-port", PORT, "0",
-        "Port that others are told; 0 is the real one.");
+        "Client port to advertise; 0 uses the actual port.");
     ClusterAnnounceTlsPort => Row::new("cluster-announce-tls-port", PORT, "0",
-        "TLS port that others are told; 0 is the real one.");
+        "TLS port to advertise; 0 uses the actual port.");
     ClusterBusSecret => Row::new("cluster-bus-secret", Secret, "",
-        "Secret that the nodes of the cluster share; who does not know it may not speak on the bus.").fixed();
+        "Shared secret that authenticates nodes on the cluster bus.").fixed();
     ClusterConfigFile => Row::new("cluster-config-file", Text, "nodes.conf",
-        "File of the node's cluster state; written by the server only.").fixed();
+        "File that stores the node's cluster state. Do not edit it.").fixed();
     ClusterDatabases => Row::new("cluster-databases", int(1, INT_MAX), "1",
-        "Number of databases that SELECT knows in cluster mode.").fixed();
+        "Number of databases in cluster mode.").fixed();
     ClusterEnabled => Row::new("cluster-enabled", Bool, "no", "Run as a node of a cluster.").fixed();
     ClusterFailoverTime => Row::new("cluster-failover-time", int(100, INT_MAX), "1000",
-        "Milliseconds from the death of a primary until its slots are writable again, at most; not more than \
+        "Maximum milliseconds from a primary's failure until its slots are writable again. Capped at \
          `cluster-node-timeout`.").fixed();
     ClusterInitialPrimaries => Row::new("cluster-initial-primaries", int(0, 1000), "0",
-        "Primaries of a cluster that forms itself once enough nodes have found each other by `cluster-seeds`; all \
-         slots are divided among them. 0: it waits for an operator.").fixed();
+        "Number of primaries for automatic cluster formation. Slots are divided among them once enough nodes \
+         have joined through `cluster-seeds`; 0 leaves this to the operator.").fixed();
     ClusterLinkSendbufLimit => Row::new("cluster-link-sendbuf-limit", MEMORY_U64, "0",
-        "Most bytes waiting on one link of the bus.").ignored(NO_GOSSIP);
+        "Maximum bytes queued on one cluster bus link.").ignored(NO_GOSSIP);
     ClusterMigrationBarrier => Row::new("cluster-migration-barrier", NATURAL, "1",
         "Replicas that a primary keeps when one moves to another primary.");
     ClusterNodeTimeout => Row::new("cluster-node-timeout", int(0, LONG_MAX), "15000",
@@ -201,44 +200,44 @@ table! {
     ClusterPingInterval => Row::new("cluster-ping-interval", int(1, INT_MAX), "1000",
         "Milliseconds between pings of the bus.").hidden().ignored(NO_GOSSIP);
     ClusterPort => Row::new("cluster-port", PORT, "0",
-        "Port of the cluster bus; 0 is the client port and 10000.").fixed();
+        "Cluster bus port; 0 means the client port plus 10000.").fixed();
     ClusterPreferredEndpointType => Row::new("cluster-preferred-endpoint-type", Choice(EndpointType::CHOICES), "ip",
-        "What clients are told as a node's endpoint.");
+        "Type of node endpoint to advertise to clients.");
     ClusterReplicaNoFailover => Row::new("cluster-replica-no-failover", Bool, "no",
-        "Never promote this replica by itself.").alias("cluster-slave-no-failover");
+        "Never promote this replica automatically.").alias("cluster-slave-no-failover");
     ClusterReplicaValidityFactor => Row::new("cluster-replica-validity-factor", NATURAL, "10",
-        "Node timeouts without contact after which a replica is too old to be promoted; 0 \
-         never.").alias("cluster-slave-validity-factor");
+        "Number of node timeouts without contact after which a replica is too stale to promote; 0 disables \
+         the check.").alias("cluster-slave-validity-factor");
     ClusterReplicasPerPrimary => Row::new("cluster-replicas-per-primary", int(0, 100), "0",
-        "Replicas of each primary of a cluster that forms itself.").fixed();
+        "Replicas per primary for automatic cluster formation.").fixed();
     ClusterRequireFullCoverage => Row::new("cluster-require-full-coverage", Bool, "yes",
         "Refuse queries while any slot has no owner.");
     ClusterSeeds => Row::new("cluster-seeds", Text, "",
-        "Nodes where this one looks for its cluster while it is alone: host:port, separated by commas.").fixed();
+        "Comma-separated host:port list of nodes to contact until this node has joined a cluster.").fixed();
     ClusterSlotMigrationHandoffMaxLagBytes => Row::new("cluster-slot-migration-handoff-max-lag-bytes", MEMORY_U64, "1048576",
-        "A migration of slots has their writers wait for its end once no more than this is left to send; after a \
-         while with more.");
+        "A slot migration pauses writes for its final handoff when at most this many bytes are left to send. \
+         A long-running migration may pause with more left.");
     ClusterSlotMigrationMaxRate => Row::new("cluster-slot-migration-max-rate", MEMORY_U64, "0",
-        "Bytes that a migration of slots sends in a second at most; 0 is no limit.");
+        "Maximum bytes per second sent by a slot migration; 0 means no limit.");
     ClusterSlotMigrationWritePauseTimeout => Row::new("cluster-slot-migration-write-pause-timeout", int(1, INT_MAX), "10000",
-        "Milliseconds for which writers of slots wait at most at the end of a migration; if it takes longer, they go on, \
-         and it is tried again.");
+        "Maximum milliseconds to pause writes for a slot migration's handoff. On timeout, writes resume and \
+         the handoff is retried.");
     ClusterSlotStatsEnabled => Row::new("cluster-slot-stats-enabled", Bool, "no",
-        "Count the time and the bytes of each slot, for CLUSTER SLOT-STATS.");
+        "Track time and bytes per slot for CLUSTER SLOT-STATS.");
     CommandlogLargeReplyMaxLen => Row::new("commandlog-large-reply-max-len", int(0, LONG_MAX), "128",
-        "Commands with large replies that COMMANDLOG keeps.");
+        "Maximum large-reply entries in COMMANDLOG.");
     CommandlogLargeRequestMaxLen => Row::new("commandlog-large-request-max-len", int(0, LONG_MAX), "128",
-        "Large commands that COMMANDLOG keeps.");
+        "Maximum large-request entries in COMMANDLOG.");
     CommandlogReplyLargerThan => Row::new("commandlog-reply-larger-than", int(-1, LONG_MAX), "1048576",
-        "Bytes of a reply from which its command is kept for COMMANDLOG; -1 keeps none, 0 every one.");
+        "Reply size threshold for COMMANDLOG, in bytes; -1 logs nothing, 0 logs every command.");
     CommandlogRequestLargerThan => Row::new("commandlog-request-larger-than", int(-1, LONG_MAX), "1048576",
-        "Bytes of a command from which it is kept for COMMANDLOG; -1 keeps none, 0 every one.");
+        "Request size threshold for COMMANDLOG, in bytes; -1 logs nothing, 0 logs every command.");
     CrashLogEnabled => Row::new("crash-log-enabled", Bool, "yes", "Log a report when the server crashes.");
     CrashMemcheckEnabled => Row::new("crash-memcheck-enabled", Bool, "yes",
         "Test memory after a crash.").ignored("memory is not tested after a crash");
     Daemonize => Row::new("daemonize", Bool, "no", "Run in the background and write `pidfile`.").fixed();
     Databases => Row::new("databases", int(1, INT_MAX), "16",
-        "Number of databases that SELECT knows.").fixed();
+        "Number of databases.").fixed();
     Dbfilename => Row::new("dbfilename", Text, "dump.rdb",
         "Name of the snapshot file, inside `dir`.").protected().check(db_file_name);
     Dir => Row::new("dir", Directory, ".",
@@ -246,44 +245,43 @@ table! {
     DisableThp => Row::new("disable-thp", Bool, "yes",
         "Turn transparent huge pages off for this process.").fixed().ignored("without fork, huge pages cost no copying");
     DynamicHz => Row::new("dynamic-hz", Bool, "yes",
-        "Run the background task oftener when many clients are connected.").ignored("each worker looks after its own clients");
+        "Run background tasks more often with many clients.").ignored("each worker manages its own clients");
     EnableDebugCommand => Row::new("enable-debug-command", Choice(Guard::CHOICES), "no",
-        "Who may use DEBUG: nobody, everybody, or local connections.").fixed();
+        "Allow DEBUG on no connections, all connections, or only local ones.").fixed();
     EnableModuleCommand => Row::new("enable-module-command", Choice(Guard::CHOICES), "no",
-        "Who may use MODULE.").fixed();
+        "Allow MODULE on no connections, all connections, or only local ones.").fixed();
     EnableProtectedConfigs => Row::new("enable-protected-configs", Choice(Guard::CHOICES), "no",
-        "Who may change `dir` and `dbfilename` with CONFIG SET.").fixed();
+        "Allow CONFIG SET of `dir` and `dbfilename` on no connections, all connections, or only local ones.").fixed();
     EncryptionKeyFile => Row::new("encryption-key-file", Text, "",
-        "File with the keys that encrypt snapshots and the append-only file, one on each line: an id and 64 \
-         hexadecimal digits. The first encrypts, all decrypt; empty: nothing is encrypted. CONFIG SET reads it \
-         again.").reread();
+        "Key file for encrypting snapshots and the append-only file; empty disables encryption. Each line has \
+         an ID and 64 hexadecimal digits. The first key encrypts, and any key can decrypt. CONFIG SET reloads \
+         the file.").reread();
     HashMaxListpackEntries => Row::new("hash-max-listpack-entries", int(0, LONG_MAX), "512",
-        "Fields up to which a hash is packed.").alias("hash-max-ziplist-entries");
+        "Maximum fields in a listpack-encoded hash.").alias("hash-max-ziplist-entries");
     HashMaxListpackValue => Row::new("hash-max-listpack-value", memory(0), "64",
-        "Bytes of a field or value up to which a hash is packed.").alias("hash-max-ziplist-value");
+        "Maximum bytes per field or value in a listpack-encoded hash.").alias("hash-max-ziplist-value");
     HllSparseMaxBytes => Row::new("hll-sparse-max-bytes", memory(0), "3000",
-        "Bytes up to which a HyperLogLog is sparse.");
-    Hz => Row::new("hz", NATURAL, "10", "How often in a second background tasks run, 1 to 500.");
+        "Maximum bytes of a sparse HyperLogLog.");
+    Hz => Row::new("hz", NATURAL, "10", "Background task runs per second, 1 to 500.");
     IgnoreWarnings => Row::new("ignore-warnings", Text, "",
-        "Names of start-up warnings that do not stop the start.").ignored("no warning stops the start");
+        "Names of start-up warnings that do not stop the start.").ignored("warnings never prevent startup");
     ImportMode => Row::new("import-mode", Bool, "no",
-        "While data is brought over from another server: keys are neither expired nor evicted, and connections \
-         that call CLIENT IMPORT-SOURCE see those whose time is over.");
+        "Suspend expiry and eviction while importing data from another server. Connections that use CLIENT \
+         IMPORT-SOURCE can see expired keys.");
     Include => Row::new("include", lines(1, 1), "",
-        "Reads another file at this place; the path may hold wildcards.");
+        "Include another configuration file here. The path may contain wildcards.");
     IoThreads => Row::new("io-threads", int(1, 512), "",
-        "Worker threads that serve clients and run commands; default: the machine's \
+        "Number of worker threads that serve clients and run commands. Defaults to the number of \
          cores.").alias("threads").fixed().computed(cores);
     IoThreadsDoReads => Row::new("io-threads-do-reads", Bool, "no",
         "Let I/O threads read as well.").fixed().ignored("every worker reads, runs and writes");
     JemallocBgThread => Row::new("jemalloc-bg-thread", Bool, "yes",
-        "Let the allocator return memory in a thread of its own.");
+        "Let the allocator release memory in a background thread.");
     KeyLoadDelay => Row::new("key-load-delay", int(i32::MIN as i64, INT_MAX), "0",
-        "For tests: microseconds to wait after each key loaded; a negative number spreads one over that \
-         many keys.").hidden();
+        "For tests: microseconds to wait after loading each key; -N waits one microsecond per N keys.").hidden();
     LatencyMonitorThreshold => Row::new("latency-monitor-threshold", int(0, LONG_MAX), "0",
-        "Milliseconds from which an event is kept for LATENCY; 0 is off.");
-    LatencyTracking => Row::new("latency-tracking", Bool, "yes", "Keep a histogram of each command's time.");
+        "Minimum duration of events recorded for LATENCY, in milliseconds; 0 disables recording.");
+    LatencyTracking => Row::new("latency-tracking", Bool, "yes", "Keep a latency histogram per command.");
     LatencyTrackingInfoPercentiles => Row::new("latency-tracking-info-percentiles", Kind::Percentiles, "50 99 99.9",
         "Percentiles that INFO latencystats shows.");
     LazyexpireNestedArbitraryKeys => Row::new("lazyexpire-nested-arbitrary-keys", Bool, "yes",
@@ -294,230 +292,230 @@ table! {
         "Free expired values in the background.");
     LazyfreeLazyServerDel => Row::new("lazyfree-lazy-server-del", Bool, "no",
         "Free overwritten values in the background.");
-    LazyfreeLazyUserDel => Row::new("lazyfree-lazy-user-del", Bool, "no", "Let DEL do what UNLINK does.");
+    LazyfreeLazyUserDel => Row::new("lazyfree-lazy-user-del", Bool, "no", "Make DEL behave like UNLINK.");
     LazyfreeLazyUserFlush => Row::new("lazyfree-lazy-user-flush", Bool, "no",
-        "Let FLUSHDB, FLUSHALL, SCRIPT FLUSH and FUNCTION FLUSH free in the background unless told \
-         otherwise.");
+        "Make ASYNC the default for FLUSHDB, FLUSHALL, SCRIPT FLUSH and FUNCTION FLUSH.");
     LfuDecayTime => Row::new("lfu-decay-time", NATURAL, "1",
-        "Minutes after which a key's use counter is lowered by one; 0 never lowers it.");
-    LfuLogFactor => Row::new("lfu-log-factor", NATURAL, "10", "How slowly the use counter grows.");
+        "Minutes after which a key's LFU counter is decremented; 0 disables decay.");
+    LfuLogFactor => Row::new("lfu-log-factor", NATURAL, "10", "Higher values make LFU counters grow more slowly.");
     ListCompressDepth => Row::new("list-compress-depth", NATURAL, "0",
-        "Nodes at each end of a list that stay uncompressed; 0 compresses none.");
+        "Number of uncompressed nodes at each end of a list; 0 disables compression.");
     ListMaxListpackSize => Row::new("list-max-listpack-size", int(i32::MIN as i64, INT_MAX), "-2",
         "Size of a list node: entries if positive; -1 to -5 are 4, 8, 16, 32, 64 \
          kilobytes.").alias("list-max-ziplist-size");
     LoadingProcessEventsIntervalBytes => Row::new("loading-process-events-interval-bytes", int(1024, INT_MAX), "2097152",
-        "Bytes loaded between two looks at clients.").hidden();
+        "Bytes to load between checks for client requests.").hidden();
     Loadmodule => Row::new("loadmodule", lines(1, usize::MAX), "",
         "Loads a module. Holdfast has no modules and refuses to start with one.");
     LocaleCollate => Row::new("locale-collate", Text, "",
-        "Locale by which SORT ALPHA compares; empty is the environment's.");
-    Logfile => Row::new("logfile", Text, "", "File of the log; empty is standard output.").fixed();
+        "Collation locale for SORT ALPHA; empty uses the environment's locale.");
+    Logfile => Row::new("logfile", Text, "", "Log file; empty logs to standard output.").fixed();
     Loglevel => Row::new("loglevel", Choice(LogLevel::CHOICES), "notice",
-        "Least important message that is logged.");
+        "Minimum severity of logged messages.");
     LuaMemoryLimit => Row::new("lua-memory-limit", memory(1 << 20), "1073741824",
-        "Most bytes that the Lua state of one thread may take while a script runs; a script that wants more fails, unless it has written.");
-    Masterauth => Row::new("masterauth", Secret, "", "Password that this replica gives its primary.");
-    Masteruser => Row::new("masteruser", Text, "", "ACL user that this replica gives its primary.");
-    Maxclients => Row::new("maxclients", int(1, u32::MAX as i64), "10000", "Most clients connected at once.");
+        "Maximum bytes for each thread's Lua state. A script that exceeds it fails, unless it has already \
+         written.");
+    Masterauth => Row::new("masterauth", Secret, "", "Password for authenticating to the primary.");
+    Masteruser => Row::new("masteruser", Text, "", "ACL user for authenticating to the primary.");
+    Maxclients => Row::new("maxclients", int(1, u32::MAX as i64), "10000", "Maximum connected clients.");
     Maxmemory => Row::new("maxmemory", MEMORY_U64, "0",
-        "Bytes of memory at which keys are evicted or writes refused; 0 is no limit.");
+        "Memory limit in bytes, above which keys are evicted or writes rejected; 0 means no limit.");
     MaxmemoryClients => Row::new("maxmemory-clients", MemoryOrPercent, "0",
-        "Bytes, or percent of maxmemory, for all clients' buffers; the largest client is disconnected \
-         first. 0 is no limit.");
+        "Limit for all client buffers together, in bytes or as a percentage of maxmemory. The largest client \
+         is disconnected first; 0 means no limit.");
     MaxmemoryEvictionTenacity => Row::new("maxmemory-eviction-tenacity", int(0, 100), "10",
-        "How much delay eviction may cause: 0 least, 100 no limit.");
+        "How much latency eviction may add, from 0 (minimal) to 100 (unlimited).");
     MaxmemoryPolicy => Row::new("maxmemory-policy", Choice(MaxmemoryPolicy::CHOICES), "noeviction",
-        "What to evict at maxmemory: among all keys or those with a TTL, the least recently or least often \
-         used, a random one, the soonest to expire; or nothing.");
+        "Eviction policy at maxmemory. The allkeys policies consider all keys, and the volatile policies only \
+         keys with a TTL. They evict the least recently used key, the least frequently used, a random one, or \
+         the next to expire.");
     MaxmemorySamples => Row::new("maxmemory-samples", int(1, INT_MAX), "5",
-        "Keys looked at to find one to evict.");
+        "Number of keys sampled per eviction.");
     MinInSyncReplicas => Row::new("min-in-sync-replicas", NATURAL, "0",
-        "Replicas in sync that a primary in a cluster must have, or it refuses writes; 0 is off.");
+        "Minimum in-sync replicas for a cluster primary to accept writes; 0 disables the check.");
     MinReplicasMaxLag => Row::new("min-replicas-max-lag", NATURAL, "10",
-        "Seconds since its last acknowledgement for a replica to count in \
+        "Maximum seconds since a replica's last acknowledgement for it to count toward \
          min-replicas-to-write.").alias("min-slaves-max-lag");
     MinReplicasToWrite => Row::new("min-replicas-to-write", NATURAL, "0",
-        "Replicas that must be connected and in time, or writes are refused; 0 is \
-         off.").alias("min-slaves-to-write");
+        "Reject writes unless this many replicas are connected and within min-replicas-max-lag; 0 disables \
+         the check.").alias("min-slaves-to-write");
     NoAppendfsyncOnRewrite => Row::new("no-appendfsync-on-rewrite", Bool, "no",
-        "Do not flush the append-only file while a snapshot or rewrite runs.");
+        "Do not fsync the append-only file during a snapshot or rewrite.");
     NotifyKeyspaceEvents => Row::new("notify-keyspace-events", Kind::Notify, "",
-        "Events published on Pub/Sub: K and E choose the channels, the other letters the classes, A most \
-         classes.");
+        "Keyspace notifications to publish. K and E select the channels, the other letters select event \
+         classes, and A stands for most classes.");
     OomScoreAdj => Row::new("oom-score-adj", Choice(OOM_SCORE_ADJ), "no",
-        "Let the server set how soon the system kills it when memory runs out.");
+        "Let the server adjust its score for the kernel's OOM killer.");
     OomScoreAdjValues => Row::new("oom-score-adj-values", Kind::OomScores, "0 200 800",
-        "Scores of a primary, a replica and a background child.");
+        "OOM scores for a primary, a replica and a background child.");
     Pidfile => Row::new("pidfile", Text, "",
-        "File for the process id; with daemonize, a default one is used.").fixed();
-    Port => Row::new("port", PORT, "6379", "TCP port; 0 listens on none.");
+        "Process ID file. If empty, daemonize uses a default path.").fixed();
+    Port => Row::new("port", PORT, "6379", "TCP port; 0 disables it.");
     ProcTitleTemplate => Row::new("proc-title-template", Text, "{title} {listen-addr} {server-mode}",
         "Title of the process.").check(title_template);
     PropagationErrorBehavior => Row::new("propagation-error-behavior", Choice(PropagationErrors::CHOICES), "ignore",
         "What to do when the replication stream or the append-only file holds a command that fails.");
     ProtectedMode => Row::new("protected-mode", Bool, "yes",
-        "Serve local clients only while the default user has no password and no address is bound.");
+        "Accept only local connections while the default user has no password, regardless of `bind`.");
     ProtoMaxBulkLen => Row::new("proto-max-bulk-len", STRING_LEN, "536870912",
-        "Most bytes of one argument or string value.");
+        "Maximum bytes of one argument or string value.");
     RdbDelSyncFiles => Row::new("rdb-del-sync-files", Bool, "no",
-        "Delete snapshot files that only replication needed.");
+        "Delete snapshot files that were created only for replication.");
     RdbDialect => Row::new("rdb-dialect", Choice(RdbDialect::CHOICES), "redis",
-        "Whose form snapshots and DUMP use for hashes whose fields expire, the only data that need a newer one \
-         than Redis 7.0 reads: `redis` is version 12 (Redis 7.4), `valkey` version 80 (Valkey 9).");
+        "Snapshot and DUMP format for hashes with expiring fields: `redis` is RDB version 12 (Redis 7.4), \
+         `valkey` is version 80 (Valkey 9). All other data uses the Redis 7.0 format.");
     RdbKeySaveDelay => Row::new("rdb-key-save-delay", int(i32::MIN as i64, INT_MAX), "0",
-        "For tests: microseconds to wait after each key saved; a negative number spreads one over that many \
-         keys.").hidden();
+        "For tests: microseconds to wait after saving each key; -N waits one microsecond per N keys.").hidden();
     RdbSaveIncrementalFsync => Row::new("rdb-save-incremental-fsync", Bool, "yes",
-        "Flush to the disk in steps while a snapshot is written.");
+        "Fsync incrementally while writing a snapshot.");
     Rdbchecksum => Row::new("rdbchecksum", Bool, "yes",
         "End snapshot files with a checksum and verify it.").fixed();
     Rdbcompression => Row::new("rdbcompression", Bool, "yes", "Compress strings in snapshot files.");
     RenameCommand => Row::new("rename-command", lines(2, 2), "",
-        "Gives a command another name; an empty one takes it away.");
+        "Rename a command. An empty name disables it.");
     ReplBacklogSize => Row::new("repl-backlog-size", memory(1), "1048576",
         "Bytes of past writes kept for replicas that reconnect.");
     ReplBacklogTtl => Row::new("repl-backlog-ttl", int(0, LONG_MAX), "3600",
         "Seconds without a replica after which the backlog is freed; 0 keeps it.");
     ReplDisableTcpNodelay => Row::new("repl-disable-tcp-nodelay", Bool, "no",
-        "Send to replicas in fewer, later packets.");
+        "Send fewer packets to replicas, at the cost of higher latency.");
     ReplDisklessLoad => Row::new("repl-diskless-load", Choice(DisklessLoad::CHOICES), "disabled",
         "Load a full synchronization straight from the socket.")
-        .ignored("a full synchronization is always loaded from the socket, beside the old data");
+        .ignored("a full synchronization is always loaded from the socket into a second keyspace");
     ReplDisklessSync => Row::new("repl-diskless-sync", Bool, "yes",
         "Send a full synchronization without a file.");
     ReplDisklessSyncDelay => Row::new("repl-diskless-sync-delay", NATURAL, "5",
         "Seconds to wait for more replicas before a full synchronization.");
     ReplDisklessSyncMaxReplicas => Row::new("repl-diskless-sync-max-replicas", NATURAL, "0",
-        "Replicas at which that wait ends; 0 waits to the end.");
+        "Start a diskless sync early once this many replicas are waiting; 0 always waits for the full delay.");
     ReplFullSyncBuffer => Row::new("repl-full-sync-buffer", memory(0), "0",
-        "Bytes of the log and of old values that may be held for replicas in a full synchronization; writers are \
-         slowed before there are more; who needs twice that is dropped. 0 is 64 MB and 5 % of the memory in use.");
+        "Bytes of log and old values to buffer for replicas during a full sync. Writers are throttled before \
+         the limit is reached, and a replica is disconnected at twice the limit; 0 means 64 MB plus 5 % of \
+         used memory.");
     ReplPingReplicaPeriod => Row::new("repl-ping-replica-period", int(1, INT_MAX), "10",
         "Seconds between a primary's pings to its replicas.").alias("repl-ping-slave-period");
     ReplTimeout => Row::new("repl-timeout", int(1, INT_MAX), "60",
-        "Seconds of silence after which a replication link is broken off.");
+        "Seconds of inactivity after which a replication link is closed.");
     ReplicaAnnounceIp => Row::new("replica-announce-ip", Text, "",
-        "Address that a replica tells its primary.").alias("slave-announce-ip");
+        "Address that a replica advertises to its primary.").alias("slave-announce-ip");
     ReplicaAnnouncePort => Row::new("replica-announce-port", PORT, "0",
-        "Port that a replica tells its primary.").alias("slave-announce-port");
+        "Port that a replica advertises to its primary.").alias("slave-announce-port");
     ReplicaAnnounced => Row::new("replica-announced", Bool, "yes", "Let Sentinel list this replica.");
     ReplicaIgnoreDiskWriteErrors => Row::new("replica-ignore-disk-write-errors", Bool, "no",
-        "Let a replica go on when it cannot write to its disk.").ignored("a replica always goes on; its log tells");
+        "Keep a replica running after disk errors.").ignored("a replica always logs the error and continues");
     ReplicaIgnoreMaxmemory => Row::new("replica-ignore-maxmemory", Bool, "yes",
         "Leave eviction to the primary.").alias("slave-ignore-maxmemory");
     ReplicaLagMax => Row::new("replica-lag-max", int(50, INT_MAX), "500",
-        "Milliseconds within which a replica in sync acknowledges a write in a cluster; after that the primary goes on without \
-         it, and it is not promoted before it has caught up.");
+        "Milliseconds an in-sync cluster replica has to acknowledge a write. After that, the primary stops \
+         waiting for it, and it is not promoted until it catches up.");
     ReplicaLazyFlush => Row::new("replica-lazy-flush", Bool, "no",
         "Free a replica's old data in the background before a full \
-         synchronization.").alias("slave-lazy-flush").ignored("old data are always freed in the background");
+         synchronization.").alias("slave-lazy-flush").ignored("old data is always freed in the background");
     ReplicaPriority => Row::new("replica-priority", NATURAL, "100",
-        "Order in which Sentinel promotes replicas, lowest first; 0 never.").alias("slave-priority");
+        "Sentinel promotes the replica with the lowest value first; 0 prevents promotion.").alias("slave-priority");
     ReplicaReadOnly => Row::new("replica-read-only", Bool, "yes",
         "Refuse clients' writes on a replica.").alias("slave-read-only");
     ReplicaServeStaleData => Row::new("replica-serve-stale-data", Bool, "yes",
         "Answer reads on a replica that has lost its primary.").alias("slave-serve-stale-data");
     Replicaof => Row::new("replicaof", Kind::ReplicaOf, "",
-        "Host and port of the primary that this server copies.").alias("slaveof").fixed();
+        "Host and port of the primary to replicate from.").alias("slaveof").fixed();
     ReplicationAcks => Row::new("replication-acks", Choice(ReplicationAcks::CHOICES), "in-sync",
-        "Whether a primary in a cluster answers only what all replicas in sync have received (`in-sync`), so that a \
-         failover loses nothing that was answered, or at once (`none`).");
-    Requirepass => Row::new("requirepass", Secret, "", "Password of the default user; empty asks for none.");
+        "When a cluster primary replies. `in-sync` waits until all in-sync replicas have the data, so a \
+         failover loses no acknowledged write. `none` does not wait for replicas.");
+    Requirepass => Row::new("requirepass", Secret, "", "Password of the default user; empty means none.");
     SanitizeDumpPayload => Row::new("sanitize-dump-payload", Choice(Sanitize::CHOICES), "no",
-        "Whose payloads and files are checked in depth when they are loaded.");
+        "Which RESTORE payloads and files are fully validated on load.");
     Save => Row::new("save", Kind::Save, "3600 1 300 100 60 10000",
-        "Seconds and changes after which a snapshot is written, in pairs; an empty value writes none.");
+        "Save points, as pairs of seconds and number of changes; empty disables automatic snapshots.");
     ServerCpulist => Row::new("server_cpulist", Text, "",
-        "CPUs for the workers.").fixed().ignored("the system places the workers");
+        "CPUs for the workers.").fixed().ignored("the OS schedules the workers");
     SetMaxIntsetEntries => Row::new("set-max-intset-entries", int(0, LONG_MAX), "512",
-        "Members up to which a set of integers is packed.");
+        "Maximum members in an intset-encoded set.");
     SetMaxListpackEntries => Row::new("set-max-listpack-entries", int(0, LONG_MAX), "128",
-        "Members up to which a set is packed.");
+        "Maximum members in a listpack-encoded set.");
     SetMaxListpackValue => Row::new("set-max-listpack-value", memory(0), "64",
-        "Bytes of a member up to which a set is packed.");
+        "Maximum bytes per member in a listpack-encoded set.");
     SetProcTitle => Row::new("set-proc-title", Bool, "yes",
         "Show the server's state in the title of the process.").fixed();
     ShutdownOnSigint => Row::new("shutdown-on-sigint", Flags(SHUTDOWN_ON_SIGNAL), "default",
-        "How SIGINT ends the server: words as of SHUTDOWN.");
+        "SHUTDOWN options to use on SIGINT.");
     ShutdownOnSigterm => Row::new("shutdown-on-sigterm", Flags(SHUTDOWN_ON_SIGNAL), "default",
-        "How SIGTERM ends the server.");
+        "SHUTDOWN options to use on SIGTERM.");
     ShutdownTimeout => Row::new("shutdown-timeout", NATURAL, "10",
-        "Seconds that a shutdown waits for replicas that lag; 0 waits for none.");
+        "Maximum seconds to wait for lagging replicas during shutdown; 0 does not wait.");
     SlowlogLogSlowerThan => Row::new("slowlog-log-slower-than", int(-1, LONG_MAX), "10000",
-        "Microseconds from which a command is kept for SLOWLOG; -1 keeps none, 0 every one.")
+        "Execution time threshold for SLOWLOG, in microseconds; -1 logs nothing, 0 logs every command.")
         .alias("commandlog-execution-slower-than");
-    SlowlogMaxLen => Row::new("slowlog-max-len", int(0, LONG_MAX), "128", "Entries that SLOWLOG keeps.")
+    SlowlogMaxLen => Row::new("slowlog-max-len", int(0, LONG_MAX), "128", "Maximum entries in SLOWLOG.")
         .alias("commandlog-slow-execution-max-len");
     SnapshotBufferLimit => Row::new("snapshot-buffer-limit", memory(0), "0",
-        "Bytes of old values that wait to be written while a snapshot runs and clients write; writers are slowed \
-         down from half of it on. 0 is 40 MB and 4 percent of the memory in use.");
+        "Maximum bytes of old values kept for a running snapshot. Writers are throttled above half of this \
+         limit; 0 means 40 MB plus 4 % of used memory.");
     SnapshotHoldTimeout => Row::new("snapshot-hold-timeout", NATURAL, "2000",
-        "Milliseconds that a snapshot which cannot be written may hold writers back before it is given up and \
-         has failed; 0 is for ever.");
+        "Milliseconds a stalled snapshot may block writers before it is aborted; 0 means no limit.");
     SocketMarkId => Row::new("socket-mark-id", int(0, u32::MAX as i64), "0",
         "Mark of listening sockets for packet filters.").fixed();
     StopWritesOnBgsaveError => Row::new("stop-writes-on-bgsave-error", Bool, "yes",
         "Refuse writes after a snapshot failed.");
     StreamNodeMaxBytes => Row::new("stream-node-max-bytes", memory(0), "4096",
-        "Bytes of a stream node; 0 is no limit.");
+        "Maximum bytes per stream node; 0 means no limit.");
     StreamNodeMaxEntries => Row::new("stream-node-max-entries", int(0, LONG_MAX), "100",
-        "Entries of a stream node; 0 is no limit.");
+        "Maximum entries per stream node; 0 means no limit.");
     Supervised => Row::new("supervised", Choice(Supervised::CHOICES), "no",
-        "Service manager to tell when the server is ready.").fixed();
+        "Service manager to notify when the server is ready.").fixed();
     SyslogEnabled => Row::new("syslog-enabled", Bool, "no", "Log to the system log as well.").fixed();
     SyslogFacility => Row::new("syslog-facility", Choice(SyslogFacility::CHOICES), "local0",
         "Facility in the system log.").fixed();
     SyslogIdent => Row::new("syslog-ident", Text, "redis", "Name in the system log.").fixed();
     TcpBacklog => Row::new("tcp-backlog", NATURAL, "511",
-        "Connections that may wait to be accepted.").fixed();
+        "Maximum connections waiting to be accepted.").fixed();
     TcpKeepalive => Row::new("tcp-keepalive", NATURAL, "300",
-        "Seconds of silence after which TCP probes a client; 0 never.");
+        "Idle seconds before sending TCP keepalive probes; 0 disables them.");
     Timeout => Row::new("timeout", NATURAL, "0",
-        "Seconds after which an idle client is disconnected; 0 never.");
+        "Seconds after which an idle client is disconnected; 0 disables the timeout.");
     TlsAuthClients => Row::new("tls-auth-clients", Choice(TlsAuthClients::CHOICES), "yes",
-        "Whether TLS clients must show a certificate.");
+        "Whether TLS clients must present a certificate.");
     TlsCaCertDir => Row::new("tls-ca-cert-dir", Text, "",
-        "Directory of certificates of trusted authorities.").reread();
-    TlsCaCertFile => Row::new("tls-ca-cert-file", Text, "", "File of certificates of trusted authorities.").reread();
+        "Directory of trusted CA certificates.").reread();
+    TlsCaCertFile => Row::new("tls-ca-cert-file", Text, "", "File of trusted CA certificates.").reread();
     TlsCertFile => Row::new("tls-cert-file", Text, "", "Certificate of the server.").reread();
     TlsCiphers => Row::new("tls-ciphers", Text, "", "Ciphers of TLS 1.2.").ignored(BY_RUSTLS);
     TlsCiphersuites => Row::new("tls-ciphersuites", Text, "", "Cipher suites of TLS 1.3.").ignored(BY_RUSTLS);
     TlsClientCertFile => Row::new("tls-client-cert-file", Text, "",
-        "Certificate of outgoing connections; empty is the server's.").reread();
+        "Certificate for outgoing connections; empty uses the server certificate.").reread();
     TlsClientKeyFile => Row::new("tls-client-key-file", Text, "", "Private key of outgoing connections.").reread();
-    TlsClientKeyFilePass => Row::new("tls-client-key-file-pass", Secret, "", "Password of that key.");
+    TlsClientKeyFilePass => Row::new("tls-client-key-file-pass", Secret, "", "Password for `tls-client-key-file`.");
     TlsCluster => Row::new("tls-cluster", Bool, "no", "Use TLS between the nodes of a cluster, and to the target of MIGRATE.");
     TlsDhParamsFile => Row::new("tls-dh-params-file", Text, "",
         "Diffie-Hellman parameters.").ignored(BY_RUSTLS);
     TlsKeyFile => Row::new("tls-key-file", Text, "", "Private key of the server.").reread();
-    TlsKeyFilePass => Row::new("tls-key-file-pass", Secret, "", "Password of that key.").reread();
-    TlsPort => Row::new("tls-port", PORT, "0", "TCP port for TLS; 0 listens on none.");
+    TlsKeyFilePass => Row::new("tls-key-file-pass", Secret, "", "Password for `tls-key-file`.").reread();
+    TlsPort => Row::new("tls-port", PORT, "0", "TCP port for TLS; 0 disables it.");
     TlsPreferServerCiphers => Row::new("tls-prefer-server-ciphers", Bool, "no",
         "Choose ciphers in the server's order.").ignored(BY_RUSTLS);
     TlsProtocols => Row::new("tls-protocols", Text, "",
-        "Versions of TLS that are accepted; empty is every safe one.");
-    TlsReplication => Row::new("tls-replication", Bool, "no", "Use TLS to the primary.");
+        "Accepted TLS versions; empty accepts all secure versions.");
+    TlsReplication => Row::new("tls-replication", Bool, "no", "Connect to the primary over TLS.");
     TlsSessionCacheSize => Row::new("tls-session-cache-size", NATURAL, "20480",
-        "TLS sessions kept for resumption; 0 is a million.");
+        "Maximum TLS sessions cached for resumption; 0 means one million.");
     TlsSessionCacheTimeout => Row::new("tls-session-cache-timeout", NATURAL, "300",
         "Seconds that a TLS session is kept.").ignored(BY_RUSTLS);
     TlsSessionCaching => Row::new("tls-session-caching", Bool, "yes", "Let clients resume TLS sessions.");
     TrackingTableMaxKeys => Row::new("tracking-table-max-keys", int(0, LONG_MAX), "1000000",
-        "Keys remembered for client-side caching; 0 is no limit.");
+        "Maximum keys tracked for client-side caching; 0 means no limit.");
     Unixsocket => Row::new("unixsocket", Text, "",
-        "Path of a Unix socket to listen on; empty is none.").fixed();
+        "Path of a Unix socket to listen on; empty disables it.").fixed();
     Unixsocketperm => Row::new("unixsocketperm", Kind::Octal { max: 0o777 }, "0",
-        "Permissions of that socket, octal; 0 leaves them to the system.").fixed();
+        "Permissions of the Unix socket, in octal; 0 uses the system default.").fixed();
     UseExitOnPanic => Row::new("use-exit-on-panic", Bool, "no",
         "For tests: end quietly instead of aborting.").hidden();
     User => Row::new("user", lines(1, usize::MAX), "", "Declares an ACL user: a name and its rules.");
     WatchdogPeriod => Row::new("watchdog-period", NATURAL, "0",
         "Milliseconds after which a stuck command is reported.").hidden().ignored("no watchdog signal is used");
     ZsetMaxListpackEntries => Row::new("zset-max-listpack-entries", int(0, LONG_MAX), "128",
-        "Members up to which a sorted set is packed.").alias("zset-max-ziplist-entries");
+        "Maximum members in a listpack-encoded sorted set.").alias("zset-max-ziplist-entries");
     ZsetMaxListpackValue => Row::new("zset-max-listpack-value", memory(0), "64",
-        "Bytes of a member up to which a sorted set is packed.").alias("zset-max-ziplist-value");
+        "Maximum bytes per member in a listpack-encoded sorted set.").alias("zset-max-ziplist-value");
 }
 
 /// Directives that Redis dropped but still reads from a file, with one word each; they do nothing.
