@@ -1,17 +1,17 @@
-# A cluster of three primaries with a replica each, which forms itself.
+# A cluster of three primaries with one replica each. It forms automatically.
 #
 #   docker-compose up -d
 #   docker-compose exec node-1 /usr/local/bin/holdfast healthcheck
 #
-# Clients must be on the network of the containers (the addresses that the nodes tell are its), for example:
+# Clients must be on the containers' network, because the nodes advertise addresses on that network. For example:
 #
 #   docker run --rm -it --network PROJECT_default redis:7 redis-cli -c -h node-1
 #
-# Every node has a volume of its own. Containers may be stopped, removed and made anew, and get other addresses: a node is
-# what its volume says. docs/cluster.md tells the rest.
+# Each node stores its identity on its own volume, so containers can be stopped, removed and recreated with new
+# addresses. See docs/cluster.md for details.
 #
-# HOLDFAST_IMAGE        the image; it is built by the Dockerfile if there is none
-# HOLDFAST_BUS_SECRET   what the nodes know and nobody else: without it, whoever is on the network may speak on the bus
+# HOLDFAST_IMAGE        image to run; built from the Dockerfile if it does not exist
+# HOLDFAST_BUS_SECRET   shared secret for the cluster bus; without it, any host on the network can use the bus
 # BUILD_IMAGE, RUNTIME_IMAGE, BUILD_COMMAND   for machines that cannot pull images, see the Dockerfile
 version: "3.4"
 
@@ -23,7 +23,7 @@ x-node: &node
       BUILD_IMAGE: ${BUILD_IMAGE:-rust:1-bookworm}
       RUNTIME_IMAGE: ${RUNTIME_IMAGE:-debian:bookworm-slim}
       BUILD_COMMAND: ${BUILD_COMMAND:-cargo build --release --locked -p holdfast}
-  # The image's own user, who is nobody special.
+  # The image's unprivileged user.
   user: "999:999"
   restart: unless-stopped
   healthcheck:
@@ -35,7 +35,7 @@ x-node: &node
   command:
     - --cluster-enabled
     - "yes"
-    # The node behind the first name founds the cluster, the others join it.
+    # The first seed creates the cluster, and the other nodes join it.
     - --cluster-seeds
     - node-1:6379,node-2:6379,node-3:6379,node-4:6379,node-5:6379,node-6:6379
     - --cluster-initial-primaries
