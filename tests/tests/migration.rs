@@ -87,20 +87,20 @@ fn the_page_works_as_it_is_written() -> Result<()> {
     let mut page = Page::new(PAGE);
     let writers: Vec<Writer> = (0..WRITERS).map(|i| Writer::new(i, 0)).collect();
     let mut models = vec![Model::default(); WRITERS];
-    let (before, follows) = (page.step("Before")?, page.step("1. Holdfast follows Redis")?);
+    let (before, follows) = (page.step("Before")?, page.step("1. Replicate from Redis")?);
     under_load(&servers.redis, &writers, || {
         servers.run(&before)?;
         servers.run(&follows)
     })?;
     servers.run(&page.step("2. Compare")?)?;
     holds(&servers.holdfast, &writers, &mut models)?;
-    let over = page.step("3. Change over")?;
+    let over = page.step("3. Switch over")?;
     let (first, rest) = over.split_at(1);
     servers.run(first)?;
     under_load(&servers.holdfast, &writers, || servers.run(rest))?;
     assert_same(&servers.holdfast, &servers.redis)?;
     holds(&servers.holdfast, &writers, &mut models)?;
-    servers.run(&page.step("4. And back, if it has to be")?)?;
+    servers.run(&page.step("4. Roll back if necessary")?)?;
     holds(&servers.redis, &writers, &mut models)?;
     under_load(&servers.redis, &writers, || Ok(()))?;
     assert_same(&servers.redis, &servers.holdfast)?;

@@ -172,8 +172,8 @@ fn once(role: Role, row: &Row, effort: Effort) -> Result<f64> {
 /// The table as Markdown.
 pub fn table(lines: &[Line], rounds: usize) -> String {
     let mut text = format!(
-        "\n## Append-only file\n\nThousand SETs of 100 bytes per second, `redis-benchmark` with {CLIENTS} clients on the same disk, and on the same cores \
-         unless said otherwise, {rounds} rounds in turns.\n\n| | Holdfast | Redis 7.0 | Holdfast / Redis |\n|---|---|---|---|\n"
+        "\n## Append-only file\n\nThousands of SETs of 100 bytes per second, `redis-benchmark` with {CLIENTS} clients on the same disk, and on the same cores \
+         unless said otherwise, {rounds} alternating rounds.\n\n| | Holdfast | Redis 7.0 | Holdfast / Redis |\n|---|---|---|---|\n"
     );
     let range = |s: Spread| format!("{:.2} ({:.2}-{:.2})", s.median, s.low, s.high);
     for line in lines {

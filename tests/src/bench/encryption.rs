@@ -153,8 +153,8 @@ fn in_turns(
 /// The table as Markdown.
 pub fn table(lines: &[Line], rounds: usize) -> String {
     let mut text = format!(
-        "\n## Encryption at rest\n\nHoldfast with `encryption-key-file` beside Holdfast without; both with `appendonly yes` and \
-         `appendfsync everysec`,\n`redis-benchmark` with 50 clients on the same cores, {rounds} rounds in turns. Throughput is to fall by \
+        "\n## Encryption at rest\n\nHoldfast with `encryption-key-file` compared with no encryption; both with `appendonly yes` and \
+         `appendfsync everysec`,\n`redis-benchmark` with 50 clients on the same cores, {rounds} alternating rounds. Throughput should drop by \
          10 % at most.\n\n| | plain | encrypted | encrypted / plain |\n|---|---|---|---|\n"
     );
     let range = |s: Spread| format!("{:.2} ({:.2}-{:.2})", s.median, s.low, s.high);

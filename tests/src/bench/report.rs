@@ -33,7 +33,7 @@ impl Report {
     pub fn to_markdown(&self) -> String {
         let mut text = String::from("# Benchmarks\n\n");
         text.push_str("Written by `cargo run --release -p holdfast-tests --bin bench`. Ratios are Holdfast / Redis in the same\n");
-        text.push_str("run; below 1 is better for CPU and memory. Absolute figures hold for this machine and hour only.\n\n");
+        text.push_str("run; below 1 is better for CPU and memory. Absolute figures apply only to this machine and run.\n\n");
         text.push_str(&machine());
         if !self.cpu.is_empty() {
             text.push_str(&self.cpu_table());
@@ -65,7 +65,7 @@ impl Report {
     fn cpu_table(&self) -> String {
         let mut text = format!(
             "\n## Server CPU per command\n\nBoth servers pinned to one core with one worker, `redis-benchmark` (50 clients, 64-byte values, \
-             100,000 keys) to another,\n{} rounds in turns. Median, and the range of the rounds.\n\n",
+             100,000 keys) to another,\n{} alternating rounds. Median, and the range of the rounds.\n\n",
             self.rounds
         );
         text.push_str("| | Holdfast, us | Redis, us | ratio | target | Holdfast, 1000/s | Redis, 1000/s | Holdfast p99, ms | Redis p99, ms |\n");
@@ -141,7 +141,7 @@ impl Report {
 
     fn workers_table(&self) -> String {
         let mut text = String::from(
-            "\n## One worker and two\n\nThousand commands per second. The load generator shares the cores, so a row in which it is the \
+            "\n## One worker and two\n\nThousands of commands per second. The load generator shares the cores, so a row in which it is the \
              bottleneck cannot gain.\n\n| | one worker | two workers | gain |\n|---|---|---|---|\n",
         );
         for measured in &self.workers {
@@ -160,8 +160,8 @@ impl Report {
 fn persistence_table(measured: &persistence::Measured, rounds: usize) -> String {
     let (ours, theirs) = (&measured.subject, &measured.oracle);
     let mut text = format!(
-        "\n## Persistence\n\n{} keys with {} bytes that do not compress; {} connections that write with {} SETs on their way each, \
-         and a probe\nthat sends one SET after the other; Holdfast with {} workers; {rounds} rounds in turns. Median, and the range \
+        "\n## Persistence\n\n{} keys with {} bytes that do not compress; {} connections that write with {} SETs in flight each, \
+         and a probe\nthat sends one SET after the other; Holdfast with {} workers; {rounds} alternating rounds. Median, and the range \
          of the rounds.\nMemory is the proportional set size of the server and its children.\n\n{}\n",
         measured.keys,
         persistence::VALUE_BYTES,
@@ -185,7 +185,7 @@ fn persistence_table(measured: &persistence::Measured, rounds: usize) -> String 
     };
     let at_most = |ours: Spread, theirs: Spread, ratio: f64| ours.median <= theirs.median * ratio;
     row(
-        "SAVE, nobody writing, s",
+        "SAVE, no write load, s",
         ours.save_s,
         theirs.save_s,
         "1.00",
@@ -268,7 +268,7 @@ fn replication_table(measured: &replication::Measured, rounds: usize) -> String 
         ));
     };
     row(
-        "full synchronization, nobody writing, s",
+        "full synchronization, no write load, s",
         ours.sync_s,
         theirs.sync_s,
         "1.00",
@@ -279,9 +279,14 @@ fn replication_table(measured: &replication::Measured, rounds: usize) -> String 
         theirs.loaded_sync_s,
         "",
     );
-    row("SETs meanwhile, 1000/s", ours.loaded_rate, theirs.loaded_rate, "");
     row(
-        "growth of memory meanwhile, MB",
+        "SETs during sync, 1000/s",
+        ours.loaded_rate,
+        theirs.loaded_rate,
+        "",
+    );
+    row(
+        "memory growth during sync, MB",
         ours.growth_mb,
         theirs.growth_mb,
         &format!("{:.0} MB: 5 % + 64 MiB", ours.memory_mb * 0.05 + 64.0),
@@ -311,7 +316,7 @@ fn replication_table(measured: &replication::Measured, rounds: usize) -> String 
         "",
     );
     row(
-        "both replicas have everything after the load, ms",
+        "replica catch-up time after the load stops, ms",
         ours.lag_ms,
         theirs.lag_ms,
         "",
