@@ -2,8 +2,8 @@
 //!
 //! Must not know: the protocol spoken on them.
 
-use std::io;
-use std::net::{IpAddr, SocketAddr, TcpStream};
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::{IpAddr, SocketAddr, TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
 use holdfast_config::{Config, Param};
@@ -12,11 +12,106 @@ use rustls::{ClientConnection, StreamOwned};
 
 use crate::tls::Tls;
 
+type TlsStream = StreamOwned<ClientConnection, TcpStream>;
+
+/// A connection to another server, encrypted if `tls-replication` is on.
+#[derive(Debug)]
+pub enum PeerStream {
+    /// An unencrypted connection.
+    Plain(TcpStream),
+    /// A TLS connection.
+    Tls(Box<TlsStream>),
+}
+
+/// The timeouts of a [`PeerStream`].
+#[derive(Clone, Copy, Debug)]
+pub struct PeerTimeouts {
+    /// Timeout of each read during the TLS handshake.
+    pub handshake: Duration,
+    /// Time after which [`PeerStream::read`] returns without data, so that the caller can check for cancellation.
+    pub poll: Duration,
+    /// Timeout of each write.
+    pub write: Duration,
+}
+
+impl PeerStream {
+    /// Prepares a connection from [`connect`] for use. The peer's certificate is checked for `host`.
+    ///
+    /// # Errors
+    /// Returns an error if a socket option or the TLS handshake fails.
+    pub fn open(
+        config: &Config,
+        tls: &Tls,
+        host: &str,
+        tcp: TcpStream,
+        timeouts: PeerTimeouts,
+    ) -> io::Result<Self> {
+        tcp.set_nodelay(true)?;
+        tcp.set_write_timeout(Some(timeouts.write))?;
+        let stream = match config.flag(Param::TlsReplication) {
+            true => Self::Tls(Box::new(over_tls(tls, host, tcp, timeouts.handshake)?)),
+            false => Self::Plain(tcp),
+        };
+        stream.tcp().set_read_timeout(Some(timeouts.poll))?;
+        Ok(stream)
+    }
+
+    /// Returns the underlying socket.
+    pub fn tcp(&self) -> &TcpStream {
+        match self {
+            Self::Plain(tcp) => tcp,
+            Self::Tls(tls) => &tls.sock,
+        }
+    }
+
+    /// Writes and flushes all of `bytes`.
+    ///
+    /// # Errors
+    /// Returns an error if the connection breaks or the write times out.
+    pub fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
+        match self {
+            Self::Plain(tcp) => tcp.write_all(bytes),
+            Self::Tls(tls) => tls.write_all(bytes).and_then(|()| tls.flush()),
+        }
+    }
+
+    /// Returns the number of bytes read, 0 if the peer has closed the connection, or `None` if nothing arrived in time.
+    ///
+    /// # Errors
+    /// Returns an error if the connection breaks.
+    pub fn read(&mut self, buf: &mut [u8]) -> io::Result<Option<usize>> {
+        use ErrorKind::{Interrupted, TimedOut, WouldBlock};
+        let read = match self {
+            Self::Plain(tcp) => tcp.read(buf),
+            Self::Tls(tls) => read_tls(tls, buf),
+        };
+        match read {
+            Err(error) if matches!(error.kind(), WouldBlock | TimedOut | Interrupted) => Ok(None),
+            read => read.map(Some),
+        }
+    }
+}
+
+/// Connects to the first address of `host` that answers. `within` is the timeout for each address.
+///
+/// # Errors
+/// Returns the error of the name lookup or of the last address.
+pub fn connect(config: &Config, host: &str, port: u16, within: Duration) -> io::Result<TcpStream> {
+    let mut last = io::Error::new(ErrorKind::NotFound, "the name has no address");
+    for address in (host, port).to_socket_addrs()? {
+        match connect_address(config, address, within) {
+            Ok(tcp) => return Ok(tcp),
+            Err(error) => last = error,
+        }
+    }
+    Err(last)
+}
+
 /// Connects from `bind-source-addr`, with `within` as the timeout.
 ///
 /// # Errors
 /// Returns an error if the connection fails or times out.
-pub fn connect(config: &Config, address: SocketAddr, within: Duration) -> io::Result<TcpStream> {
+fn connect_address(config: &Config, address: SocketAddr, within: Duration) -> io::Result<TcpStream> {
     let socket = socket2::Socket::new(
         socket2::Domain::for_address(address),
         socket2::Type::STREAM,
@@ -36,12 +131,7 @@ pub fn connect(config: &Config, address: SocketAddr, within: Duration) -> io::Re
 ///
 /// # Errors
 /// Returns an error if no CA is configured, `host` is not a valid server name, or the peer's certificate is rejected.
-pub fn over_tls(
-    tls: &Tls,
-    host: &str,
-    mut tcp: TcpStream,
-    within: Duration,
-) -> io::Result<StreamOwned<ClientConnection, TcpStream>> {
+fn over_tls(tls: &Tls, host: &str, mut tcp: TcpStream, within: Duration) -> io::Result<TlsStream> {
     let missing =
         || io::Error::other("tls-replication is on, but no certificates of authorities are configured");
     let config = tls.current().client.ok_or_else(missing)?;
@@ -52,4 +142,17 @@ pub fn over_tls(
         session.complete_io(&mut tcp)?;
     }
     Ok(StreamOwned::new(session, tcp))
+}
+
+/// Reads from the TLS stream without flushing pending writes. The stream's own `read` flushes first, and a failure
+/// there would lose data that has already arrived.
+fn read_tls(tls: &mut TlsStream, buf: &mut [u8]) -> io::Result<usize> {
+    loop {
+        match tls.conn.reader().read(buf) {
+            Err(e) if e.kind() == ErrorKind::WouldBlock => {}
+            read => return read,
+        }
+        tls.conn.read_tls(&mut tls.sock)?;
+        tls.conn.process_new_packets().map_err(io::Error::other)?;
+    }
 }

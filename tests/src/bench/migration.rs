@@ -282,8 +282,8 @@ fn key_by_key(cluster: &Cluster, slots: u16) -> Result<()> {
 pub fn table(lines: &[Line], rounds: usize) -> String {
     let mut text = format!(
         "\n## Slot migration\n\n{SLOTS} slots with {} MB in values of {VALUE_BYTES} bytes go from one of three primaries to another, while \
-         {WRITERS} connections overwrite\nthem, one SET after the other; everything on the same cores; {rounds} rounds in turns. Median, and the \
-         range of the rounds.\n\n| | s | 1000 SETs/s before | meanwhile | longest SET, ms |\n|---|---|---|---|---|\n",
+         {WRITERS} connections overwrite\nthem, one SET after the other; everything on the same cores; {rounds} alternating rounds. Median, and the \
+         range of the rounds.\n\n| | s | 1000 SETs/s before | during | longest SET, ms |\n|---|---|---|---|---|\n",
         DATA_BYTES / 1_000_000
     );
     let range = |s: Spread| format!("{:.2} ({:.2}-{:.2})", s.median, s.low, s.high);

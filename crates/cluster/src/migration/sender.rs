@@ -5,14 +5,14 @@
 //! Must not know: what the commands contain.
 
 use std::collections::VecDeque;
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, ErrorKind};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::{Duration, Instant};
 
 use holdfast_config::Param;
 use holdfast_engine::Engine;
 use holdfast_resp::{encode_command, parse_i64};
-use holdfast_wire::outbound;
+use holdfast_wire::outbound::{self, PeerStream, PeerTimeouts};
 
 /// Timeout for connecting to the target.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -48,14 +48,9 @@ pub enum SendError {
     Stopped,
 }
 
-enum Stream {
-    Plain(TcpStream),
-    Tls(Box<rustls::StreamOwned<rustls::ClientConnection, TcpStream>>),
-}
-
 /// A flow-controlled connection to the target of a migration.
 pub struct SlotSender<'a> {
-    stream: Stream,
+    stream: PeerStream,
     /// Polled periodically; returns `true` to cancel the transfer.
     stopped: &'a dyn Fn() -> bool,
     /// Timeout for an unresponsive target.
@@ -89,32 +84,27 @@ impl<'a> SlotSender<'a> {
         time_limit: Duration,
         stopped: &'a dyn Fn() -> bool,
     ) -> Result<Self, SendError> {
-        let mut last = io::Error::new(ErrorKind::NotFound, "the target has no address");
-        for address in (host, port).to_socket_addrs()? {
-            if stopped() {
-                return Err(SendError::Stopped);
-            }
-            match outbound::connect(&engine.config, address, CONNECT_TIMEOUT)
-                .and_then(|tcp| over(engine, tcp, host, time_limit))
-            {
-                Ok(stream) => {
-                    let mut sender = Self {
-                        stream,
-                        stopped,
-                        time_limit,
-                        inbox: Vec::new(),
-                        marks: VecDeque::new(),
-                        last_mark: 0,
-                        since_mark: 0,
-                        sent: 0,
-                    };
-                    sender.log_in(engine)?;
-                    return Ok(sender);
-                }
-                Err(error) => last = error,
-            }
+        if stopped() {
+            return Err(SendError::Stopped);
         }
-        Err(last.into())
+        let timeouts = PeerTimeouts {
+            handshake: CONNECT_TIMEOUT,
+            poll: READ_POLL_INTERVAL,
+            write: time_limit,
+        };
+        let tcp = outbound::connect(&engine.config, host, port, CONNECT_TIMEOUT)?;
+        let mut sender = Self {
+            stream: PeerStream::open(&engine.config, &engine.tls, host, tcp, timeouts)?,
+            stopped,
+            time_limit,
+            inbox: Vec::new(),
+            marks: VecDeque::new(),
+            last_mark: 0,
+            since_mark: 0,
+            sent: 0,
+        };
+        sender.log_in(engine)?;
+        Ok(sender)
     }
 
     fn log_in(&mut self, engine: &Engine) -> Result<(), SendError> {
@@ -218,11 +208,7 @@ impl<'a> SlotSender<'a> {
         // The socket's write timeout detects a target that has stopped reading.
         for piece in bytes.chunks(MARK_INTERVAL_BYTES) {
             self.check()?;
-            let written = match &mut self.stream {
-                Stream::Plain(tcp) => tcp.write_all(piece),
-                Stream::Tls(tls) => tls.write_all(piece).and_then(|()| tls.flush()),
-            };
-            written.map_err(|error| match error.kind() {
+            self.stream.send(piece).map_err(|error| match error.kind() {
                 ErrorKind::WouldBlock | ErrorKind::TimedOut => SendError::Silence(self.time_limit),
                 _ => SendError::Io(error),
             })?;
@@ -254,37 +240,12 @@ impl<'a> SlotSender<'a> {
             }
             self.check()?;
             let mut read = [0; 4096];
-            let got = match &mut self.stream {
-                Stream::Plain(tcp) => tcp.read(&mut read),
-                Stream::Tls(tls) => tls.read(&mut read),
-            };
-            match got {
-                Ok(0) => return Err(SendError::Closed),
-                Ok(n) => self.inbox.extend_from_slice(&read[..n]),
-                Err(error)
-                    if matches!(
-                        error.kind(),
-                        ErrorKind::WouldBlock | ErrorKind::TimedOut | ErrorKind::Interrupted
-                    ) =>
-                {
-                    if began.elapsed() > time_limit {
-                        return Err(SendError::Silence(time_limit));
-                    }
-                }
-                Err(error) => return Err(error.into()),
+            match self.stream.read(&mut read)? {
+                Some(0) => return Err(SendError::Closed),
+                Some(n) => self.inbox.extend_from_slice(&read[..n]),
+                None if began.elapsed() > time_limit => return Err(SendError::Silence(time_limit)),
+                None => {}
             }
         }
     }
-}
-
-fn over(engine: &Engine, tcp: TcpStream, host: &str, time_limit: Duration) -> io::Result<Stream> {
-    tcp.set_nodelay(true)?;
-    tcp.set_write_timeout(Some(time_limit))?;
-    tcp.set_read_timeout(Some(READ_POLL_INTERVAL))?;
-    if !engine.config.flag(Param::TlsReplication) {
-        return Ok(Stream::Plain(tcp));
-    }
-    let tls = outbound::over_tls(&engine.tls, host, tcp, CONNECT_TIMEOUT)?;
-    tls.sock.set_read_timeout(Some(READ_POLL_INTERVAL))?;
-    Ok(Stream::Tls(Box::new(tls)))
 }

@@ -1,6 +1,6 @@
 //! The blocking connection to the primary, over plain TCP or TLS. Reads check regularly for a stop request.
 
-use std::io::{self, ErrorKind, Read, Write};
+use std::io;
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -11,7 +11,7 @@ use holdfast_config::Param;
 use holdfast_engine::client::Client;
 use holdfast_log::replica::{BadPayload, HandshakeRefusal, LineBuffer, TooLong};
 use holdfast_persistence::loading::LoadError;
-use holdfast_wire::outbound;
+use holdfast_wire::outbound::{self, PeerStream, PeerTimeouts};
 
 use super::PrimaryLink;
 use super::scan::BadStream;
@@ -77,27 +77,11 @@ const READ_BUFFER_BYTES: usize = 256 << 10;
 /// Maximum capacity retained by an empty input buffer, in bytes.
 const MAX_IDLE_BUFFER_BYTES: usize = 1 << 20;
 
-type TlsStream = rustls::StreamOwned<rustls::ClientConnection, TcpStream>;
-
-enum Stream {
-    Plain(TcpStream),
-    Tls(Box<TlsStream>),
-}
-
-impl Stream {
-    fn tcp(&self) -> &TcpStream {
-        match self {
-            Self::Plain(tcp) => tcp,
-            Self::Tls(tls) => &tls.sock,
-        }
-    }
-}
-
 /// A blocking, interruptible connection to the primary.
 pub struct Socket<'l> {
     replication: &'l Replication,
     link: &'l PrimaryLink,
-    stream: Stream,
+    stream: PeerStream,
     /// Bytes received but not yet consumed.
     pub inbox: Vec<u8>,
     read: Box<[u8]>,
@@ -122,7 +106,8 @@ impl<'l> Socket<'l> {
         // DNS lookups and connects cannot be interrupted before they time out, so run them on a thread that can be
         // abandoned.
         holdfast_threads::spawn("replica-connect", move || {
-            let _stopped_meanwhile = tell.send(reach(&on, &host, port));
+            let within = CONNECT_TIMEOUT.min(timeout(&on));
+            let _stopped_meanwhile = tell.send(outbound::connect(&on.engine.config, &host, port, within));
             waiting.unpark();
         })?;
         loop {
@@ -142,25 +127,17 @@ impl<'l> Socket<'l> {
     }
 
     fn over(replication: &'l Replication, link: &'l PrimaryLink, tcp: TcpStream) -> Result<Self, LinkError> {
-        tcp.set_nodelay(true)?;
-        tcp.set_read_timeout(Some(READ_POLL_INTERVAL))?;
-        tcp.set_write_timeout(Some(timeout(replication)))?;
         *link.socket.lock() = Some(tcp.try_clone()?);
         if link.is_stopped() {
             return Err(LinkError::Stopped);
         }
-        let stream = if replication.engine.config.flag(Param::TlsReplication) {
-            let tls = outbound::over_tls(
-                &replication.engine.tls,
-                &link.host,
-                tcp,
-                CONNECT_TIMEOUT.min(timeout(replication)),
-            )?;
-            tls.sock.set_read_timeout(Some(READ_POLL_INTERVAL))?;
-            Stream::Tls(Box::new(tls))
-        } else {
-            Stream::Plain(tcp)
+        let timeouts = PeerTimeouts {
+            handshake: CONNECT_TIMEOUT.min(timeout(replication)),
+            poll: READ_POLL_INTERVAL,
+            write: timeout(replication),
         };
+        let engine = &replication.engine;
+        let stream = PeerStream::open(&engine.config, &engine.tls, &link.host, tcp, timeouts)?;
         Ok(Self {
             replication,
             link,
@@ -193,11 +170,7 @@ impl<'l> Socket<'l> {
         if self.deaf.is_some() {
             return;
         }
-        let sent = match &mut self.stream {
-            Stream::Plain(tcp) => tcp.write_all(bytes),
-            Stream::Tls(tls) => tls.write_all(bytes).and_then(|()| tls.flush()),
-        };
-        if let Err(error) = sent {
+        if let Err(error) = self.stream.send(bytes) {
             self.deaf = Some(error);
         } else if let Some(client) = &self.client {
             client.net_out.fetch_add(bytes.len() as u64, Ordering::Relaxed);
@@ -245,13 +218,9 @@ impl<'l> Socket<'l> {
     /// Reads directly from the socket, bypassing the inbox. Returns 0 if nothing arrived after a short wait.
     fn read_some(&mut self, buf: &mut [u8]) -> Result<usize, LinkError> {
         self.check()?;
-        let read = match &mut self.stream {
-            Stream::Plain(tcp) => tcp.read(buf),
-            Stream::Tls(tls) => read_tls(tls, buf),
-        };
-        match read {
-            Ok(0) => Err(self.ended(LinkError::Closed)),
-            Ok(n) => {
+        match self.stream.read(buf) {
+            Ok(Some(0)) => Err(self.ended(LinkError::Closed)),
+            Ok(Some(n)) => {
                 self.heard = Instant::now();
                 let (now, n64) = (self.replication.engine.steady_ms(), n as u64);
                 self.link.last_io_ms.store(now, Ordering::Relaxed);
@@ -265,12 +234,7 @@ impl<'l> Socket<'l> {
                 }
                 Ok(n)
             }
-            Err(e)
-                if matches!(
-                    e.kind(),
-                    ErrorKind::WouldBlock | ErrorKind::TimedOut | ErrorKind::Interrupted
-                ) =>
-            {
+            Ok(None) => {
                 if self.deaf.is_some() || self.heard.elapsed() > timeout(self.replication) {
                     return Err(self.ended(LinkError::Silence));
                 }
@@ -330,35 +294,6 @@ impl Drop for Socket<'_> {
     }
 }
 
-/// Connects to the first of the host's addresses that accepts the connection.
-fn reach(replication: &Replication, host: &str, port: u16) -> io::Result<TcpStream> {
-    let mut last = io::Error::new(ErrorKind::NotFound, "the name has no address");
-    for address in (host, port).to_socket_addrs()? {
-        match outbound::connect(
-            &replication.engine.config,
-            address,
-            CONNECT_TIMEOUT.min(timeout(replication)),
-        ) {
-            Ok(tcp) => return Ok(tcp),
-            Err(error) => last = error,
-        }
-    }
-    Err(last)
-}
-
-/// Reads from the TLS stream without flushing pending writes. The stream's own `read` flushes first, and a failure
-/// there would lose data that has already arrived.
-fn read_tls(tls: &mut TlsStream, buf: &mut [u8]) -> io::Result<usize> {
-    loop {
-        match tls.conn.reader().read(buf) {
-            Err(e) if e.kind() == ErrorKind::WouldBlock => {}
-            read => return read,
-        }
-        tls.conn.read_tls(&mut tls.sock)?;
-        tls.conn.process_new_packets().map_err(io::Error::other)?;
-    }
-}
-
 /// Returns the value of `repl-timeout`.
 fn timeout(replication: &Replication) -> Duration {
     Duration::from_secs(replication.engine.config.int(Param::ReplTimeout).max(1) as u64)
@@ -366,6 +301,7 @@ fn timeout(replication: &Replication) -> Duration {
 
 #[cfg(test)]
 mod tests {
+    use std::io::Write;
     use std::net::{Ipv4Addr, TcpListener};
 
     use super::*;
