@@ -79,7 +79,7 @@ impl Pool {
         // Pick a random shard for each sample, so that the pool is not filled from a single shard. If few shards have
         // keys, fall back to scanning all shards once.
         let mut found = 0;
-        for step in 0..shards.max(MAX_RANDOM_PROBES) {
+        for step in 0..MAX_RANDOM_PROBES + shards {
             if found >= samples.max(1) {
                 break;
             }

@@ -625,3 +625,20 @@ fn while_the_data_are_loaded_only_some_commands_are_taken() {
     assert!(d.run(&mut s, "EXEC").starts_with("-EXECABORT"));
     assert_eq!(d.run(&mut s, "SET k v").trim_end(), "+OK");
 }
+
+#[test]
+fn eviction_finds_the_only_key_whichever_shard_has_it() {
+    let mut desk = Desk::new();
+    let mut s = desk.session();
+    desk.run(&mut s, "SET only v");
+    let (w, policy) = (&mut desk.w, EvictionPolicy::AllKeysLru);
+    for _ in 0..200 {
+        let chosen = w
+            .pool
+            .choose(&w.engine.keyspace, policy, 1, 1, w.steady_ms, &mut w.rng);
+        assert!(
+            chosen.is_some(),
+            "a write would get OOM although a key can be evicted"
+        );
+    }
+}
