@@ -61,10 +61,13 @@ impl Top {
             let (_, least, _) = costs.select_nth_unstable_by(kept - 1, |a, b| b.cmp(a));
             let least = *least;
             // Drop some tied keys too, or a table of equal costs would never shrink.
-            let mut room = kept;
+            let mut room = kept - costs.iter().filter(|cost| **cost > least).count();
             let mut floor = 0;
             self.costs.retain(|_, cost| {
-                let stays = *cost >= least && room > 0;
+                if *cost > least {
+                    return true;
+                }
+                let stays = *cost == least && room > 0;
                 if stays {
                     room -= 1;
                 } else {
@@ -292,6 +295,18 @@ impl HotKeysSession {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn keys_with_equal_costs_do_not_displace_the_hottest() {
+        for hot in 0..50 {
+            let mut top = Top::default();
+            top.add(&[hot], 1000, 8);
+            for cold in 100..115 {
+                top.add(&[cold], 1, 8);
+            }
+            assert_eq!(top.dearest(1), [(Box::from([hot]), 1000)]);
+        }
+    }
 
     fn request(count: u64) -> Request {
         Request {
