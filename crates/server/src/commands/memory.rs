@@ -228,11 +228,11 @@ fn stats(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     int(reply, "total.allocated", s.used);
     int(reply, "startup.allocated", server.engine.startup_memory);
     int(reply, "replication.backlog", server.engine.log.extent().stored());
-    int(reply, "clients.slaves", 0);
+    int(reply, "clients.slaves", server.engine.log.extent().held);
     int(reply, "clients.normal", s.connections.memory as u64);
     int(reply, "cluster.links", 0);
     int(reply, "aof.buffer", 0);
-    int(reply, "lua.caches", 0);
+    int(reply, "lua.caches", server.engine.scripts.cache.size().1 as u64);
     int(reply, "functions.caches", 0);
     let mut databases = 0;
     for (index, db) in s.databases.iter().enumerate().filter(|(_, db)| db.keys > 0) {
