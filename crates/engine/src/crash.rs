@@ -102,3 +102,22 @@ pub fn has_unlogged_change() -> bool {
 pub fn is_contained() -> bool {
     IS_CONTAINED.get()
 }
+
+/// Starts a thread that runs `job` inside [`contain`], and then calls `finish` with the result or the panic.
+/// `state` is dropped after `finish`, so a claim in it lasts until the result is recorded.
+///
+/// # Errors
+/// Logs and returns an error if the thread cannot be started. Neither function is called then.
+pub fn spawn_job<S: Send + 'static, R>(
+    name: &str,
+    state: S,
+    job: impl FnOnce(&S) -> R + Send + 'static,
+    finish: impl FnOnce(&S, Result<R, String>) + Send + 'static,
+) -> Result<(), String> {
+    let thread = holdfast_threads::spawn(name, move || finish(&state, contain(|| job(&state))));
+    thread.map(drop).map_err(|error| {
+        let text = format!("Can't start the thread '{name}': {error}");
+        tracing::warn!("{text}");
+        text
+    })
+}

@@ -134,16 +134,17 @@ fn temporary(path: &Path) -> PathBuf {
 /// Returns an error if the thread cannot be started or another snapshot is in progress.
 pub fn begin_in_background(persistence: &Arc<Persistence>, claim: Claim) -> Result<(), String> {
     let (cut, made) = std::sync::mpsc::sync_channel(1);
-    let thread = {
-        let persistence = Arc::clone(persistence);
-        holdfast_threads::spawn("bgsave", move || {
-            let began = Instant::now();
-            let saved = crash::contain(|| {
-                crash::point(PanicPhase::Save);
-                save(&persistence, &claim, || {
-                    let _asker_waits = cut.send(());
-                })
-            });
+    let began = Instant::now();
+    crash::spawn_job(
+        "bgsave",
+        (Arc::clone(persistence), claim, cut),
+        |(persistence, claim, cut)| {
+            crash::point(PanicPhase::Save);
+            save(persistence, claim, || {
+                let _asker_waits = cut.send(());
+            })
+        },
+        move |(persistence, ..), saved| {
             let saved = saved.unwrap_or_else(|error| Err(NotSaved::Failed(error)));
             let saving = &persistence.saving;
             saving
@@ -161,13 +162,8 @@ pub fn begin_in_background(persistence: &Arc<Persistence>, claim: Claim) -> Resu
                 Err(NotSaved::Stopped) => {}
             }
             persistence.engine.set_save_failed(saving.last_failed());
-            drop(claim);
-        })
-    };
-    if let Err(error) = thread {
-        tracing::warn!(%error, "Can't save in background");
-        return Err("Can't start a thread for the save".into());
-    }
+        },
+    )?;
     // The thread exits without sending if another scan prevented the snapshot.
     made.recv().map_err(|_| SNAPSHOT_BUSY_ERROR)?;
     tracing::info!("Background saving started");

@@ -82,14 +82,13 @@ pub fn follow(cluster: &Arc<Cluster>) {
     {
         return;
     }
-    let sender = Arc::clone(cluster);
-    let thread = holdfast_threads::spawn("slot-export", move || {
-        let _reported = crash::contain(|| run(&sender));
-        sender.migrations.exporting.store(false, Ordering::Release);
-    });
-    if let Err(error) = thread {
-        cluster.migrations.exporting.store(false, Ordering::Release);
-        tracing::warn!(%error, "no thread for a migration of slots");
+    let finish = |cluster: &Cluster| cluster.migrations.exporting.store(false, Ordering::Release);
+    if crash::spawn_job("slot-export", Arc::clone(cluster), run, move |cluster, _| {
+        finish(cluster)
+    })
+    .is_err()
+    {
+        finish(cluster);
     }
 }
 

@@ -197,38 +197,34 @@ fn spawn(persistence: &Arc<Persistence>, claim: Claim) -> Result<Begun, String> 
         .rewriting
         .scheduled
         .store(false, Ordering::Relaxed);
-    let for_thread = Arc::clone(persistence);
-    let thread = holdfast_threads::spawn("aofrewrite", move || {
-        let persistence = for_thread;
-        let began = Instant::now();
-        let rewriting = &persistence.aof.rewriting;
-        rewriting.rewrites.fetch_add(1, Ordering::Relaxed);
-        let result = crash::contain(|| {
-            run(&persistence, &claim, || {
+    let began = Instant::now();
+    // The claim is dropped before `cut`, so a caller that sees a failure finds no snapshot in progress.
+    crash::spawn_job(
+        "aofrewrite",
+        (Arc::clone(persistence), claim, cut),
+        |(persistence, claim, cut)| {
+            persistence.aof.rewriting.rewrites.fetch_add(1, Ordering::Relaxed);
+            run(persistence, claim, || {
                 tracing::info!("Background append only file rewriting started");
                 let _asker_waits = cut.send(());
             })
-        });
-        let result = result.and_then(|result| result);
-        match &result {
-            Ok(()) => tracing::info!(
-                seconds = began.elapsed().as_secs_f64(),
-                "Background AOF rewrite finished successfully"
-            ),
-            Err(error) => tracing::warn!("Background AOF rewrite terminated with error: {error}"),
-        }
-        // Retry sooner if client writes are waiting for a new base.
-        let is_owed = persistence.aof.is_owed.load(Ordering::Acquire);
-        let most = if is_owed { 1 } else { MAX_BACKOFF_MINUTES };
-        rewriting.note_end(persistence.engine.steady_ms(), began, result.is_err(), most);
-        drop(claim);
-        // Drop this last, so that a caller that sees the failure also sees the snapshot as finished.
-        drop(cut);
-    });
-    if let Err(error) = thread {
-        tracing::warn!(%error, "Can't rewrite append only file in background");
-        return Err("Can't start a thread for the rewrite".into());
-    }
+        },
+        move |(persistence, ..), result| {
+            let rewriting = &persistence.aof.rewriting;
+            let result = result.and_then(|result| result);
+            match &result {
+                Ok(()) => tracing::info!(
+                    seconds = began.elapsed().as_secs_f64(),
+                    "Background AOF rewrite finished successfully"
+                ),
+                Err(error) => tracing::warn!("Background AOF rewrite terminated with error: {error}"),
+            }
+            // Retry sooner if client writes are waiting for a new base.
+            let is_owed = persistence.aof.is_owed.load(Ordering::Acquire);
+            let most = if is_owed { 1 } else { MAX_BACKOFF_MINUTES };
+            rewriting.note_end(persistence.engine.steady_ms(), began, result.is_err(), most);
+        },
+    )?;
     Ok(Begun(made))
 }
 

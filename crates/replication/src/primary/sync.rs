@@ -157,17 +157,17 @@ pub fn begin_due(replication: &Arc<Replication>) -> bool {
     drop(waiting);
     let target = if kind.on_disk { "disk" } else { "replicas sockets" };
     tracing::info!("Starting BGSAVE for SYNC with target: {target}");
-    let maker = Arc::clone(replication);
-    let thread = holdfast_threads::spawn("full-sync", move || {
-        if let Err(error) = crash::contain(|| make(&maker, &claim, kind, group)).and_then(|made| made) {
-            tracing::warn!("SYNC failed. {error}");
-        }
-        drop(claim);
-    });
-    if let Err(error) = thread {
-        // The replicas are disconnected, because the channels they wait on have been dropped.
-        tracing::warn!(%error, "no thread for a full synchronization");
-    }
+    // If the thread cannot start, `group` is dropped, which closes the replicas' connections.
+    let _logged = crash::spawn_job(
+        "full-sync",
+        (Arc::clone(replication), claim),
+        move |(replication, claim)| make(replication, claim, kind, group),
+        |_, made| {
+            if let Err(error) = made.and_then(|made| made) {
+                tracing::warn!("SYNC failed. {error}");
+            }
+        },
+    );
     true
 }
 

@@ -1,7 +1,7 @@
 //! The blocking connection to the primary, over plain TCP or TLS. Reads check regularly for a stop request.
 
 use std::io;
-use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
+use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{self, TryRecvError};
