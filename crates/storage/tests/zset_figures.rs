@@ -1,5 +1,5 @@
 //! Benchmarks a large sorted set: CPU ns per operation and resident bytes per member. It only prints figures: `cargo
-//! test -p holdfast-storage --profile ci --test zset_figures -- --ignored --nocapture`.
+//! test -p holdfast-storage --release --test zset_figures -- --ignored --nocapture`.
 
 #![allow(missing_docs, clippy::unwrap_used)]
 

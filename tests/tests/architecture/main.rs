@@ -113,3 +113,21 @@ fn threads_are_started_where_their_memory_is_counted() {
         );
     });
 }
+
+#[test]
+fn the_architecture_page_is_short_and_names_functions_that_exist() {
+    let page = workspace::read("ARCHITECTURE.md");
+    assert!(page.lines().count() <= 250);
+    let references: Vec<_> = page
+        .split('`')
+        .filter_map(|span| span.split_once(".rs::"))
+        .collect();
+    assert!(!references.is_empty());
+    for (file, function) in references {
+        let source = workspace::read(&format!("crates/{}.rs", file.replacen('/', "/src/", 1)));
+        let is_defined = ['(', '<']
+            .iter()
+            .any(|next| source.contains(&format!("fn {function}{next}")));
+        assert!(is_defined, "{file}.rs has no function {function}");
+    }
+}

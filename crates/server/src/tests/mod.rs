@@ -9,6 +9,7 @@ mod cluster;
 mod crowds;
 mod gone_streams;
 mod key_use;
+mod listeners;
 mod migration_filter;
 mod observe;
 mod redact;

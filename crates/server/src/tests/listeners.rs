@@ -1,0 +1,64 @@
+//! The calls that a change listener receives.
+
+use holdfast_engine::changes::{ChangeContext, ChangeListener};
+use parking_lot::Mutex;
+
+use super::*;
+
+/// Records each call: `+key` for a key that exists after the change, `-key` for one that does not.
+#[derive(Default)]
+struct Recorder(Mutex<Vec<String>>);
+
+impl ChangeListener for Recorder {
+    fn changed(&self, context: &ChangeContext<'_, '_>, keys: &[(u32, Box<[u8]>)]) {
+        let keyspace = context.locked.keyspace();
+        let mut changes: Vec<_> = keys
+            .iter()
+            .map(|(db, key)| {
+                let hash = keyspace.hash(key);
+                let shard = keyspace.shard_of(hash.slot);
+                assert!(keyspace.try_lock_one(shard).is_none(), "the shard is locked");
+                let found = context.locked.look(shard).dbs[*db as usize]
+                    .table
+                    .find(hash.hash, key);
+                format!(
+                    "{}{}",
+                    if found.is_some() { '+' } else { '-' },
+                    key.escape_ascii()
+                )
+            })
+            .collect();
+        changes.dedup();
+        self.0.lock().push(changes.join(" "));
+    }
+
+    fn flushed(&self, _: &ChangeContext<'_, '_>, emptied_all: bool) {
+        self.0.lock().push(format!("flushed {emptied_all}"));
+    }
+}
+
+#[test]
+fn every_kind_of_change_is_reported_while_its_shard_is_locked() {
+    let mut desk = Desk::new();
+    let (mut s, mut blocked) = (desk.session(), desk.session());
+    let recorder = Arc::<Recorder>::default();
+    desk.server.engine.listeners.add(&recorder);
+    desk.server.engine.listeners.key_interest().register();
+    let calls = || std::mem::take(&mut *recorder.0.lock()).join(", ");
+    desk.run(&mut blocked, "BLPOP queue 0");
+    for (commands, expected) in [
+        ("SET a 1\nGET a", "+a"),
+        ("MULTI\nSET b 1\nDEL a\nEXEC", "+b -a"),
+        ("EVAL redis.call('incr',KEYS[1]) 1 b", "+b"),
+        ("RPUSH queue job", "+queue, -queue"),
+        ("FLUSHDB\nFLUSHALL", "flushed false, flushed true"),
+        ("SET expires 1 EX 100\nSET evicted 1", "+expires, +evicted"),
+    ] {
+        desk.run(&mut s, commands);
+        assert_eq!(calls(), expected, "{commands}");
+    }
+    desk.later(200_000);
+    execute::expire(&mut desk.w, 0, b"expires");
+    execute::evict(&mut desk.w, 0, b"evicted");
+    assert_eq!(calls(), "-expires, -evicted");
+}
