@@ -361,8 +361,10 @@ impl Applier {
         if self.is_stopped() {
             return Err(ApplyError::Stopped);
         }
+        self.w.defers_changes = true;
         let result = self.run_queue(&queue, &mut locked);
         self.log(&queue.raw);
+        execute::report_deferred_changes(&mut self.w, &locked);
         drop(locked);
         self.react();
         result
@@ -412,8 +414,10 @@ impl Applier {
         if self.is_stopped() {
             return Err(ApplyError::Stopped);
         }
+        self.w.defers_changes = true;
         let result = self.run_locked(entry, frame, &mut locked);
         self.log(raw);
+        execute::report_deferred_changes(&mut self.w, &locked);
         drop(locked);
         self.react();
         result
@@ -462,8 +466,10 @@ impl Applier {
         if self.is_stopped() {
             return Err(ApplyError::Stopped);
         }
+        self.w.defers_changes = true;
         let result = self.serve(entry, frame, Some(&mut locked));
         self.log(raw);
+        execute::report_deferred_changes(&mut self.w, &locked);
         drop(locked);
         self.react();
         result

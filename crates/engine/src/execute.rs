@@ -558,9 +558,15 @@ fn remove_one(
 /// Does nothing inside a transaction, because [`end_transaction`] reports them.
 #[inline]
 pub fn report_changes(w: &mut Worker, locked: &Locked<'_>) {
-    if (!w.effects.touched.is_empty() || w.effects.flushed) && w.transaction.is_none() {
+    if (!w.effects.touched.is_empty() || w.effects.flushed) && w.transaction.is_none() && !w.defers_changes {
         notify_listeners(w, locked, w.client_id);
     }
+}
+
+/// Clears `Worker::defers_changes`, and reports the changes made since it was set.
+pub(crate) fn report_deferred_changes(w: &mut Worker, locked: &Locked<'_>) {
+    w.defers_changes = false;
+    report_changes(w, locked);
 }
 
 #[cold]

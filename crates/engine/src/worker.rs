@@ -111,6 +111,8 @@ pub struct Worker {
     settings_version: Option<u64>,
     /// True while a batch is running.
     in_batch: bool,
+    /// Set while the caller of a command reports its changes, with `execute::report_deferred_changes`.
+    pub(crate) defers_changes: bool,
     /// Number of the last batch.
     batches: u64,
 }
@@ -178,6 +180,7 @@ impl Worker {
             router,
             settings_version: None,
             in_batch: false,
+            defers_changes: false,
             batches: 0,
         };
         w.begin_batch();
@@ -265,6 +268,7 @@ impl Worker {
         self.propagation.clear();
         self.transaction = None;
         self.unlogged = false;
+        self.defers_changes = false;
         self.tracker = None;
         self.meter.in_script = false;
         self.meter.resumed = false;

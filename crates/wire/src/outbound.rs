@@ -92,15 +92,19 @@ impl PeerStream {
     }
 }
 
-/// Connects to the first address of `host` that answers. `within` is the timeout for each address.
+/// Calls `attempt` with each address of `host`, and returns the first success.
 ///
 /// # Errors
 /// Returns the error of the name lookup or of the last address.
-pub fn connect(config: &Config, host: &str, port: u16, within: Duration) -> io::Result<TcpStream> {
+pub fn try_addresses<T>(
+    host: &str,
+    port: u16,
+    attempt: impl Fn(SocketAddr) -> io::Result<T>,
+) -> io::Result<T> {
     let mut last = io::Error::new(ErrorKind::NotFound, "the name has no address");
     for address in (host, port).to_socket_addrs()? {
-        match connect_address(config, address, within) {
-            Ok(tcp) => return Ok(tcp),
+        match attempt(address) {
+            Ok(connected) => return Ok(connected),
             Err(error) => last = error,
         }
     }
@@ -111,7 +115,7 @@ pub fn connect(config: &Config, host: &str, port: u16, within: Duration) -> io::
 ///
 /// # Errors
 /// Returns an error if the connection fails or times out.
-fn connect_address(config: &Config, address: SocketAddr, within: Duration) -> io::Result<TcpStream> {
+pub fn connect(config: &Config, address: SocketAddr, within: Duration) -> io::Result<TcpStream> {
     let socket = socket2::Socket::new(
         socket2::Domain::for_address(address),
         socket2::Type::STREAM,

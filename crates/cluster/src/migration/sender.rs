@@ -83,17 +83,20 @@ impl<'a> SlotSender<'a> {
         time_limit: Duration,
         stopped: &'a dyn Fn() -> bool,
     ) -> Result<Self, SendError> {
-        if stopped() {
-            return Err(SendError::Stopped);
-        }
         let timeouts = PeerTimeouts {
             handshake: CONNECT_TIMEOUT,
             poll: READ_POLL_INTERVAL,
             write: time_limit,
         };
-        let tcp = outbound::connect(&engine.config, host, port, CONNECT_TIMEOUT)?;
+        let stream = outbound::try_addresses(host, port, |address| {
+            if stopped() {
+                return Ok(None);
+            }
+            let tcp = outbound::connect(&engine.config, address, CONNECT_TIMEOUT)?;
+            PeerStream::open(&engine.config, &engine.tls, host, tcp, timeouts).map(Some)
+        })?;
         let mut sender = Self {
-            stream: PeerStream::open(&engine.config, &engine.tls, host, tcp, timeouts)?,
+            stream: stream.ok_or(SendError::Stopped)?,
             stopped,
             time_limit,
             inbox: Vec::new(),

@@ -61,6 +61,8 @@ pub(super) fn serve_key(w: &mut Worker, key: &Key, ready: &mut VecDeque<Key>) ->
     let mut turns = first_turns(&engine.keyspace.lock_one(shard), key);
     while let Some((_, (place, waiter))) = turns.pop_first() {
         let mut locked = engine.keyspace.lock(&waiter.shards);
+        // The waiter's reply must reach its mailbox before the invalidations that its command causes.
+        w.defers_changes = true;
         match serve(w, key, &waiter, &mut locked) {
             ServeOutcome::Over => {
                 let behind = WaitTicket {
@@ -71,6 +73,7 @@ pub(super) fn serve_key(w: &mut Worker, key: &Key, ready: &mut VecDeque<Key>) ->
             }
             ServeOutcome::StillBlocked(ms) => retry_ms = retry_ms.into_iter().chain(ms).min(),
         }
+        execute::report_deferred_changes(w, &locked);
         drop(locked);
         ready.extend(w.effects.ready.drain(..));
     }

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! read by a tracking client, its shards still locked  -> table: key -> ids of clients
-//! effects.touched, after unlocking                    -> table's ids, prefixes' clients -> mailboxes
+//! effects.touched, before unlocking                    -> table's ids, prefixes' clients -> mailboxes
 //! ```
 //!
 //! No invalidation is lost. A key is recorded under its shard's lock, so a change either precedes the read or finds the

@@ -22,6 +22,8 @@ type Part = IndexMap<Box<[u8]>, Ids, foldhash::fast::RandomState>;
 
 /// Number of table partitions, to reduce contention between readers.
 const PARTS: usize = 128;
+/// Largest number of keys that [`TrackingTable::clear`] frees on the calling thread.
+const MAX_KEYS_FREED_INLINE: usize = 10_000;
 /// Number of ids per key at which the ids of departed clients are pruned. Pruning repeats at each doubling. Otherwise a
 /// key that never changes would accumulate ids forever.
 const PRUNE_THRESHOLD_IDS: usize = 32;
@@ -86,7 +88,8 @@ impl TrackingTable {
 
     /// Removes a key and returns the ids of its readers.
     pub fn forget(&self, key: &[u8]) -> Option<Ids> {
-        let ids = self.part(key).swap_remove(key)?;
+        let mut part = self.part(key);
+        let ids = part.swap_remove(key)?;
         self.removed(&ids);
         Some(ids)
     }
@@ -108,13 +111,15 @@ impl TrackingTable {
         None
     }
 
-    /// Removes all keys.
+    /// Removes all keys. A large table is freed by another thread, because the caller holds every shard.
     pub fn clear(&self) {
-        for part in &self.parts {
-            let gone = std::mem::take(&mut *part.0.lock());
-            self.keys.fetch_sub(gone.len(), Ordering::Relaxed);
-            let items = gone.values().map(SmallVec::len).sum();
-            self.items.fetch_sub(items, Ordering::Relaxed);
+        let mut parts: Vec<_> = self.parts.iter().map(|part| part.0.lock()).collect();
+        let removed: Vec<Part> = parts.iter_mut().map(|part| std::mem::take(&mut **part)).collect();
+        let keys = self.keys.swap(0, Ordering::Relaxed);
+        self.items.store(0, Ordering::Relaxed);
+        drop(parts);
+        if keys > MAX_KEYS_FREED_INLINE {
+            let _freed_here_on_error = holdfast_threads::spawn("free-tracking", move || drop(removed));
         }
     }
 

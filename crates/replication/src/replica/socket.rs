@@ -107,7 +107,8 @@ impl<'l> Socket<'l> {
         // abandoned.
         holdfast_threads::spawn("replica-connect", move || {
             let within = CONNECT_TIMEOUT.min(timeout(&on));
-            let _stopped_meanwhile = tell.send(outbound::connect(&on.engine.config, &host, port, within));
+            let connect = |address| outbound::connect(&on.engine.config, address, within);
+            let _stopped_meanwhile = tell.send(outbound::try_addresses(&host, port, connect));
             waiting.unpark();
         })?;
         loop {

@@ -4,6 +4,8 @@ use holdfast_engine::changes::{ChangeContext, ChangeListener};
 use parking_lot::Mutex;
 
 use super::*;
+use holdfast_engine::apply::{Applier, Source};
+use holdfast_resp::OwnedFrame;
 
 /// Records each call: `+key` for a key that exists after the change, `-key` for one that does not.
 #[derive(Default)]
@@ -61,4 +63,18 @@ fn every_kind_of_change_is_reported_while_its_shard_is_locked() {
     execute::expire(&mut desk.w, 0, b"expires");
     execute::evict(&mut desk.w, 0, b"evicted");
     assert_eq!(calls(), "-expires, -evicted");
+
+    let mut replica = Applier::new(
+        &desk.server.engine,
+        &desk.server.persistence.commands,
+        0,
+        Source::Mirror,
+    );
+    for line in ["MULTI", "SET a 1", "SET b 1", "EXEC"] {
+        let command = OwnedFrame::from_args(line.split(' ').map(str::as_bytes));
+        replica
+            .command(command.frame().unwrap(), line.as_bytes())
+            .unwrap();
+    }
+    assert_eq!(calls(), "+a +b", "a replicated transaction is reported once");
 }
