@@ -1,4 +1,4 @@
-"""Drives a server through redis-py the way an application does. Exits with a message at the first surprise.
+"""Drives a server through redis-py the way an application does. Exits with a message at the first mismatch.
 
 Usage: smoke.py PORT
 """
@@ -12,7 +12,7 @@ import redis.asyncio
 
 
 def plain(value):
-    """Tuples as lists: redis-py gives one with RESP2 and the other with RESP3."""
+    """Converts tuples to lists, because redis-py's result types differ between RESP2 and RESP3."""
     return [plain(item) for item in value] if isinstance(value, (list, tuple)) else value
 
 
@@ -32,7 +32,7 @@ def raises(what, error, action):
 
 
 def core_types(r):
-    """One round through the types that every application uses."""
+    """Exercises the common data types."""
     r.flushall()
     expect("set", r.set("k", "v", ex=100), True)
     expect("get", r.get("k"), "v")
@@ -109,7 +109,7 @@ def blocking(port):
 
 
 def server_commands(r):
-    """What monitoring and frameworks ask for."""
+    """Commands used by monitoring tools and frameworks."""
     expect("ping", r.ping(), True)
     expect("echo", r.echo("x"), "x")
     expect("info", r.info("server")["redis_version"][:2], "7.")

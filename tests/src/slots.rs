@@ -447,7 +447,7 @@ impl ClusterClient {
                 self.down += 1;
                 self.owners.remove(&slot);
                 pauses.rest();
-            } else if error.starts_with("ERR The lease of this node ended") {
+            } else if error.starts_with("ERR The lease of this node expired") {
                 // The node stalled while the command ran, which can happen on a busy machine.
                 self.owners.remove(&slot);
                 return Ok(Answer::Unknown);

@@ -1,4 +1,4 @@
-"""What the suites share: folders, downloads, servers in a network namespace of their own. Only the standard library."""
+"""Shared suite helpers: folders, downloads, servers in a private network namespace. Uses only the standard library."""
 
 import argparse
 import contextlib
@@ -18,7 +18,7 @@ INSIDE = "HOLDFAST_SUITE_NAMESPACE"
 
 
 def arguments(description, *more):
-    """The command line: which server, where to put downloads, and what the suite adds."""
+    """Parses the command line: the server, the download folder, and suite-specific options."""
     parser = argparse.ArgumentParser(description=description)
     parser.add_argument("--server", default=str(ROOT / "target/debug/holdfast"), help="the binary to test")
     parser.add_argument("--work", default=str(ROOT / "target/suites"), help="folder for downloads and results")
@@ -45,7 +45,7 @@ def alone(name):
 
 
 def venv(folder, packages):
-    """A virtual environment with exactly these packages (and what they need); made anew when the list changes."""
+    """Creates a virtual environment with these packages and their dependencies. Rebuilds it when the list changes."""
     folder = pathlib.Path(folder)
     python = folder / "bin/python"
     stamp = folder / "packages"
@@ -65,21 +65,21 @@ def apt(packages):
         return
     print("Installing:", *missing, flush=True)
     root = [] if os.getuid() == 0 else ["sudo"]
-    # Servers among them must not start by themselves.
+    # Installed servers must not start automatically.
     environment = ["env", "DEBIAN_FRONTEND=noninteractive", "RUNLEVEL=1"]
     run(*root, "apt-get", "update", "-qq")
     run(*root, *environment, "apt-get", "install", "-y", "-qq", "--no-install-recommends", *missing)
 
 
 def is_installed(package):
-    """Whether a Debian package is there."""
+    """Whether a Debian package is installed."""
     query = ["dpkg-query", "-W", "-f=${Status}", package]
     state = subprocess.run(query, text=True, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
     return "install ok installed" in state.stdout
 
 
 def in_namespace():
-    """Goes on in a network namespace of its own, where every port is free and nothing outside can be reached."""
+    """Continues in a private network namespace, where every port is free and nothing outside can be reached."""
     if os.environ.get(INSIDE):
         loopback_up()
         return
@@ -95,7 +95,7 @@ def loopback_up():
 
 
 class Servers:
-    """Servers of one run, ended with it."""
+    """The servers of one run, stopped when it ends."""
 
     def __init__(self, folder):
         self.folder = pathlib.Path(folder)

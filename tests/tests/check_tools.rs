@@ -360,7 +360,7 @@ fn files_are_encrypted_and_decrypted_into_what_they_were() -> Result<()> {
         for (from, to) in [(from, encrypted), (from, back)] {
             let again = run("encrypt", from, to)?;
             assert_eq!(again.status.code(), Some(1));
-            assert!(said(&again).contains("is there already"), "{}", said(&again));
+            assert!(said(&again).contains("already exists"), "{}", said(&again));
         }
     }
     assert_eq!(fs::read(path("dump.rdb"))?, fs::read(path("dump.back"))?);

@@ -44,7 +44,7 @@ fn a_node_is_the_same_after_a_restart() -> Result<()> {
     ensure!(is_ok(&client.call(&["SET", "a", "1"])?));
     ensure!(is_ok(&client.call(&["CLUSTER", "DELSLOTS", "5"])?));
     ensure!(is_ok(&client.call(&["CLUSTER", "ADDSLOTS", "5"])?));
-    drop(server); // kill -9: what was answered is on the disk
+    drop(server); // kill -9: acknowledged changes are on disk
     let server = node(dir.path())?;
     let mut client = server.connect()?;
     assert_eq!(client.text(&["CLUSTER", "MYID"])?, id);
@@ -97,7 +97,7 @@ fn a_node_whose_file_is_damaged_foreign_or_in_use_does_not_start() -> Result<()>
     let redis = "9099e5c38fcadd9b5ce9a29d168594e53afebd79 :1@2 myself,master - 0 0 0 connected 0-16384\n";
     std::fs::write(&path, redis)?;
     let text = refusal(dir.path())?;
-    assert!(text.contains("line 1: the slots are none"), "{text}");
+    assert!(text.contains("line 1: invalid slots"), "{text}");
     assert_eq!(std::fs::read_to_string(&path)?, redis);
     std::fs::write(&path, good)?;
     node(dir.path())?;

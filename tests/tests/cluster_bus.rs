@@ -73,7 +73,7 @@ fn is_sent_away(node: &Node, text: &[u8]) -> Result<()> {
 #[test]
 fn garbage_on_the_bus_is_sent_away_and_an_open_bus_says_so() -> Result<()> {
     let nodes = nodes::start(2, &[])?;
-    wait_for_log(&nodes[0], "set cluster-bus-secret, or tls-cluster")?;
+    wait_for_log(&nodes[0], "set cluster-bus-secret or tls-cluster")?;
     for garbage in [
         &b"GET / HTTP/1.0\r\n\r\n"[..],
         b"*1\r\n$4\r\nPING\r\n",
@@ -85,10 +85,10 @@ fn garbage_on_the_bus_is_sent_away_and_an_open_bus_says_so() -> Result<()> {
     }
     wait_for_log(
         &nodes[0],
-        "127.0.0.1 was sent away, as it does not speak the bus's protocol",
+        "127.0.0.1 was disconnected because it does not speak the bus's protocol",
     )?;
     goes_on(&nodes, "AK")?;
-    let told = nodes[0].log().matches("was sent away").count();
+    let told = nodes[0].log().matches("was disconnected because").count();
     assert_eq!(told, 1, "it is told once, not for each");
     Ok(())
 }
@@ -97,17 +97,17 @@ fn garbage_on_the_bus_is_sent_away_and_an_open_bus_says_so() -> Result<()> {
 fn another_secret_and_another_cluster_are_refused() -> Result<()> {
     let ours = nodes::start(2, &[("cluster-bus-secret", "ours")])?;
     ensure!(
-        !ours[0].log().contains("may speak on the cluster bus"),
+        !ours[0].log().contains("accepts unauthenticated peers"),
         "it is not open"
     );
     let stranger = Node::start(&[("cluster-bus-secret", "theirs")])?;
     let text = meet_fails(&ours[0], &stranger)?;
-    assert!(text.contains("the nodes did not meet"), "{text}");
+    assert!(text.contains("CLUSTER MEET failed"), "{text}");
     wait_for_log(
         &stranger,
-        "127.0.0.1 was refused, as it does not know the secret of this bus",
+        "127.0.0.1 was refused because it does not know the secret of this bus",
     )?;
-    wait_for_log(&ours[0], "does not let this node speak")?;
+    wait_for_log(&ours[0], "rejected this node")?;
     assert!(knows(&ours[0], 2)? && knows(&stranger, 1)?);
     // Nodes that know the secret, but are a cluster already.
     let others = nodes::start(2, &[("cluster-bus-secret", "ours")])?;
@@ -163,7 +163,7 @@ fn a_node_with_a_foreign_certificate_is_no_peer() -> Result<()> {
     let (own, foreign) = (sign(&ours)?, sign(&theirs)?);
     let nodes = nodes::start(2, &secured(&ours.path("ca.crt"), &own))?;
     ensure!(
-        !nodes[0].log().contains("may speak on the cluster bus"),
+        !nodes[0].log().contains("accepts unauthenticated peers"),
         "it is not open"
     );
     goes_on(&nodes, "AK")?;
@@ -171,14 +171,17 @@ fn a_node_with_a_foreign_certificate_is_no_peer() -> Result<()> {
     for believed in [&theirs, &ours] {
         let stranger = Node::start(&secured(&believed.path("ca.crt"), &foreign))?;
         let text = meet_fails(&stranger, &nodes[0])?;
-        assert!(text.contains("the nodes did not meet"), "{text}");
-        wait_for_log(&stranger, "the cluster bus: peer 127.0.0.1")?;
+        assert!(text.contains("CLUSTER MEET failed"), "{text}");
+        wait_for_log(&stranger, "Cluster bus: peer 127.0.0.1")?;
         assert!(knows(&stranger, 1)? && knows(&nodes[0], 2)?);
     }
     // A peer that does not use TLS.
     let mut stream = TcpStream::connect(("127.0.0.1", nodes[1].bus_port()))?;
     stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")?;
-    wait_for_log(&nodes[1], "127.0.0.1 was sent away, as it does not speak TLS")?;
+    wait_for_log(
+        &nodes[1],
+        "127.0.0.1 was disconnected because it does not speak TLS",
+    )?;
     goes_on(&nodes, "AE")
 }
 
@@ -223,7 +226,10 @@ fn one_node_is_made_the_truth_when_a_majority_is_lost() -> Result<()> {
     ensure!(nodes[0].text(&["SET", "a", "1"])? == "OK");
     ensure!(nodes[0].text(&["ACL", "SETUSER", "ann", "on", "nopass"])? == "OK");
     let (good, text) = recover(&nodes[0], &[])?;
-    ensure!(!good && text.contains("the node runs, stop it first"), "{text}");
+    ensure!(
+        !good && text.contains("the node is running, stop it first"),
+        "{text}"
+    );
     let other = nodes[1].text(&["CLUSTER", "MYID"])?;
     nodes[1].kill();
     nodes[2].kill();
@@ -233,7 +239,7 @@ fn one_node_is_made_the_truth_when_a_majority_is_lost() -> Result<()> {
     })?;
     wait_until("the node says why it is down", || {
         let info = nodes[0].text(&["CLUSTER", "INFO"])?;
-        Ok(info.contains("cluster_fail_reason:2 of 3 voters are not reached"))
+        Ok(info.contains("cluster_fail_reason:2 of 3 voters are unreachable"))
     })?;
     let id = nodes[0].text(&["CLUSTER", "MYID"])?;
     nodes[0].end()?;
@@ -249,7 +255,7 @@ fn one_node_is_made_the_truth_when_a_majority_is_lost() -> Result<()> {
         !good && text.contains(&id) && lost.is_some_and(|lost| !lost.contains(&id) && lost.contains(&other)),
         "{text}"
     );
-    ensure!(text.contains("Never delete its files"), "{text}");
+    ensure!(text.contains("never delete its files"), "{text}");
     let (good, text) = recover(&nodes[0], &[yes])?;
     ensure!(good && text.contains("Done."), "{text}");
     let (good, text) = recover(&nodes[0], &[yes])?;
@@ -284,7 +290,7 @@ fn who_joins_by_seeds_and_is_refused_says_so() -> Result<()> {
     assert!(
         nodes[1]
             .log()
-            .contains("this node is not taken into the cluster of 127.0.0.1:")
+            .contains("This node was not admitted to the cluster of 127.0.0.1:")
     );
     Ok(())
 }

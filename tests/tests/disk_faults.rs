@@ -88,7 +88,7 @@ fn hold<F>(
     let mut client = server.connect()?;
     fill(&mut client)?;
     ensure!(bgsave(&mut client)? == "ok", "{}", server.log());
-    let saved = std::fs::read(dir.join("dump.rdb")).ok(); // not there if a new folder is to be named
+    let saved = std::fs::read(dir.join("dump.rdb")).ok(); // absent if the test uses a new directory
     client.call(&["SET", "later", &"x".repeat(1000)])?;
     let digest = text(&mut client, "DEBUG DIGEST")?;
     let fault = begin()?;

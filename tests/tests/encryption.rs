@@ -121,7 +121,7 @@ fn a_start_that_cannot_decrypt_says_why_and_changes_nothing() -> Result<()> {
     let longer = [&whole[..], b"x"].concat();
     fs::write(&dump, &longer)?;
     let said = refusal(dir.path())?;
-    assert!(said.contains("goes on behind its end"), "{said}");
+    assert!(said.contains("has trailing data"), "{said}");
     assert_eq!(fs::read(&dump)?, longer);
     fs::write(&dump, &whole)?;
     fs::remove_file(dir.path().join("keys"))?;

@@ -171,7 +171,7 @@ fn always_waits_for_the_disk() -> Result<()> {
             _ => Some(Failing::begin(server, "fsync,fdatasync", None, "error=EIO")?),
         };
         let mut waits = server.connect()?;
-        waits.send(&["SET", "waits", &"x".repeat(2 << 20)])?; // more than the room that the file has
+        waits.send(&["SET", "waits", &"x".repeat(2 << 20)])?; // more than the file's preallocated space
         let mut other = server.connect()?;
         until("the server says so", server, || {
             Ok(persistence(&mut other, "aof_last_write_status")? == "err")

@@ -199,7 +199,7 @@ fn a_node_that_is_gone_for_good_is_forgotten() -> Result<()> {
 
 #[test]
 fn another_node_founds_the_cluster_if_its_founder_is_gone_for_good() -> Result<()> {
-    goes_on_without(1, [2, 3], "find each other by ID (127.0.0.1:1)", &[1, 0])
+    goes_on_without(1, [2, 3], "discover each other through ID (127.0.0.1:1)", &[1, 0])
 }
 
 /// Two nodes started from Redis Cluster files. Each is defined by a key and by the part of its `nodes.conf` line after
@@ -299,7 +299,7 @@ fn a_node_that_has_lost_its_file_does_not_take_the_others_in() -> Result<()> {
     ];
     let two = Two::start(lines, [Some("a"), Some("b")], [false, true])?;
     wait_until("the other one tells why it waits", || {
-        Ok(two.nodes[1].log().contains("none of those in nodes.conf"))
+        Ok(two.nodes[1].log().contains("not listed in nodes.conf"))
     })
     .with_context(|| two.logs())?;
     two.wait_for(1, &["CLUSTER", "INFO"], "cluster_known_nodes:1")?;

@@ -216,7 +216,7 @@ fn a_second_server_that_saves_in_the_same_folder_says_so() -> Result<()> {
         let options = Options::new().dir(dir.path()).directive("save", save);
         Server::start(Role::Subject, &options)
     };
-    let warning = "Another server works in";
+    let warning = "Another server is running in";
     let first = start("3600 1")?;
     assert!(!first.log().contains(warning), "{}", first.log());
     assert!(start("3600 1")?.log().contains(warning));

@@ -326,7 +326,7 @@ fn the_watchdog_names_a_command_that_takes_long() -> Result<()> {
     slow.send(&["DEBUG", "SLEEP", "3"])?;
     wait_until("the log names it", || {
         let log = server.log();
-        Ok(log.contains("has not come back") && log.contains("'debug'"))
+        Ok(log.contains("has been stuck") && log.contains("'debug'"))
     })?;
     let began = std::time::Instant::now();
     // The only worker is busy; a spare one answers.

@@ -356,7 +356,7 @@ fn what_empties_the_data_begins_a_migration_anew() -> Result<()> {
     ensure!(target.command("FLUSHALL")?.text() == Some("OK"));
     wait_until("it is begun anew", || {
         let row = nodes.migration(0, &name)?.context("it is known")?;
-        Ok(row["message"].contains("emptied"))
+        Ok(row["message"].contains("flushed"))
     })?;
     set_rate(&nodes, 0, "0")?;
     assert_eq!(nodes.wait_for_end(0, &name)?, "success");
@@ -421,8 +421,8 @@ fn what_makes_no_sense_is_refused() -> Result<()> {
     refused("CLUSTER MIGRATION FORGET ALL", "syntax error")?;
     refused("CLUSTER MIGRATION STATUS ALL ALL", "syntax error")?;
     refused(&format!("CLUSTER SYNCSLOTS BEGIN {nobody}"), "TRYAGAIN")?;
-    refused("CLUSTER SYNCSLOTS BEGIN x", "no name")?;
-    refused("CLUSTER SYNCSLOTS ACK 1", "brings no slots")?;
+    refused("CLUSTER SYNCSLOTS BEGIN x", "invalid migration name")?;
+    refused("CLUSTER SYNCSLOTS ACK 1", "not importing slots")?;
     let name = nodes.migrate(0, 1, 0, 8000)?;
     refused(
         &format!("CLUSTER MIGRATESLOTS SLOTSRANGE 8000 8001 NODE {other}"),
@@ -431,7 +431,7 @@ fn what_makes_no_sense_is_refused() -> Result<()> {
     refused(&format!("CLUSTER SETSLOT 5 MIGRATING {other}"), "being migrated")?;
     refused(
         &format!("CLUSTER SYNCSLOTS BEGIN {name}"),
-        "do not come to this node",
+        "not the target of this migration",
     )?;
     let mut far = target.connect()?;
     let reply = far.command(

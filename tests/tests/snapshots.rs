@@ -89,7 +89,7 @@ fn a_snapshot_that_stands_still_is_given_up() -> Result<()> {
             .all(|r| matches!(r, Reply::Integer(_)) || refused(r))
     );
     assert!(matches!(replies[0], Reply::Integer(_)));
-    assert!(server.log().contains("The snapshot is given up"));
+    assert!(server.log().contains("Snapshot aborted"));
     assert_eq!(field(&mut client, "current_cow_size")?, 0);
     // An abandoned snapshot counts as a failed save until the next one succeeds.
     assert!(text(&mut client, "SET k v")?.starts_with("-MISCONF"));

@@ -103,7 +103,7 @@ async fn claim(cluster: &Arc<Cluster>, counts: &[u64]) {
     }
     for change in changes {
         if let Err(error) = cluster.plane().propose(change).await {
-            tracing::warn!("slots of keys that were loaded could not be claimed: {error}");
+            tracing::warn!("Failed to claim the slots of the loaded keys: {error}");
         }
     }
     let following = Arc::clone(cluster);

@@ -23,7 +23,7 @@ impl Cluster {
         }
         let unassigned = usize::from(SLOTS) - view.state.assigned();
         if unassigned > 0 {
-            return Some(format!("{unassigned} slots are assigned to no node"));
+            return Some(format!("{unassigned} slots are not assigned to any node"));
         }
         let dead: Vec<&Node> = view
             .state
@@ -35,7 +35,7 @@ impl Cluster {
             .filter_map(|node_group| view.state.nodes.get(&node_group.primary))
             .collect();
         Some(format!(
-            "primaries are dead, and no replica can take their place by itself: {}",
+            "primaries are dead, and no replica can be promoted automatically: {}",
             names(&dead)
         ))
     }
@@ -49,10 +49,10 @@ impl Cluster {
             .filter(|node| self.plane().peer(node.id).suspected)
             .collect();
         if 2 * (voters.len() - silent.len()) > voters.len() {
-            return "no leader lets this node serve at the moment".to_owned();
+            return "this node has no serving lease from a leader".to_owned();
         }
         format!(
-            "{} of {} voters are not reached: {}. Start them; if they are lost for good, see \"A lost majority\" in docs/cluster.md",
+            "{} of {} voters are unreachable: {}. Start them; if they are permanently lost, see \"A lost majority\" in docs/cluster.md",
             silent.len(),
             voters.len(),
             names(&silent)

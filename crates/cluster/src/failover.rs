@@ -99,16 +99,16 @@ pub fn take_over(cluster: &Arc<Cluster>, fence: Fence) -> Pending<()> {
                 .my_node_group()
                 .filter(|node_group| node_group.id == fence.node_group);
             let Some(node_group) = node_group else {
-                return Err(failed("this node has left its shard meanwhile"));
+                return Err(failed("this node has left its node group"));
             };
             if node_group.primary == view.me {
                 return Ok(());
             }
             if node_group.epoch != fence.epoch {
-                return Err(failed("another node has taken over meanwhile"));
+                return Err(failed("another node has already taken over"));
             }
             if Instant::now() >= deadline {
-                return Err(failed("Manual failover timed out: the primary goes on"));
+                return Err(failed("Manual failover timed out: the primary keeps its role"));
             }
             cluster
                 .plane()
@@ -133,7 +133,7 @@ fn accept(cluster: &Arc<Cluster>, view: &View, epoch: u64) {
     if !is_fit || cluster.manual_failover.accepts.swap(true, Ordering::AcqRel) {
         return;
     }
-    tracing::info!("The primary of my shard is about to end: I take over");
+    tracing::info!("The primary is shutting down: this replica is taking over");
     let fence = Fence {
         node_group: node_group.id,
         epoch,
@@ -141,7 +141,7 @@ fn accept(cluster: &Arc<Cluster>, view: &View, epoch: u64) {
     let (taken, manual_failover) = (take_over(cluster, fence), Arc::clone(&cluster.manual_failover));
     tokio::spawn(async move {
         if let Err(error) = taken.await {
-            tracing::info!("I did not take over: {error}");
+            tracing::info!("Failed to take over from the primary: {error}");
         }
         manual_failover.accepts.store(false, Ordering::Release);
     });
@@ -212,7 +212,9 @@ pub fn look(cluster: &Arc<Cluster>) {
         let has_given_up = !now.is_sealed && now.heard.elapsed() > REQUEST_SILENCE_TIMEOUT;
         if is_decided || has_given_up {
             if has_given_up {
-                tracing::warn!("Manual failover: the replica asks no more, I stay the primary");
+                tracing::warn!(
+                    "Manual failover: the replica stopped requesting it, so this node remains primary"
+                );
             }
             *running = None;
             release(cluster);
@@ -286,7 +288,7 @@ fn agree(cluster: &Arc<Cluster>, view: &View, request: FailoverRequest) {
         epoch: node_group.epoch,
     };
     tracing::info!(
-        "Manual failover: replica {} has everything, it takes over",
+        "Manual failover: replica {} has caught up and is taking over",
         request.to
     );
     // The replica has proved that it is caught up, even if it was marked as lagging earlier.

@@ -37,9 +37,9 @@ pub fn form(cluster: &Arc<Cluster>) {
     tokio::spawn(async move {
         match pending.await {
             Ok(_) => tracing::info!(
-                "The cluster has formed itself: {primaries} primaries, {replicas} replicas of each"
+                "Cluster formed automatically: {primaries} primaries, {replicas} replicas each"
             ),
-            Err(error) => tracing::warn!("the cluster could not form itself: {error}"),
+            Err(error) => tracing::warn!("Automatic cluster formation failed: {error}"),
         }
         cluster.forming.store(false, Ordering::Release);
     });
@@ -118,7 +118,7 @@ pub fn warn(cluster: &Cluster) {
     let seeds = !config.text(Param::ClusterSeeds).is_empty();
     if config.int(Param::ClusterInitialPrimaries) > 1 && !seeds {
         tracing::warn!(
-            "cluster-initial-primaries waits for other nodes, and there are no cluster-seeds to find them by"
+            "cluster-initial-primaries needs other nodes, but no cluster-seeds are set to discover them"
         );
     }
 }

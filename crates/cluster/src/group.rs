@@ -86,7 +86,7 @@ impl RaftControlPlane {
         let handle = runtime::start(options).map_err(|error| start_error(&error, path))?;
         if handle.is_open() {
             tracing::warn!(
-                "Whoever reaches port {bus_port} may speak on the cluster bus: set cluster-bus-secret, or tls-cluster"
+                "The cluster bus on port {bus_port} accepts unauthenticated peers: set cluster-bus-secret or tls-cluster"
             );
         }
         tracing::info!("Cluster bus on port {bus_port}, I'm {}", handle.view().get().me);
@@ -123,8 +123,9 @@ fn start_error(error: &RuntimeStartError, path: &Path) -> String {
              damaged. Each node needs a file of its own."
         ),
         RuntimeStartError::Store(StoreError::Damaged(_)) | RuntimeStartError::Malformed(_) => format!(
-            "The cluster configuration file {path}: {error}. Put back a copy that was taken while the node was stopped. Without \
-             one, move the file away: this node starts as a new one then (docs/cluster.md, \"Setting one up\")."
+            "The cluster configuration file {path}: {error}. Restore a copy that was taken while the node \
+             was stopped. Without one, move the file away: this node then starts as a new one \
+             (docs/cluster.md, \"Setting one up\")."
         ),
         RuntimeStartError::Store(StoreError::Database(_)) => {
             format!("The cluster configuration file {path}: {error}")
@@ -201,7 +202,7 @@ impl ControlPlane for RaftControlPlane {
         Box::pin(async move {
             let host = ip.to_string();
             let met = handle.meet(BusAddress { host, port }).await;
-            met.map_err(|error| PlaneError::Failed(format!("the nodes did not meet: {error}")))
+            met.map_err(|error| PlaneError::Failed(format!("CLUSTER MEET failed: {error}")))
         })
     }
 

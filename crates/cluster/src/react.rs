@@ -106,12 +106,12 @@ fn to_role(cluster: &Arc<Cluster>, before: Option<&View>, view: &View) {
             if replica::unfollow(&cluster.replication, &mut all, &functions) {
                 // This must precede any reply, because the other in-sync replicas may lack data that this node has.
                 in_sync::watch::refresh(cluster);
-                tracing::info!("I'm the primary of my shard now");
+                tracing::info!("This node is now the primary of its node group");
             }
         }
         ConfiguredRole::Replica { host, port, node } => {
             tracing::info!(
-                "This node is a replica of node {} ({host}:{port}) now",
+                "This node is now a replica of node {} ({host}:{port})",
                 shard.primary
             );
             if before
@@ -274,7 +274,7 @@ fn empty(cluster: &Arc<Cluster>, w: &mut Worker) {
     cluster.to_empty.store(false, Ordering::Release);
     drop(all);
     execute::react(w);
-    tracing::info!("I have left my cluster, and with it its data");
+    tracing::info!("This node left its cluster and discarded the cluster's data");
 }
 
 /// Removes some keys of slots that this node group has lost. The keys are unreachable and must not reappear if the slot
@@ -283,7 +283,7 @@ fn remove_strays(cluster: &Arc<Cluster>, w: &mut Worker) {
     let view = cluster.view();
     let follows = view.my_node_group().is_some() && !view.is_primary();
     if !follows && !cluster.plane().lease_holds() {
-        return; // what this node knows may be old
+        return; // this node's view may be stale
     }
     let slots = strays(cluster, &view);
     if slots.is_empty() {
@@ -292,7 +292,7 @@ fn remove_strays(cluster: &Arc<Cluster>, w: &mut Worker) {
         return;
     }
     if follows {
-        return; // its primary does it; a replica that takes its place goes on
+        return; // the primary does this; a promoted replica resumes it
     }
     // The slot may have returned, in which case its keys must be kept.
     let wanted = |slot| !is_foreign(&cluster.view(), slot);

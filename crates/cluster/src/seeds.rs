@@ -14,7 +14,7 @@ pub fn seeds(config: &Config) -> Result<Vec<BusAddress>, String> {
         .map(|word| {
             let (host, port) = word
                 .rsplit_once(':')
-                .ok_or_else(|| format!("cluster-seeds: '{word}' is no host:port"))?;
+                .ok_or_else(|| format!("cluster-seeds: '{word}' is not host:port"))?;
             let port: u16 = port
                 .parse()
                 .map_err(|_| format!("cluster-seeds: '{word}' has no port"))?;

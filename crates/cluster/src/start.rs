@@ -105,7 +105,7 @@ fn follow(cluster: &Arc<Cluster>, changed: Arc<Notify>) -> Result<(), String> {
     let cluster = Arc::clone(cluster);
     let spawned = holdfast_threads::spawn("cluster-view", move || {
         let Ok(runtime) = holdfast_threads::runtime().enable_time().build() else {
-            return; // cron follows the view, too, if later
+            return; // cron also applies the view, only later
         };
         runtime.block_on(async {
             let manual_failover = &cluster.manual_failover;

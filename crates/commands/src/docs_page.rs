@@ -18,7 +18,7 @@ pub fn commands_page(commands: &[Listed<'_>]) -> String {
     let mut page = format!(
         "# Commands\n\n\
          Written from the declarations in the source; do not edit. {} commands, {total} with subcommands.\n\n\
-         Arity counts the name; a negative number means at least so many. *Since* is the Redis version that\n\
+         Arity counts the name; a negative number means at least that many. *Since* is the Redis version that\n\
          introduced the command.\n",
         commands.len(),
     );

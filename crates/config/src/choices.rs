@@ -8,7 +8,7 @@ macro_rules! choices {
     ($($(#[$meta:meta])* $name:ident { $($variant:ident = $word:literal),+ $(,)? })+) => { $(
         $(#[$meta])*
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-        #[allow(missing_docs)] // each variant is the word beside it
+        #[allow(missing_docs)] // each variant is described by its keyword
         pub enum $name { $($variant),+ }
 
         impl $name {

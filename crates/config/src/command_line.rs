@@ -113,10 +113,10 @@ pub fn version_line() -> String {
 /// The text of `--help`.
 pub fn help_text() -> &'static str {
     "Usage: holdfast [FILE] [--DIRECTIVE VALUE ...] [-]\n\
-     \x20      holdfast check-rdb|check-aof|encrypt|decrypt|generate-key|healthcheck|recover-cluster ...   (--help says more)\n\
+     \x20      holdfast check-rdb|check-aof|encrypt|decrypt|generate-key|healthcheck|recover-cluster ...   (see their --help)\n\
      \n\
      \x20 FILE                    read this configuration file (the format of redis.conf)\n\
-     \x20 --DIRECTIVE VALUE ...   set a directive, over what the file says\n\
+     \x20 --DIRECTIVE VALUE ...   set a directive, overriding the file\n\
      \x20 -                       read a configuration from standard input\n\
      \x20 --print-default-config  print a commented configuration with every default\n\
      \x20 -v, --version           print the version\n\

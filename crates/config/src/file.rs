@@ -296,10 +296,10 @@ impl Settings {
         for path in expand(&base, pattern) {
             let real = std::fs::canonicalize(&path).unwrap_or_else(|_| path.clone());
             if self.open.contains(&real) {
-                return Err(Fault::line("include: this file is being read already"));
+                return Err(Fault::line("include: circular include of this file"));
             }
             if self.open.len() >= MAX_DEPTH {
-                return Err(Fault::line("include: too many files within files"));
+                return Err(Fault::line("include: files are nested too deeply"));
             }
             self.read_path(&path)
                 .map_err(|error| Fault::Inner(Box::new(error)))?;

@@ -250,7 +250,7 @@ fn includes_take_wildcards_and_relative_paths_and_end() {
     write("one.conf", &format!("include {here}/two.conf"));
     write("two.conf", &format!("include {here}/./one.conf"));
     let (_, _, reason) = fault(command_line(&[&format!("{here}/one.conf")], ""));
-    assert_eq!(reason, "include: this file is being read already");
+    assert_eq!(reason, "include: circular include of this file");
     for n in 0..20 {
         write(
             &format!("deep{n}.conf"),
@@ -258,7 +258,7 @@ fn includes_take_wildcards_and_relative_paths_and_end() {
         );
     }
     let (_, _, reason) = fault(command_line(&[&format!("{here}/deep0.conf")], ""));
-    assert_eq!(reason, "include: too many files within files");
+    assert_eq!(reason, "include: files are nested too deeply");
 }
 
 #[test]

@@ -33,7 +33,7 @@ pub enum RewriteError {
     #[error("ERR Rewriting config file: it would be larger than 16 megabytes")]
     TooLarge,
     /// The file or one of its includes has become invalid since startup.
-    #[error("ERR Rewriting config file: it no longer reads as a configuration")]
+    #[error("ERR Rewriting config file: it is no longer a valid configuration")]
     Unreadable(#[from] ConfigError),
 }
 

@@ -28,7 +28,7 @@ impl ConfigValue {
 
 /// The reason a directive's arguments are invalid. The messages match redis-server 7.0.15.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[allow(missing_docs)] // the text says it
+#[allow(missing_docs)] // the error messages describe the variants
 pub enum ValueError {
     #[error("wrong number of arguments")]
     WordCount,

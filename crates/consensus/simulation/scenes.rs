@@ -122,7 +122,7 @@ pub fn lose_the_data_of_the_leader(seed: u64) -> Result<(), String> {
     }
     let (leader, slot) = (0, PROBES.into_iter().find(|slot| world.serves(0, *slot)));
     let Some(slot) = slot else {
-        return Ok(()); // it leads and serves nothing, since it was away
+        return Ok(()); // it leads but serves no slots, because it was offline
     };
     world.kill(leader);
     let away = world.random.random_range(0..500_000);

@@ -1,6 +1,6 @@
 //! Real nodes in one process: threads, disks and the bus over sockets.
 
-#![allow(clippy::unwrap_used)] // helpers of tests
+#![allow(clippy::unwrap_used)] // test helpers
 
 use std::net::TcpListener;
 use std::path::Path;
@@ -246,7 +246,7 @@ fn strangers_are_refused() {
     let Err(MeetError::Refused(why)) = nodes.meet(1, 0) else {
         panic!("they met")
     };
-    let expected = "no answer: it does not let this node speak: this bus wants a proof of its secret";
+    let expected = "no answer: it rejected this node: this bus requires proof of its secret";
     assert_eq!(why, expected);
     assert!(nodes.node(0).traffic()[3] > 0);
     assert_eq!(nodes.node(0).view().get().state.nodes.len(), 1);

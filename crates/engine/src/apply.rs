@@ -47,7 +47,7 @@ pub enum ApplyError {
     #[error("a transaction of more than {MAX_QUEUED_BYTES} bytes")]
     TooLong,
     /// Replication from this log has stopped. Neither this command nor any later one is applied.
-    #[error("the log is not followed any more")]
+    #[error("replication from this log has stopped")]
     Stopped,
 }
 

@@ -90,7 +90,7 @@ impl ClientMemory {
             return;
         }
         let Some(_alone) = self.evicting.try_lock() else {
-            return; // somebody is at it
+            return; // another thread is already evicting
         };
         let mut candidates: Vec<(usize, Arc<Client>)> = clients
             .open()
@@ -106,7 +106,7 @@ impl ClientMemory {
                 client = client.id,
                 addr = client.addr,
                 bytes,
-                "ending a client: all together are over maxmemory-clients"
+                "Evicting a client: total client memory exceeds maxmemory-clients"
             );
             // Count first, so that the statistic is up to date by the time the disconnect is visible.
             self.evicted.fetch_add(1, Ordering::Relaxed);

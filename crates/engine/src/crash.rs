@@ -49,7 +49,7 @@ pub fn contain<R>(job: impl FnOnce() -> R) -> Result<R, String> {
     let outer = IS_CONTAINED.replace(true);
     let result = std::panic::catch_unwind(AssertUnwindSafe(job));
     IS_CONTAINED.set(outer);
-    result.map_err(|_| "it has panicked: see the report in the log".to_owned())
+    result.map_err(|_| "it panicked: see the report in the log".to_owned())
 }
 
 /// Where DEBUG PANIC makes a later command or job panic, in debug builds.
@@ -84,7 +84,7 @@ pub fn point(phase: PanicPhase) {
         && ARMED.load(Ordering::Relaxed) == phase as u8
         && ARMED.swap(PanicPhase::None as u8, Ordering::Relaxed) == phase as u8
     {
-        panic!("as DEBUG PANIC asked for, in phase {phase:?}");
+        panic!("requested by DEBUG PANIC, in phase {phase:?}");
     }
 }
 

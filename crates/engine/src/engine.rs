@@ -236,7 +236,7 @@ impl Engine {
             last.store(now, Ordering::Relaxed);
             tracing::warn!(
                 addr = client.addr,
-                "Possible SECURITY ATTACK: a client sends POST or Host:, as a browser does that is made to talk to this port (cross protocol scripting). Connection closed."
+                "Possible SECURITY ATTACK: a client sent POST or Host:, which suggests that a browser was tricked into connecting to this port (cross protocol scripting). Connection closed."
             );
         }
     }

@@ -348,7 +348,7 @@ fn append_transaction(w: &mut Worker, transaction: Transaction) -> Vec<u8> {
         return messages;
     };
     if w.engine.role.is_replica() {
-        return messages; // it has become one in this very transaction
+        return messages; // the server became a replica during this transaction
     }
     let mut db = *first_db;
     w.log_buf.clear();
@@ -399,7 +399,7 @@ pub fn after_unlock(w: &mut Worker) {
     }
     if !w.effects.garbage.is_empty() {
         w.engine.reclaim.throw(std::mem::take(&mut w.effects.garbage));
-        w.meter.skip(); // where too much waits already, it was freed here
+        w.meter.skip(); // values are freed inline when the reclaim queue is full
     }
 }
 

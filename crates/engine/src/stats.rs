@@ -244,7 +244,7 @@ impl Stats {
     fn stop_errors(&self) {
         if !self.errors_off.swap(true, Ordering::Relaxed) {
             tracing::warn!(
-                "Errorstats stopped adding new errors because the number of errors reached the limit ({MAX_ERROR_CODES}). CONFIG RESETSTAT begins anew."
+                "Errorstats stopped adding new errors because the number of errors reached the limit ({MAX_ERROR_CODES}). CONFIG RESETSTAT resets them."
             );
         }
         self.errors.iter().for_each(|errors| errors.lock().clear());

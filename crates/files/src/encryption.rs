@@ -84,7 +84,7 @@ pub enum DecryptError {
         at: u64,
     },
     /// The file has data after its final block.
-    #[error("the encrypted file goes on behind its end at byte {at}")]
+    #[error("the encrypted file has trailing data at byte {at}")]
     Trailing {
         /// End offset of the final block.
         at: u64,
@@ -135,7 +135,7 @@ impl Segments {
         let mut key = zeroize::Zeroizing::new([0; 32]);
         Hkdf::<Sha256>::new(Some(&self.salt), &*self.master)
             .expand_multi_info(&[b"holdfast file", &number.to_be_bytes()], &mut *key)
-            .expect("32 bytes are within what HKDF gives");
+            .expect("HKDF can produce 32 bytes");
         Aes256Gcm::new((&*key).into())
     }
 }

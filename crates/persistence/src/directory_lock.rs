@@ -27,8 +27,8 @@ impl Neighbours {
         match Flock::lock(opened, FlockArg::LockExclusiveNonblock) {
             Ok(lock) => *own = Some(lock),
             Err((_, Errno::EWOULDBLOCK)) if !config.save_points().is_empty() => tracing::warn!(
-                "Another server works in {}. If it saves to {} as well, each replaces what the other has saved: give each \
-                 its own `dir` or `dbfilename`.",
+                "Another server is running in {}. If it saves to {} as well, they overwrite each other's \
+                 snapshots: give each its own `dir` or `dbfilename`.",
                 dir.display(),
                 String::from_utf8_lossy(&config.text(Param::Dbfilename))
             ),

@@ -20,7 +20,7 @@ pub fn read_keys(persistence: &Persistence) -> Result<(), KeyFileError> {
     let Some(path) = persistence.engine.config.encryption_key_file() else {
         if old.is_some() {
             tracing::warn!(
-                "Encryption at rest is off from now on. Files that are encrypted stay so until they are written anew, \
+                "Encryption at rest is now off. Existing files stay encrypted until they are rewritten, \
                  and need their key to be loaded."
             );
             encryption.set_keys(None);
@@ -39,8 +39,8 @@ pub fn read_keys(persistence: &Persistence) -> Result<(), KeyFileError> {
         .collect();
     if !gone.is_empty() {
         tracing::warn!(
-            "The encryption-key-file has lost keys: files that were encrypted with {} cannot be loaded by the next start; \
-             BGSAVE and BGREWRITEAOF write those in use anew.",
+            "The encryption-key-file has lost keys: files that were encrypted with {} cannot be loaded at \
+             the next start; BGSAVE and BGREWRITEAOF rewrite the files in use.",
             gone.join(", ")
         );
     }
@@ -59,7 +59,7 @@ fn warn_of_permissions(path: &Path) {
         && meta.permissions().mode() & 0o077 != 0
     {
         tracing::warn!(
-            "The encryption-key-file {} can be used by other users of this machine: chmod 600 it",
+            "The encryption-key-file {} is accessible to other users of this machine: chmod 600 it",
             path.display()
         );
     }

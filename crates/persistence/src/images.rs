@@ -114,8 +114,8 @@ pub fn cron(persistence: &Persistence) {
     images.given_up.fetch_add(1, Ordering::Relaxed);
     cut.give_up();
     tracing::warn!(
-        "The snapshot is given up: it has held writers back for {held} ms, with {limit} bytes of changed keys that it \
-         could not write. The disk is too slow for the writers, or stands still. See snapshot-buffer-limit and \
-         snapshot-hold-timeout."
+        "Snapshot aborted: it blocked writers for {held} ms, with {limit} bytes of changed keys that it \
+         could not write. The disk is too slow for the writers, or has stalled. See snapshot-buffer-limit \
+         and snapshot-hold-timeout."
     );
 }

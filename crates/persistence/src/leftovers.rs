@@ -41,7 +41,7 @@ pub fn remove(persistence: &Persistence) {
         }
         let path = dir.join(&name);
         match fs.remove(&path) {
-            Ok(()) => tracing::info!("Removed {}, which a killed process has left", path.display()),
+            Ok(()) => tracing::info!("Removed {}, left over from a killed process", path.display()),
             Err(error) => tracing::warn!("{} cannot be removed: {error}", path.display()),
         }
     }

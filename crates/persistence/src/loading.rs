@@ -37,7 +37,7 @@ pub enum LoadError {
     #[error("the file has the key '{0}' twice, at byte {1}")]
     Twice(String, u64),
     /// A function library cannot be loaded or already exists.
-    #[error("a library of functions: {0}")]
+    #[error("function library: {0}")]
     Library(String),
     /// The load was cancelled.
     #[error("the load was cancelled")]

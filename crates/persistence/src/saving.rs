@@ -153,7 +153,7 @@ pub fn begin_in_background(persistence: &Arc<Persistence>, claim: Claim) -> Resu
             match &saved {
                 Ok(()) => tracing::info!("Background saving terminated with success"),
                 Err(NotSaved::Failed(error)) => tracing::warn!(error, "Background saving error"),
-                Err(NotSaved::Stopped) => tracing::warn!("Background saving was told to stop"),
+                Err(NotSaved::Stopped) => tracing::warn!("Background saving was cancelled"),
             }
             match saved {
                 Ok(()) => saving.last_failed.store(false, Ordering::Relaxed),

@@ -30,7 +30,7 @@ pub enum RdbError {
     #[error("unknown object type {0}")]
     Type(u8),
     /// A module value.
-    #[error("data of the module type '{0}', and there are no modules")]
+    #[error("data of the module type '{0}', but modules are not supported")]
     Module(String),
     /// A collection without elements, which no key can hold. Redis skips such keys when it loads a file.
     #[error("a collection without elements")]

@@ -201,8 +201,8 @@ mod tests {
             (b"\x00a\x20\x05", 4), // a copy from before the beginning
             (b"\x00a\x20", 4),     // no offset
             (b"\x00a\xe0", 10),    // no length
-            (b"\x00a\x20\x00", 3), // unfolds to more
-            (b"\x00a\x20\x00", 5), // and to less
+            (b"\x00a\x20\x00", 3), // decompresses to more bytes than declared
+            (b"\x00a\x20\x00", 5), // decompresses to fewer bytes than declared
             (b"", 1),
         ] {
             assert_eq!(decompress(bytes, len), None, "{bytes:?}");

@@ -39,7 +39,7 @@ pub fn dump(value: ValueRef<'_>, compress: bool, dialect: Dialect) -> Vec<u8> {
     let mut w = RdbWriter::new(Vec::new(), compress);
     w.byte(type_of(value, dialect).code())
         .and_then(|()| write_value(&mut w, value, dialect))
-        .expect("memory takes what is written to it");
+        .expect("writing to memory cannot fail");
     let mut payload = w.into_inner();
     seal(&mut payload, version_of(value, dialect));
     payload

@@ -112,7 +112,7 @@ pub(crate) fn read(input: &mut impl RdbInput, ty: Type) -> Result<Stream, RdbErr
     }
     let (len, last_id) = (read::len(input)?, id(input)?);
     if counters {
-        let _first = id(input)?; // found in the nodes
+        let _first = id(input)?; // derived from the nodes
         let numbers = Restore {
             len,
             last_id,
@@ -150,7 +150,7 @@ fn read_group(input: &mut impl RdbInput, group: &mut ConsumerGroup, times: bool)
         if (&name[..], seen_ms) == PLACEHOLDER_CONSUMER {
             nobodys = read::len(input)?;
             for _ in 0..nobodys {
-                let _id: [u8; 16] = read::bytes(input)?; // has no owner already
+                let _id: [u8; 16] = read::bytes(input)?; // the entry is already unowned
             }
             continue;
         }

@@ -46,7 +46,7 @@ pub(crate) fn read(input: &mut impl RdbInput, ty: Type, limits: &ZsetLimits) -> 
                 // sign of -0.
                 let mut some = Vec::new();
                 for member in members.by_ref() {
-                    some.push(member); // not collected: the number that is announced may lie
+                    some.push(member); // avoid `collect`, because the declared count is untrusted
                 }
                 let packed = some.iter().all(|(m, _)| m.len() <= limits.max_listpack_value);
                 let limits = ZsetLimits {

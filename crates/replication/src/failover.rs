@@ -159,7 +159,7 @@ pub fn begin(replication: &Arc<Replication>, options: FailoverOptions) -> Result
         })
     };
     if let Err(error) = thread {
-        tracing::warn!(%error, "no thread for FAILOVER");
+        tracing::warn!(%error, "Cannot start a thread for FAILOVER");
         end(replication, "no thread");
         return Err("ERR FAILOVER cannot start a thread");
     }
@@ -189,7 +189,7 @@ pub fn answered(replication: &Arc<Replication>, answer: Result<(), &str>) {
         let has_taken_over =
             failover.times_asked.load(Ordering::Relaxed) > 1 && refusal.contains(NOT_TO_A_PRIMARY);
         if !has_taken_over {
-            tracing::warn!("The target of the failover answers: {refusal}");
+            tracing::warn!("The failover target replied: {refusal}");
             end(replication, "Failover target rejected psync request");
             return;
         }
@@ -235,7 +235,7 @@ fn wait_for_target(replication: &Arc<Replication>, options: &FailoverOptions, nu
         if asked.end == 0 || replication.engine.log.end_offset() != asked.end {
             match ask(replication) {
                 Some(now) => asked = now,
-                None => return end(replication, "this server is no primary any more"),
+                None => return end(replication, "this server is no longer a primary"),
             }
         }
         let replicas = replication.primary.replicas();

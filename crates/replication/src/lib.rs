@@ -131,7 +131,7 @@ impl Replication {
         let extent = log.extent();
         match state.history.answer(ask, extent.first, extent.end) {
             PsyncAnswer::Continue(offset) => {
-                state.taken_up = None; // it is told our id
+                state.taken_up = None; // the peer is sent our replication id
                 log.reader(offset).ok_or(Why::NotKept {
                     wanted: holdfast_log::first_wanted(offset) as i64,
                 })
@@ -171,7 +171,7 @@ impl Replication {
     /// since, because it is still at the position in its files. Its own replicas stay connected: they reconnect when
     /// the history changes, not because of a wrong address. `all` must hold every shard.
     pub fn become_replica(&self, all: &Locked<'_>, host: String, port: u16, node: Option<NodeId>) {
-        assert!(all.holds_all(), "a role changes while nobody writes");
+        assert!(all.holds_all(), "a role change requires all shard locks");
         let known = {
             let mut state = self.state.lock();
             state.role = ConfiguredRole::Replica { host, port, node };
@@ -196,7 +196,7 @@ impl Replication {
     /// stream must already be stopped, and `all` must hold every shard. Returns `false` if the server was already a
     /// primary.
     pub fn become_primary(&self, all: &Locked<'_>) -> bool {
-        assert!(all.holds_all(), "a role changes while nobody writes");
+        assert!(all.holds_all(), "a role change requires all shard locks");
         {
             let mut state = self.state.lock();
             if state.role == ConfiguredRole::Primary {
@@ -382,7 +382,7 @@ impl HistoryKeeper for Replication {
     /// Returns the log's end position, from which replication can resume, or `None` if replication has never been used.
     /// The caller must hold all shards.
     fn place(&self, all: &Locked<'_>) -> Option<LogPosition> {
-        assert!(all.holds_all(), "the place is of data that stand still");
+        assert!(all.holds_all(), "the log position requires all shard locks");
         if !self.engine.role.is_replica() && !self.engine.role.has_backlog() {
             return None;
         }

@@ -125,7 +125,7 @@ fn lay_out(digits: &[u8], exponent: i32, out: &mut Vec<u8>) {
             out.push(digits[0]);
             push_fraction(&digits[1..], out);
             let sign = if exponent < 0 { '-' } else { '+' };
-            write!(out, "e{sign}{:02}", exponent.abs()).expect("a Vec takes all");
+            write!(out, "e{sign}{:02}", exponent.abs()).expect("writing to a Vec cannot fail");
         }
     }
 }

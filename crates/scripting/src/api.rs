@@ -193,7 +193,7 @@ fn unlimited<R>(lua: &Lua, state: &ApiState, f: impl FnOnce() -> mlua::Result<R>
         lua.gc_collect()?;
         if is_over() {
             result = Err(mlua::Error::MemoryError("not enough memory".to_owned()));
-            lua.gc_collect()?; // without the reply there is room for the error
+            lua.gc_collect()?; // freeing the reply makes space for the error
         }
     }
     lua.set_memory_limit(limit)?;

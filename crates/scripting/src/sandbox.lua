@@ -1,10 +1,10 @@
--- The world that scripts see, built once for each Lua state.
+-- The script environment, built once for each Lua state.
 --
--- Lua 5.1 has no read-only tables. A script gets a stand-in for each shared table: empty, its reads fall through to the
--- table behind it, its writes fail. What reads or writes past metatables (rawset, next, table.insert, ...) is wrapped so
--- that it knows stand-ins. Scripts can reach the tables themselves in no way.
+-- Lua 5.1 has no read-only tables, so a script gets an empty proxy for each shared table. Reads fall through to the
+-- real table, and writes fail. Functions that bypass metatables (rawset, next, table.insert, ...) are wrapped to
+-- handle proxies. Scripts can never reach the real tables.
 --
--- native: what Rust provides. libs: tables of libraries made elsewhere. Returns the entry points that Rust calls.
+-- native: functions provided by Rust. libs: library tables. Returns the entry points that Rust calls.
 
 local native, libs, VERSION, VERSION_NUM = ...
 
@@ -18,8 +18,8 @@ local dying, tick, clock = native.dying, native.tick, native.clock
 
 local READONLY = "Attempt to modify a readonly table"
 
-local behind = {}   -- stand-in -> the table behind it
-local front = {}    -- the table -> its stand-in
+local behind = {}   -- proxy -> real table
+local front = {}    -- real table -> proxy
 
 local function refuse() error(READONLY, 2) end
 
@@ -40,13 +40,13 @@ end
 
 ---- errors ----
 
--- An error of Lua's own function that was called from here names this chunk as its place. `place` is put there instead.
+-- A Lua built-in called from here reports this chunk as the error location. Replaces that location with `place`.
 local function placed(e, place)
   if type(e) ~= "string" or sub(e, 1, 8) ~= "sandbox:" then return e end
   return place .. (match(e, "^sandbox:%d+: (.*)$") or e)
 end
 
--- Errors that Rust raises are no Lua values. As Redis has it, scripts see tables whose err field is the text.
+-- Errors raised by Rust are not Lua values. As in Redis, scripts see a table with the message in its err field.
 local function plain(e)
   if type(e) ~= "userdata" then return placed(e, "") end
   local ours, text, counted = native.raised(e)
@@ -54,7 +54,7 @@ local function plain(e)
   return { err = text, ignore_error_stats_update = counted or nil }
 end
 
--- What a failed call gives back. A script that is being ended must not go on because it caught the error.
+-- Returns the result of a failed call. A script that is being killed must not survive by catching the error.
 local function failed(e)
   if dying() then error(e, 0) end
   return plain(e)
@@ -75,7 +75,7 @@ local function settle(ok, ...)
   return false, failed((...))
 end
 
--- Runs as the handler of xpcall, where the stack of the error still stands.
+-- Runs as the xpcall handler, before the stack is unwound.
 local function handler(e)
   if type(e) == "userdata" then
     local ours, text, counted, source, line = native.raised(e)
@@ -176,7 +176,7 @@ base.xpcall = function(...)
   end))
 end
 
--- What would change the collector beyond this script has no effect.
+-- Options that would affect the collector after this script ends are ignored.
 local collects = { collect = true, count = true, step = true }
 base.collectgarbage = function(what, n)
   if what == nil then what = "collect" end
@@ -187,8 +187,8 @@ base.collectgarbage = function(what, n)
   return collectgarbage(what, n)
 end
 
--- Lua's compiler has no hook, and chains of `or` and `elseif` take it a time that grows with their square. So it gets long
--- sources piece by piece.
+-- Lua's compiler has no hook, and takes quadratic time on chains of `or` and `elseif`. Long sources are therefore
+-- fed to it in pieces.
 local LONG_SOURCE, PIECE, COMPILE_SECONDS = 64 * 1024, 4096, 5
 local function pieces(text)
   local at, stop = 1, clock() + COMPILE_SECONDS
@@ -257,7 +257,7 @@ tables.insert = function(...)
   if type(t) ~= "table" then bad_table(1, "insert", 2, ...) end
   if n == 2 then return insert(t, (select(2, ...))) end
   if n ~= 3 then error("wrong number of arguments to 'insert'", 2) end
-  -- Lua takes the position modulo 2^32 and moves the elements from there on, also those that are not there.
+  -- Lua takes the position modulo 2^32 and shifts every element from there on, including absent ones.
   local position = select(2, ...)
   local at = tonumber(position)
   if not at then bad_number(2, "insert", position) end
@@ -267,7 +267,7 @@ tables.insert = function(...)
   return insert(...)
 end
 
--- Sorting takes quadratic time in the worst case. Where that is long it compares in Lua, so that the hook runs.
+-- Sorting takes quadratic time in the worst case. Large sorts compare in Lua, so that the hook runs.
 local LONG_TABLE = 10000
 local function is_less(a, b) return a < b end
 tables.sort = function(...)
@@ -299,7 +299,7 @@ local function replacement(how, whole, ...)
   return v
 end
 
--- Functions and tables are asked from here, not from Rust, so that their errors stay as they are.
+-- Replacement functions and tables are evaluated here, not in Rust, so that their errors pass through unchanged.
 strings.gsub = function(...)
   local s, p, how, most = ...
   local is_text = (type(s) == "string" or type(s) == "number") and (type(p) == "string" or type(p) == "number")
@@ -312,7 +312,7 @@ strings.gsub = function(...)
     n = n + 1
     parts[n] = part
   end
-  -- False: there is no further match, or none is to be looked for.
+  -- False if there are no more matches or the search is finished.
   local function step(from, to, ...)
     if not from then return false end
     count = count + 1
@@ -348,7 +348,7 @@ local redis = copy(constants)
 redis.REPL_NONE, redis.REPL_AOF, redis.REPL_SLAVE, redis.REPL_REPLICA, redis.REPL_ALL = 0, 1, 2, 2, 3
 for name, f in next, native.redis do redis[name] = f end
 redis.replicate_commands = function() return true end
--- Without a debugger there is nobody to stop for and nobody to tell.
+-- There is no debugger, so these functions do nothing.
 redis.breakpoint = function() return false end
 redis.debug = function() end
 
@@ -394,7 +394,7 @@ local function_redis = copy(redis)
 function_redis.breakpoint, function_redis.debug, function_redis.replicate_commands = nil, nil, nil
 local function_env, function_globals = globals(function_redis)
 
--- While a library loads it sees nothing but what registers its functions.
+-- While a library loads, it sees only the API for registering functions.
 local registering = copy(constants)
 registering.log = redis.log
 registering.register_function = native.register
@@ -406,9 +406,9 @@ local function_meta = getmetatable(function_env)
 return {
   env = eval_env,
   function_env = function_env,
-  -- Compiles a long source: the function, or nil and the error.
+  -- Compiles a long source. Returns the function, or nil and the error.
   compile = compile,
-  -- Runs a compiled script. true and its result, or false and {text, source, line, counted}.
+  -- Runs a compiled script. Returns true and its result, or false and {text, source, line, counted}.
   run = function(f, keys, argv)
     eval_globals.KEYS, eval_globals.ARGV = keys, argv
     return xpcall(f, handler)

@@ -113,7 +113,7 @@ pub fn run(server: &Arc<Server>, row: usize) {
     let mut cron = Cron::new(server);
     let Ok(runtime) = holdfast_threads::runtime().enable_time().build() else {
         tracing::error!(
-            "no runtime for the periodic jobs: expired keys are removed only when they are looked up"
+            "Cannot start the runtime for the periodic jobs: expired keys are removed only when they are looked up"
         );
         return;
     };
@@ -151,7 +151,7 @@ fn active_expire(cron: &mut Cron, w: &mut Worker) {
         return;
     }
     if w.engine.throttle.stops() {
-        return; // what goes away leaves as much behind as what is written
+        return; // deletions retain as much memory as writes
     }
     let began = Instant::now();
     let cycle = w.engine.observe.begin_event(&w.engine.config);

@@ -28,7 +28,7 @@ pub struct AbortOnPanic;
 impl Drop for AbortOnPanic {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            tracing::error!("The server cannot do without this task, and ends.");
+            tracing::error!("An essential task failed. The server is exiting.");
             end();
         }
     }
@@ -57,13 +57,13 @@ fn report(panic: &PanicHookInfo<'_>) {
     let is_task = tokio::task::try_id().is_some();
     if crash::has_unlogged_change() {
         tracing::error!(
-            "The data may differ from the log. The server ends; a restart loads what has been logged."
+            "The data may differ from the log. The server is exiting; a restart loads what has been logged."
         );
         end();
     } else if crash::is_contained() || is_task {
-        tracing::warn!("The server goes on; the connection or job that panicked has ended.");
+        tracing::warn!("The server keeps running; the connection or job that panicked has ended.");
     } else {
-        tracing::error!("The server cannot do without this thread, and ends.");
+        tracing::error!("An essential thread failed. The server is exiting.");
         end();
     }
 }

@@ -231,7 +231,7 @@ pub fn save_before_shutdown(server: &Server, save_asked: Option<bool>) -> Result
         // The writes missing from the file exist only in memory.
         tracing::warn!(
             error,
-            "The append only file lacks acknowledged writes, can't exit. SHUTDOWN NOSAVE ends without them."
+            "The append only file lacks acknowledged writes, can't exit. SHUTDOWN NOSAVE exits without them."
         );
         return Err("the append only file cannot be written".into());
     }
@@ -245,8 +245,8 @@ pub fn save_before_shutdown(server: &Server, save_asked: Option<bool>) -> Result
         && !server.engine.role.is_replica()
     {
         tracing::warn!(
-            "The append only file could not be created, and there are no save points: can't exit. SHUTDOWN NOSAVE ends \
-             without the data, SHUTDOWN SAVE writes a snapshot."
+            "The append only file could not be created, and there are no save points: can't exit. SHUTDOWN \
+             NOSAVE exits without the data, SHUTDOWN SAVE writes a snapshot."
         );
         return Err("the append only file could not be created".into());
     }

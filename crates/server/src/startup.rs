@@ -127,7 +127,7 @@ fn serve(config: Config) -> anyhow::Result<()> {
             });
         })?
     };
-    drop(reclaimer); // it ends with the process: nothing waits for garbage
+    drop(reclaimer); // exit without waiting for pending frees
     let cron = {
         let server = Arc::clone(&server);
         holdfast_threads::spawn("cron", move || cron::run(&server, server.engine.threads + 1))?
@@ -159,7 +159,7 @@ fn serve(config: Config) -> anyhow::Result<()> {
                 }
                 loaded = async { loading.as_mut().expect("checked by the condition").await }, if loading.is_some() => {
                     loading = None;
-                    if let Ok(Err(error)) | Err(error) = loaded.map_err(|_| "the thread that loads has ended".to_owned()) {
+                    if let Ok(Err(error)) | Err(error) = loaded.map_err(|_| "the loading thread has exited".to_owned()) {
                         let back = server.cluster.get().and_then(|cluster| cluster.way_back()).unwrap_or_default();
                         return Err(io::Error::other(format!("Fatal error loading the DB: {error}{back}")));
                     }
@@ -327,7 +327,7 @@ async fn prepare_shutdown(server: &Arc<Server>, why: ShutdownCause) -> bool {
         force: flags & SHUTDOWN_FORCE != 0,
     };
     if !server.shutdown.begin(server, None) {
-        return false; // who has begun it ends it
+        return false; // the thread that started the shutdown completes it
     }
     let ends = Arc::clone(server);
     let ended = holdfast_threads::blocking(move || shutdown::prepare(&ends, options)).await;
@@ -371,7 +371,7 @@ impl Signals {
                     tracing::warn!("Received SIGINT scheduling shutdown...");
                     return ShutdownCause::Signal(Param::ShutdownOnSigint);
                 }
-                _ = self.hup.recv() => tracing::info!("ignoring SIGHUP: the log file is opened anew for every line"),
+                _ = self.hup.recv() => tracing::info!("ignoring SIGHUP: the log file is reopened for every line"),
                 () = server.engine.shutdown.cancelled() => {
                     tracing::warn!("User requested shutdown...");
                     return ShutdownCause::Asked;
@@ -414,7 +414,7 @@ fn banner(config: &Config) {
             .map(|(name, why)| format!("{name} ({why})"))
             .collect();
         tracing::warn!(
-            "These directives mean nothing here and are ignored: {}",
+            "These directives have no effect in Holdfast and are ignored: {}",
             list.join(", ")
         );
     }
@@ -466,9 +466,10 @@ fn raise_file_limit(config: &Config) {
         return;
     };
     let clients = hard.saturating_sub(RESERVED_FILES).max(1);
-    let raised = setrlimit(Resource::RLIMIT_NOFILE, hard, hard);
+    if let Err(error) = setrlimit(Resource::RLIMIT_NOFILE, hard, hard) {
+        tracing::warn!("Failed to raise the open file limit to {hard}: {error}");
+    }
     tracing::warn!(
-        ?raised,
         "You requested maxclients of {}, which the limit of {hard} open files does not allow: maxclients has been reduced to {clients}. Raise the limit with 'ulimit -n'.",
         config.int(Param::Maxclients)
     );

@@ -127,7 +127,7 @@ pub fn run(server: &Arc<Server>) {
                 long.len() - 1,
             );
             tracing::warn!(
-                "A thread has not come back for {ms} ms. It runs {command}. {others} other threads wait, too."
+                "A thread has been stuck for {ms} ms. It runs {command}. {others} other threads are also waiting."
             );
         }
         if must_end_without(server, *took) {
@@ -153,12 +153,12 @@ fn end_without(server: &Arc<Server>, row: usize) -> ! {
     let lost = if server.persistence.aof.state() == AofState::On {
         "Nothing that was acknowledged is lost".to_owned()
     } else if server.engine.shutdown.is_cancelled() {
-        "What was to be saved has been saved".to_owned()
+        "The final save has completed".to_owned()
     } else {
-        format!("{changes} changes since the last save are lost: the data are locked and cannot be saved")
+        format!("{changes} changes since the last save are lost: the data is locked and cannot be saved")
     };
     tracing::error!(
-        "The server ends without waiting any longer for {}. {lost}; what that command has written is not kept.",
+        "Exiting without waiting any longer for {}. {lost}; that command's writes are discarded.",
         server.engine.activity.describe(&server.engine.clients, row)
     );
     sync_log(server);

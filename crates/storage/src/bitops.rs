@@ -222,7 +222,9 @@ fn first_and_others(op: BitOp, first: &[u8], others: &[&[u8]]) -> Vec<u8> {
             BitOp::Diff => first & !*any,
             BitOp::Diff1 => *any & !first,
             BitOp::AndOr => first & *any,
-            BitOp::And | BitOp::Or | BitOp::Xor | BitOp::One => unreachable!("the caller has other ways"),
+            BitOp::And | BitOp::Or | BitOp::Xor | BitOp::One => {
+                unreachable!("the caller handles the other operations")
+            }
         };
     }
     out

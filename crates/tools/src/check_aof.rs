@@ -162,7 +162,7 @@ impl Check<'_> {
             return Ok(true);
         };
         if !fault.mendable {
-            say!(self, "AOF {name} is not valid, and cutting it would not help.");
+            say!(self, "AOF {name} is not valid, and truncating it would not help.");
             return Ok(false);
         }
         if !self.options.fix {
@@ -227,7 +227,7 @@ impl Check<'_> {
     /// covers only the readable part.
     fn commands(&mut self, path: &Path, begin: u64, on_disk: u64) -> Result<(AofFindings, u64), String> {
         let (good_to, cut) = match ending(self.fs, path).map_err(at(path))? {
-            Some(IncrementTail::Torn(at)) => (at, Some("the last commands are not whole")),
+            Some(IncrementTail::Torn(at)) => (at, Some("the last commands are incomplete")),
             Some(IncrementTail::Damaged(at)) => {
                 (at, Some("commands that have changed since they were written"))
             }
@@ -295,7 +295,7 @@ impl Check<'_> {
         let Some(from) = read.late_from else {
             if let Some(fault) = &read.fault {
                 say!(self, "{}", fault.what);
-                say!(self, "AOF {name} is not valid: mend it with --fix first.");
+                say!(self, "AOF {name} is not valid: repair it with --fix first.");
                 return Ok(false);
             }
             say!(self, "Truncate nothing in AOF {name} to timestamp {to}");

@@ -27,7 +27,7 @@ pub fn run(options: &CheckRdb, out: &mut dyn Write) -> Result<bool, String> {
     let file = fs.open_whole(path).map_err(at(path))?;
     let checked = check(file, len, path, out).map_err(|error| error.to_string())?;
     if let Checked::Whole { rest: true, end } = checked {
-        writeln!(out, "[info] what stands behind byte {end} is no part of the RDB")
+        writeln!(out, "[info] the data after byte {end} is not part of the RDB")
             .map_err(|error| error.to_string())?;
     }
     Ok(matches!(checked, Checked::Whole { .. }))
@@ -119,7 +119,7 @@ fn damaged(
 ) -> std::io::Result<Checked> {
     writeln!(out, "--- RDB ERROR DETECTED ---")?;
     writeln!(out, "[offset {offset}] {what}")?;
-    writeln!(out, "[additional info] in what begins at byte {begin}")?;
+    writeln!(out, "[additional info] in the record that begins at byte {begin}")?;
     write_counts(out, summary)?;
     Ok(Checked::Damaged)
 }

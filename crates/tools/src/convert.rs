@@ -50,7 +50,7 @@ fn convert(options: &Convert, to: To, out: &mut dyn Write) -> Result<bool, Strin
     let (from, target) = (&options.from, &options.to);
     if fs::symlink_metadata(target).is_ok() {
         return Err(format!(
-            "{} is there already, and nothing is overwritten",
+            "{} already exists and will not be overwritten",
             target.display()
         ));
     }
@@ -80,7 +80,7 @@ fn convert_dir(from: &Path, target: &Path, to: To, keys: &KeyRing) -> Result<Vec
     let manifests = manifests(from)?;
     if manifests.is_empty() {
         return Err(format!(
-            "{} is a directory without a manifest: not one of an append-only file",
+            "{} is a directory without a manifest: not an append-only directory",
             from.display()
         ));
     }
@@ -110,7 +110,7 @@ fn convert_dir(from: &Path, target: &Path, to: To, keys: &KeyRing) -> Result<Vec
         fs::set_permissions(&temporary, Permissions::from_mode(mode)).map_err(at(&temporary))?;
         sync_dir(&temporary)?;
         if fs::symlink_metadata(target).is_ok() {
-            return Err(format!("{} has come into being meanwhile", target.display()));
+            return Err(format!("{} was created in the meantime", target.display()));
         }
         fs::rename(&temporary, target).map_err(at(target))?;
         sync_dir(directory_of(target))?;
@@ -134,12 +134,12 @@ impl ConvertedFile {
     fn say(&self, from: &Path, to: To) -> String {
         let what = match (to, self.was_encrypted) {
             (To::Encrypted, false) => "encrypted",
-            (To::Encrypted, true) => "encrypted anew",
+            (To::Encrypted, true) => "re-encrypted",
             (To::Plain, true) => "decrypted",
             (To::Plain, false) => "was not encrypted",
         };
         let note = if self.was_encrypted && !self.ended {
-            " (a log without an end mark: all that was synced is there)"
+            " (a log without an end mark: all synced data is present)"
         } else {
             ""
         };
@@ -151,7 +151,7 @@ fn convert_file(from: &Path, target: &Path, to: To, keys: &KeyRing) -> Result<Co
     let source = File::open(from).map_err(at(from))?;
     let meta = source.metadata().map_err(at(from))?;
     if !meta.is_file() {
-        return Err(format!("{} is no regular file", from.display()));
+        return Err(format!("{} is not a regular file", from.display()));
     }
     // Do not copy unused preallocated space.
     let good_to = match ending(&RealFs, from).map_err(at(from))? {
@@ -159,7 +159,7 @@ fn convert_file(from: &Path, target: &Path, to: To, keys: &KeyRing) -> Result<Co
         Some(IncrementTail::Room(at)) => at,
         Some(IncrementTail::Torn(at) | IncrementTail::Damaged(at)) => {
             return Err(format!(
-                "{} is not whole behind byte {at}: mend it first with check-aof --fix",
+                "{} is incomplete after byte {at}: repair it first with check-aof --fix",
                 from.display()
             ));
         }

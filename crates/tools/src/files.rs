@@ -27,7 +27,7 @@ pub fn keys(path: &Path) -> Result<KeyRing, String> {
     let keys = KeyRing::load(path).map_err(|error| error.to_string())?;
     if std::fs::metadata(path).is_ok_and(|meta| meta.permissions().mode() & 0o077 != 0) {
         eprintln!(
-            "warning: {} can be used by other users of this machine: chmod 600 it",
+            "warning: {} is accessible to other users of this machine: chmod 600 it",
             path.display()
         );
     }

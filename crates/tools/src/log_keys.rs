@@ -109,7 +109,7 @@ impl LogKeys {
         let mut biggest: Vec<_> = self.keys.iter().collect();
         biggest.sort_by_key(|((db, _), share)| (Reverse(share.bytes), *db, &share.key));
         writeln!(out)?;
-        writeln!(out, "the keys that take most of the commands")?;
+        writeln!(out, "the keys that account for most of the commands")?;
         writeln!(out, "{:>16} {:>14} {:>4} key", "bytes", "commands", "db")?;
         for ((db, _), share) in biggest.into_iter().take(MAX_LISTED_KEYS) {
             let more = if share.key_len > share.key.len() {

@@ -35,7 +35,7 @@ pub fn run(options: &RecoverCluster, out: &mut dyn Write) -> Result<bool, String
     }
     let shown = file.display();
     let mut store = DiskStore::open_used(file).map_err(|error| match error {
-        StoreError::InUse => format!("{shown}: {error}: the node runs, stop it first"),
+        StoreError::InUse => format!("{shown}: {error}: the node is running, stop it first"),
         error => format!("{shown}: {error}"),
     })?;
     let restored = store.load().map_err(|error| format!("{shown}: {error}"))?;
@@ -54,7 +54,7 @@ pub fn run(options: &RecoverCluster, out: &mut dyn Write) -> Result<bool, String
     if kept.state.voters().any(|node| node.id == kept.node) && others.is_empty() {
         say(
             out,
-            "This node is the only one that votes: there is nothing to recover. Start it.",
+            "This node is the only voter: there is nothing to recover. Start it.",
         )?;
         return Ok(true);
     }
@@ -62,7 +62,7 @@ pub fn run(options: &RecoverCluster, out: &mut dyn Write) -> Result<bool, String
     if answering.len() + usize::from(is_voter) > voters.len() / 2 {
         say(
             out,
-            "A majority of those who vote is there, so nothing is lost: start this node, and the cluster goes on.",
+            "A majority of voters is available, so nothing is lost: start this node and the cluster will resume.",
         )?;
         if !options.even_if_they_answer {
             return Ok(false);
@@ -75,14 +75,15 @@ pub fn run(options: &RecoverCluster, out: &mut dyn Write) -> Result<bool, String
     if !answering.is_empty() && !options.even_if_they_answer {
         say(
             out,
-            "Refused: other nodes that vote answer, and may know more than this one. Stop them, and leave their files as they \
-             are: these nodes follow this one when it is recovered. --even-if-they-answer overrides this.",
+            "Refused: other voters are reachable and may have a newer log. Stop them, and leave their \
+             files as they are: these nodes follow this one when it is recovered. --even-if-they-answer \
+             overrides this.",
         )?;
         return Ok(false);
     }
     let copy = with_suffix(file, ".before-recovery");
     if copy.exists() {
-        return Err(format!("{} is there already: take it away first", copy.display()));
+        return Err(format!("{} already exists: remove it first", copy.display()));
     }
     std::fs::copy(file, &copy).map_err(|error| format!("{}: {error}", copy.display()))?;
     let recovered = engine::recover_alone(restored).map_err(|error| format!("{shown}: {error}"))?;
@@ -92,9 +93,9 @@ pub fn run(options: &RecoverCluster, out: &mut dyn Write) -> Result<bool, String
     say(
         out,
         &format!(
-            "Done. The file as it was is {}. Start this node now, then the others that are left, with the files that they have. \
-             For each lost primary, send CLUSTER FAILOVER TAKEOVER to one of its replicas. Then forget the lost nodes: CLUSTER \
-             FORGET.",
+            "Done. The original file is kept as {}. Start this node now, then the other surviving nodes \
+             with their existing files. For each lost primary, send CLUSTER FAILOVER TAKEOVER to one of \
+             its replicas. Then forget the lost nodes: CLUSTER FORGET.",
             copy.display()
         ),
     )?;
@@ -117,7 +118,7 @@ fn tell(
         state.node_groups.len(),
         state.assigned()
     )?;
-    writeln!(out, "nodes that vote:")?;
+    writeln!(out, "voters:")?;
     for node in voters {
         let seen = match (
             node.id == kept.node,
@@ -142,7 +143,7 @@ fn tell(
 fn name_lost(kept: &StoredStateSummary, silent: &[&Node], out: &mut dyn Write) -> io::Result<()> {
     writeln!(
         out,
-        "\nNothing has been changed. These nodes do not answer; --yes-the-others-are-gone gives them up:"
+        "\nNothing has been changed. These nodes do not answer; --yes-the-others-are-gone treats them as lost:"
     )?;
     for node in silent {
         writeln!(
@@ -156,12 +157,12 @@ fn name_lost(kept: &StoredStateSummary, silent: &[&Node], out: &mut dyn Write) -
     }
     writeln!(
         out,
-        "Is one of them not lost, but stopped? Never delete its files: they may be the only copy of its keys. Start it, and run \
-         this again.\n\
-         Are all of them lost? Make sure that they never start again with their old files. Compare the nodes that are left \
-         (cluster_raft_last_term and cluster_raft_last_index in CLUSTER INFO, or the log above), and take the one with the highest \
-         term, and of those the one with the highest index. Stop all that are left, and run this there with \
-         --yes-the-others-are-gone."
+        "If one of them is only stopped, never delete its files: they may be the only copy of its keys. \
+         Start it, and run this again.\nIf all of them are lost, make sure that they never start again \
+         with their old files. Compare the surviving nodes (cluster_raft_last_term and \
+         cluster_raft_last_index in CLUSTER INFO, or the log above), and take the one with the highest \
+         term, and of those the one with the highest index. Stop all surviving nodes, and run this on the \
+         chosen one with --yes-the-others-are-gone."
     )
 }
 

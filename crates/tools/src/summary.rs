@@ -87,7 +87,7 @@ impl Summary {
     /// Writes the summary tables.
     pub fn write(&self, out: &mut dyn Write) -> io::Result<()> {
         if self.functions > 0 {
-            writeln!(out, "[info] {} libraries of functions", self.functions)?;
+            writeln!(out, "[info] {} function libraries", self.functions)?;
         }
         if self.keys == 0 {
             return Ok(());

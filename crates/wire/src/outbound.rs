@@ -132,8 +132,7 @@ fn connect_address(config: &Config, address: SocketAddr, within: Duration) -> io
 /// # Errors
 /// Returns an error if no CA is configured, `host` is not a valid server name, or the peer's certificate is rejected.
 fn over_tls(tls: &Tls, host: &str, mut tcp: TcpStream, within: Duration) -> io::Result<TlsStream> {
-    let missing =
-        || io::Error::other("tls-replication is on, but no certificates of authorities are configured");
+    let missing = || io::Error::other("tls-replication is on, but no CA certificates are configured");
     let config = tls.current().client.ok_or_else(missing)?;
     let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
     let mut session = ClientConnection::new(config, name).map_err(io::Error::other)?;

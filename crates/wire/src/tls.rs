@@ -40,7 +40,7 @@ pub enum TlsError {
     #[error("{0}: {1}")]
     File(PathBuf, String),
     /// The certificate and key do not match, or their type is unsupported.
-    #[error("{0}: {1}")]
+    #[error("{0}: the certificate and key do not match, or their type is unsupported: {1}")]
     Certificate(PathBuf, rustls::Error),
     /// rustls rejects the combination of settings.
     #[error("{0}")]
@@ -260,7 +260,7 @@ fn key_pem(path: &Path, password: &str) -> Result<Vec<u8>, TlsError> {
     let opened = pkcs8::EncryptedPrivateKeyInfo::try_from(sealed.as_bytes())
         .and_then(|sealed| sealed.decrypt(password))
         .map_err(|_| {
-            wrong(&"the key is encrypted, and its password in tls-key-file-pass does not open it")
+            wrong(&"the key is encrypted, and the password in tls-key-file-pass does not decrypt it")
         })?;
     let pem = opened
         .to_pem("PRIVATE KEY", LineEnding::LF)
@@ -335,7 +335,7 @@ fn roots(config: &Config) -> Result<Option<Arc<RootCertStore>>, TlsError> {
                 Ok(()) => {}
                 Err(error) if path == file => return Err(TlsError::Certificate(path, error)),
                 Err(error) => {
-                    tracing::warn!(path = %path.display(), %error, "not a certificate of an authority");
+                    tracing::warn!(path = %path.display(), %error, "not a CA certificate");
                 }
             }
         }
@@ -349,7 +349,7 @@ fn versions(protocols: &str) -> Result<Vec<&'static SupportedProtocolVersion>, T
         match word.to_ascii_lowercase().as_str() {
             "tlsv1.2" => versions.push(&rustls::version::TLS12),
             "tlsv1.3" => versions.push(&rustls::version::TLS13),
-            "tlsv1" | "tlsv1.1" => tracing::warn!("{word} is not safe and not spoken"),
+            "tlsv1" | "tlsv1.1" => tracing::warn!("{word} is insecure and not supported"),
             _ => return Err(TlsError::Protocols(protocols.to_owned())),
         }
     }

@@ -171,7 +171,7 @@ pub fn run(config: &Config, progress: impl Fn(u32, &Report)) -> Result<Report> {
         }
         progress(round, &campaign.report);
     }
-    campaign.start()?; // looks at what the last kill left
+    campaign.start()?; // verifies the state after the last kill
     Ok(campaign.report)
 }
 

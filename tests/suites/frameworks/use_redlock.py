@@ -20,7 +20,7 @@ again = theirs.lock("resource", 1_000)
 assert again
 theirs.unlock(again)
 
-# Each thread counts under the lock: none may get lost.
+# Each thread increments under the lock, so no increment may be lost.
 client = redis.Redis(port=port)
 client.set("count", 0)
 

@@ -44,7 +44,7 @@ end
 local result = c:eval("return {KEYS[1], ARGV[1], redis.call('INCR', 'n')}", 1, 'k', 'x')
 check(result[2] == 'x' and result[3] == 101, 'EVAL')
 
--- It does not know streams by itself.
+-- redis-lua has no built-in stream commands.
 redis.commands.xadd = redis.command('XADD')
 redis.commands.xrange = redis.command('XRANGE')
 c = redis.connect('127.0.0.1', port)

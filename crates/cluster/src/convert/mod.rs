@@ -81,7 +81,7 @@ pub fn begin(path: &Path) -> Result<Option<Conversion>, String> {
     }
     if is_new {
         tracing::info!(
-            "{} is of a Redis Cluster: its {} nodes become one of Holdfast, with the roles and slots that they had",
+            "{} belongs to a Redis Cluster: converting its {} nodes to a Holdfast cluster with the same roles and slots",
             path.display(),
             conversion.conf.nodes.len()
         );
@@ -120,7 +120,7 @@ fn move_away(path: &Path, to: &Path) -> io::Result<bool> {
     }
     // Redis holds this lock while it is running.
     let _lock = Flock::lock(file, FlockArg::LockExclusiveNonblock)
-        .map_err(|_| io::Error::other("a Redis node uses it: stop that one first"))?;
+        .map_err(|_| io::Error::other("a Redis node uses it: stop that node first"))?;
     nodes_conf::parse(&fs::read_to_string(path)?).map_err(io::Error::other)?;
     if to.exists() {
         // Left over from an unfinished conversion.
@@ -239,20 +239,22 @@ impl Conversion {
         }
         match missing {
             Missing::Founder(id, node) => tracing::warn!(
-                "The nodes of the Redis Cluster find each other by {id} ({}:{}), and it is missing. Start it. If addresses have \
-                 changed, set cluster-seeds on all nodes. If it is gone for good, CLUSTER FORGET it on every node.",
+                "The nodes of the Redis Cluster discover each other through {id} ({}:{}), which is \
+                 missing. Start it. If addresses have changed, set cluster-seeds on all nodes. If it is \
+                 permanently lost, CLUSTER FORGET it on every node.",
                 node.host,
                 node.port
             ),
             Missing::Seed(first) => tracing::warn!(
-                "No other node of the Redis Cluster is here; {} are missing: {names}. They find each other by the first of \
-                 cluster-seeds, {first}: have one run there, and start the others.",
+                "No other node of the Redis Cluster has joined; {} are missing: {names}. They discover \
+                 each other through the first of cluster-seeds, {first}: start a node at that address, \
+                 then start the others.",
                 awaited.len()
             ),
             Missing::Some => tracing::warn!(
-                "Slots are served when all nodes of the Redis Cluster are here, and {} are missing: {names}. Start them. If \
-                 addresses have changed, CLUSTER MEET them, or set cluster-seeds on all nodes. If one is gone for good, CLUSTER \
-                 FORGET it.",
+                "Slots are served when all nodes of the Redis Cluster have joined; {} are missing: \
+                 {names}. Start them. If addresses have changed, CLUSTER MEET them, or set cluster-seeds \
+                 on all nodes. If one is permanently lost, CLUSTER FORGET it.",
                 awaited.len()
             ),
         }
@@ -280,7 +282,7 @@ impl Cluster {
         let conversion = self.conversion.lock().clone()?;
         let file = conversion.converting.display();
         Some(format!(
-            ". The node was one of a Redis Cluster, and can be so again: its cluster-config-file is kept as {file}"
+            ". The node was converted from a Redis Cluster and can be rolled back: its cluster-config-file is kept as {file}"
         ))
     }
 
@@ -327,7 +329,7 @@ pub fn look(cluster: &Arc<Cluster>) {
         let cluster = Arc::clone(cluster);
         tokio::spawn(async move {
             if let Err(error) = told.await {
-                tracing::debug!("what this node was could not be told: {error}");
+                tracing::debug!("Failed to report this node's former Redis Cluster role: {error}");
             }
             cluster.forming.store(false, Ordering::Release);
         });
@@ -348,18 +350,19 @@ fn converted(cluster: &Arc<Cluster>, view: &View, conversion: &Conversion) {
         .my_node_group()
         .is_some_and(|node_group| view.state.has_slots(node_group.id));
     if serves || was.slots.is_empty() {
-        tracing::info!("The cluster is what it was with Redis, whose file is kept as {kept}");
+        tracing::info!("Conversion from Redis Cluster complete. The Redis file is kept as {kept}");
         if let Some(primary) = was.primary.filter(|_| view.is_primary()) {
             tracing::warn!(
-                "{primary} is gone or has come without keys: this node, which followed it, has its slots now"
+                "Primary {primary} is gone or restarted without keys: this node, its former replica, now owns its slots"
             );
         }
         let cluster = Arc::clone(cluster);
         tokio::spawn(async move { claim::unclaimed(&cluster).await });
     } else {
         tracing::warn!(
-            "The cluster had slots before this node said what it was with Redis: its keys stay here and are not served. If \
-             another node has them, make this one its replica (FLUSHALL, then CLUSTER REPLICATE). Redis's file is kept as {kept}."
+            "The cluster had slots before this node reported its former Redis Cluster role: its keys stay \
+             here and are not served. If another node has them, make this one its replica (FLUSHALL, then \
+             CLUSTER REPLICATE). Redis's file is kept as {kept}."
         );
     }
 }

@@ -52,14 +52,14 @@ pub fn parse(text: &str) -> Result<NodesConf, String> {
             continue;
         }
         let &[id, address, flags, primary, _, _, epoch, _, ref slots @ ..] = &words[..] else {
-            return Err(wrong("it has fewer than 8 words"));
+            return Err(wrong("it has fewer than 8 fields"));
         };
-        let id = NodeId::parse(id).ok_or_else(|| wrong("it does not begin with the id of a node"))?;
+        let id = NodeId::parse(id).ok_or_else(|| wrong("it does not begin with a node id"))?;
         let has = |flag| flags.split(',').any(|word| word == flag);
         if has("handshake") {
-            continue; // nobody yet
+            continue; // not a member yet
         }
-        let (host, port, bus_port) = parse_address(address).ok_or_else(|| wrong("the address is none"))?;
+        let (host, port, bus_port) = parse_address(address).ok_or_else(|| wrong("invalid address"))?;
         let primary = match primary {
             "-" => None,
             id => Some(NodeId::parse(id).ok_or_else(|| wrong("its master has no valid id"))?),
@@ -71,14 +71,14 @@ pub fn parse(text: &str) -> Result<NodesConf, String> {
             former: Former {
                 epoch: epoch
                     .parse()
-                    .map_err(|_| wrong("the config epoch is no number"))?,
-                slots: parse_slots(slots).ok_or_else(|| wrong("the slots are none"))?,
+                    .map_err(|_| wrong("the config epoch is not a number"))?,
+                slots: parse_slots(slots).ok_or_else(|| wrong("invalid slots"))?,
                 primary,
                 ..Former::default()
             },
         };
         for word in slots.iter().filter(|word| word.starts_with('[')) {
-            match parse_open(word).ok_or_else(|| wrong("the slots are none"))? {
+            match parse_open(word).ok_or_else(|| wrong("invalid slots"))? {
                 (slot, Some(to)) => drop(named.former.leaving.insert(slot, to)),
                 (slot, None) => drop(named.former.arriving.insert(slot)),
             }
@@ -87,7 +87,7 @@ pub fn parse(text: &str) -> Result<NodesConf, String> {
             return Err(wrong("a second node is marked as myself"));
         }
         if nodes.insert(id, named).is_some() {
-            return Err(wrong("the node is named twice"));
+            return Err(wrong("the node is listed twice"));
         }
         if nodes.len() > MAX_NODES {
             return Err(wrong("there are too many nodes"));
@@ -182,7 +182,7 @@ vars currentEpoch 6 lastVoteEpoch 0
         lines.push("67ed2db8d677e59ec4a4cefb06858cf2a1a89fa1");
         assert_eq!(
             parse(&lines.join("\n")).unwrap_err(),
-            "line 6: it has fewer than 8 words"
+            "line 6: it has fewer than 8 fields"
         );
         for (good, bad) in [
             ("5461-10922", "5461-16384"),

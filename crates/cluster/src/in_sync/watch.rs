@@ -160,7 +160,7 @@ fn propose(cluster: &Arc<Cluster>, node_group: &NodeGroup, due: Due) {
         match agreed {
             Ok(_) if inner.epoch == fence.epoch => inner.rule.removed(&due.remove),
             Ok(_) => {}
-            Err(error) => tracing::info!("Replicas in sync: the change was not agreed on: {error}"),
+            Err(error) => tracing::info!("Replicas in sync: the change was not committed: {error}"),
         }
         inner.follow(&cluster, &cluster.view());
         inner.publish(&cluster);

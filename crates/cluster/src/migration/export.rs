@@ -64,13 +64,13 @@ enum ExportError {
     NoPart(#[from] NoPart),
     #[error(transparent)]
     Snapshot(#[from] SnapshotError),
-    #[error("the log has begun anew")]
+    #[error("the replication log was reset")]
     LogGone,
-    #[error("the shard of the target has no primary that is known")]
+    #[error("the target node group has no known primary")]
     NoTarget,
     #[error("{0} replicas of the target have not acknowledged everything")]
     Replicas(i64),
-    #[error("the change of the owner: {0}")]
+    #[error("ownership transfer failed: {0}")]
     Plane(String),
 }
 
@@ -110,7 +110,7 @@ fn run(cluster: &Arc<Cluster>) {
         let at = |migration: &&Migration| due.get(&migration.id).map_or(now, |(at, _)| *at);
         // Pick the migration that has waited longest. Ties go to the one created first.
         let Some(migration) = next_of(&view).min_by_key(|m| (at(m), m.begun)) else {
-            return; // whoever begins one starts a thread, if he comes after this; cron does in any case
+            return; // a migration that starts later spawns its own thread; cron is the fallback
         };
         if at(&migration) > now {
             std::thread::sleep(POLL_INTERVAL);
@@ -136,10 +136,7 @@ fn run(cluster: &Arc<Cluster>) {
                 let pause = INITIAL_RETRY_DELAY
                     .saturating_mul(1 << failures.min(8))
                     .min(MAX_RETRY_DELAY);
-                tracing::warn!(
-                    "Migration {id}: {error}. It is tried again in {} ms.",
-                    pause.as_millis()
-                );
+                tracing::warn!("Migration {id}: {error}. Retrying in {} ms.", pause.as_millis());
                 due.insert(id, (Instant::now() + pause, failures + 1));
                 cluster
                     .migrations
@@ -426,7 +423,7 @@ impl<'a> ExportAttempt<'a> {
             self.send_log(rest)?;
         }
         if !rest.filter.is_between_commands() {
-            return Err(NoPart::Malformed("it ends within a command".to_owned()).into());
+            return Err(NoPart::Malformed("the last command is incomplete".to_owned()).into());
         }
         rest.sender.settle()?;
         if left().is_zero() || !self.replicas_have(rest, left())? {
@@ -477,7 +474,9 @@ impl<'a> ExportAttempt<'a> {
                     if self.cluster.engine.shutdown.is_cancelled() {
                         return Err(failed(&error));
                     }
-                    tracing::warn!("Migration {id}: {error}. Writers of its slots wait until it is known.");
+                    tracing::warn!(
+                        "Migration {id}: {error}. Writes to its slots are paused until the outcome is known."
+                    );
                     std::thread::sleep(POLL_INTERVAL);
                 }
             }

@@ -15,13 +15,13 @@ use holdfast_storage::slot::key_slot;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoPart {
     /// The data was flushed (FLUSHALL, FLUSHDB) or databases were swapped.
-    #[error("{0} changed the data as a whole")]
+    #[error("{0} changed the whole dataset")]
     Whole(String),
     /// A command touches both migrating and non-migrating slots.
-    #[error("{0} changed slots that migrate together with others")]
+    #[error("{0} changed both migrating and non-migrating slots")]
     Straddles(String),
     /// The log contains an unknown command. This indicates a bug.
-    #[error("the log has a command that is not known: {0}")]
+    #[error("unknown command in the log: {0}")]
     Unknown(String),
     /// The input is not a valid log. This indicates a bug.
     #[error("the log cannot be read: {0}")]
@@ -110,7 +110,7 @@ impl SlotFilter {
                 let db = frame.get(1).and_then(parse_i64);
                 self.db = db
                     .and_then(|db| u32::try_from(db).ok())
-                    .ok_or_else(|| NoPart::Malformed("SELECT of no database".to_owned()))?;
+                    .ok_or_else(|| NoPart::Malformed("SELECT with an invalid database".to_owned()))?;
                 return Ok(());
             }
             "multi" => {

@@ -16,7 +16,7 @@ pub enum NotHere {
     #[error("TRYAGAIN this node knows of no such migration")]
     Unknown,
     /// This node is not the target of the migration.
-    #[error("ERR the slots of this migration do not come to this node")]
+    #[error("ERR this node is not the target of this migration")]
     NotTarget,
 }
 
@@ -74,10 +74,10 @@ pub fn confirm(importing: &Importing, migrations: &Migrations, now_ms: i64) -> R
         return Err(format!("ERR a command of the migration failed: {failed}"));
     }
     if importing.over().load(Ordering::Acquire) {
-        return Err("ERR the migration is over, or was begun anew".to_owned());
+        return Err("ERR the migration has finished or was restarted".to_owned());
     }
     if importing.flushes != migrations.flushes() {
-        return Err("ERR the data of the target were emptied or exchanged".to_owned());
+        return Err("ERR the target's data was flushed or swapped".to_owned());
     }
     migrations.table.heard(importing.id, now_ms);
     Ok(())

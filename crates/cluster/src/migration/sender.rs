@@ -28,7 +28,7 @@ const MAX_LINE_BYTES: usize = 64 << 10;
 #[derive(Debug, thiserror::Error)]
 pub enum SendError {
     /// The connection could not be established or has failed.
-    #[error("the connection to the target: {0}")]
+    #[error("the connection to the target failed: {0}")]
     Io(#[from] io::Error),
     /// The target closed the connection.
     #[error("the target has closed the connection")]
@@ -37,13 +37,13 @@ pub enum SendError {
     #[error("the target: {0}")]
     Refused(String),
     /// The target sent an unexpected reply.
-    #[error("the target answers something else than it was asked")]
+    #[error("unexpected reply from the target")]
     Confused,
     /// The target timed out.
-    #[error("the target has taken nothing for {} s", .0.as_secs())]
+    #[error("the target has accepted no data for {} s", .0.as_secs())]
     Silence(Duration),
     /// The transfer was cancelled.
-    #[error("it is no longer wanted")]
+    #[error("the migration is no longer active")]
     Stopped,
 }
 

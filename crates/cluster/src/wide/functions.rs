@@ -123,7 +123,7 @@ pub(super) fn follow(engine: &Engine, memory: &LibrarySync, view: &View) {
     }
     let mut change = engine.scripts.libraries.change();
     if change.set.version != now.version {
-        return; // it has changed meanwhile: the next look sees that
+        return; // changed concurrently; the next pass handles it
     }
     let mut log = Vec::new();
     for name in &gone {
@@ -133,7 +133,7 @@ pub(super) fn follow(engine: &Engine, memory: &LibrarySync, view: &View) {
     for library in fresh {
         if let Some(function) = change.set.collision(&library) {
             tracing::error!(
-                "library {} of the cluster is not here: function {} is another's",
+                "Cannot load cluster library {}: function {} belongs to another library",
                 String::from_utf8_lossy(&library.name),
                 String::from_utf8_lossy(&function)
             );
@@ -142,7 +142,7 @@ pub(super) fn follow(engine: &Engine, memory: &LibrarySync, view: &View) {
         encode_command(&mut log, &[b"FUNCTION", b"LOAD", b"REPLACE", &library.code]);
         loaded.push(library.name.clone());
         if change.set.add(library, true).is_err() {
-            return; // it collides with nothing, as was seen above
+            return; // collisions were ruled out above
         }
     }
     let deleted: Vec<Vec<u8>> = gone.into_iter().filter(|name| !loaded.contains(name)).collect();
@@ -175,7 +175,7 @@ fn read(engine: &Engine, wanted: &BTreeMap<Bytes, Bytes>, now: &LibrarySet) -> V
             Ok(library) => Some(library),
             Err(error) => {
                 let name = String::from_utf8_lossy(name);
-                tracing::error!("library {name} of the cluster is not here: {}", error.0);
+                tracing::error!("Cannot load cluster library {name}: {}", error.0);
                 None
             }
         })

@@ -41,7 +41,7 @@ pub(super) fn follow(cluster: &Arc<Cluster>, before: Option<&Table>, now: &Table
     let known = |name: &String| before.and_then(|before| before.get(name));
     for (name, value) in now.iter().filter(|(name, value)| known(name) != Some(*value)) {
         if let Err(error) = Arc::clone(&settings).apply(name.as_bytes(), value) {
-            tracing::error!("a setting of the cluster does not hold here: {error}");
+            tracing::error!("Failed to apply a cluster-wide setting: {error}");
         }
     }
 }

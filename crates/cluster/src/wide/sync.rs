@@ -32,7 +32,7 @@ pub fn announce(cluster: &Arc<Cluster>) {
         tokio::spawn(async move {
             let _turn = cluster.wide.turn.lock().await;
             if let Err(error) = adopt(&cluster).await {
-                tracing::debug!("libraries of functions were not told to the cluster: {error}");
+                tracing::debug!("Failed to publish function libraries to the cluster: {error}");
             }
             cluster.wide.functions.end_adopting();
         });

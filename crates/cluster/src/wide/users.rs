@@ -32,7 +32,7 @@ pub(super) fn follow(engine: &Arc<Engine>, wide: &Wide, before: Option<&Table>, 
     if !left.is_empty() {
         // This node has joined a cluster that does not know these users. Keep them, because they may still be needed.
         tracing::warn!(
-            "users that are this node's alone until it restarts, as its cluster does not know them: {}",
+            "These users are unknown to the cluster and exist only on this node until it restarts: {}",
             left.join(", ")
         );
     }
@@ -49,12 +49,12 @@ fn set(engine: &Arc<Engine>, wide: &Wide, name: &[u8], rules: &[u8]) {
     let user = acl::user_of_rules(name, rules, &defaults(&engine.config)).unwrap_or_else(|error| {
         // The rules may come from a newer version. Deny everything rather than risk granting too much.
         let name = String::from_utf8_lossy(name);
-        tracing::error!("user {name} of the cluster may do nothing here: {error}");
+        tracing::error!("Cluster user {name} has no permissions on this node: {error}");
         acl::nobody(&engine.config)
     });
     match users.put(name, user, &defaults(&engine.config)) {
         Ok(account) => note(wide, acl::end_listeners_of(engine, &account, asker(wide), None)),
-        Err(error) => tracing::error!("a user of the cluster could not be set: {error}"),
+        Err(error) => tracing::error!("Failed to apply a cluster-wide user: {error}"),
     }
 }
 

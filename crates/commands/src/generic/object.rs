@@ -199,7 +199,7 @@ fn refcount(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 const HELP: &[&str] = &[
     "OBJECT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
     "ENCODING <key>",
-    "    The name of the form in which the value is kept.",
+    "    Return the internal encoding of the value.",
     "FREQ <key>",
     "    How often the key is used, on a logarithmic scale (LFU policies).",
     "IDLETIME <key>",

@@ -200,7 +200,7 @@ fn move_elements(ctx: &mut Ctx<'_, '_>, args: Args<'_>, what: Move) -> Result<bo
             list.pop_many(what.from, count, limits, |_| ());
             list.finish(popped(what.from), 1);
         }
-        ctx.data.effects.dirty -= 1; // one change, of two keys
+        ctx.data.effects.dirty -= 1; // two keys count as one change
     }
     ctx.reply.array(count);
     elements.iter().for_each(|element| ctx.reply.bulk(element));

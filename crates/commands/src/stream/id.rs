@@ -128,7 +128,7 @@ pub(super) fn quoting(parts: &[&[u8]]) -> CmdError {
     let mut text = Vec::new();
     for part in parts {
         let part = part.split(|byte| *byte == 0).next().unwrap_or(part);
-        text.write_all(part).expect("a vector takes any bytes");
+        text.write_all(part).expect("writing to a Vec cannot fail");
     }
     CmdError::msg(String::from_utf8_lossy(&text).into_owned())
 }

@@ -283,11 +283,11 @@ fn describe_consumer(reply: &mut Reply, group: &ConsumerGroup, consumer: &Consum
 const HELP: &[&str] = &[
     "XINFO <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
     "CONSUMERS <key> <groupname>",
-    "    Who reads for the group.",
+    "    The consumers of the group.",
     "GROUPS <key>",
     "    The groups of the stream and how far they have read.",
     "STREAM <key> [FULL [COUNT <count>]",
-    "    The stream's numbers, and with FULL its groups and what they have pending.",
+    "    The stream's statistics, and with FULL its groups and their pending entries.",
     "HELP",
     "    Prints this help.",
 ];

@@ -17,7 +17,7 @@ use crate::state::{Endpoint, Fence, Former, Newcomer};
 
 /// Error for input that cannot be decoded or fails validation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("malformed message of the cluster: {0}")]
+#[error("malformed cluster message: {0}")]
 pub struct Malformed(pub &'static str);
 
 pub(crate) fn node_id(text: &str) -> Result<NodeId, Malformed> {

@@ -49,7 +49,7 @@ impl ConsensusEngine {
                     };
                     self.join_cluster(cluster, raft_id, 0, &[leader]);
                 }
-                Some(_) | None => return Err(Malformed("a message of another cluster")),
+                Some(_) | None => return Err(Malformed("a message from another cluster")),
             }
         }
         if from == self.meta.raft_id {
@@ -228,7 +228,7 @@ impl ConsensusEngine {
                     .iter()
                     .any(|members| members.contains(&self.meta.raft_id));
                 if !member || state.cluster != self.meta.cluster {
-                    return Err(Malformed("a snapshot of another cluster"));
+                    return Err(Malformed("a snapshot from another cluster"));
                 }
             }
             MessageType::MsgRequestVoteResponse if !rejected => {

@@ -19,7 +19,7 @@ use std::sync::Arc;
 /// Prefix of the reason in [`ConsensusEvent::JoinRefused`] when the peer never replied.
 pub const NO_ANSWER: &str = "no answer";
 /// The reason given for not joining an unknown node found at a known node's address.
-const UNKNOWN_NODE_REASON: &str = "the node there is none of those in nodes.conf; if it was one, it has lost that file, or does not find it";
+const UNKNOWN_NODE_REASON: &str = "the node at that address is not listed in nodes.conf; if it was a member, its copy of that file is missing";
 /// Retry interval for greetings and join requests, in ticks.
 const RETRY_TICKS: u64 = 16;
 /// Maximum number of greetings sent before a meet attempt is abandoned.

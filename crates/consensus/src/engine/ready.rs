@@ -194,7 +194,7 @@ impl ConsensusEngine {
             }
         } else {
             if self.leadership.take().is_some() {
-                self.waiting.clear(); // their origins ask the new leader
+                self.waiting.clear(); // the proposers retry with the new leader
                 self.proposals.drop_failovers();
                 self.contact.heard = self.clock.patient;
             }

@@ -29,7 +29,7 @@ pub fn recover_alone(restored: Restored) -> Result<Restored, Malformed> {
                 voters: vec![meta.node],
             },
         )
-        .map_err(|_| Malformed("this node is a member of no cluster"))?;
+        .map_err(|_| Malformed("this node is not a member of a cluster"))?;
     let learners = state
         .nodes
         .values()

@@ -61,7 +61,7 @@ pub(super) fn guard(
                         if shared.notices.due(&format!("stranger {ip}")) {
                             let wanted = if by_tls { "TLS" } else { "the bus's protocol" };
                             tracing::warn!(
-                                "the cluster bus: {ip} was sent away, as it does not speak {wanted}; this port is for nodes only"
+                                "Cluster bus: {ip} was disconnected because it does not speak {wanted}; this port is for nodes only"
                             );
                         }
                     }

@@ -70,7 +70,7 @@ impl Security {
             // Other text may precede the PEM header.
             let begin = b"-----BEGIN";
             if !pem.windows(begin.len()).any(|part| part == begin) {
-                return Err(RuntimeStartError::Tls(format!("the {what} is no PEM text")));
+                return Err(RuntimeStartError::Tls(format!("the {what} is not valid PEM")));
             }
         }
         let identity = Identity::from_pem(&tls.certificate, &tls.key);

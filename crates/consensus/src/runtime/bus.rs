@@ -144,7 +144,7 @@ impl PeerSender {
             if let Err(error) = &reached {
                 let (notice, why) = (self.notice(), chain(error));
                 if self.shared.notices.due(&notice) {
-                    tracing::warn!("the cluster bus: {notice} is not reached: {why}");
+                    tracing::warn!("Cluster bus: {notice} is unreachable: {why}");
                 }
                 self.peers.note_trouble(&self.address, why);
             }
@@ -178,12 +178,12 @@ impl PeerSender {
         let Err(status) = result else { return };
         let notice = self.notice();
         let what = match status.code() {
-            Code::Unauthenticated => "does not let this node speak",
+            Code::Unauthenticated => "rejected this node",
             _ => "broke off",
         };
         let why = chain_of_status(status);
         if self.shared.notices.due(&format!("{notice} refuses")) {
-            tracing::warn!("the cluster bus: {notice} {what}: {why}");
+            tracing::warn!("Cluster bus: {notice} {what}: {why}");
         }
         self.peers
             .note_trouble(&self.address, format!("it {what}: {why}"));
@@ -314,10 +314,10 @@ impl Bus for Receiver {
             let from = from.unwrap_or_default();
             if self.shared.notices.due(&format!("proof {from}")) {
                 tracing::warn!(
-                    "the cluster bus: {from} was refused, as it does not know the secret of this bus (cluster-bus-secret)"
+                    "Cluster bus: {from} was refused because it does not know the secret of this bus (cluster-bus-secret)"
                 );
             }
-            return Err(Status::unauthenticated("this bus wants a proof of its secret"));
+            return Err(Status::unauthenticated("this bus requires proof of its secret"));
         }
         let mut inbound = Inbound {
             shared: Arc::clone(&self.shared),
@@ -342,7 +342,7 @@ impl Bus for Receiver {
             if let Some(Payload::Publish(message)) = envelope.payload {
                 let is_ours = is_for(&self.shared.view.get(), &envelope.cluster, envelope.to);
                 if is_ours && self.published.send(message).await.is_err() {
-                    return Err(Status::unavailable("the node stops"));
+                    return Err(Status::unavailable("the node is shutting down"));
                 }
                 continue;
             }
@@ -364,7 +364,7 @@ impl Bus for Receiver {
                 .await
                 .is_err()
             {
-                return Err(Status::unavailable("the node stops"));
+                return Err(Status::unavailable("the node is shutting down"));
             }
         }
         Ok(Response::new(SendEnd {}))

@@ -200,7 +200,7 @@ impl Driver {
                 let nobody_asked = !self.meetings.iter().any(|meeting| meeting.address == *with);
                 if nobody_asked && self.shared.notices.due(&format!("join {reason}")) {
                     let BusAddress { host, port } = with;
-                    tracing::warn!("this node is not taken into the cluster of {host}:{port}: {reason}");
+                    tracing::warn!("This node was not admitted to the cluster of {host}:{port}: {reason}");
                 }
                 self.met(with, Err(MeetError::Refused(reason)));
             }
@@ -208,8 +208,8 @@ impl Driver {
                 if self.shared.notices.due("join unanswered") {
                     let BusAddress { host, port } = with;
                     tracing::warn!(
-                        "this node is joining the cluster of {host}:{port}, and no node of it answers any more: it goes on \
-                         asking, unless CLUSTER RESET ends that"
+                        "This node is joining the cluster of {host}:{port}, but none of its nodes answers. \
+                         Retrying until CLUSTER RESET"
                     );
                 }
             }
@@ -221,14 +221,14 @@ impl Driver {
                 self.shared.peers.down.lock().clear();
                 *self.shared.peers.readable.lock() = None;
             }
-            ConsensusEvent::Leader(leader) => tracing::debug!("the cluster's leader: {leader:?}"),
+            ConsensusEvent::Leader(leader) => tracing::debug!("Cluster leader: {leader:?}"),
             ConsensusEvent::Refused(why) => {
                 if self.shared.notices.due(&why.to_string()) {
                     tracing::warn!("a message on the cluster bus was refused: {why}");
                 }
             }
             ConsensusEvent::Halted(why) => tracing::error!(
-                "the cluster's log has what this version cannot read ({why}): upgrade this node"
+                "the cluster's log contains data that this version cannot read ({why}): upgrade this node"
             ),
             ConsensusEvent::Changed { .. }
             | ConsensusEvent::ManualFailover { .. }
@@ -242,17 +242,17 @@ impl Driver {
         for node in nodes.iter().filter(|node| !before.contains(node)) {
             if *node == self.engine.node_id() {
                 tracing::warn!(
-                    "The other nodes have not heard this one for longer than cluster-failover-time allows: it, its machine or the \
-                     network stood still"
+                    "The other nodes have not heard from this one for longer than cluster-failover-time \
+                     allows: this process, its machine or the network stalled"
                 );
             } else {
                 tracing::warn!(
-                    "Marking node {node} as failing: it is not heard for longer than cluster-failover-time allows"
+                    "Marking node {node} as failing: no message from it for longer than cluster-failover-time allows"
                 );
             }
         }
         for node in before.iter().filter(|node| !nodes.contains(node)) {
-            tracing::info!("Clear FAIL state for node {node}: it is heard again, or has left");
+            tracing::info!("Clear FAIL state for node {node}: it is reachable again or has left the cluster");
         }
     }
 

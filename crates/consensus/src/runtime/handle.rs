@@ -39,7 +39,7 @@ pub enum MeetError {
     #[error("{0}")]
     Refused(String),
     /// The control plane has stopped, or too many requests are pending.
-    #[error("the cluster's control plane does not take it")]
+    #[error("the cluster's control plane did not accept the request")]
     Stopped,
 }
 

@@ -123,7 +123,7 @@ pub fn start(options: RuntimeOptions) -> Result<ClusterHandle, RuntimeStartError
     let view = output
         .view
         .clone()
-        .expect("an engine shows a view when it starts");
+        .expect("an engine publishes a view at startup");
     let shared = Arc::new(handle::DriverShared {
         view: ViewCell::new(view),
         lease_until: std::sync::atomic::AtomicU64::new(0),
@@ -174,7 +174,7 @@ pub fn start(options: RuntimeOptions) -> Result<ClusterHandle, RuntimeStartError
         )),
         Ok(Err(error)) => Err(RuntimeStartError::Io(error)),
         Err(_) => Err(RuntimeStartError::Io(std::io::Error::other(
-            "the thread of the cluster ended",
+            "the cluster thread exited",
         ))),
     }
 }

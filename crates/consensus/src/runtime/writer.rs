@@ -52,8 +52,8 @@ fn run(
         while let Err(error) = store.write(&batch) {
             if tries.is_multiple_of(RETRIES_PER_LOG_LINE) {
                 tracing::error!(
-                    "{error}: this node takes part in no decision of the cluster until its log can be written, and \
-                     serves no slots after a while; it is tried again every second"
+                    "{error}: this node cannot vote until its cluster log is writable, and will stop \
+                     serving its slots. Retrying every second"
                 );
             }
             shared.log_fails.store(true, Ordering::Relaxed);
@@ -65,7 +65,7 @@ fn run(
         }
         if tries > 0 {
             shared.log_fails.store(false, Ordering::Relaxed);
-            tracing::warn!("the cluster's log is written again, after {tries} failures");
+            tracing::warn!("the cluster's log is writable again after {tries} failures");
         }
         if written.send(number).is_err() {
             return;

@@ -90,7 +90,7 @@ pub enum Rejected {
     #[error("The cluster has slots already")]
     LaidOut,
     /// The nodes served slots in a Redis Cluster, and that layout is about to be restored.
-    #[error("The nodes had slots in a Redis Cluster, and wait for the others of it")]
+    #[error("The nodes had slots in a Redis Cluster, and are waiting for its other nodes")]
     HadSlots,
     /// The slot already has an owner.
     #[error("Slot {0} is already busy")]

@@ -72,7 +72,7 @@ impl DiskStore {
     fn guarded<T>(&mut self, work: impl FnOnce(&mut Self) -> Result<T, StoreError>) -> Result<T, StoreError> {
         let result = guard::catch(|| work(self)).unwrap_or_else(|panic| {
             tracing::debug!("{}: {panic}", self.path.display());
-            Err(StoreError::Damaged("it was cut short or changed".to_owned()))
+            Err(StoreError::Damaged("it was truncated or modified".to_owned()))
         });
         if result.is_err() {
             let database = self.database.take();
@@ -206,7 +206,7 @@ fn set_aside(path: &Path) -> std::io::Result<()> {
     aside.push(".unfinished");
     std::fs::rename(path, &aside)?;
     tracing::warn!(
-        "{} begins with zeros: it was never finished, or has lost its contents. It is {} now, and this node starts as a new one",
+        "{} begins with zeros: it was never finished, or has lost its contents. It was renamed to {}, and this node starts as a new one",
         path.display(),
         aside.display()
     );

@@ -19,7 +19,7 @@ pub enum StoreError {
     #[error("the cluster's log is used by another process")]
     InUse,
     /// The file was not written by this program.
-    #[error("the cluster's log is no such log")]
+    #[error("the file is not a cluster log")]
     Foreign,
     /// The file or one of its records is corrupt.
     #[error("the cluster's log is damaged: {0}")]

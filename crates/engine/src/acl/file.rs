@@ -23,7 +23,7 @@ pub fn load_at_start(engine: &Engine) -> Result<(), String> {
     let has_file = engine.config.aclfile().is_some();
     if has_file && !lines.is_empty() {
         return Err(
-            "Users are declared in the configuration file, and aclfile names a file of users: there may be one of both, or it would not be clear who may do what."
+            "Users are declared in the configuration file and aclfile is also set. Use only one of the two."
                 .to_owned(),
         );
     }
@@ -88,7 +88,9 @@ pub fn save(engine: &Engine) -> Result<(), String> {
     let accounts = engine.acl.users.all();
     let text = print_file(accounts.iter().map(|a| (a.name(), a.user().text())));
     if text.len() as u64 > MAX_FILE_BYTES {
-        return Err("The users need more than 16 megabytes, and no start reads a larger file".to_owned());
+        return Err(
+            "The users need more than 16 megabytes, the largest ACL file that can be loaded".to_owned(),
+        );
     }
     replace_file(&path, &text).map_err(|error| {
         tracing::warn!(path = %path.display(), %error, "Saving ACL file");

@@ -99,7 +99,7 @@ impl Engine {
         self.evicting.store(false, Ordering::Relaxed);
         self.observe
             .end_event(LatencyEvent::EvictionCycle, cycle, w.now_ms);
-        w.meter.skip(); // it is not the command's time
+        w.meter.skip(); // eviction does not count toward the command's duration
         done
     }
 

@@ -31,7 +31,7 @@ enum RoutedFor {
 /// Error reply for a write during which the lease expired. It is not an error that clients retry automatically, because
 /// the write stays in effect if no other node takes over.
 pub const LATE: &str =
-    "ERR The lease of this node ended while the command ran. Whether it counts is not known";
+    "ERR The lease of this node expired while the command ran. The command may or may not have taken effect";
 
 /// Records whether scripts may run to completion regardless of cluster changes that start later, because a
 /// half-executed script would be worse. Called as soon as a script or transaction holds its locks. Slot handoffs and

@@ -54,8 +54,8 @@ impl Redirect {
             Self::Moved(slot, address) => format!("MOVED {slot} {address}"),
             Self::Ask(slot, address) => format!("ASK {slot} {address}"),
             // Used only where the command cannot wait.
-            Self::Wait => "TRYAGAIN The slot is changing hands".into(),
-            Self::NotImported(slot) => format!("ERR no migration brings slot {slot}"),
+            Self::Wait => "TRYAGAIN The slot is being transferred to another node".into(),
+            Self::NotImported(slot) => format!("ERR no migration is importing slot {slot}"),
         }
     }
 

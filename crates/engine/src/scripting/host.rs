@@ -216,7 +216,10 @@ impl ScriptHost<'_, '_> {
             return Err(Refusal::Stop);
         }
         let Some(extender) = extender else {
-            debug_assert!(false, "its source told that it keeps to its keys");
+            debug_assert!(
+                false,
+                "source analysis showed that the script uses only declared keys"
+            );
             return Err(
                 "ERR The script uses a key that it did not declare. Pass the names of all keys as KEYS."
                     .into(),
@@ -224,7 +227,7 @@ impl ScriptHost<'_, '_> {
         };
         self.locked.extend_to_all(extender);
         if !self.state.wrote {
-            check::mark_admitted(self.w); // it may have held none until now
+            check::mark_admitted(self.w); // the script may have held no locks until now
         }
         Ok(())
     }
@@ -294,7 +297,7 @@ impl Host for ScriptHost<'_, '_> {
             }
             if wrote && let Some(transaction) = &mut self.w.transaction {
                 tracing::warn!(
-                    "The server ends while a script runs that has written. Nothing of it is logged."
+                    "Shutting down during a script that has written data. None of its writes are logged."
                 );
                 transaction.is_void = true;
             }
@@ -303,7 +306,7 @@ impl Host for ScriptHost<'_, '_> {
         // The shutdown save would wait for this script's keys. With an AOF, that save is not needed; see `watchdog`.
         let keeps_from_saving = !wrote || !engine.gate.waits_for(crate::gate::GateSource::AppendOnlyFile);
         if engine.shutdown_elapsed().is_some() && keeps_from_saving && has_had_time() {
-            tracing::warn!("A script is ended, as the server is to end. What it has written so far is kept.");
+            tracing::warn!("Stopping a script for shutdown. Its writes so far are kept.");
             return Tick::Stop;
         }
         Tick::Continue

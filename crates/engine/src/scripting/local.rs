@@ -53,7 +53,7 @@ impl Local {
             cjson: Arc::clone(&scripts.cjson),
         });
         Ok(Self {
-            vm: vm.map_err(|e| format!("ERR no Lua state could be made: {e}"))?,
+            vm: vm.map_err(|e| format!("ERR failed to create a Lua state: {e}"))?,
             libraries: Arc::default(),
             reply: Reply::new(Vec::new(), Proto::Resp2),
             by_source: HashMap::default(),

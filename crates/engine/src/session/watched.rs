@@ -93,7 +93,7 @@ impl Session {
                     }
                 };
                 if let Err(error) = holdfast_threads::spawn("unwatch", unwatch) {
-                    tracing::warn!(%error, "no thread to forget watched keys: they stay in memory");
+                    tracing::warn!(%error, "Cannot start a thread to release watched keys: they stay in memory");
                 }
             }
         }

@@ -75,7 +75,7 @@ impl TrackingTable {
                 ids.retain(|id| clients.get(*id).is_some_and(|c| c.has_flag(flag::TRACKING)));
                 grown -= (before - ids.len()) as isize;
             }
-            self.items.fetch_add(grown as usize, Ordering::Relaxed); // wraps around where it shrinks
+            self.items.fetch_add(grown as usize, Ordering::Relaxed); // wrapping addition subtracts when the table shrinks
         }
     }
 

@@ -62,7 +62,7 @@ pub enum AofDirError {
     },
     /// The manifest lists a file that does not exist.
     #[error(
-        "the append only file's manifest names {0}, which does not exist; restore it, or remove its line if what it held may be lost"
+        "the append only file's manifest names {0}, which does not exist; restore it, or remove its line if losing its data is acceptable"
     )]
     Missing(PathBuf),
     /// An operation on a file failed.

@@ -21,7 +21,7 @@ pub enum AofItem {
 #[derive(Debug, thiserror::Error)]
 pub enum AofError {
     /// The file ends inside a command or transaction. It is valid up to offset `good_to`.
-    #[error("it ends within a command or a transaction, and is whole up to byte {good_to}")]
+    #[error("it ends within a command or a transaction, and is valid up to byte {good_to}")]
     Truncated {
         /// Length of the valid prefix, in bytes.
         good_to: u64,
@@ -204,8 +204,7 @@ impl<R: BufRead> AofReader<R> {
     }
 
     fn command(&mut self, count: &[u8], start: u64) -> Result<Vec<Vec<u8>>, AofError> {
-        let count =
-            number(count, ARGS_MAX).ok_or(format_error(start, "a number of arguments that cannot be"))?;
+        let count = number(count, ARGS_MAX).ok_or(format_error(start, "invalid argument count"))?;
         if count == 0 {
             return Err(format_error(start, "a command without a name"));
         }
@@ -214,7 +213,7 @@ impl<R: BufRead> AofReader<R> {
             let at = self.at;
             let line = self.line()?.ok_or_else(|| self.truncated())?;
             let len = line.strip_prefix(b"$").and_then(|digits| number(digits, ARG_MAX));
-            args.push(self.argument(len.ok_or(format_error(at, "a length that cannot be"))?)?);
+            args.push(self.argument(len.ok_or(format_error(at, "invalid length"))?)?);
         }
         Ok(args)
     }
@@ -240,7 +239,7 @@ impl<R: BufRead> AofReader<R> {
         if end != *b"\r\n" {
             return Err(format_error(
                 self.at - 2,
-                "an argument that does not end where it should",
+                "an argument that does not match its length",
             ));
         }
         Ok(bytes)
@@ -265,9 +264,7 @@ impl<R: BufRead> AofReader<R> {
                 self.lines += 1;
                 Ok(Some(text.to_vec()))
             }
-            None if got == LINE_MAX || line.ends_with(b"\n") => {
-                Err(format_error(start, "a line that does not end"))
-            }
+            None if got == LINE_MAX || line.ends_with(b"\n") => Err(format_error(start, "unterminated line")),
             None => Err(self.truncated()),
         }
     }
@@ -293,7 +290,7 @@ fn note_transaction(in_multi: &mut bool, name: &[u8], start: u64) -> Result<(), 
     let ends = name.eq_ignore_ascii_case(b"exec");
     match (begins, ends, *in_multi) {
         (true, _, true) => return Err(format_error(start, "a transaction within a transaction")),
-        (_, true, false) => return Err(format_error(start, "the end of no transaction")),
+        (_, true, false) => return Err(format_error(start, "EXEC without MULTI")),
         (true, _, false) => *in_multi = true,
         (_, true, true) => *in_multi = false,
         (false, false, _) => {}

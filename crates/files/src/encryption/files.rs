@@ -333,7 +333,7 @@ impl Fs for EncryptedFs {
 fn too_long() -> io::Error {
     io::Error::new(
         io::ErrorKind::InvalidInput,
-        "the file is shorter than it is to be cut to",
+        "the file is shorter than the truncation length",
     )
 }
 

@@ -41,7 +41,7 @@ pub enum KeyFileError {
     },
     /// An existing ID now refers to a different key.
     #[error(
-        "the encryption-key-file gives the key \"{0}\" another value than before: files that it has encrypted could not be read; give the new key an id of its own"
+        "the encryption-key-file gives the key \"{0}\" a different value: files encrypted with it would become unreadable; give the new key an id of its own"
     )]
     Changed(String),
     /// The file contains no keys.
@@ -112,7 +112,7 @@ impl KeyRing {
                 ));
             }
             if keys.iter().any(|(other, _)| other == id) {
-                return Err(wrong("the id is there twice"));
+                return Err(wrong("the id appears twice"));
             }
             let key = parse_hex(digits).ok_or_else(|| wrong("a key has 64 hexadecimal digits"))?;
             keys.push((id.to_owned(), key));
@@ -172,7 +172,7 @@ fn read(path: &Path) -> io::Result<Zeroizing<String>> {
     if read as u64 > FILE_MAX {
         return Err(io::Error::new(
             io::ErrorKind::InvalidData,
-            "a key file has at most a megabyte",
+            "the key file exceeds one megabyte",
         ));
     }
     Ok(text)

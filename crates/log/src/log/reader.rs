@@ -11,7 +11,7 @@ use super::ReplicationLog;
 
 /// Error returned to a reader after the log was reset because a full synchronization replaced the data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the log has begun anew")]
+#[error("the replication log was reset")]
 pub struct OffsetGone;
 
 /// The result of a read: consecutive slices that share the log's memory.

@@ -65,7 +65,7 @@ pub enum StartError {
     #[error("the load was cancelled")]
     Cancelled,
     /// Writing to the append-only file could not be started.
-    #[error("the append only file cannot be begun: {0}")]
+    #[error("the append only file cannot be created: {0}")]
     Begin(String),
 }
 
@@ -73,8 +73,8 @@ const REPAIR_HINT: &str =
     " Make a backup of your AOF file, then use holdfast check-aof --fix <filename.manifest>.";
 const TRUNCATED_HINT: &str = " You can: 1) Make a backup of your AOF file, then use holdfast check-aof --fix <filename.manifest>. 2) \
                    Alternatively you can set the 'aof-load-truncated' configuration option to yes and restart the server.";
-const NOT_LAST: &str = " The truncated file is not the last one: what follows it cannot be replayed without what it lacks. Restore \
-                        the file from a backup or a replica.";
+const NOT_LAST: &str = " The truncated file is not the last one: later files cannot be replayed without \
+                        the missing data. Restore the file from a backup or a replica.";
 
 /// Loads the existing data and starts the AOF writer if `appendonly` is set. The append-only file takes precedence over
 /// a snapshot. If only a snapshot exists, it becomes the first AOF base.
@@ -89,12 +89,12 @@ pub fn at_start(persistence: &Arc<Persistence>, history: &dyn HistoryKeeper) -> 
     let mut dir = persistence.aof.open_dir(persistence)?;
     dir.unnamed().iter().for_each(tell_unnamed);
     if let Err(error) = dir.remove_temporary() {
-        tracing::warn!("Files of a server that was killed may be left: {error}");
+        tracing::warn!("Failed to remove files left by a killed server: {error}");
     }
     if dir.is_empty() {
         if load_snapshot(persistence, history)? {
             tracing::warn!(
-                "There is a snapshot and no append only file yet: the file begins with what was in the snapshot"
+                "Found a snapshot but no append only file: creating the append only file from the snapshot"
             );
         }
         return rewrite::begin_at_start(persistence, dir).map_err(StartError::Begin);
@@ -107,7 +107,7 @@ pub fn at_start(persistence: &Arc<Persistence>, history: &dyn HistoryKeeper) -> 
     // Remove leftovers of an interrupted rewrite. If this fails, they can be removed after the next rewrite.
     let _later = dir.remove_history();
     if let Err(error) = dir.join_increments() {
-        tracing::warn!("The append only file keeps its many small parts: {error}");
+        tracing::warn!("Failed to compact the small parts of the append only file: {error}");
     }
     // All data is loaded. If the disk is full, reads are served and writes are refused until space is available.
     let file = dir.begin_increment();
@@ -128,12 +128,13 @@ fn tell_unnamed(part: &Unnamed) {
     let path = part.path.display();
     match &part.line {
         Some(line) => tracing::warn!(
-            "The append only file's manifest does not name {path}: it is not loaded, and left alone. If data are missing, end \
-             the server, and add this line to the manifest, behind those of lower numbers: {line}"
+            "The append only file's manifest does not name {path}: it is not loaded, and left alone. If \
+             data is missing, stop the server and add this line to the manifest, after those with lower \
+             numbers: {line}"
         ),
         None => tracing::warn!(
-            "The append only file's manifest does not name {path}: it is not loaded, and left alone. Remove it if no data are \
-             missing"
+            "The append only file's manifest does not name {path}: it is not loaded, and left alone. \
+             Remove it if no data is missing"
         ),
     }
 }
@@ -196,7 +197,7 @@ pub fn load_parts(
             }) if is_last && persistence.engine.config.aof_load_truncated() => {
                 tracing::warn!(
                     "!!! Warning: short read while loading the AOF file {}!!! AOF loaded anyway because \
-                     aof-load-truncated is enabled. It is cut off behind byte {good_to}.",
+                     aof-load-truncated is enabled. Truncating it at byte {good_to}.",
                     path.display()
                 );
                 fs.truncate(path, good_to).map_err(|e| io_error(path, e))?;
@@ -213,7 +214,7 @@ pub fn load_parts(
     }
     if loader.failed > 0 {
         tracing::warn!(
-            "{} commands of the append only file failed and were left out",
+            "{} commands of the append only file failed and were skipped",
             loader.failed
         );
     }
@@ -244,8 +245,8 @@ fn cut_off_room(persistence: &Persistence, dir: &AofDir) -> Result<(), StartErro
         Some(IncrementTail::Room(at)) => at,
         Some(IncrementTail::Torn(at)) if persistence.engine.config.aof_load_truncated() => {
             tracing::warn!(
-                "!!! Warning: the last commands of the AOF file {} are not whole !!! It is cut off behind byte {at}, because \
-                 aof-load-truncated is enabled.",
+                "!!! Warning: the last commands of the AOF file {} are incomplete !!! Truncating it at \
+                 byte {at}, because aof-load-truncated is enabled.",
                 path.display()
             );
             at
@@ -259,7 +260,10 @@ fn cut_off_room(persistence: &Persistence, dir: &AofDir) -> Result<(), StartErro
     match dir.fs().truncate(&path, good_to) {
         // Not fatal: the reader skips preallocated space.
         Err(error) if matches!(found, Some(IncrementTail::Room(_))) => {
-            tracing::warn!("The AOF file {} keeps its unused room: {error}", path.display());
+            tracing::warn!(
+                "Failed to release the preallocated space of AOF file {}: {error}",
+                path.display()
+            );
             Ok(())
         }
         cut => cut.map_err(|e| io_error(&path, e)),
@@ -311,7 +315,7 @@ impl Loader<'_, '_> {
         if kind == PartKind::Increment {
             let error = AofError::Format {
                 at: 0,
-                what: "an increment is no snapshot",
+                what: "an incremental file cannot be a snapshot",
             };
             return Err(part_error(path, error));
         }

@@ -52,7 +52,7 @@ impl DirLock {
             Err((_, Errno::EWOULDBLOCK)) => Err(LockError::Taken(path.display().to_string())),
             Err((_, Errno::ENOTSUP | Errno::ENOSYS | Errno::ENOLCK)) => {
                 tracing::warn!(
-                    "this file system has no locks: take care that no second server uses this directory"
+                    "This file system does not support locks: make sure that no other server uses this directory"
                 );
                 Ok(None)
             }

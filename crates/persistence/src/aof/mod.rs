@@ -152,7 +152,7 @@ impl Aof {
         match self.state.load(Ordering::Acquire) {
             0 => AofState::Off,
             1 => AofState::Beginning,
-            _ => AofState::On, // the third of three
+            _ => AofState::On, // the only remaining state
         }
     }
 
@@ -235,11 +235,9 @@ impl Aof {
             }
             end
         })?;
-        let writer = began.recv().unwrap_or_else(|_| {
-            Err(std::io::Error::other(
-                "the thread of the append only file has ended",
-            ))
-        })?;
+        let writer = began
+            .recv()
+            .unwrap_or_else(|_| Err(std::io::Error::other("the AOF thread has exited")))?;
         *self.running.lock() = Some(WriterHandle {
             messages,
             thread,
@@ -302,7 +300,7 @@ impl Aof {
         running.thread.thread().unpark();
         let result = match asked {
             Ok(()) => result.recv().unwrap_or(Ok(())),
-            Err(_) => Ok(()), // it has ended by itself
+            Err(_) => Ok(()), // the thread has already exited
         };
         let _end = running.thread.join();
         let unfinished = running.dir.lock().is_unsaved();
@@ -358,7 +356,7 @@ impl Aof {
             self.rewriting.scheduled.store(false, Ordering::Relaxed);
             persistence.snapshots.cancel_rewrite();
             if let Err(error) = self.stop(persistence) {
-                tracing::warn!(error, "the append only file's end could not be written");
+                tracing::warn!(error, "the end of the append only file could not be written");
             }
             if self.is_owed.swap(false, Ordering::AcqRel) {
                 self.tell_error(persistence, None);
@@ -388,7 +386,7 @@ impl Aof {
             };
         }
         if self.state() == AofState::Beginning {
-            return Err("the append only file is not there yet: its first base is being written".to_owned());
+            return Err("the append only file is not ready yet: its first base is being written".to_owned());
         }
         let unwritten = || self.behind(persistence) > 0 && persistence.engine.aof_error().is_none();
         while self.state() == AofState::On && unwritten() {

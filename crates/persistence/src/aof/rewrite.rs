@@ -114,8 +114,8 @@ impl Rewriting {
         };
         if minutes > 0 {
             tracing::warn!(
-                "The append only file could not be rewritten {failures} times: the next try by itself comes in {minutes} \
-                 minutes"
+                "The append only file could not be rewritten {failures} times: the next automatic attempt \
+                 is in {minutes} minutes"
             );
         }
         let wait_ms = (minutes * 60_000).max(1000) as i64;

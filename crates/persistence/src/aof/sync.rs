@@ -71,7 +71,7 @@ impl Syncer {
         };
         self.jobs
             .send(job)
-            .map_err(|_| io::Error::other("the thread that syncs has ended"))
+            .map_err(|_| io::Error::other("the fsync thread has exited"))
     }
 
     /// Returns the result of a sync, or `None` if it was for a previous file.

@@ -232,8 +232,10 @@ impl Writer {
         let sleep = match self.turn() {
             Ok(sleep) => sleep,
             Err(WriteFailure::Gone(_)) => {
-                tracing::warn!("The replication log has begun anew: the append only file is to be rewritten");
-                self.persistence.aof.refuse_rotation("the log has begun anew");
+                tracing::warn!("The replication log was reset: the append only file will be rewritten");
+                self.persistence
+                    .aof
+                    .refuse_rotation("the replication log was reset");
                 return Err(WriterExit::LogGone);
             }
             Err(failure) => {
@@ -315,7 +317,7 @@ impl Writer {
     fn file(&mut self) -> io::Result<&mut Increment> {
         self.file
             .as_mut()
-            .ok_or_else(|| io::Error::other("the increment is closed after an error"))
+            .ok_or_else(|| io::Error::other("the incremental file is closed after an error"))
     }
 
     /// Writes `pieces` to the current file. `waits` means that a sync follows and a client is waiting for it.
@@ -429,7 +431,7 @@ impl Writer {
             dir.finish_successor(self.safe.len)?;
             self.persistence.aof.note_finished(&dir);
         }
-        tracing::warn!("The append only file goes on in a new increment");
+        tracing::warn!("The append only file continues in a new incremental file");
         let place = AofPosition {
             offset: chunk.end,
             len: file.len(),

@@ -81,7 +81,7 @@ impl LoadProgress {
     pub fn eta_s(&self) -> u64 {
         let (bytes, seconds) = (self.bytes(), self.began.elapsed().as_secs_f64());
         if bytes == 0 {
-            return 1; // Redis's answer
+            return 1; // as in Redis
         }
         (seconds * self.total.saturating_sub(bytes) as f64 / bytes as f64) as u64
     }

@@ -16,7 +16,7 @@ use crate::value::{EncodingLimits, module_name, read_value};
 #[derive(Debug, thiserror::Error)]
 pub enum FileError {
     /// The file does not start with an RDB signature.
-    #[error("wrong signature: this is no RDB file")]
+    #[error("wrong signature: this is not an RDB file")]
     Magic,
     /// The RDB version is unknown.
     #[error("can't handle RDB format version {0}")]
@@ -221,19 +221,17 @@ impl<R: Read> FileReader<R> {
                 op::FUNCTION => return Ok(ItemHead::Item(RdbItem::Function(read::string(input)?))),
                 op::FUNCTION_EARLY => {
                     return Err(ItemFailure::Foreign(
-                        "functions in the form of a release candidate of Redis 7.0".into(),
+                        "functions in the format of a release candidate of Redis 7.0".into(),
                     ));
                 }
                 op::MODULE_AUX => {
                     let name = module_name(read::len(input)?);
                     return Err(ItemFailure::Foreign(format!(
-                        "data of the module type '{name}', and there are no modules"
+                        "data of the module type '{name}', but modules are not supported"
                     )));
                 }
                 op::SLOT_IMPORT => {
-                    return Err(ItemFailure::Foreign(
-                        "an unfinished import of slots of Valkey".into(),
-                    ));
+                    return Err(ItemFailure::Foreign("an unfinished Valkey slot import".into()));
                 }
                 op::EXPIRE_MS => expire_at_ms = Some(read::millis(input)?),
                 op::EXPIRE_S => {

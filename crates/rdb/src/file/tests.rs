@@ -131,8 +131,8 @@ fn what_is_written_is_read() {
 fn other_files_are_refused_with_the_reason() {
     let good = sample(None, CLOCKS);
     for (bytes, expected) in [
-        (&b""[..], "wrong signature: this is no RDB file"),
-        (b"RADIS0010", "wrong signature: this is no RDB file"),
+        (&b""[..], "wrong signature: this is not an RDB file"),
+        (b"RADIS0010", "wrong signature: this is not an RDB file"),
         (b"REDIS0000\xff", "can't handle RDB format version 0000"),
         (b"REDIS0013\xff", "can't handle RDB format version 0013"),
         (b"REDISx001\xff", "can't handle RDB format version x001"),
@@ -142,11 +142,11 @@ fn other_files_are_refused_with_the_reason() {
         (b"REDIS0010\x63\x01k", "unknown object type 99, at byte 10"),
         (
             b"REDIS0010\xf7\x81\0\0\0\0\0\0\x04\0",
-            "data of the module type 'AAAAAAAAB', and there are no modules, at byte 19",
+            "data of the module type 'AAAAAAAAB', but modules are not supported, at byte 19",
         ),
         (
             b"REDIS0010\xf6",
-            "functions in the form of a release candidate of Redis 7.0, at byte 10",
+            "functions in the format of a release candidate of Redis 7.0, at byte 10",
         ),
         (
             b"REDIS0010\xff\x01\0\0\0\0\0\0\0",

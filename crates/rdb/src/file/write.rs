@@ -166,7 +166,7 @@ impl FileWriter {
     }
 
     fn put(&mut self, write: impl FnOnce(&mut RdbWriter<Vec<u8>>) -> std::io::Result<()>) {
-        write(&mut self.w).expect("memory takes what is written to it");
+        write(&mut self.w).expect("writing to memory cannot fail");
     }
 
     fn select(&mut self, db: u32) {

@@ -385,7 +385,7 @@ fn damage_is_named() {
         (b"\x0b\x08\x02\0\0\0\0\0\0\0", "a collection without elements"),
         (
             b"\x07\x81\x00\x00\x00\x00\x00\x00\x04\x00",
-            "data of the module type 'AAAAAAAAB', and there are no modules",
+            "data of the module type 'AAAAAAAAB', but modules are not supported",
         ),
         (b"\x18\0\0\0\0\0\0\0\0\x00", "a collection without elements"),
         (

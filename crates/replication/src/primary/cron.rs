@@ -181,7 +181,7 @@ pub fn begin_pacing(replication: &Arc<Replication>) {
     let thread = holdfast_threads::spawn("sync-pace", move || pace(&paced));
     if let Err(error) = thread {
         primary.pacing.store(false, Ordering::Release);
-        tracing::warn!(%error, "no thread that slows writers during a full synchronization");
+        tracing::warn!(%error, "Cannot start the thread that throttles writers during a full synchronization");
     }
 }
 
@@ -266,7 +266,7 @@ fn drop_stopped(replication: &Replication, replicas: &[Arc<AttachedReplica>]) {
     for replica in replicas.iter().filter(|r| r.is_catching_up()) {
         if replica.stuck_ms(steady_ms) > timeout_ms && !replica.client.is_killed() {
             tracing::warn!(
-                "Disconnecting timedout replica (full sync): {}. Writers were slowed for it, and it has taken nothing for {} s",
+                "Disconnecting timedout replica (full sync): {}. Writers were throttled for it, and it has read nothing for {} s",
                 replica.name(),
                 timeout_ms / 1000
             );

@@ -187,7 +187,7 @@ impl<'a> ReplicaLink<'a> {
                 Flow::Continue => {}
                 Flow::Close => return false,
                 Flow::Blocked(_) | Flow::Paused(_) | Flow::Replica(_) => {
-                    self.why = "it has sent a command that no replica sends";
+                    self.why = "it sent a command that is not valid for a replica";
                     return false;
                 }
             }
@@ -265,7 +265,7 @@ impl<'a> ReplicaLink<'a> {
                         self.snapshot_sent(*start);
                         Next::Filled
                     }
-                    Poll::Ready(None) => Next::End("its snapshot was not made to its end"),
+                    Poll::Ready(None) => Next::End("its snapshot was not completed"),
                     Poll::Pending => {
                         self.phase = TransferPhase::Pieces(start);
                         self.have_it_wait(cx)
@@ -282,7 +282,7 @@ impl<'a> ReplicaLink<'a> {
                         self.phase = TransferPhase::Reading(start, len, read(file, len));
                         Next::Filled
                     }
-                    Poll::Ready(Err(_)) => Next::End("its snapshot was not made to its end"),
+                    Poll::Ready(Err(_)) => Next::End("its snapshot was not completed"),
                     Poll::Pending => self.wait(cx, TransferPhase::Writing(start)),
                 }
             }
@@ -307,7 +307,7 @@ impl<'a> ReplicaLink<'a> {
                 self.replica.note_snapshot();
                 if !self.replica.has_acked() {
                     self.phase = TransferPhase::Ack(reader);
-                    return Next::Nothing; // what it says wakes this task
+                    return Next::Nothing; // input from the replica wakes this task
                 }
                 let sent = reader.place();
                 self.go_online();
@@ -320,7 +320,7 @@ impl<'a> ReplicaLink<'a> {
                 self.replica.set_place(sent);
                 self.note_near(&reader);
                 let Ok(chunk) = reader.read_from(sent, CHUNK_BYTES) else {
-                    return Next::End("the log has begun anew");
+                    return Next::End("the replication log was reset");
                 };
                 if self.session.client.is_killed() {
                     // The chunk just read may belong to a different history than the replica's.
@@ -338,7 +338,7 @@ impl<'a> ReplicaLink<'a> {
                 }
                 Next::Nothing
             }
-            TransferPhase::Over => Next::End("it has what it wanted"),
+            TransferPhase::Over => Next::End("the requested transfer is complete"),
         }
     }
 

@@ -115,7 +115,7 @@ pub fn wait(replication: &Arc<Replication>, replica: &Arc<AttachedReplica>) -> o
         let name = replica.name();
         let seconds = penalty.as_secs();
         tracing::warn!(
-            "Replica {name} was dropped as it could not keep up: its full synchronization waits for {seconds} s"
+            "Replica {name} was dropped because it could not keep up: its full synchronization is delayed by {seconds} s"
         );
         primary
             .counts
@@ -203,14 +203,14 @@ fn make(
     let cut = snapshots::cut(&replication.persistence, claim, notes).map_err(|e| e.to_string())?;
     if cut.file.is_timed() {
         tracing::warn!(
-            "There are hashes whose fields expire: the snapshot for replicas is of a version that Redis before 7.4 refuses"
+            "Some hashes have expiring fields: the snapshot for replicas uses an RDB version that Redis before 7.4 refuses"
         );
     }
     let id = replication.history().id();
     let mut targets = Vec::new();
     for waiter in group {
         let Some(reader) = replication.engine.log.reader(cut.offset) else {
-            return Err("the log has begun anew".to_owned());
+            return Err("the replication log was reset".to_owned());
         };
         targets.extend(begin(replication, waiter, id, reader, kind));
     }
@@ -310,7 +310,7 @@ fn step(walker: &mut Walker<'_>, file: &mut FileWriter, watcher: &Progress<'_>) 
     let walked = walker.step(file).map_err(|lost| lost.to_string())?;
     let new = file.keys() - before;
     if !watcher.keys(file.keys()) {
-        return Err("it was told to stop".to_owned());
+        return Err("it was cancelled".to_owned());
     }
     let delay = watcher.delay();
     if new > 0 && !delay.is_zero() {
@@ -336,7 +336,7 @@ fn into_sockets(
             runtime.block_on(send(replication, replica, target, piece))
         });
         if targets.is_empty() {
-            return Err("Diskless rdb transfer, last replica dropped, ending the walk.".to_owned());
+            return Err("Diskless rdb transfer, last replica dropped, aborting the snapshot.".to_owned());
         }
         Ok(())
     })?;
@@ -413,7 +413,7 @@ fn into_file(
     }
     // The file can be unlinked because its readers already have it open.
     if let Err(error) = replication.persistence.saving.fs.remove(&path) {
-        tracing::warn!(%error, "the snapshot for replicas stays behind as {}", path.display());
+        tracing::warn!(%error, "The snapshot for replicas was left on disk as {}", path.display());
     }
     made
 }

@@ -335,7 +335,7 @@ pub fn follow(
         let for_thread = Arc::clone(replication);
         if let Err(error) = holdfast_threads::spawn("replica", move || primary_link::run(&for_thread)) {
             replication.follower.has_thread.store(false, Ordering::Release);
-            tracing::error!(%error, "no thread to follow the primary");
+            tracing::error!(%error, "Cannot start the replication thread");
         }
     }
 }
@@ -366,12 +366,12 @@ pub fn unfollow(replication: &Replication, all: &mut Locked<'_>, _functions: &Ch
 /// Stores the current primary in the configuration, for CONFIG GET and CONFIG REWRITE.
 fn note_in_config(replication: &Replication, words: &[&[u8]]) {
     if replication.engine.routing.get().is_some() {
-        return; // it is the cluster's to say, and a node's file must not say it
+        return; // the cluster assigns roles, so the config file must not record one
     }
     if let Err(error) = replication.engine.config.store(Param::Replicaof, words) {
         tracing::warn!(
             ?error,
-            "the directive replicaof cannot say whom this server follows"
+            "Failed to record the current primary in the replicaof directive"
         );
     }
 }

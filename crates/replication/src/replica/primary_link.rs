@@ -124,7 +124,7 @@ fn follow(
     match &shaken {
         Ok(_) => failover::answered(replication, Ok(())),
         Err(LinkError::Refused(refusal)) => failover::answered(replication, Err(&refusal.to_string())),
-        Err(_) => {} // nobody has answered: it is asked again
+        Err(_) => {} // no reply; retry
     }
     let (next, everything) = shaken?;
 
@@ -158,7 +158,7 @@ fn follow(
             full_sync(replication, link, &mut socket, &mut applier, (id, offset))?;
         }
         HandshakeStep::Continue { id } => resume(replication, link, id)?,
-        HandshakeStep::Wait | HandshakeStep::Send(_) => return Err(LinkError::Stopped), // shake_hands ends with neither
+        HandshakeStep::Wait | HandshakeStep::Send(_) => return Err(LinkError::Stopped), // `shake_hands` returns neither step
     }
     let follower = &replication.follower;
     if let Err(error) = applier.select(follower.stream_db.load(Ordering::Relaxed)) {
@@ -456,7 +456,7 @@ impl Mirror<'_> {
                     self.told = Some(Instant::now());
                     tracing::error!(
                         count,
-                        "== CRITICAL == This replica has applied a command of its master in vain: {error}"
+                        "== CRITICAL == This replica failed to apply a command from its master: {error}"
                     );
                 }
                 match PropagationErrors::from_code(

@@ -13,7 +13,7 @@ pub enum BadStream {
     #[error("a byte that begins neither a command nor an argument: {0:#04x}")]
     Byte(u8),
     /// A length is malformed or out of range.
-    #[error("a length that is none")]
+    #[error("invalid length")]
     Length,
     /// A command exceeds the size limit.
     #[error("a command of more than {MAX_COMMAND_BYTES} bytes")]

@@ -21,10 +21,10 @@ use crate::Replication;
 #[derive(Debug, thiserror::Error)]
 pub enum LinkError {
     /// Stopped by REPLICAOF or shutdown.
-    #[error("the primary is not followed any more")]
+    #[error("replication from this primary has stopped")]
     Stopped,
     /// Closed by CLIENT KILL.
-    #[error("somebody has closed the connection to the primary (CLIENT KILL)")]
+    #[error("the connection to the primary was closed by CLIENT KILL")]
     Killed,
     /// The connection could not be established or has failed.
     #[error("{0}")]
@@ -54,10 +54,10 @@ pub enum LinkError {
     #[error("Protocol error from master: {0}")]
     Stream(#[from] BadStream),
     /// A replicated command failed, and `propagation-error-behavior` does not allow ignoring it.
-    #[error("a command of the master failed here: everything is asked for again")]
+    #[error("a command from the master failed: requesting a full resync")]
     Failed,
     /// The applied bytes do not match the log offsets.
-    #[error("the stream and the log do not agree: everything is asked for again")]
+    #[error("the stream does not match the log: requesting a full resync")]
     Offsets,
 }
 
@@ -120,7 +120,7 @@ impl<'l> Socket<'l> {
                 }
                 Err(TryRecvError::Empty) => std::thread::park_timeout(READ_POLL_INTERVAL),
                 Err(TryRecvError::Disconnected) => {
-                    return Err(io::Error::other("the thread that connects is gone").into());
+                    return Err(io::Error::other("the connecting thread has exited").into());
                 }
             }
         }

@@ -91,7 +91,7 @@ impl<'d> Frame<'d> {
 
     /// Returns the number of arguments, including the command name (`argc`).
     #[inline]
-    #[expect(clippy::len_without_is_empty, reason = "a frame has a name at least")]
+    #[expect(clippy::len_without_is_empty, reason = "a frame has at least a command name")]
     pub fn len(&self) -> usize {
         self.slots.len()
     }

@@ -201,7 +201,7 @@ fn lay_out(scientific: &[u8], precision: usize, out: &mut Vec<u8>) {
         }
         let sign = if exponent < 0 { '-' } else { '+' };
         let magnitude = exponent.unsigned_abs();
-        write!(out, "e{sign}{magnitude:02}").expect("a vector takes all");
+        write!(out, "e{sign}{magnitude:02}").expect("writing to a Vec cannot fail");
     } else if exponent < 0 {
         out.extend_from_slice(b"0.");
         out.resize(out.len() + exponent.unsigned_abs() as usize - 1, b'0');

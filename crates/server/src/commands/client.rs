@@ -249,7 +249,7 @@ const CLIENT_SETNAME: ServerCommand = ServerCommand {
 const HELP: &[(&str, &str)] = &[
     (
         "CAPA <capability> [...]",
-        "Note what this client can do: redirect.",
+        "Declare client capabilities: redirect.",
     ),
     (
         "CACHING (YES|NO)",
@@ -263,7 +263,7 @@ const HELP: &[(&str, &str)] = &[
     ("ID", "Id of this connection."),
     (
         "IMPORT-SOURCE (ON|OFF)",
-        "Let this connection see keys whose time is over, in import-mode.",
+        "Let this connection see expired keys in import-mode.",
     ),
     ("INFO", "This connection as LIST shows it."),
     ("KILL <ip:port>", "Close the connection from this address."),
@@ -282,20 +282,20 @@ const HELP: &[(&str, &str)] = &[
     ("NO-TOUCH (ON|OFF)", "Leave the access times of keys alone."),
     (
         "PAUSE <timeout> [WRITE|ALL]",
-        "Hold back commands, all or those that write, for a time in milliseconds.",
+        "Pause all commands, or only writes, for a time in milliseconds.",
     ),
     (
         "REPLY (ON|OFF|SKIP)",
-        "Send replies, none, or none to the next command.",
+        "Turn replies on or off, or skip the next one.",
     ),
     (
         "SETINFO <LIB-NAME|LIB-VER> <text>",
-        "Note the name or version of the client library.",
+        "Set the name or version of the client library.",
     ),
     ("SETNAME <name>", "Name this connection."),
     (
         "TRACKING (ON|OFF) [REDIRECT <id>] [BCAST] [PREFIX <prefix> [...]] [OPTIN] [OPTOUT] [NOLOOP]",
-        "Tell this connection, or another one, when keys change that it has read.",
+        "Notify this connection, or another one, when keys that it has read change.",
     ),
     ("TRACKINGINFO", "How keys are tracked for this connection."),
     (

@@ -24,7 +24,7 @@ const CLIENT_PAUSE: ServerCommand = ServerCommand {
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
         since: "2.9.50",
-        summary: "Holds back the commands of all clients for some time.",
+        summary: "Pauses the commands of all clients for some time.",
         complexity: "O(1)",
         args: &[
             Arg::integer("timeout"),

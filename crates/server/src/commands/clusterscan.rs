@@ -174,7 +174,7 @@ fn scan(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     }
     let cursor = Cursor::parse(args.get(1)).ok_or_else(|| ServerError::new("ERR invalid cursor"))?;
     if slot.is_some_and(|slot| slot != cursor.slot) {
-        return Err(ServerError::new("ERR the cursor is another slot's"));
+        return Err(ServerError::new("ERR the cursor belongs to another slot"));
     }
     let (entry, frame) = (call.entry, args.frame());
     let mut keys = Reply::new(Vec::new(), call.w.reply.proto());
@@ -259,7 +259,7 @@ impl Walk<'_> {
         if !serves_whole(view, self.at.slot) {
             // The scan would miss keys that have already migrated.
             return Err(ServerError::new(
-                "TRYAGAIN Keys of the slot are on their way to another node",
+                "TRYAGAIN Keys of the slot are migrating to another node",
             ));
         }
         if self.at.fingerprint != self.mine {

@@ -132,7 +132,7 @@ const CONFIG_HELP: ServerCommand = ServerCommand {
                     "Parameters whose names match the pattern, with their values.",
                 ),
                 ("SET <directive> <value>", "Give parameters new values."),
-                ("RESETSTAT", "Set the counters of INFO back."),
+                ("RESETSTAT", "Reset the INFO counters."),
                 ("REWRITE", "Write the values in use to the configuration file."),
             ],
         )
@@ -256,7 +256,7 @@ fn apply_fallible(server: &Arc<Server>, changed: &[Param], may_cut: bool) -> Res
                 }
             }
             Param::Port | Param::Bind => rebind(server, param)?,
-            _ => {} // whatever needs nothing, or cannot fail
+            _ => {} // the other directives need no action or cannot fail
         }
     }
     Ok(())
@@ -277,7 +277,7 @@ fn rebind(server: &Server, param: Param) -> Result<(), (Param, String)> {
         tracing::warn!("{e}");
         let text = match param {
             Param::Bind => "Failed to bind to specified addresses.",
-            _ => "Unable to listen on this port. Check server logs.", // the ports, the only others here
+            _ => "Unable to listen on this port. Check server logs.", // only the ports remain
         };
         (param, text.to_owned())
     })
@@ -306,7 +306,7 @@ fn apply(server: &Server, param: Param) {
                     .config
                     .store(param, &[MIN_BACKLOG_BYTES.to_string().as_bytes()])
             {
-                tracing::warn!(%error, "repl-backlog-size is not raised");
+                tracing::warn!(%error, "Failed to raise repl-backlog-size");
             }
             server.replication.primary.resize_backlog(&server.replication);
         }

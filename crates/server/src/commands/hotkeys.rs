@@ -68,13 +68,13 @@ const HOTKEYS_HELP: ServerCommand = ServerCommand {
             call,
             "HOTKEYS",
             &[
-                ("GET", "What was found, or has been found so far."),
-                ("RESET", "Forget what was found."),
+                ("GET", "Return the results so far."),
+                ("RESET", "Discard the results."),
                 (
                     "START METRICS <count> [CPU] [NET] [COUNT <k>] [DURATION <seconds>] [SAMPLE <ratio>] [SLOTS <count> <slot> ...]",
-                    "Begin to look for the keys that take most time (CPU) or bytes (NET).",
+                    "Start tracking the keys that take most time (CPU) or bytes (NET).",
                 ),
-                ("STOP", "End it and keep what was found."),
+                ("STOP", "Stop tracking and keep the results."),
             ],
         )
     }),
@@ -197,7 +197,7 @@ fn parse(args: Args<'_>) -> Result<Request, ServerError> {
             &mut request.net
         } else {
             return Err(ServerError::new(
-                "ERR METRICS takes as many of CPU and NET as its count says",
+                "ERR METRICS count must match the number of metrics (CPU, NET)",
             ));
         };
         if std::mem::replace(metric, true) {
@@ -367,7 +367,7 @@ mod tests {
         for (words, text) in [
             ("", "METRICS parameter"),
             (" METRICS 3 CPU NET", "between 1 and 2"),
-            (" METRICS 2 CPU", "as many"),
+            (" METRICS 2 CPU", "count must match"),
             (" METRICS 2 CPU CPU", "once"),
             (" METRICS 1 CPU COUNT 65", "between 1 and 64"),
             (" METRICS 1 CPU COUNT", "between 1 and 64"),

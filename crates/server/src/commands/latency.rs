@@ -95,8 +95,8 @@ const LATENCY_HELP: ServerCommand = ServerCommand {
             call,
             "LATENCY",
             &[
-                ("DOCTOR", "What took long, and what can be done about it."),
-                ("GRAPH <event>", "The latest events of a kind as a drawing."),
+                ("DOCTOR", "A latency report with advice."),
+                ("GRAPH <event>", "The latest events of a kind as a graph."),
                 (
                     "HISTORY <event>",
                     "The latest events of a kind: pairs of Unix time and milliseconds.",
@@ -233,8 +233,8 @@ fn draw(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
 fn doctor(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     let server = call.server;
     let text = if server.engine.config.int(Param::LatencyMonitorThreshold) == 0 {
-        "Nothing is noted: latency-monitor-threshold is 0. CONFIG SET latency-monitor-threshold <milliseconds> begins to \
-         note what takes that long.\n"
+        "Latency monitoring is disabled: latency-monitor-threshold is 0. CONFIG SET \
+         latency-monitor-threshold <milliseconds> enables it.\n"
             .to_owned()
     } else {
         let slowlog = server.engine.config.int(Param::SlowlogLogSlowerThan);

@@ -101,9 +101,9 @@ impl LatencySummary {
 /// Returns a report on all events, with advice. `slower_than` is the value of `slowlog-log-slower-than`.
 pub fn advise(events: &[(LatencyEvent, Series)], slower_than: i64) -> String {
     if events.is_empty() {
-        return "Nothing has taken as long as latency-monitor-threshold says.\n".to_owned();
+        return "No event has reached latency-monitor-threshold.\n".to_owned();
     }
-    let mut text = "These events took long:\n\n".to_owned();
+    let mut text = "Latency spikes were observed for these events:\n\n".to_owned();
     for (number, (event, series)) in events.iter().enumerate() {
         let Some(f) = LatencySummary::of(&series.samples) else {
             continue;
@@ -130,16 +130,16 @@ pub fn advise(events: &[(LatencyEvent, Series)], slower_than: i64) -> String {
             say("SLOWLOG is off. CONFIG SET slowlog-log-slower-than 1000 lets it name the commands.");
         } else {
             say(
-                "SLOWLOG GET names the commands that were slow. Replace them by those that do less at once: SCAN for KEYS, ranges for whole collections.",
+                "SLOWLOG GET names the commands that were slow. Replace them with incremental ones: SCAN for KEYS, ranges for whole collections.",
             );
         }
         say(
-            "UNLINK, FLUSHALL ASYNC and lazyfree-lazy-user-del leave the freeing of large values to the background.",
+            "FLUSHALL ASYNC and FLUSHDB ASYNC free memory in the background. DEL already does so for large values.",
         );
     }
     if seen(&[LatencyEvent::FastCommand]) {
         say(
-            "Commands that do little were slow: look whether the machine has enough processors and does not swap, and whether others on it need them.",
+            "Fast commands were slow: check that the machine has enough CPUs, is not swapping, and is not overloaded by other processes.",
         );
     }
     if seen(&[LatencyEvent::ExpireCycle, LatencyEvent::ExpireDel]) {
@@ -147,7 +147,7 @@ pub fn advise(events: &[(LatencyEvent, Series)], slower_than: i64) -> String {
     }
     if seen(&[LatencyEvent::EvictionCycle, LatencyEvent::EvictionDel]) {
         say(
-            "Eviction cannot follow: raise maxmemory, lower maxmemory-eviction-tenacity, or set lazyfree-lazy-eviction yes where values are large.",
+            "Eviction cannot keep up: raise maxmemory, lower maxmemory-eviction-tenacity, or set lazyfree-lazy-eviction yes where values are large.",
         );
     }
     text
@@ -208,6 +208,6 @@ mod tests {
         assert!(one(LatencyEvent::Command).contains("SLOWLOG is off"));
         assert!(!one(LatencyEvent::ExpireCycle).contains("SLOWLOG"));
         assert!(one(LatencyEvent::EvictionDel).contains("maxmemory"));
-        assert!(advise(&[], 0).starts_with("Nothing"));
+        assert!(advise(&[], 0).starts_with("No event"));
     }
 }

@@ -75,13 +75,13 @@ const MEMORY_HELP: ServerCommand = ServerCommand {
             call,
             "MEMORY",
             &[
-                ("DOCTOR", "What is wrong with the use of memory, if anything."),
+                ("DOCTOR", "Report memory problems."),
                 ("MALLOC-STATS", "The allocator's report."),
                 ("PURGE", "Give memory that is not in use back to the system."),
                 ("STATS", "Where the memory goes."),
                 (
                     "USAGE <key> [SAMPLES <count>]",
-                    "Bytes of a key and its value; of a collection <count> elements are looked at (5; 0: all).",
+                    "Bytes used by a key and its value; samples <count> elements of a collection (default 5; 0 means all).",
                 ),
             ],
         )

@@ -112,7 +112,7 @@ fn shutdown(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             }
         });
         if let Err(error) = thread {
-            tracing::warn!(%error, "no thread for SHUTDOWN");
+            tracing::warn!(%error, "Cannot start a thread for SHUTDOWN");
             server.shutdown.give_up(&server);
         }
     }

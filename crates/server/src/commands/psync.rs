@@ -70,7 +70,7 @@ const REPLCONF: ServerCommand = ServerCommand {
 
 fn psync(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     if call.session.is_replica {
-        return Ok(Flow::Continue); // a second one is not answered, as in Redis
+        return Ok(Flow::Continue); // a repeated request gets no reply, as in Redis
     }
     let offset = parse_i64(args.get(2)).ok_or(CmdError::NotInteger)?;
     let ask = match args.get(1) {
@@ -145,7 +145,7 @@ fn check_node(server: &Server, who: Option<&Introduction>) -> Result<(), ServerE
         Some(me) if me.as_str() == wanted => Ok(()),
         Some(me) => Err(ServerError(format!("ERR This is node {me}, not node {wanted}"))),
         None => Err(ServerError(format!(
-            "ERR This server is in no cluster, and thus not node {wanted}"
+            "ERR This server is not in a cluster, so it is not node {wanted}"
         ))),
     }
 }

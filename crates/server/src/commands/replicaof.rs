@@ -77,7 +77,7 @@ fn replicaof(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     if host.eq_ignore_ascii_case(b"no") && port.eq_ignore_ascii_case(b"one") {
         log_what_was_done(call);
         let done = call.with_all(|all, _| -> Result<bool, ServerError> {
-            refuse_during_failover(&server)?; // one may have begun since
+            refuse_during_failover(&server)?; // a failover may have started since the first check
             let functions = server.engine.scripts.libraries.change();
             Ok(replica::unfollow(&server.replication, all, &functions))
         })?;

@@ -120,7 +120,7 @@ fn save(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
         blocking::unblock(&server.engine, None, &job, reply.as_bytes());
     });
     if let Err(error) = thread {
-        tracing::warn!(%error, "no thread for SAVE");
+        tracing::warn!(%error, "Cannot start a thread for SAVE");
         blocking::cancel(&call.server.engine, &waiter);
         return Err(ServerError::new("ERR"));
     }
@@ -139,7 +139,7 @@ fn bgsave(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         return Err(ServerError::new(IN_PROGRESS));
     }
     let claim = if call.locked.is_some() {
-        None // the cut takes locks that are held here
+        None // starting a snapshot needs locks that are held here
     } else {
         server.persistence.snapshots.claim(Purpose::BackgroundSave)
     };
@@ -171,7 +171,7 @@ fn bgrewriteaof(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
         ));
     }
     let claim = match call.locked {
-        Some(_) => None, // the cut takes locks that are held here
+        Some(_) => None, // starting a snapshot needs locks that are held here
         None => server.persistence.snapshots.claim(Purpose::Rewrite),
     };
     match claim {

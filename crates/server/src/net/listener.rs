@@ -111,7 +111,9 @@ async fn work(server: Arc<Server>, mut receiver: mpsc::UnboundedReceiver<Accepte
                 match shake_hands(&server, stream, peer).await {
                     Ok(connection) => connection::serve(connection).await,
                     Err(error) => {
-                        tracing::warn!("Error accepting a client connection: {error} (addr={peer})");
+                        tracing::warn!(
+                            "Error accepting a client connection: TLS handshake failed: {error} (addr={peer}). Check that the client uses TLS."
+                        );
                     }
                 }
                 drop(place);
@@ -125,7 +127,7 @@ async fn work(server: Arc<Server>, mut receiver: mpsc::UnboundedReceiver<Accepte
                     drop(place);
                 });
             }
-            Err(error) => tracing::debug!(%error, "a connection ended before it began"),
+            Err(error) => tracing::debug!(%error, "a connection closed during setup"),
         }
     }
 }

@@ -105,7 +105,7 @@ fn wrong_users_end_the_start() {
     assert!(text.contains(":2 should start with user keyword"), "{text}");
     assert!(error(&["--aclfile", "/nosuch/file"]).contains("No such file or directory"));
     let text = error(&["--aclfile", &file, "--user", "a", "on"]);
-    assert!(text.contains("there may be one of both"), "{text}");
+    assert!(text.contains("Use only one of the two"), "{text}");
 }
 
 #[test]

@@ -346,7 +346,7 @@ fn a_replica_reads_for_those_who_say_readonly() {
     let mut s = node.desk.session();
     let endpoint = Endpoint {
         ip: "127.0.0.1".into(),
-        port: 1, // nobody is there
+        port: 1, // nothing listens on this port
         ..newcomer(2, SlotSet::new()).endpoint
     };
     let other = node.other;
@@ -572,7 +572,7 @@ fn the_operator_is_told_what_cannot_be() {
     }
 }
 
-const LATE: &str = "-ERR The lease of this node ended while the command ran. Whether it counts is not known ";
+const LATE: &str = "-ERR The lease of this node expired while the command ran. The command may or may not have taken effect ";
 
 /// Expires the lease after 0, 1, 2, ... checks, until it outlasts the command. An acknowledged write must have run
 /// under the lease, and a write that did not run must be reported as such.
@@ -763,6 +763,6 @@ fn a_replica_that_looks_for_another_node_gets_no_data() {
     );
     let mut desk = Desk::new();
     let mut s = desk.session();
-    let alone = format!("-ERR This server is in no cluster, and thus not node {me} ");
+    let alone = format!("-ERR This server is not in a cluster, so it is not node {me} ");
     assert_eq!(desk.run(&mut s, &ask(me)), alone);
 }

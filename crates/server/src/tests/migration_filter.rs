@@ -88,7 +88,7 @@ fn a_transaction_stays_one() {
     let kept = part(&[
         "MULTI",
         "SET {b}1 x",
-        "EXEC", // nothing of it
+        "EXEC", // the whole transaction is filtered out
         "MULTI",
         "SET {b}1 x",
         "SET {a}1 x",

@@ -188,7 +188,7 @@ impl<T: Collection> Deref for Edit<'_, T> {
     type Target = T;
     fn deref(&self) -> &T {
         T::of(self.shard.dbs[self.db as usize].table.get(self.pos).value())
-            .expect("the kind was checked at the door")
+            .expect("the type was checked when the Edit was created")
     }
 }
 
@@ -201,7 +201,7 @@ impl<T: Collection> DerefMut for Edit<'_, T> {
                 .get_mut(self.pos)
                 .value_mut(),
         )
-        .expect("the kind was checked at the door")
+        .expect("the type was checked when the Edit was created")
     }
 }
 

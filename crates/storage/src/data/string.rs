@@ -206,7 +206,7 @@ impl EditStr<'_> {
     pub fn get(&self) -> StrRef<'_> {
         match as_string(Some(self.shard.dbs[self.db as usize].table.get(self.pos).value())) {
             Ok(Some(s)) => s,
-            Ok(None) | Err(WrongType) => unreachable!("the kind was checked at the door"),
+            Ok(None) | Err(WrongType) => unreachable!("the type was checked when the Edit was created"),
         }
     }
 
@@ -223,7 +223,8 @@ impl EditStr<'_> {
         if let ValueMut::Heap(text) = entry.value_mut() {
             text.note(&self.touches);
         }
-        let (changed, result) = edit_text(entry, change).expect("the kind was checked at the door");
+        let (changed, result) =
+            edit_text(entry, change).expect("the type was checked when the Edit was created");
         if changed {
             self.shard.touch(self.db, self.key);
             note_touched(self.effects, self.db, self.key);

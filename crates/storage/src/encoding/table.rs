@@ -731,7 +731,7 @@ mod tests {
                 }
                 steps += 1;
                 if steps > 3000 {
-                    break; // growth can outrun a scan; what matters is what a finished scan has seen
+                    break; // growth can outrun a scan; only finished scans are checked
                 }
             }
             if cursor == 0 {

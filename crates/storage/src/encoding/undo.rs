@@ -228,7 +228,7 @@ impl<C, V: UndoPayload> Undo<C, V> {
 
     /// Removes and returns a batch of pre-images. The batch is empty if none remain.
     pub(crate) fn take_old(&mut self) -> Vec<(Box<[u8]>, V)> {
-        self.last_weight = BATCH_WEIGHT; // the piece before is full
+        self.last_weight = BATCH_WEIGHT; // the previous piece is full
         self.old.pop().unwrap_or_default()
     }
 }

@@ -36,7 +36,7 @@ impl Locked<'_> {
             twin.shards.len() == keyspace.shards.len()
                 && twin.databases == keyspace.databases
                 && twin.table_hash(b"twin") == keyspace.table_hash(b"twin"),
-            "the keys of a stranger would not be found"
+            "both keyspaces must hash keys the same way"
         );
         if let Some(cut) = keyspace.running_cut() {
             cut.fail(SnapshotError::Replaced);

@@ -92,8 +92,7 @@ impl Keyspace {
 
     /// Locks several shards, in ascending order.
     pub fn lock(&self, set: &ShardSet) -> Locked<'_> {
-        self.lock_while(set, None)
-            .expect("nobody asks this wait to give up")
+        self.lock_while(set, None).expect("this wait is never cancelled")
     }
 
     /// Locks several shards in ascending order. Returns `None` if `give_up` is set while waiting.
@@ -276,7 +275,7 @@ impl<'k> Locked<'k> {
             return;
         }
         if let Guards::One(..) = self.guards {
-            self.guards = Guards::Some(SmallVec::new()); // gives the old lock back first: nobody holds one and asks for another
+            self.guards = Guards::Some(SmallVec::new()); // release the old lock before taking another
             self.guards = Guards::One(shard, self.keyspace.guard(shard as usize));
         }
     }

@@ -179,7 +179,7 @@ impl SnapshotCut {
         self.add_bytes(image.bytes);
         self.images.push(image);
         if self.is_over() {
-            self.free(); // it was given up meanwhile
+            self.free(); // the snapshot was aborted in the meantime
         }
     }
 

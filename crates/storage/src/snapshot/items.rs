@@ -33,9 +33,9 @@ pub enum SnapshotError {
     #[error("the snapshot lost the state of a collection")]
     Lost,
     /// `Cut::give_up` was called.
-    #[error("the snapshot was given up: it did not keep pace with the writers")]
+    #[error("the snapshot was aborted: it did not keep pace with the writers")]
     GivenUp,
     /// The whole data set was replaced.
-    #[error("the data were replaced by others")]
+    #[error("the dataset was replaced")]
     Replaced,
 }

@@ -41,7 +41,7 @@ impl<'k> Walker<'k> {
     /// # Panics
     /// Panics if any shard is not locked.
     pub fn begin(locked: &mut Locked<'k>) -> Option<Self> {
-        assert!(locked.holds_all(), "a cut takes every shard");
+        assert!(locked.holds_all(), "starting a snapshot locks every shard");
         if locked.keyspace().running_cut().is_some() {
             return None;
         }

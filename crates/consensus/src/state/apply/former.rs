@@ -235,7 +235,7 @@ mod tests {
         let mut s = Story::of(4);
         s.tells(1, 1, &[(0, 8000)], None).unwrap();
         s.tells(3, 0, &[], Some(1)).unwrap();
-        s.tells(1, 1, &[(0, 8000)], None).unwrap(); // said twice
+        s.tells(1, 1, &[(0, 8000)], None).unwrap(); // reported twice
         s.tells(4, 0, &[], Some(2)).unwrap();
         assert_eq!(s.state.assigned(), 0);
         assert_eq!(s.state.former.awaited, [node(2)].into());
@@ -376,7 +376,7 @@ mod tests {
         let mut s = Story::of(3);
         s.tells(1, 5, &[(0, 16383)], None).unwrap();
         s.tells(2, 5, &[(0, 16383)], Some(1)).unwrap();
-        s.tells(3, 2, &[(0, 16383)], Some(2)).unwrap(); // it was away when 1 took over
+        s.tells(3, 2, &[(0, 16383)], Some(2)).unwrap(); // it was offline when 1 took over
         assert_eq!(s.state.slots_of(node_group(1)).ranges(), [(0, 16383)]);
         assert_eq!([2, 3].map(|n| s.primary_of(n)), [node(1), node(1)]);
     }

@@ -76,7 +76,7 @@ impl Writer {
         let file = self
             .file
             .as_mut()
-            .ok_or_else(|| io::Error::other("the increment is closed after an error"))?;
+            .ok_or_else(|| io::Error::other("the incremental file is closed after an error"))?;
         // Otherwise the background sync might receive an error that concerns data in the preallocated space.
         file.leave_room()?;
         self.syncer.begin(file, self.written)?;
@@ -100,7 +100,7 @@ impl Writer {
                 self.make_safe(place);
             }
             Some((_, Err(error))) => self.fail(&WriteFailure::Io(error)),
-            None => {} // of an increment that has been left
+            None => {} // the result is for a previous incremental file
         }
     }
 

@@ -18,7 +18,7 @@ pub(super) const ACL_LOAD: ServerCommand = ServerCommand {
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
         group: CommandGroup::Server,
         since: "6.0.0",
-        summary: "Reads the ACL file anew.",
+        summary: "Reloads the ACL file.",
         complexity: "O(N), N: users in the file and connections",
         ..Spec::DEFAULT
     },

@@ -67,7 +67,7 @@ const HELP: &[(&str, &str)] = &[
         "DRYRUN <username> <command> [<arg> ...]",
         "Tell whether the user may run the command, without running it.",
     ),
-    ("GETUSER <username>", "What the user may do."),
+    ("GETUSER <username>", "The user's permissions."),
     (
         "GENPASS [<bits>]",
         "A random password in hexadecimal digits; 256 bits unless told otherwise.",
@@ -75,16 +75,13 @@ const HELP: &[(&str, &str)] = &[
     ("LIST", "The users with their rules."),
     (
         "LOAD",
-        "Read the ACL file anew; nothing changes if a line is wrong.",
+        "Reload the ACL file; nothing changes if a line is invalid.",
     ),
-    (
-        "LOG [<count>|RESET]",
-        "What was denied lately, or forget about it.",
-    ),
+    ("LOG [<count>|RESET]", "Show or reset the log of recent denials."),
     ("SAVE", "Write the users to the ACL file."),
     (
         "SETUSER <username> <rule> [<rule> ...]",
-        "Make a user or change one, by all rules or none.",
+        "Create or modify a user; the rules are applied atomically.",
     ),
     ("USERS", "The names of the users."),
     ("WHOAMI", "The user of this connection."),

@@ -49,7 +49,7 @@ pub(super) fn applies(call: &Call<'_, '_>) -> Result<bool, ServerError> {
     }
     if call.locked.is_some() {
         return Err(ServerError(format!(
-            "ERR '{}' holds on all nodes of the cluster: it cannot be part of a transaction",
+            "ERR '{}' applies to all nodes of the cluster: it cannot be part of a transaction",
             call.entry.spec.name.replace('|', " ").to_uppercase()
         )));
     }
@@ -80,7 +80,7 @@ where
         write(&mut reply, outcome);
         blocking::unblock(&server.engine, None, &job, reply.as_bytes());
         if ends {
-            client.kill(); // what it was sent leaves before
+            client.kill(); // pending replies are sent first
         }
     });
     Ok(blocked)
@@ -89,7 +89,7 @@ where
 /// Completes the work without waiting, for tests that have no runtime.
 fn at_once(call: &mut Call<'_, '_>, in_turn: impl Future<Output = (Outcome, bool)>) -> ServerResult {
     let Some((outcome, ends)) = in_turn.now_or_never() else {
-        return Err(ServerError::new("ERR nobody can wait here"));
+        return Err(ServerError::new("ERR blocking is not allowed in this context"));
     };
     write(&mut call.w.reply, outcome);
     Ok(if ends { Flow::Close } else { Flow::Continue })
@@ -148,6 +148,6 @@ pub(super) async fn follow(server: &Server) {
     }
     let followed = holdfast_threads::blocking(move || react::to_view(&cluster)).await;
     if let Err(error) = followed {
-        tracing::error!("following the cluster's state failed: {error}");
+        tracing::error!("Failed to apply the cluster state: {error}");
     }
 }

@@ -159,7 +159,7 @@ fn assign(ask: &ClusterCall<'_, '_>, slots: SlotSet) -> ClusterReply {
 
 fn unassign(ask: &ClusterCall<'_, '_>, slots: SlotSet) -> Outcome {
     if ask.view.my_node_group().is_some() && !ask.view.is_primary() {
-        return Err(error("A replica takes slots from nobody: send this to a master."));
+        return Err(error("A replica cannot take slots: send this to a master."));
     }
     let cluster = Arc::clone(ask.cluster);
     Ok(ClusterReply::Later(Box::pin(async move {
@@ -325,7 +325,7 @@ fn give(ask: &ClusterCall<'_, '_>, slot: u16, name: &[u8]) -> Outcome {
     let state = &ask.view.state;
     let owner = state.owner(slot).map(|node_group| node_group.primary);
     if owner == Some(to) && !state.open_slots.contains_key(&slot) {
-        return Ok(later_ok()); // redis-cli tells every node; the first has told them all
+        return Ok(later_ok()); // redis-cli sends this to every node, but the first call applied it everywhere
     }
     let node_groups = [state.owner(slot), state.node_group_of(to)];
     let fences: BTreeSet<_> = node_groups
@@ -480,8 +480,8 @@ fn release_shard(ask: &ClusterCall<'_, '_>, node: NodeId) -> Result<Option<Clust
         return Ok(None);
     }
     tracing::warn!(
-        "CLUSTER FORGET: node {node} was the last one with the keys of {} slots, which nobody serves now. `redis-cli --cluster fix` \
-         gives them to other nodes, without keys",
+        "CLUSTER FORGET: node {node} was the last one with the keys of {} slots, which are now unserved. \
+         `redis-cli --cluster fix` gives them to other nodes, without keys",
         slots.len()
     );
     Ok(Some(ClusterEntry::RemoveSlots {
@@ -534,7 +534,7 @@ pub fn failover(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     }
     if kind == FailoverKind::Manual && !ask.server.replication.follower.is_up() {
         return Err(error(
-            "This replica is not synchronized with its master yet, please try again. With FORCE it would lose what it lacks",
+            "This replica is not synchronized with its master yet, please try again. FORCE would lose the writes that it has not received",
         ));
     }
     let fence = Fence {
@@ -599,7 +599,7 @@ async fn data_left_behind(cluster: &Arc<Cluster>) -> Result<(), PlaneError> {
     while cluster.is_emptying() {
         if Instant::now() >= deadline {
             return Err(PlaneError::Failed(
-                "the node is alone, but its data are still there".into(),
+                "the node has left the cluster, but still has its data".into(),
             ));
         }
         tokio::time::sleep(Duration::from_millis(5)).await;

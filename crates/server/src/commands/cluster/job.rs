@@ -169,7 +169,7 @@ pub fn run(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
 /// Completes the job without waiting, for tests that have no runtime.
 fn at_once(call: &mut Call<'_, '_>, cluster: &Arc<Cluster>, pending: Pending<Vec<u8>>) -> ServerResult {
     match pending.now_or_never() {
-        None => Err(ServerError::new("ERR nobody can wait here")),
+        None => Err(ServerError::new("ERR blocking is not allowed in this context")),
         Some(Err(error)) => Err(ServerError::new(error)),
         Some(Ok(bytes)) => {
             react::to_view(cluster);

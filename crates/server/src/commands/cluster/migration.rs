@@ -264,14 +264,14 @@ async fn begin_all(server: &Arc<Server>, entries: Vec<ClusterEntry>) -> Result<(
         if let Err(error) = cluster.plane().propose(entry).await {
             // Cancel this one too, because its outcome may be unknown.
             begun.push(id);
-            let reason = "another one of the same command could not begin";
+            let reason = "another migration of the same command failed to start";
             for id in begun {
                 let cancel = ClusterEntry::MigrationCancel {
                     id,
                     reason: reason.to_owned(),
                 };
                 if let Err(error) = cluster.plane().propose(cancel).await {
-                    tracing::debug!("migration {id} was not given up: {error}");
+                    tracing::debug!("Failed to cancel migration {id}: {error}");
                 }
             }
             return Err(error);
@@ -294,7 +294,7 @@ async fn cancel_all(server: &Arc<Server>, ids: Vec<MigrationId>) -> Result<usize
         };
         match cluster.plane().propose(cancel).await {
             Ok(_) => count += 1,
-            Err(PlaneError::Rejected(_)) => {} // it has just come to its end
+            Err(PlaneError::Rejected(_)) => {} // the migration has just finished
             Err(error) => return Err(error),
         }
     }

@@ -379,21 +379,18 @@ const HELP: &[(&str, &str)] = &[
     ),
     (
         "BUMPEPOCH",
-        "Tells this node's configuration epoch; it is not raised for the asking.",
+        "Returns this node's configuration epoch without incrementing it.",
     ),
-    (
-        "CANCELSLOTMIGRATIONS",
-        "Gives up the migrations that leave this node.",
-    ),
+    ("CANCELSLOTMIGRATIONS", "Cancels this node's outgoing migrations."),
     ("COUNT-FAILURE-REPORTS <node-id>", "1 if the node counts as dead."),
     ("COUNTKEYSINSLOT <slot>", "Counts the keys of a hash slot here."),
     (
         "DELSLOTS <slot> [<slot> ...]",
-        "Takes hash slots from whoever has them.",
+        "Unassigns hash slots from their owners.",
     ),
     (
         "DELSLOTSRANGE <first> <last> [<first> <last> ...]",
-        "Takes ranges of hash slots from whoever has them.",
+        "Unassigns ranges of hash slots from their owners.",
     ),
     (
         "FAILOVER [FORCE|TAKEOVER]",
@@ -404,7 +401,7 @@ const HELP: &[(&str, &str)] = &[
     ("GETKEYSINSLOT <slot> <count>", "Lists keys of a hash slot here."),
     (
         "GETSLOTMIGRATIONS",
-        "Tells the migrations that this node has a part in.",
+        "Lists the migrations that involve this node.",
     ),
     ("INFO", "The state of the cluster as this node sees it."),
     ("KEYSLOT <key>", "The hash slot of a key."),
@@ -419,7 +416,7 @@ const HELP: &[(&str, &str)] = &[
     ),
     (
         "MIGRATION (IMPORT <first> <last> [...]|CANCEL (ID <id>|ALL)|STATUS (ID <id>|ALL))",
-        "Moves hash slots with their keys to this node; gives that up; tells how far it is.",
+        "Starts, cancels or reports on a migration of hash slots to this node.",
     ),
     ("MYID", "The name of this node."),
     ("MYSHARDID", "The name of this node's shard."),
@@ -437,12 +434,12 @@ const HELP: &[(&str, &str)] = &[
     ),
     (
         "SETSLOT <slot> (IMPORTING <node-id>|MIGRATING <node-id>|STABLE|NODE <node-id>)",
-        "Says to which node a hash slot belongs or moves.",
+        "Sets the owner or migration state of a hash slot.",
     ),
     ("SHARDS", "The shards with their nodes and hash slots."),
     (
         "SLOT-STATS (SLOTSRANGE <first> <last>|ORDERBY <metric> [LIMIT <n>] [ASC|DESC])",
-        "What hash slots of this node hold and cost.",
+        "Usage statistics for this node's hash slots.",
     ),
     ("SLOTS", "The ranges of hash slots with their nodes."),
 ];

@@ -157,7 +157,7 @@ const CLUSTER_SETSLOT: ServerCommand = ServerCommand {
         flags: flags!(Flags: ADMIN, STALE, NO_ASYNC_LOADING),
         group: CommandGroup::Cluster,
         since: "3.0.0",
-        summary: "Says to which node a hash slot belongs or moves.",
+        summary: "Sets the owner or migration state of a hash slot.",
         complexity: "O(1)",
         args: &[
             Arg::integer("slot"),

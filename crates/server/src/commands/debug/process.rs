@@ -160,7 +160,7 @@ pub(super) fn change_repl_id(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResu
 // ---- deliberate crashes ----
 
 fn end(how: &str) -> ! {
-    tracing::error!("ending the process, as DEBUG {how} asked");
+    tracing::error!("Terminating the process, as requested by DEBUG {how}");
     std::process::abort()
 }
 
@@ -171,8 +171,8 @@ pub(super) fn assert(_: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
 pub(super) fn panic(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let phase = args.opt(2).filter(|_| cfg!(debug_assertions));
     let phase = match phase.map(<[u8]>::to_ascii_uppercase).as_deref() {
-        Some(b"HERE") => panic!("as DEBUG PANIC HERE asked for"),
-        Some(b"LOCKED") => call.with_key(b"k", |_, _| panic!("as DEBUG PANIC LOCKED asked for")),
+        Some(b"HERE") => panic!("requested by DEBUG PANIC HERE"),
+        Some(b"LOCKED") => call.with_key(b"k", |_, _| panic!("requested by DEBUG PANIC LOCKED")),
         Some(b"CHANGED") => PanicPhase::Changed,
         Some(b"LOGGED") => PanicPhase::Logged,
         Some(b"UNLOCKED") => PanicPhase::Unlocked,

@@ -30,8 +30,8 @@ type Rule = (fn(&MemoryState) -> bool, &'static str);
 const RULES: &[Rule] = &[
     (
         |s| s.peak * 2 > s.used * 3,
-        "Peak: at some time over 1.5 times as much memory was in use as now. What was freed may stay with the process for a \
-         while and raises the ratio of fragmentation; MEMORY PURGE gives it back.",
+        "Peak: memory use was once over 1.5 times its current level. Freed memory may stay with the \
+         process for a while and raise the fragmentation ratio; MEMORY PURGE releases it.",
     ),
     (
         |s| exceeds(s.rss, s.used, 14),
@@ -68,7 +68,7 @@ fn exceeds(whole: u64, part: u64, tenths: u64) -> bool {
 /// Returns the MEMORY DOCTOR report.
 pub(super) fn report(state: &MemoryState) -> String {
     if state.used < MIN_USED_BYTES {
-        return "There is very little memory in use: nothing can be told yet.\n".to_owned();
+        return "There is very little memory in use: no diagnosis is possible yet.\n".to_owned();
     }
     let mut text = String::new();
     for (_, finding) in RULES.iter().filter(|(holds, _)| holds(state)) {
@@ -77,7 +77,7 @@ pub(super) fn report(state: &MemoryState) -> String {
     if text.is_empty() {
         return "No problem with the use of memory was found.\n".to_owned();
     }
-    format!("What can be said about the use of memory:\n\n{text}")
+    format!("Memory issues found:\n\n{text}")
 }
 
 #[cfg(test)]

@@ -508,6 +508,6 @@ enum MigrateError {
     Replica,
     #[error("ERR Target instance is this server, and the keys are there already")]
     Here,
-    #[error("ERR the slot of the keys is another node's now")]
+    #[error("ERR the slot of the keys now belongs to another node")]
     Elsewhere,
 }

@@ -217,11 +217,11 @@ fn show_help(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
             ),
             (
                 "LOAD [REPLACE] <code>",
-                "Makes a library, in place of one of the same name if asked to.",
+                "Creates a library, optionally replacing one of the same name.",
             ),
             (
                 "RESTORE <payload> [FLUSH|APPEND|REPLACE]",
-                "Brings back what DUMP has returned: in place of everything, beside what is there (the default), or in place of libraries of the same names.",
+                "Restores a DUMP payload: FLUSH replaces all libraries, APPEND (the default) adds to them, REPLACE overwrites those of the same name.",
             ),
             ("STATS", "Tells which function runs, and how many there are."),
         ],

@@ -74,7 +74,7 @@ fn dump(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     for library in server.engine.scripts.libraries.get().iter() {
         out.byte(OPCODE_FUNCTION)
             .and_then(|()| out.string(&library.code))
-            .expect("memory takes what is written to it");
+            .expect("writing to memory cannot fail");
     }
     let mut payload = out.into_inner();
     seal(&mut payload, VERSION);

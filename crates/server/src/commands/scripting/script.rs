@@ -129,7 +129,7 @@ const LOAD: ServerCommand = ServerCommand {
         acl: flags!(Acl: SCRIPTING),
         group: CommandGroup::Scripting,
         since: "2.6.0",
-        summary: "Makes a script known without running it.",
+        summary: "Caches a script without running it.",
         complexity: "O(N), N: length of the script",
         tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
         args: &[Arg::string("script")],
@@ -157,7 +157,7 @@ const SHOW: ServerCommand = ServerCommand {
 fn debug(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     match args.get(2).to_ascii_uppercase().as_slice() {
         b"NO" => call.ok(),
-        b"YES" | b"SYNC" => Err(ServerError::new("ERR there is no debugger of scripts here")),
+        b"YES" | b"SYNC" => Err(ServerError::new("ERR script debugging is not supported")),
         _ => Err(ServerError::new("ERR Use SCRIPT DEBUG YES/SYNC/NO")),
     }
 }
@@ -190,7 +190,7 @@ fn show_help(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
         &[
             (
                 "DEBUG (YES|SYNC|NO)",
-                "There is no debugger here: NO alone is accepted.",
+                "Script debugging is not supported: only NO is accepted.",
             ),
             (
                 "EXISTS <sha1> [<sha1> ...]",
@@ -198,7 +198,7 @@ fn show_help(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
             ),
             ("FLUSH [ASYNC|SYNC]", "Forgets all scripts."),
             ("KILL", "Ends the script that runs, unless it has written."),
-            ("LOAD <script>", "Makes a script known without running it."),
+            ("LOAD <script>", "Caches a script without running it."),
             ("SHOW <sha1>", "Shows the source of a script."),
         ],
     )

@@ -238,7 +238,7 @@ impl Connection {
             tracing::debug!(
                 client = self.session.client.id,
                 addr = self.session.client.addr,
-                "closing a client that does not read before it has logged in"
+                "closing an unauthenticated client that does not read its replies"
             );
             self.count_overflow();
             return true;

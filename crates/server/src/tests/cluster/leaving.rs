@@ -37,7 +37,7 @@ impl Node {
         let other = self.other;
         let endpoint = Endpoint {
             ip: "127.0.0.1".into(),
-            port: 1, // nobody is there
+            port: 1, // nothing listens on this port
             ..newcomer(2, SlotSet::new()).endpoint
         };
         self.agree(Change::NodeInfo {

@@ -146,7 +146,7 @@ impl ConsumerGroup {
         let id = self.free.pop().unwrap_or_else(|| {
             let at = self.consumers.len();
             self.consumers.push(None);
-            ConsumerId(u32::try_from(at).expect("consumers are named by as many commands"))
+            ConsumerId(u32::try_from(at).expect("the number of consumers fits in a consumer id"))
         });
         self.consumers[id.0 as usize] = Some(consumer);
         self.names.insert(name.into(), id);

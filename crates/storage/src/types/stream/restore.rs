@@ -17,10 +17,10 @@ pub enum Damaged {
     #[error("stream nodes are out of order")]
     Order,
     /// The stream's metadata does not match its nodes.
-    #[error("stream numbers do not match its entries")]
+    #[error("stream counters do not match its entries")]
     Numbers,
     /// A group, consumer or pending entry is duplicated.
-    #[error("stream group is there twice")]
+    #[error("duplicate stream group")]
     Twice,
 }
 

@@ -65,7 +65,7 @@ fn the_layout_is_that_of_redis() {
     let wanted: &[u8] = &[
         2, 1, 1, 1, 2, 1, 0x81, b'f', 2, 0x81, b'g', 2, 0, 1, // live, deleted, fields, f, g, end
         3, 1, 0, 1, 0, 1, 1, 1, 0x81, b'x', 2, 5, 1, // deleted, same fields
-        2, 1, 0, 1, 1, 1, 2, 1, 0x81, b'y', 2, 5, 1, // one behind, same fields
+        2, 1, 0, 1, 1, 1, 2, 1, 0x81, b'y', 2, 5, 1, // next id, same fields
         0, 1, 2, 1, 0xDF, 0xFF, 2, 1, 1, 0x81, b'h', 2, 0x81, b'z', 2, 6, 1, // its own field
         0xFF,
     ];

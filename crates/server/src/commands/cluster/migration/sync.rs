@@ -52,7 +52,7 @@ fn sync_slots(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     match args.get(2).to_ascii_uppercase().as_slice() {
         b"BEGIN" => {
             let name = String::from_utf8_lossy(args.get(3)).into_owned();
-            let id = MigrationId::parse(&name).ok_or_else(|| error("no name of a migration"))?;
+            let id = MigrationId::parse(&name).ok_or_else(|| error("invalid migration name"))?;
             begin(call, &server, id)
         }
         b"ACK" => {
@@ -72,7 +72,7 @@ fn sync_slots(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
 }
 
 fn brings_none() -> ServerError {
-    error("this connection brings no slots")
+    error("this connection is not importing slots")
 }
 
 /// Replies with the number of in-sync replicas that still lack data imported by this connection, once that number is
@@ -105,7 +105,7 @@ fn replicas(call: &mut Call<'_, '_>, server: &Arc<Server>, time_limit: Duration)
 fn begin(call: &mut Call<'_, '_>, server: &Arc<Server>, id: MigrationId) -> ServerResult {
     let cluster = server.cluster.get().ok_or_else(off)?;
     if call.session.importing.is_some() || tokio::runtime::Handle::try_current().is_err() {
-        return Err(error("a connection brings the slots of one migration, once"));
+        return Err(error("a connection can start only one import"));
     }
     let importing = import::begin(cluster, id).map_err(ServerError::new)?;
     // Permission to run this command implies full write access. The source has already authorized the incoming writes.
@@ -113,7 +113,7 @@ fn begin(call: &mut Call<'_, '_>, server: &Arc<Server>, id: MigrationId) -> Serv
         return Err(error("no account for a migration"));
     }
     let (slots, over) = (Arc::clone(importing.slots()), Arc::clone(importing.over()));
-    tracing::info!("Migration {id}: {} slots begin to come", slots.len());
+    tracing::info!("Migration {id}: importing {} slots", slots.len());
     call.session.importing = Some(Box::new(importing));
     let server = Arc::clone(server);
     call.reply_later(async move {
