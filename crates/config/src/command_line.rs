@@ -38,8 +38,8 @@ pub fn parse_command_line(
     user_check: UserCheck,
 ) -> Result<Invocation, ConfigError> {
     match args.first().map(|arg| arg.as_bytes()) {
-        Some(b"-v" | b"--version") => return Ok(Invocation::Version),
-        Some(b"-h" | b"--help") => return Ok(Invocation::Help),
+        Some(b"-v" | b"--version" | b"version") => return Ok(Invocation::Version),
+        Some(b"-h" | b"--help" | b"help") => return Ok(Invocation::Help),
         Some(b"--print-default-config") => return Ok(Invocation::SampleConfig),
         _ => {}
     }
