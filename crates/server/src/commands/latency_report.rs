@@ -133,9 +133,6 @@ pub fn advise(events: &[(LatencyEvent, Series)], slower_than: i64) -> String {
                 "SLOWLOG GET names the commands that were slow. Replace them with incremental ones: SCAN for KEYS, ranges for whole collections.",
             );
         }
-        say(
-            "FLUSHALL ASYNC and FLUSHDB ASYNC free memory in the background. DEL already does so for large values.",
-        );
     }
     if seen(&[LatencyEvent::FastCommand]) {
         say(
