@@ -1,10 +1,9 @@
 //! Cluster mode (`cluster-enabled yes`).
 //!
 //! ```text
-//! plane      the control plane interface                  group    its implementation: a Raft group
+//! start      node startup                                 group    the control plane: a Raft group
 //! in_sync    replicas that have all acknowledged writes
-//! route      routes a command by its slots                check    routing for a session, with access to the data
-//! endpoint   addresses advertised to clients              react    applies a new view
+//! seeds      the `cluster-seeds` directive                react    applies a new view
 //! failover   manual failover
 //! slots      the keys of a slot                           claim    claims slots for loaded keys
 //! form       automatic cluster formation                  convert  conversion from a Redis Cluster
@@ -12,6 +11,8 @@
 //! migration  moves slots with their keys                  strays   removes keys of lost slots
 //! down_reason why this node is not serving
 //! ```
+//!
+//! Command routing and the control plane interface are in [`holdfast_engine::routing`].
 //!
 //! Must not know: how nodes agree.
 

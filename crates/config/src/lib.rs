@@ -3,11 +3,11 @@
 //! ```text
 //! params.rs   the rows                     value.rs, composite.rs, rules.rs   arguments <-> values
 //! file.rs     redis.conf -> Settings       command_line.rs                    arguments -> Invocation
-//! mod.rs      Settings -> Config           rewrite.rs, sample.rs              values -> text
+//! lib.rs      Settings -> Config           rewrite.rs, sample.rs              values -> text
 //! ```
 //!
 //! All threads share `Config`. Numbers, booleans and choices are atomics, so commands read their limits without
-//! locking. Text values use a lock that is held only long enough to clone an `Arc`. This module does not apply the
+//! locking. Text values use a lock that is held only long enough to clone an `Arc`. This crate does not apply the
 //! effects of a change (listening on another port, closing clients): CONFIG SET returns the changed directives, and the
 //! server acts on them.
 

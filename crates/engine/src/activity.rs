@@ -31,7 +31,7 @@ struct ThreadActivity {
 #[derive(Debug)]
 pub struct Activity {
     rows: Box<[ThreadActivity]>,
-    /// Number of batches that took longer than [`LONG_BATCH`].
+    /// Number of batches that took longer than the watchdog's `LONG_BATCH`.
     stalls: AtomicU64,
 }
 

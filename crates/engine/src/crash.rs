@@ -1,5 +1,5 @@
-//! Panic handling. Every panic is reported in the server log. The server aborts if the data and the replication log may
-//! have diverged.
+//! The per-thread state from which the server's panic hook (`panic_report`) decides what to terminate. The server
+//! aborts if the data and the replication log may have diverged.
 //!
 //! | where the panic happens | what is terminated |
 //! |---|---|

@@ -1,7 +1,7 @@
-//! State shared by all threads of a server.
+//! The state that all threads share to run commands.
 //!
 //! ```text
-//! server.rs        shared state and its construction    settings.rs   settings derived from the configuration
+//! engine.rs        shared state and its construction    settings.rs   settings derived from the configuration
 //! refusals.rs      why commands are refused             notify.rs     keyspace events
 //! pause.rs         pausing and throttling commands      output.rs     client output limits
 //! eviction.rs      enforcing maxmemory

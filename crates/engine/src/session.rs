@@ -1,6 +1,6 @@
 //! A connection's state and command processing: admission checks, the MULTI queue, execution.
 //!
-//! This code is synchronous: bytes in, reply bytes out. [`crate::net::connection`] handles sockets and waiting.
+//! This code is synchronous: bytes in, reply bytes out. The server's `net::connection` handles sockets and waiting.
 
 mod batch;
 mod channels;

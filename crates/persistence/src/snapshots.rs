@@ -195,7 +195,7 @@ pub struct SnapshotPoint<'k> {
     pub selected: Option<u32>,
     /// The code of the functions.
     pub libraries: Vec<Vec<u8>>,
-    /// Number of changes up to the snapshot point, as counted by [`crate::stats::Counters::dirty`].
+    /// Number of changes up to the snapshot point, as counted by [`holdfast_engine::stats::Counters::dirty`].
     pub dirty: u64,
 }
 

@@ -1,13 +1,15 @@
 //! Atomic slot migration. The source sends a snapshot of the slots and their part of the log to the target, which does
 //! not serve them yet. It then briefly pauses writes to the slots and sends the remaining changes. One committed entry
-//! transfers ownership ([ADR 0020](../../../../../docs/adr/0020-atomic-slot-migration.md)).
+//! transfers ownership ([ADR 0020](../../../../docs/adr/0020-atomic-slot-migration.md)).
 //!
 //! ```text
 //! entry Begin  -> export   the source's thread: connects, snapshot, log, handoff, entry Commit
-//!                 courier  its connection       filter   the slots' part of the log       handoff  the write pause
+//!                 sender   its connection       filter   the slots' part of the log
 //!              -> import   the target's session: writes to slots that it does not serve yet
 //! table        status for CLUSTER GETSLOTMIGRATIONS and CLUSTER MIGRATION STATUS
 //! ```
+//!
+//! The write pause is in the engine's `routing::slot_pause`.
 //!
 //! Must not know: how nodes agree.
 

@@ -1,5 +1,5 @@
 //! Cluster-wide state other than slots and roles: users, function libraries and some directives. A client's change is
-//! first committed (`agreed` in [`crate::commands`]). This module then applies the committed state to the node,
+//! first committed (the server's `commands::agreed`). This module then applies the committed state to the node,
 //! wherever the change originated and however long the node was offline. See docs/adr/0021-cluster-wide.md for the
 //! rationale.
 //!

@@ -6,7 +6,7 @@
 
 use super::ConsensusEngine;
 
-/// Recently announced fence times. The longest one that may still apply is in `Meta::fence_ms`.
+/// Recently announced fence times. The longest one that may still apply is in `NodeMeta::fence_ms`.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct LeaseFence {
     /// Sequence number of the write that raised the fence time. This node replies to no leader until that write is on

@@ -13,7 +13,7 @@ use crate::client::Client;
 use crate::registry::CommandEntry;
 use crate::session::Multi;
 
-/// Why commands are refused: bits of [`Server::refusals`].
+/// Why commands are refused: bits of `Engine::refusals`.
 mod refuse {
     /// The data is being loaded.
     pub const LOADING: u8 = 1;

@@ -115,7 +115,7 @@ pub struct Meter {
     mark: u64,
     /// Ticks at the start of the batch, or 0 if nothing has run in it yet.
     batch: u64,
-    /// Thresholds for calling [`notice`]: durations in ns, sizes in bytes.
+    /// Thresholds for calling `record::notice`: durations in ns, sizes in bytes.
     notice_ns: u64,
     notice_request: usize,
     notice_reply: usize,

@@ -14,7 +14,7 @@ pub struct Router {
     pub(super) slot_pause: Arc<SlotPause>,
     /// True if the last routing decision depended on which keys exist.
     pub(super) open: bool,
-    /// True if the current script may run to completion. See [`mark_admitted`].
+    /// True if the current script may run to completion. See [`super::check::mark_admitted`].
     pub(super) is_admitted: bool,
 }
 

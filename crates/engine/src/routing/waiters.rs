@@ -22,7 +22,7 @@ pub fn elsewhere(engine: &Engine, waiter: &Waiter) -> Option<String> {
 
 /// Returns `true` if a client must stay blocked even though its key is ready, because its command writes and the slot
 /// is being handed off. The write would be logged too late to reach the new owner. The key's shard must be locked.
-/// [`cron`] serves the client later.
+/// A periodic job serves the client later.
 pub fn must_wait(engine: &Engine, waiter: &Waiter) -> bool {
     let (Some(cluster), Some(key)) = (engine.routing.get(), waiter.first_key()) else {
         return false;

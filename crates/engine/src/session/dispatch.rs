@@ -1,4 +1,4 @@
-//! Admission checks: whether a command may run now, and the error to send if not.
+//! Passes a session's command through [`crate::admission`], then runs it or sends the error.
 //!
 //! Must not know: how a command runs.
 

@@ -1,6 +1,6 @@
 //! Loads the append-only file at startup: replays its parts in order and determines where writing resumes.
 //!
-//! Must not know: how a command changes the data ([`crate::apply`]).
+//! Must not know: how a command changes the data ([`holdfast_engine::apply`]).
 
 use std::io::{self, BufReader, Cursor, Read};
 use std::path::{Path, PathBuf};

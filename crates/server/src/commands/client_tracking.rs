@@ -1,5 +1,5 @@
 //! CLIENT TRACKING, CACHING, GETREDIR and TRACKINGINFO: <https://redis.io/commands/client-tracking>. Tracking is
-//! implemented in [`crate::tracking`].
+//! implemented in [`holdfast_engine::tracking`].
 
 use holdfast_commands::args::Args;
 use holdfast_commands::error::CmdError;

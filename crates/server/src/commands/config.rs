@@ -1,4 +1,4 @@
-//! CONFIG: <https://redis.io/commands/config-set>. [`crate::config`] defines the directives. This module applies
+//! CONFIG: <https://redis.io/commands/config-set>. [`holdfast_config`] defines the directives. This module applies
 //! changes to the running server.
 
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! FAILOVER: <https://redis.io/commands/failover>. Implemented in [`crate::replication::failover`].
+//! FAILOVER: <https://redis.io/commands/failover>. Implemented in [`holdfast_replication::failover`].
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! HOTKEYS: <https://redis.io/commands/hotkeys>. Counting is implemented in [`crate::observe::hot_keys`].
+//! HOTKEYS: <https://redis.io/commands/hotkeys>. Counting is implemented in [`holdfast_engine::observe::hot_keys`].
 
 use std::time::Duration;
 

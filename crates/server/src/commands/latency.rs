@@ -1,6 +1,6 @@
 //! LATENCY: <https://redis.io/docs/latest/operate/oss_and_stack/management/optimization/latency-monitor/>. Events are
-//! recorded in [`crate::observe::latency`] and histograms in [`crate::observe::histogram`]. [`super::latency_report`]
-//! formats the reports.
+//! recorded in [`holdfast_engine::observe::latency`] and histograms in [`holdfast_engine::observe::histogram`].
+//! [`super::latency_report`] formats the reports.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! MEMORY: <https://redis.io/commands/memory-usage>. Allocator statistics come from [`crate::memory`].
+//! MEMORY: <https://redis.io/commands/memory-usage>. Allocator statistics come from [`holdfast_engine::memory`].
 
 mod diagnosis;
 

@@ -1,5 +1,5 @@
-//! MONITOR: <https://redis.io/commands/monitor>. [`crate::observe::monitor`] tracks the monitors and produces their
-//! output.
+//! MONITOR: <https://redis.io/commands/monitor>. [`holdfast_engine::observe::monitor`] tracks the monitors and produces
+//! their output.
 
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;

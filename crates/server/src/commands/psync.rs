@@ -1,7 +1,7 @@
 //! PSYNC, SYNC, REPLCONF: the commands that a replica sends to its primary. Based on
 //! <https://redis.io/docs/latest/operate/oss_and_stack/management/replication/> and the replies of 7.0.15.
 //!
-//! The rules are in [`holdfast_log`] and the implementation is in [`crate::replication::primary`].
+//! The rules are in [`holdfast_log`] and the implementation is in [`holdfast_replication::primary`].
 
 use std::sync::Arc;
 

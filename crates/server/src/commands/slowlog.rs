@@ -1,4 +1,5 @@
-//! SLOWLOG: <https://redis.io/commands/slowlog-get>. The log is implemented in [`crate::observe::command_log`].
+//! SLOWLOG: <https://redis.io/commands/slowlog-get>. The log is implemented in
+//! [`holdfast_engine::observe::command_log`].
 
 use holdfast_commands::args::{self, Args};
 use holdfast_commands::flags;

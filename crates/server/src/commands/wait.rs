@@ -1,4 +1,4 @@
-//! WAIT and WAITAOF: <https://redis.io/commands/wait>. Acknowledgements are tracked in [`crate::acks`].
+//! WAIT and WAITAOF: <https://redis.io/commands/wait>. Acknowledgements are tracked in [`holdfast_engine::acks`].
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! `# Commandstats`, `# Errorstats` and `# Latencystats`: the counters of [`crate::stats`], per command and per error
-//! code.
+//! `# Commandstats`, `# Errorstats` and `# Latencystats`: the counters of [`holdfast_engine::stats`], per command and
+//! per error code.
 
 use holdfast_engine::registry::Registry;
 

@@ -1,5 +1,5 @@
 //! ACL: <https://redis.io/docs/latest/operate/oss_and_stack/management/security/acl/>. [`holdfast_acl`] implements the
-//! rules, and [`crate::acl`] applies them to connections.
+//! rules, and [`holdfast_engine::acl`] applies them to connections.
 
 mod file;
 mod inquire;

@@ -1,5 +1,5 @@
 //! DEBUG: subcommands for testing and inspecting internals. The first argument selects a row of [`ROWS`], and HELP is
-//! generated from the rows. Gated by `enable-debug-command` in [`crate::server::Server::is_protected`].
+//! generated from the rows. Gated by `enable-debug-command` in [`holdfast_engine::Engine::is_protected`].
 
 mod digest;
 mod object;

@@ -1,5 +1,5 @@
 //! Argument parsing and replies for the EVAL and FCALL families, SCRIPT and FUNCTION. The implementation is in
-//! [`crate::scripting`].
+//! [`holdfast_engine::scripting`].
 
 pub mod eval;
 pub mod fcall;

@@ -143,7 +143,7 @@ impl Connection {
     }
 
     /// Records that mailbox messages were added to the worker's reply. For `tells_of_writes`, see
-    /// [`Client::take_mail`](crate::client::Client::take_mail).
+    /// [`Client::take_mail`](holdfast_engine::client::Client::take_mail).
     pub(super) fn note_mail(&mut self, tells_of_writes: bool) {
         self.mail = Some(tells_of_writes || self.mail == Some(true));
     }
