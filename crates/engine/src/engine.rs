@@ -1,7 +1,7 @@
-//! State shared by all threads of a server.
+//! The state that all threads share to run commands.
 //!
 //! ```text
-//! server.rs        shared state and its construction    settings.rs   settings derived from the configuration
+//! engine.rs        shared state and its construction    settings.rs   settings derived from the configuration
 //! refusals.rs      why commands are refused             notify.rs     keyspace events
 //! pause.rs         pausing and throttling commands      output.rs     client output limits
 //! eviction.rs      enforcing maxmemory
@@ -236,7 +236,7 @@ impl Engine {
             last.store(now, Ordering::Relaxed);
             tracing::warn!(
                 addr = client.addr,
-                "Possible SECURITY ATTACK: a client sends POST or Host:, as a browser does that is made to talk to this port (cross protocol scripting). Connection closed."
+                "Possible SECURITY ATTACK: a client sent POST or Host:, which suggests that a browser was tricked into connecting to this port (cross protocol scripting). Connection closed."
             );
         }
     }

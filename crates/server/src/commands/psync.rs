@@ -1,7 +1,7 @@
 //! PSYNC, SYNC, REPLCONF: the commands that a replica sends to its primary. Based on
 //! <https://redis.io/docs/latest/operate/oss_and_stack/management/replication/> and the replies of 7.0.15.
 //!
-//! The rules are in [`holdfast_log`] and the implementation is in [`crate::replication::primary`].
+//! The rules are in [`holdfast_log`] and the implementation is in [`holdfast_replication::primary`].
 
 use std::sync::Arc;
 
@@ -70,7 +70,7 @@ const REPLCONF: ServerCommand = ServerCommand {
 
 fn psync(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     if call.session.is_replica {
-        return Ok(Flow::Continue); // a second one is not answered, as in Redis
+        return Ok(Flow::Continue); // a repeated request gets no reply, as in Redis
     }
     let offset = parse_i64(args.get(2)).ok_or(CmdError::NotInteger)?;
     let ask = match args.get(1) {
@@ -145,7 +145,7 @@ fn check_node(server: &Server, who: Option<&Introduction>) -> Result<(), ServerE
         Some(me) if me.as_str() == wanted => Ok(()),
         Some(me) => Err(ServerError(format!("ERR This is node {me}, not node {wanted}"))),
         None => Err(ServerError(format!(
-            "ERR This server is in no cluster, and thus not node {wanted}"
+            "ERR This server is not in a cluster, so it is not node {wanted}"
         ))),
     }
 }

@@ -1,5 +1,5 @@
 //! DEBUG: subcommands for testing and inspecting internals. The first argument selects a row of [`ROWS`], and HELP is
-//! generated from the rows. Gated by `enable-debug-command` in [`crate::server::Server::is_protected`].
+//! generated from the rows. Gated by `enable-debug-command` in [`holdfast_engine::Engine::is_protected`].
 
 mod digest;
 mod object;
@@ -69,7 +69,7 @@ const ROWS: &[DebugSubcommand] = &[
         "ASSERT",
         (0, ANY),
         "",
-        "End the process as a failed assertion does.",
+        "Crash with a failed assertion.",
         process::assert,
     ),
     row(
@@ -153,42 +153,42 @@ const ROWS: &[DebugSubcommand] = &[
         "MALLCTL",
         (1, 2),
         "<name>",
-        "Read a number of the allocator.",
+        "Read a numeric allocator setting.",
         process::mallctl,
     ),
     row(
         "MALLCTL-STR",
         (1, 2),
         "<name>",
-        "Read a text of the allocator.",
+        "Read a string allocator setting.",
         process::mallctl_str,
     ),
     row(
         "OBJECT",
         (1, 2),
         "<key>",
-        "How the value of a key is kept.",
+        "Low-level details of a key's value.",
         object::object,
     ),
     row(
         "OOM",
         (0, ANY),
         "",
-        "End the process as without memory.",
+        "Crash with a simulated out-of-memory error.",
         process::out_of_memory,
     ),
     row(
         "PANIC",
         (0, ANY),
         "[HERE|LOCKED|CHANGED|LOGGED|UNLOCKED|CRON|SAVE]",
-        "End the process as a panic does. In debug builds: panic here, here with a key locked, or in the next command or job that comes to the phase.",
+        "Crash with a panic. In debug builds: panic here, here with a key locked, or in the next command or job that reaches the phase.",
         process::panic,
     ),
     row(
         "PAUSE-CRON",
         (1, 1),
         "<0|1>",
-        "Hold the periodic jobs.",
+        "Pause the periodic jobs.",
         process::pause_cron,
     ),
     row(
@@ -223,7 +223,7 @@ const ROWS: &[DebugSubcommand] = &[
         "RELOAD",
         (0, ANY),
         "[MERGE] [NOFLUSH] [NOSAVE]",
-        "Save the data, forget them and load them again.",
+        "Save, flush and reload the data.",
         reload::reload,
     ),
     row(
@@ -244,14 +244,14 @@ const ROWS: &[DebugSubcommand] = &[
         "SEGFAULT",
         (0, ANY),
         "",
-        "End the process as a fault does.",
+        "Crash as on a segmentation fault.",
         process::fault,
     ),
     row(
         "SET-ACTIVE-EXPIRE",
         (1, 1),
         "<0|1>",
-        "Whether keys expire although nobody asks for them.",
+        "Enable or disable active expiry.",
         process::active_expire,
     ),
     row(
@@ -265,7 +265,7 @@ const ROWS: &[DebugSubcommand] = &[
         "SLEEP",
         (1, 1),
         "<seconds>",
-        "Hold all data for that long.",
+        "Lock all data for the given time.",
         process::sleep,
     ),
     row(
