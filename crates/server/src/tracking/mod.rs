@@ -154,9 +154,8 @@ impl Tracking {
             if !self.table.is_over(max_keys) {
                 break;
             }
-            if let Some((key, ids)) = self.table.forget_any() {
-                tell_readers(clients, &key, &ids, None);
-            }
+            self.table
+                .forget_any(|key, ids| tell_readers(clients, key, ids, None));
         }
     }
 
@@ -164,9 +163,8 @@ impl Tracking {
     /// none) has changed them.
     pub fn invalidate(&self, clients: &Clients, keys: &[(u32, Box<[u8]>)], by: u64) {
         for (_, key) in keys {
-            if let Some(ids) = self.table.forget(key) {
-                tell_readers(clients, key, &ids, Some(by));
-            }
+            self.table
+                .forget(key, |ids| tell_readers(clients, key, ids, Some(by)));
         }
         self.prefixes.each_group(keys, |client, keys| {
             if !client.has_flag(flag::TRACKING_NOLOOP) || client.id != by {
@@ -177,12 +175,13 @@ impl Tracking {
 
     /// Tells all that whatever they know is gone.
     pub fn forget_all(&self, clients: &Clients) {
-        self.table.clear();
-        for client in clients.all() {
-            if client.has_flag(flag::TRACKING) {
-                send(clients, &client, None);
+        self.table.clear(|| {
+            for client in clients.all() {
+                if client.has_flag(flag::TRACKING) {
+                    send(clients, &client, None);
+                }
             }
-        }
+        });
     }
 
     /// What INFO shows.

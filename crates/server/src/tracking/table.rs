@@ -84,15 +84,20 @@ impl Table {
         self.items.fetch_sub(ids.len(), Ordering::Relaxed);
     }
 
-    /// Forgets a key; who has been told its value.
-    pub fn forget(&self, key: &[u8]) -> Option<Ids> {
-        let ids = self.part(key).swap_remove(key)?;
-        self.removed(&ids);
-        Some(ids)
+    /// Removes a key and calls `notify` with its readers.
+    ///
+    /// `notify` runs under the lock, because a writer that finds the key gone replies at once: the invalidations must be queued
+    /// by then.
+    pub fn forget(&self, key: &[u8], notify: impl FnOnce(&[u64])) {
+        let mut part = self.part(key);
+        if let Some(ids) = part.swap_remove(key) {
+            self.removed(&ids);
+            notify(&ids);
+        }
     }
 
-    /// Forgets some key.
-    pub fn forget_any(&self) -> Option<(Box<[u8]>, Ids)> {
+    /// Removes an arbitrary key and calls `notify` with it and its readers, under the lock (see [`Self::forget`]).
+    pub fn forget_any(&self, notify: impl FnOnce(&[u8], &[u64])) {
         for _ in 0..PARTS {
             let next = self.next.fetch_add(1, Ordering::Relaxed);
             let mut part = self.parts[next % PARTS].0.lock();
@@ -101,17 +106,21 @@ impl Table {
             }
             // Any place will do: keys move about when others are removed.
             let at = (next / PARTS) % part.len();
-            let (key, ids) = part.swap_remove_index(at)?;
-            self.removed(&ids);
-            return Some((key, ids));
+            if let Some((key, ids)) = part.swap_remove_index(at) {
+                self.removed(&ids);
+                notify(&key, &ids);
+            }
+            return;
         }
-        None
     }
 
-    /// Forgets everything.
-    pub fn clear(&self) {
-        for part in &self.parts {
-            let gone = std::mem::take(&mut *part.0.lock());
+    /// Removes all keys and calls `notify` while all parts are locked (see [`Self::forget`]).
+    pub fn clear(&self, notify: impl FnOnce()) {
+        let mut parts: Vec<_> = self.parts.iter().map(|part| part.0.lock()).collect();
+        notify();
+        let removed: Vec<Part> = parts.iter_mut().map(|part| std::mem::take(&mut **part)).collect();
+        drop(parts);
+        for gone in removed {
             self.keys.fetch_sub(gone.len(), Ordering::Relaxed);
             let items = gone.values().map(SmallVec::len).sum();
             self.items.fetch_sub(items, Ordering::Relaxed);
@@ -129,5 +138,26 @@ impl Table {
             self.keys.load(Ordering::Relaxed),
             self.items.load(Ordering::Relaxed),
         )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_writer_cannot_see_a_key_gone_before_its_readers_are_notified() {
+        let (table, clients) = (Table::default(), Clients::default());
+        let key = &b"k"[..];
+        let part = &table.parts[table.hasher.hash_one(key) as usize % PARTS].0;
+        let mut locked = Vec::new();
+        table.remember(key, 1, &clients);
+        table.forget(key, |_| locked.push(part.is_locked()));
+        table.remember(key, 1, &clients);
+        table.forget_any(|_, _| locked.push(part.is_locked()));
+        table.remember(key, 1, &clients);
+        table.clear(|| locked.push(part.is_locked()));
+        assert_eq!(locked, [true; 3]);
+        assert_eq!(table.figures(), (0, 0));
     }
 }

@@ -61,8 +61,8 @@ fn ids_of_clients_that_are_gone_do_not_pile_up_under_a_key_that_never_changes() 
     }
     assert!(tracking.figures().items < 100, "{:?}", tracking.figures());
     assert_eq!(tracking.figures().clients, 0);
-    let last = tracking.table.forget(b"k").expect("remembered above");
-    assert_eq!(tracking.figures().items, 0, "{last:?}");
+    tracking.invalidate(&clients, &changed(&["k"]), 0);
+    assert_eq!(tracking.figures().items, 0);
 }
 
 #[test]
