@@ -782,6 +782,10 @@ fn the_primary_knows_a_replica_by_the_address_that_it_announces() -> Result<()> 
         follow(&replica, primary.address())?;
         wait_for_link(&replica)?;
         let mut client = primary.connect()?;
+        // The replica can have loaded the snapshot before the primary notes that the transfer is over.
+        wait_until("the primary lists the replica as online", || {
+            Ok(info(&mut client, "replication", "slave0")?.contains("state=online"))
+        })?;
         let seen = info(&mut client, "replication", "slave0")?;
         ensure!(
             seen.starts_with("ip=replica.example,port=1234,state=online"),
