@@ -1,7 +1,6 @@
 //! No script ends the server, hangs it beyond the reach of SCRIPT KILL, or is ended from outside when it has written.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::ask::{info, number};
@@ -320,19 +319,27 @@ fn errors_of_the_sandbox_are_those_of_redis() -> Result<()> {
 #[test]
 fn the_watchdog_names_a_command_that_takes_long() -> Result<()> {
     let _alone = alone();
-    let server = start(&Options::new().threads(1))?;
-    let mut slow = connect(&server)?;
-    slow.send(&["DEBUG", "SLEEP", "3"])?;
-    wait_until("the log names it", || {
-        let log = server.log();
-        Ok(log.contains("has not come back") && log.contains("'debug'"))
-    })?;
-    let began = std::time::Instant::now();
-    // The only worker is busy; a spare one answers.
-    connect(&server)?.command("PING")?;
-    let took = began.elapsed();
-    slow.receive()?;
-    ensure!(took < Duration::from_secs(60));
-    assert_eq!(number(&mut slow, "stats", "eventloop_stalls")?, 1);
+    let server = start(
+        &Options::new()
+            .threads(2)
+            .directive("busy-reply-threshold", "3600000"),
+    )?;
+    let (mut slow, mut waiting) = (connect(&server)?, connect(&server)?);
+    let before = number(&mut waiting, "stats", "eventloop_stalls")?;
+    slow.send(&["EVAL", "while true do end", "1", "held"])?;
+    let reported = |command: &str| {
+        wait_until(command, || {
+            Ok(server.log().contains(&format!("It runs '{command}' of client")))
+        })
+        .with_context(|| server.log())
+    };
+    reported("eval")?;
+    waiting.send(&["GET", "held"])?;
+    reported("get")?;
+    // Both workers are stalled, so a spare one serves this connection.
+    assert_eq!(connect(&server)?.command("SCRIPT KILL")?, Reply::ok());
+    ensure!(slow.receive()?.is_error());
+    ensure!(!waiting.receive()?.is_error());
+    ensure!(number(&mut slow, "stats", "eventloop_stalls")? >= before + 2);
     Ok(())
 }

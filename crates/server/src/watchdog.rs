@@ -145,7 +145,8 @@ impl Seen {
         }
         let is_due = took >= self.report_at;
         if is_due {
-            if self.report_at == LONG_BATCH {
+            // The periodic jobs are no event loop, and usually only wait for a stalled worker's locks.
+            if self.report_at == LONG_BATCH && self.row != server.threads + CRON_ROW {
                 server.progress.stalls.fetch_add(1, Relaxed);
             }
             self.report_at = took * 2;
@@ -183,10 +184,14 @@ pub fn run(server: &Arc<Server>) {
         // Clients' commands first: the periodic jobs wait for what these have locked, as a rule.
         let is_job = |row: usize| row == server.threads + CRON_ROW;
         let first = long.iter().max_by_key(|((took, _), row)| (!is_job(*row), *took));
-        let Some(((took, is_due), row)) = first else {
+        let Some(((took, _), row)) = first else {
             continue;
         };
-        if *is_due {
+        // Each worker is reported, because the one that holds a lock looks the same as those that wait for it.
+        let reported = long
+            .iter()
+            .filter(|((_, is_due), other)| *is_due && (other == row || !is_job(*other)));
+        for ((took, _), row) in reported {
             let (ms, command, others) = (took.as_millis(), describe(server, *row), long.len() - 1);
             tracing::warn!(
                 "A thread has not come back for {ms} ms. It runs {command}. {others} other threads wait, too."
