@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
 
-use crate::ask::info;
+use crate::ask::{info, text};
 use crate::client::Client;
 use crate::ports::free_port;
 use crate::reply::Reply;
@@ -66,7 +66,7 @@ impl Node {
             let Ok(mut client) = Client::connect(self.address()) else {
                 return Ok(false);
             };
-            Ok(client.command("PING")? == Reply::Simple(b"PONG".to_vec()))
+            Ok(!text(&mut client, "PING")?.starts_with("-LOADING"))
         })
         .with_context(|| self.log())
     }
@@ -249,6 +249,24 @@ impl Deployment {
         }
         self.wait_until_whole()?;
         Ok(outage)
+    }
+
+    /// Kills the primary and restarts it at once with `appendonly yes` and no files, as after the loss of its volume.
+    ///
+    /// # Errors
+    /// It does not start, or the sentinels never contact the replicas.
+    pub fn restart_primary_empty(&mut self) -> Result<()> {
+        for node in &self.nodes {
+            let mut client = Client::connect(node.address())?;
+            client.command("SUBSCRIBE __sentinel__:hello")?;
+            client.receive().context("a sentinel's hello message")?;
+        }
+        let address = self.primary()?;
+        let primary = self.nodes.iter_mut().find(|node| node.address() == address);
+        let primary = primary.context("the primary is one of the nodes")?;
+        primary.end();
+        primary.extra = vec!["--appendonly".into(), "yes".into()];
+        primary.start()
     }
 
     fn logs(&self) -> String {

@@ -1,7 +1,9 @@
 //! Debian's `redis-sentinel` looks after Holdfast. The long form: `cargo run -p holdfast-tests --bin sentinel`.
 
 use anyhow::Result;
-use holdfast_tests::sentinel::campaign;
+use holdfast_tests::ask::text;
+use holdfast_tests::client::Client;
+use holdfast_tests::sentinel::{Deployment, campaign};
 use holdfast_tests::server::Role;
 
 #[test]
@@ -9,5 +11,20 @@ fn a_primary_that_is_killed_or_stands_still_is_replaced_and_nothing_acknowledged
     let report = campaign(Role::Subject, 2)?;
     assert!(report.acked > 20, "{report:?}");
     assert!(report.lost.is_empty(), "{report:?}");
+    Ok(())
+}
+
+#[test]
+fn a_primary_that_restarts_without_its_files_gets_its_data_back_from_a_replica() -> Result<()> {
+    let mut deployment = Deployment::start(Role::Subject)?;
+    let restarted = deployment.primary()?;
+    let mut client = Client::connect(restarted)?;
+    client.command("SET k v")?;
+    assert_eq!(text(&mut client, "WAIT 2 0")?, ":2");
+    deployment.restart_primary_empty()?;
+    deployment.wait_until_whole()?;
+    for address in [deployment.primary()?, restarted] {
+        assert_eq!(text(&mut Client::connect(address)?, "EXISTS k")?, ":1");
+    }
     Ok(())
 }

@@ -27,6 +27,8 @@ pub struct Introduction {
     pub eof: bool,
     /// It understands a new id in `+CONTINUE` (`capa psync2`).
     pub psync2: bool,
+    /// It has data from the primary at this address, and Sentinel can promote it (`capa promotable`).
+    pub promotable: bool,
     /// It wants a snapshot, and nothing after it (`rdb-only 1`).
     pub rdb_only: bool,
     /// What the snapshot is to hold (`rdb-filter-only`).
@@ -100,6 +102,7 @@ impl Introduction {
             }
             b"capa" if value.eq_ignore_ascii_case(b"eof") => self.eof = true,
             b"capa" if value.eq_ignore_ascii_case(b"psync2") => self.psync2 = true,
+            b"capa" if value.eq_ignore_ascii_case(b"promotable") => self.promotable = true,
             // Others may come with later versions; a primary that does not know them is asked for nothing by them.
             b"capa" | b"version" => {}
             b"rdb-only" => {
@@ -154,6 +157,7 @@ mod tests {
             ("IP-Address", "10.0.0.7"),
             ("capa", "EOF"),
             ("capa", "psync2"),
+            ("capa", "promotable"),
             ("capa", "something-new"),
             ("rdb-only", "1"),
             ("rdb-filter-only", "functions"),
@@ -167,6 +171,7 @@ mod tests {
             ip: Some("10.0.0.7".into()),
             eof: true,
             psync2: true,
+            promotable: true,
             rdb_only: true,
             content: Content::Functions,
             node: Some("1a".repeat(20)),

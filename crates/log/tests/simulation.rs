@@ -307,6 +307,7 @@ impl World {
             ip: None,
             wanted,
             gives_way: false,
+            promotable: false,
         });
         let (mut lines, mut reader) = (Lines::default(), None);
         loop {

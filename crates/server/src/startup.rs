@@ -157,6 +157,7 @@ fn serve(config: Config) -> anyhow::Result<()> {
                         return Err(io::Error::other(format!("Fatal error loading the DB: {error}{back}")));
                     }
                     cluster::claim::loaded(&server).await;
+                    server.check_empty_start();
                     server.set_loading(false);
                     say_ready(&server.config);
                 }

@@ -108,6 +108,14 @@ impl Keyspace {
         self.shards.len()
     }
 
+    /// Returns `true` if no database has a key. Locks one shard at a time, so the caller must hold none.
+    pub fn is_empty(&self) -> bool {
+        (0..self.shard_count() as u16).all(|shard| {
+            let locked = self.lock_one(shard);
+            locked.look(shard).dbs.iter().all(|db| db.table.is_empty())
+        })
+    }
+
     /// How often a lock was taken by somebody else when it was asked for.
     pub fn contended(&self) -> u64 {
         self.contended.load(Ordering::Relaxed)

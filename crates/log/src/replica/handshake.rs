@@ -58,6 +58,8 @@ pub struct Greeting {
     pub wanted: Wanted,
     /// It was the primary, and gives way to the one it speaks to, which is its replica (FAILOVER).
     pub gives_way: bool,
+    /// It has data from the primary at this address, and Sentinel can promote it.
+    pub promotable: bool,
 }
 
 /// What comes next.
@@ -229,6 +231,9 @@ impl Handshake {
             conf(&[b"ip-address", ip]);
         }
         conf(&[b"capa", b"eof", b"capa", b"psync2"]);
+        if self.greeting.promotable {
+            conf(&[b"capa", b"promotable"]);
+        }
         // Valkey sends no fields of hashes that expire to who does not say that he knows them, and gives up the synchronization.
         out.extend(command(&[b"REPLCONF", b"version", VALKEY]));
         self.awaited.push(Awaited::Version);
@@ -314,6 +319,7 @@ mod tests {
             cluster: None,
             wanted,
             gives_way: false,
+            promotable: false,
         }
     }
 

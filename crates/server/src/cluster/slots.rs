@@ -68,11 +68,3 @@ pub fn count_locked(keyspace: &Keyspace, locked: &Locked<'_>) -> Box<[u64]> {
     }
     counts
 }
-
-/// Whether there is any key. One shard is locked at a time.
-pub fn is_empty(keyspace: &Keyspace) -> bool {
-    (0..keyspace.shard_count()).all(|shard| {
-        let locked = keyspace.lock_one(shard as u16);
-        locked.look(shard as u16).dbs.iter().all(|db| db.table.is_empty())
-    })
-}

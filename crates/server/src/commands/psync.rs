@@ -170,6 +170,12 @@ fn attach(call: &mut Call<'_, '_>, args: Args<'_>, ask: Ask, is_old: bool) -> Se
     {
         return Err(ServerError::new("ERR Filtered replica requires EOF capability"));
     }
+    if session.introduction.as_ref().is_some_and(|who| who.promotable)
+        && matches!(ask, Ask::Rest { id, .. } if id != Some(replication.history().id()))
+        && let Some(refusal) = server.note_replica_with_older_history()
+    {
+        return Err(ServerError::new(refusal));
+    }
     let attachment = replication.primary.attach(&server, session, ask, is_old);
     Ok(Flow::Replica(Box::new(attachment)))
 }

@@ -349,7 +349,7 @@ fn hear_sentinel(call: &mut Call<'_, '_>, message: &[u8]) {
     let Ok(own) = call.session.client.laddr.parse() else {
         return; // a Unix socket
     };
-    if server.cluster.get().is_some() || server.replication.is_replica() {
+    if server.cluster.get().is_some() {
         return;
     }
     let may_replace = ["SLAVEOF", "REPLICAOF"].into_iter().any(|name| {
@@ -359,6 +359,10 @@ fn hear_sentinel(call: &mut Call<'_, '_>, message: &[u8]) {
         permitted.is_some_and(|(entry, frame)| acl::allows(call.session, entry, &frame))
     });
     if !may_replace {
+        return;
+    }
+    if let Some(link) = server.replication.follower.link() {
+        link.note_sentinel();
         return;
     }
     let deposed = &server.replication.deposed;

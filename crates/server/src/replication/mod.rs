@@ -5,6 +5,7 @@
 //! is done here.
 
 mod deposed;
+mod empty_start;
 pub mod failover;
 pub mod primary;
 pub mod replica;
@@ -67,6 +68,8 @@ pub struct Replication {
     pub failover: Failover,
     /// What sentinels have said of this server.
     pub deposed: deposed::Deposed,
+    /// Whether this primary has restarted without its data.
+    pub empty_start: empty_start::EmptyStart,
 }
 
 #[derive(Debug)]
@@ -101,6 +104,7 @@ impl Default for Replication {
             follower: replica::Follower::default(),
             failover: Failover::default(),
             deposed: deposed::Deposed::default(),
+            empty_start: empty_start::EmptyStart::default(),
         }
     }
 }

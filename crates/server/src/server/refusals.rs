@@ -29,8 +29,13 @@ mod refuse {
     pub const AOF: u8 = 8;
     /// Sentinels say that another server is the primary.
     pub const DEPOSED: u8 = 64;
+    /// This primary has restarted without the data that its replicas have.
+    pub const DATA_LOST: u8 = 128;
 }
 
+/// The reply of a primary that has lost its data. Not LOADING or MASTERDOWN, because Sentinel takes those for signs of health.
+const DATA_LOST: &str = "NODATA This primary restarted without its data and waits for Sentinel to promote a replica. \
+    REPLICAOF NO ONE accepts the loss.";
 /// The reply to writes while there are fewer good replicas than `min-replicas-to-write`.
 const TOO_FEW_REPLICAS: &str = "NOREPLICAS Not enough good replicas to write.";
 /// The reply to writes while there are fewer replicas in sync than `min-in-sync-replicas`.
@@ -122,7 +127,38 @@ impl Server {
     /// This server has been given a role, or the one that it has once more: what sentinels said before does not count.
     pub fn note_appointed(&self) {
         self.replication.deposed.forget();
+        self.replication.empty_start.reset();
         self.refusals.fetch_and(!refuse::DEPOSED, Ordering::Relaxed);
+    }
+
+    /// Records whether the files that were just loaded may have been lost. A server without persistence is expected to start empty.
+    pub fn check_empty_start(&self) {
+        let persists = self.config.flag(Param::Appendonly) || !self.config.save_points().is_empty();
+        if persists && !self.replication.is_replica() && self.keyspace.is_empty() {
+            self.replication.empty_start.suspect(self.steady_ms());
+        }
+    }
+
+    /// Records that a promotable replica has data from before this server's start. Returns the error for the replica if it must
+    /// keep them.
+    pub fn note_replica_with_older_history(&self) -> Option<&'static str> {
+        let (start, now_ms) = (&self.replication.empty_start, self.steady_ms());
+        if start.confirm(now_ms) {
+            self.refusals.fetch_or(refuse::DATA_LOST, Ordering::Relaxed);
+        }
+        start.awaits_failover(now_ms).then_some(DATA_LOST)
+    }
+
+    /// Returns `true` while this primary waits to be replaced because it has lost its data.
+    fn has_lost_data(&self) -> bool {
+        if self.refusals.load(Ordering::Relaxed) & refuse::DATA_LOST == 0 {
+            return false;
+        }
+        let waits = self.replication.empty_start.awaits_failover(self.steady_ms());
+        if !waits {
+            self.refusals.fetch_and(!refuse::DATA_LOST, Ordering::Relaxed);
+        }
+        waits
     }
 
     /// True if sentinels say that another server is the primary.
@@ -163,6 +199,9 @@ impl Server {
                 || (entry.spec.name == "exec"
                     && multi.is_some_and(|m| m.queue.iter().any(|(e, _)| e.is(Flags::WRITE))))
         };
+        if self.has_lost_data() && (!entry.is(Flags::STALE) || writes()) {
+            return Some(Cow::Borrowed(DATA_LOST));
+        }
         if writes()
             && let Some(text) = self.refusal_of_disk()
         {
@@ -191,6 +230,7 @@ impl Server {
     pub fn write_refusal(&self) -> Option<Cow<'static, str>> {
         match self.is_deposed() {
             true => Some(Cow::Borrowed(READONLY)),
+            false if self.has_lost_data() => Some(Cow::Borrowed(DATA_LOST)),
             false => self.refusal_of_disk(),
         }
     }

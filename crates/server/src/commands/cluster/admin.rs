@@ -93,7 +93,7 @@ impl Ask<'_, '_> {
                 let dbs = &locked.look(shard).dbs;
                 dbs.iter().all(|db| db.table.is_empty())
             }),
-            None => !slots::is_empty(&self.server.keyspace),
+            None => !self.server.keyspace.is_empty(),
         }
     }
 }
@@ -563,7 +563,7 @@ pub fn reset(ask: &mut Ask<'_, '_>) -> Outcome {
     Ok(Then::Later(Box::pin(async move {
         if has_keys {
             data_left_behind(&server).await?;
-            if !slots::is_empty(&server.keyspace) {
+            if !server.keyspace.is_empty() {
                 return Err(PlaneError::Failed(
                     "CLUSTER RESET can't be called with master nodes containing keys".into(),
                 ));

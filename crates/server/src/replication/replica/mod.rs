@@ -92,6 +92,8 @@ pub struct Link {
     waiting: AtomicU64,
     /// The primary has answered that its history does not go on from the data here, and its own have not come yet.
     lacks_everything: AtomicBool,
+    /// A sentinel has contacted this server while the link was up.
+    has_sentinel: AtomicBool,
 }
 
 impl Link {
@@ -111,6 +113,7 @@ impl Link {
             sync_read: AtomicU64::new(0),
             waiting: AtomicU64::new(0),
             lacks_everything: AtomicBool::new(false),
+            has_sentinel: AtomicBool::new(false),
         }
     }
 
@@ -153,6 +156,11 @@ impl Link {
     /// Whether all data of the primary are still to come, because its history does not go on from the data here.
     pub fn lacks_everything(&self) -> bool {
         self.lacks_everything.load(Ordering::Acquire)
+    }
+
+    /// Records that a sentinel monitors this replica. Ignored while the link is down, because the data may be another primary's.
+    pub fn note_sentinel(&self) {
+        self.has_sentinel.fetch_or(self.is_up(), Ordering::Relaxed);
     }
 
     fn is_stopped(&self) -> bool {

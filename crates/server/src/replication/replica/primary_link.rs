@@ -258,6 +258,9 @@ fn greeting(server: &Server, link: &Link, distrust: bool) -> Greeting {
             }
         },
         gives_way: server.replication.failover.note_asked(),
+        promotable: link.has_sentinel.load(Ordering::Relaxed)
+            && config.int(Param::ReplicaPriority) > 0
+            && !server.keyspace.is_empty(),
     }
 }
 

@@ -1,0 +1,92 @@
+//! A primary that restarts without its files waits for Sentinel to promote a replica, instead of emptying its replicas.
+//!
+//! Sentinel does not notice a restart that is faster than `down-after-milliseconds`. The primary notices the loss when a replica
+//! reconnects with data that it got from this address. It then fails PING, so that Sentinel starts a failover.
+//!
+//! Must not know: commands, how they are refused.
+
+use parking_lot::Mutex;
+
+/// Time after the start in which a replica can reveal the loss, in ms. Replicas reconnect every second. It is short because a
+/// failover discards the writes accepted since the start.
+const DETECTION_MS: i64 = 15_000;
+/// Longest wait for the failover, in ms: three times Sentinel's default `down-after-milliseconds`.
+const FAILOVER_WAIT_MS: i64 = 90_000;
+
+/// Tracks whether this primary has lost its data. Times are milliseconds of the steady clock.
+#[derive(Debug, Default)]
+pub struct EmptyStart(Mutex<EmptyStartPhase>);
+
+#[derive(Clone, Copy, Debug, Default)]
+enum EmptyStartPhase {
+    #[default]
+    Trusted,
+    Suspect {
+        until_ms: i64,
+    },
+    Lost {
+        until_ms: i64,
+    },
+}
+
+impl EmptyStart {
+    /// Records that the server has started without keys although it is configured to persist them.
+    pub fn suspect(&self, now_ms: i64) {
+        *self.0.lock() = EmptyStartPhase::Suspect {
+            until_ms: now_ms + DETECTION_MS,
+        };
+    }
+
+    /// Records that a replica has data from before the start. Returns `true` if this starts the wait for a failover.
+    pub fn confirm(&self, now_ms: i64) -> bool {
+        let mut phase = self.0.lock();
+        let is_lost = matches!(*phase, EmptyStartPhase::Suspect { until_ms } if now_ms < until_ms);
+        if is_lost {
+            *phase = EmptyStartPhase::Lost {
+                until_ms: now_ms + FAILOVER_WAIT_MS,
+            };
+            tracing::warn!(
+                "This primary started without data, but a replica still has them. Commands are refused for up to {} s so that \
+                 Sentinel promotes the replica. REPLICAOF NO ONE accepts the loss and empties the replicas.",
+                FAILOVER_WAIT_MS / 1000
+            );
+        }
+        is_lost
+    }
+
+    /// Returns `true` while the server waits for a failover.
+    pub fn awaits_failover(&self, now_ms: i64) -> bool {
+        matches!(*self.0.lock(), EmptyStartPhase::Lost { until_ms } if now_ms < until_ms)
+    }
+
+    /// Ends the wait, because an operator or a sentinel has assigned a role.
+    pub fn reset(&self) {
+        *self.0.lock() = EmptyStartPhase::Trusted;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_replica_that_returns_soon_after_an_empty_start_counts() {
+        let start = EmptyStart::default();
+        assert!(!start.confirm(0));
+        start.suspect(0);
+        assert!(!start.confirm(DETECTION_MS));
+        assert!(!start.awaits_failover(DETECTION_MS));
+    }
+
+    #[test]
+    fn the_wait_ends_with_a_timeout_or_a_role() {
+        let start = EmptyStart::default();
+        start.suspect(0);
+        assert!(start.confirm(0));
+        assert!(!start.confirm(1), "a second replica does not extend the wait");
+        assert!(start.awaits_failover(FAILOVER_WAIT_MS - 1));
+        assert!(!start.awaits_failover(FAILOVER_WAIT_MS));
+        start.reset();
+        assert!(!start.confirm(2) && !start.awaits_failover(2));
+    }
+}
