@@ -1,5 +1,7 @@
 //! SDIFF and SDIFFSTORE: <https://redis.io/commands/sdiff>.
 
+use std::collections::HashSet;
+
 use super::combine;
 use holdfast_storage::encoding::listpack::Item;
 use holdfast_storage::types::set::Set;
@@ -71,6 +73,9 @@ fn sdiffstore(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     combine::store(ctx, args.get(1), result, "sdiffstore")
 }
 
+/// Number of sets in which each member of the first set is looked up, however small they are.
+const ALWAYS_PROBED_SETS: usize = 4;
+
 /// The first set, and those that are taken from it, largest first.
 pub(super) struct Operands<'d> {
     first: &'d Set,
@@ -93,8 +98,21 @@ impl<'d> Operands<'d> {
 
     /// What is left, in the order of the first set.
     pub(super) fn members(&self) -> impl Iterator<Item = Item<'d>> {
-        let gone = |member: &Item<'_>| self.others.iter().any(|set| set.contains_item(member));
-        self.first.iter().filter(move |member| !gone(member))
+        // Further small sets are read once, because probing each of them would cost members times sets.
+        let large = self.others.partition_point(|set| set.len() >= self.first.len());
+        let (probed, small) = self
+            .others
+            .split_at(large.max(ALWAYS_PROBED_SETS).min(self.others.len()));
+        let removed: HashSet<Vec<u8>> = small
+            .iter()
+            .flat_map(|set| set.iter())
+            .filter(|member| self.first.contains_item(member))
+            .map(|member| member.to_vec())
+            .collect();
+        self.first.iter().filter(move |member| {
+            !probed.iter().any(|set| set.contains_item(member))
+                && !member.with_bytes(|member| removed.contains(member))
+        })
     }
 
     /// What is left as Redis stores it. If the first set is so large that asking all others for each of its members

@@ -340,3 +340,20 @@ fn effects_of_set_commands() {
         ("SUNIONSTORE d d", "=", "sunionstore d", 1),
     ]);
 }
+
+#[test]
+fn a_difference_subtracts_large_and_many_small_sets() {
+    Fixture::new().check(&[
+        ("SADD s 1 2 3 4 5 6 x left", ":8"),
+        ("SADD large 1 a b c d e f g h", ":9"),
+        ("SADD a 2", ":1"),
+        ("SADD b 3", ":1"),
+        ("SADD c 4", ":1"),
+        ("SADD d 5", ":1"),
+        ("SADD e 6", ":1"),
+        ("SADD f x", ":1"),
+        ("SDIFFCARD 9 s a b c d e f a large", ":1"),
+        ("ZDIFFSTORE z 9 s a b c d e f a large", ":1"),
+        ("ZRANK z left", ":0"),
+    ]);
+}

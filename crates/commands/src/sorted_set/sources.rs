@@ -2,7 +2,7 @@
 //!
 //! Must not know: replies, destinations.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use holdfast_storage::data::Data;
 use holdfast_storage::value::ValueRef;
@@ -202,8 +202,23 @@ pub(super) fn diff(data: &mut Data<'_, '_>, sources: &[Source<'_>]) -> Members {
         return Members::new();
     };
     let mut members = first.collect(data);
-    for source in others.iter().filter(|source| source.len > 0) {
+    let mut seen = HashSet::new();
+    let (large, small): (Vec<&Source<'_>>, Vec<&Source<'_>>) = others
+        .iter()
+        .filter(|source| source.len > 0 && seen.insert(source.key))
+        .partition(|source| source.len >= first.len / 2);
+    for source in large {
         source.retain(data, &mut members, |_, other| other.is_none());
     }
-    members
+    if small.is_empty() {
+        return members;
+    }
+    // Small inputs are read once, because probing each of them would cost members times inputs.
+    let mut left: HashMap<Vec<u8>, f64> = members.into_iter().collect();
+    for source in small {
+        source.each(data, |member, _| {
+            left.remove(member);
+        });
+    }
+    left.into_iter().collect()
 }
