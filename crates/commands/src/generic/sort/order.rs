@@ -4,7 +4,9 @@
 //! BY, elements of equal weight keep their order; a weight that is not there comes before all others.
 
 use std::cmp::Ordering;
+use std::collections::HashMap;
 use std::ops::Range;
+use std::rc::Rc;
 
 use holdfast_storage::numeric;
 
@@ -14,6 +16,9 @@ use crate::ctx::Ctx;
 use crate::error::CmdError;
 
 type Element = Vec<u8>;
+
+/// Length in bytes from which equal elements share one copy of their weight, so that memory is not elements times weight.
+const SHARED_WEIGHT_BYTES: usize = 128;
 
 /// Sorts by the elements themselves. Only the places in `range` are right.
 pub(super) fn by_element(
@@ -43,11 +48,21 @@ pub(super) fn by_pattern(
     number: ReadNumber,
 ) -> Result<Vec<Element>, CmdError> {
     if options.alpha {
-        let mut weighted: Vec<(Option<Vec<u8>>, Element)> = elements
+        let mut shared: HashMap<Element, Rc<[u8]>> = HashMap::new();
+        let mut copy = |element: &Element, weight: &[u8]| match weight.len() {
+            ..SHARED_WEIGHT_BYTES => Rc::from(weight),
+            _ => Rc::clone(shared.entry(element.clone()).or_insert_with(|| weight.into())),
+        };
+        let mut weighted: Vec<(Option<Rc<[u8]>>, Element)> = elements
             .into_iter()
-            .map(|e| (pattern.look_up(&mut ctx.data, &e, |w| w.map(<[u8]>::to_vec)), e))
+            .map(|e| (pattern.look_up(&mut ctx.data, &e, |w| w.map(|w| copy(&e, w))), e))
             .collect();
-        arrange(&mut weighted, range, options.descending, |a, b| a.0.cmp(&b.0));
+        arrange(&mut weighted, range, options.descending, |a, b| {
+            match (&a.0, &b.0) {
+                (Some(a), Some(b)) if Rc::ptr_eq(a, b) => Ordering::Equal,
+                (a, b) => a.cmp(b),
+            }
+        });
         return Ok(weighted.into_iter().map(|(_, e)| e).collect());
     }
     let mut weighted = Vec::with_capacity(elements.len());
