@@ -358,6 +358,9 @@ fn raise_to(registers: &mut Registers, hll: &[u8]) -> Result<(), HllError> {
         Encoding::Sparse => &hll[HEADER_LEN..],
     };
     hllsparse::each_run(body, |first, run| {
+        if run.value == 0 {
+            return;
+        }
         for register in &mut registers[first..first + usize::from(run.len)] {
             *register = run.value.max(*register);
         }
