@@ -107,12 +107,15 @@ impl View {
         }
     }
 
+    /// Returns `true` if this node's shard owns the slot. Unlike [`View::route`], it is cheap enough to call for all slots.
+    #[inline]
+    pub fn shard_owns(&self, slot: u16) -> bool {
+        self.my_number != 0 && self.state.owners().get(usize::from(slot)) == Some(&self.my_number)
+    }
+
     /// Whether this node, as the primary, may serve this slot as far as the state goes; its lease is asked besides.
     pub fn may_serve(&self, slot: u16) -> bool {
-        self.primary
-            && self.my_number != 0
-            && self.state.owners().get(usize::from(slot)) == Some(&self.my_number)
-            && !(self.holds && self.held.contains(slot))
+        self.primary && self.shard_owns(slot) && !(self.holds && self.held.contains(slot))
     }
 }
 

@@ -139,7 +139,7 @@ fn lost(before: &View, now: &View) -> SlotSet {
 
 /// Whether this node's shard has the slot.
 fn has(view: &View, slot: u16) -> bool {
-    matches!(view.route(slot), Route::Mine { .. })
+    view.shard_owns(slot)
 }
 
 /// Tells clients that wait for keys where these are now, or that nobody serves them.
