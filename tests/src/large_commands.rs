@@ -63,7 +63,7 @@ pub fn run(selection: &Selection, oracle: bool, mut tell: impl FnMut(&Row)) -> R
                 .with_context(|| format!("{line} with {plan:?}"))?;
             let theirs = match &mut redis {
                 Some(redis) => Some(measure::run(redis, Role::Oracle, &line, plan)?)
-                    .filter(|cost| cost.failed == ours.failed),
+                    .filter(|cost| cost.failed == ours.failed || ours.timed_out()),
                 None => None,
             };
             let row = Row {
@@ -95,6 +95,8 @@ fn all_lines(server: &Server, every_command: bool) -> Result<Vec<String>> {
     for name in lines::LEFT_OUT {
         names.remove(*name);
     }
-    let generic = names.into_iter().map(|name| format!("{name} [key:string]"));
+    let generic = names
+        .into_iter()
+        .map(|name| format!("{} [key:string]", name.replace('|', " ")));
     Ok(known.map(|line| (*line).to_owned()).chain(generic).collect())
 }

@@ -21,11 +21,26 @@ fn waits_grow_with_the_arguments() -> Result<()> {
     for rows in rows.chunks(2) {
         let [few, many] = rows else { continue };
         let growth = (many.plan.repetitions / few.plan.repetitions) as f64;
-        if many.ours.held_ms > FLOOR_MS.max(few.ours.held_ms * growth * MOST) {
+        if many.ours.timed_out() || many.ours.held_ms > FLOOR_MS.max(few.ours.held_ms * growth * MOST) {
             wrong.push(describe(few, many));
         }
     }
     ensure!(wrong.is_empty(), "{}", wrong.join("\n"));
+    Ok(())
+}
+
+#[test]
+fn sort_does_not_copy_a_weight_for_each_equal_element() -> Result<()> {
+    let selection = Selection {
+        every_command: false,
+        plans: &[Plan {
+            repetitions: 1_000,
+            value_bytes: 500_000,
+        }],
+        only: Some("SORT key:same".to_owned()),
+    };
+    let cost = run(&selection, false, |_| {})?[0].ours;
+    ensure!(!cost.failed && cost.peak_mb < 100.0, "{cost:?}");
     Ok(())
 }
 

@@ -2,6 +2,8 @@
 //!
 //! What stands in brackets is repeated until there are as many arguments as wanted; `{n}` is the number of repetitions and
 //! `{i}` the number of this one. `key:string`, `key:list` and so on are keys that hold a value of this type.
+//! `each:set:{i}` and `each:hll:{i}` are distinct keys with one element. `key:wide` is a set with a member for each repetition, and
+//! `key:same` is a list that repeats the element `string` as often.
 
 /// The lines.
 pub(super) const LINES: &[&str] = &[
@@ -19,6 +21,7 @@ pub(super) const LINES: &[&str] = &[
     "MSETEX {n} [key:string v]",
     "PFADD key:hll [{i}]",
     "PFCOUNT [key:hll]",
+    "PFCOUNT key:hll [each:hll:{i}]",
     "PFMERGE new [key:hll]",
     "BITOP OR new [key:string]",
     "BITOP XOR new [key:string]",
@@ -39,6 +42,7 @@ pub(super) const LINES: &[&str] = &[
     "LMPOP {n} [key:empty] LEFT",
     "SORT key:list BY nosort [GET #]",
     "SORT_RO key:list BY nosort [GET w_*]",
+    "SORT key:same BY key:* ALPHA LIMIT 0 1 STORE key:string",
     "SADD key:set [{i}]",
     "SREM key:set [{i}]",
     "SMISMEMBER key:set [{i}]",
@@ -51,6 +55,11 @@ pub(super) const LINES: &[&str] = &[
     "SINTERCARD {n} [key:set]",
     "SUNIONCARD {n} [key:set]",
     "SDIFFCARD {n} [key:set]",
+    "SDIFF key:wide [each:set:{i}]",
+    "SDIFFSTORE new key:wide [each:set:{i}]",
+    "SDIFFCARD {n+1} key:wide [each:set:{i}]",
+    "SUNION key:wide [each:set:{i}]",
+    "SINTER key:wide [each:set:{i}]",
     "SRANDMEMBER key:set -{n}",
     "SPOP key:set {n}",
     "HSET key:hash [{i} v]",
@@ -73,6 +82,9 @@ pub(super) const LINES: &[&str] = &[
     "ZINTERSTORE new {n} [key:zset]",
     "ZDIFFSTORE new {n} [key:zset]",
     "ZINTERCARD {n} [key:zset]",
+    "ZDIFF {n+1} key:wide [each:set:{i}]",
+    "ZUNION {n+1} key:wide [each:set:{i}]",
+    "ZINTER {n+1} key:wide [each:set:{i}]",
     "ZMPOP {n} [key:empty] MIN",
     "ZRANDMEMBER key:zset -{n} WITHSCORES",
     "GEOADD key:zset [1 1 {i}]",

@@ -53,6 +53,13 @@ pub struct Cost {
     pub peak_mb: f64,
 }
 
+impl Cost {
+    /// Returns `true` if the command was not answered in time, so that its real cost is unknown.
+    pub fn timed_out(&self) -> bool {
+        self.took_ms >= PATIENCE.as_secs_f64() * 1000.0
+    }
+}
+
 /// Starts a server.
 pub(super) fn start(role: Role) -> Result<Server> {
     Server::start(role, &Options::new().threads(2))
@@ -64,6 +71,7 @@ pub(super) fn run(server: &mut Server, role: Role, line: &str, plan: Plan) -> Re
     let mut client = server.connect()?;
     client.command("FLUSHALL")?;
     fill(&mut client, line, plan.value_bytes)?;
+    fill_per_repetition(&mut client, line, plan.repetitions)?;
     let watched = command.iter().find(|word| word.starts_with(b"key:"));
     let watched = watched.map_or(&b"key:none"[..], |key| key);
     let before = reset_peak(server.pid())?;
@@ -115,7 +123,8 @@ fn longest_wait(client: &mut Client, key: &[u8], done: &AtomicBool) -> Duration 
 fn expand(line: &str, repetitions: usize) -> Result<Vec<Vec<u8>>> {
     let count = repetitions.to_string();
     let mut command = Vec::new();
-    let mut rest = line;
+    let line = line.replace("{n+1}", &(repetitions + 1).to_string());
+    let mut rest = line.as_str();
     loop {
         let (plain, behind) = rest.split_once('[').unwrap_or((rest, ""));
         command.extend(words::split(&plain.replace("{n}", &count))?);
@@ -173,6 +182,27 @@ fn fill(client: &mut Client, line: &str, bytes: usize) -> Result<()> {
         }
         client.command("XGROUP CREATE key:stream group 0")?;
         client.command("XREADGROUP GROUP group c STREAMS key:stream >")?;
+    }
+    Ok(())
+}
+
+/// Creates the keys whose number or size grows with the repetitions.
+fn fill_per_repetition(client: &mut Client, line: &str, repetitions: usize) -> Result<()> {
+    for words in [
+        ["SADD", "each:set:{i}", "other{i}"],
+        ["PFADD", "each:hll:{i}", "{i}"],
+        ["SADD", "key:wide", "m{i}"],
+        ["RPUSH", "key:same", "string"],
+    ] {
+        if !line.contains(words[1]) {
+            continue;
+        }
+        let commands: Vec<Vec<String>> = (0..repetitions)
+            .map(|i| words.map(|word| word.replace("{i}", &i.to_string())).to_vec())
+            .collect();
+        for chunk in commands.chunks(1000) {
+            client.pipeline(chunk)?;
+        }
     }
     Ok(())
 }
