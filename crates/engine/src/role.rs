@@ -3,6 +3,7 @@
 //! Must not know: replicas, links, sockets.
 
 mod deposed;
+mod empty_start;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -11,6 +12,7 @@ use holdfast_log::ReplId;
 use rand::Rng;
 
 pub use deposed::Deposed;
+pub use empty_start::EmptyStart;
 
 /// Whether this server is a primary or a replica.
 #[derive(Debug, Default)]
@@ -19,6 +21,8 @@ pub struct Role {
     has_backlog: AtomicBool,
     /// Whether Sentinel has announced another primary.
     pub deposed: Deposed,
+/// Whether this primary has restarted without its data.
+pub empty_start: EmptyStart,
     owner: OnceLock<Weak<dyn RoleOwner>>,
 }
 

@@ -28,6 +28,8 @@ pub struct Introduction {
     pub eof: bool,
     /// True if the replica accepts a new replication ID in `+CONTINUE` (`capa psync2`).
     pub psync2: bool,
+    /// True if the replica has data from the primary at this address, and Sentinel can promote it (`capa promotable`).
+    pub promotable: bool,
     /// True if the replica wants only a snapshot, without the stream (`rdb-only 1`).
     pub rdb_only: bool,
     /// The requested snapshot contents (`rdb-filter-only`).
@@ -101,6 +103,7 @@ impl Introduction {
             }
             b"capa" if value.eq_ignore_ascii_case(b"eof") => self.eof = true,
             b"capa" if value.eq_ignore_ascii_case(b"psync2") => self.psync2 = true,
+            b"capa" if value.eq_ignore_ascii_case(b"promotable") => self.promotable = true,
             // Later versions may add capabilities, which a primary can safely ignore.
             b"capa" | b"version" => {}
             b"rdb-only" => {
@@ -155,6 +158,7 @@ mod tests {
             ("IP-Address", "10.0.0.7"),
             ("capa", "EOF"),
             ("capa", "psync2"),
+            ("capa", "promotable"),
             ("capa", "something-new"),
             ("rdb-only", "1"),
             ("rdb-filter-only", "functions"),
@@ -168,6 +172,7 @@ mod tests {
             ip: Some("10.0.0.7".into()),
             eof: true,
             psync2: true,
+            promotable: true,
             rdb_only: true,
             content: SnapshotContent::Functions,
             node: Some("1a".repeat(20)),

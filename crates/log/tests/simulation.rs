@@ -311,6 +311,7 @@ impl World {
             ip: None,
             wanted,
             fails_over: false,
+            promotable: false,
         });
         let (mut lines, mut reader) = (LineBuffer::default(), None);
         loop {

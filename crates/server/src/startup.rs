@@ -166,6 +166,7 @@ fn serve(config: Config) -> anyhow::Result<()> {
                     if let Some(cluster) = server.cluster.get() {
                         holdfast_cluster::claim::loaded(cluster).await;
                     }
+                    server.engine.check_empty_start();
                     server.engine.set_loading(false);
                     say_ready(&server.engine.config);
                 }

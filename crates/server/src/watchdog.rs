@@ -76,7 +76,8 @@ impl ThreadWatch {
         }
         let is_due = took >= self.report_at;
         if is_due {
-            if self.report_at == LONG_BATCH {
+            // The periodic jobs are no event loop, and usually only wait for a stalled worker's locks.
+            if self.report_at == LONG_BATCH && self.row != server.threads + CRON_ROW {
                 server.engine.activity.count_stall();
             }
             self.report_at = took * 2;
@@ -117,15 +118,15 @@ pub fn run(server: &Arc<Server>) {
         // Prefer reporting client commands, because a stalled periodic job is usually waiting for their locks.
         let is_job = |row: usize| row == server.engine.threads + CRON_ROW;
         let first = long.iter().max_by_key(|((took, _), row)| (!is_job(*row), *took));
-        let Some(((took, is_due), row)) = first else {
+        let Some(((took, _), row)) = first else {
             continue;
         };
-        if *is_due {
-            let (ms, command, others) = (
-                took.as_millis(),
-                server.engine.activity.describe(&server.engine.clients, *row),
-                long.len() - 1,
-            );
+        // Each worker is reported, because the one that holds a lock looks the same as those that wait for it.
+        let reported = long
+            .iter()
+            .filter(|((_, is_due), other)| *is_due && (other == row || !is_job(*other)));
+        for ((took, _), row) in reported {
+            let (ms, command, others) = (took.as_millis(), server.engine.activity.describe(&server.engine.clients, *row), long.len() - 1);
             tracing::warn!(
                 "A thread has been stuck for {ms} ms. It runs {command}. {others} other threads are also waiting."
             );

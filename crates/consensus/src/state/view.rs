@@ -107,13 +107,16 @@ impl View {
         }
     }
 
+    /// Returns `true` if this node's group owns the slot. Unlike [`View::route`], it is cheap enough to call for all slots.
+    #[inline]
+    pub fn group_owns(&self, slot: u16) -> bool {
+        self.my_number != 0 && self.state.owners().get(usize::from(slot)) == Some(&self.my_number)
+    }
+
     /// Returns `true` if the state allows this node to serve the slot as its primary. The caller must check the lease
     /// separately.
     pub fn may_serve(&self, slot: u16) -> bool {
-        self.primary
-            && self.my_number != 0
-            && self.state.owners().get(usize::from(slot)) == Some(&self.my_number)
-            && !(self.holds && self.held.contains(slot))
+        self.primary && self.group_owns(slot) && !(self.holds && self.held.contains(slot))
     }
 }
 

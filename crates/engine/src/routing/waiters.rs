@@ -79,5 +79,5 @@ pub fn foreign_channels<'c>(
 
 /// Returns `true` if this node group owns the slot.
 pub fn has(view: &View, slot: u16) -> bool {
-    matches!(view.route(slot), Route::Mine { .. })
+    view.group_owns(slot)
 }

@@ -86,16 +86,20 @@ impl TrackingTable {
         self.items.fetch_sub(ids.len(), Ordering::Relaxed);
     }
 
-    /// Removes a key and returns the ids of its readers.
-    pub fn forget(&self, key: &[u8]) -> Option<Ids> {
+    /// Removes a key and calls `notify` with its readers.
+    ///
+    /// `notify` runs under the lock, because a writer that finds the key gone replies at once: the invalidations must be queued
+    /// by then.
+    pub fn forget(&self, key: &[u8], notify: impl FnOnce(&[u64])) {
         let mut part = self.part(key);
-        let ids = part.swap_remove(key)?;
-        self.removed(&ids);
-        Some(ids)
+        if let Some(ids) = part.swap_remove(key) {
+            self.removed(&ids);
+            notify(&ids);
+        }
     }
 
-    /// Removes an arbitrary key and returns it with the ids of its readers.
-    pub fn forget_any(&self) -> Option<(Box<[u8]>, Ids)> {
+    /// Removes an arbitrary key and calls `notify` with it and its readers, under the lock (see [`Self::forget`]).
+    pub fn forget_any(&self, notify: impl FnOnce(&[u8], &[u64])) {
         for _ in 0..PARTS {
             let next = self.next.fetch_add(1, Ordering::Relaxed);
             let mut part = self.parts[next % PARTS].0.lock();
@@ -104,17 +108,19 @@ impl TrackingTable {
             }
             // Any index will do, because removals reorder the keys.
             let at = (next / PARTS) % part.len();
-            let (key, ids) = part.swap_remove_index(at)?;
-            self.removed(&ids);
-            return Some((key, ids));
+            if let Some((key, ids)) = part.swap_remove_index(at) {
+                self.removed(&ids);
+                notify(&key, &ids);
+            }
+            return;
         }
-        None
     }
 
-    /// Removes all keys. A large table is freed by another thread, because the caller holds every shard.
-    pub fn clear(&self) {
+    /// Removes all keys and calls `notify` under the locks (see [`Self::forget`]).
+/// A large table is freed by another thread, because the caller holds every shard.
+    pub fn clear(&self, notify: impl FnOnce()) {
         let mut parts: Vec<_> = self.parts.iter().map(|part| part.0.lock()).collect();
-        let removed: Vec<Part> = parts.iter_mut().map(|part| std::mem::take(&mut **part)).collect();
+        notify(); let removed: Vec<Part> = parts.iter_mut().map(|part| std::mem::take(&mut **part)).collect();
         let keys = self.keys.swap(0, Ordering::Relaxed);
         self.items.store(0, Ordering::Relaxed);
         drop(parts);
@@ -134,5 +140,26 @@ impl TrackingTable {
             self.keys.load(Ordering::Relaxed),
             self.items.load(Ordering::Relaxed),
         )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_writer_cannot_see_a_key_gone_before_its_readers_are_notified() {
+        let (table, clients) = (Table::default(), Clients::default());
+        let key = &b"k"[..];
+        let part = &table.parts[table.hasher.hash_one(key) as usize % PARTS].0;
+        let mut locked = Vec::new();
+        table.remember(key, 1, &clients);
+        table.forget(key, |_| locked.push(part.is_locked()));
+        table.remember(key, 1, &clients);
+        table.forget_any(|_, _| locked.push(part.is_locked()));
+        table.remember(key, 1, &clients);
+        table.clear(|| locked.push(part.is_locked()));
+        assert_eq!(locked, [true; 3]);
+        assert_eq!(table.figures(), (0, 0));
     }
 }

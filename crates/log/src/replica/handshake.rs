@@ -59,6 +59,8 @@ pub struct Greeting {
     pub wanted: ResumePoint,
     /// True if this server was the primary and is failing over to the peer, its former replica (FAILOVER).
     pub fails_over: bool,
+    /// True if the replica has data from the primary at this address, and Sentinel can promote it.
+    pub promotable: bool,
 }
 
 /// The next step of the handshake.
@@ -230,6 +232,9 @@ impl ReplicaHandshake {
             conf(&[b"ip-address", ip]);
         }
         conf(&[b"capa", b"eof", b"capa", b"psync2"]);
+        if self.greeting.promotable {
+            conf(&[b"capa", b"promotable"]);
+        }
         // Valkey aborts the synchronization if it has expiring hash fields and the replica has not announced support
         // for them.
         out.extend(command(&[b"REPLCONF", b"version", VALKEY_VERSION]));
@@ -316,6 +321,7 @@ mod tests {
             cluster: None,
             wanted,
             fails_over: false,
+            promotable: false,
         }
     }
 

@@ -93,6 +93,8 @@ pub struct PrimaryLink {
     waiting: AtomicU64,
     /// True if the primary has refused a partial resync and the full sync has not finished yet.
     lacks_everything: AtomicBool,
+    /// A sentinel has contacted this server while the link was up.
+    has_sentinel: AtomicBool,
 }
 
 impl PrimaryLink {
@@ -112,6 +114,7 @@ impl PrimaryLink {
             sync_read: AtomicU64::new(0),
             waiting: AtomicU64::new(0),
             lacks_everything: AtomicBool::new(false),
+            has_sentinel: AtomicBool::new(false),
         }
     }
 
@@ -154,6 +157,11 @@ impl PrimaryLink {
     /// Returns `true` if a full sync is pending because the primary's history does not continue from the local data.
     pub fn lacks_everything(&self) -> bool {
         self.lacks_everything.load(Ordering::Acquire)
+    }
+
+    /// Records that a sentinel monitors this replica. Ignored while the link is down, because the data may be another primary's.
+    pub fn note_sentinel(&self) {
+        self.has_sentinel.fetch_or(self.is_up(), Ordering::Relaxed);
     }
 
     fn is_stopped(&self) -> bool {

@@ -268,6 +268,9 @@ fn greeting(replication: &Replication, link: &PrimaryLink, distrust: bool) -> Gr
             }
         },
         fails_over: replication.failover.note_asked(),
+        promotable: link.has_sentinel.load(Ordering::Relaxed)
+            && config.int(Param::ReplicaPriority) > 0
+            && !replication.engine.keyspace.is_empty(),
     }
 }
 

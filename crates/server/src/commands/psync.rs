@@ -171,6 +171,12 @@ fn attach(call: &mut Call<'_, '_>, args: Args<'_>, ask: PsyncRequest, is_old: bo
     {
         return Err(ServerError::new("ERR Filtered replica requires EOF capability"));
     }
+    if session.introduction.as_ref().is_some_and(|who| who.promotable)
+        && matches!(ask, PsyncRequest::Rest { id, .. } if id != Some(replication.history().id()))
+        && let Some(refusal) = server.note_replica_with_older_history()
+    {
+        return Err(ServerError::new(refusal));
+    }
     let attachment = replication
         .primary
         .attach(&server.replication, session, ask, is_old);
