@@ -8,6 +8,7 @@
 //! - [`failover`]: two servers swap their roles under load
 //! - [`cluster`]: clusters whose nodes are killed, stopped and cut off under writes
 //! - [`faults`]: disks that are full or broken
+//! - [`history`]: checks what concurrent clients saw
 //! - [`clocks`]: wall clocks that are wrong
 //! - [`namespaces`]: hosts with addresses of their own, and links that are cut or slow
 //! - [`page`]: pages of the documentation whose lines are run
@@ -34,6 +35,7 @@ pub mod extreme_writes;
 pub mod facts;
 pub mod failover;
 pub mod faults;
+pub mod history;
 pub mod large_commands;
 pub mod namespaces;
 pub mod nodes;

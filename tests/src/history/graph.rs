@@ -1,0 +1,42 @@
+//! Finds cycles in a directed graph with Kosaraju's algorithm. Uses no recursion, because a path can have a million nodes.
+
+/// Returns the lowest node of each strongly connected component that has more than one node.
+pub(super) fn cycles(nodes: usize, edges: impl Iterator<Item = (usize, usize)>) -> Vec<usize> {
+    let (mut forward, mut backward) = (vec![Vec::new(); nodes], vec![Vec::new(); nodes]);
+    for (from, to) in edges {
+        forward[from].push(to);
+        backward[to].push(from);
+    }
+    let mut visited = vec![false; nodes];
+    let finished: Vec<usize> = (0..nodes)
+        .flat_map(|root| post_order(&forward, root, &mut visited))
+        .collect();
+    visited.fill(false);
+    let components = finished
+        .iter()
+        .rev()
+        .map(|root| post_order(&backward, *root, &mut visited));
+    components
+        .filter(|component| component.len() > 1)
+        .filter_map(|component| component.into_iter().min())
+        .collect()
+}
+
+/// Visits the unvisited nodes that `root` reaches, depth first.
+fn post_order(successors: &[Vec<usize>], root: usize, visited: &mut [bool]) -> Vec<usize> {
+    let mut order = Vec::new();
+    if std::mem::replace(&mut visited[root], true) {
+        return order;
+    }
+    let mut path = vec![(root, successors[root].iter())];
+    while let Some((node, rest)) = path.last_mut() {
+        if let Some(&next) = rest.find(|next| !visited[**next]) {
+            visited[next] = true;
+            path.push((next, successors[next].iter()));
+        } else {
+            order.push(*node);
+            path.pop();
+        }
+    }
+    order
+}

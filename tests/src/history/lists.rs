@@ -1,0 +1,196 @@
+//! Checks transactions on append-only lists for strict serializability, as Elle does.
+//!
+//! The final read of a list shows the order of its appends, and every other read must be a prefix of it. This yields the
+//! dependencies between transactions. Together with the order in real time they must have no cycle.
+
+use std::collections::{HashMap, HashSet};
+
+use super::AnomalyKind::{Lost, Phantom, Reordered, Repeated, Stale, Torn, Vanished};
+use super::{Anomaly, CallOutcome, ClientOperation, ListStep, ObjectId, RecordedCall, graph};
+
+pub(super) fn check(history: &[RecordedCall]) -> Vec<Anomaly> {
+    let mut checker = ListChecker::new(history);
+    checker.check_final_reads();
+    for index in 0..history.len() {
+        checker.check_appends(index);
+        checker.check_reads(index);
+    }
+    checker.check_cycles();
+    checker.found
+}
+
+#[derive(Default)]
+struct ListChecker<'h> {
+    history: &'h [RecordedCall],
+    /// The call that appended each value, unless it failed.
+    writers: HashMap<(ObjectId, u64), usize>,
+    /// The call and the result of the read of each list that started last.
+    final_reads: HashMap<ObjectId, (usize, &'h [u64])>,
+    /// The position of each value in the final read.
+    positions: HashMap<(ObjectId, u64), usize>,
+    /// Edges from an append to the next append, and to the reads that end with its value.
+    dependencies: Vec<(usize, usize)>,
+    /// Edges from a read to the first append that it did not see.
+    anti_dependencies: Vec<(usize, usize)>,
+    found: Vec<Anomaly>,
+}
+
+impl<'h> ListChecker<'h> {
+    fn new(history: &'h [RecordedCall]) -> Self {
+        let mut checker = Self {
+            history,
+            ..Self::default()
+        };
+        for (index, call) in history.iter().enumerate() {
+            for step in steps(call) {
+                match step {
+                    ListStep::Append(list, value) => {
+                        checker.writers.insert((*list, *value), index);
+                    }
+                    ListStep::Read(list, values) if call.is_answered() => {
+                        let last = checker.final_reads.entry(*list).or_insert((index, values));
+                        if history[last.0].start_us <= call.start_us {
+                            *last = (index, values);
+                        }
+                    }
+                    ListStep::Read(..) => {}
+                }
+            }
+        }
+        checker
+    }
+
+    fn check_final_reads(&mut self) {
+        for (&list, &(reader, values)) in &self.final_reads {
+            let mut previous = None;
+            for (position, &value) in values.iter().enumerate() {
+                let is_repeated = self.positions.insert((list, value), position).is_some();
+                match self.writers.get(&(list, value)) {
+                    None => self.found.push(Phantom.at(reader)),
+                    Some(&writer) if is_repeated => self.found.push(Repeated.at(writer)),
+                    Some(&writer) => {
+                        self.dependencies
+                            .extend(previous.replace(writer).map(|before| (before, writer)));
+                    }
+                }
+            }
+        }
+    }
+
+    /// Checks that all appends of a call are kept in order. If its outcome is unknown, all of them may be missing instead.
+    fn check_appends(&mut self, index: usize) {
+        let call = &self.history[index];
+        let mut kept = HashMap::new();
+        let mut missed_by = Vec::new();
+        for step in steps(call) {
+            let ListStep::Append(list, value) = *step else {
+                continue;
+            };
+            match self.positions.get(&(list, value)) {
+                Some(position) if kept.insert(list, position) > Some(position) => {
+                    self.found.push(Reordered.at(index));
+                }
+                Some(_) => {}
+                None => missed_by.extend(self.final_reads.get(&list).map(|(reader, _)| *reader)),
+            }
+        }
+        for reader in missed_by {
+            if call.precedes(&self.history[reader]) {
+                self.found
+                    .push(if kept.is_empty() { Lost } else { Torn }.at(index));
+            } else {
+                self.anti_dependencies.push((reader, index));
+            }
+        }
+    }
+
+    fn check_reads(&mut self, index: usize) {
+        let call = &self.history[index];
+        if !call.is_answered() {
+            return;
+        }
+        for (at, step) in steps(call).iter().enumerate() {
+            let ListStep::Read(list, values) = step else {
+                continue;
+            };
+            // A transaction sees its earlier appends and none of its later ones.
+            let contradicts = |(other_at, other): (usize, &ListStep)| matches!(other, ListStep::Append(to, value) if to == list && values.contains(value) != (other_at < at));
+            if steps(call).iter().enumerate().any(contradicts) {
+                self.found.push(Torn.at(index));
+            }
+            self.check_read(index, *list, values);
+        }
+    }
+
+    fn check_read(&mut self, reader: usize, list: ObjectId, values: &[u64]) {
+        let (_, order) = self.final_reads[&list];
+        let writer = |value: &u64| self.writers.get(&(list, *value)).copied();
+        if order.starts_with(values) {
+            let (seen, missed) = (
+                values.last().and_then(writer),
+                order.get(values.len()).and_then(writer),
+            );
+            self.dependencies.extend(seen.map(|seen| (seen, reader)));
+            self.anti_dependencies
+                .extend(missed.map(|missed| (reader, missed)));
+            return;
+        }
+        let kind = if values.iter().any(|value| writer(value).is_none()) {
+            Phantom
+        } else if values.iter().collect::<HashSet<_>>().len() < values.len() {
+            Repeated
+        } else if values
+            .iter()
+            .all(|value| self.positions.contains_key(&(list, *value)))
+        {
+            Reordered
+        } else {
+            Vanished
+        };
+        self.found.push(kind.at(reader));
+    }
+
+    /// Names each cycle after the kinds of edges that it needs.
+    fn check_cycles(&mut self) {
+        let real_time = real_time_edges(self.history);
+        let mut reported = HashSet::new();
+        for (kind, edges) in [
+            (Torn, vec![&self.dependencies, &self.anti_dependencies]),
+            (Reordered, vec![&self.dependencies, &real_time]),
+            (
+                Stale,
+                vec![&self.dependencies, &self.anti_dependencies, &real_time],
+            ),
+        ] {
+            let calls = graph::cycles(2 * self.history.len(), edges.into_iter().flatten().copied());
+            let new = calls.into_iter().filter(|call| reported.insert(*call));
+            self.found.extend(new.map(|call| kind.at(call)));
+        }
+    }
+}
+
+/// Returns a linear number of edges by which each call reaches all calls that started after its end.
+/// Node `history.len() + n` stands for the time of the nth answer.
+fn real_time_edges(history: &[RecordedCall]) -> Vec<(usize, usize)> {
+    let calls = || (0..history.len()).filter(|index| !steps(&history[*index]).is_empty());
+    let mut answers: Vec<usize> = calls().filter(|index| history[*index].is_answered()).collect();
+    answers.sort_by_key(|index| history[*index].end_us);
+    let time = |nth: usize| history.len() + nth;
+    let mut edges: Vec<_> = (1..answers.len()).map(|nth| (time(nth - 1), time(nth))).collect();
+    edges.extend(answers.iter().enumerate().map(|(nth, call)| (*call, time(nth))));
+    for call in calls() {
+        let earlier = answers.partition_point(|other| history[*other].precedes(&history[call]));
+        edges.extend(earlier.checked_sub(1).map(|nth| (time(nth), call)));
+    }
+    edges
+}
+
+/// Returns the steps on lists that a call may have run.
+fn steps(call: &RecordedCall) -> &[ListStep] {
+    if let ClientOperation::Lists(steps) = &call.operation
+        && call.outcome != CallOutcome::Failed
+    {
+        return steps;
+    }
+    &[]
+}

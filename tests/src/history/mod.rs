@@ -1,0 +1,196 @@
+//! Checks a history of concurrent calls for results that a single server without faults could not have given.
+//!
+//! | object | file | algorithm |
+//! |---|---|---|
+//! | lists, transactions | `lists.rs` | cycles of dependencies: Kingsbury and Alvaro, "Elle", VLDB 2020 |
+//! | registers | `registers.rs` | zones: Gibbons and Korach, "Testing Shared Memories", SIAM J. Comput. 1997 |
+//! | counters | `counters.rs` | lower and upper bounds, as in Jepsen's counter checker |
+//! | queues | `queues.rs` | four violations: Henzinger, Sezgin and Vafeiadis, "Aspect-Oriented Linearizability Proofs", CONCUR 2013 |
+//!
+//! Every written value must be unique. A history should end with a read of each object and with pops that empty each queue,
+//! because a loss is only found by a later call.
+//!
+//! Must not know: servers, commands, faults.
+
+mod counters;
+mod graph;
+mod lists;
+mod queues;
+mod registers;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+/// Names an object among those of its type.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ObjectId {
+    /// A transaction uses objects of one group. In a cluster, a group is a slot.
+    pub group: usize,
+    /// The object's number within the group.
+    pub number: u64,
+}
+
+/// One call of a client.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RecordedCall {
+    /// Time before the request was sent, in µs. All clients use the same clock.
+    pub start_us: u64,
+    /// Time after the reply arrived or the client gave up, in µs.
+    pub end_us: u64,
+    /// The request. Its results are valid only if the call was answered.
+    pub operation: ClientOperation,
+    /// What the client knows of the effect.
+    pub outcome: CallOutcome,
+}
+
+/// What a client knows of the effect of a call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CallOutcome {
+    /// The call took effect once, between its start and its end.
+    Answered,
+    /// The call was refused and never takes effect.
+    Failed,
+    /// The call takes effect at most once, at any time after its start.
+    Unknown,
+}
+
+/// A request and its result.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ClientOperation {
+    /// Runs the steps atomically.
+    Lists(Vec<ListStep>),
+    /// Sets a register to a value other than 0.
+    Write(ObjectId, u64),
+    /// Reads a register, which is 0 at first.
+    Read(ObjectId, u64),
+    /// Adds 1 to a counter and returns the sum.
+    Increment(ObjectId, u64),
+    /// Reads a counter.
+    Count(ObjectId, u64),
+    /// Adds a value at the back of a queue.
+    Push(ObjectId, u64),
+    /// Takes the value at the front of a queue, if there is one.
+    Pop(ObjectId, Option<u64>),
+}
+
+/// One step of a transaction on lists.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ListStep {
+    /// Appends a value.
+    Append(ObjectId, u64),
+    /// Reads the whole list.
+    Read(ObjectId, Vec<u64>),
+}
+
+/// A result that no correct server gives.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Anomaly {
+    /// The rule that is broken.
+    pub kind: AnomalyKind,
+    /// Index in the history of a call that is involved.
+    pub call: usize,
+}
+
+/// The rule that an [`Anomaly`] breaks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum AnomalyKind {
+    /// An answered write is missing.
+    Lost,
+    /// A call took effect more than once.
+    Repeated,
+    /// Calls took effect in an order that contradicts their times or an earlier read.
+    Reordered,
+    /// A read missed a write that was complete before the read started.
+    Stale,
+    /// A transaction took effect in part, or was not isolated.
+    Torn,
+    /// A read returned a value that is missing later.
+    Vanished,
+    /// A read returned a value whose write was refused or had not started.
+    Phantom,
+}
+
+/// Returns the anomalies of a history, ordered by the index of their calls.
+pub fn check(history: &[RecordedCall]) -> Vec<Anomaly> {
+    let mut found = lists::check(history);
+    found.extend(registers::check(history));
+    found.extend(counters::check(history));
+    found.extend(queues::check(history));
+    found.sort_by_key(|anomaly| (anomaly.call, anomaly.kind));
+    found.dedup();
+    found
+}
+
+impl RecordedCall {
+    /// Returns `true` if the results of the call are valid.
+    pub fn is_answered(&self) -> bool {
+        self.outcome == CallOutcome::Answered
+    }
+
+    /// The latest time at which the call can take effect, in µs.
+    fn deadline_us(&self) -> u64 {
+        if self.is_answered() { self.end_us } else { u64::MAX }
+    }
+
+    fn precedes(&self, other: &RecordedCall) -> bool {
+        self.deadline_us() < other.start_us
+    }
+}
+
+impl ClientOperation {
+    /// Returns `true` if the operation can change an object.
+    pub fn is_write(&self) -> bool {
+        match self {
+            Self::Lists(steps) => steps.iter().any(|step| matches!(step, ListStep::Append(..))),
+            Self::Write(..) | Self::Increment(..) | Self::Push(..) | Self::Pop(..) => true,
+            Self::Read(..) | Self::Count(..) => false,
+        }
+    }
+
+    /// Returns the object of the operation, or of its first step.
+    ///
+    /// # Panics
+    /// A transaction has no steps.
+    pub fn object(&self) -> ObjectId {
+        match self {
+            Self::Lists(steps) => steps[0].list(),
+            Self::Write(id, _) | Self::Read(id, _) | Self::Increment(id, _) | Self::Count(id, _) => *id,
+            Self::Push(id, _) | Self::Pop(id, _) => *id,
+        }
+    }
+}
+
+impl ListStep {
+    /// Returns the list that the step uses.
+    pub fn list(&self) -> ObjectId {
+        let (Self::Append(list, _) | Self::Read(list, _)) = self;
+        *list
+    }
+}
+
+impl AnomalyKind {
+    fn at(self, call: usize) -> Anomaly {
+        Anomaly { kind: self, call }
+    }
+}
+
+/// A call with its index in the history.
+type IndexedCall<'h> = (usize, &'h RecordedCall);
+
+/// Groups the selected calls by their objects. Failed calls are left out.
+fn by_object(
+    history: &[RecordedCall],
+    select: fn(&ClientOperation) -> bool,
+) -> impl Iterator<Item = Vec<IndexedCall<'_>>> {
+    let mut objects: BTreeMap<ObjectId, Vec<IndexedCall<'_>>> = BTreeMap::new();
+    for (index, call) in history.iter().enumerate() {
+        if call.outcome != CallOutcome::Failed && select(&call.operation) {
+            objects
+                .entry(call.operation.object())
+                .or_default()
+                .push((index, call));
+        }
+    }
+    objects.into_values()
+}

@@ -1,0 +1,80 @@
+//! Checks queues for the four violations of Henzinger, Sezgin and Vafeiadis: a value is popped that was not pushed, or twice, or
+//! out of order, or a pop finds nothing although the queue was never empty during the call.
+//!
+//! Each pop with an unknown outcome can account for one value that no answered pop returned.
+
+use std::collections::BTreeMap;
+
+use super::AnomalyKind::{Lost, Phantom, Reordered, Repeated, Stale};
+use super::ClientOperation::{Pop, Push};
+use super::{Anomaly, IndexedCall, RecordedCall, by_object};
+
+pub(super) fn check(history: &[RecordedCall]) -> Vec<Anomaly> {
+    let queues = by_object(history, |operation| matches!(operation, Push(..) | Pop(..)));
+    queues.flat_map(|calls| check_queue(&calls)).collect()
+}
+
+fn check_queue(calls: &[IndexedCall<'_>]) -> Vec<Anomaly> {
+    let mut found = Vec::new();
+    let mut pushes = BTreeMap::new();
+    for &(index, call) in calls {
+        if let Push(_, value) = call.operation {
+            pushes.insert(value, (index, call));
+        }
+    }
+    let mut remaining = pushes.clone();
+    let (mut pairs, mut empty_pops, mut unknown_pops) = (Vec::new(), Vec::new(), Vec::new());
+    for &(index, pop) in calls {
+        let Pop(_, value) = pop.operation else { continue };
+        match value {
+            _ if !pop.is_answered() => unknown_pops.push(pop.start_us),
+            None => empty_pops.push((index, pop)),
+            Some(value) => match remaining.remove(&value) {
+                Some((_, push)) if !pop.precedes(push) => pairs.push((push, pop, index)),
+                None if pushes.contains_key(&value) => found.push(Repeated.at(index)),
+                Some(_) | None => found.push(Phantom.at(index)),
+            },
+        }
+    }
+    pairs.sort_by_key(|(push, ..)| push.deadline_us());
+    for (push, pop, index) in &pairs {
+        if pairs
+            .iter()
+            .any(|(other_push, other_pop, _)| other_push.precedes(push) && pop.precedes(other_pop))
+        {
+            found.push(Reordered.at(*index));
+        }
+    }
+    for (index, empty) in &empty_pops {
+        let mut filled_until_us = empty.start_us;
+        for (push, pop, _) in &pairs {
+            if push.deadline_us() < filled_until_us {
+                filled_until_us = filled_until_us.max(pop.start_us);
+            }
+        }
+        found.extend((filled_until_us > empty.end_us).then(|| Stale.at(*index)));
+    }
+    // A value is gone once a later pop has found nothing, or a later value.
+    let gone = remaining.values().filter_map(|(index, push)| {
+        let by_empty = empty_pops
+            .iter()
+            .map(|(_, pop)| *pop)
+            .filter(|pop| push.precedes(pop));
+        let by_later = pairs
+            .iter()
+            .filter(|(later, ..)| push.precedes(later))
+            .map(|(_, pop, _)| *pop);
+        Some((by_empty.chain(by_later).map(|pop| pop.end_us).min()?, *index))
+    });
+    found.extend(unexplained(gone.collect(), unknown_pops));
+    found
+}
+
+/// Matches values with unknown pops that started before the values were gone. The other values are lost.
+fn unexplained(mut gone: Vec<(u64, usize)>, mut pop_starts_us: Vec<u64>) -> Vec<Anomaly> {
+    gone.sort_unstable();
+    pop_starts_us.sort_unstable();
+    let mut starts_us = pop_starts_us.into_iter().peekable();
+    gone.retain(|(gone_us, _)| starts_us.next_if(|start_us| start_us <= gone_us).is_none());
+    gone.into_iter().map(|(_, push)| Lost.at(push)).collect()
+}

@@ -1,0 +1,60 @@
+//! Checks registers for linearizability with the zones of Gibbons and Korach.
+//!
+//! A write and the reads of its value are adjacent in any valid order. Such a set must come before another one if its first end
+//! is earlier than the other one's last start. The history is linearizable if no two sets must each come before the other.
+
+use std::collections::BTreeMap;
+
+use super::AnomalyKind::{Phantom, Stale};
+use super::ClientOperation::{Read, Write};
+use super::{Anomaly, IndexedCall, RecordedCall, by_object};
+
+/// The times of a write and of the reads of its value.
+#[derive(Default)]
+struct ValueZone {
+    written_us: u64,
+    first_end_us: u64,
+    /// Start in µs and index of the call that started last.
+    last_start: (u64, usize),
+}
+
+pub(super) fn check(history: &[RecordedCall]) -> Vec<Anomaly> {
+    let registers = by_object(history, |operation| matches!(operation, Write(..) | Read(..)));
+    registers.flat_map(|calls| check_register(&calls)).collect()
+}
+
+fn check_register(calls: &[IndexedCall<'_>]) -> Vec<Anomaly> {
+    let mut found = Vec::new();
+    let mut zones = BTreeMap::from([(0, ValueZone::default())]);
+    for &(index, call) in calls {
+        if let Write(_, value) = call.operation {
+            let zone = ValueZone {
+                written_us: call.start_us,
+                first_end_us: call.deadline_us(),
+                last_start: (call.start_us, index),
+            };
+            zones.insert(value, zone);
+        }
+    }
+    for &(index, call) in calls.iter().filter(|(_, call)| call.is_answered()) {
+        let Read(_, value) = call.operation else { continue };
+        match zones
+            .get_mut(&value)
+            .filter(|zone| zone.written_us <= call.end_us)
+        {
+            Some(zone) => {
+                zone.first_end_us = zone.first_end_us.min(call.end_us);
+                zone.last_start = zone.last_start.max((call.start_us, index));
+            }
+            None => found.push(Phantom.at(index)),
+        }
+    }
+    for (value, one) in &zones {
+        for (_, other) in zones.range(..value) {
+            if one.first_end_us < other.last_start.0 && other.first_end_us < one.last_start.0 {
+                found.push(Stale.at(one.last_start.max(other.last_start).1));
+            }
+        }
+    }
+    found
+}
