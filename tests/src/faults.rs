@@ -12,6 +12,21 @@ use tempfile::TempDir;
 
 use crate::server::{Options, Role, Server, signal, tool};
 
+/// Name of the file that [`fill`] creates.
+pub const BALLAST: &str = "ballast";
+
+/// Creates a file in `dir` that takes all free space of its file system.
+///
+/// # Errors
+/// The file cannot be created.
+pub fn fill(dir: &Path) -> Result<()> {
+    let mut file = std::fs::File::create(dir.join(BALLAST))?;
+    for size in [1 << 16, 1 << 12, 1] {
+        while file.write_all(&vec![1; size]).is_ok() {}
+    }
+    Ok(())
+}
+
 /// A small file system in memory, which only the servers see that are started on it. It outlives them, and is gone with this.
 pub struct SmallDisk {
     /// Sleeps in the namespace of the mount, and keeps it so.
@@ -92,11 +107,7 @@ impl SmallDisk {
     /// # Errors
     /// The file cannot be made.
     pub fn fill(&self) -> Result<()> {
-        let mut file = std::fs::File::create(self.dir().join("ballast"))?;
-        for size in [1 << 16, 1 << 12, 1] {
-            while file.write_all(&vec![1; size]).is_ok() {}
-        }
-        Ok(())
+        fill(&self.dir())
     }
 
     /// Takes it away.
@@ -104,7 +115,7 @@ impl SmallDisk {
     /// # Errors
     /// It cannot be removed.
     pub fn free(&self) -> Result<()> {
-        Ok(std::fs::remove_file(self.dir().join("ballast"))?)
+        Ok(std::fs::remove_file(self.dir().join(BALLAST))?)
     }
 }
 

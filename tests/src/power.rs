@@ -17,6 +17,7 @@ use nix::unistd::Uid;
 use tempfile::TempDir;
 
 use crate::server::{Server, copy_folder, tool};
+use crate::wait::wait_until;
 
 /// The image is copied again until two copies are equal. Write-back by the kernel takes some milliseconds every few seconds.
 const COPIES: usize = 20;
@@ -77,6 +78,20 @@ impl Disk {
         // It belongs to the file system.
         std::fs::remove_dir_all(files.path().join("lost+found"))?;
         Ok(files)
+    }
+
+    /// Resets the file system to what a loss of power would leave. Its server must have been killed.
+    ///
+    /// # Errors
+    /// The image cannot be copied or mounted.
+    pub fn discard_unsynced(&self) -> Result<()> {
+        let kept = self.copy_of_image()?;
+        // A child of a killed redis-server may still have files open.
+        wait_until("the disk is unmounted", || Ok(unmount(&self.path()).is_ok()))?;
+        // A new file gets a new loop device, without the cache of the old one.
+        std::fs::remove_file(self.image())?;
+        std::fs::write(self.image(), kept)?;
+        mount(&self.image(), &self.path())
     }
 
     fn copy_of_image(&self) -> Result<Vec<u8>> {

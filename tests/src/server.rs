@@ -41,6 +41,7 @@ pub struct Options {
     config: Option<PathBuf>,
     bind: Option<IpAddr>,
     port: Option<u16>,
+    program: Option<PathBuf>,
 }
 
 impl Options {
@@ -103,6 +104,13 @@ impl Options {
     #[must_use]
     pub fn port(mut self, port: u16) -> Options {
         self.port = Some(port);
+        self
+    }
+
+    /// Runs this program, such as `valkey-server`, instead of the one of the role.
+    #[must_use]
+    pub fn program(mut self, program: Option<PathBuf>) -> Options {
+        self.program = program;
         self
     }
 
@@ -216,7 +224,14 @@ impl Server {
             None => free_port()?,
         };
         let mut words: Vec<String> = options.wrapper.clone();
-        words.push(binary.path.to_string_lossy().into_owned());
+        words.push(
+            options
+                .program
+                .as_ref()
+                .unwrap_or(&binary.path)
+                .to_string_lossy()
+                .into_owned(),
+        );
         let (program, wrapped) = words.split_first().context("no program")?;
         let mut command = Command::new(program);
         command.args(wrapped);

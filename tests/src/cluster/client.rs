@@ -162,7 +162,7 @@ fn parse(range: &Reply) -> Option<(u16, u16, SocketAddr)> {
 }
 
 /// Where MOVED or ASK (true) send.
-fn redirection(reply: &Reply) -> Option<(bool, SocketAddr)> {
+pub(super) fn redirection(reply: &Reply) -> Option<(bool, SocketAddr)> {
     let Reply::Error(text) = reply else { return None };
     let mut words = std::str::from_utf8(text).ok()?.split(' ');
     let ask = match words.next()? {

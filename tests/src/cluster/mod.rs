@@ -12,7 +12,7 @@
 //! ```
 
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -37,8 +37,11 @@ pub mod moved;
 pub mod odd;
 pub mod parted;
 mod redis_cli;
+mod setup;
+pub mod torture;
 
 pub use redis_cli::{ask_redis_cli, redis_cli};
+pub use setup::Setup;
 
 /// Slots of a cluster.
 pub const SLOTS: u16 = 16384;
@@ -51,68 +54,6 @@ const PATIENCE: Duration = Duration::from_secs(2);
 
 /// Opens connections from somewhere: from this machine, or from a host of a network.
 pub type Connect = Arc<dyn Fn(SocketAddr) -> Result<Client> + Send + Sync>;
-
-/// What kind of cluster.
-#[derive(Clone, Debug)]
-pub struct Setup {
-    /// Whose servers.
-    pub role: Role,
-    /// Shards.
-    pub primaries: usize,
-    /// Replicas of each.
-    pub replicas: usize,
-    /// Directives of every node.
-    pub directives: Vec<(String, String)>,
-    /// Each node is on a host of its own, and there is one more host for clients on each side of a partition: two.
-    pub hosts: bool,
-    /// By how many seconds the nodes' wall clocks are ahead of this machine's, in turn; empty: they have none of their own.
-    pub clocks: Vec<i64>,
-    /// The first node's folder is a file system of its own, of so many kilobytes.
-    pub small_disk: Option<u32>,
-}
-
-impl Setup {
-    /// Three primaries with a replica each, on the loopback.
-    pub fn new(role: Role) -> Setup {
-        Setup {
-            role,
-            primaries: 3,
-            replicas: 1,
-            directives: Vec::new(),
-            hosts: false,
-            clocks: Vec::new(),
-            small_disk: None,
-        }
-    }
-
-    /// Each on a host of its own.
-    #[must_use]
-    pub fn on_hosts(mut self) -> Setup {
-        self.hosts = true;
-        self
-    }
-
-    /// Each with a wall clock of its own, which is so many seconds ahead: a number for each node.
-    #[must_use]
-    pub fn clocks(mut self, ahead: &[i64]) -> Setup {
-        self.clocks = ahead.to_vec();
-        self
-    }
-
-    /// The first one on a disk of so many kilobytes.
-    #[must_use]
-    pub fn small_disk(mut self, kilobytes: u32) -> Setup {
-        self.small_disk = Some(kilobytes);
-        self
-    }
-
-    /// With this directive.
-    #[must_use]
-    pub fn directive(mut self, name: &str, value: &str) -> Setup {
-        self.directives.push((name.to_owned(), value.to_owned()));
-        self
-    }
-}
 
 /// Where a node listens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -215,8 +156,12 @@ impl Cluster {
         if let Some(clock) = self.clocks.get(number) {
             wrapper.extend(clock.wrapper());
         }
+        let own = self.setup.dirs.get(number).map_or(own, PathBuf::as_path);
         let dir = disk.map_or(own, SmallDisk::path);
-        Ok(Options::new().dir(dir).wrapper(&wrapper))
+        Ok(Options::new()
+            .dir(dir)
+            .wrapper(&wrapper)
+            .program(self.setup.program.clone()))
     }
 
     fn launch(&self, place: Place, options: &Options) -> Result<Server> {

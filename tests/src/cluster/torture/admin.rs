@@ -1,0 +1,153 @@
+//! What an operator does to a tortured cluster: failovers, migrations and the replacement of a node.
+//! Each function returns `false` if the cluster refuses to start the change.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+
+use super::machines::{Machines, POLL_INTERVAL};
+use crate::cluster::tags;
+use crate::reply::Reply;
+use crate::wait::{look_for, wait_for};
+
+/// Time for which a node that is to be replaced waits for a replica to take over.
+const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(10);
+
+impl Machines {
+    pub fn planned_failover(&mut self, replica: usize) -> bool {
+        self.is_active(replica) && self.command(replica, "CLUSTER FAILOVER").is_ok()
+    }
+
+    /// Starts an atomic migration of a slot to the next shard.
+    pub fn migrate_slot(&self, slot: u16) -> bool {
+        let start = || {
+            let (source, target) = self.primaries(self.owner(slot)?)?;
+            let target = self.cluster.id(target);
+            self.command(
+                source,
+                &format!("CLUSTER MIGRATESLOTS SLOTSRANGE {slot} {slot} NODE {target}"),
+            )
+        };
+        start().is_ok()
+    }
+
+    /// Moves a slot to the next shard as `redis-cli --cluster reshard` does.
+    pub fn migrate_keys(&self, slot: u16) -> Result<bool> {
+        self.on_all("CLUSTER CANCELSLOTMIGRATIONS");
+        let Ok(shard) = self.owner(slot) else {
+            return Ok(false);
+        };
+        retry("the keys move", || {
+            let (source, target) = self.primaries(shard)?;
+            let (from, to) = (self.cluster.id(source), self.cluster.id(target));
+            self.command(target, &format!("CLUSTER SETSLOT {slot} IMPORTING {from}"))?;
+            self.command(source, &format!("CLUSTER SETSLOT {slot} MIGRATING {to}"))?;
+            let address = self.cluster.addresses()[target];
+            loop {
+                let keys = self.command(source, &format!("CLUSTER GETKEYSINSLOT {slot} 20"))?;
+                let keys: Vec<&str> = keys
+                    .elements()
+                    .into_iter()
+                    .flatten()
+                    .filter_map(Reply::text)
+                    .collect();
+                if keys.is_empty() {
+                    return Ok(());
+                }
+                let (ip, port, keys) = (address.ip(), address.port(), keys.join(" "));
+                self.command(
+                    source,
+                    &format!("MIGRATE {ip} {port} \"\" 0 60000 REPLACE KEYS {keys}"),
+                )?;
+            }
+        })?;
+        retry("the slot gets its new owner", || {
+            let (source, target) = self.primaries(shard)?;
+            let assign = format!("CLUSTER SETSLOT {slot} NODE {}", self.cluster.id(target));
+            self.command(target, &assign)?;
+            self.command(source, &assign)
+        })?;
+        Ok(true)
+    }
+
+    /// Kills a node and has an empty one join in its place. The disk is kept if no other node of the shard serves.
+    pub fn replace_node(&mut self, node: usize) -> Result<bool> {
+        let shard = self
+            .shards
+            .iter()
+            .position(|nodes| nodes.contains(&node))
+            .context("no shard")?;
+        self.kill(&[node])?;
+        if look_for(TAKEOVER_TIMEOUT, || Ok(self.primary(shard)))?.is_none() {
+            return Ok(false);
+        }
+        let id = self.cluster.id(node).to_owned();
+        retry("all nodes forget the old node", || {
+            self.on_all(&format!("CLUSTER FORGET {id}"));
+            for other in (0..self.cluster.count()).filter(|other| *other != node) {
+                ensure!(
+                    !self.cluster.ask(other, "CLUSTER NODES")?.contains(&id),
+                    "node {other} knows it"
+                );
+            }
+            Ok(())
+        })?;
+        self.wipe_disk(node)?;
+        self.heal(node)?;
+        self.cluster.nodes[node].id =
+            retry("the new node answers", || self.cluster.ask(node, "CLUSTER MYID"))?;
+        retry("the new node joins", || {
+            let primary = self.primary(shard).context("no primary")?;
+            let (address, id) = (self.cluster.addresses()[primary], self.cluster.id(primary));
+            self.command(node, &format!("CLUSTER MEET {} {}", address.ip(), address.port()))?;
+            self.command(node, &format!("CLUSTER REPLICATE {id}"))
+        })?;
+        Ok(true)
+    }
+
+    /// Sends a command to all nodes and ignores their errors.
+    pub fn on_all(&self, line: &str) {
+        for node in 0..self.cluster.count() {
+            let _refused = self.command(node, line);
+        }
+    }
+
+    /// Sends a command to a node. An error reply is an error.
+    pub fn command(&self, node: usize, line: &str) -> Result<Reply> {
+        let reply = self.cluster.connect(node)?.command(line)?;
+        ensure!(!reply.is_error(), "node {node}: {line}: {reply:?}");
+        Ok(reply)
+    }
+
+    /// Returns the shard that serves a slot.
+    fn owner(&self, slot: u16) -> Result<usize> {
+        let probe = format!("EXISTS {}", tags()[usize::from(slot)]);
+        let serves = |shard: &usize| {
+            self.primary(*shard)
+                .is_some_and(|node| self.command(node, &probe).is_ok())
+        };
+        (0..self.shards.len())
+            .find(serves)
+            .context("no node serves the slot")
+    }
+
+    /// Returns the primaries of a shard and of the next shard.
+    fn primaries(&self, shard: usize) -> Result<(usize, usize)> {
+        let next = (shard + 1) % self.shards.len();
+        self.primary(shard)
+            .zip(self.primary(next))
+            .context("a shard has no primary")
+    }
+}
+
+fn retry<T>(what: &str, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
+    let mut last_error = String::new();
+    let waited = wait_for(what, || {
+        let result = attempt().inspect_err(|error| {
+            last_error = format!("{error:#}");
+            std::thread::sleep(POLL_INTERVAL);
+        });
+        Ok(result.ok())
+    });
+    waited.context(last_error)
+}

@@ -1,0 +1,229 @@
+//! Sends an operation as commands and records its outcome. A request is repeated only after a redirect, because any other
+//! repetition could take effect twice. Must not know: faults, how operations are chosen.
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result};
+
+use crate::client::Client;
+use crate::cluster::client::redirection;
+use crate::cluster::{Connect, tags};
+use crate::history::{CallOutcome, ClientOperation, ListStep, ObjectId, RecordedCall};
+use crate::reply::Reply;
+
+/// The slot of each group of objects. Each shard starts with two of them.
+pub(super) const GROUP_SLOTS: [u16; 6] = [1000, 6000, 11000, 4000, 9000, 14000];
+const MAX_REDIRECTS: usize = 5;
+/// Errors by which a server promises that it has not run the command.
+const REFUSALS: [&str; 7] = [
+    "CLUSTERDOWN",
+    "EXECABORT",
+    "LOADING",
+    "MISCONF",
+    "NOREPLICAS",
+    "READONLY",
+    "TRYAGAIN",
+];
+/// Appends each argument to its key, or reads the key if the argument is empty.
+const SCRIPT: &str = "local results = {} for i, key in ipairs(KEYS) do \
+    results[i] = ARGV[i] == '' and redis.call('LRANGE', key, 0, -1) or redis.call('RPUSH', key, ARGV[i]) \
+    end return results";
+
+/// A cluster client that records its calls.
+pub(super) struct RecordingClient {
+    connect: Connect,
+    nodes: Vec<SocketAddr>,
+    connections: HashMap<SocketAddr, Client>,
+    owners: [SocketAddr; GROUP_SLOTS.len()],
+    started: Instant,
+    /// Time after which the outcome of a call is unknown.
+    pub timeout: Duration,
+    /// Number of replicas that WAIT must confirm after each write.
+    pub wait_for_replicas: Option<i64>,
+    /// Transactions are scripts instead of MULTI and EXEC.
+    pub uses_scripts: bool,
+    /// Pops are BLPOP instead of LPOP.
+    pub blocks: bool,
+}
+
+impl RecordingClient {
+    pub fn new(connect: Connect, nodes: Vec<SocketAddr>, started: Instant) -> Self {
+        Self {
+            connect,
+            owners: [nodes[0]; GROUP_SLOTS.len()],
+            nodes,
+            connections: HashMap::new(),
+            started,
+            timeout: Duration::from_secs(5),
+            wait_for_replicas: None,
+            uses_scripts: false,
+            blocks: false,
+        }
+    }
+
+    /// Runs an operation. It is an error if a reply does not fit its command.
+    pub fn call(&mut self, mut operation: ClientOperation) -> Result<RecordedCall> {
+        let start_us = self.started.elapsed().as_micros() as u64;
+        let outcome = match self.route(&operation) {
+            Ok(reply) => {
+                store_result(&mut operation, &reply)
+                    .with_context(|| format!("{operation:?} got {reply:?}"))?;
+                CallOutcome::Answered
+            }
+            Err(outcome) => {
+                self.owners[operation.object().group] = self.nodes[start_us as usize % self.nodes.len()];
+                outcome
+            }
+        };
+        let end_us = self.started.elapsed().as_micros() as u64;
+        Ok(RecordedCall {
+            start_us,
+            end_us,
+            operation,
+            outcome,
+        })
+    }
+
+    fn route(&mut self, operation: &ClientOperation) -> Result<Reply, CallOutcome> {
+        let group = operation.object().group;
+        let (mut is_asking, mut node) = (false, self.owners[group]);
+        for _ in 0..MAX_REDIRECTS {
+            let mut commands = self.commands(operation);
+            if is_asking {
+                commands.insert(0, words("ASKING"));
+            }
+            let mut replies = self.exchange(node, &commands)?;
+            if let Some(reply) = replies.pop_if(|reply| !reply.is_error()) {
+                return self.confirm(node, operation).map(|()| reply);
+            }
+            (is_asking, node) = replies
+                .iter()
+                .find_map(redirection)
+                .ok_or_else(|| outcome_of_error(&replies))?;
+            if !is_asking {
+                self.owners[group] = node;
+            }
+        }
+        Err(CallOutcome::Failed)
+    }
+
+    fn confirm(&mut self, node: SocketAddr, operation: &ClientOperation) -> Result<(), CallOutcome> {
+        let Some(replicas) = self.wait_for_replicas.filter(|_| operation.is_write()) else {
+            return Ok(());
+        };
+        let replies = self.exchange(node, &[words(&format!("WAIT {replicas} 500"))])?;
+        if replies[0].integer() >= Some(replicas) {
+            Ok(())
+        } else {
+            Err(CallOutcome::Unknown)
+        }
+    }
+
+    fn exchange(&mut self, node: SocketAddr, commands: &[Vec<String>]) -> Result<Vec<Reply>, CallOutcome> {
+        let client = match self.connections.entry(node) {
+            Entry::Occupied(entry) => entry.into_mut(),
+            Entry::Vacant(entry) => entry.insert((self.connect)(node).map_err(|_| CallOutcome::Failed)?),
+        };
+        client.set_timeout(self.timeout);
+        client.pipeline(commands).map_err(|_| {
+            self.connections.remove(&node);
+            CallOutcome::Unknown
+        })
+    }
+
+    fn commands(&self, operation: &ClientOperation) -> Vec<Vec<String>> {
+        let line = match operation {
+            ClientOperation::Lists(steps) => return self.list_commands(steps),
+            ClientOperation::Write(id, value) => format!("SET {} {value}", key("register", *id)),
+            ClientOperation::Read(id, _) => format!("GET {}", key("register", *id)),
+            ClientOperation::Increment(id, _) => format!("INCR {}", key("counter", *id)),
+            ClientOperation::Count(id, _) => format!("GET {}", key("counter", *id)),
+            ClientOperation::Push(id, value) => format!("RPUSH {} {value}", key("queue", *id)),
+            ClientOperation::Pop(id, _) if self.blocks => format!("BLPOP {} 0.2", key("queue", *id)),
+            ClientOperation::Pop(id, _) => format!("LPOP {}", key("queue", *id)),
+        };
+        vec![words(&line)]
+    }
+
+    fn list_commands(&self, steps: &[ListStep]) -> Vec<Vec<String>> {
+        let commands = steps.iter().map(|step| match step {
+            ListStep::Append(id, value) => words(&format!("RPUSH {} {value}", key("list", *id))),
+            ListStep::Read(id, _) => words(&format!("LRANGE {} 0 -1", key("list", *id))),
+        });
+        if steps.len() == 1 {
+            return commands.collect();
+        }
+        if !self.uses_scripts {
+            return [words("MULTI")]
+                .into_iter()
+                .chain(commands)
+                .chain([words("EXEC")])
+                .collect();
+        }
+        let mut eval = vec!["EVAL".to_owned(), SCRIPT.to_owned(), steps.len().to_string()];
+        eval.extend(steps.iter().map(|step| key("list", step.list())));
+        eval.extend(steps.iter().map(|step| match step {
+            ListStep::Append(_, value) => value.to_string(),
+            ListStep::Read(..) => String::new(),
+        }));
+        vec![eval]
+    }
+}
+
+fn key(kind: &str, id: ObjectId) -> String {
+    format!(
+        "{{{}}}{kind}{}",
+        tags()[usize::from(GROUP_SLOTS[id.group])],
+        id.number
+    )
+}
+
+fn words(line: &str) -> Vec<String> {
+    line.split(' ').map(str::to_owned).collect()
+}
+
+fn outcome_of_error(replies: &[Reply]) -> CallOutcome {
+    let has_code =
+        |code: &&str| matches!(replies.last(), Some(Reply::Error(text)) if text.starts_with(code.as_bytes()));
+    if REFUSALS.iter().any(has_code) {
+        CallOutcome::Failed
+    } else {
+        CallOutcome::Unknown
+    }
+}
+
+/// Copies the result from the reply into the operation. Returns `None` if the reply has the wrong form.
+fn store_result(operation: &mut ClientOperation, reply: &Reply) -> Option<()> {
+    match operation {
+        ClientOperation::Lists(steps) => {
+            let replies = if steps.len() == 1 {
+                vec![reply]
+            } else {
+                reply.elements()?
+            };
+            for (at, step) in steps.iter_mut().enumerate() {
+                let reply = replies.get(at).filter(|reply| !reply.is_error())?;
+                if let ListStep::Read(_, values) = step {
+                    *values = reply.elements()?.into_iter().map(number).collect::<Option<_>>()?;
+                }
+            }
+        }
+        ClientOperation::Write(..) | ClientOperation::Push(..) => {}
+        ClientOperation::Read(_, value) | ClientOperation::Count(_, value) => {
+            *value = if reply.is_null() { 0 } else { number(reply)? };
+        }
+        ClientOperation::Increment(_, value) => *value = reply.integer()?.try_into().ok()?,
+        ClientOperation::Pop(_, value) if reply.is_null() => *value = None,
+        ClientOperation::Pop(_, value) => {
+            *value = Some(number(reply).or_else(|| number(reply.elements()?.get(1)?))?);
+        }
+    }
+    Some(())
+}
+
+fn number(reply: &Reply) -> Option<u64> {
+    reply.text()?.parse().ok()
+}

@@ -1,0 +1,297 @@
+//! The processes, disks and logs of a tortured cluster. Must not know: the order of faults, the clients.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::Write;
+use std::os::unix::fs::FileExt;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+
+use super::TortureSettings;
+use crate::cluster::{Cluster, Setup};
+use crate::faults::{self, Failing};
+use crate::power::Disk;
+use crate::server::Role;
+use crate::wait::wait_until;
+
+const DISK_MEGABYTES: u64 = 32;
+/// Interval between two polls of all nodes.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// A cluster whose nodes have disks of their own. The order of the fields ends the processes before their disks are unmounted.
+pub(super) struct Machines {
+    slow_disks: BTreeMap<usize, Failing>,
+    pub cluster: Cluster,
+    disks: Vec<Disk>,
+    /// The file for each node's log, and the last line that it has.
+    logs: Vec<(File, String)>,
+    /// The nodes of each shard. No fault moves a node to another shard.
+    pub shards: Vec<Vec<usize>>,
+    /// Number of processes that ended without being killed.
+    pub crashes: usize,
+}
+
+impl Machines {
+    pub fn start(settings: &TortureSettings) -> Result<Self> {
+        let mut setup = setup(settings);
+        let nodes = 0..setup.primaries * (1 + setup.replicas);
+        let disks = nodes
+            .clone()
+            .map(|_| Disk::new(DISK_MEGABYTES))
+            .collect::<Result<Vec<_>>>()?;
+        setup.dirs = disks.iter().map(Disk::path).collect();
+        if setup.role == Role::Subject {
+            setup.clocks = vec![0; nodes.len()];
+        }
+        let cluster = Cluster::start(setup)?;
+        // One node's view is consistent even if a failover happens meanwhile.
+        let mut shards = BTreeMap::<String, Vec<usize>>::new();
+        wait_until("one node knows all shards", || {
+            shards.clear();
+            let view = cluster.ask(0, "CLUSTER NODES").unwrap_or_default();
+            for node in nodes.clone() {
+                let line = view.lines().find(|line| line.starts_with(cluster.id(node)));
+                let primary = line
+                    .and_then(|line| line.split(' ').nth(3))
+                    .filter(|id| *id != "-");
+                shards
+                    .entry(primary.unwrap_or(cluster.id(node)).to_owned())
+                    .or_default()
+                    .push(node);
+            }
+            Ok(shards.len() == cluster.setup.primaries)
+        })?;
+        let mut shards: Vec<_> = shards.into_values().collect();
+        shards.sort();
+        let log = |node| {
+            Ok((
+                File::create(settings.output.join(format!("node{node}.log")))?,
+                String::new(),
+            ))
+        };
+        Ok(Self {
+            logs: nodes.map(log).collect::<Result<_>>()?,
+            slow_disks: BTreeMap::new(),
+            cluster,
+            disks,
+            shards,
+            crashes: 0,
+        })
+    }
+
+    /// Returns `true` if the node is neither killed nor stopped.
+    pub fn is_active(&mut self, node: usize) -> bool {
+        self.reap();
+        self.cluster.runs(node) && !self.cluster.nodes[node].stopped
+    }
+
+    /// Returns the node of a shard that says it is the primary.
+    pub fn primary(&self, shard: usize) -> Option<usize> {
+        let mut nodes = self.shards[shard].iter().copied();
+        nodes.find(|node| self.cluster.is_primary(*node).unwrap_or(false))
+    }
+
+    /// Kills the nodes at the same moment. Returns `false` if none of them was running.
+    pub fn kill(&mut self, nodes: &[usize]) -> Result<bool> {
+        self.reap();
+        let running: Vec<usize> = nodes
+            .iter()
+            .copied()
+            .filter(|node| self.cluster.runs(*node))
+            .collect();
+        for &node in &running {
+            self.cluster.signal(node, nix::sys::signal::SIGKILL)?;
+        }
+        running.iter().for_each(|node| self.remove_process(*node));
+        Ok(!running.is_empty())
+    }
+
+    /// Stops a process. Returns `false` if it is not active, or is being traced.
+    pub fn stop(&mut self, node: usize) -> Result<bool> {
+        let is_possible = self.is_active(node) && !self.slow_disks.contains_key(&node);
+        if is_possible {
+            self.cluster.stop(node)?;
+        }
+        Ok(is_possible)
+    }
+
+    /// Delays each sync of a process. Returns `false` if it is not active, or is slow already.
+    pub fn slow_disk(&mut self, node: usize, delay: Duration) -> Result<bool> {
+        let is_possible = self.is_active(node) && !self.slow_disks.contains_key(&node);
+        if is_possible {
+            let fault = format!("delay_enter={}", delay.as_micros());
+            let tracer = Failing::begin(self.cluster.server(node)?, "fsync,fdatasync", None, &fault)?;
+            self.slow_disks.insert(node, tracer);
+        }
+        Ok(is_possible)
+    }
+
+    /// Fills a disk. Returns `false` if it is full already.
+    pub fn fill_disk(&self, node: usize) -> Result<bool> {
+        let dir = self.disks[node].path();
+        let has_space = !dir.join(faults::BALLAST).exists();
+        if has_space {
+            faults::fill(&dir)?;
+        }
+        Ok(has_space)
+    }
+
+    fn free_disk(&self, node: usize) -> Result<()> {
+        let ballast = self.disks[node].path().join(faults::BALLAST);
+        if ballast.exists() {
+            std::fs::remove_file(ballast)?;
+            // The file system reuses the blocks only after it has committed the removal.
+            File::open(self.disks[node].path())?.sync_all()?;
+        }
+        Ok(())
+    }
+
+    pub fn lose_power(&mut self, nodes: &[usize]) -> Result<()> {
+        self.kill(nodes)?;
+        nodes
+            .iter()
+            .try_for_each(|node| self.disks[*node].discard_unsynced())
+    }
+
+    /// Removes all files of a killed node.
+    pub fn wipe_disk(&self, node: usize) -> Result<()> {
+        for entry in std::fs::read_dir(self.disks[node].path())? {
+            let path = entry?.path();
+            if path.is_dir() {
+                std::fs::remove_dir_all(path)?
+            } else {
+                std::fs::remove_file(path)?
+            }
+        }
+        Ok(())
+    }
+
+    /// Kills a node and writes the start of a transaction where its next write would have gone.
+    /// Returns `false` if the node was not running, or its disk is full, which tears the file already.
+    pub fn tear_file(&mut self, node: usize, fraction: f64) -> Result<bool> {
+        const WRITE: &[u8] = b"*1\r\n$5\r\nMULTI\r\n*1\r\n$8\r\nFLUSHALL\r\n*1\r\n$4\r\nEX";
+        if self.disks[node].path().join(faults::BALLAST).exists() || !self.kill(&[node])? {
+            return Ok(false);
+        }
+        let dir = self.disks[node].path().join("appendonlydir");
+        let manifest = std::fs::read_to_string(dir.join("appendonly.aof.manifest"))?;
+        let increment = manifest.lines().rfind(|line| line.contains("type i"));
+        let Some(name) = increment.and_then(|line| line.split(' ').nth(1)) else {
+            return Ok(false);
+        };
+        let bytes = std::fs::read(dir.join(name))?;
+        // Holdfast overwrites preallocated lines of `#` (ADR 0024).
+        let preallocated = bytes
+            .windows(WRITE.len())
+            .position(|part| part.iter().all(|byte| b"#\r\n".contains(byte)) && part[0] == b'#');
+        let torn = &WRITE[..=(fraction * (WRITE.len() - 1) as f64) as usize];
+        let is_between_commands = bytes.is_empty() || bytes.ends_with(b"\r\n");
+        let Some(at) = preallocated.or(is_between_commands.then_some(bytes.len())) else {
+            return Ok(true);
+        };
+        File::options()
+            .write(true)
+            .open(dir.join(name))?
+            .write_all_at(torn, at as u64)?;
+        Ok(true)
+    }
+
+    /// Ends the faults of a node's disk and process.
+    pub fn heal(&mut self, node: usize) -> Result<()> {
+        self.slow_disks.remove(&node);
+        self.free_disk(node)?;
+        self.reap();
+        self.save_log(node);
+        if !self.cluster.runs(node) {
+            self.cluster
+                .start_again(node)
+                .with_context(|| format!("restarting node {node}"))
+        } else if self.cluster.nodes[node].stopped {
+            self.cluster.resume(node)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Waits until every slot is served and every replica is in sync. Restarts processes that have crashed.
+    pub fn recover(&mut self) -> Result<()> {
+        let mut problem = None;
+        let waited = wait_until("the cluster recovers", || {
+            std::thread::sleep(POLL_INTERVAL);
+            (0..self.cluster.count()).try_for_each(|node| self.heal(node))?;
+            problem = self
+                .cluster
+                .amiss()
+                .unwrap_or_else(|error| Some(format!("{error:#}")));
+            Ok(problem.is_none())
+        });
+        waited.with_context(|| problem.unwrap_or_default())
+    }
+
+    /// Counts and removes the processes that have ended on their own.
+    fn reap(&mut self) {
+        for node in 0..self.cluster.count() {
+            let server = self.cluster.nodes[node].server.as_mut();
+            if server.is_some_and(|server| !server.is_running().unwrap_or(false)) {
+                self.crashes += 1;
+                self.remove_process(node);
+                let _best_effort = writeln!(self.logs[node].0, "--- crashed");
+            }
+        }
+    }
+
+    fn remove_process(&mut self, node: usize) {
+        self.save_log(node);
+        self.cluster.kill(node);
+        self.slow_disks.remove(&node);
+    }
+
+    /// Appends the new lines of a node's log to its file, because a server handle keeps only the last lines.
+    fn save_log(&mut self, node: usize) {
+        let Ok(server) = self.cluster.server(node) else {
+            return;
+        };
+        let (text, (file, last)) = (server.log(), &mut self.logs[node]);
+        let new: Vec<&str> = text.lines().rev().take_while(|line| line != last).collect();
+        for line in new.into_iter().rev() {
+            let _best_effort = writeln!(file, "{line}");
+            line.clone_into(last);
+        }
+    }
+}
+
+impl Drop for Machines {
+    fn drop(&mut self) {
+        (0..self.cluster.count()).for_each(|node| self.save_log(node));
+    }
+}
+
+fn setup(settings: &TortureSettings) -> Setup {
+    let failover_ms = settings.failover_time.as_millis().to_string();
+    let setup = match settings.other_server {
+        None => Setup::new(Role::Subject)
+            .directive("cluster-failover-time", &failover_ms)
+            .directive("threads", "2"),
+        Some(_) => Setup::new(Role::Oracle)
+            .directive("cluster-node-timeout", &failover_ms)
+            .directive("cluster-allow-replica-migration", "no"),
+    };
+    let mut setup = setup
+        .on_hosts()
+        .directive("appendonly", "yes")
+        .directive(
+            "appendfsync",
+            if settings.syncs_always {
+                "always"
+            } else {
+                "everysec"
+            },
+        )
+        .directive("auto-aof-rewrite-min-size", "128kb")
+        .directive("cluster-require-full-coverage", "no");
+    setup.directives.extend(settings.directives.iter().cloned());
+    setup.replicas = settings.replicas;
+    setup.program.clone_from(&settings.other_server);
+    setup
+}

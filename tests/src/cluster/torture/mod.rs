@@ -1,0 +1,92 @@
+//! The torture run: clients record a history while faults hit a cluster, and [`crate::history`] checks it (`docs/torture.md`).
+//! Each node is a process with its own address, file system and wall clock. The run needs root.
+//!
+//! ```text
+//! plan.rs      which faults, from the seed       workload.rs   the clients' threads and their choice of calls
+//! nemesis.rs   injects and heals them            caller.rs     a call as commands, and its outcome
+//! machines.rs  processes, disks and logs         report.rs     the counts
+//! admin.rs     failovers, migrations, membership
+//! ```
+
+mod admin;
+mod caller;
+mod machines;
+mod nemesis;
+mod plan;
+mod report;
+mod workload;
+
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result};
+use nix::sched::{CloneFlags, unshare};
+
+use self::machines::Machines;
+use self::nemesis::Nemesis;
+pub use self::plan::ClusterFault;
+use self::plan::FaultPlan;
+pub use self::report::TortureReport;
+use self::workload::TortureClients;
+
+/// The settings of one run.
+#[derive(Clone, Debug)]
+pub struct TortureSettings {
+    /// Determines the faults, their targets and their durations. The timing of the processes differs between runs.
+    pub seed: u64,
+    /// No episode of faults starts after this time.
+    pub duration: Duration,
+    /// The faults to choose from. Empty means all.
+    pub faults: Vec<ClusterFault>,
+    /// A `redis-server` or `valkey-server` to run instead of Holdfast.
+    pub other_server: Option<PathBuf>,
+    /// Number of replicas of each of the three primaries.
+    pub replicas: usize,
+    /// Selects `appendfsync always` instead of `everysec`.
+    pub syncs_always: bool,
+    /// `cluster-failover-time`, or `cluster-node-timeout` of another server. The durations of faults are proportional to it.
+    pub failover_time: Duration,
+    /// Further directives for every node.
+    pub directives: Vec<(String, String)>,
+    /// A write counts as answered only if a WAIT for all replicas confirms it.
+    pub uses_wait: bool,
+    /// Calls per second of all clients together, apart from a short burst at each fault.
+    pub calls_per_second: u32,
+    /// The folder that receives the faults, the nodes' logs and, after an anomaly, the history.
+    pub output: PathBuf,
+}
+
+/// Runs one seed and checks its history.
+///
+/// # Errors
+/// The cluster cannot be set up, a node does not restart, or the cluster does not recover after its faults are healed.
+pub fn run(settings: &TortureSettings) -> Result<TortureReport> {
+    let isolated = || {
+        // The disks are mounted in a namespace of this thread, so that no mount outlives the processes.
+        unshare(CloneFlags::CLONE_NEWNS).context("creating a mount namespace, which needs root")?;
+        crate::docker::run(Command::new("mount").args(["--make-rprivate", "/"]))?;
+        run_here(settings)
+    };
+    let joined = std::thread::scope(|scope| scope.spawn(isolated).join());
+    joined.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+fn run_here(settings: &TortureSettings) -> Result<TortureReport> {
+    std::fs::create_dir_all(&settings.output)?;
+    let mut machines = Machines::start(settings)?;
+    let started = Instant::now();
+    let clients = TortureClients::start(&machines.cluster, settings, started);
+    let mut nemesis = Nemesis::new(&mut machines, &clients, settings, started)?;
+    let mut plan = FaultPlan::new(settings);
+    while started.elapsed() < settings.duration {
+        nemesis.run_episode(&plan.next_episode())?;
+    }
+    let faults = nemesis.into_counts();
+    let duration = started.elapsed();
+    machines.recover()?;
+    let history = clients.finish()?;
+    let mut report = TortureReport::from_history(&history, &settings.output)?;
+    (report.duration, report.faults, report.crashes) = (duration, faults, machines.crashes);
+    Ok(report)
+}

@@ -1,0 +1,131 @@
+//! Derives episodes of overlapping faults from a seed. Must not know: the state of the cluster.
+
+use std::time::Duration;
+
+use clap::ValueEnum;
+use rand::rngs::SmallRng;
+use rand::seq::SliceRandom;
+use rand::{Rng, SeedableRng};
+
+use super::TortureSettings;
+
+/// A kind of fault.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
+pub enum ClusterFault {
+    /// SIGKILL for one node.
+    KillOne,
+    /// SIGKILL for several nodes.
+    KillSeveral,
+    /// SIGKILL for all nodes.
+    KillAll,
+    /// SIGKILL for one node, which restarts before its failure is detected.
+    Restart,
+    /// SIGSTOP for one node.
+    Stop,
+    /// One node reaches no other node.
+    Isolate,
+    /// The nodes form two sides.
+    Split,
+    /// The nodes form two sides, and one node reaches both.
+    Bridge,
+    /// Each node reaches only its two neighbours in a ring.
+    Ring,
+    /// One node either sends or receives nothing.
+    OneWay,
+    /// The link between a primary and its replica or the leader is cut.
+    SingleLink,
+    /// Each direction of each link is cut with a probability of one third.
+    RandomLinks,
+    /// The packets of one node are delayed by up to 400 ms.
+    SlowLinks,
+    /// The wall clock of one node jumps by up to a day.
+    ClockStep,
+    /// The disk of one node has no free space.
+    FullDisk,
+    /// Each sync of one node takes up to 1.5 s.
+    SlowDisk,
+    /// One node is killed, and its append-only file ends in the middle of a command.
+    TornFile,
+    /// Nodes lose all that they have not synced: up to all nodes with `always`, one node with `everysec`.
+    PowerLoss,
+    /// One node loses its disk and is forgotten. A new node joins in its place.
+    ReplaceNode,
+    /// A slot in use moves with CLUSTER MIGRATESLOTS.
+    MigrateSlot,
+    /// A slot in use moves with CLUSTER SETSLOT and MIGRATE.
+    MigrateKeys,
+    /// A replica gets CLUSTER FAILOVER.
+    PlannedFailover,
+}
+
+/// Faults that start one after the other and are healed together.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Episode {
+    /// Each fault, and the time until the next step.
+    pub faults: Vec<(ClusterFault, Duration)>,
+    /// The cluster recovers fully before the first fault. Otherwise the faults hit the recovery from the previous episode.
+    pub starts_healthy: bool,
+    /// Determines the targets and the parameters of the faults.
+    pub seed: u64,
+}
+
+/// Deals faults from a shuffled deck, so that even a short run has most kinds.
+pub(super) struct FaultPlan<'s> {
+    settings: &'s TortureSettings,
+    rng: SmallRng,
+    deck: Vec<ClusterFault>,
+    needs_recovery: bool,
+}
+
+impl<'s> FaultPlan<'s> {
+    pub fn new(settings: &'s TortureSettings) -> Self {
+        Self {
+            settings,
+            rng: SmallRng::seed_from_u64(settings.seed),
+            deck: Vec::new(),
+            needs_recovery: false,
+        }
+    }
+
+    pub fn next_episode(&mut self) -> Episode {
+        let mut faults = vec![self.deal()];
+        let runs_alone = self.runs_alone(faults[0]);
+        for _ in 0..self.rng.random_range(0..4) {
+            let fault = self.deal();
+            if runs_alone || self.runs_alone(fault) {
+                self.deck.push(fault);
+                break;
+            }
+            faults.push(fault);
+        }
+        let needs_recovery = std::mem::replace(&mut self.needs_recovery, runs_alone);
+        let mut pause = || {
+            self.settings
+                .failover_time
+                .mul_f64(self.rng.random_range(0.0..1.7f64).powi(2))
+        };
+        Episode {
+            faults: faults.into_iter().map(|fault| (fault, pause())).collect(),
+            starts_healthy: self.rng.random_bool(0.7) || runs_alone || needs_recovery,
+            seed: self.rng.random(),
+        }
+    }
+
+    fn deal(&mut self) -> ClusterFault {
+        if self.deck.is_empty() {
+            self.deck = match self.settings.faults.as_slice() {
+                [] => ClusterFault::value_variants().to_vec(),
+                chosen => chosen.to_vec(),
+            };
+            self.deck.shuffle(&mut self.rng);
+        }
+        self.deck.pop().expect("the deck was refilled")
+    }
+
+    /// Returns `true` if the fault destroys one copy of answered writes, or is not atomic. No setting promises to survive a
+    /// second fault at the same time.
+    fn runs_alone(&self, fault: ClusterFault) -> bool {
+        matches!(fault, ClusterFault::ReplaceNode | ClusterFault::MigrateKeys)
+            || (fault == ClusterFault::PowerLoss && !self.settings.syncs_always)
+    }
+}
