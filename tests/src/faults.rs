@@ -22,7 +22,7 @@ pub const BALLAST: &str = "ballast";
 pub fn fill(dir: &Path) -> Result<()> {
     let mut file = std::fs::File::create(dir.join(BALLAST))?;
     for size in [1 << 16, 1 << 12, 1] {
-        while file.write_all(&vec![1; size]).is_ok() {}
+        while file.write_all(&vec![0; size]).is_ok() {}
     }
     Ok(())
 }

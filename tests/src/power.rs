@@ -68,7 +68,7 @@ impl Disk {
             home.path().join("mounted"),
             tempfile::Builder::new().prefix("holdfast-power-").tempdir()?,
         );
-        std::fs::write(&image, kept)?;
+        std::fs::rename(kept, &image)?;
         std::fs::create_dir(&mounted)?;
         // The file system replays its journal now, as after a start of the machine.
         mount(&image, &mounted)?;
@@ -89,19 +89,20 @@ impl Disk {
         // A child of a killed redis-server may still have files open.
         wait_until("the disk is unmounted", || Ok(unmount(&self.path()).is_ok()))?;
         // A new file gets a new loop device, without the cache of the old one.
-        std::fs::remove_file(self.image())?;
-        std::fs::write(self.image(), kept)?;
+        std::fs::rename(kept, self.image())?;
         mount(&self.image(), &self.path())
     }
 
-    fn copy_of_image(&self) -> Result<Vec<u8>> {
-        let mut last = std::fs::read(self.image())?;
+    fn copy_of_image(&self) -> Result<PathBuf> {
+        let copy = self.home.path().join("copy");
         for _ in 0..COPIES {
-            let next = std::fs::read(self.image())?;
-            if next == last {
-                return Ok(next);
+            run(Command::new("cp")
+                .arg("--sparse=always")
+                .arg(self.image())
+                .arg(&copy))?;
+            if run(Command::new("cmp").arg(self.image()).arg(&copy)).is_ok() {
+                return Ok(copy);
             }
-            last = next;
         }
         bail!("the image of the disk changed during each of {COPIES} copies")
     }

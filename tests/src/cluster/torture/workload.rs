@@ -143,8 +143,11 @@ impl ClientControl {
                 number: self.generation(),
             };
             let call = client.call(self.choose(id, &mut rng))?;
-            if !call.is_answered() || call.end_us / 1000 >= self.burst_until_ms.load(Ordering::Relaxed) {
-                std::thread::park_timeout(self.mean_pause.mul_f64(rng.random_range(0.0..2.0)));
+            let pause = self.mean_pause.mul_f64(rng.random_range(0.0..2.0));
+            if !call.is_answered() {
+                std::thread::sleep(pause);
+            } else if call.end_us / 1000 >= self.burst_until_ms.load(Ordering::Relaxed) {
+                std::thread::park_timeout(pause);
             }
             history.push(call);
         }
