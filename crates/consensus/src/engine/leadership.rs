@@ -165,6 +165,10 @@ impl Leadership {
         if evidence.is_deaf(timing) {
             return false; // its last lease runs out, and another node can take over
         }
+        // A restarted primary must know every replica that it added before, or it would answer without that replica.
+        if !evidence.has_data_of(shard) && !shard.in_sync.is_empty() && status.applied < state.index {
+            return false;
+        }
         if !evidence.has_data_of(shard) && !self.may_begin_anew(state, shard, evidence.kept, now, timing) {
             return false;
         }

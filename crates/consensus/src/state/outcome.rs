@@ -140,4 +140,7 @@ pub enum Rejected {
     /// The same proposal was applied before.
     #[error("The proposal was applied before")]
     Duplicate,
+    /// A change of the in-sync set arrived after a later proposal of the same node.
+    #[error("A later proposal of the same node was applied first")]
+    Overtaken,
 }

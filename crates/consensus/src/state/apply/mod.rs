@@ -59,7 +59,7 @@ impl ClusterState {
     /// Applies a node's proposal unless it was applied before. `number` counts the proposals of this origin.
     ///
     /// # Errors
-    /// As [`ClusterState::apply`], and [`Rejected::Duplicate`].
+    /// As [`ClusterState::apply`], [`Rejected::Duplicate`] and [`Rejected::Overtaken`].
     pub fn apply_proposal(
         &mut self,
         index: u64,
@@ -68,8 +68,13 @@ impl ClusterState {
         entry: &Entry,
     ) -> Result<Applied, Rejected> {
         self.index = self.index.max(index);
-        if !self.windows.entry(origin).or_default().note(number) {
+        let window = self.windows.entry(origin).or_default();
+        if !window.note(number) {
             return Err(Rejected::Duplicate);
+        }
+        // A late addition must not undo a removal: the primary has stopped waiting for that replica.
+        if number < window.last && matches!(entry, Entry::InSync { .. }) {
+            return Err(Rejected::Overtaken);
         }
         let result = self.apply(index, entry);
         if let Ok(applied) = &result {

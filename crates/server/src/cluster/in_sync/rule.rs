@@ -86,8 +86,12 @@ impl Rule {
         // What a replica must have by now, and what it has if it is close behind.
         let owed = self.end_before(max_lag_ms).unwrap_or(0);
         let close = self.end_before(max_lag_ms / CLOSE);
-        let is_outside = |node| replicas.iter().any(|r| r.node == node && !r.is_member);
-        self.candidates.retain(|node, _| is_outside(*node));
+        // A proposed candidate stays one while it is a member: a proposal that timed out may add it again after its removal.
+        self.candidates.retain(|node, candidate| {
+            replicas
+                .iter()
+                .any(|r| r.node == *node && (candidate.is_proposed || !r.is_member))
+        });
         self.rests.retain(|_, until| *until > now);
 
         let mut due = Due::default();
@@ -128,7 +132,7 @@ impl Rule {
         due
     }
 
-    /// The replicas outside the agreed set that replies wait for.
+    /// The replicas that replies wait for even if they are outside the agreed set.
     pub fn candidates(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.candidates.keys().copied()
     }
@@ -261,7 +265,7 @@ mod tests {
         assert_eq!(run.step().add, [node(1)]);
         run.replica.is_member = true;
         assert!(run.step().is_empty());
-        assert_eq!(run.rule.candidates().count(), 0);
+        assert_eq!(run.rule.candidates().count(), 1, "until its removal is agreed on");
     }
 
     #[test]
