@@ -2,16 +2,19 @@
 //! failover keeps (`docs/cluster.md`).
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::ask::info;
+use holdfast_tests::client::Client;
 use holdfast_tests::cluster::counting::{Counting, Told};
 use holdfast_tests::cluster::load::{PROBES, wait_until_writable};
-use holdfast_tests::cluster::{Cluster, Setup, tags};
+use holdfast_tests::cluster::{Cluster, Setup, slot_of, tags};
+use holdfast_tests::faults::Failing;
 use holdfast_tests::reply::Reply;
 use holdfast_tests::server::Role;
-use holdfast_tests::wait::wait_until;
+use holdfast_tests::wait::{PATIENCE, wait_until};
+use holdfast_tests::words;
 
 /// One cluster at a time: its processes and their clients are enough for a small machine.
 fn alone() -> MutexGuard<'static, ()> {
@@ -164,5 +167,152 @@ fn a_primary_without_a_replica_in_sync_refuses_writes_if_it_is_to() -> Result<()
     wait_until("writes are taken again", || {
         Ok(cluster.connect(primary)?.call(&["SET", &key, "3"])? == Reply::ok())
     })?;
+    Ok(())
+}
+
+/// No replica leaves the in-sync set and no primary is replaced while a test with this setup runs.
+fn patient_setup() -> Setup {
+    setup()
+        .directive("cluster-failover-time", "10000")
+        .directive("replica-lag-max", "600000")
+}
+
+/// Fails if something arrives. A slow machine can hide a defect from this, but cannot fail a correct server.
+fn ensure_silent(client: &mut Client, what: &str) -> Result<()> {
+    let early = client.receive_within(Duration::from_millis(200))?;
+    ensure!(
+        early.is_none(),
+        "{what} got {early:?} before the replica had the write"
+    );
+    Ok(())
+}
+
+fn connect_patiently(cluster: &Cluster, node: usize) -> Result<Client> {
+    cluster.connect_from(node, PATIENCE)(cluster.addresses()[node])
+}
+
+#[test]
+fn nothing_shows_a_write_before_the_replica_has_it() -> Result<()> {
+    let _one = alone();
+    let mut cluster = Cluster::start(patient_setup().directive("notify-keyspace-events", "E$"))?;
+    let (primary, replicas, key) = follower(&cluster)?;
+    let other = cluster
+        .primaries()
+        .into_iter()
+        .find(|node| *node != primary)
+        .context("another primary")?;
+    let mut opted_out = connect_patiently(&cluster, primary)?;
+    opted_out.command("CLIENT REPLICATION-ACKS none")?;
+    cluster.stop(replicas[0])?;
+    // Each client gets replies to all but its last command.
+    let start = |node, lines: String| -> Result<(String, Client)> {
+        let mut client = connect_patiently(&cluster, node)?;
+        let mut commands: Vec<&str> = lines.split("; ").collect();
+        let last = commands.pop_if(|line| !line.starts_with("SUBSCRIBE"));
+        commands
+            .iter()
+            .try_for_each(|line| client.command(line).map(drop))?;
+        last.map_or(Ok(()), |line| client.send(&words::split(line)?))?;
+        Ok((format!("node {node}: {lines}"), client))
+    };
+    let mut held = vec![
+        start(primary, "SUBSCRIBE __keyevent@0__:set".into())?,
+        start(primary, "SUBSCRIBE news".into())?,
+        start(other, "SUBSCRIBE news".into())?,
+        start(primary, format!("BLPOP {{{key}}}queue 0"))?,
+    ];
+    wait_until("the pop blocks", || {
+        Ok(info(&mut opted_out, "clients", "blocked_clients")? == "1")
+    })?;
+    held.push(start(
+        primary,
+        format!("MULTI; PUBLISH news 1; SET {key} 1; RPUSH {{{key}}}queue 1; EXEC"),
+    )?);
+    wait_until("the write has run", || {
+        Ok(opted_out.call(&["GET", &key])?.text() == Some("1"))
+    })?;
+    for lines in [
+        format!("GET {key}"),
+        format!("MULTI; GET {key}; EXEC"),
+        format!("EVAL \"return redis.call('GET', KEYS[1])\" 1 {key}"),
+        "KEYS *".into(),
+        "DBSIZE".into(),
+    ] {
+        held.push(start(primary, lines)?);
+    }
+    held.iter_mut()
+        .try_for_each(|(what, client)| ensure_silent(client, what))?;
+    cluster.resume(replicas[0])?;
+    for (what, client) in &mut held {
+        ensure!(!client.receive().context(what.clone())?.is_error(), "{what}");
+    }
+    Ok(())
+}
+
+#[test]
+fn ask_waits_until_the_replica_knows_that_the_key_has_left() -> Result<()> {
+    let _one = alone();
+    let mut cluster = Cluster::start(patient_setup())?;
+    let (primary, replicas, key) = follower(&cluster)?;
+    let other = cluster
+        .primaries()
+        .into_iter()
+        .find(|node| *node != primary)
+        .context("another primary")?;
+    let mut operator = connect_patiently(&cluster, primary)?;
+    operator.call(&["SET", &key, "1"])?;
+    let mark = format!(
+        "CLUSTER SETSLOT {} MIGRATING {}",
+        slot_of(key.as_bytes()),
+        cluster.id(other)
+    );
+    ensure!(operator.command(&mark)? == Reply::ok());
+    cluster.stop(replicas[0])?;
+    operator.command("CLIENT REPLICATION-ACKS none")?;
+    operator.call(&["DEL", &key])?;
+    let mut reader = connect_patiently(&cluster, primary)?;
+    reader.send(&["GET", &key])?;
+    ensure_silent(&mut reader, "GET")?;
+    cluster.resume(replicas[0])?;
+    ensure!(matches!(reader.receive()?, Reply::Error(text) if text.starts_with(b"ASK")));
+    Ok(())
+}
+
+#[test]
+fn with_appendfsync_always_a_reply_waits_for_the_disk_of_the_replica() -> Result<()> {
+    let _one = alone();
+    let cluster = Cluster::start(
+        patient_setup()
+            .directive("appendonly", "yes")
+            .directive("appendfsync", "always"),
+    )?;
+    let (primary, replicas, key) = follower(&cluster)?;
+    let mut writer = connect_patiently(&cluster, primary)?;
+    ensure!(writer.call(&["SET", &key, "1"])? == Reply::ok());
+    let failing = Failing::begin(cluster.server(replicas[0])?, "fsync,fdatasync", None, "error=EIO")?;
+    writer.send(&["SET", &key, "2"])?;
+    ensure_silent(&mut writer, "SET")?;
+    failing.end()?;
+    ensure!(writer.receive()? == Reply::ok());
+    Ok(())
+}
+
+#[test]
+fn a_member_that_restarts_from_an_old_file_synchronizes_fully() -> Result<()> {
+    let _one = alone();
+    let mut cluster = Cluster::start(patient_setup())?;
+    let (primary, replicas, key) = follower(&cluster)?;
+    let mut writer = connect_patiently(&cluster, primary)?;
+    writer.call(&["SET", &key, "1"])?;
+    ensure!(connect_patiently(&cluster, replicas[0])?.command("SAVE")? == Reply::ok());
+    writer.call(&["SET", &key, "2"])?;
+    let before = info(&mut writer, "stats", "sync_full")?;
+    cluster.kill(replicas[0]);
+    cluster.start_again(replicas[0])?;
+    cluster.wait_until_whole()?;
+    ensure!(
+        info(&mut writer, "stats", "sync_full")? != before,
+        "it could have been promoted with the old value"
+    );
     Ok(())
 }

@@ -332,11 +332,17 @@ fn append_messages(w: &mut Worker, commands: &[u8]) {
 
 /// Writes a finished transaction to the log as one MULTI block. `locked`: its shards.
 pub fn end_transaction(w: &mut Worker, locked: &mut Locked<'_>) {
-    let Some(transaction) = w.transaction.take().filter(|transaction| !transaction.is_void) else {
+    let Some(mut transaction) = w.transaction.take().filter(|transaction| !transaction.is_void) else {
         return;
     };
     let logged_before = w.written_to;
+    let cluster_messages = std::mem::take(&mut transaction.cluster_messages);
     let messages = append_transaction(w, transaction);
+    if let Some(cluster) = w.server.cluster.get() {
+        for message in cluster_messages {
+            cluster.in_sync.send_message(&w.server, message);
+        }
+    }
     if w.written_to != logged_before {
         locked.note_logged(w.written_to);
     }
@@ -352,6 +358,7 @@ fn append_transaction(w: &mut Worker, transaction: Transaction) -> Vec<u8> {
         commands,
         count,
         messages,
+        cluster_messages: _,
         is_void: _,
     } = transaction;
     let Some((first_db, _)) = commands.first() else {

@@ -80,6 +80,8 @@ pub struct Gate {
     floor: AtomicU64,
     /// Bits of the sources of which nobody knows when they will have more: the disk fails, or there are too few replicas.
     stuck: AtomicU8,
+    /// See [`Gate::set_strict_reads`].
+    has_strict_reads: AtomicBool,
     /// One for each thread that serves connections: to open the gate costs one wake for each of them, whatever the number
     /// of clients that wait. The thread wakes its own clients, for which it need not call the system.
     lanes: Vec<Lane>,
@@ -109,6 +111,7 @@ impl Gate {
             settled: AtomicU64::new(u64::MAX),
             floor: AtomicU64::new(0),
             stuck: AtomicU8::new(0),
+            has_strict_reads: AtomicBool::new(false),
             lanes: (0..lanes).map(|_| Lane::default()).collect(),
         }
     }
@@ -174,7 +177,10 @@ impl Gate {
         } else {
             state & !bit(Source::InSyncReplicas)
         };
-        let stuck = u64::from(self.stuck.load(Ordering::Acquire));
+        let mut stuck = u64::from(self.stuck.load(Ordering::Acquire));
+        if stuck != 0 && waits && self.has_strict_reads.load(Ordering::Acquire) {
+            stuck &= !bit(Source::AppendOnlyFile);
+        }
         let wrote = self.least(sources);
         Open {
             wrote,
@@ -278,6 +284,14 @@ impl Gate {
             (false, true) if source == Source::InSyncReplicas => self.wake_all(),
             (false, true) | (true, false) => self.wake(),
             (false, false) | (true, true) => {}
+        }
+    }
+
+    /// Makes reads wait for the append-only file even while it is stuck, so that no client sees a value that a restart takes
+    /// away. Clients that have opted out of waiting for replicas are exempt.
+    pub fn set_strict_reads(&self, is_strict: bool) {
+        if self.has_strict_reads.swap(is_strict, Ordering::AcqRel) != is_strict {
+            self.wake();
         }
     }
 
@@ -493,6 +507,18 @@ mod tests {
         assert!(!gate.wait(0, 9, &writes));
         gate.end_waiting();
         assert!(writes.is_killed() && !reads.is_killed());
+    }
+
+    #[test]
+    fn strict_reads_wait_for_a_stuck_file_unless_the_client_opted_out() {
+        let gate = Gate::new(1);
+        gate.turn_on(Source::AppendOnlyFile, 5);
+        gate.set_stuck(true);
+        gate.set_strict_reads(true);
+        let reader = client(1);
+        assert_eq!(gate.open_for(&reader, 0).read, 5);
+        reader.set_flag(flag::NO_REPLICATION_ACKS, true);
+        assert_eq!(gate.open_for(&reader, 0).read, u64::MAX);
     }
 
     #[test]

@@ -16,6 +16,7 @@ use rand::rngs::SmallRng;
 use crate::client::Client;
 use crate::clock::Follower;
 use crate::cluster::check::Router;
+use crate::cluster::in_sync::messages::OutgoingMessage;
 use crate::crash;
 use crate::memory;
 use crate::observe::Meter;
@@ -126,6 +127,8 @@ pub struct Transaction {
     pub count: usize,
     /// Encoded commands that send messages: they change nothing, and follow the others.
     pub messages: Vec<u8>,
+    /// Messages for other nodes of the cluster. They are sent after the commands are logged.
+    pub cluster_messages: Vec<OutgoingMessage>,
     /// The server ends in the middle of it: it is not logged, so that a restart finds all of it or nothing.
     pub is_void: bool,
 }

@@ -12,6 +12,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use parking_lot::{Condvar, Mutex};
+
 use super::writer::Writer;
 use super::{Aof, State};
 use crate::config::Appendfsync;
@@ -73,9 +75,18 @@ pub struct Commits {
     usual_ns: AtomicU64,
     visits: AtomicU64,
     called: AtomicBool,
+    /// Wakes the thread in [`Aof::commit_and_wait`].
+    progress: Condvar,
+    progress_lock: Mutex<()>,
 }
 
 impl Commits {
+    /// Announces that the file has more of the log.
+    pub fn note_progress(&self) {
+        let _guard = self.progress_lock.lock();
+        self.progress.notify_all();
+    }
+
     /// How long syncs take. Workers may sync by themselves while that is not long.
     pub fn set_pace(&self, pace: Pace) {
         let usual = u64::try_from(pace.usual().as_nanos()).unwrap_or(u64::MAX);
@@ -103,6 +114,20 @@ impl Commits {
 }
 
 impl Aof {
+    /// Blocks until the file has all changes in the log, for `timeout` at most. Returns at once if the file cannot be written.
+    pub fn commit_and_wait(&self, server: &Server, timeout: Duration) {
+        let offset = server.log.changed_to();
+        let is_behind = || self.stored_to(server).is_some_and(|stored| stored < offset);
+        if !is_behind() || self.is_outdated() || self.write_error().is_some() {
+            return;
+        }
+        self.commit(server, offset);
+        let mut guard = self.commits.progress_lock.lock();
+        self.commits
+            .progress
+            .wait_while_for(&mut guard, |()| is_behind(), timeout);
+    }
+
     /// How long a sync takes, on the average; zero while workers do not sync by themselves.
     pub fn usual_sync(&self, server: &Server) -> Duration {
         let always = server.config.appendfsync() == Appendfsync::Always;

@@ -349,6 +349,26 @@ impl Aof {
         reached.load(Ordering::Acquire)
     }
 
+    /// Returns the offset up to which the files have the log as `appendfsync` demands, or `None` if there are no files.
+    pub fn stored_to(&self, server: &Server) -> Option<u64> {
+        if self.is_outdated() {
+            return Some(0);
+        }
+        (self.state() == State::On).then(|| self.open_to(server))
+    }
+
+    /// Returns `true` if the files still hold the data from before a full synchronization.
+    pub fn is_outdated(&self) -> bool {
+        self.is_owed.load(Ordering::Acquire)
+    }
+
+    /// Notes a full synchronization at once, because the writer thread finds out only at its next read of the log.
+    pub fn mark_outdated(&self) {
+        if self.state() == State::On {
+            self.is_owed.store(true, Ordering::Release);
+        }
+    }
+
     /// Brings about what `appendonly` says, as far as that is done at once.
     ///
     /// # Errors
@@ -482,6 +502,7 @@ impl Aof {
         if self.state() == State::On {
             server.gate.advance(gate::Source::AppendOnlyFile, offset);
             server.acks.synced(server, offset);
+            self.commits.note_progress();
         }
     }
 
@@ -491,6 +512,7 @@ impl Aof {
         if self.state() == State::On && server.config.appendfsync() != Appendfsync::Always {
             self.relied_on.fetch_max(offset, Ordering::AcqRel);
             server.gate.advance(gate::Source::AppendOnlyFile, offset);
+            self.commits.note_progress();
         }
     }
 

@@ -117,7 +117,9 @@ pub fn take_over(server: &Arc<Server>, fence: Fence) -> Pending<()> {
             if Instant::now() >= deadline {
                 return Err(failed("Manual failover timed out: the primary goes on"));
             }
-            cluster.plane().hand_over(fence.epoch, server.log.end_offset());
+            cluster
+                .plane()
+                .hand_over(fence.epoch, in_sync::offset_to_acknowledge(&server));
             tokio::time::sleep(EVERY).await;
         }
     })

@@ -2,7 +2,10 @@
 //! and only such a replica is promoted automatically. Replies wait for these replicas ([`watch`]).
 //! Must not know: how replicas are fed.
 
+pub mod messages;
 pub mod rule;
+#[cfg(test)]
+mod simulation;
 pub mod watch;
 
 use std::collections::BTreeSet;
@@ -11,8 +14,27 @@ use std::sync::Arc;
 use holdfast_consensus::NodeId;
 use holdfast_consensus::state::View;
 
+use crate::config::ReplicationAcks;
 use crate::replication::primary::{Attached, Stage};
 use crate::server::Server;
+
+/// Returns `true` if this node, as a replica, acknowledges only what its append-only file has. After a promotion that file
+/// is all that a restart finds.
+pub fn acknowledges_from_file(server: &Server) -> bool {
+    server.cluster.get().is_some() && server.config.replication_acks() == ReplicationAcks::InSync
+}
+
+/// Returns the offset of the log that this replica may acknowledge.
+pub fn offset_to_acknowledge(server: &Server) -> u64 {
+    let end = server.log.end_offset();
+    let stored = server
+        .aof
+        .stored_to(server)
+        .filter(|_| acknowledges_from_file(server));
+    stored
+        .filter(|stored| *stored < server.log.changed_to())
+        .unwrap_or(end)
+}
 
 /// How many replicas in sync have not acknowledged everything before this offset of the log.
 pub fn lacking(server: &Server, view: &View, offset: u64) -> usize {

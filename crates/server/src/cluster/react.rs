@@ -288,7 +288,9 @@ pub fn report(server: &Server) {
 
 /// How much this node is wanted as a primary in place of a dead one; 0: never.
 pub fn priority(server: &Server) -> u32 {
-    match server.config.flag(Param::ClusterReplicaNoFailover) {
+    // A primary with outdated files would answer writes that its restart takes away.
+    let lacks_files = in_sync::acknowledges_from_file(server) && server.aof.is_outdated();
+    match lacks_files || server.config.flag(Param::ClusterReplicaNoFailover) {
         true => 0,
         false => u32::try_from(server.config.int(Param::ReplicaPriority)).unwrap_or(0),
     }

@@ -10,7 +10,8 @@ use holdfast_resp::{OwnedFrame, Reply};
 
 use super::{Call, ServerCommand, ServerResult, help};
 use crate::acl;
-use crate::client::Client;
+use crate::client::{Client, flag};
+use crate::cluster::in_sync::messages::OutgoingMessage;
 use crate::execute;
 use crate::pubsub::PubSub;
 use crate::registry::{Registry, Run};
@@ -374,7 +375,20 @@ fn hear_sentinel(call: &mut Call<'_, '_>, message: &[u8]) {
 pub(super) fn tell_others(call: &mut Call<'_, '_>, args: Args<'_>, sharded: bool) {
     let server = Arc::clone(&call.session.server);
     match server.cluster.get() {
-        Some(cluster) => cluster.plane().publish(args.get(1), args.get(2), sharded),
+        Some(cluster) if call.session.client.has_flag(flag::NO_REPLICATION_ACKS) => {
+            cluster.plane().publish(args.get(1), args.get(2), sharded);
+        }
+        Some(cluster) => {
+            let message = OutgoingMessage {
+                channel: args.get(1).to_vec(),
+                payload: args.get(2).to_vec(),
+                is_sharded: sharded,
+            };
+            match &mut call.w.transaction {
+                Some(transaction) => transaction.cluster_messages.push(message),
+                None => cluster.in_sync.send_message(&server, message),
+            }
+        }
         None => execute::log_message(call.w, args),
     }
 }

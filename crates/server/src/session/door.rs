@@ -123,7 +123,7 @@ impl Session {
     fn publishes_too_fast(&self, entry: &Entry) -> bool {
         let is_crowded = || {
             let cluster = self.server.cluster.get();
-            cluster.is_some_and(|cluster| cluster.plane().is_crowded())
+            cluster.is_some_and(|cluster| cluster.plane().is_crowded() || cluster.in_sync.is_crowded())
         };
         publishes(entry) && is_crowded()
     }
@@ -166,6 +166,10 @@ impl Session {
         };
         if waits && self.replica.is_none() {
             return Flow::Paused(frame.to_owned());
+        }
+        if matches!(redirect, route::Redirect::Ask(..)) {
+            // ASK says that the key has left. A failover would bring it back until the replicas have its deletion.
+            w.saw(w.server.log.changed_to());
         }
         w.server.stats.command(w.id, entry.id).reject();
         if entry.spec.name == "exec" && self.multi.is_some() {

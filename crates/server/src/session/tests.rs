@@ -312,6 +312,7 @@ fn what_a_command_that_panicked_left_behind_reaches_nobody() {
         commands: vec![(0, b"half".to_vec())],
         count: 1,
         messages: b"half".to_vec(),
+        cluster_messages: Vec::new(),
         is_void: false,
     });
     // No end of the batch: the stack was unwound.

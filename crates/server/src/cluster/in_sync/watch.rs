@@ -15,6 +15,7 @@ use holdfast_consensus::state::{Entry, Fence, Shard, View};
 use parking_lot::Mutex;
 
 use super::connected;
+use super::messages::{HeldMessages, OutgoingMessage};
 use super::rule::{Due, Replica, Rule};
 use crate::acks::InSync;
 use crate::client::flag;
@@ -42,6 +43,33 @@ struct Inner {
     least: usize,
     /// The gate counts replicas.
     is_on: bool,
+    messages: HeldMessages,
+}
+
+impl Watch {
+    /// Sends a message to the other nodes once the awaited replicas have everything that is logged now.
+    pub fn send_message(&self, server: &Server, message: OutgoingMessage) {
+        let mut inner = self.0.lock();
+        inner.messages.push(server.log.changed_to(), message);
+        inner.release_messages(server);
+    }
+
+    /// Returns `true` if so many messages wait that publishers should be throttled.
+    pub fn is_crowded(&self) -> bool {
+        self.0.lock().messages.is_crowded()
+    }
+
+    /// Returns the offset that a replica has acknowledged, if replies wait for it.
+    pub fn acknowledged_by(&self, node: NodeId) -> Option<u64> {
+        let inner = self.0.lock();
+        Some(
+            inner
+                .awaited
+                .iter()
+                .find(|awaited| awaited.node == node)?
+                .received,
+        )
+    }
 }
 
 /// A replica that replies wait for.
@@ -189,6 +217,9 @@ impl Inner {
         }
         let config = &server.config;
         self.holds_replies = config.replication_acks() == ReplicationAcks::InSync;
+        server
+            .gate
+            .set_strict_reads(self.holds_replies && !shard.replicas.is_empty());
         self.least = usize::try_from(config.int(Param::MinInSyncReplicas)).unwrap_or(0);
         let candidates = self
             .rule
@@ -264,15 +295,34 @@ impl Inner {
                 gate.set_floor(end);
                 gate.turn_on(
                     Source::InSyncReplicas,
-                    if has_too_few { end } else { in_sync.received },
+                    if self.awaited.is_empty() {
+                        end
+                    } else {
+                        in_sync.received
+                    },
                 );
             }
-            gate.set_stuck_source(Source::InSyncReplicas, has_too_few);
+            // A remaining replica may be promoted, so reads pass only once it has what they may see.
+            let may_read = self.awaited.is_empty() || in_sync.received >= server.log.changed_to();
+            gate.set_stuck_source(Source::InSyncReplicas, has_too_few && may_read);
             if !has_too_few {
                 gate.advance(Source::InSyncReplicas, in_sync.received);
             }
         }
         server.acks.set_in_sync(server, in_sync);
+        self.release_messages(server);
+    }
+
+    fn release_messages(&mut self, server: &Server) {
+        let received = self.awaited.iter().map(|awaited| awaited.received).min();
+        let open_to = received.filter(|_| self.holds_replies).unwrap_or(u64::MAX);
+        while let Some(cluster) = server.cluster.get()
+            && let Some(message) = self.messages.pop(open_to)
+        {
+            cluster
+                .plane()
+                .publish(&message.channel, &message.payload, message.is_sharded);
+        }
     }
 
     fn end_era(&mut self, server: &Server) {
@@ -282,5 +332,6 @@ impl Inner {
             ..Self::default()
         };
         server.gate.end_era();
+        server.gate.set_strict_reads(false);
     }
 }

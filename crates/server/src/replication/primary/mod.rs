@@ -193,11 +193,19 @@ impl Primary {
                 second_id(server)
             );
         }
+        let ask = if has_lost_writes(server, &replica, ask) {
+            Ask::Everything
+        } else {
+            ask
+        };
         let start = match server.replication.answer(&server.log, ask) {
             Ok(reader) => {
                 self.counts.partial.fetch_add(1, Ordering::Relaxed);
                 replica.set_place(reader.place());
-                replica.note_ack(Some(reader.place()), None);
+                // A cluster node may have more in memory than in its file, so only its own acknowledgement counts.
+                if replica.node.is_none() {
+                    replica.note_ack(Some(reader.place()), None);
+                }
                 replica.set_catching_up(false);
                 replica.set_stage(Stage::Online);
                 tracing::info!(
@@ -350,6 +358,20 @@ pub fn name_those_behind(server: &Server, offset: u64) {
 /// True if the end of the server has to wait for replicas: `shutdown-timeout`.
 pub fn has_replicas_behind(server: &Server) -> bool {
     server.config.int(Param::ShutdownTimeout) > 0 && behind(server, server.log.end_offset()) > 0
+}
+
+/// Returns `true` if an in-sync replica asks for writes that it has acknowledged: it has restarted from an older file.
+/// After a partial resynchronization it could be promoted before it has them again.
+fn has_lost_writes(server: &Server, replica: &Attached, ask: Ask) -> bool {
+    let (Some(cluster), Some(node), Ask::Rest { offset, .. }) = (server.cluster.get(), replica.node, ask)
+    else {
+        return false;
+    };
+    // PSYNC counts bytes from 1.
+    cluster
+        .in_sync
+        .acknowledged_by(node)
+        .is_some_and(|acked| offset.unsigned_abs() <= acked)
 }
 
 fn second_id(server: &Server) -> String {

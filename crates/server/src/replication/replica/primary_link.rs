@@ -16,11 +16,13 @@ use super::sync::full_sync;
 use super::{Link, LinkState};
 use crate::apply::{Applier, ApplyError};
 use crate::client::{Client, flag};
-use crate::cluster::endpoint;
+use crate::cluster::{endpoint, in_sync};
 use crate::config::{Param, PropagationErrors};
 use crate::memory;
 use crate::server::{APPLIER_ROW, Server};
 
+/// Longest wait for the append-only file before the stream is read again.
+const FILE_TIMEOUT: Duration = Duration::from_millis(100);
 /// An idle thread looks for the server's end so often.
 const LOOK: Duration = Duration::from_millis(500);
 /// The primary is told how far we are so often, as Redis's replicas do.
@@ -309,6 +311,9 @@ impl Mirror<'_> {
             held = throttle.stops() || (throttle.is_on() && !held);
             if !held {
                 self.apply()?;
+                if in_sync::acknowledges_from_file(self.server) && !self.socket.has_backlog() {
+                    self.server.aof.commit_and_wait(self.server, FILE_TIMEOUT);
+                }
             }
             if acked.elapsed() >= ACK {
                 // It has held for a while: the next failure is a new one.
@@ -316,8 +321,8 @@ impl Mirror<'_> {
                 self.ack_wanted = true;
             }
             // Clients of a primary in a cluster wait for this. One acknowledgement covers all that came with one read.
-            let is_awaited =
-                self.server.cluster.get().is_some() && self.server.log.end_offset() != self.told_to;
+            let is_awaited = self.server.cluster.get().is_some()
+                && in_sync::offset_to_acknowledge(self.server) != self.told_to;
             let is_wanted = std::mem::take(&mut self.ack_wanted);
             if is_wanted {
                 acked = Instant::now();
@@ -336,7 +341,7 @@ impl Mirror<'_> {
     }
 
     fn acknowledgement(&mut self) -> Vec<u8> {
-        let end = self.server.log.end_offset();
+        let end = in_sync::offset_to_acknowledge(self.server);
         self.told_to = end;
         // The file may still be one of the log before a full synchronization: then nothing of this one is in it.
         let synced = Some(self.server.acks.local_synced()).filter(|synced| *synced <= end);

@@ -101,6 +101,7 @@ pub struct Socket<'l> {
     /// What has come and was not taken.
     pub inbox: Vec<u8>,
     read: Box<[u8]>,
+    has_backlog: bool,
     lines: Lines,
     heard: Instant,
     /// Why nothing can be sent any more.
@@ -160,6 +161,7 @@ impl<'l> Socket<'l> {
             stream,
             inbox: Vec::new(),
             read: vec![0; READ].into(),
+            has_backlog: false,
             lines: Lines::default(),
             heard: Instant::now(),
             deaf: None,
@@ -209,8 +211,14 @@ impl<'l> Socket<'l> {
         let count = self.read_some(&mut read);
         self.read = read;
         let count = count?;
+        self.has_backlog = count == self.read.len();
         self.inbox.extend_from_slice(&self.read[..count]);
         Ok(count > 0)
+    }
+
+    /// Returns `true` if the last [`Self::fill`] filled its whole buffer, so that more is probably waiting.
+    pub fn has_backlog(&self) -> bool {
+        self.has_backlog
     }
 
     /// The next line.

@@ -95,6 +95,7 @@ pub fn full_sync(
             .map_err(|e| LoadError::Library(e.to_string()))?;
     }
     change.commit(|| {});
+    server.aof.mark_outdated();
     server.replication.full_sync_done(server, id, offset);
     let db = loaded
         .repl_stream_db

@@ -1,0 +1,441 @@
+//! A deterministic simulation of one shard under the rules of ADR 0026.
+//!
+//! [`Rule`] and [`ClusterState`] are the real ones. Logs, disks, links and the waiting of replies are a model of `watch.rs` and the
+//! gate. Proposals are delayed, reordered and time out; nodes learn of entries late; a failover can come at any moment. There are
+//! no leases, so a deposed primary keeps taking writes.
+//!
+//! The invariant: every value that a client was told is on the disk of the agreed primary and of every agreed member.
+//! `SIMULATION_SEEDS=10000` selects the long form.
+
+use std::collections::BTreeSet;
+
+use holdfast_consensus::state::{ClusterState, Endpoint, Entry, FailoverKind, Fence, Newcomer, Shard};
+use holdfast_consensus::{ClusterId, NodeId, ShardId, SlotSet};
+use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
+
+use super::rule::{Due, Replica, Rule};
+
+const NODES: usize = 3;
+const KEYS: usize = 3;
+const TICKS: u64 = 1000;
+const TICK_MS: u64 = 20;
+const MAX_LAG_MS: u64 = 300;
+const PROPOSAL_TIMEOUT_TICKS: u64 = 8;
+
+/// A deliberate violation of one rule.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum SeededBug {
+    WaitsForQuickestReplica,
+    RemovesBeforeAgreement,
+    IgnoresCandidates,
+    AddsBeforeCatchUp,
+    ForgetsProposedCandidate,
+    AppliesOvertakenProposal,
+    ReadsDoNotWait,
+    TellsInheritedWrites,
+    AnswersAfterDeposition,
+    PromotesOutsider,
+    AcknowledgesBeforeDisk,
+}
+use SeededBug::*;
+
+#[derive(Default)]
+struct ModelNode {
+    /// Unique values. Two logs with the same value at an offset are equal up to there.
+    log: Vec<u64>,
+    /// Length of the part of the log that is on the disk.
+    stored: usize,
+    /// Index of the last entry that this node has applied.
+    applied: usize,
+    is_link_down: bool,
+    is_view_frozen: bool,
+    primary: Option<ModelPrimary>,
+}
+
+#[derive(Default)]
+struct ModelPrimary {
+    epoch: u64,
+    rule: Rule,
+    acked: [usize; NODES],
+    /// The offset of the last write to each key.
+    last_write: [usize; KEYS],
+    /// Length of the log at the promotion.
+    inherited: usize,
+    /// The offsets that replies wait for.
+    replies: Vec<usize>,
+    /// The number of the proposal that is awaited, which is the tick of its creation, and its content.
+    proposal: Option<(u64, Due)>,
+}
+
+struct ModelProposal {
+    arrives: u64,
+    origin: usize,
+    number: u64,
+    entry: Entry,
+}
+
+struct ShardSimulation {
+    bug: Option<SeededBug>,
+    rng: SmallRng,
+    tick: u64,
+    nodes: [ModelNode; NODES],
+    state: ClusterState,
+    /// The shard after each entry, with the origin and number of the entry if it is an accepted proposal.
+    agreed: Vec<(Shard, Option<(usize, u64)>)>,
+    in_flight: Vec<ModelProposal>,
+    /// The longest log that a client was told of.
+    told: Vec<u64>,
+}
+
+fn id(node: usize) -> NodeId {
+    NodeId::from_bytes([node as u8 + 1; 20])
+}
+
+fn newcomer(node: usize) -> Newcomer {
+    Newcomer {
+        id: id(node),
+        raft_id: node as u64 + 1,
+        endpoint: Endpoint {
+            ip: format!("10.0.0.{node}"),
+            port: 6379,
+            bus_port: 16379,
+            ..Endpoint::default()
+        },
+        shard: ShardId::from_bytes([node as u8 + 1; 20]),
+        slots: SlotSet::new(),
+    }
+}
+
+fn fence(shard: &Shard) -> Fence {
+    Fence {
+        shard: shard.id,
+        epoch: shard.epoch,
+    }
+}
+
+impl ShardSimulation {
+    fn new(seed: u64, bug: Option<SeededBug>) -> Self {
+        let mut state = ClusterState::founded(ClusterId::from_bytes([9; 20]), newcomer(0)).unwrap();
+        for node in 1..NODES {
+            for entry in [
+                Entry::NodeJoin(newcomer(node)),
+                Entry::SetReplica {
+                    node: id(node),
+                    primary: id(0),
+                },
+            ] {
+                state.apply(state.index + 1, &entry).unwrap();
+            }
+        }
+        Self {
+            bug,
+            rng: SmallRng::seed_from_u64(seed),
+            tick: 0,
+            nodes: Default::default(),
+            agreed: vec![(state.shard_of(id(0)).unwrap().clone(), None)],
+            state,
+            in_flight: Vec::new(),
+            told: Vec::new(),
+        }
+    }
+
+    fn run(&mut self) -> Result<(), String> {
+        for tick in 1..=TICKS {
+            self.tick = tick;
+            self.agree();
+            for node in 0..NODES {
+                self.disturb(node);
+                self.apply_entry(node)?;
+                self.replicate(node);
+                self.take_command(node)?;
+                self.judge(node);
+                self.release_replies(node)?;
+                self.check()?;
+            }
+        }
+        Ok(())
+    }
+
+    fn shard(&self) -> &Shard {
+        self.state.shard_of(id(0)).unwrap()
+    }
+
+    /// Commits the proposals that arrive, and sometimes a failover.
+    fn agree(&mut self) {
+        let arrived: Vec<_> = self
+            .in_flight
+            .extract_if(.., |proposal| proposal.arrives <= self.tick)
+            .collect();
+        for ModelProposal {
+            origin,
+            number,
+            entry,
+            ..
+        } in arrived
+        {
+            let index = self.state.index + 1;
+            let result = if self.bug == Some(AppliesOvertakenProposal) {
+                self.state.apply(index, &entry)
+            } else {
+                self.state
+                    .apply_proposal(index, origin as u64 + 1, number, &entry)
+            };
+            self.agreed
+                .push((self.shard().clone(), result.is_ok().then_some((origin, number))));
+        }
+        if self.rng.random_ratio(1, 50) {
+            let kind = if self.bug == Some(PromotesOutsider) {
+                FailoverKind::Forced
+            } else {
+                FailoverKind::Automatic
+            };
+            let to = id(self.rng.random_range(0..NODES));
+            let entry = Entry::Failover {
+                fence: fence(self.shard()),
+                to,
+                kind,
+                life: 1,
+            };
+            if self.state.apply(self.state.index + 1, &entry).is_ok() {
+                self.agreed.push((self.shard().clone(), None));
+            }
+        }
+    }
+
+    fn disturb(&mut self, node: usize) {
+        let node = &mut self.nodes[node];
+        for is_broken in [&mut node.is_link_down, &mut node.is_view_frozen] {
+            *is_broken ^= self.rng.random_ratio(1, if *is_broken { 20 } else { 40 });
+        }
+        if self.rng.random_ratio(2, 3) {
+            node.stored = node.log.len();
+        }
+    }
+
+    /// Applies the next entry, and takes up the role that follows from it.
+    fn apply_entry(&mut self, me: usize) -> Result<(), String> {
+        let node = &mut self.nodes[me];
+        if !node.is_view_frozen && node.applied + 1 < self.agreed.len() {
+            node.applied += 1;
+        }
+        let (shard, accepted) = &self.agreed[node.applied];
+        let deposed = node.primary.take_if(|primary| primary.epoch != shard.epoch);
+        if shard.primary == id(me) {
+            let primary = node.primary.get_or_insert_with(|| ModelPrimary {
+                epoch: shard.epoch,
+                inherited: node.log.len(),
+                ..ModelPrimary::default()
+            });
+            if let Some((_, due)) = primary
+                .proposal
+                .take_if(|(number, _)| *accepted == Some((me, *number)))
+            {
+                primary.rule.removed(&due.remove);
+            }
+            primary
+                .proposal
+                .take_if(|(number, _)| *number + PROPOSAL_TIMEOUT_TICKS < self.tick);
+        }
+        let answered = deposed.filter(|_| self.bug == Some(AnswersAfterDeposition));
+        answered
+            .into_iter()
+            .flat_map(|primary| primary.replies)
+            .try_for_each(|offset| self.tell(me, offset))
+    }
+
+    /// Copies the log of the node that this replica takes for its primary, and acknowledges.
+    fn replicate(&mut self, me: usize) {
+        let (shard, _) = &self.agreed[self.nodes[me].applied];
+        let source = (0..NODES).find(|node| id(*node) == shard.primary).unwrap();
+        let Ok([replica, source]) = self.nodes.get_disjoint_mut([me, source]) else {
+            return;
+        };
+        let Some(primary) = source
+            .primary
+            .as_mut()
+            .filter(|primary| primary.epoch == shard.epoch)
+        else {
+            return;
+        };
+        if replica.is_link_down || self.rng.random_ratio(1, 3) {
+            return;
+        }
+        while !source.log.starts_with(&replica.log) {
+            replica.log.pop();
+        }
+        replica.stored = replica.stored.min(replica.log.len());
+        replica.log.clone_from(&source.log);
+        if self.rng.random_ratio(2, 3) {
+            primary.acked[me] = if self.bug == Some(AcknowledgesBeforeDisk) {
+                replica.log.len()
+            } else {
+                replica.stored
+            };
+        }
+    }
+
+    /// Runs a write or a read of one key.
+    fn take_command(&mut self, me: usize) -> Result<(), String> {
+        let node = &mut self.nodes[me];
+        let Some(primary) = &mut node.primary else {
+            return Ok(());
+        };
+        let last_write = &mut primary.last_write[self.rng.random_range(0..KEYS)];
+        let is_write = self.rng.random_ratio(1, 3);
+        if is_write {
+            node.log.push(self.rng.random());
+            *last_write = node.log.len();
+        }
+        let offset = primary.inherited.max(*last_write);
+        let skipped_by = if *last_write == 0 {
+            TellsInheritedWrites
+        } else {
+            ReadsDoNotWait
+        };
+        if !is_write && self.bug == Some(skipped_by) && offset <= node.stored {
+            return self.tell(me, offset);
+        }
+        primary.replies.push(offset);
+        Ok(())
+    }
+
+    /// Does what `watch::look` does.
+    fn judge(&mut self, me: usize) {
+        let node = &mut self.nodes[me];
+        let (Some(primary), (shard, _)) = (&mut node.primary, &self.agreed[node.applied]) else {
+            return;
+        };
+        let replica = |other| Replica {
+            node: id(other),
+            acked: primary.acked[other] as u64,
+            is_connected: primary.acked[other] > 0,
+            is_member: shard.in_sync.contains(&id(other)),
+        };
+        let replicas: Vec<_> = (0..NODES).filter(|other| *other != me).map(replica).collect();
+        let end = node.log.len() as u64;
+        let due = primary.rule.step(self.tick * TICK_MS, end, MAX_LAG_MS, &replicas);
+        primary
+            .rule
+            .note_answered(if self.bug == Some(AddsBeforeCatchUp) {
+                0
+            } else {
+                end
+            });
+        if self.bug == Some(ForgetsProposedCandidate) {
+            primary
+                .rule
+                .removed(&Vec::from_iter(shard.in_sync.iter().copied()));
+        }
+        if due.is_empty() || primary.proposal.is_some() {
+            return;
+        }
+        let longest_delay = if self.rng.random_ratio(1, 3) { 50 } else { 3 };
+        self.in_flight.push(ModelProposal {
+            arrives: self.tick + self.rng.random_range(0..longest_delay),
+            origin: me,
+            number: self.tick,
+            entry: Entry::InSync {
+                fence: fence(shard),
+                add: due.add.clone(),
+                remove: due.remove.clone(),
+            },
+        });
+        primary.proposal = Some((self.tick, due));
+    }
+
+    fn release_replies(&mut self, me: usize) -> Result<(), String> {
+        let node = &mut self.nodes[me];
+        let Some(primary) = &mut node.primary else {
+            return Ok(());
+        };
+        let mut awaited: BTreeSet<NodeId> = self.agreed[node.applied].0.in_sync.clone();
+        if self.bug != Some(IgnoresCandidates) {
+            awaited.extend(primary.rule.candidates());
+        }
+        if let (Some(RemovesBeforeAgreement), Some((_, due))) = (self.bug, &primary.proposal) {
+            awaited.retain(|node| !due.remove.contains(node));
+        }
+        let acked = (0..NODES)
+            .filter(|other| awaited.contains(&id(*other)))
+            .map(|other| primary.acked[other]);
+        let replicated = if self.bug == Some(WaitsForQuickestReplica) {
+            acked.max()
+        } else {
+            acked.min()
+        };
+        let open_to = replicated.unwrap_or(usize::MAX).min(node.stored);
+        let released = primary.replies.extract_if(.., |offset| *offset <= open_to).max();
+        released.map_or(Ok(()), |offset| self.tell(me, offset))
+    }
+
+    /// Tells a client of a node's log up to an offset.
+    fn tell(&mut self, node: usize, offset: usize) -> Result<(), String> {
+        let log = &self.nodes[node].log[..offset];
+        if let Some(new) = log.strip_prefix(self.told.as_slice()) {
+            self.told.extend(new);
+        } else if !self.told.starts_with(log) {
+            return Err(format!(
+                "tick {}: node {node} contradicts an earlier reply",
+                self.tick
+            ));
+        }
+        Ok(())
+    }
+
+    fn check(&self) -> Result<(), String> {
+        let shard = self.shard();
+        for (number, node) in self.nodes.iter().enumerate() {
+            let must_have = shard.primary == id(number) || shard.in_sync.contains(&id(number));
+            if must_have && !node.log[..node.stored].starts_with(&self.told) {
+                return Err(format!(
+                    "tick {}: node {number} lacks a value that a client was told",
+                    self.tick
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+#[test]
+fn no_answered_value_is_lost() {
+    let seeds = std::env::var("SIMULATION_SEEDS").map_or(1000, |seeds| seeds.parse().unwrap());
+    let (mut writes, mut failovers) = (0, 0);
+    for seed in 0..seeds {
+        let mut simulation = ShardSimulation::new(seed as u64, None);
+        assert_eq!(simulation.run(), Ok(()), "seed {seed}");
+        writes += simulation.told.len();
+        failovers += simulation
+            .agreed
+            .windows(2)
+            .filter(|pair| pair[0].0.epoch != pair[1].0.epoch)
+            .count();
+    }
+    println!("{seeds} seeds, {writes} answered writes, {failovers} failovers");
+    assert!(
+        writes > 100 * seeds && failovers > seeds,
+        "the shards make progress"
+    );
+}
+
+#[test]
+fn a_bug_in_any_rule_is_found() {
+    for bug in [
+        WaitsForQuickestReplica,
+        RemovesBeforeAgreement,
+        IgnoresCandidates,
+        AddsBeforeCatchUp,
+        ForgetsProposedCandidate,
+        AppliesOvertakenProposal,
+        ReadsDoNotWait,
+        TellsInheritedWrites,
+        AnswersAfterDeposition,
+        PromotesOutsider,
+        AcknowledgesBeforeDisk,
+    ] {
+        let seed = (0..10_000).find(|seed| ShardSimulation::new(*seed, Some(bug)).run().is_err());
+        println!("{bug:?}: found by seed {seed:?}");
+        assert!(seed.is_some(), "{bug:?} was not found");
+    }
+}
