@@ -5,6 +5,7 @@
 //! one worker against two, [`persistence`] saving and loading, [`encryption`] what keys cost, [`aof`] the append-only file,
 //! [`replication`] a primary with replicas, [`migration`] slots that change their node, and [`report`] writes the tables.
 
+pub mod acknowledged;
 pub mod aof;
 pub mod cpu;
 pub mod encryption;

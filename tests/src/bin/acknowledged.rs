@@ -1,0 +1,29 @@
+//! Prints the figures of [`holdfast_tests::bench::acknowledged`] for `docs/torture.md`.
+
+use std::time::Duration;
+
+use clap::Parser;
+use holdfast_tests::bench::acknowledged::{cost_table, planned_pauses};
+use holdfast_tests::failover::median_and_worst;
+use holdfast_tests::server::Role;
+
+/// Measures the cost of `replication-acks in-sync` and the pause of a planned failover, beside redis-server.
+#[derive(Parser)]
+struct AcknowledgedArguments {
+    /// Number of rounds of half a second for each row.
+    #[arg(long, default_value_t = 9)]
+    rounds: usize,
+    /// Number of planned failovers of each server.
+    #[arg(long, default_value_t = 20)]
+    failovers: usize,
+}
+
+fn main() -> anyhow::Result<()> {
+    let AcknowledgedArguments { rounds, failovers } = AcknowledgedArguments::parse();
+    println!("{}", cost_table(rounds, Duration::from_millis(500))?);
+    for (name, role) in [("Holdfast", Role::Subject), ("Redis", Role::Oracle)] {
+        let (median, worst) = median_and_worst(&planned_pauses(role, failovers)?);
+        println!("{name}: pause in {failovers} planned failovers: median {median:.1?}, longest {worst:.1?}");
+    }
+    Ok(())
+}
