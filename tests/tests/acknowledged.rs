@@ -170,11 +170,15 @@ fn a_primary_without_a_replica_in_sync_refuses_writes_if_it_is_to() -> Result<()
     Ok(())
 }
 
-/// No replica leaves the in-sync set and no primary is replaced while a test with this setup runs.
-fn patient_setup() -> Setup {
-    setup()
-        .directive("cluster-failover-time", "10000")
-        .directive("replica-lag-max", "600000")
+/// Starts a cluster in which no replica leaves the in-sync set.
+fn start_patient(setup: Setup) -> Result<Cluster> {
+    let cluster = Cluster::start(setup.directive("cluster-failover-time", "10000"))?;
+    for node in 0..cluster.count() {
+        ensure!(
+            connect_patiently(&cluster, node)?.command("CONFIG SET replica-lag-max 600000")? == Reply::ok()
+        );
+    }
+    Ok(cluster)
 }
 
 /// Fails if something arrives. A slow machine can hide a defect from this, but cannot fail a correct server.
@@ -194,7 +198,7 @@ fn connect_patiently(cluster: &Cluster, node: usize) -> Result<Client> {
 #[test]
 fn nothing_shows_a_write_before_the_replica_has_it() -> Result<()> {
     let _one = alone();
-    let mut cluster = Cluster::start(patient_setup().directive("notify-keyspace-events", "E$"))?;
+    let mut cluster = start_patient(setup().directive("notify-keyspace-events", "E$"))?;
     let (primary, replicas, key) = follower(&cluster)?;
     let other = cluster
         .primaries()
@@ -252,7 +256,7 @@ fn nothing_shows_a_write_before_the_replica_has_it() -> Result<()> {
 #[test]
 fn ask_waits_until_the_replica_knows_that_the_key_has_left() -> Result<()> {
     let _one = alone();
-    let mut cluster = Cluster::start(patient_setup())?;
+    let mut cluster = start_patient(setup())?;
     let (primary, replicas, key) = follower(&cluster)?;
     let other = cluster
         .primaries()
@@ -281,8 +285,8 @@ fn ask_waits_until_the_replica_knows_that_the_key_has_left() -> Result<()> {
 #[test]
 fn with_appendfsync_always_a_reply_waits_for_the_disk_of_the_replica() -> Result<()> {
     let _one = alone();
-    let cluster = Cluster::start(
-        patient_setup()
+    let cluster = start_patient(
+        setup()
             .directive("appendonly", "yes")
             .directive("appendfsync", "always"),
     )?;
@@ -300,7 +304,7 @@ fn with_appendfsync_always_a_reply_waits_for_the_disk_of_the_replica() -> Result
 #[test]
 fn a_member_that_restarts_from_an_old_file_synchronizes_fully() -> Result<()> {
     let _one = alone();
-    let mut cluster = Cluster::start(patient_setup())?;
+    let mut cluster = start_patient(setup())?;
     let (primary, replicas, key) = follower(&cluster)?;
     let mut writer = connect_patiently(&cluster, primary)?;
     writer.call(&["SET", &key, "1"])?;

@@ -16,7 +16,7 @@ fn mixed_faults_cause_no_anomaly() -> Result<()> {
         replicas: 1,
         // With `always` no fault destroys an answered write, however the machine's own stalls combine with it.
         syncs_always: true,
-        failover_time: Duration::from_millis(1500),
+        failover_time: Duration::from_secs(3),
         directives: Vec::new(),
         uses_wait: false,
         calls_per_second: 150,
