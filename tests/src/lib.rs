@@ -8,6 +8,7 @@
 //! - [`failover`]: two servers that swap roles under load
 //! - [`cluster`]: clusters whose nodes are killed, frozen and partitioned under write load
 //! - [`faults`]: full or failing disks
+//! - [`history`]: checking the results that concurrent clients saw
 //! - [`clocks`]: skewed wall clocks
 //! - [`namespaces`]: simulated hosts with their own addresses, and broken or slow links
 //! - [`page`]: running the commands in documentation pages
@@ -34,6 +35,7 @@ pub mod extreme_writes;
 pub mod facts;
 pub mod failover;
 pub mod faults;
+pub mod history;
 pub mod large_commands;
 pub mod namespaces;
 pub mod nodes;

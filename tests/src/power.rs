@@ -17,6 +17,7 @@ use nix::unistd::Uid;
 use tempfile::TempDir;
 
 use crate::server::{Server, copy_folder, tool};
+use crate::wait::wait_until;
 
 /// Maximum number of attempts to get two identical copies of the image. Kernel write-back changes it for a few
 /// milliseconds every few seconds.
@@ -68,7 +69,7 @@ impl Disk {
             home.path().join("mounted"),
             tempfile::Builder::new().prefix("holdfast-power-").tempdir()?,
         );
-        std::fs::write(&image, kept)?;
+        std::fs::rename(kept, &image)?;
         std::fs::create_dir(&mounted)?;
         // Mounting replays the file system's journal, as after a reboot.
         mount(&image, &mounted)?;
@@ -80,14 +81,29 @@ impl Disk {
         Ok(files)
     }
 
-    fn copy_of_image(&self) -> Result<Vec<u8>> {
-        let mut last = std::fs::read(self.image())?;
+    /// Resets the file system to what a loss of power would leave. Its server must have been killed.
+    ///
+    /// # Errors
+    /// The image cannot be copied or mounted.
+    pub fn discard_unsynced(&self) -> Result<()> {
+        let kept = self.copy_of_image()?;
+        // A child of a killed redis-server may still have files open.
+        wait_until("the disk is unmounted", || Ok(unmount(&self.path()).is_ok()))?;
+        // A new file gets a new loop device, without the cache of the old one.
+        std::fs::rename(kept, self.image())?;
+        mount(&self.image(), &self.path())
+    }
+
+    fn copy_of_image(&self) -> Result<PathBuf> {
+        let copy = self.home.path().join("copy");
         for _ in 0..MAX_COPY_ATTEMPTS {
-            let next = std::fs::read(self.image())?;
-            if next == last {
-                return Ok(next);
+            run(Command::new("cp")
+                .arg("--sparse=always")
+                .arg(self.image())
+                .arg(&copy))?;
+            if run(Command::new("cmp").arg(self.image()).arg(&copy)).is_ok() {
+                return Ok(copy);
             }
-            last = next;
         }
         bail!("the image of the disk changed during each of {MAX_COPY_ATTEMPTS} copies")
     }

@@ -21,7 +21,9 @@ fn waits_grow_with_the_arguments() -> Result<()> {
     for rows in rows.chunks(2) {
         let [few, many] = rows else { continue };
         let growth = (many.plan.repetitions / few.plan.repetitions) as f64;
-        if many.ours.timed_out() || many.ours.held_ms > FLOOR_MS.max(few.ours.held_ms * growth * MAX_GROWTH_RATIO) {
+        if many.ours.timed_out()
+            || many.ours.held_ms > FLOOR_MS.max(few.ours.held_ms * growth * MAX_GROWTH_RATIO)
+        {
             wrong.push(describe(few, many));
         }
     }

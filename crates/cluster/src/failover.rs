@@ -112,7 +112,7 @@ pub fn take_over(cluster: &Arc<Cluster>, fence: Fence) -> Pending<()> {
             }
             cluster
                 .plane()
-                .manual_failover(fence.epoch, cluster.engine.log.end_offset());
+                .manual_failover(fence.epoch, cluster.replication.offset_to_acknowledge());
             tokio::time::sleep(REQUEST_INTERVAL).await;
         }
     })

@@ -2,7 +2,10 @@
 //! and the cluster commits it. Only its members are promoted automatically, and replies wait for them ([`watch`]). Must
 //! not know: how replicas are fed.
 
+pub mod messages;
 pub mod rule;
+#[cfg(test)]
+mod simulation;
 pub mod watch;
 
 use std::collections::BTreeSet;

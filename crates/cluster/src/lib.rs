@@ -117,6 +117,7 @@ impl Cluster {
 
     /// Creates the cluster state with the given control plane.
     fn new(
+        this: &Weak<Self>,
         replication: &Arc<Replication>,
         settings: Weak<dyn ApplySetting>,
         plane: Box<dyn ControlPlane>,
@@ -126,7 +127,7 @@ impl Cluster {
             engine: Arc::clone(&replication.engine),
             persistence: Arc::clone(&replication.persistence),
             replication: Arc::clone(replication),
-            routing: Arc::new(SlotRouting::new(plane)),
+            routing: Arc::new(SlotRouting::new(plane, this.clone())),
             settings,
             dead_owners: Mutex::default(),
             told: Mutex::default(),

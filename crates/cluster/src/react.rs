@@ -224,7 +224,9 @@ pub fn report(cluster: &Cluster) {
 
 /// Returns this node's priority for replacing a failed primary. 0 means never.
 pub fn priority(cluster: &Cluster) -> u32 {
-    match cluster.engine.config.flag(Param::ClusterReplicaNoFailover) {
+    // A primary with outdated files would acknowledge writes that a restart loses.
+    let lacks_files = cluster.replication.acknowledges_from_file() && cluster.persistence.aof.is_outdated();
+    match lacks_files || cluster.engine.config.flag(Param::ClusterReplicaNoFailover) {
         true => 0,
         false => u32::try_from(cluster.engine.config.int(Param::ReplicaPriority)).unwrap_or(0),
     }

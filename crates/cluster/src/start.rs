@@ -4,10 +4,11 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use holdfast_config::Param;
+use holdfast_consensus::NodeId;
 use holdfast_consensus::engine::ConsensusEvent;
 use holdfast_engine::changes::{ChangeContext, ChangeListener};
-use holdfast_engine::routing::failover_time;
 use holdfast_engine::routing::plane::ControlPlane;
+use holdfast_engine::routing::{MessageOutbox, OutgoingMessage, failover_time};
 use holdfast_replication::primary::AttachedReplica;
 use holdfast_replication::{ClusterHooks, Replication};
 use tokio::sync::Notify;
@@ -74,7 +75,7 @@ pub fn attach(
     plane: Box<dyn ControlPlane>,
     manual_failover: Arc<ManualFailover>,
 ) -> Arc<Cluster> {
-    let cluster = Arc::new(Cluster::new(replication, settings, plane, manual_failover));
+    let cluster = Arc::new_cyclic(|this| Cluster::new(this, replication, settings, plane, manual_failover));
     let is_first = cluster.engine.routing.set(Arc::clone(&cluster.routing)).is_ok()
         && replication.hooks.set(Arc::<Cluster>::downgrade(&cluster)).is_ok();
     assert!(is_first, "a server is a node of one cluster");
@@ -89,7 +90,21 @@ impl ChangeListener for Cluster {
     }
 }
 
+impl MessageOutbox for Cluster {
+    fn send(&self, message: OutgoingMessage) {
+        self.in_sync.send_message(self, message);
+    }
+
+    fn is_full(&self) -> bool {
+        self.plane().is_crowded() || self.in_sync.is_crowded()
+    }
+}
+
 impl ClusterHooks for Cluster {
+    fn acknowledged_by(&self, node: NodeId) -> Option<u64> {
+        self.in_sync.acknowledged_by(node)
+    }
+
     fn acknowledged(&self, replica: &Arc<AttachedReplica>) {
         in_sync::watch::acknowledged(self, replica);
     }

@@ -24,6 +24,7 @@ use crate::crash::{self, PanicPhase};
 use crate::observe::latency::LatencyEvent;
 use crate::observe::{self, CommandEnd};
 use crate::registry::{CommandEntry, KeyPlan, wants_all};
+use crate::routing::OutgoingMessage;
 use crate::worker::{Source, Transaction, Worker};
 
 /// The caller's context for a data command.
@@ -321,11 +322,15 @@ fn append_messages(w: &mut Worker, commands: &[u8]) {
 
 /// Writes a finished transaction to the log as one MULTI block. `locked` holds its shards.
 pub fn end_transaction(w: &mut Worker, locked: &mut Locked<'_>) {
-    let Some(transaction) = w.transaction.take().filter(|transaction| !transaction.is_void) else {
+    let Some(mut transaction) = w.transaction.take().filter(|transaction| !transaction.is_void) else {
         return report_changes(w, locked);
     };
     let logged_before = w.written_to;
+    let cluster_messages = std::mem::take(&mut transaction.cluster_messages);
     let messages = append_transaction(w, transaction);
+    for message in cluster_messages {
+        publish_to_cluster(w, message);
+    }
     if w.written_to != logged_before {
         locked.note_logged(w.written_to);
     }
@@ -342,6 +347,7 @@ fn append_transaction(w: &mut Worker, transaction: Transaction) -> Vec<u8> {
         commands,
         count,
         messages,
+        cluster_messages: _,
         is_void: _,
     } = transaction;
     let Some((first_db, _)) = commands.first() else {
@@ -620,5 +626,14 @@ fn expired_key_policy(w: &Worker, writes: bool) -> OnExpired {
         OnExpired::Hide
     } else {
         OnExpired::Remove
+    }
+}
+
+/// Queues a published message for the other nodes. Inside a transaction, it is queued after the commands are logged.
+pub fn publish_to_cluster(w: &mut Worker, message: OutgoingMessage) {
+    if let Some(transaction) = &mut w.transaction {
+        transaction.cluster_messages.push(message);
+    } else if let Some(outbox) = w.engine.routing.get().and_then(|routing| routing.outbox()) {
+        outbox.send(message);
     }
 }

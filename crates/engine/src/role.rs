@@ -21,8 +21,8 @@ pub struct Role {
     has_backlog: AtomicBool,
     /// Whether Sentinel has announced another primary.
     pub deposed: Deposed,
-/// Whether this primary has restarted without its data.
-pub empty_start: EmptyStart,
+    /// Whether this primary has restarted without its data.
+    pub empty_start: EmptyStart,
     owner: OnceLock<Weak<dyn RoleOwner>>,
 }
 

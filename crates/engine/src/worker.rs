@@ -16,6 +16,7 @@ use rand::rngs::SmallRng;
 use crate::client::Client;
 use crate::clock::SteadyClock;
 use crate::observe::Meter;
+use crate::routing::OutgoingMessage;
 use crate::routing::router::Router;
 use crate::stats::Counters;
 use crate::{Engine, crash, memory};
@@ -126,6 +127,8 @@ pub struct Transaction {
     pub count: usize,
     /// Encoded publish commands. They change no data and are logged after the others.
     pub messages: Vec<u8>,
+    /// Messages for other nodes of the cluster. They are sent after the commands are logged.
+    pub cluster_messages: Vec<OutgoingMessage>,
     /// True if shutdown interrupted the transaction. It is then not logged, so a restart never sees part of it.
     pub is_void: bool,
 }

@@ -13,6 +13,7 @@ pub mod replica;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak};
 
+use holdfast_config::ReplicationAcks;
 use holdfast_consensus::NodeId;
 use holdfast_engine::Engine;
 use holdfast_engine::role::{RoleOwner, new_id};
@@ -84,6 +85,8 @@ impl ReplicationState {
 pub trait ClusterHooks: Send + Sync {
     /// Called after `replica` has acknowledged an offset.
     fn acknowledged(&self, replica: &Arc<primary::AttachedReplica>);
+    /// Returns the offset that the replica `node` has acknowledged, if replies wait for it.
+    fn acknowledged_by(&self, node: NodeId) -> Option<u64>;
     /// Returns the oldest log offset that a running slot migration still needs.
     fn migration_offset(&self) -> Option<u64>;
 }
@@ -111,6 +114,22 @@ impl Replication {
             .set_owner(Arc::<Self>::downgrade(&replication));
         replication.primary.refresh_good(&replication);
         replication
+    }
+
+    /// Returns `true` if this node, as a replica, acknowledges only the writes in its append-only file. After a promotion,
+    /// that file is all that a restart finds.
+    pub fn acknowledges_from_file(&self) -> bool {
+        self.engine.routing.get().is_some()
+            && self.engine.config.replication_acks() == ReplicationAcks::InSync
+    }
+
+    /// Returns the log offset that this replica may acknowledge.
+    pub fn offset_to_acknowledge(&self) -> u64 {
+        let end = self.engine.log.end_offset();
+        let stored = self.persistence.aof.stored_to(&self.persistence);
+        stored
+            .filter(|stored| self.acknowledges_from_file() && *stored < self.engine.log.changed_to())
+            .unwrap_or(end)
     }
 
     fn hooks(&self) -> Option<Arc<dyn ClusterHooks>> {

@@ -126,7 +126,11 @@ pub fn run(server: &Arc<Server>) {
             .iter()
             .filter(|((_, is_due), other)| *is_due && (other == row || !is_job(*other)));
         for ((took, _), row) in reported {
-            let (ms, command, others) = (took.as_millis(), server.engine.activity.describe(&server.engine.clients, *row), long.len() - 1);
+            let (ms, command, others) = (
+                took.as_millis(),
+                server.engine.activity.describe(&server.engine.clients, *row),
+                long.len() - 1,
+            );
             tracing::warn!(
                 "A thread has been stuck for {ms} ms. It runs {command}. {others} other threads are also waiting."
             );

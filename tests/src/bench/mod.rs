@@ -14,6 +14,7 @@
 //! - [`migration`]: slot migration
 //! - [`report`]: the result tables
 
+pub mod acknowledged;
 pub mod aof;
 pub mod cpu;
 pub mod encryption;

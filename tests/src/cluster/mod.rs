@@ -14,7 +14,7 @@
 //! ```
 
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -39,8 +39,11 @@ pub mod moved;
 pub mod odd;
 pub mod parted;
 mod redis_cli;
+mod setup;
+pub mod torture;
 
 pub use redis_cli::{ask_redis_cli, redis_cli};
+pub use setup::Setup;
 
 /// Number of hash slots in a cluster.
 pub const SLOTS: u16 = 16384;
@@ -53,68 +56,6 @@ const NODE_QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A function that opens connections from this machine or from a simulated host.
 pub type Connect = Arc<dyn Fn(SocketAddr) -> Result<Client> + Send + Sync>;
-
-/// The configuration of a test cluster.
-#[derive(Clone, Debug)]
-pub struct Setup {
-    /// The server implementation to run.
-    pub role: Role,
-    /// Number of primaries.
-    pub primaries: usize,
-    /// Number of replicas per primary.
-    pub replicas: usize,
-    /// Directives of every node.
-    pub directives: Vec<(String, String)>,
-    /// Run each node on its own host, and add two client hosts, one for each side of a partition.
-    pub hosts: bool,
-    /// Each node's wall clock offset from this machine's, in seconds. If empty, the nodes use the real clock.
-    pub clocks: Vec<i64>,
-    /// Size in kilobytes of a dedicated file system for the first node's directory.
-    pub small_disk: Option<u32>,
-}
-
-impl Setup {
-    /// Configures three primaries with one replica each, on loopback.
-    pub fn new(role: Role) -> Setup {
-        Setup {
-            role,
-            primaries: 3,
-            replicas: 1,
-            directives: Vec::new(),
-            hosts: false,
-            clocks: Vec::new(),
-            small_disk: None,
-        }
-    }
-
-    /// Runs each node on its own host.
-    #[must_use]
-    pub fn on_hosts(mut self) -> Setup {
-        self.hosts = true;
-        self
-    }
-
-    /// Gives each node its own wall clock. `ahead` holds one offset per node, in seconds.
-    #[must_use]
-    pub fn clocks(mut self, ahead: &[i64]) -> Setup {
-        self.clocks = ahead.to_vec();
-        self
-    }
-
-    /// Puts the first node on a disk of the given size.
-    #[must_use]
-    pub fn small_disk(mut self, kilobytes: u32) -> Setup {
-        self.small_disk = Some(kilobytes);
-        self
-    }
-
-    /// Adds a directive to every node.
-    #[must_use]
-    pub fn directive(mut self, name: &str, value: &str) -> Setup {
-        self.directives.push((name.to_owned(), value.to_owned()));
-        self
-    }
-}
 
 /// The host and ports on which a node listens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -218,8 +159,12 @@ impl Cluster {
         if let Some(clock) = self.clocks.get(number) {
             wrapper.extend(clock.wrapper());
         }
+        let own = self.setup.dirs.get(number).map_or(own, PathBuf::as_path);
         let dir = disk.map_or(own, SmallDisk::path);
-        Ok(Options::new().dir(dir).wrapper(&wrapper))
+        Ok(Options::new()
+            .dir(dir)
+            .wrapper(&wrapper)
+            .program(self.setup.program.clone()))
     }
 
     fn launch(&self, place: Place, options: &Options) -> Result<Server> {

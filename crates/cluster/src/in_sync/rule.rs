@@ -88,8 +88,12 @@ impl Rule {
         // The offset that a replica must have reached by now, and the offset at which it counts as nearly caught up.
         let owed = self.end_before(max_lag_ms).unwrap_or(0);
         let close = self.end_before(max_lag_ms / CANDIDATE_LAG_DIVISOR);
-        let is_outside = |node| replicas.iter().any(|r| r.node == node && !r.is_member);
-        self.candidates.retain(|node, _| is_outside(*node));
+        // A proposed candidate stays one while it is a member: a proposal that timed out may add it again after its removal.
+        self.candidates.retain(|node, candidate| {
+            replicas
+                .iter()
+                .any(|r| r.node == *node && (candidate.is_proposed || !r.is_member))
+        });
         self.rests.retain(|_, until| *until > now);
 
         let mut due = Due::default();
@@ -130,7 +134,7 @@ impl Rule {
         due
     }
 
-    /// Returns the replicas that replies wait for but that are not in the committed set.
+    /// Returns the replicas that replies wait for even if they are not in the committed set.
     pub fn candidates(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.candidates.keys().copied()
     }
@@ -264,7 +268,7 @@ mod tests {
         assert_eq!(run.step().add, [node(1)]);
         run.replica.is_member = true;
         assert!(run.step().is_empty());
-        assert_eq!(run.rule.candidates().count(), 0);
+        assert_eq!(run.rule.candidates().count(), 1, "until its removal is agreed on");
     }
 
     #[test]

@@ -16,10 +16,12 @@ use holdfast_consensus::state::{ClusterEntry, Fence, NodeGroup, View};
 use holdfast_engine::acks::InSync;
 use holdfast_engine::client::flag;
 use holdfast_engine::gate::GateSource;
+use holdfast_engine::routing::OutgoingMessage;
 use holdfast_replication::primary::AttachedReplica;
 use parking_lot::Mutex;
 
 use super::connected;
+use super::messages::HeldMessages;
 use super::rule::{Due, Replica, Rule};
 use crate::Cluster;
 
@@ -42,6 +44,33 @@ struct Inner {
     least: usize,
     /// True if the reply gate waits for replicas.
     is_on: bool,
+    messages: HeldMessages,
+}
+
+impl Watch {
+    /// Sends a message to the other nodes once the awaited replicas have everything that is logged now.
+    pub fn send_message(&self, cluster: &Cluster, message: OutgoingMessage) {
+        let mut inner = self.0.lock();
+        inner.messages.push(cluster.engine.log.changed_to(), message);
+        inner.release_messages(cluster);
+    }
+
+    /// Returns `true` if publishers should be throttled because of the waiting messages.
+    pub fn is_crowded(&self) -> bool {
+        self.0.lock().messages.is_crowded()
+    }
+
+    /// Returns the offset that a replica has acknowledged, if replies wait for it.
+    pub fn acknowledged_by(&self, node: NodeId) -> Option<u64> {
+        let inner = self.0.lock();
+        Some(
+            inner
+                .awaited
+                .iter()
+                .find(|awaited| awaited.node == node)?
+                .received,
+        )
+    }
 }
 
 /// A replica that replies wait for.
@@ -189,6 +218,10 @@ impl Inner {
         }
         let config = &cluster.engine.config;
         self.holds_replies = config.replication_acks() == ReplicationAcks::InSync;
+        cluster
+            .engine
+            .gate
+            .set_strict_reads(self.holds_replies && !node_group.replicas.is_empty());
         self.least = usize::try_from(config.int(Param::MinInSyncReplicas)).unwrap_or(0);
         let candidates = self
             .rule
@@ -265,15 +298,32 @@ impl Inner {
                 gate.set_floor(end);
                 gate.turn_on(
                     GateSource::InSyncReplicas,
-                    if has_too_few { end } else { in_sync.received },
+                    if self.awaited.is_empty() {
+                        end
+                    } else {
+                        in_sync.received
+                    },
                 );
             }
-            gate.set_stuck_source(GateSource::InSyncReplicas, has_too_few);
+            // A remaining replica may be promoted, so reads pass only once it has what they may see.
+            let may_read = self.awaited.is_empty() || in_sync.received >= cluster.engine.log.changed_to();
+            gate.set_stuck_source(GateSource::InSyncReplicas, has_too_few && may_read);
             if !has_too_few {
                 gate.advance(GateSource::InSyncReplicas, in_sync.received);
             }
         }
         cluster.engine.acks.set_in_sync(&cluster.engine, in_sync);
+        self.release_messages(cluster);
+    }
+
+    fn release_messages(&mut self, cluster: &Cluster) {
+        let received = self.awaited.iter().map(|awaited| awaited.received).min();
+        let open_to = received.filter(|_| self.holds_replies).unwrap_or(u64::MAX);
+        while let Some(message) = self.messages.pop(open_to) {
+            cluster
+                .plane()
+                .publish(&message.channel, &message.payload, message.is_sharded);
+        }
     }
 
     fn end_era(&mut self, cluster: &Cluster) {
@@ -283,5 +333,6 @@ impl Inner {
             ..Self::default()
         };
         cluster.engine.gate.end_era();
+        cluster.engine.gate.set_strict_reads(false);
     }
 }

@@ -174,6 +174,11 @@ impl Leadership {
         if evidence.is_deaf(timing) {
             return false; // its last lease runs out, and another node can take over
         }
+        // A restarted primary must know every replica that it added before, or it would answer without that replica.
+        if !evidence.has_data_of(node_group) && !node_group.in_sync.is_empty() && status.applied < state.index
+        {
+            return false;
+        }
         if !evidence.has_data_of(node_group)
             && !self.may_start_afresh(state, node_group, evidence.kept, now, timing)
         {

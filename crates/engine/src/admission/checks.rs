@@ -126,7 +126,8 @@ pub(super) fn bus_capacity(session: &Session, w: &Worker, entry: &CommandEntry) 
         w.engine
             .routing
             .get()
-            .is_some_and(|routing| routing.plane().is_crowded())
+            .and_then(|routing| routing.outbox())
+            .is_some_and(|outbox| outbox.is_full())
     };
     if w.router.is_some() && session.multi.is_none() && publishes(entry) && is_full() {
         return Err(Denial::Wait);

@@ -11,8 +11,8 @@ pub mod router;
 pub mod slot_pause;
 pub mod waiters;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use holdfast_config::{Config, Param};
@@ -46,12 +46,14 @@ pub struct SlotRouting {
     coming: RwLock<Arc<SlotSet>>,
     has_coming: AtomicBool,
     sealed: AtomicBool,
+    outbox: Weak<dyn MessageOutbox>,
 }
 
 impl SlotRouting {
     /// Creates the state of a node that serves no slot yet.
-    pub fn new(plane: Box<dyn ControlPlane>) -> Self {
+    pub fn new(plane: Box<dyn ControlPlane>, outbox: Weak<dyn MessageOutbox>) -> Self {
         Self {
+            outbox,
             plane,
             covered: AtomicBool::new(false),
             has_dead_owner: AtomicBool::new(false),
@@ -151,6 +153,11 @@ impl SlotRouting {
         self.sealed.load(Ordering::Acquire)
     }
 
+    /// Returns the queue of messages for other nodes, or `None` if the cluster layer has been dropped.
+    pub fn outbox(&self) -> Option<Arc<dyn MessageOutbox>> {
+        self.outbox.upgrade()
+    }
+
     /// Stops or resumes writes for the last step of a manual failover.
     pub fn set_sealed(&self, on: bool) {
         self.sealed.store(on, Ordering::Release);
@@ -174,4 +181,30 @@ pub fn failover_time(config: &Config) -> Duration {
     // A node timeout that was lowered for Redis speeds up failover here too.
     let ms = wanted.min(config.int(Param::ClusterNodeTimeout)) as u64;
     Duration::from_millis(ms.max(engine::MIN_FAILOVER_MS))
+}
+
+/// A message for the subscribers on other nodes.
+#[derive(Debug)]
+pub struct OutgoingMessage {
+    /// The name of the channel.
+    pub channel: Vec<u8>,
+    /// The content.
+    pub payload: Vec<u8>,
+    /// True if it was sent with SPUBLISH.
+    pub is_sharded: bool,
+}
+
+impl OutgoingMessage {
+    /// Returns the memory that the message uses, in bytes.
+    pub fn bytes(&self) -> usize {
+        size_of::<Self>() + self.channel.len() + self.payload.len()
+    }
+}
+
+/// Delays published messages until the replicas have the writes that they may announce. The `cluster` crate implements it.
+pub trait MessageOutbox: Send + Sync {
+    /// Sends `message` to the other nodes once the in-sync replicas have everything that is logged now.
+    fn send(&self, message: OutgoingMessage);
+    /// Returns `true` if publishers should be throttled.
+    fn is_full(&self) -> bool;
 }

@@ -112,6 +112,10 @@ impl Session {
         if waits && !self.is_replica {
             return Flow::Paused(frame.to_owned());
         }
+        if matches!(redirect, route::Redirect::Ask(..)) {
+            // ASK says that the key has left. A failover would bring it back until the replicas have its deletion.
+            w.saw(w.engine.log.changed_to());
+        }
         w.engine.stats.command(w.id, entry.id).reject();
         if entry.spec.name == "exec" && self.multi.is_some() {
             self.discard();

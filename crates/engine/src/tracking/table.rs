@@ -117,10 +117,11 @@ impl TrackingTable {
     }
 
     /// Removes all keys and calls `notify` under the locks (see [`Self::forget`]).
-/// A large table is freed by another thread, because the caller holds every shard.
+    /// A large table is freed by another thread, because the caller holds every shard.
     pub fn clear(&self, notify: impl FnOnce()) {
         let mut parts: Vec<_> = self.parts.iter().map(|part| part.0.lock()).collect();
-        notify(); let removed: Vec<Part> = parts.iter_mut().map(|part| std::mem::take(&mut **part)).collect();
+        notify();
+        let removed: Vec<Part> = parts.iter_mut().map(|part| std::mem::take(&mut **part)).collect();
         let keys = self.keys.swap(0, Ordering::Relaxed);
         self.items.store(0, Ordering::Relaxed);
         drop(parts);

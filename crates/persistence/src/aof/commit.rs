@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use holdfast_config::Appendfsync;
+use parking_lot::{Condvar, Mutex};
 
 use super::writer::Writer;
 use super::{Aof, AofState};
@@ -76,9 +77,18 @@ pub struct Commits {
     usual_ns: AtomicU64,
     visits: AtomicU64,
     called: AtomicBool,
+    /// Wakes the thread in [`Aof::commit_and_wait`].
+    progress: Condvar,
+    progress_lock: Mutex<()>,
 }
 
 impl Commits {
+    /// Announces that the file has more of the log.
+    pub fn note_progress(&self) {
+        let _guard = self.progress_lock.lock();
+        self.progress.notify_all();
+    }
+
     /// Publishes the average sync time. Workers may sync inline while it is low.
     pub fn set_pace(&self, pace: DiskLatency) {
         let usual = u64::try_from(pace.usual().as_nanos()).unwrap_or(u64::MAX);
@@ -106,6 +116,20 @@ impl Commits {
 }
 
 impl Aof {
+    /// Blocks until the file has all changes in the log, for `timeout` at most. Returns at once if the file cannot be written.
+    pub fn commit_and_wait(&self, persistence: &Persistence, timeout: Duration) {
+        let offset = persistence.engine.log.changed_to();
+        let is_behind = || self.stored_to(persistence).is_some_and(|stored| stored < offset);
+        if !is_behind() || self.is_outdated() || persistence.engine.aof_error().is_some() {
+            return;
+        }
+        self.commit(persistence, offset);
+        let mut guard = self.commits.progress_lock.lock();
+        self.commits
+            .progress
+            .wait_while_for(&mut guard, |()| is_behind(), timeout);
+    }
+
     /// Returns the average sync time, or zero if workers do not currently sync inline.
     pub fn usual_sync(&self, persistence: &Persistence) -> Duration {
         let always = persistence.engine.config.appendfsync() == Appendfsync::Always;

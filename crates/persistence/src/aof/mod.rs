@@ -347,6 +347,26 @@ impl Aof {
         reached.load(Ordering::Acquire)
     }
 
+    /// Returns the offset up to which the files have the log as `appendfsync` demands, or `None` if there are no files.
+    pub fn stored_to(&self, persistence: &Persistence) -> Option<u64> {
+        if self.is_outdated() {
+            return Some(0);
+        }
+        (self.state() == AofState::On).then(|| self.open_to(persistence))
+    }
+
+    /// Returns `true` if the files still hold the data from before a full synchronization.
+    pub fn is_outdated(&self) -> bool {
+        self.is_owed.load(Ordering::Acquire)
+    }
+
+    /// Notes a full synchronization at once, because the writer thread finds out only at its next read of the log.
+    pub fn mark_outdated(&self) {
+        if self.state() == AofState::On {
+            self.is_owed.store(true, Ordering::Release);
+        }
+    }
+
     /// Applies the `appendonly` setting, as far as that is possible immediately.
     ///
     /// # Errors
@@ -460,6 +480,7 @@ impl Aof {
                 .gate
                 .advance(gate::GateSource::AppendOnlyFile, offset);
             persistence.engine.acks.synced(&persistence.engine, offset);
+            self.commits.note_progress();
         }
     }
 
@@ -473,6 +494,7 @@ impl Aof {
                 .engine
                 .gate
                 .advance(gate::GateSource::AppendOnlyFile, offset);
+            self.commits.note_progress();
         }
     }
 

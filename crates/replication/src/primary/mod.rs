@@ -199,11 +199,19 @@ impl Primary {
                 second_id(replication)
             );
         }
+        let ask = if has_lost_writes(replication, &replica, ask) {
+            PsyncRequest::Everything
+        } else {
+            ask
+        };
         let start = match replication.answer(&replication.engine.log, ask) {
             Ok(reader) => {
                 self.counts.partial.fetch_add(1, Ordering::Relaxed);
                 replica.set_place(reader.place());
-                replica.note_ack(Some(reader.place()), None);
+                // A cluster node may have more in memory than in its file, so only its own acknowledgement counts.
+                if replica.node.is_none() {
+                    replica.note_ack(Some(reader.place()), None);
+                }
                 replica.set_catching_up(false);
                 replica.set_stage(ReplicaStage::Online);
                 tracing::info!(
@@ -362,6 +370,20 @@ pub fn name_those_behind(replication: &Replication, offset: u64) {
 pub fn has_replicas_behind(replication: &Replication) -> bool {
     replication.engine.config.int(Param::ShutdownTimeout) > 0
         && behind(replication, replication.engine.log.end_offset()) > 0
+}
+
+/// Returns `true` if an in-sync replica asks for writes that it has acknowledged: it has restarted from an older file.
+/// After a partial resynchronization it could be promoted before it has them again.
+fn has_lost_writes(replication: &Replication, replica: &AttachedReplica, ask: PsyncRequest) -> bool {
+    let (Some(cluster), Some(node), PsyncRequest::Rest { offset, .. }) =
+        (replication.hooks(), replica.node, ask)
+    else {
+        return false;
+    };
+    // PSYNC counts bytes from 1.
+    cluster
+        .acknowledged_by(node)
+        .is_some_and(|acked| offset.unsigned_abs() <= acked)
 }
 
 fn second_id(replication: &Replication) -> String {

@@ -24,10 +24,12 @@ use super::sync::full_sync;
 use super::{LinkState, PrimaryLink};
 use crate::Replication;
 
+/// Longest wait for the append-only file before the stream is read again.
+const FILE_TIMEOUT: Duration = Duration::from_millis(100);
 /// Interval at which the idle thread checks for shutdown.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval between acknowledgements sent to the primary, as in Redis.
-const ACK: Duration = Duration::from_secs(1);
+const ACK_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of commands decoded before the first is applied.
 const BATCH_COMMANDS: usize = 64;
 /// Minimum interval between log messages about failed replicated commands.
@@ -323,8 +325,12 @@ impl Mirror<'_> {
             held = throttle.stops() || (throttle.is_on() && !held);
             if !held {
                 self.apply()?;
+                if self.replication.acknowledges_from_file() && !self.socket.has_backlog() {
+                    let persistence = &self.replication.persistence;
+                    persistence.aof.commit_and_wait(persistence, FILE_TIMEOUT);
+                }
             }
-            if acked.elapsed() >= ACK {
+            if acked.elapsed() >= ACK_INTERVAL {
                 // The link has been stable for a while, so reset the retry backoff.
                 pace.succeeded();
                 self.ack_wanted = true;
@@ -332,7 +338,7 @@ impl Mirror<'_> {
             // A cluster primary's clients wait for this acknowledgement. One acknowledgement covers everything from one
             // read.
             let is_awaited = self.replication.engine.routing.get().is_some()
-                && self.replication.engine.log.end_offset() != self.told_to;
+                && self.replication.offset_to_acknowledge() != self.told_to;
             let is_wanted = std::mem::take(&mut self.ack_wanted);
             if is_wanted {
                 acked = Instant::now();
@@ -351,7 +357,7 @@ impl Mirror<'_> {
     }
 
     fn acknowledgement(&mut self) -> Vec<u8> {
-        let end = self.replication.engine.log.end_offset();
+        let end = self.replication.offset_to_acknowledge();
         self.told_to = end;
         // The AOF may still belong to the log from before a full sync, in which case it contains none of the current
         // log.

@@ -85,6 +85,7 @@ pub struct Socket<'l> {
     /// Bytes received but not yet consumed.
     pub inbox: Vec<u8>,
     read: Box<[u8]>,
+    has_backlog: bool,
     lines: LineBuffer,
     heard: Instant,
     /// The write error that stopped all further sending, if any.
@@ -145,6 +146,7 @@ impl<'l> Socket<'l> {
             stream,
             inbox: Vec::new(),
             read: vec![0; READ_BUFFER_BYTES].into(),
+            has_backlog: false,
             lines: LineBuffer::default(),
             heard: Instant::now(),
             deaf: None,
@@ -190,8 +192,14 @@ impl<'l> Socket<'l> {
         let count = self.read_some(&mut read);
         self.read = read;
         let count = count?;
+        self.has_backlog = count == self.read.len();
         self.inbox.extend_from_slice(&self.read[..count]);
         Ok(count > 0)
+    }
+
+    /// Returns `true` if the last [`Self::fill`] filled its whole buffer, so that more is probably waiting.
+    pub fn has_backlog(&self) -> bool {
+        self.has_backlog
     }
 
     /// Reads the next line.

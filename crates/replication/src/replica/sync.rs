@@ -100,6 +100,7 @@ pub fn full_sync(
             .map_err(|e| LoadError::Library(e.to_string()))?;
     }
     change.commit(|| {});
+    replication.persistence.aof.mark_outdated();
     replication.full_sync_done(id, offset);
     let db = loaded
         .repl_stream_db

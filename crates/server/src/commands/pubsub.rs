@@ -6,9 +6,10 @@ use std::sync::Arc;
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
-use holdfast_engine::client::Client;
+use holdfast_engine::client::{Client, flag};
 use holdfast_engine::pubsub::PubSub;
 use holdfast_engine::registry::Registry;
+use holdfast_engine::routing::OutgoingMessage;
 use holdfast_engine::session::{Flow, Replies, Session};
 use holdfast_engine::{acl, execute};
 use holdfast_resp::{OwnedFrame, Reply};
@@ -379,7 +380,17 @@ fn hear_sentinel(call: &mut Call<'_, '_>, message: &[u8]) {
 pub(super) fn tell_others(call: &mut Call<'_, '_>, args: Args<'_>, sharded: bool) {
     let server = Arc::clone(call.server);
     match server.cluster.get() {
-        Some(cluster) => cluster.plane().publish(args.get(1), args.get(2), sharded),
+        Some(cluster) if call.session.client.has_flag(flag::NO_REPLICATION_ACKS) => {
+            cluster.plane().publish(args.get(1), args.get(2), sharded);
+        }
+        Some(_) => {
+            let message = OutgoingMessage {
+                channel: args.get(1).to_vec(),
+                payload: args.get(2).to_vec(),
+                is_sharded: sharded,
+            };
+            execute::publish_to_cluster(call.w, message);
+        }
         None => execute::log_message(call.w, args),
     }
 }

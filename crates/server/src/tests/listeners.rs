@@ -1,11 +1,11 @@
 //! The calls that a change listener receives.
 
+use holdfast_engine::apply::{Applier, Source};
 use holdfast_engine::changes::{ChangeContext, ChangeListener};
+use holdfast_resp::OwnedFrame;
 use parking_lot::Mutex;
 
 use super::*;
-use holdfast_engine::apply::{Applier, Source};
-use holdfast_resp::OwnedFrame;
 
 /// Records each call: `+key` for a key that exists after the change, `-key` for one that does not.
 #[derive(Default)]

@@ -62,7 +62,7 @@ impl ClusterState {
     /// `origin`.
     ///
     /// # Errors
-    /// Returns any error from [`ClusterState::apply`], or [`Rejected::Duplicate`].
+    /// Returns any error from [`ClusterState::apply`], [`Rejected::Duplicate`] or [`Rejected::Overtaken`].
     pub fn apply_proposal(
         &mut self,
         index: u64,
@@ -71,8 +71,13 @@ impl ClusterState {
         entry: &ClusterEntry,
     ) -> Result<Applied, Rejected> {
         self.index = self.index.max(index);
-        if !self.windows.entry(origin).or_default().note(number) {
+        let window = self.windows.entry(origin).or_default();
+        if !window.note(number) {
             return Err(Rejected::Duplicate);
+        }
+        // A late addition must not undo a removal: the primary has stopped waiting for that replica.
+        if number < window.last && matches!(entry, ClusterEntry::InSync { .. }) {
+            return Err(Rejected::Overtaken);
         }
         let result = self.apply(index, entry);
         if let Ok(applied) = &result {

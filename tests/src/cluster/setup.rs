@@ -1,0 +1,73 @@
+//! The description of a cluster that is to be started.
+
+use std::path::PathBuf;
+
+use crate::server::Role;
+
+/// The configuration of a test cluster.
+#[derive(Clone, Debug)]
+pub struct Setup {
+    /// The server implementation to run.
+    pub role: Role,
+    /// Number of primaries.
+    pub primaries: usize,
+    /// Number of replicas per primary.
+    pub replicas: usize,
+    /// Directives of every node.
+    pub directives: Vec<(String, String)>,
+    /// Run each node on its own host, and add two client hosts, one for each side of a partition.
+    pub hosts: bool,
+    /// Each node's wall clock offset from this machine's, in seconds. If empty, the nodes use the real clock.
+    pub clocks: Vec<i64>,
+    /// Size in kilobytes of a dedicated file system for the first node's directory.
+    pub small_disk: Option<u32>,
+    /// The data folder of each node. If empty, the nodes get temporary folders.
+    pub dirs: Vec<PathBuf>,
+    /// A program that replaces the one of the role.
+    pub program: Option<PathBuf>,
+}
+
+impl Setup {
+    /// Configures three primaries with one replica each, on loopback.
+    pub fn new(role: Role) -> Setup {
+        Setup {
+            role,
+            primaries: 3,
+            replicas: 1,
+            directives: Vec::new(),
+            hosts: false,
+            clocks: Vec::new(),
+            small_disk: None,
+            dirs: Vec::new(),
+            program: None,
+        }
+    }
+
+    /// Runs each node on its own host.
+    #[must_use]
+    pub fn on_hosts(mut self) -> Setup {
+        self.hosts = true;
+        self
+    }
+
+    /// Gives each node its own wall clock. `ahead` holds one offset per node, in seconds.
+    #[must_use]
+    pub fn clocks(mut self, ahead: &[i64]) -> Setup {
+        self.clocks = ahead.to_vec();
+        self
+    }
+
+    /// Puts the first node on a disk of the given size.
+    #[must_use]
+    pub fn small_disk(mut self, kilobytes: u32) -> Setup {
+        self.small_disk = Some(kilobytes);
+        self
+    }
+
+    /// Adds a directive to every node.
+    #[must_use]
+    pub fn directive(mut self, name: &str, value: &str) -> Setup {
+        self.directives.push((name.to_owned(), value.to_owned()));
+        self
+    }
+}
