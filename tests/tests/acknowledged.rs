@@ -13,7 +13,7 @@ use holdfast_tests::cluster::{Cluster, Setup, slot_of, tags};
 use holdfast_tests::faults::Failing;
 use holdfast_tests::reply::Reply;
 use holdfast_tests::server::Role;
-use holdfast_tests::wait::{PATIENCE, wait_until};
+use holdfast_tests::wait::{WAIT_TIMEOUT, wait_until};
 use holdfast_tests::words;
 
 /// Runs one cluster at a time, because its processes and clients can saturate a small machine.
@@ -193,7 +193,7 @@ fn ensure_silent(client: &mut Client, what: &str) -> Result<()> {
 }
 
 fn connect_patiently(cluster: &Cluster, node: usize) -> Result<Client> {
-    cluster.connect_from(node, PATIENCE)(cluster.addresses()[node])
+    cluster.connect_from(node, WAIT_TIMEOUT)(cluster.addresses()[node])
 }
 
 #[test]

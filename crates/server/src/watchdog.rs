@@ -77,7 +77,7 @@ impl ThreadWatch {
         let is_due = took >= self.report_at;
         if is_due {
             // The periodic jobs are no event loop, and usually only wait for a stalled worker's locks.
-            if self.report_at == LONG_BATCH && self.row != server.threads + CRON_ROW {
+            if self.report_at == LONG_BATCH && self.row != server.engine.threads + CRON_ROW {
                 server.engine.activity.count_stall();
             }
             self.report_at = took * 2;

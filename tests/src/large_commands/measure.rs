@@ -56,7 +56,7 @@ pub struct Cost {
 impl Cost {
     /// Returns `true` if the command was not answered in time, so that its real cost is unknown.
     pub fn timed_out(&self) -> bool {
-        self.took_ms >= PATIENCE.as_secs_f64() * 1000.0
+        self.took_ms >= COMMAND_TIMEOUT.as_secs_f64() * 1000.0
     }
 }
 

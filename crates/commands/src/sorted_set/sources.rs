@@ -212,7 +212,7 @@ pub(super) fn diff(data: &mut Data<'_, '_>, sources: &[CombineInput<'_>]) -> Mem
     };
     let mut members = first.collect(data);
     let mut seen = HashSet::new();
-    let (large, small): (Vec<&Source<'_>>, Vec<&Source<'_>>) = others
+    let (large, small): (Vec<&CombineInput<'_>>, Vec<&CombineInput<'_>>) = others
         .iter()
         .filter(|source| source.len > 0 && seen.insert(source.key))
         .partition(|source| source.len >= first.len / 2);

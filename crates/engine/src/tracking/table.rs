@@ -150,7 +150,7 @@ mod tests {
 
     #[test]
     fn a_writer_cannot_see_a_key_gone_before_its_readers_are_notified() {
-        let (table, clients) = (Table::default(), Clients::default());
+        let (table, clients) = (TrackingTable::default(), Clients::default());
         let key = &b"k"[..];
         let part = &table.parts[table.hasher.hash_one(key) as usize % PARTS].0;
         let mut locked = Vec::new();

@@ -88,7 +88,7 @@ impl ClusterCall<'_, '_> {
                 let dbs = &locked.look(shard).dbs;
                 dbs.iter().all(|db| db.table.is_empty())
             }),
-            None => !self.server.keyspace.is_empty(),
+            None => !self.server.engine.keyspace.is_empty(),
         }
     }
 }
@@ -574,7 +574,7 @@ pub fn reset(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     Ok(ClusterReply::Later(Box::pin(async move {
         if has_keys {
             data_left_behind(&cluster).await?;
-            if !cluster.keyspace.is_empty() {
+            if !cluster.engine.keyspace.is_empty() {
                 return Err(PlaneError::Failed(
                     "CLUSTER RESET can't be called with master nodes containing keys".into(),
                 ));
