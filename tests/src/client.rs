@@ -115,8 +115,8 @@ impl Client {
 
     /// Sends commands in one write and reads one reply for each.
     ///
-    /// Keep a batch under a few hundred kilobytes, because only the kernel's buffers absorb replies until the write
-    /// finishes.
+    /// Keep a batch under a few hundred kilobytes. No reply is read until the write finishes, so the replies must fit
+    /// in the kernel's buffers.
     ///
     /// # Errors
     /// Fails in the same cases as [`Client::call`].
@@ -231,7 +231,8 @@ impl Client {
             self.read_at = 0;
         }
         let old = self.buffer.len();
-        // A reply of half a gigabyte must not be decoded once per 64 KB.
+        // Read large replies in larger chunks. Otherwise decoding a half-gigabyte reply would be retried after every 64
+        // KB.
         let chunk = if old > BIG_CHUNK { BIG_CHUNK } else { CHUNK };
         self.buffer.resize(old + chunk, 0);
         self.stream

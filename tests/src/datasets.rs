@@ -160,12 +160,12 @@ pub fn every_encoding() -> Vec<Vec<Vec<u8>>> {
     commands
 }
 
-/// Returns commands that create data on both sides of every encoding threshold, and data with a special form in files.
-/// This covers integers of every size, compressible and incompressible strings, binary keys, expiries, several
-/// databases, groups with consumers and pending entries, and function libraries.
+/// Returns commands that create data just below and above every encoding threshold, and data that is serialized in a
+/// special way. This covers integers of every size, compressible and incompressible strings, binary keys, expiries,
+/// several databases, groups with consumers and pending entries, and function libraries.
 ///
 /// Timestamps are far in the future, or in the past for streams, so the result does not depend on when the commands
-/// run. They need 16 databases and leave database 0 selected.
+/// run. The commands need 16 databases and leave database 0 selected.
 pub fn borders() -> Vec<Vec<Vec<u8>>> {
     let mut commands = every_encoding();
     strings(&mut commands);
@@ -175,8 +175,8 @@ pub fn borders() -> Vec<Vec<Vec<u8>>> {
     commands
 }
 
-/// Returns RESTORE commands that create keys with various access clocks. `clock` is `IDLETIME` or `FREQ`, and `payload`
-/// comes from DUMP.
+/// Returns RESTORE commands that create keys with various LRU idle times or LFU counters. `clock` is `IDLETIME` or
+/// `FREQ`, and `payload` comes from DUMP.
 pub fn clocks(clock: &str, payload: &[u8]) -> Vec<Vec<Vec<u8>>> {
     let values: &[u32] = match clock {
         "FREQ" => &[0, 1, 5, 99, 254, 255],

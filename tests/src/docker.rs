@@ -64,7 +64,7 @@ impl Images {
     fn make() -> Result<Self> {
         let root = repository();
         docker(&["version", "--format", "{{.Server.Version}}"]).context(REMEDY)?;
-        // Other checkouts on this machine have images of their own.
+        // Derive the tag from the repository path, so that each checkout on this machine has its own images.
         let mut hasher = DefaultHasher::new();
         root.canonicalize()?.hash(&mut hasher);
         let tag = format!("{:08x}", hasher.finish() as u32);

@@ -63,7 +63,7 @@ const POOLS: &[(&str, &[&str])] = &[
 const STREAM: &str = "XADD K 1-1 a 1 ; XADD K 1-2 a 2 ; XADD K 5-5 b 3 ; XADD K 6-1 b 4 ; XGROUP CREATE K g 0 ; XGROUP CREATE K h 0 ; \
                       XREADGROUP GROUP g c COUNT 3 STREAMS K > ; XREADGROUP GROUP h c COUNT 2 STREAMS K >";
 
-/// Cases whose log every server since Redis 7.0 understands.
+/// Cases whose logged commands can be replayed by Redis 7.0 and all later servers.
 pub const EVERYWHERE: &[&str] = &[
     // strings
     "SET K 10 ; INCRBY K {int}",
@@ -101,7 +101,7 @@ pub const EVERYWHERE: &[&str] = &[
     "SET K hello ; BITOP ANDOR D L K",
     "SET K hello ; SET L help ; BITOP XOR D K L K K",
     "PFADD K {text} ; PFCOUNT K ; PFMERGE D K K L",
-    // lists, and what SORT stores
+    // lists and SORT with STORE
     "RPUSH K 3 1 2 10 ; LREM K {int} 3",
     "RPUSH K 3 1 2 10 ; LTRIM K {int} 2",
     "RPUSH K 3 1 2 10 ; LPOP K {int}",
@@ -170,7 +170,7 @@ pub const EVERYWHERE: &[&str] = &[
     "@XGROUP CREATECONSUMER K g e ; XGROUP DELCONSUMER K g c ; XGROUP DESTROY K h",
 ];
 
-/// Cases whose log needs a server that has the same commands, options or limits.
+/// Cases whose logged commands can only be replayed by a server with the same commands, options or limits as Holdfast.
 pub const NEWER: &[&str] = &[
     "@XCLAIM K g d 0 1-1 RETRYCOUNT {int} ; XCLAIM K g e 0 1-1 ; XAUTOCLAIM K g f 0 {id}",
     "@XSETID K 9-9 ENTRIESADDED {int} MAXDELETEDID 5-5 ; XADD K * a 1 ; XADD K * a 1 ; XREADGROUP GROUP g c STREAMS K >",
@@ -197,10 +197,10 @@ pub const NEWER: &[&str] = &[
     "@XNACK K g FATAL IDS 2 1-1 1-2 ; XCLAIM K g d 0 1-1 ; XAUTOCLAIM K g d 0 0",
 ];
 
-/// One case with its values.
+/// A test case with its placeholders filled in.
 #[derive(Debug, Clone)]
 pub struct Case {
-    /// The line that it comes from.
+    /// The template line from which the case was expanded.
     pub line: &'static str,
     /// Its commands.
     pub commands: Vec<Vec<String>>,

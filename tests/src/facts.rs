@@ -1,7 +1,7 @@
 //! Collects externally visible facts about a server's data, to compare two servers key by key.
 //!
 //! A digest only shows that the data differs, while these facts show where. Collecting them changes neither the data
-//! nor the access clocks.
+//! nor the keys' access clocks (LRU idle times and LFU counters).
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -11,12 +11,12 @@ use anyhow::{Context, Result};
 use crate::client::Client;
 use crate::reply::Reply;
 
-/// How the access clocks are read.
+/// How to compare the keys' access clocks (LRU idle times and LFU counters).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Clock {
     /// Ignore the access clocks.
     None,
-    /// Ignore the access clocks and the seen times of stream consumers, because a log does not record them.
+    /// Ignore the access clocks and each stream consumer's `seen-time`, because replaying a log does not restore them.
     Replayed,
     /// LRU policy: compare idle times in units of 1000 seconds, because they keep growing.
     Idle,

@@ -15,10 +15,10 @@ use crate::server::{Options, Role, Server, signal, tool};
 /// Name of the file that [`fill`] creates.
 pub const BALLAST: &str = "ballast";
 
-/// Creates a file in `dir` that takes all free space of its file system.
+/// Creates a file in `dir` that uses up all free space on the file system.
 ///
 /// # Errors
-/// The file cannot be created.
+/// Fails if the file cannot be created.
 pub fn fill(dir: &Path) -> Result<()> {
     let mut file = std::fs::File::create(dir.join(BALLAST))?;
     for size in [1 << 16, 1 << 12, 1] {

@@ -1,9 +1,11 @@
 //! Sends commands with up to 100,000 arguments to each server in turn. Measures how long other clients wait and how
 //! much memory the server uses.
 //!
-//! If a command repeats a key or has many sources, its cost must not be the argument count times the value size.
-//! [`lines`] has a template for each variadic command. All other commands in COMMAND LIST get one key repeated, which
-//! most of them reject.
+//! If a command repeats a key or has many source keys, its cost must not grow as the argument count times the value
+//! size.
+//!
+//! [`lines`] has a template for each variadic command. Every other command in COMMAND LIST is sent with the same key
+//! repeated many times. Most of those commands reject such a call.
 
 mod lines;
 mod measure;
@@ -33,14 +35,15 @@ pub struct Row {
     pub line: String,
     /// Number of arguments, and bytes of each value.
     pub plan: Plan,
-    /// The subject's costs.
+    /// The command's cost on the server under test.
     pub ours: Cost,
-    /// The oracle's costs. `None` if it was not run, or if only one of the servers rejected the command.
+    /// The command's cost on redis-server. `None` if redis-server was not run, or if only one of the servers rejected
+    /// the command.
     pub theirs: Option<Cost>,
 }
 
-/// Runs every command with every plan. If `oracle` is set, redis-server also runs each one after the subject. Calls
-/// `tell` with each row as soon as it is measured.
+/// Runs every selected command at every selected size. If `oracle` is set, each command also runs on redis-server
+/// afterwards. Calls `tell` with each row as soon as it is measured.
 ///
 /// # Errors
 /// Fails if a server does not start or exits.

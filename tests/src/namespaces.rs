@@ -257,7 +257,7 @@ impl Drop for Network {
     fn drop(&mut self) {
         self.wire.links().over = true;
         self.wire.changed.notify_all();
-        // It fails only when the pipe is full of such events.
+        // `trigger` fails only if its pipe is already full of wake-up events.
         let _already = self.wire.over.trigger();
         for thread in self.threads.drain(..) {
             let _panicked = thread.join();

@@ -60,8 +60,8 @@ fn next<T>(fits: impl Fn(u16) -> Option<T>) -> Result<T> {
     }
 }
 
-/// Returns the first port of the band, given the ephemeral port range. The bands overlap that range if they do not fit
-/// below it.
+/// Returns the lowest client port, given the ephemeral port range. The client and bus port bands overlap the ephemeral
+/// range if they do not fit below it.
 fn first_of_band(outgoing: &str) -> Result<u32> {
     let lowest: u32 = outgoing
         .split_whitespace()

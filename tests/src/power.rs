@@ -19,8 +19,8 @@ use tempfile::TempDir;
 use crate::server::{Server, copy_folder, tool};
 use crate::wait::wait_until;
 
-/// Maximum number of attempts to get two identical copies of the image. Kernel write-back changes it for a few
-/// milliseconds every few seconds.
+/// Maximum number of attempts to get two identical copies of the image. Copies can differ because kernel write-back
+/// modifies the image for a few milliseconds every few seconds.
 const MAX_COPY_ATTEMPTS: usize = 20;
 
 /// A file system in an image file, mounted until this is dropped.
@@ -59,7 +59,7 @@ impl Disk {
     /// # Errors
     /// Fails if the image cannot be copied or mounted.
     pub fn lose_power(&self, server: Server) -> Result<TempDir> {
-        // All threads are stopped when this returns, so nothing more is written or synced.
+        // `signal` waits until all server threads have stopped, so nothing is written or synced after this call.
         server.signal(Signal::SIGSTOP)?;
         let kept = self.copy_of_image()?;
         server.kill()?;
@@ -81,15 +81,16 @@ impl Disk {
         Ok(files)
     }
 
-    /// Resets the file system to what a loss of power would leave. Its server must have been killed.
+    /// Discards unsynced data from the file system, as a power loss would. The server using this disk must already have
+    /// been killed.
     ///
     /// # Errors
-    /// The image cannot be copied or mounted.
+    /// Fails if the image cannot be copied or mounted.
     pub fn discard_unsynced(&self) -> Result<()> {
         let kept = self.copy_of_image()?;
         // A child of a killed redis-server may still have files open.
         wait_until("the disk is unmounted", || Ok(unmount(&self.path()).is_ok()))?;
-        // A new file gets a new loop device, without the cache of the old one.
+        // Replace the image file, so that the mount uses a new loop device without the old device's cache.
         std::fs::rename(kept, self.image())?;
         mount(&self.image(), &self.path())
     }

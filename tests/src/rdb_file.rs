@@ -1,5 +1,6 @@
-//! Builds RDB files of any version byte by byte, following the format description. This covers files from old Redis
-//! versions and files that no version writes. It is independent of the server's code, so the two cannot share a bug.
+//! Builds RDB files of any version byte by byte, following the format description. Tests can build files as old Redis
+//! versions wrote them, and files that no Redis version would write. This module is independent of the server's code,
+//! so the two cannot share a bug.
 
 /// The RDB value type codes.
 pub mod kind {
@@ -17,11 +18,11 @@ pub mod kind {
     pub const ZSET_2: u8 = 5;
     /// A module's value.
     pub const MODULE_2: u8 = 7;
-    /// See [`super::zipmap`].
+    /// A hash, encoded as a [`super::zipmap`].
     pub const HASH_ZIPMAP: u8 = 9;
-    /// See [`super::ziplist`].
+    /// A list, encoded as a [`super::ziplist`].
     pub const LIST_ZIPLIST: u8 = 10;
-    /// See [`super::intset`].
+    /// A set, encoded as an [`super::intset`].
     pub const SET_INTSET: u8 = 11;
     /// Members and scores in a ziplist.
     pub const ZSET_ZIPLIST: u8 = 12;
@@ -39,7 +40,7 @@ pub mod kind {
     pub const LIST_QUICKLIST_2: u8 = 18;
     /// A stream of Redis 7.0.
     pub const STREAM_2: u8 = 19;
-    /// See [`super::listpack`].
+    /// A set, encoded as a [`super::listpack`].
     pub const SET_LISTPACK: u8 = 20;
     /// A stream of Redis 7.2.
     pub const STREAM_3: u8 = 21;

@@ -46,7 +46,7 @@ pub fn wait_for_sync(primary: &Server, replica: &Server) -> Result<()> {
     let (mut p, mut r) = (primary.connect()?, replica.connect()?);
     wait_until("the replica has everything", || {
         let up = info(&mut r, "replication", "master_link_status")? == "up";
-        // Read the primary's offset last, because its pings advance it.
+        // Read the primary's offset last, because replication pings keep advancing that offset.
         let has = info(&mut r, "replication", "slave_repl_offset")?;
         Ok(up && has == info(&mut p, "replication", "master_repl_offset")?)
     })

@@ -1,13 +1,13 @@
-//! A reply in RESP2 or RESP3, as the tests see it.
+//! RESP2 and RESP3 replies for use in tests.
 //!
-//! The decoder here is independent of the server's own crates on purpose: a mistake in one must not hide one in the
-//! other. Its text form is the one used in transcripts: readable, and lossless apart from attributes.
+//! The decoder is deliberately independent of the server's crates, so that a shared bug cannot go unnoticed. Replies
+//! also have a readable text form, which transcripts use. That form preserves everything except RESP3 attributes.
 
 use std::fmt;
 
 use crate::words::quote;
 
-/// One reply. Every wire type has its own arm, so that `$-1`, `*-1` and `_` are told apart.
+/// One reply. Each wire type has its own variant, so that tests can distinguish `$-1`, `*-1` and `_`.
 #[derive(Clone, PartialEq)]
 pub enum Reply {
     /// `+text`
@@ -47,17 +47,18 @@ pub enum Reply {
 pub enum DecodeError {
     /// More bytes are needed.
     Incomplete,
-    /// The bytes can never become a reply.
+    /// The bytes are not valid RESP, regardless of any bytes that follow.
     Malformed,
 }
 
 const MAX_DEPTH: usize = 64;
 
 impl Reply {
-    /// Decodes the reply at the start of `bytes`; also returns how many bytes it took.
+    /// Decodes the reply at the start of `bytes`. Also returns the number of bytes consumed.
     ///
     /// # Errors
-    /// [`DecodeError::Incomplete`] while the frame is unfinished, [`DecodeError::Malformed`] when it cannot be one.
+    /// Returns [`DecodeError::Incomplete`] if more bytes are needed, or [`DecodeError::Malformed`] if the bytes are not
+    /// valid RESP.
     pub fn decode(bytes: &[u8]) -> Result<(Reply, usize), DecodeError> {
         let mut decoder = Decoder { bytes, at: 0 };
         let reply = decoder.reply(0)?;
@@ -132,7 +133,7 @@ impl Reply {
         matches!(self, Reply::NullBulk | Reply::NullArray | Reply::Null)
     }
 
-    /// Returns the text form as lines. Each nesting level is indented by two spaces, starting from none.
+    /// Returns the text form as lines. The top level is not indented, and each nesting level adds two spaces.
     pub fn lines(&self) -> Vec<String> {
         let mut lines = Vec::new();
         self.write_lines(0, &mut lines);

@@ -21,7 +21,7 @@ use crate::wait::{time_until, wait_until};
 const BATCH_COMMANDS: usize = 64;
 /// Duration of the run that measures the clients' maximum rate.
 const CALIBRATION_TIME: Duration = Duration::from_secs(3);
-/// Maximum amount of lost time that a stalled client makes up for.
+/// Limit on how much of its missed schedule a client catches up on after a stall.
 const CATCH_UP: Duration = Duration::from_millis(200);
 /// Number of lag samples between two disconnects.
 const LAG_SAMPLES: u64 = 5;

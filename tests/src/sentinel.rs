@@ -1,5 +1,5 @@
 //! A production-like deployment in which three real `redis-sentinel` processes monitor a primary and two replicas. A
-//! campaign repeatedly fails the primary under write load and checks for lost acknowledged writes.
+//! test run repeatedly kills or freezes the primary under write load, then checks that no acknowledged write was lost.
 //!
 //! Each write is followed by WAIT 1 and counts as acknowledged once a replica has it.
 
@@ -25,7 +25,7 @@ use crate::wait::{Pauses, wait_until};
 /// Name under which the sentinels know the primary.
 const NAME: &str = "mymaster";
 
-/// A process with a configuration file, which keeps its port when it is started again.
+/// A server or sentinel process with its own configuration file. Its port stays the same across restarts.
 pub struct Node {
     program: PathBuf,
     extra: Vec<String>,
@@ -219,8 +219,8 @@ impl Deployment {
         Ok(online == 2)
     }
 
-    /// Fails the primary, then waits until a new one accepts writes and the deployment has recovered. Returns the
-    /// duration of the write outage.
+    /// Kills or freezes the primary, then waits until a new primary accepts writes and the deployment has recovered.
+    /// Returns the duration of the write outage.
     ///
     /// # Errors
     /// Fails if no replica takes over or the old primary does not rejoin as a replica.
@@ -252,10 +252,11 @@ impl Deployment {
         Ok(outage)
     }
 
-    /// Kills the primary and restarts it at once with `appendonly yes` and no files, as after the loss of its volume.
+    /// Simulates the loss of the primary's volume. Kills the primary and immediately restarts it with `appendonly yes`
+    /// and no data files.
     ///
     /// # Errors
-    /// It does not start, or the sentinels never contact the replicas.
+    /// Fails if the primary does not start or the sentinels never contact the replicas.
     pub fn restart_primary_empty(&mut self) -> Result<()> {
         for node in &self.nodes {
             let mut client = Client::connect(node.address())?;

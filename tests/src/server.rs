@@ -1,8 +1,8 @@
 //! Starts and stops the server under test (the *subject*) and the reference server (the *oracle*).
 //!
 //! The subject is the `holdfast` binary that cargo built alongside the running test, or the binary in `HOLDFAST_BIN`.
-//! Pointing that variable at a `redis-server` validates the tests. The oracle is the `redis-server` on the `PATH`. A
-//! server counts as ready when it logs that it is.
+//! To validate the tests themselves, point that variable at a `redis-server`. The oracle is the `redis-server` on the
+//! `PATH`. A server counts as ready once its ready message appears in the log.
 
 mod binary;
 mod log;
@@ -57,7 +57,7 @@ impl Options {
         self
     }
 
-    /// Starts with a configuration file, which comes before all directives.
+    /// Sets a configuration file. It is passed before all directives on the command line.
     #[must_use]
     pub fn config(mut self, file: &Path) -> Options {
         self.config = Some(file.to_owned());
@@ -106,7 +106,7 @@ impl Options {
         self
     }
 
-    /// Runs this program, such as `valkey-server`, instead of the one of the role.
+    /// Runs `program`, such as `valkey-server`, instead of the role's default binary.
     #[must_use]
     pub fn program(mut self, program: Option<PathBuf>) -> Options {
         self.program = program;
@@ -389,7 +389,7 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // Both fail only when the process is gone already.
+        // These calls fail only if the process has already exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -407,8 +407,8 @@ pub fn signal(pid: u32, signal: Signal) -> Result<()> {
     Ok(())
 }
 
-/// Returns `true` if all threads of a process are stopped. A signal affects each thread when it next enters the kernel.
-/// On a busy machine, that can be after the sender's call returns.
+/// Returns `true` if all threads of a process are stopped. SIGSTOP stops a thread only when the thread next enters the
+/// kernel. On a busy machine, a thread can therefore still be running after `kill` returns.
 fn stands(pid: u32) -> Result<bool> {
     for thread in std::fs::read_dir(format!("/proc/{pid}/task"))? {
         // Ignore threads that have exited in the meantime.

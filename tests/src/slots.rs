@@ -27,7 +27,7 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// A node and the settings needed to restart it.
 pub struct Node {
-    /// The process; None while it is down.
+    /// The server process, or `None` while the node is down.
     pub server: Option<Server>,
     options: Options,
     /// The address for clients.
@@ -71,7 +71,7 @@ impl Node {
 
 /// Nodes of one cluster.
 pub struct Nodes {
-    /// The nodes; the first has all slots at the beginning.
+    /// The nodes. Initially, the first node owns all slots.
     pub nodes: Vec<Node>,
     dirs: TempDir,
 }
@@ -202,7 +202,7 @@ impl Nodes {
             let says = |end: &[u8]| matches!(&reply, Reply::Error(text) if text.ends_with(end));
             // The source may not have learned yet that it owns the slots.
             let too_early = says(b"is not owned by the source of the migration");
-            // The request may have been committed even though the majority was slow to reply.
+            // After a timeout waiting for the Raft majority, the request may still have been committed.
             let open = says(b"the cluster's majority did not answer");
             let begun = asked_before && says(b"being migrated already");
             asked_before |= open;
@@ -424,7 +424,8 @@ impl ClusterClient {
                 self.owners.remove(&slot);
                 return Ok(Answer::Unknown);
             };
-            // The first error redirects all commands, because a transaction that contains a redirect has no effect.
+            // Treat the first error as applying to all commands. If one command is redirected, the whole transaction
+            // has no effect.
             let error = replies.iter().find_map(|reply| match reply {
                 Reply::Error(error) => Some(String::from_utf8_lossy(error).into_owned()),
                 _ => None,

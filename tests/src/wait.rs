@@ -35,8 +35,8 @@ pub fn wait_within<T>(patience: Duration, what: &str, look: impl FnMut() -> Resu
         .with_context(|| format!("waited in vain for {patience:?}: {what}"))
 }
 
-/// Measures the time until `is_so` returns `true`. Polls without sleeping, because a sleep could exceed the measured
-/// time. Each check must query a server, so that waiting for the reply yields the CPU.
+/// Measures the time until `is_so` returns `true`. Polls without sleeping, because a single sleep could last longer
+/// than the time being measured. To avoid a busy loop, `is_so` must query a server and wait for the reply.
 ///
 /// # Errors
 /// Fails if `is_so` fails or the wait times out.

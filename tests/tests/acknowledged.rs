@@ -31,7 +31,8 @@ fn setup() -> Setup {
         .directive("replica-lag-max", "1500")
 }
 
-/// Returns a primary outside the control plane leader's node group, its replicas, and a key that it owns.
+/// Picks a node group that does not contain the control plane leader. Returns the group's primary, its replicas, and a
+/// key that it owns.
 fn follower(cluster: &Cluster) -> Result<(usize, Vec<usize>, String)> {
     let leader = cluster.leader().context("a leader")?;
     let leads = cluster.primary_of(leader)?.unwrap_or(leader);
@@ -171,7 +172,7 @@ fn a_primary_without_a_replica_in_sync_refuses_writes_if_it_is_to() -> Result<()
     Ok(())
 }
 
-/// Starts a cluster in which no replica leaves the in-sync set.
+/// Starts a cluster with timeouts long enough that no replica is removed from the in-sync set.
 fn start_patient(setup: Setup) -> Result<Cluster> {
     let cluster = Cluster::start(setup.directive("cluster-failover-time", "10000"))?;
     for node in 0..cluster.count() {
@@ -182,7 +183,8 @@ fn start_patient(setup: Setup) -> Result<Cluster> {
     Ok(cluster)
 }
 
-/// Fails if something arrives. A slow machine can hide a defect from this, but cannot fail a correct server.
+/// Fails if the client receives anything within 200 ms. On a slow machine this check may miss a bug, but it never fails
+/// for a correct server.
 fn ensure_silent(client: &mut Client, what: &str) -> Result<()> {
     let early = client.receive_within(Duration::from_millis(200))?;
     ensure!(

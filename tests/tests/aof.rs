@@ -321,7 +321,7 @@ fn it_is_turned_on_and_off_while_the_server_runs() -> Result<()> {
     let server = Server::start(Role::Subject, &Options::new().dir(dir.path()))?;
     let mut client = server.connect()?;
     client.command("SET fresh 1")?;
-    // The old files are deleted only once the new base exists.
+    // The old files are deleted only after the new base file has been written.
     assert_eq!(text(&mut client, "CONFIG SET appendonly yes")?, "+OK");
     assert_eq!(text(&mut client, "WAITAOF 1 0 30000")?, "*2   :1   :0");
     rewritten(&mut client)?;
@@ -338,7 +338,7 @@ fn the_server_does_not_end_before_its_first_base_is_there() -> Result<()> {
     let server = Server::start(Role::Subject, &Options::new().dir(dir.path()))?;
     let mut client = server.connect()?;
     client.command("DEBUG POPULATE 3000 key 10")?;
-    // This makes the base take 30 s to write, while SHUTDOWN waits only 5 s for it.
+    // With this delay, writing the AOF base file takes 30 s. SHUTDOWN waits only 5 s for the file.
     client.command("CONFIG SET rdb-key-save-delay 10000")?;
     assert_eq!(text(&mut client, "CONFIG SET appendonly yes")?, "+OK");
     assert!(text(&mut client, "SHUTDOWN NOSAVE")?.starts_with("-ERR Errors trying to SHUTDOWN"));
@@ -600,7 +600,7 @@ impl Drop for SmallDisk {
 #[test]
 fn a_full_disk_refuses_writes_until_there_is_room() -> Result<()> {
     let Some(disk) = SmallDisk::new(512 << 10)? else {
-        // Tests with in-memory disks cover this case for every operation.
+        // Skipping is acceptable, because tests with in-memory disks cover a full disk for every operation.
         println!("no file system can be mounted here");
         return Ok(());
     };

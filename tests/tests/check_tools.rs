@@ -215,7 +215,8 @@ fn both_find_the_same_whole_part_of_damaged_logs() -> Result<()> {
             }
             // Redis parses `*3x` as 3 and accepts any line ending. Holdfast parses strictly.
             let stricter = mine.status.code() == Some(1) && mine_to <= redis_to;
-            // Redis also accepts a truncated annotation as complete. An annotation marks each new second.
+            // Redis also accepts a truncated `#TS:` annotation as complete. These annotations are written once per
+            // second.
             let in_annotation = cut && is_in_annotation(&whole, at);
             assert!(
                 stricter && (in_annotation || !cut && is_protocol(&whole, at)),
@@ -414,7 +415,7 @@ fn an_encrypted_log_with_a_torn_end_is_mended() -> Result<()> {
     fs::set_permissions(path("keys"), fs::Permissions::from_mode(0o600))?;
     let (keys, part) = (path("keys"), increment(dir.path())?);
     let plain = fs::read(&part)?;
-    // First the log ends mid-command inside an intact block. Then the block itself is torn.
+    // Test two cases: the log ends mid-command inside an intact encrypted block, or the block itself is torn.
     fs::write(path("cut.aof"), &plain[..plain.len() - 4])?;
     let encrypted = path("cut.enc");
     ours(&[
@@ -445,7 +446,7 @@ fn an_encrypted_log_with_a_torn_end_is_mended() -> Result<()> {
             None => assert!(size > plain.len() as u64 / 2 && size < plain.len() as u64),
         }
     }
-    // With the wrong key under the same ID, the file is not truncated.
+    // `--fix` must not truncate the file when the encryption key has the right ID but the wrong value.
     fs::write(&encrypted, &whole)?;
     fs::write(&keys, KEYS.replace('0', "a"))?;
     let fixed = ours(&[

@@ -9,7 +9,7 @@ use anyhow::{Context, Result, bail};
 use holdfast_tests::sentinel::Deployment;
 use holdfast_tests::server::{Options, Role, Server, tool};
 
-/// The version whose own suite is known to pass against Redis.
+/// The redis-py version to install. Its own test suite is known to pass against Redis.
 const REDIS_PY: &str = "redis==5.2.1";
 
 fn server() -> Result<Server> {
@@ -64,7 +64,7 @@ fn redis_benchmark_runs_its_tests() -> Result<()> {
         )?;
         anyhow::ensure!(!text.contains("rror"), "redis-benchmark -P {pipeline}:\n{text}");
         let done = text.matches("requests per second").count();
-        // LRANGE counts five times: four lengths, and the pushes before them.
+        // LRANGE accounts for five tests: four range lengths, plus the LPUSH that fills the list.
         anyhow::ensure!(done == 16, "redis-benchmark finished {done} of 16 tests:\n{text}");
     }
     Ok(())

@@ -119,7 +119,7 @@ fn a_hard_reset_gives_another_name_and_a_soft_one_does_not() -> Result<()> {
     Ok(())
 }
 
-/// A replica outside the cluster can never be promoted.
+/// WAIT does not count a replica outside the cluster, because such a replica can never be promoted.
 #[test]
 fn a_replica_that_is_no_node_does_not_count_for_wait() -> Result<()> {
     let dir = tempfile::tempdir()?;

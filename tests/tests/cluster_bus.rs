@@ -109,7 +109,7 @@ fn another_secret_and_another_cluster_are_refused() -> Result<()> {
     )?;
     wait_for_log(&ours[0], "rejected this node")?;
     assert!(knows(&ours[0], 2)? && knows(&stranger, 1)?);
-    // Nodes that know the secret, but are a cluster already.
+    // These nodes know the secret, but already belong to another cluster.
     let others = nodes::start(2, &[("cluster-bus-secret", "ours")])?;
     let text = meet_fails(&ours[0], &others[0])?;
     assert!(text.contains("belong to clusters of several nodes"), "{text}");
@@ -141,7 +141,8 @@ fn strangers_cannot_keep_peers_out() -> Result<()> {
     anyhow::bail!("no node joined before the silent connections were over")
 }
 
-/// Creates a node certificate and key. Like those from Redis's own script, the certificate has no host name.
+/// Creates a node certificate and key. The certificate has no host name, like the test certificates that Redis's script
+/// generates.
 fn sign(authority: &Authority) -> Result<[PathBuf; 2]> {
     authority.sign("node", &[])?;
     Ok(["node.crt", "node.key"].map(|name| authority.path(name)))
@@ -167,7 +168,7 @@ fn a_node_with_a_foreign_certificate_is_no_peer() -> Result<()> {
         "it is not open"
     );
     goes_on(&nodes, "AK")?;
-    // The peer has a foreign certificate, and trusts either the foreign authority or ours.
+    // The peer's certificate is signed by a foreign CA. The peer trusts either that CA or the cluster's CA.
     for believed in [&theirs, &ours] {
         let stranger = Node::start(&secured(&believed.path("ca.crt"), &foreign))?;
         let text = meet_fails(&stranger, &nodes[0])?;
@@ -284,7 +285,7 @@ fn who_joins_by_seeds_and_is_refused_says_so() -> Result<()> {
     let seed = format!("127.0.0.1:{}", nodes[0].bus_port() - 10_000);
     nodes[1].set("cluster-seeds", &seed);
     nodes[1].restart()?;
-    // The other nodes were not told to forget this one, so they see it as an unresponsive member.
+    // The other nodes received no CLUSTER FORGET, so they still list the reset node as an unresponsive member.
     ensure!(nodes[1].text(&["CLUSTER", "RESET", "SOFT"])? == "OK");
     wait_for_log(&nodes[1], "The name is taken")?;
     assert!(

@@ -136,7 +136,7 @@ fn wall_clocks_that_jump_cost_nobody_his_role() -> Result<()> {
     Ok(())
 }
 
-/// Nodes never compare clocks. Neither failure detection nor the right to serve depends on wall-clock time.
+/// Nodes never compare clocks. Neither failure detection nor a primary's lease depends on wall-clock time.
 #[test]
 fn primaries_are_replaced_as_well_where_wall_clocks_differ() -> Result<()> {
     let _one = alone();
@@ -153,7 +153,7 @@ fn a_node_whose_log_does_not_fit_on_its_disk_says_so_gives_way_and_comes_back() 
     Ok(())
 }
 
-/// The long form: `cargo run --release -p holdfast-tests --bin cluster -- --moved 20`.
+/// For the long version of this test, run `cargo run --release -p holdfast-tests --bin cluster -- --moved 20`.
 #[test]
 fn nodes_that_return_with_each_others_addresses_keep_their_data() -> Result<()> {
     let _one = alone();

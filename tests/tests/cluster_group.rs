@@ -98,7 +98,7 @@ impl Nodes {
 
     fn meet_words(&self, node: usize) -> String {
         let port = self.nodes[node].address.port();
-        // The bus has a port of its own.
+        // Pass the bus port explicitly.
         let bus = self.bus_port(node).unwrap_or_default();
         format!("CLUSTER MEET 127.0.0.1 {port} {bus}")
     }
@@ -248,7 +248,7 @@ fn a_primary_gives_way_under_load_and_nothing_is_lost() -> Result<()> {
             })
             .collect();
         let hand_over = || -> Result<()> {
-            // A node with an empty log has no offset to resume from.
+            // Wait for the first writes, because a node with an empty replication log has no offset to resume from.
             wait_until("something is written", || {
                 Ok(nodes.connect(0)?.command("DBSIZE")? == Reply::Integer(2))
             })?;
@@ -324,7 +324,7 @@ fn a_killed_primary_is_replaced_and_a_lost_majority_serves_nothing() -> Result<(
         Ok(reply.is_ok_and(|reply| format!("{reply:?}").contains("CLUSTERDOWN")))
     })?;
     assert_eq!(nodes.field(1, "cluster_state")?, "fail");
-    // Nothing can be committed now, so the operator has to configure each node separately.
+    // Without a majority, no cluster-wide setting can be committed. The operator has to configure each node separately.
     nodes.ok(1, "CONFIG SET cluster-allow-reads-when-down yes")?;
     assert_eq!(nodes.ask(1, "GET after")?, "1");
     nodes.kill(1);
@@ -349,8 +349,8 @@ fn a_node_that_ends_in_order_has_given_way_before() -> Result<()> {
     Ok(())
 }
 
-/// Stops and restarts the primary while clients write. It must replicate from its successor, resuming at the offset in
-/// its files.
+/// Stops and restarts the primary while clients write. The restarted node must become a replica of the new primary, and
+/// resume from the offset saved in its own files.
 fn a_restart(end: impl Fn(Server) -> Result<()>, files: &[(&str, &str)]) -> Result<()> {
     let mut nodes = Nodes::one_shard(3, 2_000)?;
     // The backlog must hold all writes during the restart, at any write rate.
@@ -367,7 +367,8 @@ fn a_restart(end: impl Fn(Server) -> Result<()>, files: &[(&str, &str)]) -> Resu
                 && number(&mut client, "persistence", "aof_rewrite_scheduled")? == 0,
         )
     })?;
-    // These keys have expired by the time the node restarts, before it learns that it is a replica.
+    // These keys will already have expired when the node restarts. At that point, the node does not yet know that it is
+    // a replica.
     let over = SystemTime::now() + Duration::from_secs(2);
     let over_ms = over.duration_since(UNIX_EPOCH)?.as_millis();
     let mut client = nodes.connect(0)?;
@@ -648,7 +649,7 @@ fn who_cannot_be_met_is_told_so() -> Result<()> {
     refused(0, &nodes.meet_words(0), "this is the node itself")?;
     let nobody = format!("CLUSTER MEET 127.0.0.1 {} {}", free_port()?, free_port()?);
     refused(0, &nobody, "no answer")?;
-    // Both claim a slot.
+    // Make both nodes claim slot 7.
     nodes.ok(0, "CLUSTER ADDSLOTS 7")?;
     nodes.ok(1, "CLUSTER ADDSLOTS 7 8")?;
     refused(1, &nodes.meet_words(0), "Slot 7")?;

@@ -46,7 +46,7 @@ fn what_is_published_on_one_node_is_heard_on_all() -> Result<()> {
     for listener in &mut listeners {
         assert_eq!(heard(listener)?, "script");
     }
-    // Publish a burst that is larger than the queue for any node.
+    // Publish more messages than a per-node queue can hold.
     let numbers: Vec<String> = (0..BURST).map(|number| number.to_string()).collect();
     let burst: Vec<Vec<&[u8]>> = numbers
         .iter()

@@ -1,4 +1,5 @@
-//! The short form of the torture run (`docs/torture.md`). A slow machine gets through fewer faults; no assertion is about speed.
+//! A short version of the torture run (`docs/torture.md`). No assertion depends on speed: a slow machine just injects
+//! fewer faults.
 
 use std::path::Path;
 use std::time::Duration;
@@ -14,7 +15,8 @@ fn mixed_faults_cause_no_anomaly() -> Result<()> {
         faults: Vec::new(),
         other_server: None,
         replicas: 1,
-        // With `always` no fault destroys an answered write, however the machine's own stalls combine with it.
+        // With `appendfsync always`, no fault can lose an acknowledged write, even if the test machine stalls at the
+        // same time.
         syncs_always: true,
         failover_time: Duration::from_secs(3),
         directives: Vec::new(),

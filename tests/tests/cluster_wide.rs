@@ -103,8 +103,8 @@ fn a_user_is_the_same_on_all_nodes_and_passwords_are_nowhere() -> Result<()> {
         "{wrong}"
     );
 
-    // Delete the user from its own connection, while one node is down and a subscriber on another node is logged in as
-    // it.
+    // Delete the user from a connection that is logged in as that user. At this point one node is down, and another
+    // node has a subscriber logged in as the same user.
     let mut listener = nodes[1].connect()?;
     listener.call(&["AUTH", "ann", secret])?;
     listener.call(&["SUBSCRIBE", "news"])?;
@@ -151,9 +151,9 @@ fn what_was_deleted_stays_so_where_a_file_has_it_and_files_are_read_for_all() ->
     assert_eq!(nodes[1].call(&["ACL", "DELUSER", "bob"])?, Reply::Integer(1));
     everywhere(&nodes, &["ACL", "GETUSER", "bob"], Reply::is_null)?;
     nodes[2].restart()?; // its file still has the user
-    // The node may not know yet that the entries in its log are committed.
+    // Poll, because the node may not know yet that the entries in its Raft log are committed.
     everywhere(&nodes, &["ACL", "GETUSER", "bob"], Reply::is_null)?;
-    // Loading a file that omits the user and has an invalid line changes nothing on any node.
+    // Loading an ACL file with an invalid line changes nothing on any node, even for users that the file omits.
     std::fs::write(&file, "user eve on nopass ~* +@all\nuser broken nonsense\n")?;
     let text = error(&nodes[0], &["ACL", "LOAD"])?;
     assert!(text.contains("users.acl:2"), "{text}");
@@ -192,7 +192,7 @@ fn functions_are_the_same_on_all_nodes_and_clients_that_load_on_each_are_welcome
     );
     let broken = error(&nodes[0], &["FUNCTION", "LOAD", "#!lua name=x\nnonsense("])?;
     assert!(broken.starts_with("ERR Error compiling function"), "{broken}");
-    // DUMP and RESTORE, which redis-cli --cluster add-node uses.
+    // Test FUNCTION DUMP and FUNCTION RESTORE, because `redis-cli --cluster add-node` uses them.
     assert_eq!(nodes[0].text(&["FUNCTION", "LOAD", OTHER])?, "other");
     wait_for_libraries(&nodes, &["other", "shop"])?;
     let dump = nodes[0].call(&["FUNCTION", "DUMP"])?;
@@ -219,7 +219,7 @@ fn functions_are_the_same_on_all_nodes_and_clients_that_load_on_each_are_welcome
     wait_for_libraries(&nodes, &[])?;
     assert_eq!(restore(&nodes[1], "FLUSH")?.text(), Some("OK"));
     wait_for_libraries(&nodes, &["other", "shop"])?;
-    // A transaction cannot wait for other nodes.
+    // A cluster-wide change is rejected inside MULTI, because a transaction cannot wait for other nodes.
     let mut client = nodes[0].connect()?;
     client.command("MULTI")?;
     client.command("FUNCTION FLUSH")?;
@@ -238,7 +238,8 @@ fn functions_of_a_file_become_the_clusters_and_do_not_come_back_once_deleted() -
     node.set("cluster-enabled", "yes");
     node.restart()?;
     let other = Node::start(&[])?;
-    // The single-node cluster has the library before it merges with another cluster, in either direction.
+    // Wait until the single-node cluster has the library before merging, because either cluster may end up joining the
+    // other.
     wait_until("the library is there", || Ok(libraries(&node)? == ["shop"]))?;
     let mut nodes = vec![node, other];
     assert_eq!(nodes[0].text(&["FUNCTION", "LOAD", OTHER])?, "other");

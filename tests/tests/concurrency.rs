@@ -167,7 +167,7 @@ fn mset_is_seen_as_a_whole() -> Result<()> {
     let server = server()?;
     race(&server, CONNECTIONS, |index, client| {
         for round in 0..ROUNDS {
-            // Writers and readers name the keys in changing order.
+            // Vary the order in which writers and readers list the keys.
             let order: Vec<usize> = (0..KEYS).map(|key| (key * 3 + index + round) % KEYS).collect();
             if index % 2 == 0 {
                 let pairs: Vec<String> = order
@@ -332,7 +332,7 @@ fn blpop_gives_every_element_once() -> Result<()> {
         }
     })?;
     let mut all: Vec<String> = taken.into_iter().flatten().collect();
-    // An `end` marker may overtake items in other lists, so collect the leftovers.
+    // A consumer may pop an `end` marker while other lists still hold items, so collect those items too.
     let mut client = server.connect()?;
     for list in 0..3 {
         all.extend(

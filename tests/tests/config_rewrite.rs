@@ -97,8 +97,8 @@ fn start(file: &Path, dir: &Path) -> Result<Server> {
     Server::start(Role::Subject, &options)
 }
 
-/// Starts a server from `file`, rewrites the file and restarts. Checks that `ask` gives the same result both times, and
-/// returns it.
+/// Starts a server from `file`, runs CONFIG REWRITE and restarts the server. Checks that `ask` gives the same result
+/// before and after, and returns that result.
 fn rewritten<T: PartialEq + std::fmt::Debug>(
     file: &Path,
     dir: &Path,

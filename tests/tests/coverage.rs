@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 use holdfast_tests::server::{Options, Role, Server};
 use holdfast_tests::words;
 
-/// Commands without a transcript, and why. The list may only become shorter.
+/// Commands that have no transcript, each with the reason. Do not add entries.
 const WITHOUT: &[(&str, &str)] = &[("migrate", "it needs a second server: tests of its own")];
 
 #[test]

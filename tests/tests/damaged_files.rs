@@ -136,14 +136,14 @@ fn log_dir() -> BTreeMap<&'static str, Vec<u8>> {
     ])
 }
 
-/// A damaged AOF on which both servers start or both exit, with the expected log messages.
+/// A test case: how the AOF is damaged, whether both servers should start, and their expected log messages.
 struct Case {
     what: &'static str,
     damage: fn(&mut BTreeMap<&'static str, Vec<u8>>),
     truncated_allowed: bool,
     /// Expected text in Redis's log. Empty if it starts without a message.
     theirs: &'static str,
-    /// Expected text in Holdfast's log. Empty if it matches Redis's.
+    /// Expected text in Holdfast's log. If empty, `theirs` is expected.
     ours: &'static str,
     starts: bool,
 }

@@ -1,7 +1,7 @@
-//! More than 200,000 random commands, every reply compared with `redis-server`'s, and the state at the end.
+//! Sends more than 200,000 random commands to Holdfast and `redis-server`, and compares every reply and the final data.
 //!
-//! `HOLDFAST_DIFFERENTIAL_COMMANDS` sets how many commands each seed gets. To replay a seed alone:
-//! `cargo run -p holdfast-tests --bin differential -- --seed N`.
+//! `HOLDFAST_DIFFERENTIAL_COMMANDS` sets the number of commands per seed. To replay a single seed, run `cargo run -p
+//! holdfast-tests --bin differential -- --seed N`.
 
 use anyhow::Result;
 use holdfast_tests::differential::{Config, run};
@@ -52,7 +52,7 @@ fn differential_seed_4() -> Result<()> {
     differential(4)
 }
 
-/// Validates the differential test by planting a different encoding threshold.
+/// Checks that the differential test detects a deliberately changed encoding threshold.
 #[test]
 fn a_planted_difference_is_found_and_shortened() -> Result<()> {
     let mut config = Config::new(5, 20_000);

@@ -1,5 +1,5 @@
-//! DUMP of one server is RESTOREd by the other, for every type and encoding, both ways, and the values are equal by
-//! DEBUG DIGEST-VALUE.
+//! Checks that Holdfast and Redis can RESTORE each other's DUMP payloads, for every type and encoding. Values are
+//! compared with DEBUG DIGEST-VALUE.
 
 use anyhow::{Context, Result};
 use holdfast_tests::client::Client;

@@ -1,5 +1,5 @@
-//! One test for each single-server cell of the table in docs/durability.md. The cells about a replaced primary are
-//! tested in `acknowledged.rs`.
+//! Tests each single-server guarantee in the table in docs/durability.md. The failover guarantees are tested in
+//! `acknowledged.rs`.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -14,8 +14,8 @@ use holdfast_tests::reply::Reply;
 use holdfast_tests::server::{Options, Role, Server};
 use holdfast_tests::wait::wait_until;
 
-/// Maximum span of writes that `appendfsync everysec` may lose in a power failure: the second between syncs, plus a
-/// sync in progress.
+/// Longest period of writes that `appendfsync everysec` may lose in a power failure. It covers the one-second sync
+/// interval plus a sync in progress.
 const MAX_EVERYSEC_LOSS: Duration = Duration::from_secs(2);
 /// How long clients write before the failure.
 const LOAD_DURATION: Duration = Duration::from_millis(3500);
@@ -115,7 +115,8 @@ fn lost_power_loses_the_last_two_seconds_with_everysec() -> Result<()> {
     Ok(())
 }
 
-/// The kernel decides when to write back, so the server only guarantees that the surviving file loads.
+/// With `appendfsync no`, the kernel decides when data reaches the disk. The only guarantee is that the surviving file
+/// loads.
 #[test]
 fn lost_power_leaves_a_file_that_loads_without_syncs() -> Result<()> {
     let (answered, _, found) = fail(Failure::PowerLost, &logged("no"))?;

@@ -24,7 +24,7 @@ fn write_keys(dir: &Path, keys: &str) -> Result<()> {
     Ok(())
 }
 
-/// Returns options for a server in `dir`. If `encrypted` is set, it reads its keys from the file `keys` there.
+/// Returns options for a server in `dir`. If `encrypted` is set, the server reads its encryption keys from `dir/keys`.
 fn options(dir: &Path, encrypted: bool) -> Options {
     let options = Options::new().directive("dir", &dir.to_string_lossy());
     if encrypted {
@@ -72,7 +72,7 @@ fn snapshots_are_encrypted_and_loaded() -> Result<()> {
     assert_eq!(client.command("SAVE")?, Reply::ok());
     assert!(fs::read(&dump)?.starts_with(b"REDIS"));
     server.terminate()?;
-    // With keys a plain file is loaded, and the next one is encrypted.
+    // With encryption enabled, an unencrypted snapshot still loads, and the next snapshot is encrypted.
     write_keys(dir.path(), ONE)?;
     let server = start(dir.path(), true)?;
     let mut client = server.connect()?;
@@ -330,7 +330,7 @@ fn a_torn_end_of_an_encrypted_log_is_that_of_a_plain_one() -> Result<()> {
     drop(server);
     let last = parts(dir.path())?.pop().context("there is a part")?;
     let whole = fs::read(&last)?;
-    // Each command was synced, so each is a block of its own.
+    // Each command was synced separately, so each is in its own encrypted block.
     fs::write(&last, &whole[..whole.len() - 3])?;
     let strict = logging(dir.path()).directive("aof-load-truncated", "no");
     let error = Server::start(Role::Subject, &strict)

@@ -16,7 +16,8 @@ fn size(client: &mut Client) -> Result<usize> {
     Ok(usize::try_from(size)?)
 }
 
-/// Runs `batch(number)` for `rounds` TTL periods. Returns the maximum number of commands sent in one period.
+/// Sends batches of commands from `batch` for `rounds` TTL periods. Returns the maximum number of commands sent in one
+/// period.
 fn write(client: &mut Client, rounds: u32, batch: impl Fn(usize) -> Vec<Vec<String>>) -> Result<usize> {
     let (mut sent, mut most) = (0, 0);
     for _ in 0..rounds {

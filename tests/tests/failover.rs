@@ -72,7 +72,7 @@ fn roles_swap_and_nobody_needs_a_snapshot() -> Result<()> {
     Ok(())
 }
 
-/// The long form: `cargo run -p holdfast-tests --bin failover`.
+/// For the long version of this test, run `cargo run -p holdfast-tests --bin failover`.
 #[test]
 fn no_acknowledged_write_is_lost() -> Result<()> {
     let plan = Plan {
@@ -91,7 +91,7 @@ fn no_acknowledged_write_is_lost() -> Result<()> {
     Ok(())
 }
 
-/// Functions are logged without any key being locked.
+/// FUNCTION LOAD needs its own test, because it writes to the replication log without locking any key.
 #[test]
 fn no_acknowledged_function_is_lost() -> Result<()> {
     let (a, b) = pair(Role::Subject, Role::Subject)?;

@@ -170,7 +170,7 @@ fn a_thousand_slow_readers() -> Result<()> {
         peak / MEGABYTE
     );
     assert!(peak < BOUND, "the resident set reached {} MB", peak / MEGABYTE);
-    // Every reader was disconnected or throttled, so its output stops after a complete reply or partway through one.
+    // Every reader was disconnected or throttled. Its output may end between replies or in the middle of a reply.
     drop(readers);
     unharmed(&server)
 }
@@ -217,7 +217,7 @@ fn unfinished_frames_harm_nobody() -> Result<()> {
         Reply::Integer(0),
         "an unfinished SET was executed"
     );
-    // Those that were not closed may still finish their frame, byte by byte.
+    // The connections that are still open can finish their frames, one byte at a time.
     for (stream, cut) in held.iter_mut().filter(|(_, cut)| cut % 3 != 0) {
         for byte in &whole[*cut..] {
             stream.write_all(&[*byte])?;
@@ -565,12 +565,12 @@ fn same_replies(frames: &[Vec<u8>], directives: &[(&str, &str)]) -> Result<()> {
     Ok(())
 }
 
-/// Sends a frame and returns all output until the server closes the connection. Shutting down the write side guarantees
-/// that it does.
+/// Sends a frame and returns all output until the server closes the connection. Shuts down the socket's write side, so
+/// that the server always closes.
 fn answer(server: &Server, frame: &[u8]) -> Result<String> {
     let mut stream = TcpStream::connect(server.address())?;
     let mut bytes = frame.to_vec();
-    // A frame whose line never ends would swallow the PING.
+    // Append PING only after a complete line. Otherwise it would be parsed as part of the unfinished line.
     if frame.ends_with(b"\n") {
         bytes.extend_from_slice(b"*1\r\n$4\r\nPING\r\n");
     }

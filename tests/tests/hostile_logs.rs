@@ -14,7 +14,7 @@ use holdfast_tests::wait::{wait_until, wait_within};
 
 const ID: &str = "0123456789abcdef0123456789abcdef01234567";
 
-/// Arguments that have proved invalid, too large or non-terminating for some command.
+/// Argument values that have proved invalid or too large for some command, or have made it run forever.
 const WORDS: [&str; 5] = ["0", "-1", "9223372036854775807", "k", "*"];
 
 /// Commands that would terminate, hang or reconfigure the server if it ran them from a log.
@@ -43,7 +43,8 @@ const HARMFUL: [&str; 22] = [
     "PSYNC ? -1",
 ];
 
-/// Transaction delimiters. A file in which they are unbalanced is corrupt, which is a separate case.
+/// Commands that start or end a transaction. They are skipped, because a file with unbalanced transactions is corrupt,
+/// which is a separate case.
 const TRANSACTIONS: [&str; 3] = ["multi", "exec", "discard"];
 
 /// Returns every command and subcommand with each kind of argument, plus the harmful commands.
@@ -56,7 +57,7 @@ fn commands(client: &mut Client) -> Result<Vec<Vec<String>>> {
     for command in declared.elements().context("a list of commands")? {
         let fields = command.elements().context("the fields of a command")?;
         let subcommands = fields[9].elements().context("its subcommands")?;
-        // A container cannot run without a subcommand.
+        // A container command such as CONFIG cannot run without a subcommand.
         let itself = Some(command).filter(|_| subcommands.is_empty());
         for one in itself.into_iter().chain(subcommands) {
             let fields = one.elements().context("the fields of a command")?;

@@ -272,7 +272,7 @@ fn command_getkeys_agrees_with_redis() -> Result<()> {
             let line = format!("command {how} {line}");
             let (a, b) = (ours.command(&line)?, theirs.command(&line)?);
             compared += 1;
-            // See EXPLAINED.
+            // For a command without arguments, the errors differ intentionally. See `EXPLAINED`.
             if line.split(' ').count() == 3 {
                 assert!(a.is_error() && b.is_error(), "{line}");
                 continue;

@@ -1,4 +1,5 @@
-//! A command with 100 times as many arguments must not delay other clients far more than 100 times as long.
+//! Checks that the time for which a command blocks other clients grows roughly linearly with its argument count. With
+//! 100 times as many arguments, the delay must not grow much more than 100-fold.
 
 use anyhow::{Result, ensure};
 use holdfast_tests::large_commands::{Plan, Row, Selection, run};

@@ -41,7 +41,7 @@ fn is_on_disk(server: &Server, dir: &Path) -> Result<()> {
     let mut client = server.connect()?;
     // After the policy change, an acknowledged write is synced along with all earlier writes.
     ensure!(text(&mut client, "CONFIG SET appendfsync always")? == "+OK");
-    // The writer thread may have hit the fault just before it ended.
+    // Retry, because the AOF writer thread may have hit the fault just before the disk was repaired.
     until("a write is taken", server, || {
         Ok(text(&mut client, "SET last-of-all 1")? == "+OK")
     })?;
@@ -268,8 +268,8 @@ fn a_second_server_on_the_same_files() -> Result<()> {
     Ok(())
 }
 
-/// If threads start late, the data set must not be treated as empty before it is loaded. A rewrite at that point would
-/// destroy the data.
+/// When threads are slow to start, the server must not mistake a data set that is not loaded yet for an empty one. An
+/// AOF rewrite at that point would destroy the data.
 #[test]
 fn a_slow_start_rewrites_nothing() -> Result<()> {
     tool("strace", "apt-get install strace")?;
@@ -298,7 +298,7 @@ fn a_slow_start_rewrites_nothing() -> Result<()> {
     is_on_disk(&second, dir.path())
 }
 
-/// Until the first AOF can be created, the data exists only in memory.
+/// The server must refuse to shut down while the first AOF cannot be created, because the data exists only in memory.
 #[test]
 fn a_file_that_cannot_be_created_keeps_the_server_from_ending() -> Result<()> {
     let disk = OnSmallDisk::start(Role::Subject, Options::new().threads(2), 100)?;

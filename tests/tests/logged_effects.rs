@@ -1,5 +1,5 @@
-//! The logged form of writes with extreme values must be accepted by every log reader: a replica, a restart, and the
-//! other implementation in both directions.
+//! Checks that writes with extreme values are logged in a form that can be replayed. Replicas and restarted servers
+//! must accept the log, and Redis and Holdfast must accept each other's logs.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ fn start(role: Role) -> Result<Server> {
     Server::start(role, &options)
 }
 
-/// Sends the cases to a primary, whose replica must then have the same data and must have refused nothing.
+/// Sends the cases to a primary. Checks that its replica rejects no command and ends up with the same data.
 fn replicate(of: Role, at: Role, cases: &[Case]) -> Result<Server> {
     let (primary, replica) = (start(of)?, start(at)?);
     follow(&replica, primary.address())?;

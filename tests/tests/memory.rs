@@ -51,14 +51,14 @@ fn memory_is_free_at_once_whichever_thread_has_freed_it() -> Result<()> {
     other.command("MGET k k")?;
     assert!(may_write(&mut writer)?, "a reply has been read");
 
-    // A client that leaves in the middle of a large command.
+    // Disconnect a client in the middle of a large command.
     other.send_raw(format!("*2\r\n$4\r\nECHO\r\n${}\r\n", 90 * MB).as_bytes())?;
     other.send_raw(&vec![b'x'; 80 * MB as usize])?;
     wait_until("the input counts", || Ok(!may_write(&mut writer)?))?;
     drop(other);
     wait_until("the input is free", || may_write(&mut writer))?;
 
-    // Free a key in each possible way, from the connection that writes next.
+    // Free a large key in each possible way. The next write on the same connection must succeed.
     for free in [
         "UNLINK l",
         "DEL l",
@@ -81,7 +81,7 @@ fn memory_is_free_at_once_whichever_thread_has_freed_it() -> Result<()> {
     writer.command("PEXPIRE l 1")?;
     wait_until("the key has expired", || may_write(&mut writer))?;
 
-    // Memory used by a script.
+    // Check that a script's memory is freed too.
     writer.command("FLUSHALL")?;
     let script = "local t = {} for i = 1, 8 do t[i] = string.rep(i, 10000000) end return #t";
     assert_eq!(writer.call(&["EVAL", script, "0"])?.integer(), Some(8));
@@ -112,7 +112,7 @@ fn replies_evict_no_keys_unless_there_are_very_many() -> Result<()> {
     let reply = readers[0].receive()?;
     assert_eq!(reply.elements().context("values")?.len(), 800);
     assert_eq!(evicted(&mut writer)?, 0);
-    // Several unread replies together must not multiply memory use.
+    // Several large unread replies do trigger eviction, so that memory use stays bounded.
     for _ in 0..3 {
         let mut reader = server.connect()?;
         reader.send(&twice)?;

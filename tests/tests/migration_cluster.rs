@@ -35,8 +35,8 @@ fn fill(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Returns each node's ID, address, primary and slots as one node reports them. Waits first, because Redis nodes learn
-/// of a new replica after a delay.
+/// Returns each node's ID, address, primary and slots, as reported by node 0. First waits until node 0 knows all
+/// replicas, because Redis nodes learn of a new replica after a delay.
 fn layout(cluster: &Cluster) -> Result<Vec<String>> {
     wait_for("every replica is known as one", || {
         let told = cluster.connect(0)?.text(&["CLUSTER", "NODES"])?;
@@ -62,7 +62,7 @@ fn digests(cluster: &Cluster) -> Result<Vec<String>> {
     })
 }
 
-/// Runs the commands under a heading. Each runs for every node before the next one starts.
+/// Runs the commands of one page section. Each command runs on all nodes before the next command starts.
 fn on_each(cluster: &Cluster, dirs: &[std::path::PathBuf], lines: &[Line]) -> Result<()> {
     for line in lines {
         for (address, dir) in cluster.addresses().iter().zip(dirs) {
@@ -89,7 +89,7 @@ fn a_redis_cluster_moves_in_and_out_with_its_files() -> Result<()> {
 
     on_each(&cluster, &dirs, &page.step("Stop Redis")?)?;
     cluster.becomes(Role::Subject)?;
-    // The node with the lowest ID creates the cluster. Without it, the others would not meet.
+    // The node with the lowest ID creates the cluster, so the other nodes cannot join until it is running.
     let founder = (0..cluster.count()).min_by_key(|node| cluster.id(*node).to_owned());
     let last = (0..cluster.count()).rfind(|node| founder != Some(*node));
     let last = last.context("there are several nodes")?;
@@ -142,8 +142,8 @@ fn node(dir: &Path, (port, bus): (u16, u16), nodes: &str) -> Result<Server> {
     Server::start(Role::Subject, &options)
 }
 
-/// Starts two of three nodes, with IDs from `names`. Both report `says` about the third until it is forgotten on the
-/// nodes in `forgotten_on`.
+/// Starts two nodes of a three-node cluster, with IDs from `names`. Both must log `says` and wait for the missing node
+/// `gone`. The wait must end once CLUSTER FORGET has run on the nodes in `forgotten_on`.
 fn goes_on_without(gone: usize, names: [usize; 2], says: &str, forgotten_on: &[usize]) -> Result<()> {
     let (ports, dirs) = (
         [free_cluster_ports()?, free_cluster_ports()?],
@@ -202,8 +202,8 @@ fn another_node_founds_the_cluster_if_its_founder_is_gone_for_good() -> Result<(
     goes_on_without(1, [2, 3], "discover each other through ID (127.0.0.1:1)", &[1, 0])
 }
 
-/// Two nodes started from Redis Cluster files. Each is defined by a key and by the part of its `nodes.conf` line after
-/// the address. The first node creates the cluster.
+/// Two nodes started from Redis Cluster files. For each node, the test supplies an optional key to store and the
+/// `nodes.conf` fields that follow the address. The first node creates the cluster.
 struct Two {
     nodes: Vec<Server>,
     ports: [(u16, u16); 2],

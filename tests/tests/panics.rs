@@ -1,5 +1,5 @@
-//! A panic ends one connection or job. It ends the server only if the data and the log may have diverged. These tests
-//! need a debug build, because release builds have no DEBUG PANIC injection points.
+//! A panic terminates only the affected connection or job. The server exits only if the data and the replication log
+//! may have diverged. These tests need a debug build, because release builds have no DEBUG PANIC injection points.
 #![cfg(debug_assertions)]
 
 use anyhow::{Result, ensure};
@@ -22,7 +22,7 @@ fn is_reported(server: &Server, text: &str) -> Result<()> {
 
 #[test]
 fn a_panic_that_leaves_the_data_as_they_are_costs_the_connection() -> Result<()> {
-    // DEBUG PANIC is itself followed by an unlock, so the UNLOCKED panic also hits this command.
+    // The UNLOCKED panic also hits the DEBUG PANIC command itself, because an unlock follows that command too.
     for phase in ["HERE", "LOCKED", "UNLOCKED"] {
         let mut server = Server::start(Role::Subject, &Options::new().threads(1))?;
         let (mut victim, mut other) = (connect(&server)?, connect(&server)?);
@@ -30,7 +30,7 @@ fn a_panic_that_leaves_the_data_as_they_are_costs_the_connection() -> Result<()>
         let armed = victim.command(&format!("DEBUG PANIC {phase}"));
         ensure!(armed.is_err(), "{phase}: it was answered");
         is_reported(&server, "Thread: worker-0")?;
-        // The shards are unlocked, and the thread serves others.
+        // The panic left no shard locked, and the worker thread still serves other clients.
         assert_eq!(other.command("GET k")?.text(), Some("v"), "{phase}");
         assert_eq!(
             connect(&server)?.command("SET l v")?.text(),

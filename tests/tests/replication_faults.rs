@@ -272,7 +272,7 @@ fn a_payload_without_end_takes_no_memory() -> Result<()> {
                 link.send(format!("$EOF:{MARK}\r\nREDIS0009").as_bytes());
                 note.clone()
             }
-            // A complete snapshot, followed by trailing data up to the largest possible declared length.
+            // Declare the largest possible length, then send a complete snapshot followed by endless trailing data.
             2 => {
                 link.send(format!("${}\r\n", i64::MAX).as_bytes());
                 link.send(&small_rdb(3));
@@ -313,7 +313,8 @@ fn a_stream_that_is_none_is_followed_by_everything_anew() -> Result<()> {
         let Some(asked) = link.shake_hands() else { return };
         note(asked);
         if n == 1 {
-            // An error reply to PSYNC must not make the replica trust its data again.
+            // After a corrupt stream, the replica must keep asking for a full sync, even if one PSYNC gets an error
+            // reply.
             return link.send(b"-LOADING Redis is loading the dataset in memory\r\n");
         }
         link.full_sync(ID, 100, &small_rdb(2 + n));

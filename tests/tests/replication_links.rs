@@ -207,7 +207,7 @@ impl Writer {
         Writer { stop, count, thread }
     }
 
-    /// Waits until more has been acknowledged.
+    /// Waits until 20 more writes are acknowledged.
     fn go_on(&self) -> Result<()> {
         let goal = self.count.load(Ordering::Relaxed) + 20;
         wait_until("writes are acknowledged", || {
@@ -273,7 +273,7 @@ fn lose_the_primary(pair: &mut Pair, writer: &Writer) -> Result<()> {
     pair.nodes[old].signal(Signal::SIGCONT)?;
     pair.follow(old)?;
     writer.go_on()?;
-    // Two primaries after a partition; clients are on the side of the old one for a while.
+    // Create a split brain: promote the replica during a partition, while clients keep writing to the old primary.
     let old = pair.primary;
     pair.network.cut(0, 1);
     let alone = pair.client(pair.replica())?.command("REPLICAOF NO ONE")?;
@@ -322,7 +322,7 @@ fn what_a_replica_has_acknowledged_outlives_links_and_hosts() -> Result<()> {
     Ok(())
 }
 
-/// The long form: `cargo run --release -p holdfast-tests --bin resync`.
+/// For the long version of this test, run `cargo run --release -p holdfast-tests --bin resync`.
 #[test]
 fn forced_disconnects_under_load_are_mended_with_what_is_missing() -> Result<()> {
     for (of, at) in [(Role::Subject, Role::Oracle), (Role::Oracle, Role::Subject)] {

@@ -1,6 +1,10 @@
-//! As in Redis 7.0.15, data that a slow replica has yet to read does not count toward `maxmemory`, because evictions
-//! would be written to the same log. The data kept for a replica that never finishes loading is bounded, and writes
-//! continue. Also tests DEBUG REPLICATE.
+//! Tests the memory that a primary keeps for slow replicas.
+//!
+//! As in Redis 7.0.15, unsent replication data does not count toward `maxmemory`. Otherwise it would trigger evictions,
+//! which would add more data to the replication log.
+//!
+//! If a replica never finishes loading, the data kept for it is bounded and writes continue. Also tests DEBUG
+//! REPLICATE.
 
 use std::time::Duration;
 
@@ -58,7 +62,7 @@ fn a_slow_replica(role: Role) -> Result<()> {
     assert!(buffers > not_counted && backlog < 2 * MB, "{buffers} {backlog}");
     assert_eq!(number(&mut client, "stats", "evicted_keys")?, 0);
     assert_eq!(client.command("DBSIZE")?, Reply::Integer(200));
-    // The limit still applies to the memory that does count.
+    // `maxmemory` still applies to the rest of the memory, so new keys cause evictions.
     for i in 0..3000 {
         client.call(&["SET", &format!("new{i}"), &value])?;
     }

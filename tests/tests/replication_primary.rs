@@ -234,8 +234,8 @@ fn writes_wait_for_good_replicas() -> Result<()> {
     })
 }
 
-/// As in Redis 7.0.15, subscribers on replicas, including chained ones, receive messages published on the primary and
-/// see all earlier writes.
+/// As in Redis 7.0.15, messages published on the primary reach subscribers on replicas, including chained replicas.
+/// When a message arrives, all earlier writes are visible on that replica.
 #[test]
 fn messages_reach_those_who_listen_on_replicas() -> Result<()> {
     for role in [Role::Oracle, Role::Subject] {
@@ -354,7 +354,8 @@ fn a_replica_that_stands_still_is_dropped_at_its_limit() -> Result<()> {
     wait_until("it is dropped", || {
         Ok(number(&mut ours, "replicas_dropped_lag")? == 1)
     })?;
-    // Allow some slack, because the limit is checked once per tick and a block is larger than a write.
+    // Allow some slack, because the limit is checked only once per cron tick, and the log grows in blocks that are
+    // larger than one write.
     assert!(most < 16 << 20, "{most} bytes were held for it");
     wait_until("nothing is held any more", || {
         Ok(number(&mut ours, "mem_clients_slaves")? < 1 << 20)
@@ -436,8 +437,8 @@ fn writers_are_slowed_for_a_full_synchronization_that_takes_long() -> Result<()>
         Ok(None::<()>)
     })?;
     assert_eq!(number(&mut ours, "sync_full")?, 1);
-    // Allow some slack, because writers continue between checks and a busy machine may check late. Without throttling,
-    // this would reach hundreds of MB.
+    // Allow some slack, because writes continue between the server's limit checks, and a busy machine can delay a
+    // check. Without throttling, the buffered data would reach hundreds of MB.
     assert!(most < 2 * BUFFER, "{most} bytes were held");
     replica.signal(Signal::SIGCONT)?;
     wait_until("it is there", || {
@@ -484,7 +485,7 @@ fn writers_are_not_slowed_for_long_for_a_replica_that_is_gone() -> Result<()> {
             .log()
             .contains("Disconnecting timedout replica (full sync)")
     );
-    // The snapshot scan ended when its last replica was dropped, so another can start.
+    // The snapshot stopped when its last replica was dropped, so SAVE can start a new snapshot.
     wait_until("a save can begin", || Ok(ours.command("SAVE")? == Reply::ok()))
 }
 

@@ -19,7 +19,8 @@ const DISCONNECTS: u64 = 12;
 
 fn start(role: Role, options: Options) -> Result<Server> {
     let options = options
-        // A test build lags redis-server by seconds, and partial resyncs need all of that in the backlog.
+        // A test build of Holdfast can fall seconds behind redis-server. A partial resync needs all writes from that
+        // period in the backlog.
         .directive("repl-backlog-size", "1gb")
         .directive("repl-diskless-sync-delay", "0")
         .encodings_of_redis();

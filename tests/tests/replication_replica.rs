@@ -1,4 +1,4 @@
-//! Holdfast as a replica: of a real `redis-server`, of itself, and in chains of both.
+//! Tests Holdfast as a replica of `redis-server`, as a replica of Holdfast, and in replication chains that mix both.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -143,7 +143,8 @@ fn links_that_are_cut_under_load_are_mended_with_what_is_missing() -> Result<()>
                     write_a_bit_of_everything(&mut client, round)?;
                     round += 3;
                     if round % 60 < 3 {
-                        // A test build is slower than redis-server, so keep it from falling out of the backlog.
+                        // Wait for the replica, because a test build is slower than redis-server and could lag by more
+                        // than the backlog holds.
                         client.command("WAIT 1 100")?;
                     }
                 }
@@ -274,7 +275,7 @@ fn clients_of_a_replica_read_and_do_not_write() -> Result<()> {
     ];
     assert_eq!(ours, [READONLY, ":1", ":0", ":0"]);
 
-    // A transaction that started before the role change.
+    // A write transaction must abort if the server becomes a replica between MULTI and EXEC.
     let other = Server::subject()?;
     let mut o = other.connect()?;
     o.command("MULTI")?;
@@ -597,8 +598,8 @@ fn an_old_primary_goes_on_behind_the_new_one() -> Result<()> {
     Ok(())
 }
 
-/// Sentinel uses the link downtime to choose a replica to promote. After a switch to an unreachable primary, it must
-/// count from the loss of the previous link.
+/// Sentinel uses `master_link_down_since_seconds` to choose a replica to promote. When a replica is pointed at an
+/// unreachable primary, that value must count from when the previous link was lost.
 #[test]
 fn another_primary_does_not_make_a_replica_fresh() -> Result<()> {
     for role in [Role::Oracle, Role::Subject] {
@@ -617,8 +618,8 @@ fn another_primary_does_not_make_a_replica_fresh() -> Result<()> {
     Ok(())
 }
 
-/// A wrong REPLICAOF address must affect only that server. Its replicas stay connected until its replication history
-/// changes.
+/// Pointing a server at a wrong REPLICAOF address must not affect that server's own replicas. They stay connected until
+/// the server's replication history changes.
 #[test]
 fn replicas_stay_with_a_server_that_follows_another() -> Result<()> {
     for role in [Role::Oracle, Role::Subject] {

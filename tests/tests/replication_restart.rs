@@ -16,7 +16,8 @@ use holdfast_tests::wait::wait_until;
 fn options() -> Options {
     Options::new()
         .directive("repl-diskless-sync-delay", "0")
-        // Ping often, to check that no automatic traffic is logged after the offset saved in the file.
+        // Ping often, to check that no replication ping or other background traffic advances the offset after the file
+        // is saved.
         .directive("repl-ping-replica-period", "1")
 }
 
@@ -108,8 +109,8 @@ fn a_binary_is_changed_for_the_other_and_the_replicas_go_on() -> Result<()> {
     a_restart(Role::Oracle, Role::Subject, Role::Subject)
 }
 
-/// A replica's file records its position in the primary's history. If it restarts as a primary, the other replicas can
-/// resume from it.
+/// A replica's snapshot records its position in the primary's replication history. If that replica restarts as a
+/// primary, the other replicas can connect to it with a partial resync.
 #[test]
 fn a_replica_that_starts_as_a_primary_is_followed_by_the_others() -> Result<()> {
     for other in [Role::Subject, Role::Oracle] {

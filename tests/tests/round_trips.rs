@@ -99,7 +99,7 @@ fn from_redis_to_holdfast_and_back() -> Result<()> {
     there_and_back(Role::Oracle, Role::Subject, Clock::Frequency, false)
 }
 
-/// Identical commands produce identical data on both servers, which validates the baseline of the tests above.
+/// Checks that identical commands produce identical data on both servers. The round-trip tests rely on this.
 #[test]
 fn both_make_the_same_of_the_same_commands() -> Result<()> {
     let subject = Server::start(Role::Subject, &options(Clock::None, true))?;

@@ -195,7 +195,7 @@ fn what_was_flushed_does_not_come_back_with_a_crash() -> Result<()> {
         fill(&mut client)?;
         assert_eq!(client.command("SAVE")?, Reply::ok());
         client.command("FLUSHALL")?;
-        // Redis has saved before it answers.
+        // Poll, because only Redis is guaranteed to have saved before it replies to FLUSHALL.
         wait_until("the file is written anew", || {
             let file = std::fs::read(dir.path().join("dump.rdb"))?;
             Ok(!file.windows(5).any(|bytes| bytes == b"hello"))
@@ -226,7 +226,7 @@ fn a_second_server_that_saves_in_the_same_folder_says_so() -> Result<()> {
     Ok(())
 }
 
-/// Each error must appear only once, because the log goes to the same terminal.
+/// Each startup error must be printed only once, because the log and stderr may go to the same terminal.
 #[test]
 fn what_keeps_a_server_from_starting_is_told_once() -> Result<()> {
     let dir = tempfile::tempdir()?;

@@ -179,8 +179,8 @@ fn on_a_disk_that_fails() -> Result<()> {
     })
 }
 
-/// The name of redis-server's next base file, and of Holdfast's temporary one. Holdfast would pick another name if only
-/// the first were taken.
+/// The file names to block: redis-server's next base file, and Holdfast's temporary base file. Blocking only the first
+/// name would not stop Holdfast, which would pick another name.
 const BASES: [&str; 2] = ["appendonly.aof.2.base.rdb", "temp-rewriteaof-appendonly.aof.base"];
 
 #[test]

@@ -1,5 +1,5 @@
-//! A script cannot crash the server or hang it beyond the reach of SCRIPT KILL, and cannot be killed once it has
-//! written.
+//! Checks that a script cannot crash the server, and that SCRIPT KILL can stop a hanging script. A script that has
+//! already written data cannot be killed.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -40,7 +40,8 @@ const FUNCTIONS: &str = "
     table.sort(found)
     return found";
 
-/// Calls one function with extreme arguments: each alone, all pairs, and some of the longer combinations.
+/// A script that calls one function with extreme arguments. It tries each argument alone, all pairs, and some longer
+/// combinations.
 const EXTREMES: &str = "
     local f = _G
     for name in ARGV[1]:gmatch('[^.]+') do f = f[name] end
@@ -163,7 +164,8 @@ fn scripts_that_stray_together_after_a_write_all_come_to_their_end() -> Result<(
         if is_function {
             clients[0].call(&["FUNCTION", "LOAD", "REPLACE", library])?;
         }
-        // The first run uses only declared keys, so later runs lock only their declared keys.
+        // The first run accesses only declared keys. The server therefore locks only the declared keys in later runs of
+        // this script.
         clients[0].call(&[words[0], words[1], "1", "first", ""])?;
         for (i, client) in clients.iter_mut().enumerate() {
             client.send(&[
@@ -213,7 +215,7 @@ fn results_and_replies_are_bounded() -> Result<()> {
     ensure!(format!("{reply:?}").contains("not enough memory"), "{reply:?}");
     let drops = "local n = 0 for i = 1, 100 do n = n + #redis.call('getrange', 'k', i, -1) end return n > 0";
     assert_eq!(client.call(&["EVAL", drops, "0"])?.integer(), Some(1));
-    // A script that has written runs to completion.
+    // A script that has already written data runs to completion, even if it exceeds the memory limit.
     let writes = format!(
         "redis.call('incr', 'n') {}",
         keeps.replace("return", "redis.call('incr', 'n') return")
@@ -316,7 +318,8 @@ fn errors_of_the_sandbox_are_those_of_redis() -> Result<()> {
     Ok(())
 }
 
-/// A slow non-script command occupies its thread, and the log reports it.
+/// The watchdog logs each command that stalls a worker: here an endless script, and a GET that waits for the script's
+/// key.
 #[test]
 fn the_watchdog_names_a_command_that_takes_long() -> Result<()> {
     let _alone = alone();

@@ -43,7 +43,7 @@ fn wait_for_some(nodes: &Nodes, target: usize, least: i64) -> Result<()> {
     wait_until("some keys have come", || Ok(raw_size(&mut client)? >= least))
 }
 
-/// Returns the number of stored keys, including hidden ones.
+/// Returns the number of stored keys, including keys that are hidden while they are being imported.
 fn raw_size(client: &mut Client) -> Result<i64> {
     let info = client.text(&["INFO", "keyspace"])?;
     let keys = info
@@ -123,7 +123,8 @@ fn every_type_arrives_as_it_was() -> Result<()> {
     let name = nodes.migrate(0, 1, 0, 16383)?;
     assert_eq!(nodes.wait_for_end(0, &name)?, "success");
     let after = facts::of(&mut target, 16, facts::Clock::Replayed)?;
-    // A collection that has shrunk is encoded for its current size. Contents are compared by digest.
+    // Contents are compared by digest. The target encodes a collection for its current size, even if it was once larger
+    // on the source.
     let strip = |facts: &facts::Facts| facts.clone();
     let differences = facts::differences(&strip(&before), &strip(&after));
     assert!(differences.is_empty(), "{differences}");
@@ -441,7 +442,8 @@ fn what_makes_no_sense_is_refused() -> Result<()> {
             .trim_end(),
     );
     ensure!(reply?.is_error());
-    // Use Redis's syntax, which is sent to the target, then query the returned migration ID.
+    // Start the migration with Redis's syntax, in which the command goes to the target. Then query its status by the
+    // returned ID.
     let reply = far.command("CLUSTER MIGRATION IMPORT 9000 9001 9005 9005")?;
     let id = reply.text().context("the name of the migration")?.to_owned();
     assert_eq!(id.len(), 40, "{reply:?}");

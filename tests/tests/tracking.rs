@@ -1,7 +1,8 @@
-//! Tests a client-side cache with tracking, while writers run on other threads. If a write was acknowledged before the
-//! reader's last message from the server, the cache must never serve an older value.
+//! Tests a client-side cache that uses CLIENT TRACKING, while writers run on other threads. Once a write is
+//! acknowledged and the reader then receives any message from the server, the reader's cache must not serve an older
+//! value.
 //!
-//! Also checks that all subscribers see the messages of two publishers on one channel in the same order.
+//! Also checks that when two clients publish on one channel, all subscribers see the messages in the same order.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
@@ -25,7 +26,7 @@ struct Known {
     values: Vec<AtomicI64>,
     /// Number of readers still running.
     looking: AtomicUsize,
-    /// A writer has failed.
+    /// True if a writer has failed.
     failed: AtomicBool,
 }
 

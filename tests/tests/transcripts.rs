@@ -1,7 +1,7 @@
-//! Every transcript, over a socket, against the subject and against `redis-server`.
+//! Runs every transcript over a socket, against both Holdfast and `redis-server`.
 //!
-//! `UPDATE=1 cargo test -p holdfast-tests --test transcripts` writes the oracle's replies into the files first;
-//! `TRANSCRIPT=lists` runs the files whose name contains that word.
+//! `UPDATE=1 cargo test -p holdfast-tests --test transcripts` first records the replies of `redis-server` in the files.
+//! `TRANSCRIPT=lists` runs only the files whose name contains `lists`.
 
 use std::path::{Path, PathBuf};
 use std::sync::Once;
@@ -49,7 +49,7 @@ fn run_cluster(role: Role) -> Result<()> {
     })
 }
 
-/// Records once, before either test reads the files.
+/// Records the replies of `redis-server` if `UPDATE` is set. Runs only once, before either test reads the files.
 fn record_if_asked() {
     static RECORDED: Once = Once::new();
     RECORDED.call_once(|| {
@@ -95,8 +95,8 @@ fn run_files(role: Role, files: &[PathBuf], options: impl Fn() -> Result<Options
     Ok(())
 }
 
-/// Returns the transcripts for `role`. `later/` covers commands that the oracle has but Holdfast does not have yet.
-/// `newer/` covers commands newer than the oracle and is written by hand from the documentation.
+/// Returns the transcripts for `role`. `later/` covers commands that Redis 7.0 has but Holdfast does not have yet.
+/// `newer/` covers commands added after Redis 7.0, and is written by hand from the documentation.
 fn files(role: Role) -> Result<Vec<PathBuf>> {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("transcripts");
     let (later, newer) = (dir.join("later"), dir.join("newer"));

@@ -22,9 +22,9 @@ struct Known {
 /// The context needed to parse ACL rules.
 #[derive(Clone, Copy, Debug)]
 pub struct Defaults<'a> {
-    /// The commands.
+    /// The catalog of commands that rules can refer to.
     pub catalog: &'a Catalog,
-    /// New users and selectors may use every channel (`acl-pubsub-default allchannels`).
+    /// Whether new users and selectors may use every channel (`acl-pubsub-default allchannels`).
     pub all_channels: bool,
 }
 
@@ -78,7 +78,8 @@ impl Catalog {
         &self.commands[id].subs
     }
 
-    /// Returns the ids of the commands in a category. A container command is matched on its own categories.
+    /// Returns the ids of the commands in a category. A container command, such as CONFIG, does not inherit the
+    /// categories of its subcommands.
     pub fn members(&self, category: Acl) -> impl Iterator<Item = usize> {
         let of = move |known: &Known| known.spec.acl_categories().has(category);
         (0..self.commands.len()).filter(move |&id| of(&self.commands[id]))

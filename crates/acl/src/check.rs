@@ -1,6 +1,7 @@
 //! Checks a user's permission to run a command: first the command, then its keys, then its channels.
 //!
-//! Selectors are alternatives: a single selector must allow the command with all of its keys and channels.
+//! Permissions from different selectors are not combined. A single selector must allow the command with all of its keys
+//! and channels.
 
 use holdfast_commands::flags;
 use holdfast_commands::key_positions::{Argv, KeyRef, KeyRefs, find_keys};
@@ -11,20 +12,20 @@ use holdfast_storage::glob;
 use crate::selector::{KeyPattern, Selector};
 use crate::user::User;
 
-/// The reason for a denial. If there are several, the greatest is reported.
+/// The reason for a denial. If several reasons apply, the variant that is declared last is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Denied {
-    /// The command itself.
+    /// The user may not run the command.
     Command,
-    /// This database.
+    /// The user may not use the database with this number.
     Database(u32),
-    /// The key at this argument index.
+    /// The user may not access the key at this argument index.
     Key(usize),
-    /// The channel at this argument index.
+    /// The user may not use the channel at this argument index.
     Channel(usize),
 }
 
-/// An option of SORT that reads keys which its arguments do not name.
+/// A SORT option that reads additional keys, whose names do not appear in the arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SortOption {
     /// BY
@@ -34,11 +35,11 @@ pub enum SortOption {
 }
 
 impl User {
-    /// Checks whether the user may run a command. `id` is its catalog id and `db` is the selected database.
+    /// Checks whether the user may run a command. `id` is the command's catalog id, and `db` is the selected database.
     ///
     /// # Errors
-    /// Returns an error if no selector allows the command. A denied channel takes precedence over a key, and a key over
-    /// the command. Among denials of the same kind, the last argument is reported.
+    /// Returns an error if no selector allows the command. If the selectors fail for different reasons, the order of
+    /// precedence is channel, key, command. Among denials of the same kind, the highest argument index is reported.
     pub fn check<V: Argv + ?Sized>(&self, id: usize, spec: &Spec, argv: &V, db: u32) -> Result<(), Denied> {
         let mut keys = Keys::Unknown;
         let mut worst = Denied::Command;
@@ -52,8 +53,9 @@ impl User {
     }
 
     /// Returns the first SORT or SORT_RO option that the user may not use. BY and GET require read access to every key,
-    /// because the key names depend on the data. Returns `None` on reaching an invalid argument, which the command
-    /// itself reports.
+    /// because the key names depend on the data.
+    ///
+    /// Returns `None` if an invalid argument precedes the option, because the command's handler reports that error.
     pub fn forbidden_sort_option<V: Argv + ?Sized>(
         &self,
         id: usize,
@@ -85,7 +87,8 @@ impl Keys {
     fn get<V: Argv + ?Sized>(&mut self, spec: &Spec, argv: &V) -> &[KeyRef] {
         if matches!(self, Self::Unknown) {
             let mut found = KeyRefs::new();
-            // The command itself rejects malformed arguments. Any keys it would touch before that are still extracted.
+            // Ignore the error, because the handler rejects malformed arguments. `found` still holds every key that the
+            // handler could access before it fails.
             let _misfit = find_keys(spec, argv, &mut found);
             *self = Self::Found(found);
         }
@@ -130,7 +133,8 @@ impl Selector {
         Ok(())
     }
 
-    /// Checks the databases that a command names, and also the selected database if the command accesses data in it.
+    /// Checks access to the databases given in a command's arguments. Also checks the selected database if the command
+    /// accesses data in it.
     fn check_databases<V: Argv + ?Sized>(&self, spec: &Spec, argv: &V, db: u32) -> Result<(), Denied> {
         // The command itself rejects an invalid database number.
         let number = |at: usize| {
@@ -179,8 +183,8 @@ impl Selector {
         self.all_keys || self.keys.iter().any(reads_all)
     }
 
-    /// Returns `true` if the channel is allowed. A pattern must equal an allowed pattern, because it could otherwise
-    /// match more channels than are allowed.
+    /// Returns `true` if the channel is allowed. A PSUBSCRIBE pattern must be identical to one of the selector's
+    /// patterns, because any other pattern might match forbidden channels.
     fn allows_channel(&self, channel: &[u8], is_pattern: bool) -> bool {
         let allows = |known: &[u8]| {
             if is_pattern {
@@ -218,7 +222,8 @@ fn copy_target<V: Argv + ?Sized>(argv: &V) -> Option<usize> {
     target
 }
 
-/// Returns the first GET, or BY with a pattern, in `SORT key ...`, provided that all earlier arguments are valid.
+/// Returns the first SORT option that reads other keys: GET, or BY with a pattern. Returns `None` if an earlier
+/// argument is invalid.
 fn first_reading_option<V: Argv + ?Sized>(argv: &V) -> Option<SortOption> {
     let is = |i: usize, word: &str| argv.arg(i).eq_ignore_ascii_case(word.as_bytes());
     let argc = argv.argc();

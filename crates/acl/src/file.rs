@@ -15,7 +15,7 @@ const MAX_REPORTED_ERRORS: usize = 32;
 pub struct Declared {
     /// The name.
     pub name: Box<[u8]>,
-    /// The user.
+    /// The user's flags, passwords and permissions.
     pub user: User,
 }
 

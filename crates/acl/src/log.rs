@@ -28,7 +28,7 @@ impl Context {
 /// One denial.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Incident {
-    /// `command`, `key`, `channel` or `auth`.
+    /// The kind of denial: `command`, `key`, `channel` or `auth`.
     pub reason: &'static str,
     /// Where the command came from.
     pub context: Context,
@@ -45,7 +45,7 @@ pub struct AclLogEntry {
     pub incident: Incident,
     /// Number of occurrences.
     pub count: u64,
-    /// The client of the latest occurrence, in CLIENT LIST format.
+    /// The client that was denied most recently, in CLIENT LIST format.
     pub client: String,
     /// Entry id.
     pub id: u64,
@@ -62,7 +62,7 @@ pub struct AclLog {
     next_id: u64,
 }
 
-/// Maximum gap between identical denials that are merged into one entry, in ms.
+/// Time window in which a repeated denial is merged into the existing entry, in ms.
 const MERGE_WINDOW_MS: i64 = 60_000;
 /// Number of recent entries searched for an identical denial.
 const MAX_SEARCHED_ENTRIES: usize = 10;

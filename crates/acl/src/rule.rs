@@ -1,4 +1,4 @@
-//! Rule errors, and joining of rules that span several arguments.
+//! Errors in ACL rules, and a helper that joins a rule spread over several arguments.
 
 use std::borrow::Cow;
 
@@ -11,12 +11,12 @@ pub enum RuleError {
     /// The text is not a valid rule.
     #[error("Syntax error")]
     Syntax,
-    /// A key pattern where all keys are allowed already.
+    /// The rule adds a key pattern, but all keys are already allowed.
     #[error(
         "Adding a pattern after the * pattern (or the 'allkeys' flag) is not valid and does not have any effect. Try 'resetkeys' to start with an empty list of patterns"
     )]
     AllKeys,
-    /// A channel pattern where all channels are allowed already.
+    /// The rule adds a channel pattern, but all channels are already allowed.
     #[error(
         "Adding a pattern after the * pattern (or the 'allchannels' flag) is not valid and does not have any effect. Try 'resetchannels' to start with an empty list of channels"
     )]
@@ -32,7 +32,7 @@ pub enum RuleError {
         "The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters"
     )]
     BadHash,
-    /// `+config|get|x`
+    /// The rule restricts the first argument of a subcommand, as in `+config|get|x`.
     #[error("Allowing first-arg of a subcommand is not supported")]
     FirstArgOfSubcommand,
     /// More passwords, patterns or selectors than a user may have.

@@ -1,5 +1,5 @@
-//! One set of permissions for commands, keys and channels. A user has a root selector and may have more, written in
-//! parentheses.
+//! One set of permissions for commands, keys and channels. Every user has a root selector. Additional selectors are
+//! written in parentheses.
 //!
 //! ```text
 //! bits        one per command: set if the command is allowed
@@ -10,8 +10,8 @@
 //! databases   all, or numbers (a Valkey 9.1 rule)
 //! ```
 //!
-//! As in Redis 7.2, the text form keeps the original rules instead of being derived from the bits. A later version that
-//! reads `+@all -@dangerous` therefore denies the commands that are dangerous in that version.
+//! As in Redis 7.2, the text form keeps the original rules instead of being derived from the bits. After an upgrade,
+//! `+@all -@dangerous` therefore also denies any new dangerous commands.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +20,7 @@ use holdfast_resp::{parse_i64, split_args};
 use crate::catalog::{Catalog, Defaults};
 use crate::rule::{RuleError, has_space};
 
-/// Keys that match a pattern, and what may be done with them.
+/// A key pattern with its read and write permissions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyPattern {
     /// The glob.
@@ -49,7 +49,7 @@ pub struct Selector {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct CommandRule {
     allow: bool,
-    /// `get`, `config|set`, `select|0`, `@read`
+    /// The target of the rule, such as `get`, `config|set`, `select|0` or `@read`.
     name: Box<[u8]>,
 }
 
@@ -122,14 +122,14 @@ impl Selector {
         all_but_commands && self.base_all && (0..catalog.count()).all(|id| self.has(id))
     }
 
-    /// True if the command's bit is set.
+    /// Returns `true` if the command's bit is set, which allows the command.
     pub(crate) fn has(&self, id: usize) -> bool {
         self.bits
             .get(id / 64)
             .is_some_and(|word| word & (1 << (id % 64)) != 0)
     }
 
-    /// Returns the first arguments with which the command is allowed even though its bit is clear.
+    /// Returns the allowed first arguments of an otherwise denied command, such as `0` for `+select|0`.
     pub(crate) fn first_args(&self, id: usize) -> &[Box<[u8]>] {
         self.first_args.get(&id).map_or(&[], Vec::as_slice)
     }
@@ -284,7 +284,8 @@ impl Selector {
         }
     }
 
-    /// Appends a rule to the text form and drops the rules it overrides: those for the same name or its subcommands.
+    /// Appends a rule to the text form. Removes earlier rules for the same name or its subcommands, because the new
+    /// rule overrides them.
     fn note(&mut self, name: &[u8], allow: bool) {
         self.rules.retain(|rule| {
             !rule
@@ -336,7 +337,7 @@ impl Selector {
     fn key_words(&self) -> Vec<Vec<u8>> {
         let all = self.all_keys.then(|| b"~*".to_vec());
         let sign = |known: &KeyPattern| match (known.read, known.write) {
-            // `~*` would be parsed back as `allkeys`, after which no further pattern is accepted.
+            // Write `%RW~*` instead of `~*`. The parser would read `~*` as `allkeys` and reject any patterns after it.
             (true, true) if *known.pattern == *b"*" => &b"%RW~"[..],
             (true, false) => b"%R~",
             (false, true) => b"%W~",
@@ -378,8 +379,8 @@ impl Selector {
     }
 }
 
-/// Quotes a rule if it contains quotes, which are special inside parentheses, or if it ends with `)`, which would close
-/// the selector when parsed back.
+/// Quotes a rule if it could not otherwise be parsed inside a selector. Quote characters are special inside
+/// parentheses, and a trailing `)` would close the selector.
 fn quote_if_needed(word: &[u8]) -> Vec<u8> {
     if !word.ends_with(b")") && !word.iter().any(|b| matches!(b, b'"' | b'\'')) {
         return word.to_vec();

@@ -158,7 +158,7 @@ impl User {
         self.enabled
     }
 
-    /// True if any password will do.
+    /// Returns `true` if the user accepts any password (`nopass`).
     pub fn needs_no_password(&self) -> bool {
         self.no_password
     }

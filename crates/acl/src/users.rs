@@ -1,11 +1,11 @@
-//! The user table, and each connection's handle to the user it is logged in as.
+//! The user table, and the handle that links each connection to its user.
 //!
 //! ```text
 //! Users ── name ──> Account { user, version, unrestricted } <── Login { account, user as last seen } of a connection
 //! ```
 //!
-//! A change replaces the account's user and increments its version. A connection notices this before its next command.
-//! For an unrestricted user, the check reads a single flag.
+//! Modifying a user replaces the account's `user` and increments its `version`. Each connection notices the new version
+//! before its next command. For an unrestricted user, the permission check reads only one flag.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -134,7 +134,8 @@ pub struct Login {
 impl Login {
     /// Creates a login for the account.
     pub fn new(account: Arc<Account>) -> Self {
-        // Read the version first: if the user changes in between, the next check picks up the change.
+        // Read the version before the user. If the user changes between the two reads, the next check sees a newer
+        // version and reloads the user.
         let seen = account.version.load(Ordering::Acquire);
         let user = account.user();
         Self {
@@ -156,7 +157,7 @@ impl Login {
         self.is_pinned = on;
     }
 
-    /// Returns the user's permissions, refreshed first unless they are pinned.
+    /// Returns the user's permissions. Reloads them first if they have changed, unless they are frozen by `pin`.
     pub fn user(&mut self) -> &User {
         if !self.is_pinned && self.account.version.load(Ordering::Acquire) != self.seen {
             *self = Self::new(Arc::clone(&self.account));

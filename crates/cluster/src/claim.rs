@@ -11,7 +11,7 @@ use holdfast_consensus::{SLOTS, SlotSet};
 use super::{migration, react, slots};
 use crate::Cluster;
 
-/// Retry interval while no change can be committed.
+/// Interval between retries while the cluster cannot commit changes.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Claims slots for the keys just loaded. A replica claims none, because its primary determines its data.
@@ -49,8 +49,8 @@ async fn when_decided(cluster: &Arc<Cluster>) {
     unclaimed(cluster).await;
 }
 
-/// Claims slots for the existing keys once this node has regained its Redis Cluster role, because slots may have been
-/// mid-migration.
+/// Claims slots for the existing keys once this node has regained its Redis Cluster role. If a slot was being migrated
+/// at the time of the conversion, this node may have keys in a slot that it does not own.
 pub async fn unclaimed(cluster: &Arc<Cluster>) {
     if let Some(counts) = count(cluster).await {
         claim(cluster, &counts).await;
@@ -110,8 +110,8 @@ async fn claim(cluster: &Arc<Cluster>, counts: &[u64]) {
     let _shown_by_cron_too = holdfast_threads::blocking(move || react::to_view(&following)).await;
 }
 
-/// Schedules the removal of keys left over from migrations. First catches up with the committed state, because the
-/// state that this node had at shutdown may be older than its keys.
+/// Schedules the removal of keys left over from migrations. First waits for the latest committed cluster state, because
+/// the state saved at shutdown may be older than the loaded keys.
 async fn abandon_travelled(cluster: Arc<Cluster>) {
     loop {
         tokio::select! {
@@ -130,7 +130,8 @@ async fn abandon_travelled(cluster: Arc<Cluster>) {
     }
 }
 
-/// Returns the slots of finished migrations that this node group does not own. Any local keys in them are leftovers.
+/// Returns the slots that were part of a finished migration to or from this node group and now have another owner. Any
+/// local keys in these slots are leftovers.
 fn travelled(view: &View) -> SlotSet {
     let mut slots = SlotSet::new();
     for migration in &view.state.finished_migrations {

@@ -40,7 +40,7 @@ impl Cluster {
         ))
     }
 
-    /// Explains why no leader is allowing this node to serve.
+    /// Explains why this node has no serving lease from a Raft leader.
     fn missing_majority(&self, view: &View) -> String {
         let voters: Vec<&Node> = view.state.voters().collect();
         let silent: Vec<&Node> = voters

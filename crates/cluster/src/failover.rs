@@ -1,5 +1,5 @@
 //! Manual failover (CLUSTER FAILOVER without FORCE): a fully caught-up replica replaces its primary with no data loss.
-//! A primary that is shutting down asks a replica to start one.
+//! A primary that is shutting down asks a replica to start a manual failover.
 //!
 //! ```text
 //! replica                                      primary
@@ -10,9 +10,9 @@
 //! becomes the primary                          becomes a replica; redirects paused clients to the new primary
 //! ```
 //!
-//! If the requests stop, the replica has given up and the primary resumes writes. An unanswered proposal may still be
-//! committed, so in that case the primary stays sealed until a later proposal is answered. Must not know: how nodes
-//! agree, how replicas are fed.
+//! If the requests stop, the primary assumes that the replica has given up and resumes writes. If the failover proposal
+//! gets no answer, it may still be committed. The primary therefore keeps all writes blocked until a later proposal is
+//! answered. Must not know: how nodes agree, how replicas are fed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -148,8 +148,10 @@ fn accept(cluster: &Arc<Cluster>, view: &View, epoch: u64) {
 }
 
 /// Prepares for shutdown by transferring the slots to an in-sync replica and the Raft leadership to another node.
-/// Blocks until that is done or `until` is reached. If no node can take over, the cluster replaces this node after it
-/// exits. Returns `true` if a replica took over, in which case it has all the data.
+/// Blocks until both are transferred or the deadline `until` passes. If no node can take over, the cluster replaces
+/// this node after it exits.
+///
+/// Returns `true` if a replica took over. That replica then has all the data.
 pub fn before_shutdown(cluster: &Arc<Cluster>, until: Instant) -> bool {
     let view = cluster.view();
     let node_group = view
@@ -174,8 +176,8 @@ fn has_taken_over(cluster: &Cluster, replica: NodeId, epoch: u64, until: Instant
         if !is_its(&cluster.view(), epoch) {
             return true;
         }
-        // The sealing thread holds this lock until it has locked all shards, and a script may hold a shard
-        // indefinitely.
+        // Wait with a deadline. The thread that runs `seal` holds this lock while it waits for all shard locks, and a
+        // script may hold a shard lock indefinitely.
         let Some(running) = cluster.manual_failover.running.try_lock_until(until) else {
             return false;
         };
@@ -258,7 +260,7 @@ fn is_its(view: &View, epoch: u64) -> bool {
 /// node, because otherwise the same offset refers to different data.
 fn seal(cluster: &Cluster, request: FailoverRequest) -> bool {
     let _all = cluster.engine.keyspace.lock(&ShardSet::All);
-    // Functions are logged without shards being locked.
+    // Function changes are logged without any shard lock, so block them separately.
     let _functions = cluster.engine.scripts.libraries.change();
     let replica = cluster.replication.primary.replica(request.to);
     let follows =
@@ -271,14 +273,14 @@ fn seal(cluster: &Cluster, request: FailoverRequest) -> bool {
 }
 
 fn release(cluster: &Cluster) {
-    // The replica that was to take over may have been added to the in-sync set: replies wait for it from now on.
+    // The failover may have added its target to the in-sync set. If so, replies must now wait for that replica too.
     in_sync::watch::refresh(cluster);
     cluster.routing.set_sealed(false);
     cluster.replication.failover.hold_log(false);
     cluster.engine.hold_writes(WritePause::ManualFailover, false);
 }
 
-/// Proposes the failover. Success shows up in the view; on failure this node resumes as primary.
+/// Proposes the failover. If it is committed, a new view reports the change. If it fails, this node resumes as primary.
 fn agree(cluster: &Arc<Cluster>, view: &View, request: FailoverRequest) {
     let Some(node_group) = view.my_node_group() else {
         return;

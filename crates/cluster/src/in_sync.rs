@@ -1,6 +1,6 @@
 //! The in-sync set: the replicas that have every write acknowledged to clients. The primary chooses the set ([`rule`])
-//! and the cluster commits it. Only its members are promoted automatically, and replies wait for them ([`watch`]). Must
-//! not know: how replicas are fed.
+//! and the cluster commits it. Only replicas in the set are promoted automatically. Replies to clients wait for these
+//! replicas ([`watch`]). Must not know: how replicas are fed.
 
 pub mod messages;
 pub mod rule;

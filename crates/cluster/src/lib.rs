@@ -56,16 +56,16 @@ pub use start::{attach, start};
 /// This node's cluster state.
 #[derive(Debug)]
 pub struct Cluster {
-    /// The data and the clients.
+    /// The engine, which holds the keyspace and the clients.
     pub engine: Arc<Engine>,
-    /// The files.
+    /// The persistence layer (snapshots and AOF).
     pub persistence: Arc<Persistence>,
     /// The links to the primary and to the replicas.
     pub replication: Arc<Replication>,
-    /// The part of this state that commands are routed by.
+    /// The state used to route commands by slot.
     pub routing: Arc<SlotRouting>,
     settings: Weak<dyn ApplySetting>,
-    /// The time since which each failed slot owner has been considered dead, in monotonic ms.
+    /// The time at which each failed slot owner was first considered dead, in monotonic ms.
     dead_owners: Mutex<BTreeMap<NodeId, i64>>,
     /// The last state logged: either the reason this node is not serving, or that it is serving.
     told: Mutex<Option<Option<String>>>,
@@ -79,15 +79,16 @@ pub struct Cluster {
     strays: Mutex<strays::Search>,
     /// Atomic slot migrations.
     pub migrations: migration::Migrations,
-    /// Nodes that this node saw leave the cluster, each with the time its entry expires, in monotonic ms.
+    /// Nodes that recently left the cluster, each with the time at which to forget it, in monotonic ms.
     departed: Mutex<BTreeMap<NodeId, i64>>,
     /// The replicas that replies wait for.
     pub in_sync: in_sync::watch::Watch,
     /// Manual failover state.
     pub manual_failover: Arc<ManualFailover>,
-    /// True if the data must be flushed because this node has left the cluster in which it was a replica.
+    /// True if the data must be flushed because this node was a replica and has left its cluster.
     to_empty: AtomicBool,
-    /// True while a proposal for the initial layout, or a report that it is built from, is in flight.
+    /// True while a proposal for forming the cluster is in flight: either the initial layout, or the report of this
+    /// node's former role.
     forming: AtomicBool,
     /// This node's former Redis Cluster configuration, kept until it has been restored.
     conversion: Mutex<Option<Arc<convert::Conversion>>>,
@@ -100,7 +101,7 @@ pub trait ApplySetting: Send + Sync {
     /// Sets one directive on this node, like CONFIG SET.
     ///
     /// # Errors
-    /// Returns the text with which CONFIG SET would refuse the value.
+    /// Returns the CONFIG SET error message if the value is rejected.
     fn apply(self: Arc<Self>, name: &[u8], value: &[u8]) -> Result<(), String>;
 }
 

@@ -104,7 +104,8 @@ fn to_role(cluster: &Arc<Cluster>, before: Option<&View>, view: &View) {
     match wanted {
         ConfiguredRole::Primary => {
             if replica::unfollow(&cluster.replication, &mut all, &functions) {
-                // This must precede any reply, because the other in-sync replicas may lack data that this node has.
+                // Refresh the in-sync set before any reply is sent, because the other in-sync replicas may lack data
+                // that this node has.
                 in_sync::watch::refresh(cluster);
                 tracing::info!("This node is now the primary of its node group");
             }
@@ -216,7 +217,7 @@ pub fn report(cluster: &Cluster) {
     let whole = !cluster.engine.is_loading() && (!follows || cluster.replication.follower.is_whole());
     let offset = cluster.engine.log.end_offset();
     if whole && !follows {
-        // This must happen before the node can be granted a lease.
+        // Refresh the in-sync set first, because the report may get this node a lease.
         in_sync::watch::refresh(cluster);
     }
     cluster.plane().report(offset, whole, priority(cluster));
@@ -224,7 +225,8 @@ pub fn report(cluster: &Cluster) {
 
 /// Returns this node's priority for replacing a failed primary. 0 means never.
 pub fn priority(cluster: &Cluster) -> u32 {
-    // A primary with outdated files would acknowledge writes that a restart loses.
+    // Do not promote a node whose AOF is outdated. As primary, it would acknowledge writes and then lose them on
+    // restart.
     let lacks_files = cluster.replication.acknowledges_from_file() && cluster.persistence.aof.is_outdated();
     match lacks_files || cluster.engine.config.flag(Param::ClusterReplicaNoFailover) {
         true => 0,
@@ -247,8 +249,8 @@ fn to_waiters_if_down(cluster: &Cluster) {
     }
 }
 
-/// Flushes all data after this node has left a cluster in which it was a replica. The data belongs to its former node
-/// group and would prevent it from joining a cluster again.
+/// Flushes all data after this replica has left its cluster. The data belongs to the former node group, and would
+/// prevent this node from joining a cluster again.
 fn empty(cluster: &Arc<Cluster>, w: &mut Worker) {
     let Some(entry) = Registry::get().find(b"flushall") else {
         return;
@@ -259,8 +261,8 @@ fn empty(cluster: &Arc<Cluster>, w: &mut Worker) {
     };
     let mut all = cluster.engine.keyspace.lock(&ShardSet::All);
     if cluster.engine.role.is_replica() {
-        // The node has rejoined in the meantime. It is receiving its new primary's data, which must survive a
-        // promotion.
+        // Skip the flush, because the node has become a replica again in the meantime. Its data now comes from the new
+        // primary, and must not be flushed after a later promotion either.
         cluster.to_empty.store(false, Ordering::Release);
         return;
     }
@@ -279,8 +281,8 @@ fn empty(cluster: &Arc<Cluster>, w: &mut Worker) {
     tracing::info!("This node left its cluster and discarded the cluster's data");
 }
 
-/// Removes some keys of slots that this node group has lost. The keys are unreachable and must not reappear if the slot
-/// returns.
+/// Removes some keys of slots that this node group has lost. Clients cannot reach these keys, but they would reappear
+/// if the node group regained the slot.
 fn remove_strays(cluster: &Arc<Cluster>, w: &mut Worker) {
     let view = cluster.view();
     let follows = view.my_node_group().is_some() && !view.is_primary();
@@ -296,7 +298,7 @@ fn remove_strays(cluster: &Arc<Cluster>, w: &mut Worker) {
     if follows {
         return; // the primary does this; a promoted replica resumes it
     }
-    // The slot may have returned, in which case its keys must be kept.
+    // This node group may have regained the slot, in which case the keys must be kept.
     let wanted = |slot| !is_foreign(&cluster.view(), slot);
     let mut search = cluster.strays.lock();
     if let Some(done) = search.turn(&cluster.engine, w, &slots, wanted) {
@@ -305,8 +307,8 @@ fn remove_strays(cluster: &Arc<Cluster>, w: &mut Worker) {
     }
 }
 
-/// Returns the lost slots that another node group now owns. Slots that have returned or are being imported no longer
-/// count as lost. Unassigned slots are left alone until they get an owner.
+/// Returns the lost slots that another node group now owns. Slots that were regained or are being imported no longer
+/// count as lost. Unassigned slots are skipped until they get an owner.
 fn strays(cluster: &Cluster, view: &View) -> SlotSet {
     let coming = cluster.routing.coming().unwrap_or_default();
     let comes = |slot| coming.contains(slot) || is_importing(view, slot);
@@ -328,8 +330,8 @@ pub fn abandon(cluster: &Cluster, slots: &SlotSet) {
     cluster.has_strays.store(true, Ordering::Release);
 }
 
-/// Removes the remaining keys of a lost slot before it is imported again key by key. Stale keys would conflict with the
-/// incoming ones or reappear with the slot.
+/// Removes the remaining keys of a lost slot before the slot is imported again key by key. Stale keys would conflict
+/// with the incoming keys, or become visible once this node serves the slot.
 pub async fn clear_lost(cluster: &Arc<Cluster>, slot: u16) {
     if !cluster.lost.lock().contains(slot) {
         return;

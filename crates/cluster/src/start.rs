@@ -65,10 +65,10 @@ pub fn start(
     Ok(cluster)
 }
 
-/// Makes the server a node of the cluster that `plane` belongs to, and applies the current view.
+/// Attaches the server to a cluster through the control plane `plane`, and applies the current view.
 ///
 /// # Panics
-/// Panics if the server is a cluster node already.
+/// Panics if the server is already a cluster node.
 pub fn attach(
     replication: &Arc<Replication>,
     settings: Weak<dyn ApplySetting>,

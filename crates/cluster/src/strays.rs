@@ -14,7 +14,7 @@ use holdfast_storage::slot::key_slot;
 
 /// Number of keys removed per lock acquisition.
 const BATCH_KEYS: usize = 64;
-/// Time budget for one turn, which may overrun by one batch.
+/// Time budget for one call of `Search::turn`. The call may exceed it by one batch.
 const TURN_TIME_BUDGET: Duration = Duration::from_millis(5);
 
 /// Keys that were found in one shard and are to be removed.
@@ -60,7 +60,7 @@ fn remove(engine: &Engine, w: &mut Worker, found: &mut Found, wanted: impl Fn(u1
     execute::react(w);
 }
 
-/// An incremental scan that removes the keys of lost slots in short turns.
+/// An incremental scan that removes the keys of lost slots in short time slices.
 #[derive(Debug, Default)]
 pub struct Search {
     found: Found,
@@ -75,8 +75,8 @@ impl Search {
         *self = Self::default();
     }
 
-    /// Runs one turn of removing the keys in `slots`. `wanted` is passed to [`remove`]. At the end of a pass, returns
-    /// the slots that are now empty.
+    /// Removes keys in `slots` for one time slice. `wanted` is passed to [`remove`]. When a pass over all shards
+    /// completes, returns the slots that are now empty.
     pub fn turn(
         &mut self,
         engine: &Engine,

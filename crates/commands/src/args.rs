@@ -160,8 +160,8 @@ pub fn int(text: &[u8]) -> Result<i64, CmdError> {
     numeric::parse_i64(text).ok_or(CmdError::NotInteger)
 }
 
-/// Parses an integer that can be negated, which excludes `i64::MIN`. If the command comes from a log (`obeys`),
-/// `i64::MIN` is allowed, because the server that wrote the log accepted it.
+/// Parses an integer, but rejects `i64::MIN` because it cannot be negated. If the command is replayed from a log
+/// (`obeys`), `i64::MIN` is allowed, because the server that wrote the log accepted it.
 pub fn int_with_opposite(text: &[u8], obeys: bool) -> Result<i64, CmdError> {
     match int(text)? {
         i64::MIN if !obeys => Err(CmdError::msg(

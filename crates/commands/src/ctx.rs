@@ -46,11 +46,11 @@ pub struct KeyWait {
     /// Resolved values of placeholder arguments such as `$`, ordered by argument index. They replace the placeholders
     /// when the command runs again.
     pub resolved: Vec<(usize, Box<[u8]>)>,
-    /// A number that identifies what the command needs from a key. Commands that wait for the same type with the same
-    /// number are satisfied by the same key states. So if one of them finds nothing, the others are not run.
+    /// An identifier for the condition that the command waits for. Blocked commands with the same value type and the
+    /// same `needs` wait for the same condition. If one of them cannot be served, the server skips the others.
     pub needs: u64,
-    /// Delay in ms after which the command is retried, because it may then succeed even if no key has changed. `None`
-    /// means no timed retry.
+    /// Delay in ms before the command is retried even if no key has changed. Used by commands that can succeed merely
+    /// because time has passed. `None` means no timed retry.
     pub retry_ms: Option<u64>,
 }
 
@@ -62,16 +62,17 @@ impl KeyWait {
 /// The reply to a blocked client that times out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TimeoutReply {
-    /// `$-1`, or `_`.
+    /// A null: `$-1` in RESP2, `_` in RESP3.
     Null,
-    /// `*-1`, or `_`.
+    /// A null array: `*-1` in RESP2, `_` in RESP3.
     NullArray,
 }
 
 /// Everything that a handler may use.
 #[derive(Debug)]
 pub struct Ctx<'a, 'k> {
-    /// The data, whose mutating methods record effects. Also provides the clock and randomness.
+    /// Access to the keyspace, the clock and the random generator. Methods that modify a key also record the effects of
+    /// the change.
     pub data: Data<'a, 'k>,
     /// The reply of this command.
     pub reply: &'a mut Reply,
@@ -91,8 +92,9 @@ impl Ctx<'_, '_> {
         self.reply.proto() == Proto::Resp3
     }
 
-    /// Returns `true` if the command comes from a log. The server that wrote the log has already accepted it, possibly
-    /// under different limits. It is therefore applied as closely as possible, even if a client would get an error.
+    /// Returns `true` if the command is replayed from a log, such as the AOF or a primary's stream. The original server
+    /// has already accepted the command, possibly under different limits. The handler must therefore apply it as
+    /// faithfully as possible, even where a client would get an error.
     pub fn obeys(&self) -> bool {
         self.data.on_expired == OnExpired::Ignore
     }
@@ -116,8 +118,8 @@ impl Ctx<'_, '_> {
     }
 }
 
-/// The form that a command takes in the replication log. The log holds effects rather than requests, so random or
-/// relative commands are rewritten.
+/// The form that a command takes in the replication log. The log records effects rather than requests, so commands that
+/// use randomness or relative times are rewritten.
 #[derive(Debug, Default)]
 pub struct Propagation {
     rewritten: Vec<u8>,

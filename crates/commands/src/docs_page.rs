@@ -1,7 +1,7 @@
-//! Generates docs/commands.md from the command declarations.
+//! Generates docs/commands.md from the command declarations. A test next to the list of all commands verifies that the
+//! checked-in page is up to date.
 //!
-//! Must not know: which commands exist (the caller passes them), where the page is stored. The test that compares the
-//! checked-in page with the generated one is next to the list of all commands.
+//! Must not know: which commands exist (the caller passes them), where the page is stored.
 
 use std::fmt::Write as _;
 

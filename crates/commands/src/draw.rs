@@ -52,8 +52,10 @@ pub(crate) fn fork(ctx: &mut Ctx<'_, '_>) -> SmallRng {
     SmallRng::from_rng(ctx.data.rng)
 }
 
-/// Calls `draw` once for each of `count` elements, each made of `strings` strings. The stored data does not bound the
-/// count, so the reply is limited to `max` bytes (`proto-max-bulk-len`), like a single string.
+/// Calls `draw` `count` times. Each call writes one element, which consists of `strings` bulk strings.
+///
+/// Elements may repeat, so even a small collection could produce a huge reply. The reply is therefore limited to `max`
+/// bytes (`proto-max-bulk-len`), like a single string.
 ///
 /// # Errors
 /// Returns an error if the reply would exceed `max` bytes.

@@ -16,7 +16,7 @@ use crate::spec::{Arg, ArgKind, BeginSearch, Find, Flags, KeyFlags, KeySpec, Spe
 pub struct Listed<'a> {
     /// The declaration of the command or container.
     pub spec: &'a Spec,
-    /// Subcommands, ordered by name. Empty for all but containers.
+    /// The subcommands, sorted by name. Empty unless the command is a container, such as CONFIG.
     pub subcommands: Vec<&'a Spec>,
 }
 
@@ -44,8 +44,8 @@ pub fn tree<'a>(specs: impl IntoIterator<Item = &'a Spec>) -> Vec<Listed<'a>> {
         .collect()
 }
 
-/// Returns the first key, last key and step that COMMAND INFO reports for clients without key spec support. Only ranges
-/// at fixed positions count, and adjacent ranges are merged. Returns all zeros if there are none.
+/// Returns the legacy first key, last key and step of COMMAND INFO, for clients that do not support key specs. Uses
+/// only key ranges at fixed positions, and merges adjacent ranges. Returns all zeros if there is no such range.
 pub fn legacy_range(keys: &[KeySpec]) -> (i64, i64, i64) {
     let mut joined: Option<(i64, i64, i64)> = None;
     for key in keys {

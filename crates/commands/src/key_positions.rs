@@ -50,7 +50,7 @@ pub struct KeyRef {
     pub flags: KeyFlags,
 }
 
-/// Keys of a command in the order of its key specs; an argument may occur twice if two specs name it.
+/// The keys of a command, in the order of its key specs. An argument appears twice if two specs match it.
 pub type KeyRefs = SmallVec<[KeyRef; 8]>;
 
 /// The arguments do not match the command's grammar, so the list of keys may be incomplete.
@@ -67,13 +67,15 @@ pub fn key_positions<V: Argv + ?Sized>(spec: &Spec, argv: &V) -> Result<KeyRefs,
     find_keys(spec, argv, &mut keys).map(|()| keys)
 }
 
-/// Replaces the contents of `keys` with the keys in `argv`, which must satisfy the command's arity. Sharded pub/sub
+/// Replaces the contents of `keys` with the keys in `argv`. `argv` must satisfy the command's arity. Sharded pub/sub
 /// channels are included and flagged [`KeyFlags::NOT_KEY`].
 ///
 /// # Errors
-/// Returns an error if a key spec does not match the arguments. `keys` still holds the keys from the other specs, which
-/// cover every key that the handler touches before it rejects the arguments. Dispatch therefore uses these keys and
-/// lets the handler report a better error. COMMAND GETKEYS reports this error.
+/// Returns an error if a key spec does not match the arguments. COMMAND GETKEYS reports this error, but normal dispatch
+/// ignores it so that the handler can report a more specific one.
+///
+/// Ignoring the error is safe, because `keys` still holds the keys from the other specs. The handler accesses only
+/// those keys before it rejects the arguments.
 #[inline]
 pub fn find_keys<V: Argv + ?Sized>(spec: &Spec, argv: &V, keys: &mut KeyRefs) -> Result<(), KeysError> {
     keys.clear();
@@ -191,8 +193,8 @@ fn last_of_range(argc: usize, begin: usize, last: i16, limit: u8) -> Option<usiz
     behind_end.checked_sub(usize::from(last.unsigned_abs()))
 }
 
-/// Returns the first and last key index of a counted group, or `None` if the count is not a positive number or exceeds
-/// the arguments.
+/// Returns the indices of the first and last key in a `numkeys key [key ...]` group. Returns `None` if `numkeys` is not
+/// a positive number or there are too few arguments.
 fn counted<V: Argv + ?Sized>(
     argv: &V,
     begin: usize,
@@ -259,7 +261,8 @@ fn variable_flags<V: Argv + ?Sized>(spec: &Spec, flags: KeyFlags, argv: &V) -> K
     }
 }
 
-/// BITFIELD key [GET encoding offset | SET encoding offset value | INCRBY encoding offset increment | OVERFLOW how]...
+/// Returns `true` if a BITFIELD command contains only `GET encoding offset` and `OVERFLOW mode` operations, and no SET
+/// or INCRBY.
 fn bitfield_only_reads<V: Argv + ?Sized>(argv: &V) -> bool {
     let mut i = 2;
     while i < argv.argc() {
@@ -322,7 +325,7 @@ fn sort_reads_other_keys<V: Argv + ?Sized>(argv: &V) -> bool {
     false
 }
 
-/// MIGRATE host port key db timeout options... or, with an empty key, MIGRATE ... KEYS key...
+/// Finds the keys of `MIGRATE host port key db timeout options...`. If `key` is empty, the keys follow the KEYS option.
 fn migrate_keys<V: Argv + ?Sized>(specs: &[KeySpec], argv: &V, keys: &mut KeyRefs) -> Result<(), KeysError> {
     let flags = specs.first().map_or(KeyFlags::NONE, |s| s.flags);
     if argv.argc() < 4 {
@@ -351,7 +354,7 @@ fn stream_keys<V: Argv + ?Sized>(specs: &[KeySpec], argv: &V, keys: &mut KeyRefs
         let option = argv.arg(i);
         if option.eq_ignore_ascii_case(b"streams") {
             let count = (argv.argc() - i - 1) / 2;
-            // Fails if there are no keys, because the range then ends at `i`, before the first key.
+            // If there are no keys, the range is empty and `push_range` returns an error.
             return push_range(argv, i + 1, i + count, 1, flags, keys);
         }
         i += 1 + skip(option, &[("block", 1), ("count", 1), ("group", 2)]);

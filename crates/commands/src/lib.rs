@@ -1,9 +1,10 @@
 //! Command declarations, the argument cursor and the handlers of the data commands.
 //!
 //! A handler is synchronous and deterministic. It can access data, the clock, randomness, its reply and its effects,
-//! but never a socket, a session or the process. Each command or group of related commands has one file with its
-//! declaration, handler and tests. A command must also appear in its family's list. Otherwise it is dead code and the
-//! build fails.
+//! but never a socket, a session or the process.
+//!
+//! Each command or group of related commands has one file with its declaration, handler and tests. A command must also
+//! be added to its module's `COMMANDS` list. Otherwise it is dead code and the build fails.
 
 #![forbid(unsafe_code)]
 

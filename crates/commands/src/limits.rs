@@ -7,7 +7,7 @@ use holdfast_storage::types::set::SetLimits;
 use holdfast_storage::types::stream::StreamLimits;
 use holdfast_storage::types::zset::ZsetLimits;
 
-/// Settings copied from the configuration directives named on each field.
+/// Settings copied from the configuration. Each field's comment gives its directive.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     /// `list-max-listpack-size`.
@@ -32,7 +32,7 @@ pub struct Limits {
     pub rdb_compression: bool,
     /// `rdb-dialect`, for DUMP.
     pub rdb_dialect: Dialect,
-    /// DEBUG SET-SKIP-CHECKSUM-VALIDATION, for RESTORE.
+    /// Whether RESTORE skips the checksum (DEBUG SET-SKIP-CHECKSUM-VALIDATION).
     pub skip_checksum: bool,
     /// `cluster-enabled`: rejects operations that would need keys in other slots or databases.
     pub cluster: bool,

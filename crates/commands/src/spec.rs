@@ -60,9 +60,9 @@ macro_rules! bit_set {
             pub const fn any(self, other: Self) -> bool { self.0 & other.0 != 0 }
             /// Returns `true` if no flag is set.
             pub const fn is_empty(self) -> bool { self.0 == 0 }
-            /// Every member with Redis's name for it, in Redis's order.
+            /// All flags with their Redis names, in Redis's order.
             pub const ALL: &'static [(Self, &'static str)] = &[$((Self::$flag, $text)),*];
-            /// Returns the Redis names of the members, skipping members that have none.
+            /// Returns the Redis names of the flags that are set. Flags without a Redis name are skipped.
             pub fn names(self) -> impl Iterator<Item = &'static str> + Clone {
                 Self::ALL.iter().filter(move |(f, n)| self.has(*f) && !n.is_empty()).map(|(_, n)| *n)
             }
@@ -75,7 +75,7 @@ macro_rules! bit_set {
 }
 
 bit_set! {
-    /// Command flags. `f!(WRITE, FAST)` joins several.
+    /// Command flags. Combine them with `flags!(Flags: WRITE, FAST)`.
     Flags: u32 {
         /// May change data.
         WRITE = 0, "write";
@@ -107,12 +107,12 @@ bit_set! {
         FAST = 13, "fast";
         /// Needs no authentication.
         NO_AUTH = 14, "no_auth";
-        /// May replicate although it is not a write command, so CLIENT PAUSE WRITE pauses it. Redis has this flag, but
-        /// COMMAND INFO in 7.0.15 does not show it.
+        /// The command is not a write, but may still be replicated, so CLIENT PAUSE WRITE pauses it. Redis has this
+        /// flag, but COMMAND INFO in 7.0.15 does not show it.
         MAY_REPLICATE = 15, "";
-        /// Only for sentinels.
+        /// Available in Sentinel mode.
         SENTINEL = 16, "sentinel";
-        /// Only for sentinels.
+        /// Available only in Sentinel mode.
         ONLY_SENTINEL = 17, "only_sentinel";
         /// May be called without the keys that its specs describe (EVAL with no key).
         NO_MANDATORY_KEYS = 18, "no_mandatory_keys";
@@ -120,8 +120,8 @@ bit_set! {
         NO_ASYNC_LOADING = 19, "no_async_loading";
         /// Not allowed inside MULTI.
         NO_MULTI = 20, "no_multi";
-        /// First key, last key and step do not describe all keys. Finding them needs the key specs or command-specific
-        /// logic.
+        /// The legacy first key, last key and step fields do not cover all keys. Finding the keys requires the key
+        /// specs or command-specific logic.
         MOVABLEKEYS = 21, "movablekeys";
         /// Allowed while a script runs longer than its time limit.
         ALLOW_BUSY = 22, "allow_busy";
@@ -276,17 +276,17 @@ pub struct KeySpec {
     pub flags: KeyFlags,
     /// Where the search begins.
     pub begin: BeginSearch,
-    /// How keys are found from there.
+    /// How keys are found from the starting point.
     pub find: Find,
 }
 
 /// The starting point of the search for keys.
 #[derive(Debug, Clone, Copy)]
 pub enum BeginSearch {
-    /// At this argument (the command's name is 0).
+    /// The search starts at this argument index. The command name is argument 0.
     Index(u8),
-    /// After the given keyword, which is searched for from the given index. A negative index searches backward from the
-    /// end.
+    /// The search starts after a keyword. The number is the argument index at which to start looking for the keyword. A
+    /// negative index looks backward from the end.
     Keyword(&'static str, i8),
     /// Determined by command-specific logic.
     Unknown,
@@ -295,9 +295,13 @@ pub enum BeginSearch {
 /// The method for finding keys from the starting point.
 #[derive(Debug, Clone, Copy)]
 pub enum Find {
-    /// Every `step`-th argument up to `last`, which is relative to the starting point. A negative `last` counts from
-    /// the end of argv (-1 is the last argument). If `last` is -1, only the first 1/`limit` of the remaining arguments
-    /// are used (all of them if `limit` is 0 or 1).
+    /// Every `step`-th argument from the starting point to `last` is a key.
+    ///
+    /// `last` is relative to the starting point. A negative `last` counts from the end of the arguments, so -1 is the
+    /// last argument.
+    ///
+    /// If `last` is -1, `limit` selects a fraction of the remaining arguments. For example, 2 selects the first half,
+    /// and 0 or 1 selects all of them.
     Range {
         /// Index of the last key.
         last: i16,
@@ -326,7 +330,7 @@ pub struct Arg {
     pub name: &'static str,
     /// Type.
     pub kind: ArgKind,
-    /// Literal word before (or, for pure tokens, instead of) the value.
+    /// The keyword that precedes the value. A pure token consists of this keyword only.
     pub token: Option<&'static str>,
     /// Index of the key spec, if the argument is a key.
     pub key_spec: Option<u8>,
@@ -334,7 +338,7 @@ pub struct Arg {
     pub optional: bool,
     /// May be repeated.
     pub multiple: bool,
-    /// Repeated together with its token.
+    /// Whether the token is repeated before each value.
     pub multiple_token: bool,
     /// The version that added the argument. Empty if the command always had it.
     pub since: &'static str,

@@ -58,7 +58,7 @@ impl Fixture {
     /// Creates a fixture with four databases, 16 shards and the clock at 1000000 ms. All events are recorded.
     pub(crate) fn new() -> Self {
         let effects = Effects {
-            // Exclude the classes that only accompany another event for the same change.
+            // Exclude the `Overwritten` and `TypeChanged` events, because another event always reports the same change.
             event_mask: !(Class::Overwritten as u16 | Class::TypeChanged as u16),
             ..Effects::default()
         };
@@ -86,9 +86,10 @@ impl Fixture {
         }
     }
 
-    /// Runs a command line (redis-cli syntax, including quotes) and returns the raw reply as one line of text. Each
-    /// CRLF but the last becomes a space, and other bytes are escaped. For example, `SMEMBERS s` may return `*2 $1 a $1
-    /// b`. A command that blocks returns `(waits for KEYS, TIME, TIMEOUT_REPLY)`.
+    /// Runs a command line in redis-cli syntax, including quotes, and returns the raw reply as one line of text.
+    ///
+    /// Inner CRLFs become spaces, the final CRLF is dropped, and special bytes are escaped. For example, `SMEMBERS s`
+    /// may return `*2 $1 a $1 b`. A command that blocks returns `(waits for KEYS, TIME, TIMEOUT_REPLY)`.
     pub(crate) fn run(&mut self, line: &str) -> String {
         let argv = split_args(line.as_bytes()).expect("balanced quotes");
         let argv: Vec<&[u8]> = argv.iter().map(Vec::as_slice).collect();
@@ -145,8 +146,8 @@ impl Fixture {
         }
     }
 
-    /// Runs each line and asserts the propagated commands (`=` means the line itself), the events, and the increase in
-    /// `rdb_changes_since_last_save`.
+    /// Runs each line and asserts the propagated commands, the events, and the increase in
+    /// `rdb_changes_since_last_save`. An expected log of `=` means that the line is propagated unchanged.
     #[track_caller]
     pub(crate) fn check_effects(&mut self, table: &[(&str, &str, &str, u64)]) {
         for (line, log, events, dirty) in table {
@@ -282,7 +283,7 @@ impl Fixture {
     }
 }
 
-/// Finds the command or subcommand that `argv` names.
+/// Finds the command or subcommand that `argv` invokes.
 fn find(argv: &[&[u8]]) -> &'static Command {
     let named = |name: &[u8]| crate::all().find(|c| c.spec.name.as_bytes().eq_ignore_ascii_case(name));
     argv.get(1)

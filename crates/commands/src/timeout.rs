@@ -22,8 +22,8 @@ pub(crate) fn parse(text: &[u8], now_ms: i64) -> Result<Option<u64>, CmdError> {
     Ok((ms > 0).then_some(ms as u64))
 }
 
-/// Parses any number that C's `strtold` accepts. A value outside the range of a double becomes infinity or the smallest
-/// normal magnitude.
+/// Parses any number that C's `strtold` accepts. A value too large for a double becomes infinity. A value too close to
+/// zero becomes the smallest normal double, with the same sign.
 fn seconds(text: &[u8]) -> Option<f64> {
     if let Some(seconds) = numeric::parse_f64(text) {
         return Some(seconds);

@@ -73,8 +73,8 @@ impl Config {
         self.path(Param::Dir).unwrap_or_default()
     }
 
-    /// Returns the cluster bus port: `cluster-port`, or else the client port plus 10000. Returns `None` if that is out
-    /// of range.
+    /// Returns the cluster bus port: `cluster-port` if it is set, otherwise the client port plus 10000. Returns `None`
+    /// if the result is not a valid port.
     pub fn cluster_bus_port(&self) -> Option<u16> {
         match self.int(Param::ClusterPort) {
             0 => self.port().checked_add(10_000),
@@ -82,12 +82,13 @@ impl Config {
         }
     }
 
-    /// Returns the addresses to listen on, each with a flag that is true if it may be missing on this machine.
+    /// Returns the addresses to listen on. Each comes with a flag that is true if the address is optional, so it need
+    /// not exist on this machine.
     pub fn bind(&self) -> Vec<(String, bool)> {
         composite::bind_addresses(&self.text(Param::Bind))
     }
 
-    /// Host and port of the primary.
+    /// Returns the host and port of the primary.
     pub fn replicaof(&self) -> Option<(String, u16)> {
         composite::replicaof(&self.text(Param::Replicaof))
     }
@@ -97,7 +98,7 @@ impl Config {
         composite::save_points(&self.text(Param::Save))
     }
 
-    /// Percentiles that INFO latencystats shows.
+    /// Returns the percentiles that INFO latencystats shows.
     pub fn latency_percentiles(&self) -> Vec<f64> {
         composite::percentiles(&self.text(Param::LatencyTrackingInfoPercentiles))
     }

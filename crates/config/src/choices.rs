@@ -52,7 +52,7 @@ choices! {
     PropagationErrors { Ignore = "ignore", Panic = "panic", PanicOnReplicas = "panic-on-replicas" }
     /// Which replicas must acknowledge a write before a cluster primary replies.
     ReplicationAcks { InSync = "in-sync", None = "none" }
-    /// Whether to write Redis's or Valkey's newer RDB format when an older format cannot represent the data.
+    /// The RDB format to write, Redis's or Valkey's, when the data cannot be represented in an older format.
     RdbDialect { Redis = "redis", Valkey = "valkey" }
     /// How a replica loads a full synchronization.
     DisklessLoad { Disabled = "disabled", OnEmptyDb = "on-empty-db", Swapdb = "swapdb" }

@@ -27,11 +27,11 @@ pub enum Invocation {
     SampleConfig,
 }
 
-/// Parses the arguments (without the program name) and reads the files that they name.
+/// Parses the arguments (without the program name) and reads the configuration files that they specify.
 ///
 /// # Errors
-/// Returns an error if a file cannot be read or a directive is invalid. The caller prints it to standard error and
-/// exits with status 1.
+/// Returns an error if a file cannot be read or a directive is invalid. The caller prints the error to standard error
+/// and exits with status 1.
 pub fn parse_command_line(
     args: &[OsString],
     stdin: &mut dyn Read,
@@ -68,8 +68,9 @@ pub fn parse_command_line(
 
 /// Converts the options to configuration file lines.
 ///
-/// `--name` starts a line. If it is a single word, the next argument is always taken as its value, except that a bare
-/// `--save` means no save points. Values are quoted so that each stays one argument.
+/// Each `--name` starts a line. If the option is a single word, the next argument is its value, even if that argument
+/// starts with `--`. The exception is `--save` without a value, which means no save points. Values are quoted so that
+/// each stays one argument.
 fn option_lines(args: &[&[u8]]) -> Vec<u8> {
     let mut text: Vec<u8> = Vec::new();
     let mut value_due = false;
@@ -110,7 +111,7 @@ pub fn version_line() -> String {
     )
 }
 
-/// The text of `--help`.
+/// Returns the text of `--help`.
 pub fn help_text() -> &'static str {
     "Usage: holdfast [FILE] [--DIRECTIVE VALUE ...] [-]\n\
      \x20      holdfast check-rdb|check-aof|encrypt|decrypt|generate-key|healthcheck|recover-cluster ...   (see their --help)\n\

@@ -242,8 +242,8 @@ pub fn parse_events(word: &[u8]) -> Result<i64, ValueError> {
     word.iter().try_fold(0, |bits, letter| Ok(bits | bit(letter)?))
 }
 
-/// Formats `bits` as letters, using `A` if every class is set. Unlike 7.0.15, this prints `n` alongside `A`, because a
-/// rewritten file would otherwise lose it.
+/// Formats `bits` as letters, using `A` if every class is set. Unlike Redis 7.0.15, this function keeps `n` when it
+/// prints `A`. Otherwise CONFIG REWRITE would lose the `n` flag.
 pub fn print_events(bits: i64) -> String {
     let mut text = String::new();
     let all = bits & events::ALL == events::ALL;
@@ -292,7 +292,7 @@ pub fn oom_text(args: &[&[u8]]) -> Result<Vec<u8>, ValueError> {
     Ok(args.join(&b' '))
 }
 
-/// Validates percentiles between 0 and 100 and returns their canonical text. An empty argument means none.
+/// Validates percentiles between 0 and 100 and returns their canonical text. An empty argument means no percentiles.
 pub fn percentiles_text(args: &[&[u8]]) -> Result<Vec<u8>, ValueError> {
     if matches!(args, [b""]) {
         return Ok(Vec::new());
@@ -334,8 +334,8 @@ pub fn percentiles(text: &[u8]) -> Vec<f64> {
 /// Returns `host port`, or empty text for `no one`.
 pub fn replicaof_text(args: &[&[u8]]) -> Result<Vec<u8>, ValueError> {
     match args {
-        // CONFIG GET prints an empty value if there is no primary. As input, it comes only from our own rewrite and
-        // defaults.
+        // An empty value means no primary, as in the output of CONFIG GET. Only CONFIG REWRITE and the defaults pass an
+        // empty value here.
         [b""] => Ok(Vec::new()),
         [host, port] if host.eq_ignore_ascii_case(b"no") && port.eq_ignore_ascii_case(b"one") => {
             Ok(Vec::new())

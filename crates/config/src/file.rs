@@ -16,7 +16,8 @@ use super::row::DirectiveKind;
 use super::set::split_argument;
 use super::value::{self, ConfigValue};
 
-/// Checks the words of a `user` directive. The caller supplies it, because the rules name commands.
+/// A validator for the arguments of a `user` directive. The caller supplies it, because ACL rules refer to commands and
+/// this crate does not know the commands.
 pub type UserCheck = fn(&[Vec<u8>]) -> Result<(), String>;
 
 /// Maximum nesting depth of includes.
@@ -44,7 +45,7 @@ pub enum ConfigError {
         String::from_utf8_lossy(text)
     )]
     Line {
-        /// `configuration file /etc/redis.conf`, `standard input`, `command line`.
+        /// The source of the line, such as `configuration file /etc/redis.conf`, `standard input` or `command line`.
         source_name: String,
         /// The 1-based line number, or the option number for the command line.
         line: usize,
@@ -69,7 +70,8 @@ pub struct Settings {
     pub(super) lines: Vec<(Param, Vec<Vec<u8>>)>,
     pub(super) included: Vec<Param>,
     pub(super) file: Option<PathBuf>,
-    /// True once a `save` line has been read. The first replaces the default save points, and later ones add to it.
+    /// True once a `save` line has been read. The first `save` line replaces the default save points, and later lines
+    /// add more.
     save_seen: bool,
     /// Files that are being read, outermost first.
     open: Vec<PathBuf>,
@@ -116,8 +118,8 @@ fn default_value(param: Param) -> ConfigValue {
     };
     let text = row.default_text();
     let args = split_argument(row.kind.takes_words(), text.as_bytes());
-    // A test ensures that every default parses, but the startup directory may no longer exist. In that case, keep the
-    // default as written.
+    // A test ensures that every default parses. The default of `dir` can still fail if the startup directory has been
+    // deleted. In that case, keep the unparsed text.
     value::parse(row, &args, &empty).unwrap_or_else(|_| ConfigValue::text(text.as_bytes()))
 }
 
@@ -236,7 +238,7 @@ impl Settings {
         self.assign(param, args)
     }
 
-    /// Validates a user's rules immediately, so that the error can name the line.
+    /// Validates a user's rules immediately, so that the error can include the line number.
     fn check_user(&self, words: &[Vec<u8>]) -> Result<(), Fault> {
         let is_known = |(param, known): &(Param, Vec<Vec<u8>>)| *param == Param::User && known[0] == words[0];
         if self.lines.iter().any(is_known) {

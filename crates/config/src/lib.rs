@@ -70,7 +70,8 @@ pub struct Config {
     limits: [[AtomicU64; 3]; 3],
     /// File-only directives such as `rename-command` and `user`. Fixed at startup.
     lines: Vec<(Param, Vec<Vec<u8>>)>,
-    /// The values before any file was read; `dir` is where the process started.
+    /// The default values, before any file was read. The default of `dir` is the directory in which the process
+    /// started.
     defaults: Vec<ConfigValue>,
     /// Absolute path of the file the server was started with.
     file: Option<PathBuf>,
@@ -148,7 +149,7 @@ impl Config {
         self.version.load(Ordering::Acquire)
     }
 
-    /// Absolute path of the file the server was started with.
+    /// Returns the absolute path of the file the server was started with.
     pub fn file(&self) -> Option<&std::path::Path> {
         self.file.as_deref()
     }
@@ -176,10 +177,11 @@ impl Config {
         self.value(param) == self.defaults[param as usize]
     }
 
-    /// Returns the name-value pairs for CONFIG GET, matching 7.0.15.
+    /// Returns the name-value pairs for CONFIG GET, as Redis 7.0.15 does.
     ///
-    /// A pattern without `*`, `?` or `[` is an exact name: it also finds hidden directives and is echoed as the client
-    /// spelled it. A directive and its alias are separate results. Each name appears once, ignoring case.
+    /// A pattern without `*`, `?` or `[` is an exact name. An exact name also matches hidden directives, and the reply
+    /// spells it as the client did. A directive and its alias are separate results. Each name appears once, ignoring
+    /// case.
     pub fn get(&self, patterns: &[&[u8]]) -> Vec<(Vec<u8>, Vec<u8>)> {
         let mut found: Vec<(Vec<u8>, Vec<u8>)> = Vec::new();
         let mut push = |name: &[u8], param: Param| {
@@ -221,7 +223,7 @@ impl Config {
         Ok(())
     }
 
-    /// A copy of the stored value.
+    /// Returns a copy of the stored value.
     fn value(&self, param: Param) -> ConfigValue {
         if param.row().kind.is_number() {
             ConfigValue::Int(self.int(param))

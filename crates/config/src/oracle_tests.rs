@@ -19,7 +19,7 @@ const DIFFERENT: &[(&str, &str)] = &[
     ("unixsocket", "the oracle listens there"),
 ];
 
-/// Directives that 7.0.15 does not know.
+/// Directives that Redis 7.0.15 does not have.
 const NEWER: &[(&str, &str)] = &[
     ("availability-zone", "Valkey 8.0"),
     ("cluster-bus-secret", "ours"),
@@ -189,7 +189,7 @@ const PROBES: &[&str] = &[
 /// A number too large for `i64`. We clamp such memory sizes to the largest value that we can store.
 const BEYOND_I64: &str = "9223372036854775808";
 
-/// Directives that are not probed with these values, because the oracle would exit or affect the machine.
+/// Directives that are not tested with `PROBES`, because the reference redis-server would exit or affect the machine.
 const UNTRIED: &[&str] = &[
     "bind",
     "port",
@@ -200,7 +200,7 @@ const UNTRIED: &[&str] = &[
     "hz",
 ];
 
-/// Directives for which our reply differs from the oracle's, with the reason.
+/// Directives for which Holdfast replies differently from the reference redis-server, with the reason.
 const ANSWERS_DIFFER: &[(&str, &str)] = &[
     ("activedefrag", "our text names no modified allocator"),
     (

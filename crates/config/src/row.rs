@@ -17,17 +17,17 @@ pub struct Directive {
     pub kind: DirectiveKind,
     /// The default in configuration file syntax, with arguments separated by single spaces.
     pub default: &'static str,
-    /// A default that depends on the machine; `default` then only documents it.
+    /// A function that computes a machine-dependent default. If it is set, `default` is only documentation.
     pub computed: Option<fn() -> String>,
     /// Whether the directive can be changed at runtime.
     pub mutability: Mutability,
-    /// True if CONFIG GET returns the directive only for its exact name, never for a pattern, like Redis's test-only
-    /// directives.
+    /// True if CONFIG GET returns the directive only for its exact name, never for a pattern. Redis hides its test-only
+    /// directives in this way.
     pub hidden: bool,
     /// Whether the value does anything.
     pub status: Status,
-    /// True if the value names a file that is reloaded on every set, even if the value is unchanged (as Redis does for
-    /// certificates).
+    /// True if the value is the path of a file that CONFIG SET reloads even when the path is unchanged. Redis does this
+    /// for certificates.
     pub reread: bool,
     /// An additional validator, run after the value has been parsed.
     pub check: Option<Rule>,
@@ -44,7 +44,7 @@ pub enum Mutability {
     Mutable,
     /// Fixed at start.
     Immutable,
-    /// CONFIG SET may change it where `enable-protected-configs` allows.
+    /// CONFIG SET may change it only if `enable-protected-configs` permits.
     Protected,
 }
 
@@ -78,7 +78,8 @@ pub enum DirectiveKind {
         /// Maximum value.
         max: i64,
     },
-    /// Bytes with an optional unit `b k kb m mb g gb` (decimal without the b, binary with it).
+    /// A size in bytes with an optional unit: `b`, `k`, `m` or `g` (powers of 1000), or `kb`, `mb` or `gb` (powers of
+    /// 1024).
     Memory {
         /// Minimum size in bytes.
         min: u64,
@@ -129,7 +130,8 @@ pub enum DirectiveKind {
 }
 
 impl DirectiveKind {
-    /// Returns `true` if the directive takes several arguments in a file, so CONFIG SET splits its value at spaces.
+    /// Returns `true` if the directive takes several arguments in a file. CONFIG SET splits the value of such a
+    /// directive at spaces.
     pub const fn takes_words(&self) -> bool {
         match self {
             DirectiveKind::Flags(_)
@@ -237,7 +239,8 @@ impl Directive {
         self
     }
 
-    /// Reapplies the directive on every set, because the file that it names may have changed.
+    /// Makes CONFIG SET reapply the directive even if its value is unchanged. The value is a path, and the file's
+    /// contents may have changed.
     pub const fn reread(mut self) -> Self {
         self.reread = true;
         self
@@ -261,7 +264,7 @@ impl Directive {
         self
     }
 
-    /// The default in effect on this machine.
+    /// Returns the default that applies on this machine.
     pub fn default_text(&self) -> std::borrow::Cow<'static, str> {
         match self.computed {
             Some(compute) => compute().into(),

@@ -10,7 +10,7 @@ pub fn cores() -> String {
         .to_string()
 }
 
-/// Rejects `activedefrag yes`, like a Redis whose allocator lacks support, so that scripts that probe for the feature
+/// Rejects `activedefrag yes`, as Redis does when its allocator lacks support. Scripts that probe for the feature then
 /// skip it.
 pub fn no_defrag(value: &[u8]) -> Result<(), &'static str> {
     match value {

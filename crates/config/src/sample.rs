@@ -28,7 +28,7 @@ const IGNORED: &str = "\
 # ------------------------------------------------------------
 ";
 
-/// A commented configuration file with every default.
+/// Returns a commented configuration file with every default.
 pub fn sample_conf() -> String {
     let defaults = Config::default();
     let mut text = HEAD.to_owned();
@@ -162,7 +162,7 @@ mod tests {
     use super::super::Settings;
     use super::*;
 
-    /// With this variable set the test writes the file instead of comparing it.
+    /// The environment variable that makes the test regenerate `holdfast.conf`.
     const UPDATE: &str = "HOLDFAST_UPDATE_SAMPLE";
 
     #[test]

@@ -7,7 +7,7 @@ use super::row::Mutability;
 use super::value::{self, ConfigValue};
 use super::{Config, Guard};
 
-/// The reason CONFIG SET failed. The text is the complete error reply, matching 7.0.15.
+/// The reason CONFIG SET failed. The text is the complete error reply, as in Redis 7.0.15.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SetError {
     /// No directive has this name.
@@ -44,18 +44,20 @@ fn printable(name: &[u8]) -> String {
 impl Config {
     /// Sets all pairs atomically and returns the directives whose value changed, in the order given.
     ///
-    /// `local_client` is true if the client is on this machine, for `enable-protected-configs local`.
+    /// `local_client` is true if the client is on this machine. It matters for `enable-protected-configs local`.
     ///
     /// # Errors
-    /// Returns the error reply, with the precedence of 7.0.15: unknown names, then unchangeable or repeated directives,
-    /// then invalid values.
+    /// Returns the error reply. Errors have the same precedence as in Redis 7.0.15: unknown names, then unchangeable or
+    /// repeated directives, then invalid values.
     pub fn set(&self, pairs: &[(&[u8], &[u8])], local_client: bool) -> Result<Vec<Param>, SetError> {
         self.set_and_apply(pairs, local_client, |_| Ok(()))
     }
 
     /// Sets the pairs like [`Config::set`], then calls `apply` with the changed directives so that the server can act
-    /// on the new values. A directive that names a file to reload always counts as changed. If `apply` fails, all old
-    /// values are restored and `apply` is called again with the same list. The error names the directive that failed.
+    /// on them. A directive marked `reread` always counts as changed, so that its file is reloaded.
+    ///
+    /// If `apply` fails, all old values are restored and `apply` is called again with the same list. The error says
+    /// which directive failed.
     ///
     /// `apply` must not change the configuration, because the writer lock is held.
     ///
@@ -83,7 +85,7 @@ impl Config {
         }
         if let Err((culprit, reason)) = apply(&changed) {
             self.put_all(&before);
-            // The old values applied successfully before. There is no way to report a second failure.
+            // Ignore the result: the old values worked before, and there is no way to report a second failure.
             let _ = apply(&changed);
             let asked = params.iter().position(|&param| param == culprit);
             let name = asked.map_or(culprit.name().as_bytes(), |index| pairs[index].0);

@@ -1,7 +1,8 @@
 //! Parses a directive's arguments into its stored value, and formats the value as text.
 //!
-//! A value is stored as one integer or as canonical text, so that the server can read the hot ones without a lock.
-//! Composite values (save points, output limits, ...) are stored as canonical text and parsed by `composite.rs`.
+//! A value is stored either as an integer or as canonical text. Integers can be read without a lock, which matters for
+//! frequently used settings. Composite values (save points, output limits, ...) are stored as canonical text and parsed
+//! by `composite.rs`.
 
 use std::borrow::Cow;
 use std::path::Path;
@@ -20,7 +21,7 @@ pub enum ConfigValue {
 }
 
 impl ConfigValue {
-    /// A text value.
+    /// Creates a text value.
     pub fn text(bytes: impl Into<Vec<u8>>) -> Self {
         ConfigValue::Text(Arc::from(bytes.into()))
     }
@@ -151,7 +152,7 @@ fn parse_kind(
     })
 }
 
-/// The value as CONFIG GET prints it.
+/// Formats the value as CONFIG GET prints it.
 pub fn print(row: &Directive, value: &ConfigValue) -> Vec<u8> {
     match value {
         ConfigValue::Text(text) => text.to_vec(),

@@ -44,7 +44,7 @@ fn main() -> ExitCode {
     many(value("--from").unwrap_or(1), seeds)
 }
 
-/// Runs seeds on all cores.
+/// Runs one scenario per random seed, in parallel on all cores.
 fn many(from: u64, seeds: u64) -> ExitCode {
     let begin = std::time::Instant::now();
     let next = AtomicU64::new(from);

@@ -1,6 +1,8 @@
 //! Breaks one link at a time, in one or both directions, while all nodes and all other links stay up. This must have no
-//! visible effect: primaries do not change, every slot is always served, no node is marked down, and both ends still
-//! take part in consensus. A primary that can send but cannot receive from any node must be replaced.
+//! visible effect: primaries do not change, every slot is always served, and no node is marked down. The nodes at both
+//! ends of the link must still take part in consensus.
+//!
+//! A separate check cuts all inbound links of a primary. That primary must be replaced, even though it can still send.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +19,7 @@ const SECOND: u64 = 1_000_000;
 /// Number of consecutive link failures in one run.
 const FAULTS_PER_RUN: usize = 8;
 
-/// Runs one seed.
+/// Runs the link failure scenario for one random seed.
 ///
 /// # Errors
 /// Returns a description of the check that failed.
@@ -73,7 +75,7 @@ fn nobody_notices(world: &mut World, lasts: u64, ends: &[usize]) -> Result<(), S
         value: Some(Bytes::from_static(b"1")),
     };
     while world.now < end {
-        // Proposals from either end must be committed, and the proposer must learn the result.
+        // The nodes at both ends of the broken link must still be able to commit a proposal and learn its result.
         let proposals: Vec<_> = ends
             .iter()
             .map(|node| world.propose(*node, entry(*node)))
@@ -122,7 +124,7 @@ fn silence_around_a_primary(world: &mut World) -> Result<(), String> {
         let node_group = world.engine(deaf).and_then(|engine| engine.state().owner(slot));
         node_group.is_some_and(|node_group| !node_group.in_sync.is_empty())
     })?;
-    // Its replicas still receive its data, so it has no reason to remove them from the in-sync set.
+    // The replicas still receive the primary's data, so the primary has no reason to remove them from the in-sync set.
     world.machines[deaf].asked_in_sync = u64::MAX / 2;
     let others = (0..count).filter(|node| *node != deaf);
     world.network.cut = others.map(|node| (node, deaf)).collect();

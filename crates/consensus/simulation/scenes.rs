@@ -99,8 +99,8 @@ pub(super) fn two_node_groups(seed: u64) -> Result<World, String> {
 }
 
 /// Kills a node that is both the leader and a primary, and restarts it without data before another leader is elected. A
-/// replica with all the data must take over, and no node may serve an empty data set. Only if no node has kept any data
-/// does the node group restart empty.
+/// replica with all the data must take over, and no node may serve an empty data set. The node group may restart empty
+/// only if all its nodes have lost their data.
 ///
 /// # Errors
 /// Returns a description of the check that failed.
@@ -252,8 +252,8 @@ pub fn swap_addresses(seed: u64) -> Result<(), String> {
         for (node, place) in places.into_iter().enumerate() {
             world.machines[node].place = place;
         }
-        // The first nodes to start get known addresses, because the others are not expected to find each other without
-        // them.
+        // Give unused addresses only to the nodes that start last. Nodes are not expected to find each other until one
+        // is running at a known address.
         for node in order.iter().rev().take(strangers) {
             world.machines[*node].place = 10 + world.machines.iter().map(|m| m.place).max().unwrap_or(0);
         }

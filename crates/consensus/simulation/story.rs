@@ -406,8 +406,8 @@ impl Story {
             .until(5 * SECOND, "all slots still served", all_served)
             .map_err(|what| format!("{what}\n{}", self.describe()))?;
         self.fine()?;
-        // Queued proposals may still be entering the log. The node with the highest applied index has all the answered
-        // ones.
+        // Queued proposals may still be entering the log, so the nodes' states can differ. Use the node with the
+        // highest applied index, because it has applied every answered proposal.
         let engines = (0..self.world.machines.len()).filter_map(|n| self.world.engine(n));
         let state = engines
             .filter(|engine| Some(engine.cluster_id()) == cluster)
@@ -417,7 +417,8 @@ impl Story {
         let mut acknowledged = 0;
         for (token, name) in &self.settings {
             match self.world.answers.get(token) {
-                // A node that was removed while paused commits its buffered proposals in its own new cluster.
+                // Ignore proposals that were committed in another cluster. This happens if a node is removed while it
+                // is paused: it forms a new cluster and commits its buffered proposals there.
                 Some(Ok(_)) if self.world.agreed_in.get(token).copied() != cluster => {}
                 Some(Ok(_)) => {
                     acknowledged += 1;

@@ -47,9 +47,9 @@ impl Default for Network {
 pub struct Machine {
     pub engine: Option<ConsensusEngine>,
     pub store: MemoryStore,
-    /// The engine's incarnation number. Events for an earlier incarnation are dropped.
+    /// Counter that distinguishes the runs of this node. Events scheduled for an earlier run are dropped.
     pub life: u64,
-    /// The clock's rate in millionths.
+    /// The clock's speed, where 1,000,000 is exactly the speed of simulated time.
     rate: u64,
     /// Sum of all clock jumps, in milliseconds.
     pub jumped: i64,
@@ -136,7 +136,7 @@ pub struct World {
     order: u64,
     pub checks: Checks,
     pub answers: BTreeMap<Token, Result<Applied, ProposeError>>,
-    /// The cluster in which each committed proposal was answered.
+    /// For each committed proposal, the cluster that the proposer belonged to when it got the answer.
     pub agreed_in: BTreeMap<Token, ClusterId>,
     next_token: Token,
     pub traffic: Traffic,
@@ -588,8 +588,9 @@ impl World {
         !self.network.cut.contains(&(a, b)) && !self.network.cut.contains(&(b, a))
     }
 
-    /// Makes the data of a primary that holds a lease the node group's data from now on. Checks that no replica in the
-    /// latest committed in-sync set still holds the group's data.
+    /// Handles a primary that holds a lease but lacks its node group's data: the group starts over with this primary's
+    /// data. Records a violation if an in-sync replica still has the old data. The in-sync set is taken from the latest
+    /// committed state.
     fn begin_to_serve(&mut self, node: usize, node_group: &NodeGroup) {
         let has = |id: &NodeId| {
             let other = self.ids.get(id).copied()?;

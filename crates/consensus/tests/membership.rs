@@ -176,14 +176,14 @@ fn who_is_being_joined_joins_nobody() {
     }
 }
 
-/// Returns `true` if a joining node has received its challenge and so can be admitted.
+/// Returns `true` if a joining node has received the cluster's challenge value, which it must echo to be admitted.
 fn has_answer(world: &World, node: usize) -> bool {
     let engine = world.engine(node).expect("it runs");
     engine.is_joining() && !engine.explain(0).contains("challenge: 0,")
 }
 
-/// Has a fourth node join a three-node cluster through node 0, and kills node 0 as soon as the new node has received
-/// its challenge.
+/// Starts joining a fourth node to a three-node cluster through node 0. Kills node 0 as soon as the new node has
+/// received the cluster's first reply.
 fn asked_who_died(seed: u64) -> World {
     let mut world = formed(seed, 3);
     let new = world.add();
@@ -352,7 +352,7 @@ fn a_replica_that_has_started_again_reaches_a_primary_that_did_not_know_its_own_
 }
 
 /// Isolates a node that is both leader and primary and uses long leases. The other nodes have restarted with shorter
-/// leases, either long before or just now.
+/// leases, either long before or just now. They must still wait for the long lease to expire.
 #[test]
 fn whoever_has_another_failover_time_waits_for_the_leases_of_the_leader_before() {
     for seed in 1..=4 {
@@ -424,7 +424,7 @@ fn nodes_that_have_lost_their_files_leave_each_other_for_the_cluster_with_the_sl
             })
             .unwrap();
         (2..5).for_each(|node| world.start(node));
-        // The cluster still lists their previous identities.
+        // Expect seven nodes rather than five, because the cluster still lists the previous IDs of two nodes.
         world
             .until(20 * SECOND, "one cluster", |world| {
                 (0..5).all(|node| known(world, node) == 7)

@@ -184,7 +184,8 @@ fn nodes_meet_fail_over_and_come_back() {
         epoch: node_group.epoch,
     };
     nodes.until("the primary serves", |nodes| nodes.serves(0, 5));
-    // The leader ignores a primary's in-sync updates until a status shows that the primary holds a lease.
+    // Retry the proposal, because the leader ignores a primary's in-sync updates until that primary has reported
+    // holding a lease.
     nodes.until("the replica is in sync", |nodes| {
         let add = vec![nodes.id(3)];
         let proposed = nodes.propose(

@@ -14,11 +14,14 @@ fn clusters_survive_what_happens_to_them() {
     }
 }
 
-/// Replays seeds that exposed bugs, since fixed. Changing the scenario generator changes what these seeds test.
+/// Replays the random seeds that exposed past bugs. Changing the scenario generator changes what these seeds test.
 #[test]
 fn what_once_failed_fails_no_more() {
-    // The bugs: join requests looped between nodes that knew only each other's former addresses. Also, a node that
-    // started twice with an unwritable disk reused its incarnation number and accepted the earlier run's answers.
+    // These seeds exposed two bugs:
+    //
+    // - Join requests looped between nodes that knew only each other's former addresses.
+    // - A node that started twice with an unwritable disk reused its start count, and so accepted answers meant for its
+    //   earlier run.
     for seed in [114, 7302, 8419] {
         if let Err(what) = simulation::story::run(seed) {
             panic!("seed {seed}: {what}");

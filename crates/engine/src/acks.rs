@@ -1,7 +1,9 @@
 //! Tracks acknowledged replication log offsets and the clients waiting for them (WAIT, WAITAOF).
 //!
-//! Replication reports each replica's acknowledged offset, and the append-only file reports its synced offset. With
-//! neither, a wait simply times out. Must not know: reply formats beyond numbers, sockets.
+//! Replication reports each replica's acknowledged offset, and the append-only file reports its synced offset. If the
+//! server has no replicas and no append-only file, a wait simply times out.
+//!
+//! Must not know: reply formats beyond numbers, sockets.
 
 mod serve;
 
@@ -44,8 +46,8 @@ pub struct AckCondition {
     pub offset: u64,
     /// Number of replicas required.
     pub replicas: i64,
-    /// For WAITAOF, the number of local append-only files required (0 or 1); replicas must have synced the offset.
-    /// `None` for WAIT, where replicas only need to have received it.
+    /// The number of local append-only files that WAITAOF requires (0 or 1), or `None` for WAIT. For WAITAOF, replicas
+    /// must have synced the log up to `offset`. For WAIT, they only need to have received it.
     pub local: Option<i64>,
 }
 
@@ -77,8 +79,8 @@ type Kind = (i64, Option<i64>);
 /// kind of condition -> offset, client id -> waiter
 /// ```
 ///
-/// Within a kind, if the lowest offset has not been reached, no other has. So an acknowledgement checks only the
-/// waiters it answers, plus one per kind.
+/// The waiters of one kind are sorted by offset. After an acknowledgement, they are answered in that order until one is
+/// not yet satisfied. The rest wait for higher offsets, so they need no check.
 type Waiters = BTreeMap<Kind, BTreeMap<(u64, u64), Arc<Waiter>>>;
 
 impl AckCondition {

@@ -23,13 +23,13 @@ pub use permit::{Origin, allows, note_wrong_password, permit, permit_waiter};
 pub struct Acl {
     /// The users.
     pub users: Users,
-    /// ACL LOG.
+    /// The entries of ACL LOG.
     pub log: Mutex<AclLog>,
     /// Held while the ACL file is read or written.
     file: Mutex<()>,
 }
 
-/// Returns the catalog of commands that ACL rules can name. Command ids match the registry's.
+/// Returns the catalog of commands that ACL rules can refer to. It uses the same command ids as the registry.
 pub fn catalog() -> &'static Catalog {
     static CATALOG: OnceLock<Catalog> = OnceLock::new();
     CATALOG.get_or_init(|| {

@@ -19,7 +19,7 @@ struct ThreadActivity {
     batch: AtomicU64,
     /// Id of the client that sent the batch.
     client: AtomicU64,
-    /// Id of the command that `key` belongs to, plus 1. 0 means none.
+    /// Id of the command that `key` belongs to, plus 1. The value 0 means that no key is recorded.
     command: AtomicUsize,
     /// Length of the key in bytes.
     len: AtomicUsize,

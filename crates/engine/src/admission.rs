@@ -1,5 +1,5 @@
-//! Decides whether a command may run now. [`admit`] is the one ordered list of checks, for sessions, EXEC, scripts
-//! and blocked clients. The first check that fails decides which error the client sees.
+//! Decides whether a command may run now. [`admit`] lists all checks in order. Sessions, EXEC, scripts and blocked
+//! clients share this list. The client sees the error of the first check that fails.
 //!
 //! Must not know: how a caller answers or retries a command that was not admitted.
 
@@ -19,12 +19,13 @@ use crate::routing::route::Redirect;
 use crate::session::Session;
 use crate::worker::Worker;
 
-/// The point in the life of a command at which it is checked.
+/// The stage of execution at which a command is checked.
 #[derive(Clone, Copy, Debug)]
 pub enum Moment<'a, 'k> {
-    /// The caller has not asked for the command's shards yet.
+    /// The caller has not tried to lock the command's shards yet.
     BeforeLock,
-    /// The shards are locked. Slots and roles may have changed during the wait, but cannot change now.
+    /// The shards are locked. Slot owners and roles may have changed while the caller waited for the locks, but cannot
+    /// change now.
     Locked(&'a Locked<'k>),
     /// The handler of a data command is about to run.
     Run,
@@ -54,7 +55,7 @@ pub enum Requester<'a> {
     Any,
 }
 
-/// The facts about one run of a script that the checks read and update.
+/// The state of one script run. The admission checks read and update it.
 #[derive(Clone, Copy, Debug)]
 pub struct ScriptState {
     /// The flags that the script declares.
@@ -86,7 +87,8 @@ pub enum Denial {
 
 /// Runs the checks for `moment` and `requester`, in order.
 ///
-/// Always inlined, because both are constants at each call: the compiler then drops the other rows.
+/// Both arguments are constants at every call site. The function is always inlined so that the compiler can remove the
+/// checks that do not apply.
 ///
 /// # Errors
 /// Returns the denial of the first check that fails.
@@ -107,7 +109,7 @@ pub fn admit(
         };
     }
     in_order! {
-        // The command is valid, and the user may run it.
+        // Check that the command is valid and that the user may run it.
         BeforeLock, Client(..)                   => checks::arity(entry, frame);
         BeforeLock, ScriptCall(..)               => checks::callable_from_script(entry, frame);
         BeforeLock, Client(s, _)                 => checks::enabled(s, entry);
@@ -115,16 +117,16 @@ pub fn admit(
         BeforeLock, Client(s, _)                 => checks::acl(s, w, entry, frame, Origin::Client);
         BeforeLock, ScriptCall(s, script)        => checks::script_acl(s, script, w, entry, frame);
         BeforeLock, ScriptCall(_, script)        => checks::script_may_write(script, entry);
-        // This node serves the keys.
+        // Check that this node serves the keys.
         BeforeLock, Client(s, hash)              => checks::slot(s, w, entry, frame, hash);
         BeforeLock, Client(s, _)                 => checks::bus_capacity(s, w, entry);
-        // Memory, disk, role and replicas allow it.
+        // Check the server's state: memory, disk, role and replicas.
         BeforeLock, Client(s, _)                 => checks::memory(s, w, entry);
         BeforeLock, Client(s, _)                 => checks::server_state(s, entry);
         BeforeLock, Script(_, script)            => checks::script_role(script, w);
         BeforeLock, Script(_, script)            => checks::script_memory_and_disk(script, w);
         BeforeLock, ScriptCall(_, script)        => checks::server_state_until_first_write(script, w, entry);
-        // The mode of the connection allows it, and nothing delays it.
+        // Check that the connection's mode allows the command, and that the command does not have to wait.
         BeforeLock, Client(s, _)                 => checks::subscriber_mode(s, entry, frame);
         BeforeLock, Client(s, _)                 => checks::replica_mode(s, entry);
         BeforeLock, Client(s, _)                 => checks::no_busy_script(s, entry);
@@ -164,7 +166,7 @@ impl Denial {
         matches!(self, Self::Wait | Self::Redirect(Redirect::Wait))
     }
 
-    /// Returns the error reply. For a wait, this is the error for a caller that cannot wait.
+    /// Returns the error reply. If the denial asks for a wait, returns the error to send when waiting is not possible.
     pub fn into_text(self) -> String {
         match self {
             Self::Error(text) => text.into_owned(),

@@ -3,8 +3,8 @@
 //! These commands have already run, here or on another server. So there are no permission checks, no out-of-memory
 //! rejections and no blocking. Keys do not expire either, because the log contains a DEL for each expiry.
 //!
-//! A log contains data commands and commands declared as `LOGGED`. Others are skipped, because they change no data:
-//! SAVE would wait for shards that this thread holds, and SHUTDOWN would stop the server.
+//! Only data commands and commands declared as `LOGGED` are applied. Other commands change no data and are skipped.
+//! Running them could do harm: SAVE would wait for shards that this thread holds, and SHUTDOWN would stop the server.
 //!
 //! Must not know: files, sockets, where the commands come from.
 
@@ -35,7 +35,7 @@ pub enum ApplyError {
     /// This server does not have the command.
     #[error("Unknown command '{0}'")]
     Unknown(String),
-    /// The command failed. On the server that wrote the log, it either succeeded or also changed nothing.
+    /// The command failed on this server. On the server that wrote the log, it either succeeded or had no effect.
     #[error("the command '{command}' failed: {text}")]
     Failed {
         /// The command name.
@@ -77,7 +77,7 @@ pub struct Applier {
     session: Session,
     queue: Option<LoggedTransaction>,
     in_batch: usize,
-    /// Set, with all shards locked, when replication from this log stops.
+    /// A flag that is set when replication from this log stops. The thread that sets it holds all shard locks.
     stop: Option<Arc<AtomicBool>>,
     /// Number of skipped commands. `skipped_logged_at` is when they were last reported.
     skipped: u64,
@@ -101,8 +101,8 @@ impl Applier {
         Self::of(engine, commands, w, Arc::new(client))
     }
 
-    /// Creates an applier for a primary's stream, whose connection is `client`. `stop` must be set with all shards
-    /// locked, which guarantees that nothing more is applied.
+    /// Creates an applier for a primary's stream. `client` is the connection to the primary. To stop the applier, set
+    /// `stop` while holding all shard locks. This guarantees that no further command is applied.
     pub fn mirror(
         engine: &Arc<Engine>,
         commands: &Weak<dyn ServerCommands>,
@@ -144,7 +144,7 @@ impl Applier {
         self.session.db
     }
 
-    /// Selects a database that the log's writer specified out of band.
+    /// Selects the database when the log's writer specified it outside the log, rather than with SELECT.
     ///
     /// # Errors
     /// Returns an error if the database does not exist.
@@ -166,8 +166,10 @@ impl Applier {
         self.queue = None;
     }
 
-    /// Applies one command, or queues it if a transaction is open. `raw` is the command as received; a replay does not
-    /// need it. A mirror appends it to the log even if the command fails, because replication offsets include it.
+    /// Applies one command, or queues it if a transaction is open.
+    ///
+    /// `raw` holds the command's bytes as received, and is not needed for an AOF replay. A replica appends these bytes
+    /// to its own log even if the command fails, because they count toward the replication offset.
     ///
     /// # Errors
     /// See [`ApplyError`]. The caller can still continue with the next command.
@@ -194,8 +196,8 @@ impl Applier {
         }
     }
 
-    /// Handles stream bytes that change no data, such as PING and REPLCONF. A mirror logs them at their original
-    /// position.
+    /// Handles stream bytes that change no data, such as PING and REPLCONF. A replica appends them to its own log at
+    /// their original position.
     pub fn aside(&mut self, raw: &[u8]) {
         if let Some(queue) = &mut self.queue {
             queue.raw.extend_from_slice(raw);
@@ -269,8 +271,8 @@ impl Applier {
         }
     }
 
-    /// Skips a command that does not belong in a log. Skipping a write command is an error, because the data may now
-    /// differ from the log writer's.
+    /// Skips a command that does not belong in a log. Returns an error for a write command, because this server's data
+    /// may now differ from that of the server that wrote the log.
     fn skip(&mut self, entry: &CommandEntry, raw: &[u8]) -> Result<(), ApplyError> {
         match entry.run {
             Run::Container => return self.leave_out(wrong_arity(entry), raw),
@@ -390,8 +392,8 @@ impl Applier {
         self.at_least_one(set)
     }
 
-    /// Ensures that a mirror locks at least one shard. A snapshot point locks all shards, so the append then falls
-    /// strictly before or after it.
+    /// Adds a shard to an empty set on a replica, so that a lock is held when the command is appended to the log.
+    /// Starting a snapshot locks all shards, so the append happens strictly before or after the snapshot point.
     fn at_least_one(&self, mut set: ShardSet) -> ShardSet {
         if let ShardSet::Some(shards) = &set
             && shards.is_empty()
@@ -507,7 +509,7 @@ impl Applier {
         result
     }
 
-    /// Mirrors a command that changed state outside the shards.
+    /// Appends a command that changed state outside the shards to the replica's own log.
     fn log_alone(&mut self, raw: &[u8]) {
         if self.w.source == Source::Mirror {
             let engine = Arc::clone(&self.w.engine);
@@ -518,7 +520,7 @@ impl Applier {
         }
     }
 
-    /// Appends to the mirror's log, while a shard is locked.
+    /// Appends a command to the replica's own log. The caller must hold a shard lock.
     fn log(&mut self, raw: &[u8]) {
         if self.w.source == Source::Mirror {
             self.w.written_to = self.w.engine.log.append_mirrored(self.session.db, raw);

@@ -59,9 +59,10 @@ pub struct Waiter {
     place: WaitTicket,
     /// Shards of all keys of the command.
     shards: ShardSet,
-    /// Steady clock time at which to retry the command even if no key changes, in ms. 0 means never.
+    /// Monotonic clock time at which to retry the command even if no key changes, in ms. 0 means never.
     alarm_ms: AtomicI64,
-    /// Locked while the command runs for the waiter, and by the thread that ends the wait.
+    /// Whether the waiter can still get a reply. A thread must hold this lock to run the waiter's command or to end the
+    /// wait.
     wait_state: Mutex<WaitState>,
     done: AtomicBool,
 }
@@ -139,7 +140,7 @@ pub struct Blocked<'a> {
     pub muted: bool,
     /// The condition to wait for.
     pub wait: &'a KeyWait,
-    /// Steady clock in ms.
+    /// Current time of the monotonic clock, in ms.
     pub steady_ms: i64,
 }
 
@@ -212,7 +213,7 @@ impl Blocking {
         waiter
     }
 
-    /// Blocks a client on a background job, which ends the wait with [`unblock`]. CLIENT UNBLOCK has no effect on it.
+    /// Blocks a client until a background job calls [`unblock`]. CLIENT UNBLOCK cannot end this wait.
     pub fn enter_job(
         &self,
         client: &Arc<Client>,
@@ -314,7 +315,8 @@ fn resolved(args: Args<'_>, resolved: &[(usize, Box<[u8]>)]) -> OwnedFrame {
     OwnedFrame::from_args(words)
 }
 
-/// Returns a command's class in the queues of its keys. For `needs`, see [`holdfast_commands::ctx::KeyWait::needs`].
+/// Returns the class under which a command is queued on its keys. If a key cannot serve one waiter, it cannot serve any
+/// waiter of the same class. For `needs`, see [`holdfast_commands::ctx::KeyWait::needs`].
 fn class(entry: &CommandEntry, needs: u64) -> u64 {
     let kind = match awaited_kind(entry) {
         Some(Kind::List) => 0,

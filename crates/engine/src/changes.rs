@@ -1,4 +1,4 @@
-//! Reports changes of the data to the parts that depend on them: client tracking, saving and slot migration.
+//! Reports data changes to the components that depend on them: client tracking, persistence and slot migration.
 //!
 //! Must not know: any listener.
 
@@ -12,8 +12,9 @@ use crate::client::Clients;
 
 /// Receives changes after they are logged, while their shards are still locked.
 ///
-/// A listener must not lock shards or wait. A transaction or a script is reported at its end, and before each read by
-/// a tracking client. Keys that are loaded at startup or in a full synchronization are not reported one by one.
+/// A listener must not lock shards or wait. The changes of a transaction or script are reported when it ends. If its
+/// client uses tracking, the changes so far are also reported before each read. Keys that are loaded at startup or in a
+/// full synchronization are not reported individually.
 pub trait ChangeListener: Send + Sync {
     /// Called with the database and the name of each key that was written, deleted, expired or evicted.
     /// Keys are collected only while a [`KeyInterest`] is registered.
@@ -34,7 +35,8 @@ pub struct ChangeContext<'a, 'k> {
     pub client_id: u64,
 }
 
-/// Counts the users of [`ChangeListener::changed`], because collecting keys costs an allocation per write.
+/// The number of users that need [`ChangeListener::changed`]. Changed keys are collected only while there is such a
+/// user, because collecting them costs an allocation per write.
 #[derive(Clone, Debug, Default)]
 pub struct KeyInterest(Arc<AtomicUsize>);
 
@@ -63,7 +65,7 @@ impl Listeners {
         self.all.write().push(Arc::<L>::downgrade(listener));
     }
 
-    /// Returns the counter with which a listener asks for changed keys.
+    /// Returns the counter that a listener registers with to receive changed keys.
     pub fn key_interest(&self) -> KeyInterest {
         self.key_interest.clone()
     }

@@ -142,7 +142,8 @@ pub struct Client {
     pub fd: i32,
     /// Steady clock time when the connection was created, in ms.
     pub created_ms: i64,
-    /// The [reply gate](crate::gate) round that last released this client, or 0. Cleared when the client waits again.
+    /// The number of the round in which the [reply gate](crate::gate) last released this client, or 0. A round is a
+    /// group of clients released together. Reset to 0 when the client waits again.
     pub released_in: AtomicU32,
     /// Client name, user name and library information.
     pub names: Mutex<Names>,
@@ -173,7 +174,7 @@ pub struct Client {
     pub multi_mem: AtomicUsize,
     /// Number of watched keys.
     pub watched: AtomicUsize,
-    /// Set when a watched key changes; none while nothing is watched.
+    /// A flag that is set when a watched key changes, or `None` if no key is watched.
     pub watch_flag: Mutex<Option<WatchFlag>>,
     /// The client's waiter while it is blocked.
     pub waits: Mutex<Weak<Waiter>>,
@@ -273,7 +274,7 @@ impl Client {
         }
     }
 
-    /// True if all these bits are set.
+    /// Returns `true` if all these bits are set.
     pub fn has_flag(&self, bits: u32) -> bool {
         self.flags.load(Ordering::Relaxed) & bits == bits
     }
@@ -311,7 +312,7 @@ impl Client {
         on(flag::TRACKING) && !on(flag::TRACKING_BCAST) && wanted
     }
 
-    /// True if the peer is on this machine.
+    /// Returns `true` if the peer is on this machine.
     pub fn is_local(&self) -> bool {
         self.has_flag(flag::UNIX)
             || self
@@ -352,7 +353,8 @@ impl Client {
             + self.names.lock().memory()
     }
 
-    /// Accounts for the memory that a subscription name or tracked prefix uses, both here and in the server's tables.
+    /// Adds the memory of a subscription name or tracked prefix to the client's total, or subtracts it if `more` is
+    /// false. The name counts twice, because both the connection and the server's tables store it.
     pub fn note_interest(&self, name: &[u8], more: bool) {
         const ENTRY_OVERHEAD_BYTES: usize = 64;
         let bytes = 2 * name.len() + ENTRY_OVERHEAD_BYTES;
@@ -382,8 +384,8 @@ impl Client {
         self.send_reply(bytes, true);
     }
 
-    /// Sends the reply to a blocked command, like [`Client::send`]. If `tells_of_writes` is set, the reply may reflect
-    /// a write and is held until that write is safe, even during a disk failure.
+    /// Sends the reply to a blocked command, like [`Client::send`]. Set `tells_of_writes` if the reply may reflect a
+    /// write. The reply gate then delays it until the write is durable, even while the disk is failing.
     pub fn send_reply(&self, bytes: &[u8], tells_of_writes: bool) {
         let mut mail = self.mail.lock();
         if mail.len() + bytes.len() + self.output.load(Ordering::Relaxed)
@@ -407,7 +409,7 @@ impl Client {
             .store(if bytes == 0 { usize::MAX } else { bytes }, Ordering::Relaxed);
     }
 
-    /// True if the mailbox is not empty.
+    /// Returns `true` if the mailbox is not empty.
     #[inline]
     pub fn has_mail(&self) -> bool {
         self.has_mail.load(Ordering::Acquire)

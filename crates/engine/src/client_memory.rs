@@ -31,7 +31,7 @@ impl ClientMemory {
         self.limit.store(bytes as usize, Ordering::Relaxed);
     }
 
-    /// True if there is a limit.
+    /// Returns `true` if there is a limit.
     #[inline]
     pub fn is_limited(&self) -> bool {
         self.limit.load(Ordering::Relaxed) > 0
@@ -76,7 +76,7 @@ impl ClientMemory {
         }
         let now = client.memory();
         let before = client.counted_memory.swap(now, Ordering::Relaxed);
-        // If the memory shrank, the wrapping addition subtracts.
+        // If memory use has shrunk, the difference wraps around, so adding it lowers the total.
         self.total.fetch_add(now.wrapping_sub(before), Ordering::Relaxed);
     }
 

@@ -53,16 +53,16 @@ fn unix_ms() -> i64 {
     since_1970.map_or(0, |time| time.as_millis() as i64)
 }
 
-/// A per-thread steady clock derived from the wall clock, which the thread reads anyway. It resynchronizes with the
-/// real steady clock once a second and whenever the wall clock jumps.
+/// A per-thread approximation of the steady clock. It is derived from the wall clock, which the thread has to read
+/// anyway. It resynchronizes with the real steady clock once a second and whenever the wall clock jumps.
 #[derive(Debug, Default)]
 pub struct SteadyClock {
     unix_ms: i64,
     steady_ms: i64,
 }
 
-/// Interval at which a [`SteadyClock`] resynchronizes with the real clock, in ms. A smaller wall clock jump skews the
-/// follower until then.
+/// Interval at which a [`SteadyClock`] resynchronizes with the real clock, in ms. A wall clock jump shorter than this
+/// may go unnoticed and skew the time until the next resynchronization.
 const RESYNC_INTERVAL_MS: i64 = 1000;
 
 impl SteadyClock {

@@ -1,4 +1,4 @@
-//! The per-thread state from which the server's panic hook (`panic_report`) decides what to terminate. The server
+//! Per-thread state for the server's panic hook (`panic_report`), which uses it to decide what to terminate. The server
 //! aborts if the data and the replication log may have diverged.
 //!
 //! | where the panic happens | what is terminated |
@@ -20,11 +20,11 @@ thread_local! {
     static IS_UNLOGGED: Cell<bool> = const { Cell::new(false) };
     /// True while a panic on this thread would be caught by [`contain`].
     static IS_CONTAINED: Cell<bool> = const { Cell::new(false) };
-    /// The counter row of this thread's worker.
+    /// This thread's row in the table of per-thread counters.
     static ROW: Cell<Option<usize>> = const { Cell::new(None) };
 }
 
-/// Records the counter row of this thread's worker.
+/// Records this thread's row in the table of per-thread counters.
 pub fn note_row(row: usize) {
     ROW.set(Some(row));
 }
@@ -52,7 +52,7 @@ pub fn contain<R>(job: impl FnOnce() -> R) -> Result<R, String> {
     result.map_err(|_| "it panicked: see the report in the log".to_owned())
 }
 
-/// Where DEBUG PANIC makes a later command or job panic, in debug builds.
+/// The point at which a later command or job panics after DEBUG PANIC. Works only in debug builds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum PanicPhase {
@@ -64,9 +64,9 @@ pub enum PanicPhase {
     Logged,
     /// In the next data command, after its locks are released.
     Unlocked,
-    /// The periodic jobs.
+    /// In the periodic jobs.
     Cron,
-    /// The next BGSAVE.
+    /// In the next BGSAVE.
     Save,
 }
 
@@ -103,11 +103,12 @@ pub fn is_contained() -> bool {
     IS_CONTAINED.get()
 }
 
-/// Starts a thread that runs `job` inside [`contain`], and then calls `finish` with the result or the panic.
-/// `state` is dropped after `finish`, so a claim in it lasts until the result is recorded.
+/// Starts a thread that runs `job` inside [`contain`]. The thread then calls `finish` with the result, or with an error
+/// if the job panicked. `state` is dropped after `finish` returns, so any guard in it is held until the result is
+/// recorded.
 ///
 /// # Errors
-/// Logs and returns an error if the thread cannot be started. Neither function is called then.
+/// Logs and returns an error if the thread cannot be started. In that case, neither `job` nor `finish` is called.
 pub fn spawn_job<S: Send + 'static, R>(
     name: &str,
     state: S,

@@ -53,26 +53,26 @@ use crate::stats::{Counters, Stats};
 use crate::throttle::Throttle;
 use crate::tracking::Tracking;
 
-/// The Redis version reported to clients. This server implements its commands and formats.
+/// The Redis version reported to clients. Holdfast implements the commands and formats of that version.
 pub const REDIS_VERSION: &str = "7.2.4";
-/// Our own version.
+/// The version of Holdfast.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// Size of the replication log while it has no reader, in bytes. It is small enough to stay in the CPU cache. The log
 /// grows to `repl-backlog-size` with the first reader, just as Redis creates its backlog for the first replica.
 pub const UNREAD_LOG_BYTES: usize = 64 << 10;
 
-/// Number of counter rows in addition to the workers'. Row 0 holds the counts from closing connections. Rows 1 and 2
-/// belong to the `cron` and `reclaim` threads.
+/// Number of extra rows that follow the workers' rows in the table of per-thread counters. Extra row 0 holds the counts
+/// from closing connections. Extra rows 1 and 2 belong to the `cron` and `reclaim` threads.
 pub const EXTRA_ROWS: usize = 6;
 /// Counter row of the loader thread, relative to the end of the worker rows.
 pub const LOADER_ROW: usize = 3;
-/// Row of the spare worker.
+/// Counter row of the spare worker, relative to the end of the worker rows.
 pub const SPARE_ROW: usize = 4;
-/// Row of the thread that applies a primary's stream.
+/// Counter row of the thread that applies a primary's stream, relative to the end of the worker rows.
 pub const APPLIER_ROW: usize = 5;
 
-/// The state that every command may touch. Knows no file, no replica and no other node.
+/// The shared state that any command may access. It knows nothing about files, replicas or other nodes.
 #[derive(Debug)]
 pub struct Engine {
     /// The data.
@@ -105,22 +105,22 @@ pub struct Engine {
     pub activity: Activity,
     /// The replication role.
     pub role: Role,
-    /// The slot ownership that commands are routed by. Set once, in cluster mode only.
+    /// The slot ownership state, used to route commands. Set once, in cluster mode only.
     pub routing: OnceLock<Arc<SlotRouting>>,
-    /// The listeners to changes of the data.
+    /// The listeners that are notified of data changes.
     pub listeners: Listeners,
     /// Start time of the shutdown that is in progress.
     pub shutdown_since: Mutex<Option<Instant>>,
-    /// The last error of the append-only file, while writes are refused because of it.
+    /// The append-only file error that is currently causing writes to be refused, if any.
     aof_error: Mutex<Option<String>>,
-    /// Freeing in the background.
+    /// The queue of values to free in the background.
     pub reclaim: Reclaim,
     /// The write throttle.
     pub throttle: Arc<Throttle>,
     /// The reply gate.
     pub gate: Gate,
     refusals: AtomicU8,
-    /// 40 hex digits, new at every start.
+    /// The id of this server run: 40 hex digits, regenerated at every startup.
     pub run_id: String,
     /// The wall clock and the steady clock.
     pub clock: Clock,
@@ -134,13 +134,13 @@ pub struct Engine {
     pub threads: usize,
     /// A token whose cancellation shuts the server down.
     pub shutdown: CancellationToken,
-    /// DEBUG SET-ACTIVE-EXPIRE.
+    /// Whether active expiry is enabled (DEBUG SET-ACTIVE-EXPIRE).
     pub active_expire: AtomicBool,
-    /// DEBUG PAUSE-CRON.
+    /// Whether the periodic jobs are paused (DEBUG PAUSE-CRON).
     pub cron_paused: AtomicBool,
-    /// DEBUG SET-SKIP-CHECKSUM-VALIDATION.
+    /// Whether checksum validation is skipped (DEBUG SET-SKIP-CHECKSUM-VALIDATION).
     pub skip_checksum: AtomicBool,
-    /// The port that the server actually listens on (a configured 0 means none).
+    /// The TCP port that the server actually listens on. With `port 0`, the server does not open this port.
     pub tcp_port: AtomicU64,
     /// The TLS configuration.
     pub tls: Tls,
@@ -150,12 +150,12 @@ pub struct Engine {
     holds: AtomicU8,
     attack_logged_ms: AtomicI64,
     evicting: AtomicBool,
-    /// Set by the cron job that sums up the output of all clients.
+    /// True while the total pending output of all clients is too large. Updated by a periodic job.
     pub output_crowded: AtomicBool,
 }
 
 impl Engine {
-    /// Creates a server. Also returns the garbage receiver for the reclaim thread.
+    /// Creates the engine. Also returns the receiver from which the `reclaim` thread takes values to free.
     pub fn new(config: Config, threads: usize) -> (Arc<Self>, Receiver<Vec<Garbage>>) {
         let (reclaim, garbage) = Reclaim::new();
         let databases = config.int(if config.flag(Param::ClusterEnabled) {

@@ -1,7 +1,7 @@
 //! Runs a command on locked data, propagates its changes and handles its effects.
 //!
-//! All commands take this path: a client's command, each command in EXEC, and a blocked client's command that another
-//! thread serves.
+//! All commands take this path. That includes each command in EXEC, and the command of a blocked client when another
+//! thread runs it.
 
 use std::sync::atomic::Ordering;
 
@@ -58,7 +58,8 @@ pub fn shards_of(keyspace: &Keyspace, entry: &CommandEntry, frame: &Frame<'_>) -
                 return ShardSet::All;
             }
             let mut keys = KeyRefs::new();
-            // The handler reports malformed arguments. Any keys it touches before that point are still found.
+            // Ignore malformed arguments, because the handler reports them. `keys` still contains every key that the
+            // handler can access before it fails.
             let _misfit = find_keys(entry.spec, frame, &mut keys);
             for key in keys {
                 set.add(keyspace.shard_of(keyspace.hash(frame.arg(key.index as usize)).slot));
@@ -141,7 +142,8 @@ pub fn run_locked(
         locked.note_logged(w.written_to);
     }
     match entry.keys {
-        // Only the last shard that the command visited is still locked.
+        // The command visited the shards one at a time, and only the last is still locked. So use the offset of the
+        // latest change to any shard.
         KeyPlan::Roam => w.saw(w.engine.log.changed_to()),
         KeyPlan::None | KeyPlan::One(_) | KeyPlan::Specs | KeyPlan::All => w.saw(locked.logged_to()),
     }
@@ -167,8 +169,8 @@ pub fn run_locked(
 
 #[cold]
 fn remember_read(w: &mut Worker, entry: &CommandEntry, frame: &Frame<'_>, locked: &Locked<'_>) {
-    // Send invalidations for earlier changes (in the same transaction, or by expiry) first, because they do not apply
-    // to this read.
+    // First send the invalidations for earlier changes (from the same transaction, or from expiry). This read already
+    // sees those changes, so they must not invalidate it.
     notify_listeners(w, locked, w.client_id);
     let mut keys = KeyRefs::new();
     // Malformed arguments have already produced an error. Keys found before them are still tracked, as in Redis.
@@ -299,8 +301,8 @@ fn append(w: &mut Worker, db: u32, count: usize) {
     }
 }
 
-/// Propagates a published message to subscribers on replicas. In a transaction, it is logged after the transaction's
-/// changes.
+/// Propagates a published message to subscribers on replicas. In a transaction, the message is logged after the
+/// transaction's changes.
 pub fn log_message(w: &mut Worker, args: Args<'_>) {
     // Skip this if the server has had no replicas.
     if w.source != Source::Clients || !w.engine.role.has_backlog() {
@@ -377,7 +379,8 @@ fn append_transaction(w: &mut Worker, transaction: Transaction) -> Vec<u8> {
     messages
 }
 
-/// Does the work that follows unlocking: statistics, events, garbage, and serving blocked clients.
+/// Finishes a command after its shards are unlocked: updates statistics, publishes events, frees removed values and
+/// serves blocked clients.
 pub fn react(w: &mut Worker) {
     after_unlock(w);
     if !w.effects.ready.is_empty() {
@@ -385,7 +388,8 @@ pub fn react(w: &mut Worker) {
     }
 }
 
-/// Handles effects like [`react`], but leaves blocked clients for later, so the caller may hold shards.
+/// Handles a command's effects like [`react`], but does not serve blocked clients. The caller may therefore hold shard
+/// locks.
 pub fn after_unlock(w: &mut Worker) {
     crash::point(PanicPhase::Unlocked);
     if w.logged && !w.in_batch() {
@@ -416,12 +420,13 @@ pub fn evict(w: &mut Worker, db: u32, key: &[u8]) -> bool {
         return false;
     }
     let volatile_only = w.policy.volatile_only();
-    // Memory handed to the reclaim thread still counts as used when the next key is chosen, so too many keys would be
-    // evicted.
+    // Free the value on this thread unless lazy eviction is enabled. Memory handed to the `reclaim` thread is still in
+    // use when the next key is chosen, so too many keys would be evicted.
     let free_now = !w.engine.config.flag(Param::LazyfreeLazyEviction);
     let engine = std::sync::Arc::clone(&w.engine);
     remove_one(w, db, key, free_now, |data, key| {
-        // Check the role under the shard lock, where it cannot change. A replica would not log the removal.
+        // Check the role while the shard is locked, because the role cannot change then. A replica would not log the
+        // removal.
         !engine.leaves_eviction() && data.evict(key, volatile_only)
     })
 }
@@ -451,7 +456,7 @@ pub fn expire(w: &mut Worker, db: u32, key: &[u8]) {
 pub fn expire_chunk(w: &mut Worker, db: u32, shard: u16, chunk: usize) -> ChunkState {
     let engine = std::sync::Arc::clone(&w.engine);
     let mut locked = engine.keyspace.lock_one(shard);
-    // Check under the lock, because a role change requires all shards.
+    // Check while the shard is locked. The role cannot change then, because a role change locks all shards.
     if !may_expire(w) {
         return ChunkState::Missing;
     }
@@ -499,11 +504,11 @@ pub enum ChunkState {
     HasMore,
 }
 
-/// Removes expired keys near the key that a command is about to write, in the shard that the command has locked. A thread
-/// that creates keys with short lifetimes thus removes them as fast as it creates them.
+/// Removes expired keys from the bucket of the key that a command is about to write. The command has already locked the
+/// shard. This way, a thread removes short-lived keys as fast as it creates them.
 #[cold]
 fn expire_beside(w: &mut Worker, db: u32, hash: KeyHash, locked: &mut Locked<'_>) {
-    // A transaction logs only what it changes itself.
+    // Skip this in a transaction, which must log only its own changes.
     if w.source != Source::Clients
         || w.imports_slots
         || w.transaction.is_some()

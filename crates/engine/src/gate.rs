@@ -1,15 +1,17 @@
-//! The reply gate, which decides when replies may be sent. A reply depends on a replication log offset: the end of the
-//! data that its client wrote or may have seen. It is sent once every enabled source has reached that offset. The
-//! sources are the append-only file (synced under `appendfsync always`, otherwise written) and, in a cluster, the
-//! in-sync replicas.
+//! The reply gate, which decides when replies may be sent.
 //!
-//! A demoted primary may still have replies waiting for its replicas. These must never be sent, because the writes they
-//! confirm may be lost. So each role change ends an *era*, and replies still waiting from an older era are dropped
-//! along with their connections.
+//! Each reply depends on a replication log offset: the end of the last write that its client made or may have seen. The
+//! reply is sent once every enabled *source* has reached that offset. One source is the append-only file, which must be
+//! synced under `appendfsync always` and only written otherwise. The other source is the set of in-sync replicas in a
+//! cluster.
+//!
+//! A demoted primary may still have replies waiting for its replicas. These replies must never be sent, because the
+//! writes they confirm may be lost. So each role change ends an *era*. Replies still waiting from an older era are
+//! dropped, and their connections are closed.
 //!
 //! With no source enabled, the gate costs one flag check per batch of commands. A waiting client does not block a
-//! thread. Its connection is woken when the gate reaches its offset, together with all others waiting for that offset.
-//! Each thread has its own lane of waiting connections.
+//! thread. When the gate reaches an offset, it wakes all connections that wait for that offset. Each thread has its own
+//! list of waiting connections, called a *lane*.
 //!
 //! Must not know: sockets, files, the identity of the replicas.
 
@@ -45,14 +47,14 @@ const fn bit(source: GateSource) -> u64 {
     1 << source as u8
 }
 
-/// How far the gate is open for one client.
+/// The log offsets up to which one client's replies may be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Open {
     /// Offset up to which write replies may be sent.
     pub wrote: u64,
     /// Offset up to which read-only replies may be sent. It exceeds `wrote` when a source is stuck.
     pub read: u64,
-    /// True if the replies' era has ended, so these offsets will never advance.
+    /// True if the role has changed since the replies were produced. These offsets will then never advance.
     pub is_over: bool,
 }
 
@@ -98,7 +100,8 @@ struct Lane {
     round: Mutex<Round>,
     /// True if the thread should poll its sockets again instead of sleeping.
     lingers: AtomicBool,
-    /// Highest offset requested since [`Gate::take_asked`], or 0 if none. `times` counts the requests.
+    /// Highest offset that a client has waited for since the last [`Gate::take_asked`], or 0 if no client has waited.
+    /// `times` counts the waits.
     asked: AtomicU64,
     times: AtomicU32,
     /// Waker of the thread's task that releases clients.
@@ -124,14 +127,15 @@ impl Gate {
         self.state.load(Ordering::Acquire) & bit(source) != 0
     }
 
-    /// Returns the current era number. It changes only while all shards are locked.
+    /// Returns the current era number, which increases with each role change. It changes only while all shards are
+    /// locked.
     #[inline]
     pub fn era(&self) -> u64 {
         self.state.load(Ordering::Acquire) >> ERA_SHIFT
     }
 
-    /// Returns `true` if a batch's replies can be sent immediately: no source is enabled, and the era in which the
-    /// batch started is still current.
+    /// Returns `true` if a batch's replies can be sent immediately, because no source is enabled and the role has not
+    /// changed. `era` is the era in which the batch started.
     #[inline]
     pub fn is_wide_open(&self, era: u64) -> bool {
         self.state.load(Ordering::Acquire) == era << ERA_SHIFT
@@ -158,7 +162,8 @@ impl Gate {
         least.unwrap_or(u64::MAX)
     }
 
-    /// Returns how far the gate is open for a client's replies from `era`.
+    /// Returns the offsets up to which a client's replies may be sent. `era` is the era in which the replies were
+    /// produced.
     pub fn open_for(&self, client: &Client, era: u64) -> Open {
         let state = self.state.load(Ordering::Acquire);
         let waits = !client.has_flag(flag::NO_REPLICATION_ACKS);
@@ -179,8 +184,8 @@ impl Gate {
         self.open_now(state, waits)
     }
 
-    /// Returns how far the gate is open for replies from the current era. `waits` is set if they also wait for
-    /// replicas.
+    /// Returns the offsets up to which replies from the current era may be sent. `waits` is true if the replies must
+    /// also wait for replicas.
     fn open_now(&self, state: u64, waits: bool) -> Open {
         let sources = if waits {
             state
@@ -208,13 +213,13 @@ impl Gate {
         logged_to.max(self.floor.load(Ordering::Acquire))
     }
 
-    /// Sets the minimum offset that any data reply depends on. The log before it may come from another primary or a
-    /// file, so the shards do not know the offsets of their last writes.
+    /// Sets the minimum offset that any data reply depends on. Writes before this offset may have come from another
+    /// primary or from a file. The shards have not recorded the offsets of those writes.
     pub fn set_floor(&self, offset: u64) {
         self.floor.store(offset, Ordering::Release);
     }
 
-    /// Enables a source that has the log up to `offset`.
+    /// Makes replies wait for `source`, which has already reached `offset`.
     pub fn turn_on(&self, source: GateSource, offset: u64) {
         self.has[source as usize].store(offset, Ordering::Release);
         self.state.fetch_or(bit(source), Ordering::AcqRel);
@@ -227,7 +232,7 @@ impl Gate {
         self.wake();
     }
 
-    /// Records that a source has the log up to `offset`.
+    /// Records that a source has reached `offset`.
     pub fn advance(&self, source: GateSource, offset: u64) {
         if self.counts(source) {
             self.has[source as usize].fetch_max(offset, Ordering::AcqRel);
@@ -241,15 +246,15 @@ impl Gate {
         let state = self.state.load(Ordering::Acquire);
         let settled = self.least(state & bit(GateSource::InSyncReplicas));
         self.settled.store(settled, Ordering::Release);
-        // Update both atomically, so that a waiting reply never sees the source disabled within its own era.
+        // Disable the source and start the next era in one atomic step. Otherwise a waiting reply could see the source
+        // disabled in its own era, and be sent.
         let next = |state: u64| Some((state & !bit(GateSource::InSyncReplicas)) + (1 << ERA_SHIFT));
         let _always = self.state.fetch_update(Ordering::AcqRel, Ordering::Acquire, next);
         self.set_stuck_source(GateSource::InSyncReplicas, false);
         self.wake_all();
     }
 
-    /// Closes the connections whose replies are waiting for replicas, because the replicas may never reach those
-    /// offsets.
+    /// Closes the connections whose replies are waiting for replicas, because the replicas may never catch up.
     pub fn end_waiting(&self) {
         if self.counts(GateSource::InSyncReplicas) {
             let has = self.has[GateSource::InSyncReplicas as usize].load(Ordering::Acquire);
@@ -277,8 +282,8 @@ impl Gate {
         taken
     }
 
-    /// Sets whether the append-only file is currently unwritable. While it is, write replies wait but read-only replies
-    /// do not. Clients already waiting with read-only replies are woken.
+    /// Sets whether the append-only file is unwritable. In that state, write replies keep waiting but read-only replies
+    /// are sent. Clients already waiting with read-only replies are woken.
     pub fn set_stuck(&self, stuck: bool) {
         self.set_stuck_source(GateSource::AppendOnlyFile, stuck);
     }
@@ -291,15 +296,16 @@ impl Gate {
             false => self.stuck.fetch_and(!bit, Ordering::AcqRel),
         };
         match (before & bit != 0, stuck) {
-            // Read-only replies are sent now, so only write replies stay in the lists. See `end_waiting`.
+            // Wake all clients so that read-only replies are sent. Only clients with write replies register again, so
+            // `end_waiting` closes only those.
             (false, true) if source == GateSource::InSyncReplicas => self.wake_all(),
             (false, true) | (true, false) => self.wake(),
             (false, false) | (true, true) => {}
         }
     }
 
-    /// Makes reads wait for the append-only file even while it is stuck, so that no client sees a value that a restart takes
-    /// away. Clients that have opted out of waiting for replicas are exempt.
+    /// Sets whether reads wait for the append-only file even while it is unwritable. If they do, no client can see a
+    /// value that a restart would lose. Clients that have opted out of waiting for replicas are exempt.
     pub fn set_strict_reads(&self, is_strict: bool) {
         if self.has_strict_reads.swap(is_strict, Ordering::AcqRel) != is_strict {
             self.wake();
@@ -311,8 +317,8 @@ impl Gate {
         self.stuck.load(Ordering::Acquire) != 0
     }
 
-    /// Registers a client to be woken when the gate reaches `offset` or becomes stuck. Call it once per wait. Returns
-    /// `false` if either has already happened.
+    /// Registers a client to be woken when the gate reaches `offset` or a source becomes stuck. Returns `false` if
+    /// either has already happened. Call this function once per wait.
     pub fn wait(&self, lane: usize, offset: u64, client: &Arc<Client>) -> bool {
         let lane = &self.lanes[lane];
         lane.waiting.lock().push((offset, Arc::clone(client)));
@@ -322,8 +328,8 @@ impl Gate {
         }
         lane.asked.fetch_max(offset, Ordering::Relaxed);
         lane.times.fetch_add(1, Ordering::Relaxed);
-        // Recheck after registering. A thread that opens the gate checks the list afterwards, so only an earlier
-        // opening could be missed.
+        // Check again, because the gate may have advanced just before the client was added to the list. A thread that
+        // advances it later will find the client in the list.
         let waits = !client.has_flag(flag::NO_REPLICATION_ACKS);
         let open = self.open_now(self.state.load(Ordering::Acquire), waits);
         open.wrote < offset && !self.is_stuck()
@@ -334,7 +340,7 @@ impl Gate {
         self.lanes[lane].times.load(Ordering::Relaxed)
     }
 
-    /// Returns the highest offset that a thread's clients have requested since the last call.
+    /// Returns the highest offset that a thread's clients have waited for since the last call.
     pub fn take_asked(&self, lane: usize) -> Option<u64> {
         let lane = &self.lanes[lane];
         lane.times.store(0, Ordering::Relaxed);
@@ -344,9 +350,9 @@ impl Gate {
         }
     }
 
-    /// Returns `true` if a thread that is about to sleep should delay its commit so that more clients can join. The
-    /// delay ends at most `longest` after the last release. The thread then polls its sockets and soon calls this
-    /// again.
+    /// Returns `true` if an idle thread should delay its AOF commit, so that the commit can cover more clients. The
+    /// thread then polls its sockets instead of sleeping, and soon calls this function again. The delay ends at most
+    /// `longest` after the gate last released clients.
     pub fn lingers(&self, lane: usize, longest: Duration) -> bool {
         let lane = &self.lanes[lane];
         if lane.times.load(Ordering::Relaxed) == 0 {

@@ -49,7 +49,7 @@ fn number(level: &Level) -> u8 {
 /// Starts logging to a file, or to standard output if the path is empty.
 ///
 /// # Errors
-/// The file cannot be opened.
+/// Returns an error if the file cannot be opened.
 pub fn start(logfile: &str, level: LogLevel) -> io::Result<()> {
     set_level(level);
     let sink = if logfile.is_empty() {
@@ -94,8 +94,8 @@ struct LineLayer {
 
 impl<S: Subscriber> Layer<S> for LineLayer {
     fn enabled(&self, metadata: &Metadata<'_>, _: Context<'_, S>) -> bool {
-        // Hide messages from dependencies below warning level, such as cluster bus frames. They only help those
-        // libraries' authors.
+        // Show only warnings and errors from dependencies. Their other messages, such as traces of cluster bus frames,
+        // are useful only to their authors.
         let ours = metadata.target().starts_with("holdfast") || number(metadata.level()) == 1;
         ours && number(metadata.level()) <= LEVEL.load(Ordering::Relaxed)
     }

@@ -39,7 +39,8 @@ pub fn figures() -> AllocatorStats {
 /// The allocator normally releases pages that have been unused for `dirty_decay_ms`. Setting that to 0 forces the
 /// release without an unsafe call.
 pub fn purge() -> bool {
-    /// Serializes purges. Otherwise one purge could read another's temporary 0 as the value to restore.
+    /// Serializes purges. A purge temporarily sets the decay time to 0. A concurrent purge could mistake that 0 for the
+    /// original setting and restore it.
     static PURGE_LOCK: Mutex<()> = Mutex::new(());
     let _one = PURGE_LOCK.lock();
     let Ok(arenas) = arenas::narenas::read() else {

@@ -19,8 +19,8 @@ type ByName = HashMap<Box<[u8]>, Listeners>;
 /// Number of partitions of the channel table, so that publishers to different channels rarely contend.
 const PARTS: usize = 64;
 
-/// The channels of one kind. A partition stays locked while a message is delivered, so all subscribers of a channel see
-/// its messages in the same order.
+/// A table of either regular or shard channels, divided into partitions. A partition stays locked while a message is
+/// delivered, so all subscribers of a channel see its messages in the same order.
 #[derive(Debug)]
 struct Channels {
     parts: Box<[Mutex<ByName>]>,
@@ -100,7 +100,7 @@ pub struct PubSub {
     channels: Channels,
     /// Shard channels, which have their own namespace.
     sharded: Channels,
-    /// Pattern subscriptions. In the lock order, this comes after a channel partition.
+    /// Pattern subscriptions. A thread that also needs a channel partition must lock the partition first.
     patterns: RwLock<ByName>,
     pattern_subscriptions: AtomicUsize,
 }

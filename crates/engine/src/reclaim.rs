@@ -1,4 +1,5 @@
-//! Frees large values and tables off the worker threads: UNLINK, FLUSHALL ASYNC, and overwritten values.
+//! Frees large values and tables on a background thread: after UNLINK or FLUSHALL ASYNC, or when a value is
+//! overwritten.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -53,8 +54,8 @@ impl Reclaim {
         self.pending_bytes.load(Ordering::Relaxed)
     }
 
-    /// Records that objects have been freed. Publishes the thread's memory use first, so that the bytes do not briefly
-    /// count as used again.
+    /// Records that objects have been freed. The thread's memory use is published before `pending_bytes` is lowered.
+    /// Otherwise the freed bytes would briefly count toward `maxmemory`.
     fn freed(&self, n: u64, bytes: u64) {
         memory::publish();
         self.pending.fetch_sub(n, Ordering::Relaxed);

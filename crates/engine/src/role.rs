@@ -1,4 +1,4 @@
-//! The replication role, as commands see it. The `replication` crate writes it.
+//! The replication role. Commands read it, and the `replication` crate updates it.
 //!
 //! Must not know: replicas, links, sockets.
 
@@ -26,13 +26,13 @@ pub struct Role {
     owner: OnceLock<Weak<dyn RoleOwner>>,
 }
 
-/// The operations of the replication layer that need its locks. GET and SET on a primary call none of them.
+/// Operations that take the replication layer's locks. GET and SET on a primary never call them.
 pub trait RoleOwner: Send + Sync {
     /// Returns `true` if the link to the primary is up.
     fn is_link_up(&self) -> bool;
     /// Appends commands that change no data to the log. Returns the new end offset, or `None` if the log must not grow.
     fn append_message(&self, commands: &[u8]) -> Option<u64>;
-    /// Returns the replication id under which other servers know the log up to the offset `end`.
+    /// Returns the replication id that other servers use for the log up to offset `end`.
     fn id_at(&self, end: u64) -> ReplId;
     /// Called when the data has been loaded.
     fn load_finished(&self);

@@ -69,7 +69,7 @@ pub enum Replies {
     Skip,
 }
 
-/// A placeholder offset meaning the end of the log at the time of use. See [`Session::seen_to`].
+/// A placeholder offset that stands for the current end of the log. See [`Session::seen_to`].
 const WHOLE_LOG: u64 = u64::MAX;
 
 /// Watched keys.
@@ -81,7 +81,7 @@ pub struct Watching {
     pub dirty: Option<WatchFlag>,
 }
 
-/// Whether a client has waited for an incoming slot since it last sent data.
+/// The state of a client's wait for a slot that is migrating to this node. Reset whenever the client sends more data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Arrival {
     /// No command has waited.
@@ -103,7 +103,7 @@ struct Plan {
 /// The private state of one connection.
 #[derive(Debug)]
 pub struct Session {
-    /// The server.
+    /// The shared server state.
     pub engine: Arc<Engine>,
     /// The part of the connection that other threads can see.
     pub client: Arc<Client>,
@@ -119,11 +119,11 @@ pub struct Session {
     pub login: Login,
     /// The command queue while inside MULTI.
     pub multi: Option<Multi>,
-    /// WATCH.
+    /// The keys watched with WATCH.
     pub watching: Watching,
-    /// CLIENT REPLY.
+    /// The CLIENT REPLY mode.
     pub replies: Replies,
-    /// CLIENT TRACKING.
+    /// True if CLIENT TRACKING is on.
     pub tracks: bool,
     /// The log offset that the next WAIT refers to. After a write, this is the end of that write. After any other
     /// command it is [`WHOLE_LOG`], because the command may have seen other clients' writes. It is 0 before the first
@@ -135,11 +135,12 @@ pub struct Session {
     pub patterns: BTreeSet<Box<[u8]>>,
     /// Subscribed shard channels.
     pub shard_channels: BTreeSet<Box<[u8]>>,
-    /// MONITOR.
+    /// True if the client is in MONITOR mode.
     pub is_monitor: bool,
     /// Steady clock time when the client was last released from a pause or throttle, in ms.
     pub released_at_ms: i64,
-    /// True if the parked command is waiting for a pause or the throttle. Other parked commands retry shortly.
+    /// True if the postponed command is waiting for a pause or write throttling to end. A command postponed for any
+    /// other reason is retried after a short delay.
     pub is_held: bool,
     /// Whether commands have waited for a slot that is migrating to this node. Reset on each socket read.
     pub arrival: Arrival,

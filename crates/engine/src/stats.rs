@@ -138,8 +138,8 @@ fn bump(cell: &AtomicU64, by: u64) {
 /// One thread's error reply counts, by error code.
 type Errors = Mutex<BTreeMap<Box<str>, u64>>;
 
-/// Maximum number of distinct error codes, because DEBUG ERROR and scripts can invent any number. Beyond it, error
-/// statistics are disabled, as in Redis 7.2.
+/// Maximum number of distinct error codes. A limit is needed because DEBUG ERROR and scripts can produce arbitrary
+/// codes. If it is exceeded, error statistics are disabled, as in Redis 7.2.
 const MAX_ERROR_CODES: usize = 128;
 
 /// The statistics of all threads.

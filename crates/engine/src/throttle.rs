@@ -1,5 +1,5 @@
-//! Write throttling. When the disk, a snapshot or a replica reports that it is lagging, commands that may write wait
-//! until it catches up. They wait in the admission checks, before taking any lock. Reads continue.
+//! Write throttling. While the disk, a snapshot or a replica is lagging, commands that may write are delayed. They wait
+//! in the admission checks, before taking any lock. Reads are not delayed.
 //!
 //! Must not know: why a component is lagging, or how much lag is too much.
 
@@ -14,17 +14,18 @@ use crate::client::Clients;
 pub enum Cause {
     /// The append-only file: the disk is slower than the writers.
     AppendOnlyFile,
-    /// A snapshot's pre-images have reached half of their memory limit. Writers continue after a brief delay.
+    /// The old values kept for a snapshot have reached half of their memory limit. Writers continue after a brief
+    /// delay.
     Snapshot,
     /// The log is being retained for a replica in a full sync.
     FullSync,
-    /// A snapshot's pre-images have reached their memory limit.
+    /// The old values kept for a snapshot have reached their memory limit.
     SnapshotFull,
 }
 
 const CAUSES: usize = 4;
-/// Polling interval of a connection throttled by a snapshot, in ms. It is short because a snapshot catches up quickly.
-/// Other causes wake the connection explicitly.
+/// Polling interval of a connection throttled by a snapshot, in ms. The interval is short because a snapshot catches up
+/// quickly. With other causes, the connection is woken when throttling ends.
 const FAST_POLL_INTERVAL_MS: u64 = 1;
 const SLOW_POLL_INTERVAL_MS: u64 = 50;
 
@@ -62,7 +63,8 @@ impl Throttle {
         }
     }
 
-    /// Throttles writers according to a snapshot's pre-image memory. Wakes no clients, because they poll often enough.
+    /// Throttles writers according to the memory used by a snapshot's old values. Does not wake throttled clients,
+    /// because they poll often enough.
     pub fn set_snapshot(&self, pressure: Pressure) {
         for (cause, on) in [
             (Cause::Snapshot, pressure >= Pressure::Some),

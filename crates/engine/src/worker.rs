@@ -39,7 +39,7 @@ pub enum Source {
 /// A thread's buffers and cached settings for executing commands.
 #[derive(Debug)]
 pub struct Worker {
-    /// The server.
+    /// The shared server state.
     pub engine: Arc<Engine>,
     /// Index of this thread's row of counters.
     pub id: usize,
@@ -55,10 +55,10 @@ pub struct Worker {
     pub transaction: Option<Transaction>,
     /// Log offset at the end of the running command's writes, or 0 if it wrote nothing.
     pub written_to: u64,
-    /// The log offset that this batch's replies depend on, plus 1. 0 means that they reflect no data. See
-    /// [`Worker::saw`].
+    /// The log offset that this batch's replies depend on, plus 1. The value 0 means that the replies depend on no
+    /// data. See [`Worker::saw`].
     seen: u64,
-    /// The era of the [gate](crate::gate) in which the batch began.
+    /// The era of the [reply gate](crate::gate) in which the batch began. Each role change starts a new era.
     pub era: u64,
     /// True if data has been appended to the log and its readers have not been notified.
     pub logged: bool,
@@ -101,7 +101,7 @@ pub struct Worker {
     pub policy: EvictionPolicy,
     /// Candidates for eviction.
     pub pool: Pool,
-    /// Counters not yet added to the server's.
+    /// Counts not yet added to the server's statistics.
     pub counters: Counters,
     /// The command timer.
     pub meter: Meter,
@@ -112,7 +112,8 @@ pub struct Worker {
     settings_version: Option<u64>,
     /// True while a batch is running.
     in_batch: bool,
-    /// Set while the caller of a command reports its changes, with `execute::report_deferred_changes`.
+    /// True if commands must not report their changes to the listeners. The caller reports them later, with
+    /// `execute::report_deferred_changes`.
     pub(crate) defers_changes: bool,
     /// Number of the last batch.
     batches: u64,
@@ -215,7 +216,7 @@ impl Worker {
         self.access.ahead_ms = self.steady_ms - self.now_ms;
     }
 
-    /// Reads the clocks, and the settings if they have changed.
+    /// Starts a batch. Reads the clocks, and reloads the settings if they have changed.
     pub fn begin_batch(&mut self) {
         if std::mem::replace(&mut self.in_batch, true) {
             self.forget();
@@ -277,7 +278,8 @@ impl Worker {
         self.meter.resumed = false;
     }
 
-    /// Checks whether changed keys must be recorded for tracking clients. The shards about to change must be locked.
+    /// Turns the collection of changed keys on or off, depending on whether a listener needs them. The shards about to
+    /// change must be locked.
     #[inline]
     pub fn collect_changed_keys(&mut self) {
         self.effects.want_touched = self.source != Source::Replay && self.engine.listeners.want_keys();

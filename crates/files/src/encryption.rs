@@ -45,7 +45,7 @@ const TAG: usize = 16;
 const BLOCK: usize = 64 << 10;
 /// The last-block flag: the top bit of a block's length field.
 const LAST_BLOCK_FLAG: u32 = 1 << 31;
-/// Number of blocks encrypted with one key. This is far below both the point of nonce reuse and the AES-GCM data limit.
+/// Number of blocks encrypted with one key. This is far too few to reuse a nonce or to reach the AES-GCM data limit.
 const BLOCKS_PER_SEGMENT: u32 = 1 << 24;
 /// The nonce prefix. STREAM uses 5 of the nonce's 12 bytes. The rest can be constant because no two files share a key.
 const NONCE_PREFIX: [u8; 7] = [0; 7];

@@ -17,15 +17,15 @@ pub use failing::{FailingFs, InjectedFault};
 pub use memory::{MemoryFs, Survives};
 pub use real::RealFs;
 
-/// A file open for writing. `flush` passes the data to the OS, after which it is visible to other processes and
-/// survives the death of this one.
+/// A file open for writing. `flush` passes the data to the OS. The data is then visible to other processes and survives
+/// a crash of this process.
 pub trait WriteFile: Write + Send + Debug {
     /// Makes the written data and the file's length durable against power loss.
     fn sync(&mut self) -> io::Result<()>;
-    /// Returns a second handle to the file, so that another thread can sync it while this one keeps writing.
+    /// Returns a second handle to the file, so that one thread can sync it while another keeps writing.
     fn handle(&self) -> io::Result<Box<dyn SyncFile>>;
-    /// Writes the data flushed so far to disk while more is still to come. This may be a no-op, because [`Self::sync`]
-    /// is called at the end.
+    /// Writes the data flushed so far to disk, before the file is complete. An implementation may do nothing, because
+    /// [`Self::sync`] is called at the end.
     fn write_behind(&mut self) -> io::Result<()> {
         Ok(())
     }

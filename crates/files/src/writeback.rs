@@ -8,13 +8,15 @@ use std::time::{Duration, Instant};
 
 use crate::fs::WriteFile;
 
-/// Bytes written between syncs. Worst client latency while saving 100 MB on two fully loaded cores: 6 ms with 512 KiB,
-/// 8 to 10 ms with 1 MiB, and 30 ms with a single sync at the end.
+/// Number of bytes written between syncs.
+///
+/// The value comes from saving 100 MB on two fully loaded cores. The worst client latency was 6 ms with 512 KiB, 8 to
+/// 10 ms with 1 MiB, and 30 ms with a single sync at the end.
 const SYNC_INTERVAL_BYTES: usize = 512 << 10;
-/// Divisor that limits syncing to a fraction of the elapsed time. If syncs are slow, more data is written between them.
+/// Limit on the share of time spent syncing: 3 means one third. If syncs are slow, more data is written between them.
 const SYNC_TIME_DIVISOR: u32 = 3;
-/// Maximum bytes written between syncs. Without a cap, each sync would take longer than the last, while data changed in
-/// the meantime accumulates in memory.
+/// Maximum number of bytes written between syncs. Without this cap, a slow sync would lead to a larger batch and so to
+/// an even slower sync. Meanwhile, changed data would accumulate in memory.
 const MAX_UNSYNCED_BYTES: usize = 4 << 20;
 
 /// A writer that syncs its file incrementally.

@@ -54,7 +54,7 @@ impl fmt::Debug for ReplId {
     }
 }
 
-/// The previous history, from which the current one branched.
+/// The previous replication ID, and the offset at which the current ID replaced it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Second {
     /// The previous replication ID.
@@ -87,20 +87,21 @@ pub enum PsyncRequest {
 /// The primary's response to a PSYNC request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PsyncAnswer {
-    /// The log from this offset on.
+    /// A partial resynchronization: the primary sends the log, starting at this offset.
     Continue(u64),
-    /// A snapshot, and the log after it.
+    /// A full synchronization: the primary sends a snapshot, followed by the log.
     Full(Why),
 }
 
 /// The reason a replica needs a full synchronization. Offsets are 1-based, as in the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Why {
-    /// The replica requested one.
+    /// The replica requested a full synchronization.
     Asked,
     /// The replica has an unknown replication ID.
     OtherHistory,
-    /// The replica is further along the previous history than this server ever was.
+    /// The replica uses this server's previous replication ID, but its offset is past the point at which this server
+    /// switched IDs.
     PastSecond {
         /// The first byte requested.
         wanted: i64,
@@ -153,8 +154,8 @@ impl History {
         }
     }
 
-    /// Resets the history to `id`. Used when the data set is replaced by another history's, or to invalidate everything
-    /// sent so far.
+    /// Switches to `id` and forgets all earlier IDs. Used when the data set is replaced by one with another replication
+    /// ID, or to invalidate everything sent to replicas so far.
     pub fn replaced(&mut self, id: ReplId) {
         *self = Self::new(id);
     }

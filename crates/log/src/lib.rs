@@ -1,5 +1,5 @@
-//! The replication log, a single ordered byte stream of all changes in the process, and the rules for replicating from
-//! it.
+//! The replication log and the rules for replicating from it. The log is a single ordered byte stream of all changes in
+//! the process.
 //!
 //! This crate handles only bytes and offsets. It knows nothing about values, types, commands, keys or sockets.
 

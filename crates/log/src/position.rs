@@ -10,7 +10,7 @@ pub const MAX_OFFSET: u64 = u64::MAX / 4;
 pub struct LogPosition {
     /// The replication id of the log up to this position.
     pub id: ReplId,
-    /// Offset of the log.
+    /// The replication offset.
     pub offset: u64,
     /// The database selected in the replication stream at this position.
     pub db: u32,

@@ -1,24 +1,29 @@
-//! Throttles writers during a full synchronization, to bound the data retained for replicas that have not received it
-//! yet.
+//! Throttles writers during a full synchronization. This limits how much data the primary must retain for the
+//! synchronizing replicas.
 //!
 //! ```text
 //!   held   0 ............ half ........................ bound ............... twice the bound
 //!   rate   unlimited       |  (bound - held) / 5 s, per second   |  256 KB/s   |  0
 //! ```
 //!
-//! Writers slow down as the remaining space shrinks. Even a slow replica therefore finishes with the log that it needs,
-//! instead of starting another full synchronization. A replica reads no log while it loads its snapshot, so a minimum
-//! rate of 256 KB/s keeps writers from stalling. A replica is dropped if the retained data still reaches twice the
-//! bound ([`ThrottleSample::is_full`]).
+//! Writers slow down as the retained data (`held`) approaches the bound. The primary can therefore keep all the log
+//! that even a slow replica needs, which avoids another full synchronization.
+//!
+//! A replica does not read the log while it loads its snapshot. A minimum rate of 256 KB/s keeps writers from stalling
+//! during that time. If the retained data reaches twice the bound despite throttling, the replica is dropped
+//! ([`ThrottleSample::is_full`]).
 //!
 //! Must not know: clocks, what is written, or by which client.
 
-/// Time it would take to fill the remaining space at the permitted rate, in milliseconds.
+/// Period over which writers may use up the remaining buffer space, in milliseconds. The permitted write rate is the
+/// remaining space divided by this period.
 const TIME_LEFT_MS: u64 = 5_000;
-/// Maximum unused write allowance that can accumulate, in milliseconds at the permitted rate.
+/// Maximum burst size. Writers can save up at most this many milliseconds' worth of unused write allowance.
 const MAX_BURST_MS: u64 = 20;
-/// Minimum write rate, in bytes per second. With a bound of 5% of the data set, this rate fills the bound a second time
-/// only if the replica receives and loads at under 5 MB/s.
+/// Write rate that is still permitted after the retained data has reached its limit, in bytes per second.
+///
+/// Suppose that the limit is 5% of the data set. At this rate, the retained data reaches twice the limit only if the
+/// replica receives and loads its snapshot at under 5 MB/s.
 const MIN_BYTES_PER_SEC: u64 = 256 << 10;
 
 /// The write rate limiter for full synchronizations.
@@ -74,7 +79,8 @@ impl FullSyncThrottle {
             i64::try_from(bytes).unwrap_or(i64::MAX)
         };
         let room = self.room.saturating_sub(grown).saturating_add(rate(passed_ms));
-        // Cap the debt, so that even a huge command blocks writers for a limited time.
+        // Limit how far the allowance can go negative, so that even a huge command blocks writers only for a limited
+        // time.
         self.room = room.clamp(-rate(TIME_LEFT_MS), rate(MAX_BURST_MS));
         self.room > 0 && !look.is_full()
     }
@@ -158,7 +164,8 @@ mod tests {
         assert!((taken..most).contains(&written), "{written} of {taken}");
     }
 
-    /// At any rates, the bound is exceeded by at most one sampling interval of writes plus the guaranteed minimum rate.
+    /// For any writer and replica speeds, the retained data stays close to the bound. The excess is at most the writes
+    /// of one sampling interval plus the writes allowed by the minimum rate.
     #[test]
     fn many_seeds_stay_below_the_bound() {
         for seed in 0..200u64 {

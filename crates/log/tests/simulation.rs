@@ -109,7 +109,7 @@ impl World {
         let nodes = (0..NODES)
             .map(|_| {
                 let history = History::new(chance.id());
-                // All begin with different data.
+                // Each server starts with different data.
                 let data = Data(chance.next());
                 Node {
                     log: Arc::new(ReplicationLog::new(0)),
@@ -128,7 +128,7 @@ impl World {
         }
     }
 
-    /// Checks that the server has the same data as any other seen at its replication ID and offset.
+    /// Checks that the server's data matches the data previously recorded for the same replication ID and offset.
     fn check(&mut self, n: usize) {
         let node = &self.nodes[n];
         let (place, data) = ((node.history.id(), node.log.end_offset()), node.data);
@@ -161,7 +161,7 @@ impl World {
         let len = self.chance.below(200) + usize::from(self.chance.below(300) == 0) * 40_000;
         let bytes: Vec<u8> = (0..len).map(|_| self.chance.next() as u8).collect();
         let node = &mut self.nodes[n];
-        // A reader pins the written bytes, however small the backlog is.
+        // Create a reader first, so that the log retains the new bytes even with a tiny backlog.
         let reader = node.log.reader(node.log.end_offset()).expect("the end is there");
         let db = u32::from(len.is_multiple_of(7));
         node.log.append(LogRecord { db, commands: &bytes });
@@ -320,7 +320,7 @@ impl World {
                 reader = from;
                 text
             } else {
-                // Each command is answered.
+                // Reply with `+OK` to each command.
                 "+OK\r\n"
                     .repeat(sent.iter().filter(|b| **b == b'*').count())
                     .into_bytes()
@@ -466,7 +466,7 @@ fn no_two_servers_at_one_place_of_a_history_ever_differ() {
         sum.compared += c.compared;
     }
     println!("{sum:?}");
-    // Check that every kind of event actually occurred, or it was not tested.
+    // Check that the simulation actually exercised every kind of event.
     for count in [
         sum.full,
         sum.partial,

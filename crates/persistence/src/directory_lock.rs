@@ -1,5 +1,5 @@
 //! Detects another server in the same working directory. Two servers that save under the same name overwrite each
-//! other's data. Redis does so silently; here the second server logs a warning.
+//! other's data. Redis does not detect this. In Holdfast, the second server logs a warning.
 //!
 //! Detection uses a kernel lock on the directory itself, so no file is created and the lock is released when the
 //! process exits. The append-only file has its own lock, which prevents a second server from starting

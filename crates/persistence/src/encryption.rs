@@ -9,11 +9,12 @@ use holdfast_files::encryption::{KeyFileError, KeyRing};
 
 use crate::Persistence;
 
-/// Reads `encryption-key-file`, at startup and whenever the directive is set. From then on, files are encrypted with
-/// its first key, or not encrypted if no key file is configured.
+/// Reads `encryption-key-file`, at startup and whenever the directive is set. New files are then encrypted with the
+/// first key in the key file. If no key file is configured, new files are not encrypted.
 ///
 /// # Errors
-/// Returns an error if the file is invalid or assigns a different key to a known id. The previous keys stay in effect.
+/// Returns an error if the key file is invalid or assigns a different key to a known id. The previous keys stay in
+/// effect.
 pub fn read_keys(persistence: &Persistence) -> Result<(), KeyFileError> {
     let encryption = &persistence.saving.encryption;
     let old = encryption.keys();

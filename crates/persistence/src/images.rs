@@ -23,8 +23,8 @@ use parking_lot::Mutex;
 use crate::Persistence;
 use crate::snapshots::Purpose;
 
-/// Fixed part of the default `snapshot-buffer-limit`, in bytes. The memory in use at the snapshot point, divided by
-/// `USED_MEMORY_DIVISOR`, is added to it.
+/// Fixed part of the default `snapshot-buffer-limit`, in bytes. The default is this value plus `used_memory /
+/// USED_MEMORY_DIVISOR`, measured when the snapshot starts.
 const DEFAULT_BASE_BYTES: u64 = 40 << 20;
 const USED_MEMORY_DIVISOR: u64 = 25;
 
@@ -99,8 +99,8 @@ pub fn cron(persistence: &Persistence) {
     };
     let paced = [Purpose::FullSync, Purpose::SlotMigration];
     if persistence.snapshots.running_for(&paced).is_some() {
-        // The replicas or the migration target set the pace. Abandoning the snapshot would only make them ask again, so
-        // a stalled receiver is dropped instead.
+        // Do not abandon this snapshot. Its speed depends on the replicas or the migration target, which would only
+        // request a new one. A stalled receiver is disconnected instead.
         return;
     }
     if since.elapsed() < Duration::from_millis(timeout_ms) {

@@ -33,7 +33,8 @@ pub fn remove(persistence: &Persistence) {
         let Some(process) = writer_of(&name.to_string_lossy()) else {
             continue;
         };
-        // In containers, every server may have the same pid.
+        // A file with this process's pid is a leftover too, because a server in a container may get the same pid at
+        // every start.
         let is_own = process == std::process::id() as i32;
         let is_gone = process > 0 && kill(Pid::from_raw(process), None) == Err(Errno::ESRCH);
         if !is_own && !is_gone {

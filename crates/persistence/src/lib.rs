@@ -31,16 +31,16 @@ use loading::{Loaded, Loading};
 use saving::Saving;
 use snapshots::Snapshots;
 
-/// The files of one server.
+/// The persistence state of one server.
 #[derive(Debug)]
 pub struct Persistence {
     /// The data and the clients.
     pub engine: Arc<Engine>,
-    /// Runs the server commands that a replayed log contains.
+    /// The handler for server commands in a replayed log.
     pub commands: Weak<dyn ServerCommands>,
     /// The file system and its timeouts.
     pub disk: DiskOptions,
-    /// The snapshot file.
+    /// The status of RDB saves.
     pub saving: Saving,
     /// The snapshot that is in progress, if any.
     pub snapshots: Arc<Snapshots>,
@@ -63,8 +63,8 @@ pub struct DiskOptions {
     pub first_base_timeout: Duration,
 }
 
-/// Resumes the replication history that the files record. The `replication` crate implements it.
-/// `all` holds every shard.
+/// Saves and restores the replication id and offset that are stored in the data files. The `replication` crate
+/// implements this trait. The parameter `all` is a lock on all shards.
 pub trait HistoryKeeper {
     /// Called at startup before the snapshot file is loaded.
     fn before_snapshot_load(&self);
@@ -72,7 +72,7 @@ pub trait HistoryKeeper {
     fn after_snapshot_load(&self, all: &Locked<'_>, loaded: Option<&Loaded>);
     /// Called at startup with the position that the last line of the append-only file records.
     fn restore_place(&self, all: &Locked<'_>, place: LogPosition);
-    /// Returns the position to record at shutdown, or `None` if no other server knows this history.
+    /// Returns the log position to record at shutdown, or `None` if no other server shares this replication history.
     fn place(&self, all: &Locked<'_>) -> Option<LogPosition>;
 }
 

@@ -133,8 +133,10 @@ impl Drop for VisibleLoad<'_> {
     }
 }
 
-/// Loads the server's RDB file. If the caller holds all shards, it passes them and its worker in `locked`; otherwise
-/// several threads share the work. Returns `None` if the file does not exist.
+/// Loads the server's RDB file. Returns `None` if the file does not exist.
+///
+/// A caller that holds all shards passes the lock and its worker in `locked`. If `locked` is `None`, several threads
+/// share the work.
 ///
 /// # Errors
 /// Returns an error if the file is not a complete RDB or contains unsupported data.
@@ -155,7 +157,8 @@ pub fn load(
         .show(LoadProgress::new(persistence.engine.now_ms(), fs.len(&path)?));
     let progress = &*shown.progress;
     tracing::info!(file = %path.display(), "Loading DB in memory");
-    // At startup, a cluster node does not know whether it is still a primary. It must not drop any keys until it knows.
+    // At startup, a cluster node does not know yet whether it is still a primary. So it must keep expired keys, as a
+    // replica does.
     let may_follow = persistence.engine.role.is_replica()
         || (locked.is_none() && persistence.engine.routing.get().is_some());
     let options = LoadOptions {

@@ -101,7 +101,7 @@ impl Saving {
 /// Why a save did not produce a file.
 #[derive(Debug, thiserror::Error)]
 pub enum NotSaved {
-    /// The disk failed, or the snapshot was lost: the text is for the log.
+    /// A disk error occurred or the snapshot was aborted. Holds a message for the server log.
     #[error("{0}")]
     Failed(String),
     /// The save was cancelled for shutdown.
@@ -164,7 +164,7 @@ pub fn begin_in_background(persistence: &Arc<Persistence>, claim: Claim) -> Resu
             persistence.engine.set_save_failed(saving.last_failed());
         },
     )?;
-    // The thread exits without sending if another scan prevented the snapshot.
+    // The thread exits without sending if another snapshot is still in progress.
     made.recv().map_err(|_| SNAPSHOT_BUSY_ERROR)?;
     tracing::info!("Background saving started");
     Ok(())
@@ -282,7 +282,7 @@ pub fn cron(persistence: &Arc<Persistence>) {
     if due.is_none() && !scheduled {
         return;
     }
-    // If another scan has started, both the scheduled save and the save point stay due.
+    // Another snapshot may have started in the meantime. The save then stays due and is retried later.
     let Some(claim) = persistence.snapshots.claim(Purpose::BackgroundSave) else {
         return;
     };
@@ -300,9 +300,10 @@ pub fn cron(persistence: &Arc<Persistence>) {
     }
 }
 
-/// Saves writes acknowledged between the last save's snapshot point and the pause. Runs at the end of shutdown, after
-/// all work has stopped. Also removes the useless temporary file of a cancelled save that may still be waiting for the
-/// disk.
+/// Saves again if data has changed since the shutdown's save. Clients may have written between that save's snapshot
+/// point and the write pause. Runs at the end of shutdown, after all work has stopped.
+///
+/// Also removes the temporary file of a cancelled save, because that save's thread may still be blocked on the disk.
 pub fn save_the_rest(persistence: &Persistence) {
     if persistence.saving.saved_for_shutdown.load(Ordering::Relaxed)
         && changes(persistence) > 0
@@ -346,7 +347,7 @@ mod tests {
         );
     }
 
-    /// The temporary file's name contains the pid, so no later save would replace it.
+    /// The temporary file must be removed at shutdown. Its name contains the pid, so no later save would replace it.
     #[test]
     fn what_an_unfinished_save_has_written_goes_at_the_end() {
         let disk = MemoryFs::new();

@@ -1,7 +1,7 @@
-//! Coordinates snapshots. Only one scan runs at a time, whatever its purpose, and each starts at a snapshot point (a
-//! "cut").
+//! Coordinates snapshots. Only one snapshot runs at a time, whatever its purpose. Each captures the data as of one
+//! instant, the snapshot point (`cut` in the code).
 //!
-//! Taking a snapshot point briefly locks all shards, so the data, the log offset and the functions are consistent. The
+//! All shards are briefly locked at that point, so the data, the log offset and the functions are consistent. The
 //! snapshot file plus the log from that offset is therefore the complete state.
 //!
 //! Must not know: where the bytes go.
@@ -50,7 +50,7 @@ pub struct Snapshots {
     keys_total: AtomicU64,
     cancelled: AtomicBool,
     told: Mutex<Option<Instant>>,
-    /// The pre-images that writers keep for the scan.
+    /// The pre-images: old values that writers keep for the snapshot.
     pub images: Images,
     /// Peak pre-image memory of the last save, in bytes.
     pub last_save_images: AtomicU64,
@@ -104,15 +104,16 @@ impl Snapshots {
         self.begin(&mut running, purpose)
     }
 
-    /// Cancels the running snapshot, waits for it, and claims the right to take one. Returns `None` instead once
-    /// `is_void` reports that the claim is no longer needed.
+    /// Cancels the running snapshot, waits for it to end, and claims the right to take a new one. Gives up and returns
+    /// `None` if `is_void` reports that the new snapshot is no longer needed.
     pub fn claim_unless(self: &Arc<Self>, purpose: Purpose, is_void: impl Fn() -> bool) -> Option<Claim> {
         let mut running = self.running.lock();
         while running.is_some() && !is_void() {
             self.cancel();
             self.over.wait(&mut running);
         }
-        // A void claim must leave the running snapshot alone, because that may be the one that superseded it.
+        // If the request is obsolete, leave the running snapshot alone. It may belong to the request that replaced this
+        // one.
         (!is_void()).then(|| self.begin(&mut running, purpose))
     }
 
@@ -171,13 +172,13 @@ impl Snapshots {
         }
     }
 
-    /// Cancels the running snapshot. The scan stops at its next slice.
+    /// Cancels the running snapshot. The scan stops before its next batch of keys.
     pub fn cancel(&self) {
         self.cancelled.store(true, Ordering::Relaxed);
     }
 }
 
-/// The error when another snapshot is still using the pre-images.
+/// The error returned when an earlier snapshot still needs its pre-images (old values).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("another snapshot is under way")]
 pub struct SnapshotInProgress;
@@ -193,7 +194,7 @@ pub struct SnapshotPoint<'k> {
     pub offset: u64,
     /// The database to select before reading the log from `offset`, unless the log selects one itself.
     pub selected: Option<u32>,
-    /// The code of the functions.
+    /// The source code of the function libraries.
     pub libraries: Vec<Vec<u8>>,
     /// Number of changes up to the snapshot point, as counted by [`holdfast_engine::stats::Counters::dirty`].
     pub dirty: u64,
@@ -222,8 +223,8 @@ pub fn cut<'k>(
     cut_then(persistence, claim, notes, |_, _| {})
 }
 
-/// Takes a snapshot point and calls `at_cut` with its log offset and selected database, while no changes can be
-/// appended.
+/// Takes a snapshot point and calls `at_cut` with the log offset and selected database at that point. No changes can be
+/// appended to the log during the call.
 ///
 /// # Errors
 /// Fails like [`cut`], without calling `at_cut`.

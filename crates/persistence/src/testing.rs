@@ -1,4 +1,4 @@
-//! A persistence layer on a file system in memory, for the tests of this crate and of the crates above it.
+//! A persistence layer on an in-memory file system, for tests in this crate and in crates that depend on it.
 
 use std::ffi::OsString;
 use std::sync::{Arc, Weak};
@@ -13,7 +13,7 @@ use holdfast_files::fs::Fs;
 
 use crate::{DiskOptions, Persistence};
 
-/// Returns options for `fs` that take no real lock and wait as little as possible.
+/// Returns disk options for `fs`, with directory locking off and minimal timeouts.
 pub fn disk(fs: Arc<dyn Fs>) -> DiskOptions {
     DiskOptions {
         fs,

@@ -47,7 +47,8 @@ mod tests {
 
     #[test]
     fn it_is_the_checksum_of_redis() {
-        // The check value of the Jones polynomial, and that of a DUMP of redis-server 7.0.15 (SET k v).
+        // The expected value is the standard check value of the Jones polynomial. The checksum also matches a DUMP from
+        // redis-server 7.0.15 (SET k v).
         assert_eq!(checksum(b"123456789"), 0xe9c6_d914_c4b8_d9ca);
         let mut crc = Crc64::new();
         [&b"1234"[..], b"", b"56789"]

@@ -53,10 +53,10 @@ pub enum RdbError {
     /// A damaged intset.
     #[error("{0}")]
     Intset(#[from] IntsetError),
-    /// A damaged ziplist, at this byte.
+    /// A damaged ziplist, with the byte offset of the damage.
     #[error("ziplist is damaged at byte {0}")]
     Ziplist(usize),
-    /// A damaged zipmap, at this byte.
+    /// A damaged zipmap, with the byte offset of the damage.
     #[error("zipmap is damaged at byte {0}")]
     Zipmap(usize),
     /// A damaged stream.

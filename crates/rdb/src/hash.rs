@@ -4,8 +4,9 @@
 //!   earliest time (8 bytes) | count | then each: time, field, value        time: 0 never, else 1 + time - earliest
 //! ```
 //!
-//! The 7.4 release candidates omit the earliest time and write absolute times. Valkey follows each value with 8 bytes
-//! holding the time or -1. A listpack holds triples of field, value and time (or 0).
+//! The 7.4 release candidates omit the earliest time and write absolute times. Valkey writes an 8-byte expiry time
+//! after each value, with -1 for no expiry. A listpack holds triples of field, value and expiry time, with 0 for no
+//! expiry.
 
 use std::io::{self, Write};
 
@@ -41,8 +42,8 @@ pub(crate) fn write<W: Write>(w: &mut RdbWriter<W>, hash: &Hash, dialect: Dialec
     })
 }
 
-/// Writes a hash with expiring fields. Expired fields are included, because the loader is better placed to know the
-/// current time.
+/// Writes a hash with expiring fields. Fields that have already expired are included, because the loader should decide
+/// on expiry using its own clock.
 fn write_timed<W: Write>(w: &mut RdbWriter<W>, hash: &Hash, earliest: i64) -> io::Result<()> {
     w.millis(earliest)?;
     w.len(hash.iter_all().count() as u64)?;
@@ -125,7 +126,7 @@ pub(crate) fn read(input: &mut impl RdbInput, ty: Type, limits: &HashLimits) -> 
     }
 }
 
-/// Reads fields one by one. `one` reads a field and its value and returns the expiry time.
+/// Reads a hash field by field. The callback `one` reads a field and its value, and returns the field's expiry time.
 fn read_fields<I: RdbInput>(
     input: &mut I,
     limits: &HashLimits,

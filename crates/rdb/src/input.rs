@@ -5,8 +5,8 @@ use std::io::{self, Read};
 use crate::crc64::Crc64;
 use crate::error::RdbError;
 
-/// Bytes requested from a stream per read. A bogus length allocates at most this much beyond the bytes actually
-/// received.
+/// Number of bytes requested from a stream per read. It also bounds how much a corrupt length can make the reader
+/// allocate beyond the bytes actually received.
 const READ_CHUNK_BYTES: usize = 64 << 10;
 
 /// A source of bytes.

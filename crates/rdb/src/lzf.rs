@@ -25,7 +25,7 @@ pub(crate) fn unfolds_to_at_most(len: u64) -> u64 {
 /// The compressor's position table, reused across strings.
 #[derive(Clone)]
 pub(crate) struct Compressor {
-    /// For each hash of three bytes, their most recent position plus 1 plus `base`.
+    /// Maps the hash of a three-byte sequence to its most recent position, stored as `base + position + 1`.
     places: Vec<u32>,
     /// Positions below this value belong to earlier strings.
     base: u32,

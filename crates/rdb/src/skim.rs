@@ -18,7 +18,7 @@ pub(crate) struct Tee<'a, I> {
 }
 
 impl<'a, I: RdbInput> Tee<'a, I> {
-    /// Copies at most `room` bytes to `out`.
+    /// Wraps `input` so that up to `room` consumed bytes are copied to `out`.
     pub(crate) fn new(input: &'a mut I, out: &'a mut Vec<u8>, room: usize) -> Self {
         Self {
             input,
@@ -165,8 +165,8 @@ fn stream<I: RdbInput>(from: &mut Tee<'_, I>, ty: Type) -> Result<(), RdbError> 
     use ElementPart::{Bytes, Number, Text};
     let counters = ty != Type::StreamListpacks;
     each(from, &[Text, Text])?;
-    // Entry count and last id; with counters, also the first id, the greatest deleted id and the number of entries
-    // added.
+    // Every stream stores its entry count and last id. Formats with counters also store the first id, the greatest
+    // deleted id and the number of entries added.
     let numbers = if counters { 8 } else { 3 };
     for _ in 0..numbers {
         read::len(from)?;

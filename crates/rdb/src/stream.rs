@@ -19,18 +19,19 @@ use crate::types::Type;
 use crate::value::packed_bytes;
 use crate::write::RdbWriter;
 
-/// Sentinels for an unknown entries-read counter and for the time of an event that never happened.
+/// Sentinel values: `UNKNOWN` for an unknown entries-read counter, and `NEVER` for a timestamp that was never set.
 const UNKNOWN: u64 = u64::MAX;
 const NEVER: i64 = -1;
 
-/// Name and seen time of the placeholder consumer for unowned pending entries. Entries released back to the group have
-/// no owner, which RDB cannot represent. They are written under an unnamed consumer with seen time 0, from which any
-/// reader can claim them. Redis records a seen time for every real consumer, so the placeholder is recognizable on
-/// load.
+/// Name and seen time of the placeholder consumer for unowned pending entries.
 ///
-/// If a real consumer has the empty name, the unowned entries are appended to its own, because Redis rejects duplicate
-/// consumer names. They are then recognized by their delivery time. As a result, an entry that this consumer claimed
-/// with time 0 is also loaded as unowned.
+/// An entry that is released back to the group has no owner, but RDB requires one. Such entries are written under a
+/// consumer with an empty name and seen time 0, and any reader can claim them from there. The loader can recognize this
+/// placeholder because Redis records a seen time for every real consumer.
+///
+/// If a real consumer already has the empty name, no placeholder is written, because Redis rejects duplicate consumer
+/// names. The unowned entries are added to that consumer's entries instead, and the loader recognizes them by their
+/// delivery time of 0. As a result, an entry that the real consumer claimed with time 0 is also loaded as unowned.
 const PLACEHOLDER_CONSUMER: (&[u8], i64) = (b"", 0);
 /// Delivery time of an entry that was released back to the group.
 const RELEASED_DELIVERY_MS: i64 = 0;
@@ -316,7 +317,8 @@ mod tests {
         let consumer = group.consumer(group.find_consumer(b"c").unwrap());
         assert_eq!((stream.entries_added(), group.entries_read), (9, Some(3)));
         assert_eq!((consumer.seen_ms, consumer.active_ms), (5, None));
-        // A pending entry without an owner, then an owned entry that the group does not know.
+        // Two invalid cases: a pending entry without an owner, and a consumer's entry that is missing from the group's
+        // pending list.
         let lost = [&node[..], &ids(&[1, 1, 0]), &[1, 1, b'g', 1, 0], &pending, &[0]].concat();
         assert_eq!(
             restored(&lost, Type::StreamListpacks).err(),

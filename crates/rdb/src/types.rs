@@ -33,15 +33,15 @@ macro_rules! types {
 types! {
     /// A string.
     String = 0,
-    /// A list: strings.
+    /// A list stored as a sequence of strings.
     List = 1,
-    /// A set: strings.
+    /// A set stored as a sequence of strings.
     Set = 2,
-    /// A sorted set: strings and scores as text.
+    /// A sorted set with its scores stored as text.
     Zset = 3,
-    /// A hash: fields and values.
+    /// A hash stored as a sequence of fields and values.
     Hash = 4,
-    /// A sorted set: strings and scores of 8 bytes.
+    /// A sorted set with its scores stored as 8-byte doubles.
     Zset2 = 5,
     /// A module value in the old format, which cannot be skipped.
     Module = 6,

@@ -32,7 +32,7 @@ pub struct EncodingLimits {
     pub zset: ZsetLimits,
 }
 
-/// Returns the RDB type to write a value as. Prefers a type that Redis 7.0 can read.
+/// Returns the RDB type used to write a value. Prefers a type that Redis 7.0 can read.
 pub fn type_of(value: ValueRef<'_>, dialect: Dialect) -> Type {
     match value {
         ValueRef::Int(_) | ValueRef::Str { .. } | ValueRef::Heap(_) => Type::String,
@@ -122,7 +122,8 @@ fn read_string(input: &mut impl RdbInput) -> Result<Value, RdbError> {
     })
 }
 
-/// Decodes the name from a module type id: nine 6-bit characters above a 10-bit version.
+/// Decodes the name from a module type id. The high bits hold nine 6-bit characters, and the low 10 bits hold a
+/// version.
 pub(crate) fn module_name(id: u64) -> String {
     const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     (0..9)

@@ -4,7 +4,8 @@
 //!   +-----------+--------------------------------------------------------------+-----+------+
 //!   | count u8  | length, field, length, unused u8, value, unused bytes        | ... | 0xFF |
 //!   +-----------+--------------------------------------------------------------+-----+------+
-//!   length: one byte below 254, or 254 and 4 bytes (little-endian); count 254: count them
+//!   length: one byte below 254, or 254 and 4 bytes (little-endian)
+//!   count:  254 means that the pairs must be counted
 //! ```
 
 use crate::error::RdbError;

@@ -12,8 +12,8 @@ use crate::value::{count, pack, read_listpack};
 use crate::write::RdbWriter;
 use crate::ziplist::Ziplist;
 
-/// Writes a sorted set with the highest score first, as Redis does, so that a loading Redis always inserts at the head
-/// of its skip list.
+/// Writes a sorted set with the highest score first, as Redis does. With this order, Redis always inserts at the head
+/// of its skip list when it loads the set.
 pub(crate) fn write<W: Write>(w: &mut RdbWriter<W>, zset: &Zset) -> io::Result<()> {
     if let Some(pack) = zset.as_listpack() {
         return w.string(pack.as_bytes());
@@ -42,8 +42,8 @@ pub(crate) fn read(input: &mut impl RdbInput, ty: Type, limits: &ZsetLimits) -> 
                 error: None,
             };
             let zset = if count <= limits.max_listpack_entries as u64 {
-                // The encoding is known only after all members are read, and converting via a listpack would lose the
-                // sign of -0.
+                // Read all members first, because their lengths determine the encoding. Starting with a listpack and
+                // converting it later would lose the sign of a -0 score.
                 let mut some = Vec::new();
                 for member in members.by_ref() {
                     some.push(member); // avoid `collect`, because the declared count is untrusted

@@ -5,11 +5,13 @@
 //!   waiting-for-sync                                  failover-in-progress
 //! ```
 //!
-//! The log ends with a GETACK, so a replica that has acknowledged everything before it is fully caught up. The GETACK
-//! is in flight when the old primary closes the connection, and the target consumes it before taking over. Both logs
-//! therefore end at the same offset, and the new primary continues from there. If a writer admitted before the pause
-//! appends to the log, another GETACK is sent. The role changes with every shard locked, so the target cannot miss a
-//! write.
+//! The old primary appends a GETACK as the last entry of its log. A replica that acknowledges everything before the
+//! GETACK is fully caught up. The GETACK has already been sent when the old primary closes the connection, and the
+//! target consumes it before taking over. Both logs therefore end at the same offset, and the new primary continues
+//! from there.
+//!
+//! A write admitted before the pause may still extend the log, in which case another GETACK is sent. The role changes
+//! with every shard locked, so the target cannot miss a write.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
@@ -115,7 +117,7 @@ impl Failover {
 /// Starts a failover. The caller must hold no locks.
 ///
 /// # Errors
-/// Returns the error reply, matching 7.0.15.
+/// Returns the same error replies as Redis 7.0.15.
 pub fn begin(replication: &Arc<Replication>, options: FailoverOptions) -> Result<(), &'static str> {
     let failover = &replication.failover;
     let mut attempt = failover.attempt.lock();
@@ -169,7 +171,7 @@ pub fn begin(replication: &Arc<Replication>, options: FailoverOptions) -> Result
 /// Handles FAILOVER ABORT. The caller must hold no locks.
 ///
 /// # Errors
-/// Returns the 7.0.15 error reply if no failover is in progress.
+/// Returns the Redis 7.0.15 error reply if no failover is in progress.
 pub fn abort(replication: &Arc<Replication>) -> Result<(), &'static str> {
     if !replication.failover.is_running() {
         return Err("ERR No failover in progress.");
@@ -185,7 +187,8 @@ pub fn answered(replication: &Arc<Replication>, answer: Result<(), &str>) {
         return;
     }
     if let Err(refusal) = answer {
-        // If the first reply was lost and a retry finds that the target is no longer a replica, it has taken over.
+        // The reply to an earlier request may have been lost. If a retry finds that the target is already a primary,
+        // the failover has succeeded.
         let has_taken_over =
             failover.times_asked.load(Ordering::Relaxed) > 1 && refusal.contains(NOT_TO_A_PRIMARY);
         if !has_taken_over {
@@ -226,8 +229,8 @@ fn is_wanted(replica: &AttachedReplica, options: &FailoverOptions) -> bool {
 /// Waits until a replica has caught up, then fails over to it.
 fn wait_for_target(replication: &Arc<Replication>, options: &FailoverOptions, number: u64) {
     let failover = &replication.failover;
-    // REPLICAOF checks for a failover while holding every shard. Taking one lock waits for any REPLICAOF that missed
-    // this failover to finish.
+    // Wait for any REPLICAOF that started before this failover. REPLICAOF holds all shard locks when it checks for a
+    // failover, so taking any one lock is enough.
     drop(replication.engine.keyspace.lock_one(0));
     let deadline = options.timeout.map(|timeout| Instant::now() + timeout);
     let mut asked = AckRequest { begin: 0, end: 0 };
@@ -304,7 +307,8 @@ fn step_down_for(
     }
     failover.set(FailoverState::InProgress);
     replica::follow(replication, &mut all, &functions, host.to_owned(), port, None);
-    // Close the target's connection. It takes over, at the latest, once it has read everything sent.
+    // Close the target's connection. The target takes over after reading the remaining data, if it has not done so
+    // already.
     for replica in replication.primary.replicas() {
         if replica.is_at(host, port) {
             replica.client.kill();

@@ -47,14 +47,14 @@ pub enum ConfiguredRole {
 /// This server's replication state: role, history, and the primary and replica sides.
 #[derive(Debug)]
 pub struct Replication {
-    /// The data and the clients.
+    /// The engine, which holds the keyspace and the clients.
     pub engine: Arc<Engine>,
-    /// The files and snapshots.
+    /// The persistence layer (snapshots and AOF).
     pub persistence: Arc<Persistence>,
     /// The cluster layer. Set once, in cluster mode only.
     pub hooks: OnceLock<Weak<dyn ClusterHooks>>,
     state: Mutex<ReplicationState>,
-    /// Our replicas.
+    /// The primary-side state, including the connected replicas.
     pub primary: Primary,
     /// The replica-side state.
     pub follower: replica::Follower,
@@ -66,16 +66,17 @@ pub struct Replication {
 struct ReplicationState {
     role: ConfiguredRole,
     history: History,
-    /// True if non-write commands may no longer be appended, because the log must end at the offset recorded in a file.
+    /// True during shutdown, when non-write commands may no longer be appended. The log must not grow past the offset
+    /// saved in the final data file.
     is_shutting_down: bool,
-    /// The position loaded from this server's files, if it has since started a new history that no replica knows about.
-    /// Valid only until something is logged.
+    /// The replication position loaded from this server's files. It is kept while the server has a new replication id
+    /// that no replica has seen yet. Valid only until something is logged.
     taken_up: Option<LogPosition>,
 }
 
 impl ReplicationState {
-    /// Returns the dataset's position in the history that other servers know, if this server has only changed the
-    /// replication id since.
+    /// Returns the position loaded from the files if the log still ends there. In that case only the replication id has
+    /// changed, and other servers still know the data under the old id.
     fn known_place(&self, end: u64) -> Option<LogPosition> {
         self.taken_up.filter(|place| place.offset == end)
     }
@@ -85,7 +86,7 @@ impl ReplicationState {
 pub trait ClusterHooks: Send + Sync {
     /// Called after `replica` has acknowledged an offset.
     fn acknowledged(&self, replica: &Arc<primary::AttachedReplica>);
-    /// Returns the offset that the replica `node` has acknowledged, if replies wait for it.
+    /// Returns the offset that the replica `node` has acknowledged, or `None` if replies do not wait for that replica.
     fn acknowledged_by(&self, node: NodeId) -> Option<u64>;
     /// Returns the oldest log offset that a running slot migration still needs.
     fn migration_offset(&self) -> Option<u64>;
@@ -116,8 +117,8 @@ impl Replication {
         replication
     }
 
-    /// Returns `true` if this node, as a replica, acknowledges only the writes in its append-only file. After a promotion,
-    /// that file is all that a restart finds.
+    /// Returns `true` if this node, as a replica, acknowledges a write only once it is in the AOF. If the node is
+    /// promoted and then restarts, it can recover only the writes in that file.
     pub fn acknowledges_from_file(&self) -> bool {
         self.engine.routing.get().is_some()
             && self.engine.config.replication_acks() == ReplicationAcks::InSync
@@ -168,8 +169,8 @@ impl Replication {
         self.append_message(commands)
     }
 
-    /// Stops or resumes appending non-write commands. Used at shutdown, so that the offset in the final file is the end
-    /// of the log.
+    /// Stops or resumes appending non-write commands to the log. Used at shutdown, so that the log does not grow past
+    /// the offset saved in the final data file.
     pub fn set_shutting_down(&self, on: bool) {
         self.state.lock().is_shutting_down = on;
     }
@@ -185,10 +186,14 @@ impl Replication {
         self.state.lock().taken_up = None;
     }
 
-    /// Makes this server a replica. The log is kept, so a partial resync is possible if the new primary shares our
-    /// history. This also holds if the server started as a primary before learning its role and has written nothing
-    /// since, because it is still at the position in its files. Its own replicas stay connected: they reconnect when
-    /// the history changes, not because of a wrong address. `all` must hold every shard.
+    /// Makes this server a replica. `all` must hold every shard.
+    ///
+    /// The log is kept, so a partial resync is possible if the new primary has the same history. A server may start as
+    /// a primary before it learns its role. If it has written nothing since, it can still resync from the position in
+    /// its files.
+    ///
+    /// This server's own replicas stay connected until the history changes, so a wrong primary address does not
+    /// disconnect them.
     pub fn become_replica(&self, all: &Locked<'_>, host: String, port: u16, node: Option<NodeId>) {
         assert!(all.holds_all(), "a role change requires all shard locks");
         let known = {
@@ -228,7 +233,7 @@ impl Replication {
             state.role = ConfiguredRole::Primary;
             self.engine.role.set_replica(false);
             // Replicas learn the new id when they reconnect, and resume from their offset. Disconnect them before
-            // anything is appended, because they would attribute it to the old history.
+            // anything is appended, or they would store the new entries under the old replication id.
             self.disconnect_replicas();
         }
         self.engine.note_role(false);
@@ -265,9 +270,10 @@ impl Replication {
         self.disconnect_replicas();
     }
 
-    /// Restores the replication history recorded in a loaded file. A replica continues that history if its primary has
-    /// the rest. A primary starts a new one, because other servers may have extended the old one. As in 7.0.15, it
-    /// keeps the old id as its secondary id, so replicas that are not ahead of the file can partially resync.
+    /// Restores the replication history recorded in a loaded file. A replica continues that history if its primary
+    /// still has the log from that offset. A primary starts a new history, because other servers may have extended the
+    /// old one. As in Redis 7.0.15, the primary keeps the old id as its secondary id, so replicas that are not ahead of
+    /// the file can partially resync.
     ///
     /// Returns `false` if the file records no history. `all` must hold every shard so that the role cannot change.
     pub fn restore(&self, all: &Locked<'_>, loaded: &Loaded) -> bool {
@@ -304,8 +310,8 @@ impl Replication {
                 state.taken_up = Some(place);
             }
             if self.engine.log.end_offset() == offset {
-                // Files that start here must record the selected database, because another server's stream may continue
-                // from this offset.
+                // This server may still become a replica and resume its primary's stream at this offset, without a
+                // SELECT. Files that start at this offset must therefore record the selected database.
                 self.engine.log.mirrors_from_here(db);
             }
             self.primary.note_alone(self);
@@ -317,7 +323,7 @@ impl Replication {
         }
     }
 
-    /// Sets the database in which the primary's stream continues without an explicit SELECT.
+    /// Sets the database that commands from the primary apply to until the next SELECT.
     pub fn select_in_stream(&self, db: u32) {
         self.follower.set_stream_db(db);
         self.engine.log.mirrors_from_here(db);
@@ -357,8 +363,8 @@ impl RoleOwner for Replication {
         may_grow.then(|| self.engine.log.append_aside(commands))
     }
 
-    /// Returns the replication id under which other servers know the data up to `end`, for recording in a file. The
-    /// caller must hold all shards.
+    /// Returns the replication id to record in a file that ends at offset `end`. This is the id under which other
+    /// servers know that data. The caller must hold all shard locks.
     fn id_at(&self, end: u64) -> ReplId {
         let state = self.state.lock();
         state
@@ -375,7 +381,7 @@ impl HistoryKeeper for Replication {
     fn before_snapshot_load(&self) {
         if !self.engine.role.is_replica() {
             self.primary.note_alone(self);
-            // The backlog keeps the deletions that the load logs.
+            // Loading may append deletions to the log, so keep a backlog to retain them.
             self.primary.keep_backlog(self);
         }
     }

@@ -24,7 +24,8 @@ pub struct DecodeLimits {
     /// Maximum argument length: `proto-max-bulk-len`. Pass `usize::MAX` for a primary's stream, which is exempt.
     pub max_bulk_len: usize,
     /// Maximum length of an inline command or a `*` or `$` line (64 KiB in Redis). Redis checks only unterminated
-    /// lines, so it accepts a longer line that arrives in one read. Here, read boundaries never matter.
+    /// lines, so it accepts a longer line that arrives in one read. This decoder applies the limit regardless of how
+    /// the input is split into reads.
     pub max_inline_len: usize,
     /// Maximum wire size of a multibulk command, including headers: `client-query-buffer-limit`. It is checked against
     /// the declared lengths, so an oversized command is rejected before its bytes arrive.
@@ -70,7 +71,8 @@ impl DecodeLimits {
     }
 }
 
-/// Memory that decoding needs only while a command runs. One per worker, shared by all its connections.
+/// Temporary decoder memory that is needed only while a command runs. Each worker has one instance, shared by all its
+/// connections.
 #[derive(Debug, Default)]
 pub struct DecodeScratch {
     /// Argument ranges of the command decoded last, or of the commands of a batch.
@@ -81,7 +83,7 @@ pub struct DecodeScratch {
     spare: Option<Box<Partial>>,
 }
 
-/// One command of a batch: where it ends in the input, and where its slots end.
+/// The end of one command in a batch, as an offset in the input and as an index into `slots`.
 #[derive(Clone, Copy, Debug)]
 struct Whole {
     end: usize,
@@ -192,8 +194,10 @@ impl CommandDecoder {
     }
 
     /// Finds up to `max` complete, well-formed multibulk commands at the start of `input`, without consuming them. This
-    /// makes all their keys known before the first one runs. The caller gets them from [`DecodeScratch::frame`] and
-    /// advances its input past those it executes. Returns the count; if it is 0, use [`next`](Self::next).
+    /// lets the caller see the keys of the whole batch before running any command.
+    ///
+    /// Returns the number of commands found. Get each command from [`DecodeScratch::frame`], and advance the input past
+    /// the executed commands. If the result is 0, use [`next`](Self::next) instead.
     pub fn batch(
         &mut self,
         input: &[u8],
@@ -290,9 +294,10 @@ fn take_whole(input: &[u8], slots: &mut Vec<Slot>, limits: &DecodeLimits) -> Opt
     Some(at)
 }
 
-/// Parses the canonical decimal number at `at` and returns it with the offset after its terminator. The terminator is
-/// `\r` plus one byte, which Redis does not check either. Accepts at most 10 digits, so later additions cannot
-/// overflow.
+/// Parses the canonical decimal number at `at`. Returns the number and the offset after the line terminator.
+///
+/// As in Redis, the byte after `\r` is skipped without checking that it is `\n`. The number may have at most 10 digits,
+/// so that adding it to an offset cannot overflow.
 #[inline(always)]
 fn take_length(window: &[u8], at: usize) -> Option<(usize, usize)> {
     match window.get(at..)? {

@@ -38,7 +38,7 @@ const DEFERRED: &[u8; 4] = b"*0\r\n";
 pub struct Reply {
     buf: Vec<u8>,
     proto: Proto,
-    /// See [`Reply::set_limit`].
+    /// Buffer size limit, in bytes. See [`Reply::set_limit`].
     limit: usize,
     is_cut: bool,
 }
@@ -67,7 +67,8 @@ impl Reply {
         self.limit = bytes;
     }
 
-    /// Returns `true` once if a string was left out because of the limit: the buffer must not be sent.
+    /// Returns `true` if a string was omitted because of the size limit, and resets that flag. In that case the reply
+    /// is incomplete and must not be sent.
     #[inline]
     pub fn take_cut(&mut self) -> bool {
         std::mem::take(&mut self.is_cut)
@@ -224,8 +225,8 @@ impl Reply {
     pub fn double(&mut self, value: f64) {
         match self.proto {
             Proto::Resp2 => {
-                // The text has at most 24 bytes, so its length has one or two digits. Format it after a two-digit
-                // placeholder, and shift it back if one digit is enough.
+                // The formatted double has at most 24 bytes, so its length has one or two digits. Reserve two digits in
+                // the header. If one is enough, shift the text left by one byte afterwards.
                 let at = self.buf.len();
                 self.raw(b"$00\r\n");
                 let start = self.buf.len();

@@ -59,9 +59,10 @@ pub fn format_double(value: f64, out: &mut Vec<u8>) {
 /// Bound below which integers have at most 17 digits and print without rounding.
 const MAX_EXACT: f64 = 1e17;
 
-/// Returns `value` rounded to 17 digits (ties to even), and the decimal exponent of the first digit. Handles only
-/// non-integers between about 1e-11 and 1e17, where `mantissa * 10^k` fits in 128 bits. It is exact, and several times
-/// faster than the general path.
+/// Returns `value` rounded to 17 digits (ties to even), and the decimal exponent of the first digit.
+///
+/// This fast path is exact, and several times faster than the general path. It handles only non-integers between about
+/// 1e-11 and 1e17, because the scaled mantissa must fit in 128 bits.
 fn everyday_digits(value: f64) -> Option<(u64, i32)> {
     const MANTISSA_BITS: u32 = f64::MANTISSA_DIGITS - 1;
     let bits = value.to_bits();
@@ -70,7 +71,8 @@ fn everyday_digits(value: f64) -> Option<(u64, i32)> {
     // log10(2) = 0.30103. The estimate ignores the mantissa, so it may be too small by one.
     let mut exponent = (binary_exponent * 30103).div_euclid(100_000);
     loop {
-        // value * 10^k = mantissa * 5^k / 2^shift has 17 digits before the point. 5^27 fits in a u64.
+        // Choose k so that value * 10^k has 17 digits before the point, and compute that product as mantissa * 5^k /
+        // 2^shift. Limit k to 27, so that 5^k fits in a u64.
         let k = 16 - exponent;
         let shift = MANTISSA_BITS as i32 - binary_exponent - k;
         if !(0..=27).contains(&k) || !(1..128).contains(&shift) {
@@ -89,7 +91,7 @@ fn everyday_digits(value: f64) -> Option<(u64, i32)> {
 
 /// Formats `value`, which must be finite and positive, rounded to 17 digits.
 fn lay_out_rounded(value: f64, out: &mut Vec<u8>) {
-    // d.dddddddddddddddde-ddd: 16 decimals, the exponent without padding.
+    // Format as d.dddddddddddddddde-ddd, with 16 decimals and an unpadded exponent.
     let mut text = [0u8; 32];
     let mut unwritten = &mut text[..];
     write!(unwritten, "{value:.16e}").expect("23 bytes at most");

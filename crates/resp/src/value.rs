@@ -1,4 +1,4 @@
-//! Replies as values: what a client sees. For tests and tools; the server itself never builds one.
+//! Decoded replies, as a client sees them. Only tests and tools use these values; the server never builds them.
 
 mod display;
 #[cfg(test)]
@@ -22,17 +22,17 @@ pub enum RespValue {
     Bulk(Vec<u8>),
     /// No value: `$-1`, `*-1` and `_`.
     Null,
-    /// `*`.
+    /// An array, `*`.
     Array(Vec<RespValue>),
-    /// `%`, in the order sent.
+    /// A map, `%`, with its entries in the order sent.
     Map(Vec<(RespValue, RespValue)>),
-    /// `~`, in the order sent.
+    /// A set, `~`, with its members in the order sent.
     Set(Vec<RespValue>),
     /// An out-of-band push message, `>`.
     Push(Vec<RespValue>),
-    /// `,`.
+    /// A double, `,`.
     Double(f64),
-    /// `#`.
+    /// A boolean, `#`.
     Bool(bool),
     /// A verbatim string, `=`: its three-letter format and its text.
     Verbatim([u8; 3], Vec<u8>),

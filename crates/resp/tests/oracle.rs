@@ -1,6 +1,7 @@
-//! Compares the decoder with a real `redis-server` over streams that mix valid and broken commands: the server
-//! quotes the arguments of an unknown command, so its replies show what it read. Ignored by default; run with
-//! `cargo test -p holdfast-resp --test oracle -- --ignored`.
+//! Compares the decoder with a real `redis-server`, using streams of valid and malformed commands. Redis quotes the
+//! arguments of an unknown command in its error, so the replies show how it parsed the input.
+//!
+//! Ignored by default; run with `cargo test -p holdfast-resp --test oracle -- --ignored`.
 
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::Shutdown;

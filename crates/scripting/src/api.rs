@@ -33,7 +33,7 @@ pub(crate) struct ApiState {
     pub(crate) dying: Cell<bool>,
     /// When the host was last asked whether the script may continue. `None` if the script has only just started.
     pub(crate) asked: Cell<Option<Instant>>,
-    /// Bytes that the state may use while Lua code runs.
+    /// Memory limit of the Lua state while Lua code runs, in bytes.
     pub(crate) memory_limit: Cell<usize>,
     /// Start time of the current library load, and the functions registered so far.
     pub(crate) loading: RefCell<Option<(Instant, Vec<Registered>)>>,
@@ -85,14 +85,14 @@ impl ApiState {
     }
 }
 
-/// An error that a function of the `redis` table raises; scripts see a table (see `plain` in `sandbox.lua`).
+/// An error raised by a `redis.*` function. Scripts receive the error as a Lua table (see `plain` in `sandbox.lua`).
 #[derive(Clone, Debug)]
 pub(crate) struct RaisedError {
     /// The error message, including the error code.
     pub(crate) text: Vec<u8>,
-    /// True if the error came from a command and has already been counted.
+    /// True if the error came from a command and is already included in the error statistics.
     pub(crate) counted: bool,
-    /// Chunk and line of the call.
+    /// The Lua chunk name and line number of the call.
     pub(crate) place: Option<(String, usize)>,
 }
 
@@ -181,9 +181,11 @@ fn error_table(lua: &Lua, names: &ReplyFieldNames, text: impl AsRef<[u8]>) -> ml
     Ok(Value::Table(table))
 }
 
-/// Runs `f` with the memory limit disabled. This is three times as fast, because `mlua` then needs no protected call
-/// for each string and table. A single reply is no larger than the one the server has already built. Replies that the
-/// script retains are checked against the limit afterwards.
+/// Runs `f` with the memory limit disabled. This is three times as fast, because `mlua` can create strings and tables
+/// without a protected call.
+///
+/// Memory use stays bounded, because `f` only converts one reply that the server has already built. The limit is
+/// checked afterwards, so a script cannot exceed it by accumulating replies.
 fn unlimited<R>(lua: &Lua, state: &ApiState, f: impl FnOnce() -> mlua::Result<R>) -> mlua::Result<R> {
     lua.set_memory_limit(0)?;
     let mut result = f();
@@ -200,7 +202,8 @@ fn unlimited<R>(lua: &Lua, state: &ApiState, f: impl FnOnce() -> mlua::Result<R>
     result
 }
 
-/// Implements `redis.call` (if `raise` is set, errors are raised) and `redis.pcall`.
+/// Implements `redis.call` and `redis.pcall`. `raise` is set for `redis.call`, which raises errors instead of returning
+/// them.
 fn call(lua: &Lua, state: &ApiState, args: &[Value], raise: bool) -> mlua::Result<Value> {
     let mut argv = state.argv.borrow_mut();
     if let Err(text) = read_args(&mut argv, args) {

@@ -1,7 +1,7 @@
 //! The interface from a running script to the server, and how Lua callbacks access it.
 //!
-//! Lua callbacks outlive each run, so they cannot borrow the server. Instead, [`Host`] is lent through a scoped
-//! thread-local for the duration of a run. Unlike `mlua`'s scopes, this creates and drops nothing per call.
+//! Lua callbacks outlive each run, so they cannot borrow the server. Instead, a scoped thread-local holds the [`Host`]
+//! for the duration of a run. `mlua`'s scopes are not used, because they create and drop objects on every call.
 
 use holdfast_resp::{Frame, Proto};
 use scoped_tls_hkt::scoped_thread_local;
@@ -39,7 +39,7 @@ pub enum Tick {
 
 /// The server as seen by a running script.
 pub trait Host {
-    /// Runs a command; the reply is in protocol `proto` and valid until the next call.
+    /// Runs a command and returns its reply, encoded in protocol `proto`. The reply is valid until the next call.
     fn call(&mut self, argv: Frame<'_>, proto: Proto) -> Called<'_>;
     /// Returns the new memory limit of the Lua state in bytes, or `None` for the run's initial limit. Called after each
     /// command.
@@ -59,7 +59,7 @@ pub trait Host {
 
 scoped_thread_local!(static mut HOST: for<'h> &'h mut (dyn Host + 'h));
 
-/// Lends `host` to the callbacks while `f` runs.
+/// Makes `host` available to the Lua callbacks while `f` runs.
 pub(crate) fn lend<R>(host: &mut dyn Host, f: impl FnOnce() -> R) -> R {
     HOST.set(host, f)
 }

@@ -1,8 +1,11 @@
 //! Static check that a script uses only its declared keys.
 //!
-//! The check works on tokens. Every command call must name the command literally, and its keys must be `KEYS[...]`, a
-//! local variable holding such a key, or `unpack(KEYS)`. Anything that could call a command indirectly or modify `KEYS`
-//! fails the check. A false negative costs only speed; a false positive could abort a script partway through.
+//! The check works on tokens. In every command call, the command name must be a string literal. Each key must be
+//! `KEYS[...]`, a local variable holding such a key, or `unpack(KEYS)`. Anything that could call a command indirectly
+//! or modify `KEYS` fails the check.
+//!
+//! The check is conservative. A safe script that fails the check only runs more slowly, but an unsafe script that
+//! passes could be aborted partway through.
 //!
 //! Must not know: which commands exist.
 
@@ -129,9 +132,9 @@ struct AnalyzedScript<'s> {
     others: HashSet<&'s [u8]>,
 }
 
-/// Names that give access to code or globals that this analysis cannot see.
+/// Lua globals that let a script run code or access variables indirectly, which would bypass this analysis.
 const INDIRECT_ACCESS_NAMES: [&[u8]; 5] = [b"_G", b"load", b"loadstring", b"getfenv", b"setfenv"];
-/// Names whose meaning the checks rely on.
+/// Identifiers that a script must not redefine, because the checks rely on their standard meaning.
 const RESERVED_NAMES: [&[u8]; 5] = [b"KEYS", b"redis", b"server", b"unpack", b"ipairs"];
 
 impl<'s> AnalyzedScript<'s> {
@@ -292,7 +295,7 @@ impl<'s> AnalyzedScript<'s> {
         }
     }
 
-    /// Checks every place where `KEYS` or a command is used.
+    /// Checks every use of `KEYS` and every command call.
     fn read_uses(&self, keys_of: KeysOf<'_>) -> Option<()> {
         for at in 0..self.tokens.len() {
             match self.name(at) {

@@ -1,9 +1,10 @@
-//! Evaluates Lua expressions for unit tests, the same way here and in `redis-server`.
+//! Evaluates Lua expressions for unit tests. One wrapper script works both locally and in `redis-server`, so the
+//! results can be compared.
 
 use mlua::{Error, Function, Lua, Value};
 
-/// Script that formats the values of `EXPRESSION`, or `!` followed by the error. It runs as a single line, because
-/// errors include the line number.
+/// A script that evaluates `EXPRESSION` and formats its values. An error is formatted as `!` followed by the message.
+/// The script is joined into one line, so that line numbers in errors are predictable.
 const SCRIPT: &str = r#"
 local function show(v, depth)
   if type(v) == 'string' then
@@ -42,7 +43,8 @@ pub(crate) fn lua() -> Lua {
 pub(crate) fn lua_with(lua: Lua) -> Lua {
     let globals = lua.globals();
     crate::libraries::install(&lua, &globals).unwrap();
-    // Mimic real scripts, which run with different globals.
+    // Remove `next` to mimic real scripts, which do not run with the globals that existed when the libraries were
+    // installed.
     globals.set("next", Value::Nil).unwrap();
     let as_text = lua
         .create_function(|lua, value: Value| match value {

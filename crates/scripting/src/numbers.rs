@@ -6,7 +6,7 @@ use sha1::{Digest, Sha1};
 
 use crate::args::truncate;
 
-/// The generator of POSIX `drand48`: 48 bits of state, so that scripts see the same numbers on every machine.
+/// The POSIX `drand48` generator, with 48 bits of state. It gives scripts the same numbers on every machine.
 #[derive(Debug)]
 pub(crate) struct Random(Cell<u64>);
 

@@ -1,7 +1,8 @@
 //! Lua 5.1 pattern matching: `string.find`, `match`, `gmatch` and `gsub`.
 //!
-//! Lua's own functions recurse once per pattern item, and some patterns take exponential time in C, where no hook runs.
-//! This implementation bounds the depth, as Lua 5.2 does, and can abort the script in the middle of a search.
+//! Lua's own functions recurse once per pattern item, and some patterns take exponential time. They cannot be
+//! interrupted, because Lua's hook does not run in C code. This implementation limits the recursion depth, as Lua 5.2
+//! does, and can abort the script in the middle of a search.
 
 use std::cell::Cell;
 
@@ -187,7 +188,7 @@ enum Len {
 struct Matcher<'a> {
     args: &'a LuaArgs<'a>,
     text: &'a [u8],
-    /// The pattern without its anchor. Reading past the end yields 0, which no pattern contains.
+    /// The pattern without its `^` anchor. Patterns never contain a zero byte, so `item` returns 0 to signal the end.
     pattern: &'a [u8],
     captures: [Capture; MAX_CAPTURES],
     level: usize,
@@ -195,8 +196,8 @@ struct Matcher<'a> {
     pace: StepCounter<'a>,
 }
 
-/// The end position of a matched pattern item, or `None` for no match. Errors are boxed because this type is returned
-/// often.
+/// The end position of a matched pattern item, or `None` for no match. Errors are boxed to keep this frequently
+/// returned type small.
 type Match = std::result::Result<Option<usize>, Box<Error>>;
 
 impl<'a> Matcher<'a> {
@@ -422,7 +423,7 @@ impl<'a> Matcher<'a> {
                 if self.item(at) == b'^' {
                     at += 1;
                 }
-                // A bracket in first position is a member of the set.
+                // A `]` at the start of the set is a literal and does not close the set.
                 loop {
                     match self.item(at) {
                         0 => return Err(self.fail("malformed pattern (missing ']')")),

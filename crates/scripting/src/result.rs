@@ -10,15 +10,17 @@ use crate::reply::ReplyFieldNames;
 /// Maximum nesting depth of tables. Each level uses one of Lua's 8,000 stack slots.
 const MAX_DEPTH: usize = 4000;
 
-/// Maximum work for converting one result, in steps (a few seconds). A small table can expand to unbounded output by
-/// containing itself or another table many times. SCRIPT KILL cannot stop the conversion, because the script has
-/// already finished.
+/// Maximum work for converting one result, in steps. This corresponds to a few seconds.
+///
+/// A small table can produce unbounded output if it references itself or another table many times. SCRIPT KILL cannot
+/// stop the conversion, because the script has already finished.
 const MAX_STEPS: usize = if cfg!(test) { 1 << 20 } else { 1 << 24 };
 /// Cost of a table, in steps. It is higher than for a number because several fields must be checked.
 const TABLE_STEPS: usize = 8;
 /// Cost of a map or set member, in steps. Members are buffered until they are written.
 const KEPT_STEPS: usize = 8;
-/// Bytes moved per step when an array's length is inserted before its elements.
+/// Number of moved bytes that count as one step. Bytes are moved when an array's length is inserted before its
+/// elements.
 const BYTES_PER_STEP: usize = 64;
 
 /// An aggregate that is being written.

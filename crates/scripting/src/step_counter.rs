@@ -7,7 +7,7 @@ use mlua::{Lua, Result};
 
 use crate::api::ApiState;
 
-/// Steps between two checks: about a millisecond of matching.
+/// Number of steps between checks for an aborted script. This is about a millisecond of pattern matching.
 const STEPS_PER_CHECK: usize = 1 << 17;
 /// Cost of reading or writing one Lua value, in steps.
 pub(crate) const STEPS_PER_VALUE: usize = 16;

@@ -1,5 +1,5 @@
-//! Replacements for the Lua `string` functions that can overflow the native stack or run for minutes without calling
-//! the hook.
+//! Replacements for some of Lua's `string` functions. The originals can overflow the native stack, or run for minutes
+//! without calling the hook that aborts scripts.
 
 use std::rc::Rc;
 

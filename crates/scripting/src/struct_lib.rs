@@ -89,7 +89,7 @@ impl<'a> StructFormat<'a> {
             return 0;
         }
         let size = size.min(self.align);
-        // This is not a true modulo, so that sizes that are not a power of two are padded as in Redis.
+        // Use a bit mask instead of a modulo, to match Redis. The results differ if `size` is not a power of two.
         (size - (position & (size - 1))) & (size - 1)
     }
 
@@ -153,7 +153,8 @@ fn takes_value(option: u8) -> bool {
     b"bBhHlLTiIfdcs".contains(&option)
 }
 
-/// Returns a number argument to pack. A missing one is reported as `nil`, because Redis appends `nil` to the arguments.
+/// Returns a numeric argument of `struct.pack`. The error for a missing argument says "got nil", because Redis appends
+/// `nil` to the arguments.
 fn packed_number(args: &LuaArgs<'_>, number: usize) -> Result<f64> {
     if number > args.len() {
         return Err(args.error(number, "number expected, got nil"));
@@ -169,7 +170,7 @@ fn put_string(args: &LuaArgs<'_>, number: usize, option: u8, size: usize, out: &
     let bytes = string.as_bytes();
     let size = if size == 0 { bytes.len() } else { size };
     let Some(bytes) = bytes.get(..size) else {
-        // Report the argument after the string, as Redis does.
+        // The error reports the number of the next argument instead of the string's own number, as in Redis.
         return Err(args.error(number + 1, "string too short"));
     };
     out.extend_from_slice(bytes);
@@ -220,7 +221,8 @@ fn size(args: &LuaArgs<'_>) -> Result<f64> {
         if !option.is_ascii_alphanumeric() {
             format.control(option)?;
         }
-        // Each size is below 2^31 and takes at least one byte of the format.
+        // The total is bounded, because each option adds less than 2^31 and takes at least one byte of the format
+        // string.
         total = total.saturating_add(padding).saturating_add(size);
     }
     Ok(total as f64)
@@ -229,7 +231,7 @@ fn size(args: &LuaArgs<'_>) -> Result<f64> {
 fn unpack(args: &LuaArgs<'_>) -> Result<MultiValue> {
     let text = args.string(1)?;
     let data = args.string(2)?;
-    // Unsigned, as in Redis: a negative position ends up far past the end of the data.
+    // Cast to unsigned, as Redis does. A negative position then lies far past the end of the data.
     let mut position = args.integer_or(3, 1)? as usize;
     if position == 0 {
         return Err(args.error(3, "offset must be 1 or greater"));
@@ -278,7 +280,8 @@ fn unpack(args: &LuaArgs<'_>) -> Result<MultiValue> {
     Ok(results.into())
 }
 
-/// Creates a result string. Strings occupy mlua's value slots, which may run out before Lua's stack does.
+/// Creates a result string. Each string needs an mlua reference, and mlua may run out of references before Lua's stack
+/// is full.
 fn string(args: &LuaArgs<'_>, bytes: &[u8]) -> Result<Value> {
     let string = args.lua().create_string(bytes).map_err(|error| match error {
         Error::StackError => args.raise(TOO_MANY_RESULTS),
@@ -287,7 +290,8 @@ fn string(args: &LuaArgs<'_>, bytes: &[u8]) -> Result<Value> {
     string.map(Value::String)
 }
 
-/// Pops the number that precedes a `c0` option and returns it as the string length.
+/// Returns the string length for a `c0` option. The length is the previously unpacked value, which is removed from
+/// `results`.
 fn length_before(args: &LuaArgs<'_>, results: &mut Vec<Value>) -> Result<usize> {
     let length = match results.last() {
         Some(last @ (Value::Number(_) | Value::String(_))) => args.lua().coerce_number(last.clone())?,
@@ -300,7 +304,8 @@ fn length_before(args: &LuaArgs<'_>, results: &mut Vec<Value>) -> Result<usize> 
     Ok(to_word(length) as usize)
 }
 
-/// Reads the low 64 bits of an integer. For wider integers the sign bit's index is taken modulo 64, as in C on x86-64.
+/// Reads an integer, keeping only its low 64 bits. If the integer is wider than 64 bits, the position of its sign bit
+/// wraps modulo 64, like a C shift on x86-64.
 fn get_integer(bytes: &[u8], big_endian: bool, signed: bool) -> f64 {
     let join = |word: u64, byte: &u8| word << 8 | u64::from(*byte);
     let word = if big_endian {

@@ -17,12 +17,12 @@ use crate::host::{self, Host};
 use crate::library::{LibraryLoadError, Registered};
 use crate::result;
 
-/// Number of instructions between clock checks, normally a few microseconds. A single instruction can take milliseconds
-/// if it concatenates long strings.
+/// Number of Lua instructions between clock checks. They normally take a few microseconds in total, but one instruction
+/// can take milliseconds if it concatenates long strings.
 const HOOK_INTERVAL_INSTRUCTIONS: u32 = 1000;
 /// Memory use above which a state is garbage-collected right after a run, in bytes.
 const GC_THRESHOLD_BYTES: usize = 16 << 20;
-/// Source length above which code is compiled in pieces under a time limit, in bytes.
+/// Maximum source length that is compiled in one piece, in bytes. Longer code is compiled in pieces under a time limit.
 const LONG_SOURCE_BYTES: usize = 64 << 10;
 
 /// Server information and settings exposed to scripts.
@@ -32,7 +32,7 @@ pub struct VmOptions {
     pub cjson: Arc<CjsonSettings>,
     /// `redis.REDIS_VERSION`
     pub version: &'static str,
-    /// `redis.REDIS_VERSION_NUM`: three bytes.
+    /// The value of `redis.REDIS_VERSION_NUM`, with one byte each for the major, minor and patch version.
     pub version_num: u32,
 }
 
@@ -76,9 +76,9 @@ pub struct ScriptReturn {
 pub struct ScriptError {
     /// The error message, including the error code.
     pub text: Vec<u8>,
-    /// Chunk and line where the error was raised.
+    /// The Lua chunk name and line number where the error was raised.
     pub place: Option<(String, i64)>,
-    /// True if the error came from a command and has already been counted.
+    /// True if the error came from a command and is already included in the error statistics.
     pub counted: bool,
     /// True if the host aborted the script.
     pub stopped: bool,
@@ -239,7 +239,8 @@ impl Vm {
         }
     }
 
-    /// Returns `true` if the script returned a command's error reply, which has already been counted.
+    /// Returns `true` if the script returned a command's error reply. Such an error is already included in the error
+    /// statistics.
     pub fn is_counted(&self, answer: &ScriptReturn) -> bool {
         match &answer.value {
             Value::Table(t) => matches!(t.raw_get(&self.state.names.counted), Ok(Value::Boolean(true))),
@@ -247,7 +248,7 @@ impl Vm {
         }
     }
 
-    /// Writes a script's result as a reply of at most `most` bytes; a larger one becomes an error.
+    /// Writes a script's result as a reply. Writes an error instead if the reply would exceed `most` bytes.
     pub fn write(&self, answer: ScriptReturn, reply: &mut Reply, most: usize) {
         let mark = reply.mark();
         if let Err(error) = result::write(&self.state.names, answer.value, answer.resp, reply, most) {
@@ -314,7 +315,8 @@ impl Vm {
             .expect("the state has mlua's own allocator");
     }
 
-    /// Converts the error value that `handler` in `sandbox.lua` built for a failed run.
+    /// Converts the Lua error value of a failed run to a `ScriptError`. The value is built by `handler` in
+    /// `sandbox.lua`.
     fn raised(&self, error: Value) -> ScriptError {
         let text = |v: &Value| match v {
             Value::String(s) => s.as_bytes().to_vec(),

@@ -39,10 +39,10 @@ pub fn run(args: &[OsString]) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// Registers the commands, then parses the arguments that follow the name of the program.
+/// Registers the commands, then parses the command-line arguments. `args` excludes the program name.
 ///
 /// # Errors
-/// Returns an error that names the file and the line of an invalid directive.
+/// Returns an error with the file and line of an invalid directive.
 pub fn parse_command_line(args: &[OsString], stdin: &mut dyn Read) -> Result<Invocation, ConfigError> {
     commands::registry();
     config::parse_command_line(args, stdin, acl::check_declaration)

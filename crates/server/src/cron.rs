@@ -106,7 +106,7 @@ pub struct Rates {
     pub cycle_us: f64,
 }
 
-/// Runs the jobs until shutdown. `row` is this thread's row of counters.
+/// Runs the jobs until shutdown. `row` is this thread's index in the per-thread counters.
 pub fn run(server: &Arc<Server>, row: usize) {
     let mut worker = Worker::new(Arc::clone(&server.engine), row);
     crash::note_row(row);
@@ -234,8 +234,8 @@ fn expire_fields(cron: &mut Cron, w: &mut Worker) {
     cron.fields_pace.note(true);
 }
 
-/// A job's adaptive time budget. It doubles after each run that did not finish, up to three quarters of the period, and
-/// halves after each run that did.
+/// A job's adaptive time budget. The budget doubles after a run that runs out of time, up to three quarters of the cron
+/// period. It halves after a run that finishes its work.
 #[derive(Debug, Default)]
 struct TimeBudget {
     doublings: u32,
@@ -316,7 +316,8 @@ fn clients(_: &mut Cron, w: &mut Worker) {
         .store(output > TOTAL_OUTPUT_HIGH_BYTES, Ordering::Relaxed);
 }
 
-/// Enforces `maxmemory-clients` for idle connections, because the limit can change and their mailboxes can grow.
+/// Enforces `maxmemory-clients` for idle connections. They can exceed the limit if it is lowered or if messages pile up
+/// in their mailboxes.
 fn client_memory(_: &mut Cron, w: &mut Worker) {
     w.engine.client_memory.note_all(&w.engine.clients);
 }

@@ -32,7 +32,7 @@ pub struct Server {
     pub persistence: Arc<Persistence>,
     /// The links to the primary and to the replicas.
     pub replication: Arc<Replication>,
-    /// This node's part in a cluster. Set once, in cluster mode only.
+    /// This node's cluster state. Set once, in cluster mode only.
     pub cluster: OnceLock<Arc<Cluster>>,
     /// The shutdown that is in progress, if any.
     pub(crate) shutdown: Shutdown,
@@ -45,7 +45,8 @@ pub struct Server {
 }
 
 impl Server {
-    /// Creates a server for `threads` workers, and the receiver for its `reclaim` thread. Starts no thread.
+    /// Creates a server for `threads` workers, without starting any thread. Also returns the receiver for the `reclaim`
+    /// thread.
     ///
     /// # Panics
     /// Panics unless [`crate::parse_command_line`] has registered the commands.

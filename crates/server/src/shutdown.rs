@@ -140,7 +140,8 @@ fn refuse(server: &Server, asked: &[Arc<Waiter>]) {
 /// Runs the shutdown sequence after the caller has [begun](Shutdown::begin) it. Blocks, so it must not run on a thread
 /// that serves clients. Returns `false` if the server keeps running; the requesting clients have then been notified.
 pub fn prepare(server: &Arc<Server>, options: ShutdownOptions) -> bool {
-    // SHUTDOWN NOSAVE is the escape from a runaway script that keeps its keys locked, so it must not wait in that case.
+    // Operators use SHUTDOWN NOSAVE to stop a runaway script. The script keeps its keys locked, so the shutdown must
+    // not wait in that case.
     let is_way_out = options.save == Some(false) && server.engine.scripts.busy.text().is_some();
     let fails_over = || {
         let time = timeout(server).min(failover_time(&server.engine.config));
@@ -190,7 +191,7 @@ fn wait_for_replicas(server: &Server) -> bool {
     server.replication.primary.ask_for_acks(&server.replication, end);
     let mut state = shutdown.state.lock();
     loop {
-        // Another shutdown may have started since this one was aborted.
+        // Compare the counter too: this shutdown may have been aborted and a new one started in the meantime.
         if state.stage != ShutdownStage::Waiting(until) || state.waits != wait {
             return false;
         }
@@ -215,7 +216,7 @@ fn wait_for_replicas(server: &Server) -> bool {
 /// # Errors
 /// Returns an error if the save fails. The server then keeps running.
 pub fn save_before_shutdown(server: &Server, save_asked: Option<bool>) -> Result<(), String> {
-    // Until the AOF base exists, a restart would find only the previous file, or nothing.
+    // Wait for the AOF base file. Until it exists, a restart would find only the previous file, or nothing.
     let until = Instant::now() + server.persistence.disk.first_base_timeout;
     while server.persistence.aof.state() == AofState::Beginning && Instant::now() < until {
         std::thread::sleep(Duration::from_millis(10));
@@ -263,8 +264,8 @@ pub fn save_before_shutdown(server: &Server, save_asked: Option<bool>) -> Result
         return Ok(());
     }
     tracing::warn!("Saving the final RDB snapshot before exiting.");
-    // The pause does not stop the primary's stream. Halt it, or changes arriving during the save would need another
-    // save.
+    // The client pause does not stop replication from the primary. Stop that too, or changes that arrive during the
+    // save would need another save.
     let follower = &server.replication.follower;
     follower.halt(&mut server.engine.keyspace.lock(&ShardSet::All));
     let claim = server.persistence.snapshots.claim_in_turn(Purpose::Save, true);

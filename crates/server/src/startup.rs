@@ -38,8 +38,8 @@ pub enum ExitReason {
 /// Runs a server until shutdown.
 ///
 /// # Errors
-/// Returns an error if startup fails because a directory, file or address is unavailable. The message is for the
-/// operator, in case the log file goes unread.
+/// Returns an error if startup fails because a directory, file or address is unavailable. The caller should show the
+/// message to the operator, as the log file may go unread.
 pub fn run(config: Config) -> anyhow::Result<ExitReason> {
     let dir = text(&config, Param::Dir);
     std::env::set_current_dir(&dir).with_context(|| format!("Can't chdir to '{dir}'"))?;
@@ -76,8 +76,8 @@ fn serve(config: Config) -> anyhow::Result<()> {
     let threads = config.int(Param::IoThreads).max(1) as usize;
     let (server, garbage) = Server::new(config, threads, DiskOptions::default());
     panic_report::watch(&server);
-    // Set this before any thread starts, so that the empty keyspace is not mistaken for the data. An AOF rewrite would
-    // replace the file with an empty one.
+    // Set the loading flag before any thread starts. Otherwise an AOF rewrite could run on the still empty keyspace and
+    // replace the AOF with an empty file.
     server.engine.set_loading(true);
     server.persistence.saving.neighbours.enter(&server.engine.config);
     leftovers::remove(&server.persistence);
@@ -101,7 +101,8 @@ fn serve(config: Config) -> anyhow::Result<()> {
         bail!("Configured to not listen anywhere");
     }
     note_port(&server);
-    // This is the last step that a bad configuration can fail, because it may convert Redis's files to our format.
+    // Starting the cluster may convert Redis's files to Holdfast's format. It therefore comes after all other steps
+    // that can fail on a bad configuration.
     if server.engine.config.flag(Param::ClusterEnabled) {
         let cluster = holdfast_cluster::start(&server.replication, Arc::<Server>::downgrade(&server));
         let _first = server.cluster.set(cluster.map_err(anyhow::Error::msg)?);
@@ -338,7 +339,7 @@ async fn prepare_shutdown(server: &Arc<Server>, why: ShutdownCause) -> bool {
 /// The cause of a shutdown.
 #[derive(Clone, Copy, Debug)]
 enum ShutdownCause {
-    /// SHUTDOWN.
+    /// A client sent SHUTDOWN.
     Asked,
     /// A signal, with the directive that configures its shutdown options.
     Signal(Param),

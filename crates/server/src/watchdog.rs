@@ -1,12 +1,15 @@
 //! The watchdog thread, which detects workers that are stuck in a batch of commands.
 //!
-//! ```text
-//! worker    begin_batch, its client, the key of a potentially slow command -> one Row of Progress
-//! watchdog  checks all rows -> log, INFO, no new connections for this worker, BUSY while a script
-//!           does not reach its hook, process exit if shutdown was requested
-//! ```
+//! Each worker publishes its current batch, its client and the key of a potentially slow command in its own row of a
+//! shared table. The watchdog checks all rows. When it finds a stuck worker, it:
 //!
-//! Workers only do atomic stores. Nothing waits for the watchdog, and it waits for nothing that a worker may hold.
+//! - reports the worker in the log and in INFO
+//! - stops new connections from going to that worker
+//! - enables BUSY replies if a script is stuck and cannot reach its Lua hook
+//! - exits the process if a shutdown was requested
+//!
+//! Workers only do atomic stores. No thread waits for the watchdog, and the watchdog never waits for a lock that a
+//! worker may hold.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -26,15 +29,15 @@ use crate::server::Server;
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// Duration after which a running batch is reported. It is reported again each time its duration doubles.
 const LONG_BATCH: Duration = Duration::from_secs(1);
-/// Time that shutdown waits for a stuck worker if no acknowledged write would be lost. Containers are killed after ten
-/// seconds.
+/// Time that shutdown waits for a stuck worker if no acknowledged write would be lost. It is below the ten seconds
+/// after which a stopping container is killed.
 const STUCK_WORKER_TIMEOUT: Duration = Duration::from_secs(8);
 /// Time that shutdown waits for a stuck worker if unsaved data would be lost.
 const STUCK_WORKER_UNSAVED_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for flushing the append-only file when the process exits without waiting for its workers.
 const FINAL_SYNC_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Row of the cron thread, relative to the end of the worker rows.
+/// Index of the cron thread in the per-thread tables, as an offset from the number of workers.
 const CRON_ROW: usize = 1;
 
 /// The watchdog's last observation of one thread.
@@ -76,7 +79,8 @@ impl ThreadWatch {
         }
         let is_due = took >= self.report_at;
         if is_due {
-            // The periodic jobs are no event loop, and usually only wait for a stalled worker's locks.
+            // Do not count a stall for the cron thread. It is not a client event loop, and is usually just waiting for
+            // a stalled worker's locks.
             if self.report_at == LONG_BATCH && self.row != server.engine.threads + CRON_ROW {
                 server.engine.activity.count_stall();
             }
@@ -121,7 +125,8 @@ pub fn run(server: &Arc<Server>) {
         let Some(((took, _), row)) = first else {
             continue;
         };
-        // Each worker is reported, because the one that holds a lock looks the same as those that wait for it.
+        // Report every stalled worker, because the watchdog cannot tell the lock holder from the workers waiting for
+        // the lock.
         let reported = long
             .iter()
             .filter(|((_, is_due), other)| *is_due && (other == row || !is_job(*other)));

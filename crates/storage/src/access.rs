@@ -26,7 +26,7 @@ pub struct AccessPolicy {
     pub ahead_ms: i64,
 }
 
-/// Returns the lRU clock at a Unix time.
+/// Returns the LRU clock value for a Unix time.
 pub fn lru_clock(now_ms: i64) -> u32 {
     (now_ms / 1000) as u32 & CLOCK_MAX
 }

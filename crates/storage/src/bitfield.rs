@@ -1,7 +1,7 @@
-//! Integers of any width at any bit offset of a string: BITFIELD. Bit 0 is the highest bit of byte 0, and an
-//! integer's highest bit comes first. Knows no keys; the caller grows the string before it is written to.
+//! BITFIELD: integers of any width at any bit offset of a string. Bit 0 is the highest bit of byte 0, and an integer's
+//! highest bit comes first. This module does not deal with keys. The caller must grow the string before writing to it.
 //!
-//! Source: the BITFIELD command page, and the answers of Redis 7.0.15.
+//! Source: the BITFIELD command page, and the replies of Redis 7.0.15.
 
 use crate::numeric;
 
@@ -85,7 +85,8 @@ impl FieldType {
             i128::from(value as u64)
         };
         let (_, max) = self.limits();
-        // Redis computes `max - value` in 64 bits. That wraps for the lowest values, so Redis treats them as too high.
+        // Redis computes `max - value` in 64 bits. The subtraction wraps for very negative values, so Redis treats
+        // those values as above the maximum.
         let room_wraps = self.signed && max - wide > i128::from(i64::MAX);
         let fitted = match overflow {
             Overflow::Sat if room_wraps && self.bits < 64 => max as i64,
@@ -151,8 +152,8 @@ impl FieldType {
     }
 }
 
-/// Returns 16 bytes as a big-endian number, starting at the byte that contains bit `offset` and zero-padded past the
-/// end. An integer spans at most 9 of them.
+/// Returns 16 bytes as a big-endian number, starting at the byte that contains bit `offset`. Bytes past the end of the
+/// string read as 0. A BITFIELD integer spans at most 9 bytes.
 fn window(bytes: &[u8], offset: u64) -> u128 {
     let tail = usize::try_from(offset / 8)
         .ok()

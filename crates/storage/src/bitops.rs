@@ -1,5 +1,5 @@
-//! Strings as bit arrays: GETBIT, SETBIT, BITCOUNT, BITPOS and BITOP. Bit 0 is the highest bit of byte 0. Knows no
-//! keys: the caller handles missing keys. Integers at bit offsets are in `bitfield`.
+//! Strings as bit arrays: GETBIT, SETBIT, BITCOUNT, BITPOS and BITOP. Bit 0 is the highest bit of byte 0. This module
+//! does not deal with keys, so the caller handles missing keys. Integers at bit offsets are in `bitfield`.
 //!
 //! Source: the command pages, and the replies of Redis 7.0.15.
 
@@ -154,8 +154,8 @@ pub enum BitOp {
     One,
 }
 
-/// Combines `sources` into a string as long as the longest one, zero-padding the shorter ones (BITOP). A source
-/// repeated many times costs no more than one given twice.
+/// Combines `sources` bit by bit (BITOP). Shorter sources are zero-padded to the length of the longest. A repeated
+/// source is processed at most twice, however often it is given.
 pub fn combine(op: BitOp, sources: &[&[u8]]) -> Vec<u8> {
     let Some((first, others)) = sources.split_first() else {
         return Vec::new();
@@ -186,7 +186,8 @@ pub fn combine(op: BitOp, sources: &[&[u8]]) -> Vec<u8> {
     out
 }
 
-/// Drops repeats of a source (same address and length) that cannot affect the result. Always keeps the first source.
+/// Removes redundant repeats from `sources` without changing the result of `op`. A repeat is a slice with the same
+/// address and length. The first source is always kept.
 fn without_repeats<'s>(op: BitOp, sources: &[&'s [u8]]) -> Vec<&'s [u8]> {
     if sources.len() < 3 {
         return sources.to_vec();

@@ -41,14 +41,14 @@ pub enum Expiry {
     Clear,
     /// Keep the current expiry.
     Keep,
-    /// Unix time in milliseconds.
+    /// Expire at this Unix time, in milliseconds.
     At(i64),
 }
 
 /// How a lookup handles an expired key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnExpired {
-    /// Remove it (a primary).
+    /// Remove the key (on a primary).
     Remove,
     /// Treat the key as missing (on a replica, where the primary decides when to delete it).
     Hide,
@@ -183,7 +183,7 @@ impl<'a, 'k> Data<'a, 'k> {
         self.locked.shard(s).dbs[db].table.get(pos)
     }
 
-    /// Sets any value.
+    /// Sets a key to a value of any type.
     pub fn set(&mut self, key: &[u8], value: Value, expiry: Expiry, event: Event) {
         let slot = std::cell::Cell::new(Some(value));
         let take = || slot.take().expect("only one of the two closures runs");
@@ -362,8 +362,10 @@ impl<'a, 'k> Data<'a, 'k> {
         self.effects.event(db, event, key);
     }
 
-    /// Evicts a key. With `volatile_only`, a key without an expiry is kept, because it may have lost its expiry since
-    /// it was selected. Returns `false` if the key is already gone or is kept.
+    /// Evicts a key. Returns `false` if the key was not evicted or no longer exists.
+    ///
+    /// With `volatile_only`, the key is evicted only if it still has an expiry. The expiry may have been removed after
+    /// the key was selected.
     pub fn evict(&mut self, key: &[u8], volatile_only: bool) -> bool {
         let Some((s, pos)) = self.find(key) else {
             return false;
@@ -380,10 +382,11 @@ impl<'a, 'k> Data<'a, 'k> {
         let _gone = self.find(key);
     }
 
-    /// Removes the expired keys in the bucket for `hash`, and the expired fields of one hash in the same shard.
+    /// Removes the expired keys from the bucket that `hash` maps to. Also removes the expired fields of one hash-type
+    /// key in the same shard.
     pub fn expire_beside(&mut self, hash: KeyHash) {
-        /// Maximum keys removed per call. Exceeds a bucket's capacity because overflow entries move into the freed
-        /// slots.
+        /// Maximum number of keys removed per call. It is larger than a bucket's capacity because overflow entries move
+        /// into the bucket as keys are removed.
         const MAX_EXPIRED_KEYS: usize = 16;
         let s = self.keyspace().shard_of(hash.slot);
         let (db, now_ms) = (self.db, self.now_ms);
@@ -407,15 +410,15 @@ impl<'a, 'k> Data<'a, 'k> {
 }
 
 impl Db {
-    /// Returns `true` if [`Data::expire_beside`] has work to do. Costs two comparisons when nothing nearby is due.
+    /// Returns `true` if [`Data::expire_beside`] has work to do. Costs only two comparisons if it has none.
     #[inline]
     pub fn has_expired_beside(&self, hash: KeyHash, now_ms: i64) -> bool {
         self.fields.is_due(now_ms) || self.table.expired_beside(hash.hash, now_ms).is_some()
     }
 }
 
-/// Saves an entry's pre-image for a running snapshot that has not visited it yet. Called before the entry is changed or
-/// removed.
+/// Saves an entry's pre-image (its old value) if a running snapshot has not visited the entry yet. Called before the
+/// entry is changed or removed.
 #[inline]
 fn keep_state(shard: &mut Shard, db: u32, pos: Pos) {
     if let Some(cut) = &shard.snapshot {

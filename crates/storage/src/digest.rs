@@ -1,5 +1,5 @@
-//! The algorithm of DEBUG DIGEST and DEBUG DIGEST-VALUE: equal data give equal digests, here and on Redis 7.0.
-//! Knows no types of ours: callers feed it the parts of a value.
+//! The algorithm of DEBUG DIGEST and DEBUG DIGEST-VALUE. It gives the same digests as Redis 7.0 for the same data. This
+//! module does not depend on Holdfast's value types: callers pass in the parts of a value.
 //!
 //! ```text
 //! xor(D, x):  D = D ^ SHA1(x)             order does not matter
@@ -21,7 +21,7 @@
 //!                 for each key: K = mix(0, key), continued as a value; xor(T, K)
 //! ```
 //!
-//! Source: the answers of Redis 7.0.15, which the oracle test compares.
+//! Source: the replies of Redis 7.0.15. The oracle test compares the digests with those replies.
 
 use crate::numeric;
 use sha1::{Digest as _, Sha1};

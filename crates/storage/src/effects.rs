@@ -6,7 +6,7 @@
 use crate::encoding::entry::Entry;
 use crate::value::Value;
 
-/// Class of a keyspace event, one bit each, with the letters of `notify-keyspace-events`.
+/// The class of a keyspace event. Each class is one bit and corresponds to a letter of `notify-keyspace-events`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs)]
 #[repr(u16)]
@@ -27,7 +27,7 @@ pub enum Class {
     TypeChanged = 1 << 13,
 }
 
-/// A named change, e.g. `Event(Class::List, "lpush")`; the names are Redis's.
+/// A keyspace event's class and name, such as `Event(Class::List, "lpush")`. The names match Redis.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Event(pub Class, pub &'static str);
 
@@ -108,7 +108,7 @@ pub enum Garbage {
 }
 
 impl Garbage {
-    /// Estimates the number of bytes that freeing this releases.
+    /// Estimates the number of bytes that will be freed.
     pub fn bytes(&self) -> usize {
         /// Number of collection elements or table entries sampled for the estimate.
         const SAMPLES: usize = 16;
@@ -125,10 +125,11 @@ impl Garbage {
     }
 }
 
-/// Everything that one command (or one step of a background job) did. Reused: [`Effects::clear`] keeps the buffers.
+/// The effects of one command, or of one step of a background job. The struct is reused, so [`Effects::clear`] keeps
+/// its buffers.
 #[derive(Debug, Default)]
 pub struct Effects {
-    /// Number of changes, as `rdb_changes_since_last_save` counts them. 0: nothing to propagate.
+    /// Number of changes, as counted by `rdb_changes_since_last_save`. If it is 0, the command is not propagated.
     pub dirty: u64,
     /// Keys that expired or were evicted, in order.
     pub removals: Vec<Removal>,
@@ -152,7 +153,7 @@ pub struct Effects {
     pub touched: Vec<(u32, Box<[u8]>)>,
     /// True if whole databases were flushed or swapped. Client tracking then invalidates all keys for all clients.
     pub flushed: bool,
-    /// All databases were emptied.
+    /// True if all databases were emptied.
     pub emptied: bool,
     /// True if `touched` should be collected.
     pub want_touched: bool,

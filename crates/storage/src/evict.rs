@@ -40,7 +40,8 @@ impl EvictionPolicy {
 /// An eviction candidate. Higher scores are evicted first.
 #[derive(Clone, Debug)]
 pub struct EvictionCandidate {
-    /// Score: idle ms, or 255 - frequency, or closeness of the expiry.
+    /// The eviction score. Depending on the policy, it is the idle time in ms, 255 minus the access frequency, or a
+    /// value that is higher for an earlier expiry.
     pub score: u64,
     /// Database.
     pub db: u32,

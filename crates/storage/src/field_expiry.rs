@@ -1,7 +1,8 @@
-//! An index of the hashes with expiring fields in one database of one shard, ordered by earliest field expiry. It finds
-//! expired fields without a search and costs nothing while there are none.
+//! An index of the hashes that have expiring fields, ordered by earliest field expiry. Each shard has one index per
+//! database. It finds expired fields without a search, and costs nothing while it is empty.
 //!
-//! The mutating methods of [`crate::data`] keep it exact: each such hash appears once, with its earliest expiry.
+//! The mutating methods of [`crate::data`] keep the index up to date: each such hash appears exactly once, with its
+//! earliest expiry.
 
 use std::collections::BTreeSet;
 

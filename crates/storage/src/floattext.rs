@@ -27,7 +27,7 @@ pub(crate) struct Decimal<'a> {
     pub exponent: i64,
 }
 
-/// `mantissa * 2^exponent`, a little more if `sticky`.
+/// The value `mantissa * 2^exponent`. If `sticky` is set, the exact value is slightly larger.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Hex {
     pub negative: bool,
@@ -38,7 +38,8 @@ pub(crate) struct Hex {
     pub exponent: i64,
 }
 
-/// Magnitude to which exponents are clamped. No text that fits in memory has enough digits to offset it.
+/// Magnitude to which exponents are clamped. Clamping cannot change the result: bringing such a number back into range
+/// would take more digits than fit in memory.
 const EXPONENT_LIMIT: i64 = 1 << 50;
 
 impl Scanned<'_> {
@@ -139,7 +140,9 @@ fn scan_exponent(text: &[u8], mark: u8) -> Option<i64> {
     Some(if negative { -magnitude } else { magnitude })
 }
 
-/// Rounds `mantissa * 2^exponent` (slightly more if `sticky`) to `bits` significant bits (at most 64), ties to even.
+/// Rounds `mantissa * 2^exponent` to `bits` significant bits (at most 64), with ties to even. `sticky` means that the
+/// exact input is slightly larger than that product.
+///
 /// The result is always a multiple of `2^min_exponent`. Its mantissa is normalized unless its exponent is
 /// `min_exponent`. The exponent has no upper limit.
 pub(crate) fn round(mantissa: u128, sticky: bool, exponent: i64, bits: u32, min_exponent: i64) -> (u64, i64) {

@@ -1,5 +1,5 @@
-//! Geographic points as sorted set scores: GEOADD, GEOPOS, GEODIST, GEOHASH and the distances of GEOSEARCH. Knows no
-//! keys or sorted sets. `geosearch` computes the score ranges that a search must scan.
+//! Geographic points as sorted set scores: GEOADD, GEOPOS, GEODIST, GEOHASH and the distances of GEOSEARCH. This module
+//! does not deal with keys or sorted sets. `geosearch` computes the score ranges that a search must scan.
 //!
 //! ```text
 //! score = 52 bits, exact in a double:  lon25 lat25 lon24 lat24 ... lon0 lat0
@@ -17,9 +17,9 @@ use std::f64::consts::PI;
 
 /// Largest longitude in degrees, east and west.
 pub const LONGITUDE_LIMIT: f64 = 180.0;
-/// Largest latitude in degrees, north and south: where the Web Mercator map is square.
+/// Largest latitude in degrees, north and south. This limit makes the Web Mercator map square.
 pub const LATITUDE_LIMIT: f64 = 85.051_128_78;
-/// Radius of the earth in metres by which distances are computed.
+/// Earth radius in metres, used to compute distances.
 pub const EARTH_RADIUS_M: f64 = 6_372_797.560_856;
 /// Bits of each coordinate in a score.
 pub(crate) const MAX_STEP: u32 = 26;
@@ -55,8 +55,8 @@ impl Point {
         }
     }
 
-    /// Returns the 11 characters of GEOHASH. They are standard geohash, which spans all latitudes, but hold 52
-    /// bits only: the last character is always `0`.
+    /// Returns the 11-character GEOHASH string. It is a standard geohash, which covers latitudes from -90 to 90. Only
+    /// 52 bits are available, so the last character is always `0`.
     pub fn geohash(self) -> [u8; 11] {
         const ALPHABET: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
         let bits = GeoCell::at(self, MAX_STEP, 90.0).bits();
@@ -145,7 +145,8 @@ pub enum GeoShape {
 }
 
 impl GeoShape {
-    /// Returns the distance in metres of `point` from `centre` if it lies in the shape, edges included.
+    /// Returns the distance in metres from `centre` to `point`, or `None` if the point is outside the shape. Points on
+    /// the edge count as inside.
     pub fn distance_within(self, centre: Point, point: Point) -> Option<f64> {
         match self {
             GeoShape::Radius { metres } => {
@@ -157,7 +158,8 @@ impl GeoShape {
                 if north > height_m / 2.0 {
                     return None;
                 }
-                // Measured along the point's parallel, where a degree is shorter nearer to the pole.
+                // Measure the east-west distance at the point's latitude, because a degree of longitude gets shorter
+                // towards the poles.
                 let east = point.distance_m(Point {
                     longitude: centre.longitude,
                     latitude: point.latitude,
@@ -168,8 +170,8 @@ impl GeoShape {
     }
 }
 
-/// Formats a distance in any unit with 4 decimals, as GEODIST does. Redis scales and rounds in a double, which differs
-/// from `printf` near a tie.
+/// Formats a distance in any unit with 4 decimals, as GEODIST does. Like Redis, it scales and rounds using double
+/// arithmetic. The result can differ from `printf` for values near a rounding tie.
 pub fn format_distance(distance: f64) -> String {
     const LARGEST: f64 = 9e18;
     let scaled = (distance * 1e4).round_ties_even();
@@ -185,14 +187,14 @@ pub fn format_distance(distance: f64) -> String {
     String::from_utf8_lossy(&numeric::format_f64_17g(distance)).into_owned()
 }
 
-/// A cell of the grid that halves the map `step` times each way.
+/// A cell of a grid that divides the map into `2^step` columns and `2^step` rows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct GeoCell {
     /// Column from the west.
     pub lon: u32,
     /// Row from the south.
     pub lat: u32,
-    /// Halvings, 1 to 26.
+    /// Precision in bits per coordinate, from 1 to 26.
     pub step: u32,
 }
 
@@ -243,8 +245,8 @@ impl GeoCell {
         }
     }
 
-    /// Returns the cell `east` columns and `north` rows away, wrapping at the map's edges. A coordinate with a zero
-    /// offset is unchanged, even if it lies past the edge.
+    /// Returns the cell `east` columns and `north` rows away, wrapping at the map's edges. If `east` or `north` is 0,
+    /// that coordinate is not wrapped, even if it lies past the edge.
     pub fn moved(self, east: i32, north: i32) -> GeoCell {
         let mask = (1u32 << self.step) - 1;
         let moved = |index: u32, by: i32| {

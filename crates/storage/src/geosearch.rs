@@ -1,5 +1,6 @@
-//! Computes the score ranges that GEOSEARCH and GEORADIUS must scan: the center's cell and its eight neighbors, on the
-//! finest grid where they cover the shape. Knows no sorted sets.
+//! Computes the score ranges that GEOSEARCH and GEORADIUS must scan. The ranges correspond to the center's grid cell
+//! and its eight neighbors. The grid is the finest one on which these nine cells cover the shape. This module does not
+//! deal with sorted sets.
 //!
 //! The cells are returned in the order Redis visits them, because that determines the reply order of an unsorted
 //! search:
@@ -55,8 +56,8 @@ pub fn ranges(shape: GeoShape, centre: Point) -> Vec<GeohashRange> {
     }
     let cell = GeoCell::at(centre, step, LATITUDE_LIMIT);
     let area = cell.area();
-    // Skip the neighbors on any side where the center cell already covers the shape. On the coarsest grid, opposite
-    // neighbors are the same cell.
+    // Skip the neighbors on any side where the center cell already covers the shape. Skip nothing on the coarsest grid,
+    // because opposite neighbors are the same cell there.
     let needed = |(east, north): (i32, i32)| {
         step == 1
             || !((north < 0 && area.latitude.0 < bounds.latitude.0)
@@ -95,7 +96,7 @@ pub fn ranges_of_box(low: Point, high: Point) -> Vec<GeohashRange> {
         let (low, high) = corners(step);
         span(low.lon, high.lon).saturating_mul(span(low.lat, high.lat))
     };
-    // Use the finest grid on which the box fits the cell limit. The coarsest grid always does.
+    // Use the finest grid on which the box spans at most `BOX_CELLS` cells. The coarsest grid always meets that limit.
     let step = (1..=MAX_STEP)
         .rev()
         .find(|step| cells(*step) <= BOX_CELLS)
@@ -138,8 +139,8 @@ fn bounding_box(shape: GeoShape, centre: Point) -> CellBounds {
     }
 }
 
-/// Returns the finest grid whose cells are about as large as the radius; coarser near the poles, where cells are
-/// narrow.
+/// Returns the grid precision at which a cell is about as large as the radius. Near the poles the precision is reduced,
+/// because cells are narrower there.
 fn estimate_step(radius_m: f64, latitude: f64) -> u32 {
     if radius_m == 0.0 {
         return MAX_STEP;

@@ -1,24 +1,23 @@
-//! Glob patterns as KEYS, SCAN MATCH, PSUBSCRIBE and CONFIG GET take them. Bytes only: knows no encoding,
-//! no file paths and no braces.
+//! Glob patterns for KEYS, SCAN MATCH, PSUBSCRIBE and CONFIG GET. Matching works on raw bytes, with no special handling
+//! of text encodings, file paths or braces.
 //!
-//! | pattern | matches |
-//! |---|---|
-//! | `?` | any one byte |
-//! | `*` | any bytes, none included |
-//! | `[abc]`, `[a-c]`, `[^a]` | one byte in (not in) the set; a reversed range is turned round |
-//! | `\x` | the byte `x` itself, also inside a set |
-//! | other | itself |
+//! - `?` matches any one byte.
+//! - `*` matches zero or more bytes.
+//! - `[abc]` and `[a-c]` match one byte in the set, and `[^a]` matches one byte not in the set. The bounds of a
+//!   reversed range are swapped.
+//! - `\x` matches the literal byte `x`, even inside a set.
+//! - Any other byte is matched literally.
 //!
-//! A set that is not closed ends with the pattern. Two oddities of Redis are kept: an empty text is matched
-//! by the empty pattern alone (`*` does not match it), and a range's end may be any byte, `]` included.
+//! An unclosed set extends to the end of the pattern. Two Redis quirks are preserved. Empty text matches only the empty
+//! pattern, and not `*`. A range may end with any byte, including `]`.
 //!
-//! Matching takes time in the product of the two lengths at worst: on a mismatch only the last `*` is
-//! tried further on, since an earlier one could only reach the same places later.
+//! The worst-case time is O(pattern length * text length). On a mismatch, the matcher backtracks only to the last `*`,
+//! because backtracking to an earlier one cannot find any additional match.
 //!
-//! Source: the KEYS command page, and Redis 7.0.15's answers to random patterns.
+//! Source: the KEYS command page, and the replies of Redis 7.0.15 to random patterns.
 
-/// Tells whether the whole of `text` matches `pattern`. With `nocase`, ASCII letters match in either case,
-/// except where the pattern escapes one inside a set.
+/// Returns `true` if all of `text` matches `pattern`. With `nocase`, ASCII letters match case-insensitively, except for
+/// escaped letters inside a set.
 pub fn matches(pattern: &[u8], text: &[u8], nocase: bool) -> bool {
     if text.is_empty() {
         return pattern.is_empty();
@@ -70,7 +69,8 @@ pub fn is_pattern(pattern: &[u8]) -> bool {
         .any(|byte| matches!(byte, b'*' | b'?' | b'[' | b'\\'))
 }
 
-/// Returns the first place in `text` where a match of `after` may start, or `None` if there is none.
+/// Skips to the first position in `text` where the remaining pattern, `after`, could match. Returns the text from that
+/// position, or `None` if there is no such position.
 fn next_start<'t>(after: &[u8], text: &'t [u8], nocase: bool) -> Option<&'t [u8]> {
     let first = *after.first()?;
     if nocase || matches!(first, b'*' | b'?' | b'[' | b'\\') {
@@ -145,7 +145,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// The textbook definition: try every length for every `*`.
+    /// Matches by trying every length for every `*`. This is the reference implementation for the tests.
     fn naive(pattern: &[u8], text: &[u8], nocase: bool) -> bool {
         match (pattern, text) {
             ([], _) => text.is_empty(),

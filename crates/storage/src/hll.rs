@@ -123,7 +123,7 @@ pub fn cached_count(hll: &[u8]) -> Option<u64> {
     (count & STALE == 0).then_some(count)
 }
 
-/// Stores an estimate in the header; PFCOUNT of one key does so. `hll` must have a header.
+/// Caches an estimate in the header, as single-key PFCOUNT does. `hll` must have a header.
 pub fn store_count(hll: &mut [u8], count: u64) {
     if let Some(bytes) = hll.get_mut(COUNT) {
         bytes.copy_from_slice(&count.to_le_bytes());
@@ -145,8 +145,8 @@ pub fn count(hll: &[u8]) -> Result<u64, HllError> {
     Ok(estimate(&histogram))
 }
 
-/// A union of HyperLogLogs, built incrementally so that none has to be copied. Used by multi-key PFCOUNT and by
-/// PFMERGE.
+/// A union of HyperLogLogs, used by multi-key PFCOUNT and by PFMERGE. The inputs are added one at a time, so they do
+/// not have to be copied.
 #[derive(Debug)]
 pub struct Union {
     registers: Box<Registers>,
@@ -182,11 +182,13 @@ impl Union {
         estimate(&histogram)
     }
 
-    /// Merges the union into `dest`. The result is dense if `dest` or any member of the union is, and may also become
-    /// dense as in [`add`]. For a missing key, the caller passes [`new_sparse`].
+    /// Merges the union into `dest`. For a missing key, the caller passes the result of [`new_sparse`].
+    ///
+    /// The result is dense if `dest` or any input of the union is dense. It also becomes dense if it outgrows the
+    /// sparse encoding, as in [`add`].
     ///
     /// # Errors
-    /// Returns an error and leaves `dest` unchanged if it is not a HyperLogLog or is corrupt.
+    /// Returns an error if `dest` is not a HyperLogLog or is corrupt. `dest` is then unchanged.
     pub fn merge_into(mut self, dest: &mut Vec<u8>, sparse_max_bytes: usize) -> Result<(), HllError> {
         raise_to(&mut self.registers, dest)?;
         if self.dense {
@@ -266,7 +268,8 @@ pub fn self_test(seed: u64, elements: u64) -> Result<(), String> {
                     "TESTFAILED dense counts {one:?} and sparse {other:?} of {n} elements"
                 ));
             }
-            // Six standard errors (1.04 / sqrt(16384)), and a collision or two in small sets.
+            // Allow six times the standard error of 1.04 / sqrt(16384). Allow at least 2, because small sets can have a
+            // collision or two.
             let allowed = (n as f64 * 0.0081 * 6.0).ceil().max(2.0) as u64;
             if one.is_ok_and(|count| count.abs_diff(n) > allowed) {
                 return Err(format!("TESTFAILED counted {one:?} of {n} elements"));
@@ -310,7 +313,7 @@ fn raise(hll: &mut Vec<u8>, index: usize, value: u8, sparse_max_bytes: usize) ->
 fn raise_dense(packed: &mut [u8], index: usize, value: u8) -> bool {
     let bit = index * 6;
     let (at, shift) = (bit / 8, bit % 8);
-    // The last register ends with the last byte.
+    // The last register lies entirely in the last byte, so there may be no next byte to read.
     let high = packed.get(at + 1).copied().unwrap_or(0);
     let pair = u16::from_le_bytes([packed[at], high]);
     if pair >> shift & 63 >= u16::from(value) {

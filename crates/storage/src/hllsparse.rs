@@ -1,5 +1,4 @@
-//! The sparse HyperLogLog encoding: runs of equal registers. Knows only that a header precedes the runs, not what it
-//! contains.
+//! The sparse HyperLogLog encoding: runs of equal registers. This module skips the header without interpreting it.
 //!
 //! ```text
 //! 00llllll           l + 1 registers (1 to 64) that are 0
@@ -7,8 +6,8 @@
 //! 1vvvvvll           l + 1 registers (1 to 4) that are v + 1 (1 to 32)
 //! ```
 //!
-//! After every change the bytes match those of Redis, because they end up in Redis files and replicas. Runs are
-//! therefore merged exactly where Redis merges them.
+//! After every change, the bytes must match those that Redis would produce, because they end up in Redis files and
+//! replicas. Runs are therefore merged exactly where Redis merges them.
 
 use crate::hll::{HEADER_LEN, HllError, REGISTERS};
 
@@ -21,7 +20,7 @@ const MAX_VALUE: u8 = 32;
 const MAX_VALUE_RUN: u16 = 4;
 /// Longest run of zeros that takes one byte.
 const MAX_SHORT_ZEROS: u16 = 64;
-/// Number of runs checked for merging after a change, starting with the run before it.
+/// Number of runs checked for merging after a change. The check starts one run before the changed run.
 const JOIN_SCAN: usize = 5;
 
 /// Consecutive registers with the same value.
@@ -43,7 +42,8 @@ pub(crate) enum RaiseOutcome {
     TooLarge,
 }
 
-/// Decodes the run at the start of `bytes`; returns its length in bytes too, or `None` if there is none.
+/// Decodes the run at the start of `bytes`. Returns the run and its encoded size in bytes, or `None` if there is no
+/// complete run.
 fn first_run(bytes: &[u8]) -> Option<(RegisterRun, usize)> {
     match *bytes {
         [byte, ..] if byte & 0x80 != 0 => Some((
@@ -113,7 +113,8 @@ pub(crate) fn each_run(body: &[u8], mut f: impl FnMut(usize, RegisterRun)) -> Re
     }
 }
 
-/// Writes the runs as PFDEBUG DECODE does: `z` and `Z` for zeros in one and two bytes, `v:value,length`.
+/// Formats the runs as PFDEBUG DECODE does: `z` for a one-byte run of zeros, `Z` for a two-byte run of zeros, and
+/// `v:value,length` for other runs.
 pub(crate) fn describe(body: &[u8]) -> Result<String, HllError> {
     let mut parts = Vec::new();
     each_run(body, |_, run| {
@@ -126,8 +127,8 @@ pub(crate) fn describe(body: &[u8]) -> Result<String, HllError> {
     Ok(parts.join(" "))
 }
 
-/// Raises register `index` to `value` in `hll`, whose runs follow its header. Changes nothing if the result would grow
-/// beyond `max_bytes`, including the header.
+/// Raises register `index` to `value`. `hll` is the whole string, including the header. Changes nothing if the string
+/// would grow beyond `max_bytes`.
 ///
 /// # Errors
 /// Returns an error if no run contains the register.
@@ -170,10 +171,10 @@ struct RunPosition {
     at: usize,
     /// Byte offset of the previous run, or of this run if it is the first.
     before: usize,
-    /// Index of its first register.
+    /// Index of the run's first register.
     first: usize,
     run: RegisterRun,
-    /// Its length in bytes.
+    /// Encoded size of the run in bytes.
     bytes: usize,
 }
 

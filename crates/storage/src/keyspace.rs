@@ -58,8 +58,8 @@ pub struct Keyspace {
     cut: Mutex<Weak<SnapshotCut>>,
     /// Held by the one thread that may lock additional shards while already holding some. See [`Extender`].
     extender: Mutex<()>,
-    /// True while the extender is locking additional shards. Threads waiting for a shard must then release the shards
-    /// they hold.
+    /// True while a thread is locking additional shards. During that time, any other thread that is waiting for a shard
+    /// must release the shards it already holds.
     extending: AtomicBool,
     /// Held while `extending` is set, so that other threads can wait for the extension to finish.
     extension: Mutex<()>,

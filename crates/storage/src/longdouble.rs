@@ -1,24 +1,25 @@
-//! The arithmetic of INCRBYFLOAT and HINCRBYFLOAT: x87 80-bit long doubles, done in integers so that every
-//! platform gives the bytes that Redis gives on x86-64. Knows nothing of values or replies.
+//! The arithmetic of INCRBYFLOAT and HINCRBYFLOAT, which uses x87 80-bit long doubles. It is emulated with integers, so
+//! that every platform gives the same results as Redis on x86-64. This module does not deal with stored values or
+//! replies.
 //!
 //! ```text
 //! value = (-1)^negative * mantissa * 2^exponent
 //!         mantissa: 64 bits, top bit set unless exponent = -16445 (subnormal) or the value is zero
 //! ```
 //!
-//! The numbers are read as C's `strtold` reads them (rounded once, ties to even), added with one rounding,
-//! and printed as `%.17Lf` without trailing zeros. That is why 0.1 + 0.2 is 0.3.
+//! Numbers are parsed as by C's `strtold` (rounded once, ties to even). The sum is rounded once and printed as `%.17Lf`
+//! without trailing zeros. As a result, 0.1 + 0.2 prints as 0.3.
 //!
-//! Source: the answers of Redis 7.0.15 on x86-64; the x87 extended format.
+//! Source: the replies of Redis 7.0.15 on x86-64, and the x87 extended format.
 
 mod order;
 
 use crate::floattext::{self, Decimal, Scanned};
 
 const MANTISSA_BITS: u32 = 64;
-/// Exponent of the smallest step: 2^-16445 is the least positive number.
+/// Minimum exponent. The smallest positive number is 2^-16445.
 const MIN_EXPONENT: i64 = -16445;
-/// Exponent of the largest numbers, whose mantissas reach 2^64 - 1.
+/// Maximum exponent. The largest finite number is (2^64 - 1) * 2^16320.
 const MAX_EXPONENT: i64 = 16320;
 
 /// Maximum length in bytes of text parsed as a long double.
@@ -63,7 +64,7 @@ pub fn format_f64_human(value: f64) -> Vec<u8> {
 pub enum LongDouble {
     /// A number.
     Finite(Finite),
-    /// Infinity; only as an operand, since no sum may become infinite.
+    /// Infinity. It occurs only as an operand, because an infinite sum is an error.
     Infinite {
         /// True for negative infinity.
         negative: bool,
@@ -79,7 +80,7 @@ pub struct Finite {
 }
 
 impl From<f64> for LongDouble {
-    /// Converts exactly. NaN, which no caller passes, becomes infinity.
+    /// Converts a double without loss. NaN would become infinity, but callers never pass it.
     fn from(value: f64) -> LongDouble {
         let negative = value.is_sign_negative();
         let bits = value.to_bits();
@@ -125,7 +126,7 @@ impl LongDouble {
         Some(add(a, b)).filter(|sum| sum.is_finite())
     }
 
-    /// Returns the text of `%.17Lf` without trailing zeros, and without the minus of `-0`.
+    /// Formats the value as `%.17Lf` without trailing zeros. Negative zero is written as `0`.
     pub fn to_text(self) -> Vec<u8> {
         match self {
             LongDouble::Infinite { negative: true } => b"-inf".to_vec(),
@@ -135,7 +136,8 @@ impl LongDouble {
     }
 }
 
-/// Rounds `mantissa * 2^exponent`, a little more if `sticky`, to the format.
+/// Rounds `mantissa * 2^exponent` to a long double. `sticky` means that the exact value is slightly larger than that
+/// product.
 fn finite(negative: bool, mantissa: u128, sticky: bool, exponent: i64) -> LongDouble {
     let (mantissa, exponent) = floattext::round(mantissa, sticky, exponent, MANTISSA_BITS, MIN_EXPONENT);
     if exponent > MAX_EXPONENT {
@@ -160,8 +162,8 @@ fn add(a: Finite, b: Finite) -> LongDouble {
         });
     }
     let (high, low) = if a.exponent >= b.exponent { (a, b) } else { (b, a) };
-    // Shift the operand with the higher exponent left as far as 128 bits allow, leaving one spare bit. Any bits shifted
-    // out of the other operand only set the sticky flag.
+    // Align the operands. Shift the one with the higher exponent left, keeping one of the 128 bits spare. Shift the
+    // other right by the remaining distance, and set the sticky flag if it loses nonzero bits.
     let distance = high.exponent - low.exponent;
     let left = distance.min(63);
     let right = distance - left;
@@ -255,7 +257,7 @@ fn print(value: Finite) -> Vec<u8> {
     } else {
         let scaled = u128::from(value.mantissa) * 10u128.pow(DECIMALS as u32);
         let scaled = shift_right_to_even(scaled, value.exponent.unsigned_abs());
-        // The value lies below 2^64, or its exponent would not be negative.
+        // The exponent is negative here, so the value is below 2^64 and its integer part fits in a u64.
         let one = 10u128.pow(DECIMALS as u32);
         let (integer, fraction) = ((scaled / one) as u64, (scaled % one) as u64);
         let mut text = integer.to_string().into_bytes();
@@ -277,7 +279,7 @@ fn print(value: Finite) -> Vec<u8> {
 
 fn shift_right_to_even(value: u128, shift: u64) -> u128 {
     if shift > 127 {
-        // A scaled mantissa has at most 121 bits.
+        // A scaled mantissa has at most 121 bits, so a shift this large rounds it to 0.
         return 0;
     }
     let kept = value >> shift;
@@ -289,9 +291,9 @@ fn shift_right_to_even(value: u128, shift: u64) -> u128 {
 /// A natural number of any size, least significant word first, without zero words at the top.
 struct BigNatural(Vec<u64>);
 
-/// The largest power of five in a word, and its exponent.
+/// The largest power of five that fits in a u64, and its exponent.
 const FIVES: (u64, u64) = (5u64.pow(27), 27);
-/// The largest power of ten in a word, and its exponent.
+/// The largest power of ten that fits in a u64, and its exponent.
 const TENS: (u64, usize) = (10u64.pow(19), 19);
 
 impl BigNatural {
@@ -361,7 +363,8 @@ impl BigNatural {
         self.shift_left_words((bits / 64) as usize);
     }
 
-    /// Returns the two top words, how many bits lie below them, and whether any of those is set.
+    /// Returns the two most significant words, the number of remaining low bits, and whether any of the low bits is
+    /// set.
     fn top(&self) -> (u128, i64, bool) {
         match self.0.as_slice() {
             [] => (0, 0, false),
@@ -479,7 +482,8 @@ mod tests {
             parse(&("1".to_owned() + &"0".repeat(5000) + "e-5000")),
             parse("1")
         );
-        // Exactly halfway between two numbers, except for a 1 five thousand digits after the decimal point.
+        // This value is exactly halfway between two long doubles. A 1 appended after 5000 decimal zeros must still
+        // break the tie.
         let tie = "18446744073709551617.".to_owned() + &"0".repeat(5000);
         assert_eq!(parse(&tie), parse("18446744073709551616"));
         assert_eq!(parse(&(tie + "1")), parse("18446744073709551618"));
@@ -503,7 +507,8 @@ mod tests {
     }
 
     proptest! {
-        /// A double's 17 decimals do not depend on the type that prints them.
+        /// Printing a double with 17 decimals gives the same text whether or not it is first converted to a long
+        /// double.
         #[test]
         fn doubles_print_as_rust_prints_them(bits: u64) {
             let value = f64::from_bits(bits);

@@ -1,15 +1,15 @@
-//! Numbers from and to text, as strict as Redis. Knows nothing of values or replies; long doubles (the
-//! arithmetic of INCRBYFLOAT) are in `longdouble`.
+//! Parses and formats numbers with the same strict rules as Redis. This module does not deal with stored values or
+//! replies. Long doubles, which INCRBYFLOAT uses, are in `longdouble`.
 //!
-//! Source: the answers of Redis 7.0.15 to the texts in the tests; C's `strtod` and `printf`.
+//! Source: the replies of Redis 7.0.15 to the inputs in the tests, and C's `strtod` and `printf`.
 
 use crate::floattext::{self, Scanned};
 
 /// Maximum length of a 64-bit integer as text, including the sign.
 const MAX_I64_TEXT: usize = 20;
 
-/// Parses a signed 64-bit integer that is written the one canonical way: decimal digits with an optional
-/// minus; no plus, no leading zero, no space, no `-0`. Anything else is not an integer to Redis.
+/// Parses a signed 64-bit integer in canonical form: decimal digits with an optional minus sign. Like Redis, rejects a
+/// plus sign, leading zeros, spaces and `-0`.
 #[inline]
 pub fn parse_i64(text: &[u8]) -> Option<i64> {
     if text.is_empty() || text.len() > MAX_I64_TEXT {
@@ -92,7 +92,7 @@ fn to_f64(text: &[u8], scanned: &Scanned<'_>) -> f64 {
     match scanned {
         Scanned::Infinity { negative } => sign(f64::INFINITY, *negative),
         Scanned::Hex(hex) => sign(hex_to_f64(hex), hex.negative),
-        // The scanner accepts a subset of the syntax of Rust's parser, which rounds correctly.
+        // Rust's parser accepts every decimal that the scanner accepts, and it rounds correctly.
         Scanned::Decimal(_) => {
             let text = std::str::from_utf8(text).expect("a decimal float is ASCII");
             text.parse().expect("a scanned decimal float parses")
@@ -122,7 +122,8 @@ fn hex_to_f64(hex: &floattext::Hex) -> f64 {
         return f64::INFINITY;
     }
     let implicit = 1u64 << (MANTISSA_BITS - 1);
-    // Subnormal numbers have a biased exponent of 0, the same scale as 1, and no implicit bit.
+    // A subnormal number has no implicit bit. Its biased exponent is stored as 0, although it is scaled as if that
+    // exponent were 1.
     let biased = if mantissa < implicit {
         0
     } else {
@@ -131,7 +132,8 @@ fn hex_to_f64(hex: &floattext::Hex) -> f64 {
     f64::from_bits(((biased as u64) << (MANTISSA_BITS - 1)) | (mantissa & (implicit - 1)))
 }
 
-/// Integers of at most this magnitude are printed by [`format_f64_17g`] as integers; they have at most 17 digits.
+/// Largest magnitude for which [`format_f64_17g`] prints whole numbers directly as integers. Such numbers have at most
+/// 17 digits.
 const MAX_EXACT_INTEGER: f64 = 4_503_599_627_370_496.0;
 
 /// Formats a value like C's `%.17g`, which Redis 7.0 uses for scores: 17 significant digits without trailing zeros, in
@@ -206,8 +208,10 @@ pub fn push_f64_17g(out: &mut Vec<u8>, value: f64) {
     }
 }
 
-/// Returns the 17 significant digits of a number between 0.0001 and 2^53, and how many precede the decimal point
-/// (negative if zeros follow the point). Most scores are in this range, which needs no arbitrary-precision arithmetic.
+/// Returns the 17 significant digits of a number between 0.0001 and 2^53, and the position of the decimal point. The
+/// position is the number of digits before the point. A negative position counts the leading zeros after the point.
+///
+/// This fast path covers most scores and needs no arbitrary-precision arithmetic.
 fn plain_digits(value: f64) -> Option<(u64, i32)> {
     const LEAST: u64 = 10u64.pow(16);
     if !(0.0001..9e15).contains(&value) {
@@ -215,7 +219,7 @@ fn plain_digits(value: f64) -> Option<(u64, i32)> {
     }
     let bits = value.to_bits();
     let mantissa = u128::from(bits & ((1 << 52) - 1) | 1 << 52);
-    // 1 to 66, since the value is below 2^53; the product below has at most 53 + 67 bits.
+    // The value is below 2^53, so `shift` is between 1 and 66. The product computed below has at most 53 + 67 bits.
     let shift = 1075u64
         .checked_sub(bits >> 52)
         .filter(|shift| (1..=66).contains(shift))?;
@@ -231,7 +235,7 @@ fn plain_digits(value: f64) -> Option<(u64, i32)> {
     let half = 1u128 << (shift - 1);
     let kept = (scaled >> shift) as u64;
     let digits = kept + u64::from(rest > half || (rest == half && kept & 1 == 1));
-    // A carry into an 18th digit is left to the general path.
+    // If rounding produced an 18th digit, fall back to the general path.
     (LEAST..10 * LEAST).contains(&digits).then_some((digits, point))
 }
 
@@ -420,7 +424,7 @@ mod tests {
             (1e-100, "1e-100"),
             (5e-324, "4.9406564584124654e-324"),
             (f64::MAX, "1.7976931348623157e+308"),
-            // 18 digits that end in 5: ties go to even.
+            // These values have 18 digits and end in 5, so they test that ties round to even.
             (1.0 + 2f64.powi(-17), "1.0000076293945312"),
             (1.0 + 3.0 * 2f64.powi(-17), "1.0000228881835938"),
             (f64::INFINITY, "inf"),

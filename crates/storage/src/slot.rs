@@ -9,14 +9,14 @@ pub const SLOTS: u16 = 16384;
 
 const _: () = assert!(SLOTS.is_power_of_two());
 
-/// Keys up to this many bytes are scanned for `{` a word at a time in place; longer ones go to `memchr`,
-/// whose set-up costs more than it saves on a short key.
+/// Maximum key length in bytes for the inline search for `{`, which checks 8 bytes at a time. Longer keys use `memchr`.
+/// For short keys, the setup cost of `memchr` outweighs its speed.
 const INLINE_SCAN_MAX: usize = 64;
 
 /// Returns the hash slot (`0..SLOTS`) of `key`.
 ///
-/// If the key holds a `{`, followed later by a `}`, and the bytes between the first `{` and the first `}`
-/// after it are not empty, only these bytes are hashed; otherwise the whole key is.
+/// If the key has a non-empty hash tag, only the tag is hashed. The tag is the text between the first `{` and the next
+/// `}`.
 #[inline]
 pub fn key_slot(key: &[u8]) -> u16 {
     crc16(hash_tag(key).unwrap_or(key)) & (SLOTS - 1)
@@ -44,7 +44,8 @@ fn may_hold_open_brace(key: &[u8]) -> bool {
         let x = u64::from_le_bytes(*word) ^ BRACES;
         x.wrapping_sub(LOW) & !x & HIGH
     };
-    // The last word overlaps the one before it, so that there is no tail.
+    // Check the last 8 bytes as an extra word. It may overlap the previous word, but it leaves no trailing bytes to
+    // handle separately.
     let Some(last) = key.last_chunk::<8>() else {
         return key.contains(&b'{');
     };
@@ -61,8 +62,8 @@ pub fn crc16(data: &[u8]) -> u16 {
     let (blocks, mut tail) = data.as_chunks::<8>();
     let mut crc = 0u16;
     for block in blocks {
-        // Use one load plus shifts, to leave load capacity for the table lookups. The running CRC is XORed into the
-        // first two bytes.
+        // Read the block with one load and extract its bytes with shifts. This keeps the CPU's load units free for the
+        // table lookups. The running CRC is XORed into the first two bytes.
         let b = u64::from_le_bytes(*block) ^ u64::from(crc.swap_bytes());
         let at = |n: u32| look_up(7 - n as usize, (b >> (8 * n)) as u8);
         // Combine the terms that do not depend on the previous block first.

@@ -1,4 +1,5 @@
-//! Point-in-time snapshots without fork, read while writes continue.
+//! Point-in-time snapshots without fork. The data is scanned in short steps, called slices, while writes continue.
+//! Before a writer changes data that the scan has not reached, it saves the old value, called the pre-image.
 //!
 //! ```text
 //! begin (all shards locked): each shard gets a new epoch and a handle to the snapshot's shared state
@@ -6,13 +7,13 @@
 //! write (a mutating method in `data`): an entry with an older epoch has its pre-image saved and gets the new epoch
 //! ```
 //!
-//! Each entry that existed at the snapshot point is therefore seen exactly once: either by the scan or as a pre-image
-//! saved by a writer. Entries created later start with the new epoch. There is no second copy of the data. The only
-//! extra memory is the queued pre-images, which [`SnapshotCut::waiting_bytes`] reports so that writers can be throttled.
+//! Each entry that existed at the snapshot point is therefore seen exactly once: either by the scan or as a pre-image.
+//! Entries created later start with the new epoch. There is no second copy of the data. The only extra memory is the
+//! queued pre-images. [`SnapshotCut::waiting_bytes`] reports their size, so that writers can be throttled.
 //!
-//! A big collection is neither copied nor read in one step. It gets an `Undo` and is scanned in slices. Changing an
-//! element that the scan has not reached saves the element's pre-image in the `Undo`. A big list is shared node by
-//! node. No lock is held for longer than one slice, regardless of value size.
+//! A big collection is neither copied nor read in one step. It is scanned in slices, and an attached `Undo` holds the
+//! pre-images of individual elements. A big list instead shares its nodes with the snapshot, copy-on-write. No lock is
+//! held for longer than one slice, regardless of value size.
 //!
 //! Must not know: files, formats, the log. All output goes to a [`SnapshotSink`].
 

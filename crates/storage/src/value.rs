@@ -31,8 +31,8 @@ pub enum HeapStr {
     Walked(Box<WalkedStr>),
 }
 
-/// Length in bytes at which a snapshot scans a string in pieces. A shorter string is copied if it is modified while the
-/// snapshot holds it, which takes a few tenths of a millisecond.
+/// Length in bytes at which a snapshot scans a string in pieces. A shorter string is shared with the snapshot and
+/// copied in full if it is modified. That copy takes a few tenths of a millisecond.
 const MIN_SLICED_STRING_BYTES: usize = if cfg!(test) { 4 << 10 } else { 1 << 20 };
 
 impl HeapStr {
@@ -145,8 +145,8 @@ pub enum Value {
     Int(i64),
     /// A string that is stored inside its entry if it is short.
     Str(Box<[u8]>),
-    /// A string that is stored inline if short, but reported as `raw` by OBJECT ENCODING at any length because it was
-    /// modified in place.
+    /// A string that was modified in place. OBJECT ENCODING reports it as `raw` at any length, but it is still stored
+    /// inline if it is short.
     RawStr(Box<[u8]>),
     /// A long string.
     Heap(Box<HeapStr>),

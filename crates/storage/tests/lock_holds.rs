@@ -1,7 +1,9 @@
-//! Measures how long a snapshot holds a lock while scanning a value with a million elements or a few large ones, and
-//! how long a concurrent write to that value takes. `HOLDFAST_ELEMENTS=1000000 cargo test --release -p holdfast-storage
-//! --test lock_holds -- --nocapture` prints the figures. The test itself checks that the snapshot is correct despite
-//! the writes.
+//! Measures how long a snapshot holds a lock while it scans a big value, and how long a concurrent write to that value
+//! takes. The values have either a million elements or a few large ones. The test asserts that the snapshot is correct
+//! despite the writes.
+//!
+//! To print the timings, run `HOLDFAST_ELEMENTS=1000000 cargo test --release -p holdfast-storage --test lock_holds --
+//! --nocapture`.
 
 use std::time::Duration;
 
@@ -28,8 +30,8 @@ struct Sum {
     elements: u64,
     bytes: u64,
     written: usize,
-    /// Time at which the last value ended. The lock is released by then, so freeing memory afterwards blocks no other
-    /// thread.
+    /// Time at which the sink received the end of the last value. Later work does not count as lock hold time, because
+    /// memory is freed after the lock is released.
     ended: Option<Duration>,
 }
 
@@ -256,7 +258,7 @@ const RUNS: usize = 3;
 
 type Times = Vec<Duration>;
 
-/// Keeps the shorter time of each step.
+/// Updates `times` to the element-wise minimum of `times` and `others`.
 fn shortest(times: &mut Times, others: Times) {
     for (time, other) in times.iter_mut().zip(&others) {
         *time = (*time).min(*other);

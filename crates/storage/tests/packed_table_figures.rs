@@ -30,7 +30,8 @@ fn cpu_ns() -> f64 {
     stat.split(' ').next().and_then(|ns| ns.parse().ok()).expect("ns")
 }
 
-/// Runs `each` for every number below `ENTRIES`, in an order that no prefetcher follows.
+/// Calls `each` for every number below `ENTRIES` and prints the time per call. The order is scrambled to defeat the
+/// CPU's prefetcher.
 fn timed(name: &str, mut each: impl FnMut(u64)) {
     let start = cpu_ns();
     for step in 0..ENTRIES {

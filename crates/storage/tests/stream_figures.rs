@@ -9,8 +9,10 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 const STREAMS: u64 = 100;
 const ENTRIES: u64 = 1_000_000;
 const PAGE: usize = 4096;
-/// Maximum bytes per entry, including node, tree and allocator overhead. Nearly one byte of this is left over in the
-/// size classes that the nodes grew through, all simultaneously in this test. The allocator releases it after its decay
+/// Maximum bytes per entry, including node, tree and allocator overhead.
+///
+/// Nearly one byte of this is memory that is free but still resident. All streams in this test grow at the same time,
+/// so their nodes leave unused blocks in the smaller size classes. The allocator releases those blocks after its decay
 /// time.
 const MAX_ENTRY_BYTES: f64 = 15.0;
 

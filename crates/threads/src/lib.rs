@@ -1,11 +1,12 @@
-//! Starts threads and runtimes whose memory counts for `maxmemory`. No other code of the server starts a thread or builds a
-//! runtime; `tests/tests/architecture` checks that.
+//! Starts threads and runtimes so that their memory counts towards `maxmemory`. No other server code may start a thread
+//! or build a runtime; `tests/tests/architecture` checks that.
 //!
-//! The allocator counts for each thread what it allocates and frees. A thread that fills a buffer, and another one that frees
-//! it, each have a part of the sum. So the sum is right only if every thread publishes its part, also when it ends.
+//! The allocator counts allocated and freed bytes per thread. One thread may allocate a buffer that another thread
+//! frees, so only the sum over all threads is meaningful. That sum is correct only if every thread publishes its
+//! counters, including when it exits.
 //!
 //! ```text
-//! lib.rs      starts threads and runtimes       memory.rs   what each thread publishes, and the sum
+//! lib.rs      starts threads and runtimes       memory.rs   per-thread counters and their sum
 //! ```
 //!
 //! Must not know: what the threads do.

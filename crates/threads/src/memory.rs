@@ -2,10 +2,11 @@
 //!
 //! ```text
 //! rows   | worker-0 | worker-1 | cron | ... |     one cache line each, so threads never contend
-//! rest   balance of exited threads and of threads without a row
+//! rest   net bytes allocated by exited threads and by threads without a row
 //! ```
 //!
-//! A thread claims a row when it first publishes and releases it on exit.
+//! Each thread publishes its counters in its own row of a shared table. It claims the row on first use and releases it
+//! on exit.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
@@ -23,7 +24,7 @@ static REST: AtomicI64 = AtomicI64::new(0);
 
 #[repr(align(128))]
 struct MemoryRow {
-    /// Bytes that the thread has allocated, less those that it has freed.
+    /// Bytes allocated minus bytes freed by the thread.
     allocated: AtomicI64,
     /// Bytes of replies in the buffers of the thread's connections.
     unsent: AtomicI64,
@@ -41,7 +42,8 @@ impl MemoryRow {
 /// One thread's memory accounting state.
 struct ThreadAccount {
     counters: Option<(ThreadLocal<u64>, ThreadLocal<u64>)>,
-    /// The thread's row, or `None` if all rows were taken and the thread adds to [`REST`] instead.
+    /// The thread's row in the counter table. `None` if all rows were taken, in which case the thread adds its bytes to
+    /// [`REST`].
     row: Option<usize>,
     /// Bytes that a thread without a row has added to [`REST`].
     added: Cell<i64>,
@@ -96,7 +98,8 @@ impl Drop for ThreadAccount {
         let Some(row) = self.row else {
             return self.publish();
         };
-        // Write in this order and read in the reverse order, because counting these bytes twice would evict keys.
+        // Clear the row before adding its bytes to `REST`. `used` reads the two in the opposite order, so it never
+        // counts these bytes twice. Double counting could evict keys needlessly.
         TABLE[row].allocated.store(0, Ordering::Relaxed);
         TABLE[row].unsent.store(0, Ordering::Relaxed);
         REST.fetch_add(self.bytes(), Ordering::Release);
@@ -104,10 +107,10 @@ impl Drop for ThreadAccount {
     }
 }
 
-/// Publishes what this thread has allocated and freed so far.
+/// Updates the process-wide memory total with the bytes that this thread has allocated and freed so far.
 #[inline]
 pub fn publish() {
-    // The account may already be destroyed if the thread is exiting.
+    // The thread-local may already be destroyed if the thread is exiting.
     let _closed = ACCOUNT.try_with(ThreadAccount::publish);
 }
 

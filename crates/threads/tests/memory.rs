@@ -1,5 +1,5 @@
-//! Compares the total that threads publish with the allocator's own figure. This is a single test because both are
-//! process-wide.
+//! Compares the memory total that threads publish with the allocator's own total. Both totals are process-wide, so all
+//! checks run in a single test.
 
 use std::sync::mpsc::channel;
 
@@ -27,7 +27,7 @@ fn assert_exact(when: &str, threads: usize) {
 #[test]
 fn the_sum_is_right_whichever_thread_allocates_and_frees() {
     assert_exact("at first", 2);
-    // Run more concurrent threads than there are rows, each allocating memory that another thread frees.
+    // Run more concurrent threads than the counter table has rows. Each allocates memory that another thread frees.
     let (give, take) = channel();
     let threads: Vec<_> = (0..300)
         .map(|_| {
@@ -50,7 +50,7 @@ fn the_sum_is_right_whichever_thread_allocates_and_frees() {
     drop(gifts);
     assert_exact("when what they left is free", 2);
 
-    // A runtime's thread publishes when it has nothing to do.
+    // A runtime's thread publishes its memory usage when it goes idle.
     let (tell, told) = channel();
     let (go_on, wait) = tokio::sync::oneshot::channel::<()>();
     let thread = spawn("runtime", move || {

@@ -96,7 +96,7 @@ struct AofFault {
 struct AofFindings {
     /// End offset of the last complete command or transaction.
     good_to: u64,
-    /// Number of the line after the valid prefix.
+    /// Line number of the first line after the valid part of the file.
     line: u64,
     /// Offset of the first command after the requested timestamp.
     late_from: Option<u64>,
@@ -199,7 +199,7 @@ impl Check<'_> {
         let mut magic = Vec::new();
         match self.open(path)?.take(6).read_to_end(&mut magic) {
             Ok(_) => {}
-            // The command reader reports the truncation later.
+            // Ignore a truncated file here. It is reported later, when the commands are read.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {}
             Err(error) => return Err(at(path)(error)),
         }
@@ -223,8 +223,8 @@ impl Check<'_> {
         self.fs.open(path).map_err(at(path))
     }
 
-    /// Reads the commands from offset `begin`. Also returns the file's size in bytes, which for an encrypted file
-    /// covers only the readable part.
+    /// Reads the commands starting at offset `begin`. Returns the findings and the file's size in bytes. For an
+    /// encrypted file, the size covers only the readable part.
     fn commands(&mut self, path: &Path, begin: u64, on_disk: u64) -> Result<(AofFindings, u64), String> {
         let (good_to, cut) = match ending(self.fs, path).map_err(at(path))? {
             Some(IncrementTail::Torn(at)) => (at, Some("the last commands are incomplete")),
@@ -336,7 +336,7 @@ impl Check<'_> {
     }
 }
 
-/// Classifies a read error as a fault in the file. Disk failures are returned as errors.
+/// Converts a read error caused by corruption to an `AofFault`. Returns `Err` for a disk failure.
 fn fault(error: AofError, seen: u64) -> Result<AofFault, io::Error> {
     let what = error.to_string();
     match error {
@@ -354,7 +354,8 @@ fn fault(error: AofError, seen: u64) -> Result<AofFault, io::Error> {
                 Some(DecryptError::Trailing { .. }) => u32::MAX,
                 Some(_) | None => return Err(error),
             };
-            // If even the first block fails authentication, the key may be wrong.
+            // Do not offer truncation if the first block fails authentication, because the cause may be a wrong key
+            // rather than corruption.
             Ok(AofFault {
                 what,
                 mendable: block > 0,
@@ -370,7 +371,8 @@ struct AofCounts {
     transactions: u64,
     /// Earliest and latest timestamp.
     times: Option<(i64, i64)>,
-    /// Command count and bytes by command name. Names beyond the limit are grouped under the empty name.
+    /// Number of commands and their total bytes, by command name. After `MAX_COMMAND_NAMES` distinct names, further
+    /// names are counted under the empty string.
     names: BTreeMap<String, (u64, u64)>,
     keys: LogKeys,
 }

@@ -18,9 +18,9 @@ pub enum Tool {
     Decrypt(Convert),
     /// Generate a new key and print it as a key file line.
     GenerateKey(GenerateKey),
-    /// Recover the cluster from this node's log after a majority of voters is permanently lost.
+    /// Recover the cluster from this node's Raft log after a majority of the voting nodes is permanently lost.
     RecoverCluster(RecoverCluster),
-    /// Check whether a running server is serving; exit with code 0 if it is.
+    /// Check whether a server is ready to serve requests. Exit with code 0 if it is.
     Healthcheck(Healthcheck),
 }
 

@@ -75,7 +75,7 @@ fn starts_encrypted(path: &Path) -> io::Result<bool> {
     Ok(is_encrypted(&beginning))
 }
 
-/// Converts all files of an append-only directory into a new one.
+/// Converts all files in an AOF directory and writes them to a new directory.
 fn convert_dir(from: &Path, target: &Path, to: To, keys: &KeyRing) -> Result<Vec<String>, String> {
     let manifests = manifests(from)?;
     if manifests.is_empty() {

@@ -69,7 +69,8 @@ pub fn manifests(dir: &Path) -> Result<Vec<PathBuf>, String> {
     Ok(found)
 }
 
-/// Acquires the server lock files in a file's directory, keeping servers out until the result is dropped.
+/// Locks the server lock files in the directory that contains `file`. No server can use the directory until the
+/// returned locks are dropped.
 pub fn hold_directory(file: &Path) -> Result<Vec<Flock<File>>, String> {
     let dir = directory_of(file);
     let mut held = Vec::new();
@@ -87,7 +88,7 @@ pub fn hold_directory(file: &Path) -> Result<Vec<Flock<File>>, String> {
                     path.display()
                 ));
             }
-            // Locking is not possible here, so no server can hold this lock.
+            // The file does not support locking, so no server can have locked it either.
             Err(_) => {}
         }
     }

@@ -1,6 +1,6 @@
-//! `healthcheck`: checks whether a running server is serving, for a container's HEALTHCHECK.
+//! `healthcheck`: checks whether a server is ready to serve requests, for a container's HEALTHCHECK.
 //!
-//! Must not know: passwords. A server that requires one counts as alive.
+//! Must not know: passwords. A server that asks for a password counts as healthy.
 
 use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};

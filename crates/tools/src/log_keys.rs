@@ -1,5 +1,5 @@
-//! Finds the keys that take the most space in an append-only file, measured by the size of the commands that name them.
-//! Only the largest are tracked, so memory use stays low for any log size.
+//! Finds the keys that take the most space in an append-only file. A key's size is the total size of the commands on
+//! that key. Only the largest keys are tracked, so memory use stays low for any file size.
 //!
 //! Must not know: what the commands do, beyond the positions of their keys.
 
@@ -12,8 +12,8 @@ use std::io::{self, Write};
 const MAX_LISTED_KEYS: usize = 10;
 /// Maximum number of bytes shown per key.
 const MAX_KEY_SHOWN_BYTES: usize = 64;
-/// Number of keys retained when the table is pruned at twice this size. Any key with a significant share of the log
-/// survives pruning.
+/// Number of keys kept after pruning. The table is pruned when it reaches twice this size. Any key with a significant
+/// share of the log survives pruning.
 const RETAINED_KEYS: usize = if cfg!(test) { 100 } else { 50_000 };
 /// Commands without a key.
 const KEYLESS: [&[u8]; 11] = [
@@ -43,7 +43,7 @@ pub struct LogKeys {
 struct Share {
     bytes: u64,
     commands: u64,
-    /// A prefix of the key. `key_len` is its full length.
+    /// The first bytes of the key. `key_len` is the length of the whole key.
     key: Vec<u8>,
     key_len: usize,
 }

@@ -24,7 +24,8 @@ impl ProgressReporter {
         }
     }
 
-    /// Records that `bytes` bytes and `count` items are done. `what` names the items.
+    /// Records that `bytes` bytes and `count` items have been processed. `what` is the label for the items, such as
+    /// "commands".
     pub fn at(&mut self, bytes: u64, count: u64, what: &str) {
         self.calls = self.calls.wrapping_add(1);
         if self.calls.is_multiple_of(CALLS_PER_CLOCK_CHECK) && self.shown.elapsed() >= REPORT_INTERVAL {

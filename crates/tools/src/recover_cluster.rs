@@ -1,6 +1,6 @@
-//! `recover-cluster`: recovers from the permanent loss of a majority of voters. One node becomes the only voter and its
-//! log becomes authoritative. The surviving nodes follow it as soon as they hear from it. Without explicit
-//! confirmation, the tool only prints a report.
+//! `recover-cluster`: recovers from the permanent loss of a majority of the Raft voters. One node becomes the only
+//! voter, and its Raft log becomes authoritative. The other surviving nodes accept that node as leader as soon as they
+//! receive a message from it. Without explicit confirmation, the tool only prints a report.
 //!
 //! Must not know: how consensus works, the server.
 
@@ -139,7 +139,7 @@ fn tell(
     Ok(())
 }
 
-/// Lists the unreachable nodes and the data that only they may hold, and explains the next steps.
+/// Lists the unreachable nodes, warns that they may hold the only copy of some keys, and explains the next steps.
 fn name_lost(kept: &StoredStateSummary, silent: &[&Node], out: &mut dyn Write) -> io::Result<()> {
     writeln!(
         out,

@@ -1,4 +1,4 @@
-//! Opens listening sockets as the configuration says.
+//! Opens the configured listening sockets.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
@@ -17,10 +17,10 @@ pub struct Listening {
     pub tls: bool,
 }
 
-/// Binds every `bind` address on `port` and `tls-port`. Addresses prefixed with `-` may be unavailable.
+/// Binds every `bind` address on `port` and `tls-port`. An address prefixed with `-` is skipped if it is unavailable.
 ///
 /// # Errors
-/// Returns an error naming the address that could not be bound.
+/// Returns an error that includes the address that could not be bound.
 pub fn bind_tcp(config: &Config) -> io::Result<Vec<Listening>> {
     let mut listeners = Vec::new();
     for (param, tls) in [(Param::Port, false), (Param::TlsPort, true)] {

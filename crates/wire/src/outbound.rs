@@ -35,7 +35,8 @@ pub struct PeerTimeouts {
 }
 
 impl PeerStream {
-    /// Prepares a connection from [`connect`] for use. The peer's certificate is checked for `host`.
+    /// Sets the socket options on a connection from [`connect`], and performs the TLS handshake if `tls-replication` is
+    /// on. `host` is the TLS server name.
     ///
     /// # Errors
     /// Returns an error if a socket option or the TLS handshake fails.
@@ -111,7 +112,7 @@ pub fn try_addresses<T>(
     Err(last)
 }
 
-/// Connects from `bind-source-addr`, with `within` as the timeout.
+/// Connects to `address`, using `bind-source-addr` as the local address. `within` is the timeout.
 ///
 /// # Errors
 /// Returns an error if the connection fails or times out.

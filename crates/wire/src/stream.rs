@@ -74,7 +74,7 @@ impl ClientStream {
         }
     }
 
-    /// Flushes buffered data. Only TLS buffers any.
+    /// Flushes buffered data. Only TLS streams have a buffer.
     pub fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
             Self::Tcp(_) | Self::Unix(_) => Poll::Ready(Ok(())),

@@ -1,8 +1,9 @@
 //! Builds rustls configurations from the `tls-*` directives.
 //!
-//! Differs from Redis: TLS versions before 1.2 are unsupported, and the library chooses the ciphers. As in Redis, a
-//! peer's certificate must be signed by a trusted CA, but its name is not checked against the address, because node
-//! addresses change.
+//! Unlike Redis, Holdfast does not support TLS versions before 1.2, and rustls chooses the ciphers.
+//!
+//! As in Redis, a peer's certificate must be signed by a trusted CA. The name in the certificate is not checked against
+//! the peer's address, because node addresses change.
 //!
 //! Must not know: sockets, sessions.
 
@@ -24,7 +25,7 @@ use rustls::{
     SupportedProtocolVersion,
 };
 
-/// Sessions kept if `tls-session-cache-size` is 0, which means no limit in Redis.
+/// Number of TLS sessions cached if `tls-session-cache-size` is 0. In Redis, 0 means no limit.
 const MANY_SESSIONS: usize = 1 << 20;
 
 /// Why TLS cannot be used as configured. The text is for the log.
@@ -68,7 +69,8 @@ impl Tls {
         self.made.lock().clone()
     }
 
-    /// Reads the directives and the files that they name. Existing connections keep their configuration.
+    /// Reads the `tls-*` directives and loads the certificate and key files. Existing connections keep their
+    /// configuration.
     ///
     /// # Errors
     /// See [`TlsError`]. The previous configuration stays in effect.
@@ -84,7 +86,7 @@ impl Tls {
     }
 }
 
-/// True for the directives that [`Tls::configure`] reads.
+/// Returns `true` for the directives that [`Tls::configure`] reads.
 pub fn concerns(param: Param) -> bool {
     matches!(
         param,
@@ -279,7 +281,7 @@ pub struct Pems {
     pub key: Vec<u8>,
 }
 
-/// Reads the PEM files that the directives name.
+/// Reads the configured CA, certificate and key files as PEM.
 ///
 /// # Errors
 /// See [`TlsError`].
@@ -313,7 +315,7 @@ fn authority_files(config: &Config) -> Result<Vec<PathBuf>, TlsError> {
         let wrong = |e: std::io::Error| TlsError::File(dir.clone().into(), e.to_string());
         for entry in fs::read_dir(&dir).map_err(wrong)? {
             let path = entry.map_err(wrong)?.path();
-            // The directory may hold other files.
+            // Skip files that contain no certificates.
             if certificates(&path).is_ok() {
                 files.push(path);
             }
@@ -381,7 +383,7 @@ impl ServerCertVerifier for AnyName {
             .0
             .verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now)
         {
-            // The name is checked last, so all other checks have passed.
+            // Ignore a name mismatch. The verifier checks the name last, so all other checks have passed.
             Err(rustls::Error::InvalidCertificate(
                 CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
             )) => Ok(ServerCertVerified::assertion()),

@@ -1,7 +1,8 @@
-//! The cost of `replication-acks in-sync` beside `none` and beside Redis with WAIT, and the pause of a planned failover.
+//! Compares the cost of `replication-acks in-sync` with `none` and with Redis using WAIT. Also measures how long a
+//! planned failover pauses writes.
 //!
-//! The load goes to one primary with one replica, in a cluster of six. `redis-benchmark` cannot send WAIT after each write, so
-//! one thread here serves all connections in turn.
+//! The load goes to one primary with one replica, in a six-node cluster. `redis-benchmark` cannot send WAIT after each
+//! write, so this module generates the load, using one thread that drives all connections in turn.
 
 use std::io::{Read, Write};
 use std::time::{Duration, Instant};
@@ -16,10 +17,10 @@ use crate::server::Role;
 use crate::wait::time_until;
 
 const SLOT: u16 = 100;
-/// The numbers of connections and the pipeline depths.
+/// The workloads, as pairs of connection count and pipeline depth.
 const SHAPES: [(usize, usize); 3] = [(1, 1), (50, 1), (50, 16)];
 
-/// The result of one round. A latency is that of a whole pipeline.
+/// The result of one round. Latencies are measured per pipeline, not per command.
 struct WriteRound {
     writes_per_second: f64,
     p50_ms: f64,
@@ -29,9 +30,10 @@ struct WriteRound {
 /// Measures all settings in interleaved rounds of the given duration, and returns a Markdown table of the medians.
 ///
 /// # Errors
-/// A cluster does not form, or a write is refused.
+/// Fails if a cluster does not form or a write is rejected.
 pub fn cost_table(rounds: usize, duration: Duration) -> Result<String> {
-    // Under this load a replica must stay in sync, or the primary would answer alone.
+    // Use long timeouts to keep the replica in the in-sync set under load. Otherwise the primary would reply without
+    // waiting for the replica.
     let holdfast = Setup::new(Role::Subject)
         .directive("threads", "1")
         .directive("cluster-failover-time", "10000")
@@ -77,10 +79,11 @@ pub fn cost_table(rounds: usize, duration: Duration) -> Result<String> {
     Ok(table)
 }
 
-/// Runs CLUSTER FAILOVER under one writer, and returns the longest write of each failover, redirects included.
+/// Runs CLUSTER FAILOVER repeatedly while one client writes. Returns the maximum write latency during each failover,
+/// including redirections.
 ///
 /// # Errors
-/// The cluster does not form, a write fails, or the replica does not take over.
+/// Fails if the cluster does not form, a write fails, or the replica does not take over.
 pub fn planned_pauses(role: Role, failovers: usize) -> Result<Vec<Duration>> {
     let cluster = Cluster::start(Setup::new(role))?;
     let key = &tags()[usize::from(SLOT)];
@@ -147,7 +150,7 @@ fn run_round(
         }
     }
     let writes_per_second = (latencies.len() * depth) as f64 / started.elapsed().as_secs_f64();
-    // A replica that is still catching up would take CPU from the next round.
+    // Wait for the replica to catch up, so that it does not use CPU time during the next round.
     crate::client::Client::connect(primary)?.pipeline(&[vec!["DEL", &key(0)], vec!["WAIT", "1", "0"]])?;
     latencies.sort_unstable();
     let percentile_ms = |percent: usize| latencies[latencies.len() * percent / 100].as_secs_f64() * 1e3;
@@ -169,7 +172,7 @@ fn pipeline(client: usize, depth: usize, waits: bool) -> Vec<u8> {
     request
 }
 
-/// Returns a key in a slot of its own, which the first primary owns.
+/// Returns the key for `number`. Each key is in a different slot of the first primary.
 fn key(number: usize) -> String {
     tags()[usize::from(SLOT) + number].clone()
 }

@@ -11,7 +11,7 @@ use super::{Cores, Effort, Spread, pinned};
 use crate::client::Client;
 use crate::server::{Options, Role, Server};
 
-/// 100 bytes.
+/// The 100-byte value that each SET writes.
 const VALUE: &str =
     "0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789abcdefghijklmnopqrstuvwxyzAB";
 /// Number of writing clients.
@@ -130,7 +130,7 @@ fn name(row: &Row) -> String {
     format!("{policy}, {pipeline}{apart}")
 }
 
-/// Measures one round on a fresh server, so that no earlier file is rewritten during the run.
+/// Measures one round. Uses a fresh server, so that no rewrite of an earlier round's AOF affects the result.
 fn once(role: Role, row: &Row, effort: Effort) -> Result<f64> {
     let options = Options::new()
         .directive("save", "")

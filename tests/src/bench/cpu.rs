@@ -122,7 +122,7 @@ pub fn cpu_ns(pid: u32) -> Result<u64> {
     let mut total = 0;
     for task in std::fs::read_dir(format!("/proc/{pid}/task"))? {
         let path = task?.path().join("schedstat");
-        // A thread may end between listing and reading.
+        // The thread may have exited since the directory was listed.
         let Ok(text) = std::fs::read_to_string(&path) else {
             continue;
         };

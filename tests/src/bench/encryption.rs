@@ -1,8 +1,8 @@
-//! Measures the cost of encryption at rest. Two servers under test, one with an encryption key, take turns running the
-//! same writes.
+//! Measures the cost of encryption at rest. Two Holdfast servers take turns running the same writes, and only one has
+//! an encryption key.
 //!
-//! Both log every write with `appendfsync everysec`. The target is stated as a throughput ratio. The ratio of CPU time
-//! per command stays reliable even on a busy machine.
+//! Both log every write with `appendfsync everysec`. The performance target is a throughput ratio. CPU time per command
+//! is also compared, because that ratio stays reliable on a busy machine.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -19,7 +19,7 @@ use crate::reply::Reply;
 use crate::server::{Options, Role, Server};
 
 const KEY: &str = "bench 000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f\n";
-/// 100 bytes.
+/// The 100-byte value that each SET writes.
 const VALUE: &str =
     "0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789abcdefghijklmnopqrstuvwxyzAB";
 /// Number of keys saved and loaded, at 100 bytes each.

@@ -75,7 +75,7 @@ pub fn run(server: &Server, shape: &Shape<'_>) -> Result<Load> {
     parse(&text).with_context(|| format!("redis-benchmark printed\n{text}"))
 }
 
-/// Reads the last line: a name, then requests per second and six latencies, each in quotes.
+/// Parses the last CSV line of `redis-benchmark`. Its quoted fields are a name, requests per second and six latencies.
 fn parse(text: &str) -> Result<Load> {
     const FIELDS_AFTER_NAME: usize = 7;
     let line = text

@@ -29,7 +29,7 @@ pub struct Shape {
 pub struct Measured {
     /// The shape.
     pub shape: Shape,
-    /// Bytes per item in the server under test, or why it cannot hold the shape.
+    /// Bytes per item in the server under test, or the server's error if it cannot store this data.
     pub subject: Result<f64, String>,
     /// Bytes per item in `redis-server`.
     pub oracle: f64,

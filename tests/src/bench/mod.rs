@@ -52,8 +52,8 @@ impl Effort {
     }
 }
 
-/// The cores that keep servers and load generators from disturbing each other. Nothing is pinned on a single-core
-/// machine.
+/// Separate CPU cores for the servers and the load generator, so that they do not disturb each other. Nothing is pinned
+/// on a single-core machine.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Cores {
     /// The servers' core.

@@ -12,7 +12,7 @@ pub struct Report {
     pub cpu: Vec<cpu::Measured>,
     /// Memory per item.
     pub memory: Vec<memory::Measured>,
-    /// One worker against two.
+    /// Throughput with one worker and with two.
     pub workers: Vec<workers::Measured>,
     /// Saving and loading.
     pub persistence: Option<persistence::Measured>,
@@ -328,8 +328,8 @@ fn replication_table(measured: &replication::Measured, rounds: usize) -> String 
     text
 }
 
-/// Returns `document` with section `title` replaced by the one in `new`, or appended if it was missing. Hand-written
-/// text under separate headings below the tables is preserved.
+/// Returns `document` with its section `title` replaced by the same section of `new`. If `document` has no such
+/// section, the section is appended. Hand-written text under separate headings below the tables is preserved.
 ///
 /// # Panics
 /// Panics if `new` has no such section.

@@ -7,13 +7,14 @@ use holdfast_tests::bench::acknowledged::{cost_table, planned_pauses};
 use holdfast_tests::failover::median_and_worst;
 use holdfast_tests::server::Role;
 
-/// Measures the cost of `replication-acks in-sync` and the pause of a planned failover, beside redis-server.
+/// Measures the cost of `replication-acks in-sync` and the write pause during a planned failover, compared with
+/// redis-server.
 #[derive(Parser)]
 struct AcknowledgedArguments {
-    /// Number of rounds of half a second for each row.
+    /// Number of half-second rounds per table row.
     #[arg(long, default_value_t = 9)]
     rounds: usize,
-    /// Number of planned failovers of each server.
+    /// Number of planned failovers for each of Holdfast and Redis.
     #[arg(long, default_value_t = 20)]
     failovers: usize,
 }

@@ -162,7 +162,7 @@ fn measure_cpu(arguments: &Arguments, effort: Effort, rounds: usize, report: &mu
     Ok(())
 }
 
-/// Builds the server in the profile that this program was built in, unless `HOLDFAST_BIN` names one.
+/// Builds the server with the same Cargo profile as this program. Skips the build if `HOLDFAST_BIN` is set.
 fn build_subject() -> Result<()> {
     tool("redis-server", "apt-get install redis-server")?;
     tool("redis-benchmark", "apt-get install redis-tools")?;

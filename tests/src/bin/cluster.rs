@@ -17,20 +17,21 @@ struct Options {
     /// Number of primary kills in the Holdfast cluster.
     #[arg(long, default_value_t = 20)]
     rounds: usize,
-    /// Number of primary kills in each redis-server cluster. One uses the default node timeout, the other 1000 ms.
+    /// Number of primary kills in each of the two redis-server clusters. One cluster uses the default node timeout, the
+    /// other 1000 ms.
     #[arg(long, default_value_t = 5)]
     redis_rounds: usize,
     /// Test partitions, slow links and frozen processes instead of kills. Requires root.
     #[arg(long)]
     parted: bool,
-    /// Instead of kills, run this many rounds in which all nodes restart with each other's addresses, some of them 15 s
-    /// late.
+    /// Run this many rounds of address changes instead of kills. In each round, all nodes restart with each other's
+    /// addresses, and some restart 15 s late.
     #[arg(long)]
     moved: Option<u64>,
     /// The seed of the first round of `--moved`.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// With `--moved`, run each node on its own host without telling it its address. Requires root.
+    /// With `--moved`, run each node on its own host, and do not configure the node's own address. Requires root.
     #[arg(long)]
     hosts: bool,
     /// Skip redis-server.

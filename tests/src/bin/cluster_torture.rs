@@ -1,4 +1,4 @@
-//! The long form of [`holdfast_tests::cluster::torture`]. See `docs/torture.md`.
+//! The long-running version of [`holdfast_tests::cluster::torture`]. See `docs/torture.md`.
 
 use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError, mpsc};
@@ -19,7 +19,7 @@ struct TortureArguments {
     /// Number of seeds.
     #[arg(long, default_value_t = 24)]
     seeds: u64,
-    /// Duration of each seed.
+    /// Run time per seed, in seconds.
     #[arg(long, default_value_t = 300)]
     seconds: u64,
     /// Number of seeds that run at the same time.
@@ -31,7 +31,7 @@ struct TortureArguments {
     /// Runs this redis-server or valkey-server instead of Holdfast.
     #[arg(long)]
     server: Option<PathBuf>,
-    /// Counts a write as answered only if WAIT confirms it for all replicas.
+    /// Count a write as acknowledged only if WAIT confirms that all replicas have it.
     #[arg(long)]
     wait: bool,
     /// Sets a directive on every node, for example `--set replication-acks none`.

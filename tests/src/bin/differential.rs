@@ -18,7 +18,7 @@ struct Arguments {
     /// How many commands to compare.
     #[arg(long, default_value_t = 100_000)]
     commands: u64,
-    /// The families to draw from, separated by commas; all when left out.
+    /// Comma-separated command families to test. Defaults to all.
     #[arg(long, value_delimiter = ',')]
     families: Vec<Family>,
     /// Compare the state (digest, encodings, times to live) after this many commands.

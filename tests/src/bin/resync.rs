@@ -1,5 +1,5 @@
-//! The campaign of [`holdfast_tests::resync`], in all directions between Holdfast and redis-server:
-//! `cargo run --release -p holdfast-tests --bin resync -- --keys 2000000`.
+//! Runs the resynchronization tests of [`holdfast_tests::resync`] with every primary/replica combination of Holdfast
+//! and redis-server: `cargo run --release -p holdfast-tests --bin resync -- --keys 2000000`.
 
 use clap::Parser;
 use holdfast_tests::failover::median_and_worst;

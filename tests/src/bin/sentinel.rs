@@ -1,4 +1,5 @@
-//! The campaign of [`holdfast_tests::sentinel`]: `cargo run --release -p holdfast-tests --bin sentinel -- --failovers 10`.
+//! Runs the failover tests of [`holdfast_tests::sentinel`]: `cargo run --release -p holdfast-tests --bin sentinel --
+//! --failovers 10`.
 
 use clap::Parser;
 use holdfast_tests::sentinel::campaign;

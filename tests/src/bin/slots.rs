@@ -1,9 +1,10 @@
-//! The long form of [`holdfast_tests::slots::torture`]: `cargo run -p holdfast-tests --bin slots -- --rounds 100 --seed 7`.
+//! The long-running version of [`holdfast_tests::slots::torture`]: `cargo run -p holdfast-tests --bin slots -- --rounds
+//! 100 --seed 7`.
 
 use clap::Parser;
 use holdfast_tests::slots::torture;
 
-/// Slots migrate under load while either side is killed.
+/// Migrates slots under load, and kills the source or the target during the migration.
 #[derive(Parser)]
 struct Options {
     /// Number of rounds.

@@ -26,7 +26,7 @@ struct Arguments {
     /// Encrypt the files.
     #[arg(long)]
     encrypted: bool,
-    /// Turn the append-only file off before each round, and on under load.
+    /// Disable the append-only file before each round, then enable it while clients are writing.
     #[arg(long)]
     convert: bool,
     /// Maximum duration of a round, in milliseconds.

@@ -25,7 +25,8 @@ const BACK_OFF: Duration = Duration::from_millis(2);
 pub enum Told {
     /// Once INCR has answered.
     ByIncr,
-    /// Once WAIT 1 has confirmed it, on a connection whose replies do not wait for replicas.
+    /// Once WAIT 1 has confirmed the value. The connection is configured so that INCR itself does not wait for
+    /// replicas.
     ByWait,
 }
 

@@ -64,7 +64,7 @@ pub fn campaign(setup: Setup, rounds: usize) -> Result<Report> {
 }
 
 /// Picks the nodes to kill, rotating through the primaries. Every third round picks the control plane leader instead.
-/// If the leader is a replica, a primary from another node group is added.
+/// If that leader is a replica, a primary from another node group is killed too.
 fn victims(cluster: &Cluster, round: usize) -> Result<Vec<usize>> {
     let primaries = cluster.primaries();
     let next = *primaries

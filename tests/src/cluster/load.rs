@@ -284,8 +284,8 @@ fn probe(client: &mut Routed, slot: u16) -> std::result::Result<(), String> {
     }
 }
 
-/// The first, middle and last slot of each third of the slot range. They represent all slots as long as each third has
-/// a single owner.
+/// The first, middle and last slot of each third of the slot range. Probing these slots is enough as long as each third
+/// has a single owner.
 pub const PROBES: [u16; 9] = [0, 2730, 5460, 5461, 8192, 10922, 10923, 13653, 16383];
 
 /// Writes to every slot, retrying each until it accepts the write.

@@ -60,7 +60,7 @@ pub type Connect = Arc<dyn Fn(SocketAddr) -> Result<Client> + Send + Sync>;
 /// The host and ports on which a node listens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Place {
-    /// The number of its host, if nodes have hosts of their own.
+    /// Index of the node's host, if each node runs on its own host.
     host: usize,
     port: u16,
     bus: u16,
@@ -251,8 +251,8 @@ impl Cluster {
         }
     }
 
-    /// Returns the index of the client host on the majority side of a partition. The next index is the client host on
-    /// the isolated node's side.
+    /// Returns the index of the client host on the majority side of a partition. The client host on the isolated node's
+    /// side has this index plus one.
     pub fn clients(&self) -> usize {
         self.count()
     }
@@ -441,7 +441,8 @@ impl Cluster {
                 }
             }
             if self.setup.role == Role::Subject {
-                // With fewer voters, losing one could stop the cluster. Initially the founding node is the only voter.
+                // Require the full number of voters, because with fewer, losing one could stop the cluster. Initially,
+                // only the node that created the cluster is a voter.
                 let voters = self.cluster_info(node, "cluster_raft_voters")?;
                 let wanted = (self.count().min(MAX_VOTERS) - 1) / 2 * 2 + 1;
                 if voters != wanted.to_string() {
@@ -503,7 +504,7 @@ impl Drop for Cluster {
     }
 }
 
-/// Returns the slot of a hash tag, or of a key without one: CRC-16/XMODEM of its bytes, modulo 16384.
+/// Returns the slot for `key`: its CRC-16/XMODEM modulo 16384. `key` must be a hash tag, or a key that has no hash tag.
 pub fn slot_of(key: &[u8]) -> u16 {
     let mut crc = 0u16;
     for byte in key {

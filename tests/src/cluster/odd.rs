@@ -66,8 +66,10 @@ pub fn clocks_jump(setup: Setup) -> Result<Kept> {
 }
 
 /// Fills the disk of the first node, a primary, so that new Raft entries do not fit. The node must report the error and
-/// report nothing as committed, and a replica must take over. Once space is freed, the node must recover automatically,
-/// or on restart if it was killed meanwhile.
+/// must not report the entries as committed. A replica must take over.
+///
+/// Once space is freed, the node must recover automatically. If it was killed in the meantime, it must recover on
+/// restart.
 ///
 /// # Errors
 /// Fails if any of these expectations is not met.

@@ -31,7 +31,7 @@ pub struct Outcome {
     /// Number of writes that the old primary acknowledged although they were sent after the failover. Must be 0,
     /// because such writes are lost.
     pub late: usize,
-    /// Time from the fault until the client sent the last write that the old primary acknowledged.
+    /// Send time of the last write acknowledged by the old primary, measured from the start of the fault.
     pub last_ack: Option<Duration>,
 }
 
@@ -54,7 +54,7 @@ fn owner(cluster: &Cluster, slot: u16) -> Result<usize> {
 }
 
 /// Isolates a primary from all other nodes and their clients, then heals the partition. One client stays on the
-/// primary's side and writes for as long as it accepts writes.
+/// primary's side and keeps writing until the primary rejects writes.
 ///
 /// # Errors
 /// Fails if the other nodes do not resume service or the cluster does not fully recover.
@@ -98,8 +98,8 @@ pub fn cut_off(setup: Setup, cut: Cut) -> Result<Outcome> {
     })
 }
 
-/// Freezes a primary until another node serves its slots. Writes queue up in its socket, and it reads them when it
-/// resumes. If the nodes have fake wall clocks, its clock is also set back an hour.
+/// Freezes a primary until another node serves its slots. Meanwhile, writes queue up in the frozen primary's socket, to
+/// be read when it resumes. If the nodes have fake wall clocks, the primary's clock is also set back an hour.
 ///
 /// # Errors
 /// Fails if the other nodes do not resume service or the cluster does not fully recover.
@@ -125,7 +125,7 @@ pub fn stand_still(setup: Setup) -> Result<Outcome> {
     cluster.resume(old)?;
     let mut late = 0;
     for _ in 0..QUEUED_WRITES {
-        // Closing the connection is also acceptable, because it acknowledges nothing.
+        // The node may also close the connection, because that acknowledges no write.
         let Ok(reply) = beside.receive() else { break };
         late += usize::from(reply.text() == Some("OK"));
     }

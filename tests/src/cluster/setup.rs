@@ -1,4 +1,4 @@
-//! The description of a cluster that is to be started.
+//! Configuration for starting a test cluster.
 
 use std::path::PathBuf;
 
@@ -23,7 +23,7 @@ pub struct Setup {
     pub small_disk: Option<u32>,
     /// The data folder of each node. If empty, the nodes get temporary folders.
     pub dirs: Vec<PathBuf>,
-    /// A program that replaces the one of the role.
+    /// A server binary to run instead of the default binary for `role`.
     pub program: Option<PathBuf>,
 }
 

@@ -1,4 +1,5 @@
-//! Checks commands with random replies. The subject makes the choice, and the oracle confirms that it was valid.
+//! Checks commands with random replies. The subject (the server under test) picks the random elements. Queries to the
+//! oracle (`redis-server`) then confirm that the choice was valid.
 //!
 //! For SPOP, the same members are then removed from the oracle to keep both servers equal.
 
@@ -18,7 +19,7 @@ pub struct Check {
 enum CheckKind {
     /// SCARD, then SREM of the popped members.
     Popped { members: usize, wanted: Option<i64> },
-    /// The original, then one membership command.
+    /// The original command, then a command that checks that the picked elements exist.
     Picked {
         picked: Vec<Reply>,
         values: Option<Vec<Reply>>,
@@ -26,8 +27,8 @@ enum CheckKind {
     },
 }
 
-/// Returns the check for the subject's reply, or `None` if the oracle should run the original command. That applies to
-/// errors, nulls, empty replies and all deterministic commands.
+/// Returns the check for the subject's reply. Returns `None` for errors, nulls, empty replies and deterministic
+/// commands. In those cases the oracle should run the original command.
 pub fn check(args: &[Vec<u8>], subject: &Reply) -> Option<Check> {
     let name = args.first()?.to_ascii_uppercase();
     let picked = picked_bytes(subject);

@@ -1,4 +1,4 @@
-//! Sends a stream to both servers, batch by batch, and compares everything.
+//! Sends a stream of commands to both servers in batches, and compares their replies and data.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -25,7 +25,7 @@ const SCAN_PAGES: usize = 20_000;
 /// An unexplained difference between the servers.
 #[derive(Debug, Clone)]
 pub struct Difference {
-    /// The kind of difference. The minimiser preserves it, and collected differences are grouped by it.
+    /// The kind of difference, used to group differences. A minimised command stream must still cause the same kind.
     pub kind: String,
     /// The full description.
     pub text: String,
@@ -142,7 +142,7 @@ impl<'a> Driver<'a> {
         Ok(driver)
     }
 
-    /// Submits a unit, which may be buffered until its batch is full.
+    /// Submits a unit of commands. The commands may be buffered until the batch is full.
     ///
     /// # Errors
     /// Fails if a connection breaks. A difference is reported in the inner result.
@@ -462,7 +462,8 @@ enum Scanned {
     Endless,
 }
 
-/// Follows the cursor to the end. Fields and values, members and scores are joined, so that pairs are compared.
+/// Runs a scan to completion. Joins each field with its value and each member with its score, so that they are compared
+/// as pairs.
 fn scan_all(client: &mut Client, before: &Args, after: &Args) -> Result<Scanned> {
     let paired = matches!(before[0].to_ascii_uppercase().as_slice(), b"HSCAN" | b"ZSCAN");
     let mut cursor = b"0".to_vec();

@@ -137,7 +137,8 @@ impl Reason {
     }
 }
 
-/// Returns `true` if the arguments lack one of the command's kinds of key, or the key count is invalid.
+/// Returns `true` if the command's keys cannot all be determined, because its source keys are missing or its key count
+/// is invalid.
 fn has_untold_keys(args: &[Vec<u8>]) -> bool {
     let name = args
         .first()

@@ -1,4 +1,5 @@
-//! Sends random command streams to the subject and the oracle, and compares every reply.
+//! Sends random command streams to the subject (the server under test) and the oracle (`redis-server`), and compares
+//! every reply.
 //!
 //! [`stream`] generates the commands for a seed, using [`pool`] and [`families`]. [`driver`] sends them to both servers
 //! in batches and compares the results using [`replies`], [`chance`] and `state`. [`explained`] lists the intentional
@@ -40,12 +41,12 @@ pub struct Config {
     pub minimise: Duration,
     /// How many kinds of differences to collect before stopping.
     pub differences: usize,
-    /// Number of workers in the subject.
+    /// Number of workers in the server under test.
     pub threads: usize,
     /// Leave out commands that the subject does not have yet. For work on a half-finished server.
     pub known_only: bool,
-    /// A directive that plants a difference, to validate the test itself. If set, another server with this directive
-    /// replaces the server under test.
+    /// A directive that deliberately causes a difference, to check that the test detects it. If set, a server started
+    /// with this directive replaces the server under test.
     pub planted: Option<(String, String)>,
 }
 

@@ -1,7 +1,7 @@
-//! The source of arguments for random commands. The key and value pools are small, so that commands often interact, and
-//! include values that have broken servers before.
+//! Generates arguments for random commands. The key and value pools are small, so that commands often interact. The
+//! pools include values that have broken servers before.
 //!
-//! All values come from one seeded generator and none depends on a reply, so the seed determines the stream.
+//! All values come from one seeded generator and never depend on a reply, so the seed determines the command stream.
 
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
@@ -9,7 +9,8 @@ use rand::{Rng, SeedableRng};
 /// A command's arguments.
 pub type Args = Vec<Vec<u8>>;
 
-/// The intended type of a key. Most commands request their own kind, but occasionally get another.
+/// The intended type of a key. A command usually gets a key of the type that it expects, but occasionally a key of
+/// another type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     /// Strings.
@@ -34,7 +35,7 @@ pub enum Kind {
     Sketch,
 }
 
-/// The kinds that mix freely.
+/// The kinds of key that may be passed to each other's commands.
 const MIXING: [Kind; 7] = [
     Kind::Text,
     Kind::List,
@@ -45,8 +46,8 @@ const MIXING: [Kind; 7] = [
     Kind::Log,
 ];
 
-/// Numbers, malformed numbers and other edge cases. None makes a server allocate hundreds of megabytes or sets a TTL
-/// that expires during a run.
+/// Numbers, malformed numbers and other edge cases. No value here makes a server allocate hundreds of megabytes or sets
+/// a TTL that expires during a run.
 const NASTY: &[&str] = &[
     "",
     "-1",

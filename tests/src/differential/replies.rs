@@ -29,7 +29,7 @@ enum Rule {
     Users,
     /// Equal except for time-dependent values and consumers.
     Stream,
-    /// One page of a scan, whose elements are up to the server.
+    /// One page of a scan. The servers may return different elements.
     Page,
 }
 
@@ -197,7 +197,8 @@ fn same_users(subject: &Reply, oracle: &Reply) -> bool {
             if is_rule(word) {
                 end.collect()
             } else {
-                // Holdfast prints this form so that it parses back correctly. See docs/compatibility.md.
+                // Holdfast prints `%RW~*` where the oracle prints `~*`, so that the rule parses back correctly. See
+                // docs/compatibility.md.
                 word.replace("%RW~*", "~*")
             }
         });

@@ -152,8 +152,8 @@ fn compare_keys(
     compare_orders(database, &in_order, subject, oracle)
 }
 
-/// Checks that a listpack is within Redis's default limits. Only then may it stand in for the oracle's hashtable or
-/// quicklist.
+/// Checks that a listpack is within Redis's default size limits. Only then is a listpack acceptable where the oracle
+/// uses a hashtable or quicklist.
 fn too_big_for_listpack(key: &[u8], reason: Reason, subject: &mut Side<'_>) -> Result<Option<String>> {
     const SET_ENTRIES: usize = 128;
     const SET_VALUE_BYTES: usize = 64;
@@ -199,8 +199,8 @@ fn too_big_for_listpack(key: &[u8], reason: Reason, subject: &mut Side<'_>) -> R
     }))
 }
 
-/// Returns a command that dumps the collection if both servers use the same ordered encoding. The order must then match
-/// too.
+/// Returns a command that reads the whole collection, so that the element order can be compared. Returns `None` unless
+/// both servers use the same ordered encoding.
 fn ordered_dump(key: &[u8], kind: &Reply, subject: &Reply, oracle: &Reply) -> Option<Args> {
     if subject != oracle {
         return None;

@@ -8,7 +8,7 @@ use super::pool::{Args, Command, Kind, Pool, cmd};
 
 /// Number of connections that a stream uses. The last one uses RESP3.
 pub const CONNECTIONS: usize = 3;
-/// Approximate number of consecutive units on one connection, which allows larger batches.
+/// Approximate number of units sent on one connection before switching to another. Longer runs allow larger batches.
 const UNITS_PER_TURN: u64 = 24;
 
 /// Commands that belong together.
@@ -88,9 +88,11 @@ impl Stream {
         args
     }
 
-    /// Generates a MULTI/EXEC transaction. Random commands are excluded because the oracle could not mirror the
-    /// subject's choice. RESET and HELLO are excluded because they end the transaction or change the reply format. SORT
-    /// is excluded because it needs setup commands.
+    /// Generates a MULTI/EXEC transaction. These commands are excluded:
+    ///
+    /// - Commands with random replies, because the oracle could not mirror the subject's choice.
+    /// - RESET and HELLO, because they end the transaction or change the reply format.
+    /// - SORT, because it needs setup commands.
     fn transaction(&mut self) -> Unit {
         let connection = self.connection;
         let other = (connection + 1) % CONNECTIONS;
@@ -116,7 +118,7 @@ impl Stream {
         match self.pool.below(12) {
             0 => push(connection, cmd("DISCARD").0),
             1 => {
-                // A command refused while queuing: EXEC aborts.
+                // Queue an invalid command, so that EXEC aborts.
                 push(connection, cmd("GET").0);
                 push(connection, cmd("EXEC").0);
             }
@@ -207,9 +209,11 @@ impl Iterator for Stream {
     }
 }
 
-/// Adds setup commands to a SORT, to work around two redis-server quirks. SORT converts a small sorted set to a
-/// skiplist, so it runs on a copy. SORT also picks up a stale `errno` from earlier commands, so a command that
-/// successfully parses a number clears that first.
+/// Adds setup commands before a SORT, to work around two redis-server quirks:
+///
+/// - SORT converts a small sorted set to a skiplist. The setup copies the key, and SORT runs on the copy.
+/// - SORT sees a stale `errno` from earlier commands. The setup clears `errno` with a command that successfully parses
+///   a number.
 fn if_sort_on_a_copy(mut args: Args) -> Vec<Args> {
     const COPY: &str = "sort:copy";
     let sorts = args

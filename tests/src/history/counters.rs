@@ -1,5 +1,9 @@
-//! Checks counters by bounds. A result is at least every result that was complete before its call, and at most the number of
-//! increments that had started by its end. No two increments return the same number.
+//! Checks each counter result against a lower and an upper bound:
+//!
+//! - The result must be at least as high as every result returned before the call started.
+//! - The result must not exceed the number of increments started before the call ended.
+//!
+//! In addition, no two increments may return the same number.
 
 use std::collections::HashMap;
 

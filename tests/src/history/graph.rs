@@ -22,7 +22,7 @@ pub(super) fn cycles(nodes: usize, edges: impl Iterator<Item = (usize, usize)>) 
         .collect()
 }
 
-/// Visits the unvisited nodes that `root` reaches, depth first.
+/// Runs a depth-first search from `root` and returns the newly visited nodes in post-order.
 fn post_order(successors: &[Vec<usize>], root: usize, visited: &mut [bool]) -> Vec<usize> {
     let mut order = Vec::new();
     if std::mem::replace(&mut visited[root], true) {

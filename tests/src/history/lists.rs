@@ -1,7 +1,8 @@
-//! Checks transactions on append-only lists for strict serializability, as Elle does.
+//! Checks transactions on append-only lists for strict serializability, like Jepsen's Elle checker.
 //!
-//! The final read of a list shows the order of its appends, and every other read must be a prefix of it. This yields the
-//! dependencies between transactions. Together with the order in real time they must have no cycle.
+//! The final read of a list shows the order of its appends. Every other read must return a prefix of that final list.
+//! The dependencies between transactions are derived from this order. The graph of these dependencies and of the calls'
+//! real-time order must have no cycle.
 
 use std::collections::{HashMap, HashSet};
 
@@ -22,13 +23,13 @@ pub(super) fn check(history: &[RecordedCall]) -> Vec<Anomaly> {
 #[derive(Default)]
 struct ListChecker<'h> {
     history: &'h [RecordedCall],
-    /// The call that appended each value, unless it failed.
+    /// Index of the call that appended each value. Failed calls are excluded.
     writers: HashMap<(ObjectId, u64), usize>,
-    /// The call and the result of the read of each list that started last.
+    /// The call index and result of each list's final read, which is the read that started last.
     final_reads: HashMap<ObjectId, (usize, &'h [u64])>,
     /// The position of each value in the final read.
     positions: HashMap<(ObjectId, u64), usize>,
-    /// Edges from an append to the next append, and to the reads that end with its value.
+    /// Edges from each append to the next append, and to every read whose last element is the appended value.
     dependencies: Vec<(usize, usize)>,
     /// Edges from a read to the first append that it did not see.
     anti_dependencies: Vec<(usize, usize)>,
@@ -77,7 +78,8 @@ impl<'h> ListChecker<'h> {
         }
     }
 
-    /// Checks that all appends of a call are kept in order. If its outcome is unknown, all of them may be missing instead.
+    /// Checks that the final reads contain all of a call's appends, in order. If the call's outcome is unknown, it is
+    /// also valid for all of its appends to be missing.
     fn check_appends(&mut self, index: usize) {
         let call = &self.history[index];
         let mut kept = HashMap::new();
@@ -150,7 +152,8 @@ impl<'h> ListChecker<'h> {
         self.found.push(kind.at(reader));
     }
 
-    /// Names each cycle after the kinds of edges that it needs.
+    /// Reports each dependency cycle as an anomaly. The kinds of edges that form the cycle determine the kind of
+    /// anomaly.
     fn check_cycles(&mut self) {
         let real_time = real_time_edges(self.history);
         let mut reported = HashSet::new();
@@ -169,8 +172,9 @@ impl<'h> ListChecker<'h> {
     }
 }
 
-/// Returns a linear number of edges by which each call reaches all calls that started after its end.
-/// Node `history.len() + n` stands for the time of the nth answer.
+/// Returns edges that encode real-time order: there is a path from call A to call B if A ended before B started.
+///
+/// Helper nodes keep the number of edges linear. Node `history.len() + n` represents the time of the nth reply.
 fn real_time_edges(history: &[RecordedCall]) -> Vec<(usize, usize)> {
     let calls = || (0..history.len()).filter(|index| !steps(&history[*index]).is_empty());
     let mut answers: Vec<usize> = calls().filter(|index| history[*index].is_answered()).collect();

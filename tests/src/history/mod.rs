@@ -22,10 +22,11 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-/// Names an object among those of its type.
+/// An identifier that is unique among objects of the same type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ObjectId {
-    /// A transaction uses objects of one group. In a cluster, a group is a slot.
+    /// The object's group, which corresponds to a slot in a cluster. All objects in a transaction belong to the same
+    /// group.
     pub group: usize,
     /// The object's number within the group.
     pub number: u64,
@@ -34,17 +35,17 @@ pub struct ObjectId {
 /// One call of a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordedCall {
-    /// Time before the request was sent, in µs. All clients use the same clock.
+    /// Timestamp taken just before the request was sent, in µs. All clients use the same clock.
     pub start_us: u64,
-    /// Time after the reply arrived or the client gave up, in µs.
+    /// Timestamp taken just after the reply arrived or the client gave up, in µs.
     pub end_us: u64,
     /// The request. Its results are valid only if the call was answered.
     pub operation: ClientOperation,
-    /// What the client knows of the effect.
+    /// Whether the call took effect, as far as the client knows.
     pub outcome: CallOutcome,
 }
 
-/// What a client knows of the effect of a call.
+/// Whether a call took effect, as far as the client knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CallOutcome {
     /// The call took effect once, between its start and its end.
@@ -64,7 +65,7 @@ pub enum ClientOperation {
     Write(ObjectId, u64),
     /// Reads a register, which is 0 at first.
     Read(ObjectId, u64),
-    /// Adds 1 to a counter and returns the sum.
+    /// Adds 1 to a counter and returns the new value.
     Increment(ObjectId, u64),
     /// Reads a counter.
     Count(ObjectId, u64),
@@ -88,14 +89,14 @@ pub enum ListStep {
 pub struct Anomaly {
     /// The rule that is broken.
     pub kind: AnomalyKind,
-    /// Index in the history of a call that is involved.
+    /// History index of one of the calls involved in the anomaly.
     pub call: usize,
 }
 
 /// The rule that an [`Anomaly`] breaks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum AnomalyKind {
-    /// An answered write is missing.
+    /// An acknowledged write is missing.
     Lost,
     /// A call took effect more than once.
     Repeated,
@@ -128,7 +129,7 @@ impl RecordedCall {
         self.outcome == CallOutcome::Answered
     }
 
-    /// The latest time at which the call can take effect, in µs.
+    /// Returns the latest time at which the call can take effect, in µs.
     fn deadline_us(&self) -> u64 {
         if self.is_answered() { self.end_us } else { u64::MAX }
     }
@@ -148,10 +149,10 @@ impl ClientOperation {
         }
     }
 
-    /// Returns the object of the operation, or of its first step.
+    /// Returns the object that the operation accesses. For a transaction, returns the object of its first step.
     ///
     /// # Panics
-    /// A transaction has no steps.
+    /// Panics if a transaction has no steps.
     pub fn object(&self) -> ObjectId {
         match self {
             Self::Lists(steps) => steps[0].list(),

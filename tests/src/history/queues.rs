@@ -1,7 +1,11 @@
-//! Checks queues for the four violations of Henzinger, Sezgin and Vafeiadis: a value is popped that was not pushed, or twice, or
-//! out of order, or a pop finds nothing although the queue was never empty during the call.
+//! Checks queues for the four violations defined by Henzinger, Sezgin and Vafeiadis:
 //!
-//! Each pop with an unknown outcome can account for one value that no answered pop returned.
+//! - A value is popped but was never pushed.
+//! - A value is popped twice.
+//! - Values are popped out of order.
+//! - A pop returns nothing although the queue was never empty during the call.
+//!
+//! A pop with an unknown outcome may have removed a value, so each such pop can explain one missing value.
 
 use std::collections::BTreeMap;
 
@@ -54,7 +58,7 @@ fn check_queue(calls: &[IndexedCall<'_>]) -> Vec<Anomaly> {
         }
         found.extend((filled_until_us > empty.end_us).then(|| Stale.at(*index)));
     }
-    // A value is gone once a later pop has found nothing, or a later value.
+    // A value must have left the queue if a later pop found the queue empty or returned a value that was pushed later.
     let gone = remaining.values().filter_map(|(index, push)| {
         let by_empty = empty_pops
             .iter()
@@ -70,7 +74,8 @@ fn check_queue(calls: &[IndexedCall<'_>]) -> Vec<Anomaly> {
     found
 }
 
-/// Matches values with unknown pops that started before the values were gone. The other values are lost.
+/// Reports missing values as lost, unless a pop with an unknown outcome may have removed them. Each such pop can
+/// explain one value, and must have started before that value was known to be gone.
 fn unexplained(mut gone: Vec<(u64, usize)>, mut pop_starts_us: Vec<u64>) -> Vec<Anomaly> {
     gone.sort_unstable();
     pop_starts_us.sort_unstable();

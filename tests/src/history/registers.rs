@@ -1,7 +1,8 @@
-//! Checks registers for linearizability with the zones of Gibbons and Korach.
+//! Checks registers for linearizability, using the zone algorithm of Gibbons and Korach.
 //!
-//! A write and the reads of its value are adjacent in any valid order. Such a set must come before another one if its first end
-//! is earlier than the other one's last start. The history is linearizable if no two sets must each come before the other.
+//! A zone covers one write and all reads of its value. These calls are adjacent in any valid order. Zone A must precede
+//! zone B if any call in A ends before any call in B starts. The history is linearizable unless two zones must each
+//! precede the other.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +15,7 @@ use super::{Anomaly, IndexedCall, RecordedCall, by_object};
 struct ValueZone {
     written_us: u64,
     first_end_us: u64,
-    /// Start in µs and index of the call that started last.
+    /// Start time in µs and history index of the call that started last.
     last_start: (u64, usize),
 }
 

@@ -1,4 +1,5 @@
-//! Known-bad histories, their valid neighbours, and random histories of a correct and of a forgetful model.
+//! Tests the checkers with known-bad histories and similar valid ones. Also uses random histories from a correct model
+//! and from a model that loses writes.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -13,8 +14,10 @@ use super::*;
 const X: ObjectId = ObjectId { group: 0, number: 0 };
 const Y: ObjectId = ObjectId { group: 0, number: 1 };
 
-/// Checks calls that are separated by commas and run one after the other. A call after `&` runs beside the previous one.
-/// `?` marks an unknown outcome and `!` a failure. `x+1` appends to a list, and `x=12` reads the values 1 and 2.
+/// Asserts that the history in `text` has exactly the `expected` anomalies.
+///
+/// Calls separated by commas run sequentially, and calls separated by `&` run concurrently. `?` marks an unknown
+/// outcome and `!` a failure. `x+1` appends 1 to list `x`, and `x=12` reads the values 1 and 2.
 #[track_caller]
 fn assert_finds(text: &str, expected: &[AnomalyKind]) {
     let mut history = Vec::new();
@@ -84,7 +87,7 @@ fn transactions() {
     assert_finds("x+1 y+2?, x=1 y=", &[Torn]);
     assert_finds("x+1 x+2, x=21", &[Reordered]);
     assert_finds("x+1 x=, x=1", &[Torn]);
-    // Adya's G0, G1b, G1c, G-single and G2.
+    // The isolation anomalies G0, G1b, G1c, G-single and G2, as defined by Adya.
     assert_finds("x+1 y+2 & x+3 y+4, x=13 y=42", &[Torn]);
     assert_finds("x+1 x+2 & x=1, x=12", &[Torn]);
     assert_finds("x+1 y=2 & y+2 x=1, x=1 y=2", &[Torn]);
@@ -169,7 +172,7 @@ impl SerialStore {
     }
 }
 
-/// Returns 300 overlapping calls and a final read. With `rolls_back`, the store forgets 60 calls.
+/// Returns 300 overlapping calls and a final read. If `rolls_back` is set, the store loses the effects of 60 calls.
 fn random_history(seed: u64, rolls_back: bool) -> Vec<RecordedCall> {
     let mut rng = SmallRng::seed_from_u64(seed);
     let (mut store, mut backup) = (SerialStore::default(), SerialStore::default());

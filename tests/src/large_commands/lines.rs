@@ -1,9 +1,11 @@
 //! A template for each variadic command.
 //!
-//! The part in brackets is repeated to reach the desired argument count. `{n}` is the number of repetitions, and `{i}`
-//! is the index of the current one. `key:string`, `key:list` and so on are keys that hold a value of that type.
-//! `each:set:{i}` and `each:hll:{i}` are distinct keys with one element. `key:wide` is a set with a member for each repetition, and
-//! `key:same` is a list that repeats the element `string` as often.
+//! - The part in brackets is repeated to reach the desired argument count.
+//! - `{n}` is the number of repetitions, and `{i}` is the index of the current repetition.
+//! - `key:string`, `key:list` and so on are keys that hold a value of that type.
+//! - `each:set:{i}` and `each:hll:{i}` are distinct keys with one element each.
+//! - `key:wide` is a set with `{n}` members.
+//! - `key:same` is a list with `{n}` copies of the element `string`.
 
 /// Templates of non-blocking commands.
 pub(super) const LINES: &[&str] = &[

@@ -10,7 +10,7 @@ use crate::reply::{Reply, encode_command};
 use crate::server::{Options, Role, Server};
 use crate::words;
 
-/// How long a command may take before its server is replaced.
+/// Timeout for one command. After a timeout, a fresh server is started.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The size of a command and of the values that it accesses.
@@ -110,7 +110,7 @@ fn longest_wait(client: &mut Client, key: &[u8], done: &AtomicBool) -> Duration 
     loop {
         let last = done.load(Ordering::Relaxed);
         let began = Instant::now();
-        // Use STRLEN, because sending the value would take longer than waiting for the lock.
+        // Use STRLEN rather than GET, because the time to transfer the value would hide the lock wait being measured.
         let answered = client.call(&[&b"STRLEN"[..], key]);
         longest = longest.max(began.elapsed());
         if last || answered.is_err() {

@@ -13,7 +13,7 @@ pub enum Role {
     Oracle,
 }
 
-/// A server binary and its implementation.
+/// The path of a server binary, and whether it is Redis or Holdfast.
 #[derive(Debug, Clone)]
 pub struct Binary {
     pub(super) path: PathBuf,

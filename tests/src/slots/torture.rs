@@ -1,5 +1,5 @@
-//! Repeatedly migrates slots under load and kills one side at a random moment. No acknowledged write may be lost or
-//! applied twice.
+//! Repeatedly migrates slots under load and kills the source or the target at a random moment. No acknowledged write
+//! may be lost or applied twice.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! Writers that verify their keys. Each key is a counter that every write increments. A lost write shows up as a
-//! repeated value, and a duplicated write as a skipped value. A key that is visible on two nodes, or on none, shows up
-//! as both.
+//! repeated value, and a duplicated write as a skipped value. A key that is visible on two nodes, or on no node, causes
+//! both repeated and skipped values.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -38,7 +38,7 @@ pub struct Writers {
     threads: Vec<JoinHandle<Result<Seen>>>,
 }
 
-/// One pair of keys of one slot.
+/// Two counter keys in the same slot.
 struct Pair {
     keys: [String; 2],
     slot: u16,

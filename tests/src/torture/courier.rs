@@ -43,8 +43,8 @@ impl Courier {
         })
     }
 
-    /// Updates the expected state after a round that acknowledged `told`. If `all` is set, all of it must survive.
-    /// Otherwise only the earlier state must.
+    /// Updates the expected state after a round. `told` is the state that the server acknowledged. If `all` is set,
+    /// that state must survive the restart. Otherwise only the state from before the round must survive.
     pub fn expect(&mut self, told: Courier, all: bool) {
         if all {
             *self = told;

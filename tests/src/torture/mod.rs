@@ -2,9 +2,11 @@
 //! unacknowledged writes may survive, and no write may be partially applied.
 //!
 //! Each writer has its own keys and runs steps derived from the seed ([`model`]). After a restart, its keys must match
-//! the state after some step between the last durable one and the last one sent ([`verify`]). Transactions also
-//! transfer amounts between shared accounts. One client moves jobs between two lists while another adds them
-//! ([`courier`]). Meanwhile, a further client triggers saves and rewrites.
+//! the model's state after some step ([`verify`]). That step must lie between the last durable step and the last step
+//! sent.
+//!
+//! Transactions also transfer amounts between shared accounts. One client moves jobs between two lists while another
+//! adds jobs ([`courier`]). Meanwhile, a further client triggers saves and rewrites.
 
 pub mod courier;
 pub mod model;
@@ -59,7 +61,7 @@ pub struct Config {
     pub convert: bool,
     /// Maximum duration of a round.
     pub longest: Duration,
-    /// The server.
+    /// The server implementation to test.
     pub role: Role,
 }
 
@@ -132,7 +134,7 @@ struct Safe {
 struct Campaign {
     config: Config,
     rng: SmallRng,
-    /// Holds `data`, and `keys` if files are encrypted.
+    /// The directory that holds the `data` directory and, for encryption, the `keys` file.
     home: TempDir,
     models: Vec<Model>,
     bounds: Vec<Bounds>,

@@ -8,8 +8,8 @@ use super::model::{ACCOUNTS, Keys, Model, Value, database, step};
 use crate::client::Client;
 use crate::reply::Reply;
 
-/// Advances `model` until it matches the writer's keys on the server, which must happen between `least` and `most`
-/// steps.
+/// Advances `model` until it matches the writer's keys on the server. The match must occur at a step count from `least`
+/// to `most`.
 ///
 /// # Errors
 /// Fails if no state in that range matches. The error lists the differences.

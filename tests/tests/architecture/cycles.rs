@@ -1,4 +1,4 @@
-//! Limits the size of import cycles. A cycle is a set of files in which each file reaches all the others.
+//! Limits the size of import cycles. A cycle is a set of files that all import each other, directly or indirectly.
 
 use std::collections::{BTreeMap, BTreeSet};
 

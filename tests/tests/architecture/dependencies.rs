@@ -1,4 +1,4 @@
-//! Finds dependencies that a manifest declares and no code names.
+//! Finds dependencies that are declared in a `Cargo.toml` but never used.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use crate::lexer::{SourceToken, text_at, tokenize};
 use crate::modules::ProductCrate;
 use crate::workspace;
 
-/// Dependencies that only generated code names, each with its package's directory.
+/// Dependencies used only by generated code, as pairs of package directory and dependency name.
 const USED_BY_GENERATED_CODE: &[(&str, &str)] = &[("crates/consensus", "tonic-prost")];
 
 #[test]
@@ -19,7 +19,8 @@ fn every_dependency_is_used() {
             .filter(|path| path.ends_with(".rs"))
             .flat_map(|path| code_with_includes(path))
             .collect();
-        // In a product crate, a dependency that only tests use belongs in `dev-dependencies`.
+        // For packages under `crates/`, ignore test code here, because test-only dependencies belong in
+        // `dev-dependencies`.
         let main_code = if directory.starts_with("crates/") {
             ProductCrate::load(&directory)
                 .files
@@ -74,7 +75,8 @@ fn code_with_includes(path: &str) -> Vec<SourceToken> {
     [tokens, included].concat()
 }
 
-/// Returns the dependencies in `table` that start no path in `code`.
+/// Returns the unused dependencies in the manifest section `table`. A dependency counts as used if a path in `code`
+/// starts with its name.
 fn unused<'a>(manifest: &'a str, table: &str, code: &[SourceToken]) -> Vec<&'a str> {
     let starts_path = |at: &usize| {
         let previous = text_at(code, at.wrapping_sub(1));
@@ -89,7 +91,8 @@ fn unused<'a>(manifest: &'a str, table: &str, code: &[SourceToken]) -> Vec<&'a s
     names
 }
 
-/// Returns the dependencies of the `root` manifest that none of the concatenated member `manifests` declares.
+/// Returns the workspace dependencies in `root` that are not used by any member crate. `manifests` is the concatenated
+/// text of all member manifests.
 fn not_inherited<'a>(root: &'a str, manifests: &str) -> Vec<&'a str> {
     let inherited = ["dependencies", "dev-dependencies", "build-dependencies"]
         .map(|table| declared(manifests, table))

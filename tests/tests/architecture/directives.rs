@@ -34,7 +34,8 @@ fn every_effective_directive_is_read() {
     );
 }
 
-/// Returns the effective rows of `table` that `code` names neither as `Param::Name` nor through one of the `accessors`.
+/// Returns the directives in `table` that `code` never reads, except those declared as ignored. A read is a use of
+/// `Param::Name` or a call to one of the `accessors`.
 fn unread<'a>(table: &'a [SourceToken], accessors: &[SourceToken], code: &[SourceToken]) -> Vec<&'a str> {
     let (mut read, mut methods) = (BTreeSet::new(), BTreeSet::new());
     for triple in triples(code) {

@@ -1,14 +1,15 @@
-//! Counts unidiomatic phrases in comments and documentation. The count of each area may only fall.
+//! Counts unidiomatic phrases in comments and documentation. Each area (a crate, directory or file) has a recorded
+//! count that must never increase.
 //!
 //! Text in backticks is exempt, so that identifiers, error messages and bad examples can be quoted.
 
 use crate::lexer::tokenize;
 use crate::workspace;
 
-/// The recorded count of each area. An area that is not listed has none.
+/// The expected number of unidiomatic phrases in each area. Unlisted areas must have zero.
 const RECORDED: &[(&str, usize)] = &[];
 
-/// The areas that are checked in addition to each crate.
+/// The directories and files that are checked in addition to the crates.
 const OTHER_AREAS: &[&str] = &[
     "tests",
     "docs",
@@ -80,7 +81,7 @@ fn findings(path: &str, text: &str) -> Vec<String> {
     found
 }
 
-/// Returns the numbered comments of a Rust file, or all lines of any other file.
+/// Returns the comments of a Rust file, or all lines of any other file, with their line numbers.
 fn prose_lines(path: &str, text: &str) -> Vec<(usize, String)> {
     if path.ends_with(".rs") {
         tokenize(text)
@@ -93,7 +94,8 @@ fn prose_lines(path: &str, text: &str) -> Vec<(usize, String)> {
     }
 }
 
-/// Returns the lowercase words and punctuation marks with their line numbers, and `^` before each paragraph.
+/// Splits text into lowercase words and punctuation marks, each with its line number. Inserts `^` before each
+/// paragraph.
 fn words(lines: &[(usize, String)]) -> Vec<(usize, String)> {
     let (mut words, mut next_line, mut fenced, mut quoted) = (Vec::new(), 0, false, false);
     for (number, line) in lines {

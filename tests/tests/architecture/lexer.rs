@@ -74,7 +74,7 @@ fn raw_string_length(text: &str) -> Option<usize> {
     Some(text.len() - after.len())
 }
 
-/// Returns the tokens of `source` without comments and `#[cfg(test)]` items, and the number of lines outside those items.
+/// Tokenizes `source`, dropping comments and `#[cfg(test)]` items. Also returns the number of non-test lines.
 pub fn product_code(source: &str) -> (Vec<SourceToken>, usize) {
     const TEST_ONLY: [&str; 7] = ["#", "[", "cfg", "(", "test", ")", "]"];
     let mut tokens = tokenize(source);

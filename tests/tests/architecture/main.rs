@@ -1,5 +1,5 @@
-//! Structural rules of the workspace: the dependency direction between crates, checked over `cargo metadata`, and
-//! rules that are checked by scanning the source text.
+//! Checks the structural rules of the workspace. The direction of dependencies between crates is checked with `cargo
+//! metadata`. The other rules are checked by scanning the source text.
 
 mod cycles;
 mod dependencies;
@@ -11,7 +11,7 @@ mod size;
 mod type_names;
 mod workspace;
 
-/// Each crate with the crates directly below it. A crate may also use everything that those may use.
+/// Each crate and the crates directly below it. A crate may depend on any crate below it, directly or transitively.
 const LAYERS: &[(&str, &[&str])] = &[
     ("resp", &[]),
     ("storage", &[]),
@@ -105,7 +105,7 @@ fn threads_are_started_where_their_memory_is_counted() {
         let code = text.split("#[cfg(test)]\nmod ").next().unwrap_or_default();
         let is_test = path.contains("tests") || path.contains("/examples/");
         let start = starts.iter().find(|start| code.contains(*start));
-        // A tool has no `maxmemory`.
+        // The offline tools are exempt. They have no `maxmemory`, so their threads need no memory accounting.
         let may = is_test || path.contains("crates/threads/") || path.contains("crates/tools/");
         assert!(
             start.is_none() || may,

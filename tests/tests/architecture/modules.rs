@@ -1,21 +1,22 @@
-//! The module tree of a crate's product code: the files that its library and binaries reach without `#[cfg(test)]`.
+//! Builds the module tree of a crate's non-test code. It starts from the library and binary roots and skips
+//! `#[cfg(test)]` modules.
 //!
-//! Paths are resolved from the text alone. Method calls and items that a macro generates are not followed.
+//! Paths are resolved from the source text alone. Method calls and macro-generated items are not resolved.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::lexer::{SourceToken, item_end, product_code, text_at};
 use crate::workspace;
 
-/// Limit on the imports followed for one name, because glob imports can form a loop.
+/// Maximum number of imports to follow when resolving a name. The limit is needed because glob imports can form a loop.
 const MAX_IMPORT_DEPTH: usize = 8;
 
 type Segments = Vec<String>;
 
-/// For each file, the other files that it uses and the names that it takes from each.
+/// A map from each file to the files that it depends on, with the item names used from each.
 pub type ImportGraph<'a> = BTreeMap<&'a str, BTreeMap<&'a str, BTreeSet<&'a str>>>;
 
-/// The product code of one crate.
+/// The non-test code of one crate.
 #[derive(Default)]
 pub struct ProductCrate {
     /// The code tokens of each file.
@@ -33,7 +34,7 @@ struct SourceModule {
     definitions: BTreeSet<String>,
     /// Each imported name with its path. The name of a glob import is `*`.
     imports: Vec<(String, Segments)>,
-    /// The paths in the code and in private imports.
+    /// The item paths used in the module's code and in its private imports.
     references: BTreeSet<Segments>,
 }
 
@@ -61,7 +62,8 @@ impl ProductCrate {
         product
     }
 
-    /// Returns the dependencies between files. Each edge ends at the file that defines the name.
+    /// Returns the dependencies between files. Each edge points to the file that defines the item, not to a file that
+    /// re-exports it.
     pub fn import_graph(&self) -> ImportGraph<'_> {
         let mut graph = ImportGraph::new();
         for (id, module) in self.modules.iter().enumerate() {
@@ -133,7 +135,7 @@ impl ProductCrate {
         id
     }
 
-    /// Returns the module and the name of the item that `path` refers to in module `id`.
+    /// Resolves `path` from within module `id`. Returns the module that defines the item, and the item's name.
     fn find_item(&self, id: usize, path: &[String], depth: usize) -> Option<(&SourceModule, &str)> {
         let (name, rest) = path.split_first()?;
         if !rest.is_empty()
@@ -154,7 +156,7 @@ impl ProductCrate {
         }
     }
 
-    /// Returns the index of the module that `path` refers to in module `id`.
+    /// Resolves the module path `path` from within module `id`, and returns the target module's index.
     fn find_module(&self, id: usize, path: &[String], depth: usize) -> Option<usize> {
         path.iter().try_fold(id, |id, name| {
             let module = &self.modules[id];
@@ -224,7 +226,8 @@ impl SourceModule {
         }
     }
 
-    /// Records the imports of the `use` tree at index `at`, below the prefix `path`, and moves `at` past the tree.
+    /// Records the imports of the `use` tree at token index `at`, prefixing each with `path`. Advances `at` past the
+    /// tree.
     fn scan_use_tree(&mut self, tokens: &[SourceToken], at: &mut usize, mut path: Segments) {
         let mut alias = None;
         loop {

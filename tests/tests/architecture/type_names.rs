@@ -1,4 +1,5 @@
-//! Counts the struct, enum and trait names that product code defines more than once. The count may only fall.
+//! Counts the struct, enum and trait names that are defined more than once in non-test code. The count must never
+//! increase.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Access to the repository's files, and the ratchet check. All paths are relative to the repository root.
+//! Helpers for reading the repository's files and for checking that a count of findings never increases (a ratchet).
+//! All paths are relative to the repository root.
 
 use std::cmp::Ordering;
 use std::path::{Path, PathBuf};
@@ -19,7 +20,7 @@ pub fn files(path: &str) -> Vec<String> {
         .collect()
 }
 
-/// Returns the directories of the product's crates, such as `crates/resp`.
+/// Returns the crate directories under `crates/`, such as `crates/resp`.
 pub fn crates() -> Vec<String> {
     let mut directories = entries("crates");
     directories.retain(|directory| absolute(directory).join("Cargo.toml").exists());
@@ -41,8 +42,8 @@ pub fn read(path: &str) -> String {
     std::fs::read_to_string(absolute(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
 }
 
-/// Returns a failure report unless there are exactly `recorded` findings. A lower count fails too, because the
-/// difference would otherwise allow new findings.
+/// Returns a failure report unless there are exactly `recorded` findings. A lower count also fails, to force an update
+/// of `recorded`. Otherwise new findings could later replace the fixed ones unnoticed.
 pub fn ratchet(subject: &str, recorded: usize, findings: &[String]) -> Option<String> {
     let count = findings.len();
     let advice = match count.cmp(&recorded) {

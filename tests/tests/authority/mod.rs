@@ -31,7 +31,7 @@ impl Authority {
         self.dir.path().join(name)
     }
 
-    /// Writes `NAME.crt` and `NAME.key`, for these hosts.
+    /// Issues a certificate for `hosts`, and writes it and its key to `NAME.crt` and `NAME.key`.
     pub fn sign(&self, name: &str, hosts: &[&str]) -> Result<KeyPair> {
         let key = KeyPair::generate()?;
         let mut params = CertificateParams::new(hosts.iter().map(ToString::to_string).collect::<Vec<_>>())?;

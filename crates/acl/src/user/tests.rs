@@ -151,7 +151,8 @@ fn command_rule() -> impl Strategy<Value = String> {
     ]
 }
 
-/// Characters that are special at some stage between a client and the ACL file, plus some that the file cannot store.
+/// A regex for troublesome characters. Some have a special meaning when rules are parsed or saved, and others cannot be
+/// stored in the ACL file.
 const HOSTILE: &str = "[a-c*?\"'\\\\()#\u{1}\u{7f}\u{e9} \t]{0,4}";
 
 fn inner_rule() -> impl Strategy<Value = String> {

@@ -1,8 +1,9 @@
 //! Converts a Redis Cluster node that restarts as Holdfast with Redis's `cluster-config-file`. The node keeps its id,
 //! contacts the other nodes at the addresses in the file, and reports its former role to the Raft group. Once all nodes
-//! have reported, the roles and slots are restored. Redis's file is kept next to ours, as `nodes.conf.converting`
-//! during the conversion and as `nodes.conf.redis` afterwards. See docs/adr/0023-conversion.md for the rationale. Must
-//! not know: how nodes agree.
+//! have reported, the roles and slots are restored.
+//!
+//! Redis's file is renamed to `nodes.conf.converting` during the conversion and to `nodes.conf.redis` afterwards. See
+//! docs/adr/0023-conversion.md for the rationale. Must not know: how nodes agree.
 
 mod nodes_conf;
 
@@ -41,7 +42,7 @@ pub struct Conversion {
     /// True if the file was renamed during this startup.
     is_new: bool,
     reminded_ms: AtomicI64,
-    /// Nodes that an operator told this node to give up on before it had found the others.
+    /// Nodes that the conversion no longer waits for. An operator gave up on them while this node was still alone.
     gone: Mutex<BTreeSet<NodeId>>,
 }
 
@@ -75,7 +76,7 @@ pub fn begin(path: &Path) -> Result<Option<Conversion>, String> {
         .values()
         .all(|node| node.former.slots.is_empty())
     {
-        // That cluster never served anything.
+        // The Redis Cluster had no slots assigned, so there is nothing to convert.
         conversion.end();
         return Ok(None);
     }
@@ -107,7 +108,7 @@ fn free(path: &Path) -> PathBuf {
     free
 }
 
-/// Renames the file if it is a valid Redis `nodes.conf`, so that ours can replace it.
+/// Renames the file if it is a valid Redis `nodes.conf`, to free the path for Holdfast's own file.
 fn move_away(path: &Path, to: &Path) -> io::Result<bool> {
     let file = match File::open(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
@@ -336,8 +337,8 @@ pub fn look(cluster: &Arc<Cluster>) {
     }
 }
 
-/// Returns `true` if this node has reported its former role and the report is still right about whether it has data.
-/// The node may have restarted since.
+/// Returns `true` if this node has reported its former role and the report is still valid. The report says whether the
+/// node has data, which a restart may have changed.
 fn is_told(cluster: &Cluster, view: &View) -> bool {
     let told = view.state.former.told.get(&view.me);
     told.is_some_and(|told| (told.keys > 0) == (slots::total(&cluster.engine.keyspace) > 0))

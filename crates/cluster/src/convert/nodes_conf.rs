@@ -10,7 +10,7 @@ use holdfast_engine::routing::BUS_OFFSET;
 /// A node listed in the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Named {
-    /// Its address; empty if it was not known.
+    /// The node's address, or empty if Redis did not know it.
     pub host: String,
     /// The client port.
     pub port: u16,

@@ -1,16 +1,18 @@
-//! Published messages that wait before they go to other nodes. A message may announce a write, so it leaves only when a reply
-//! to a read of that write could leave. Must not know: which replicas are in sync.
+//! Delays Pub/Sub messages to other nodes. A message may announce a write, so it must wait for that write to be
+//! replicated, just like a reply that reveals the write. Must not know: which replicas are in sync.
 
 use std::collections::VecDeque;
 
 use holdfast_engine::routing::OutgoingMessage;
 
-/// Memory of waiting messages from which on publishers are throttled, in bytes.
+/// Total size of the queued messages at which publishers are throttled, in bytes.
 const THROTTLE_BYTES: usize = 1 << 20;
-/// Memory of waiting messages from which on new ones are dropped, in bytes. A script cannot be throttled.
+/// Total size of the queued messages at which new messages are dropped, in bytes. This limit is needed because scripts
+/// cannot be throttled.
 const MAX_BYTES: usize = 256 << 20;
 
-/// Messages in the order of their publication, each with the log offset that it waits for.
+/// A queue of messages in publication order. Each is stored with the log offset that must be replicated before it is
+/// sent.
 #[derive(Debug, Default)]
 pub(super) struct HeldMessages {
     queue: VecDeque<(u64, OutgoingMessage)>,
@@ -25,7 +27,7 @@ impl HeldMessages {
         }
     }
 
-    /// Takes the oldest message if it waits for no more than `open_to`.
+    /// Removes and returns the oldest message if its log offset is at most `open_to`.
     pub fn pop(&mut self, open_to: u64) -> Option<OutgoingMessage> {
         self.queue.front().filter(|(offset, _)| *offset <= open_to)?;
         let (_, message) = self.queue.pop_front()?;

@@ -5,11 +5,12 @@
 //! member  --(has not acknowledged for `replica-lag-max`)-------------------------> entry "remove" --> outside
 //! ```
 //!
-//! Replies wait for both candidates and members, so a candidate has every write answered since it became a candidate.
-//! It is proposed as a member once it also has the earlier writes. Replies wait for a member until its removal is
-//! committed.
+//! Replies to clients wait for both candidates and members. A candidate therefore has every write that was acknowledged
+//! to a client after it became a candidate. Once it also has the earlier writes, the primary proposes it as a member.
+//! Replies keep waiting for a member until its removal is committed.
 //!
-//! Deterministic: times and offsets are arguments. Must not know: connections, how nodes agree.
+//! The logic is deterministic, because the caller passes in all times and offsets. Must not know: connections, how
+//! nodes agree.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -20,7 +21,8 @@ use holdfast_consensus::NodeId;
 const MAX_STEP_MS: u64 = 100;
 /// Cooldown before a replica that failed to keep up can be a candidate again, as a multiple of `replica-lag-max`.
 const COOLDOWN_FACTOR: u64 = 4;
-/// Divisor of `replica-lag-max` that gives the maximum lag at which a replica can become a candidate.
+/// Divisor for the candidate lag limit. A replica can become a candidate if its lag is at most `replica-lag-max`
+/// divided by this value.
 const CANDIDATE_LAG_DIVISOR: u64 = 5;
 
 /// A replica as seen by its primary.
@@ -39,14 +41,14 @@ pub struct Replica {
 /// A change to the in-sync set that should be proposed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Due {
-    /// Candidates that have every write that was answered.
+    /// Candidates that have every write acknowledged to clients.
     pub add: Vec<NodeId>,
     /// Replicas that do not keep up.
     pub remove: Vec<NodeId>,
 }
 
 impl Due {
-    /// True if nothing is due.
+    /// Returns `true` if there are no replicas to add or remove.
     pub fn is_empty(&self) -> bool {
         self.add.is_empty() && self.remove.is_empty()
     }
@@ -55,7 +57,8 @@ impl Due {
 #[derive(Debug)]
 struct Candidate {
     since_ms: u64,
-    /// End offset of the writes that may have been answered without waiting for this replica. `None` until known.
+    /// The log offset up to which writes may have been acknowledged to clients without waiting for this replica. `None`
+    /// until the offset is known.
     answered_to: Option<u64>,
     /// True once the candidate has been proposed, so it may already be in the committed set.
     is_proposed: bool,
@@ -88,7 +91,8 @@ impl Rule {
         // The offset that a replica must have reached by now, and the offset at which it counts as nearly caught up.
         let owed = self.end_before(max_lag_ms).unwrap_or(0);
         let close = self.end_before(max_lag_ms / CANDIDATE_LAG_DIVISOR);
-        // A proposed candidate stays one while it is a member: a proposal that timed out may add it again after its removal.
+        // Keep tracking a proposed candidate even after it becomes a member. A proposal that timed out may still be
+        // committed later, and add the replica back after it was removed.
         self.candidates.retain(|node, candidate| {
             replicas
                 .iter()
@@ -139,8 +143,8 @@ impl Rule {
         self.candidates.keys().copied()
     }
 
-    /// Records that replies now wait for all candidates. Replies that did not wait for the new candidates depend only
-    /// on offsets up to `answered_to`.
+    /// Records that replies now wait for all candidates. Earlier replies did not wait for the new candidates.
+    /// `answered_to` is the highest log offset that those replies can depend on.
     pub fn note_answered(&mut self, answered_to: u64) {
         for candidate in self.candidates.values_mut() {
             candidate.answered_to.get_or_insert(answered_to);

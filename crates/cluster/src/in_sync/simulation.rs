@@ -1,11 +1,12 @@
 //! A deterministic simulation of one node group under the rules of ADR 0026.
 //!
-//! [`Rule`] and [`ClusterState`] are the real ones. Logs, disks, links and the waiting of replies are a model of `watch.rs` and the
-//! gate. Proposals are delayed, reordered and time out; nodes learn of entries late; a failover can come at any moment. There are
-//! no leases, so a deposed primary keeps taking writes.
+//! The simulation uses the real [`Rule`] and [`ClusterState`]. It models logs, disks, links, and the way that
+//! `watch.rs` and the reply gate delay replies. Proposals can be delayed, be reordered or time out. Nodes learn of
+//! committed entries late, and a failover can happen at any moment. There are no leases, so a deposed primary keeps
+//! accepting writes.
 //!
-//! The invariant: every value that a client was told is on the disk of the agreed primary and of every agreed member.
-//! `SIMULATION_SEEDS=10000` selects the long form.
+//! The invariant: every value that a client has seen is on disk on the primary and on all in-sync replicas, as listed
+//! in the committed state. Set `SIMULATION_SEEDS=10000` for a long run.
 
 use std::collections::BTreeSet;
 
@@ -44,7 +45,8 @@ enum SeededBug {
 
 #[derive(Default)]
 struct ModelNode {
-    /// Unique values. Two logs with the same value at an offset are equal up to there.
+    /// The replication log, with a unique value per write. If two logs have the same value at an offset, they are
+    /// identical up to that offset.
     log: Vec<u64>,
     /// Length of the part of the log that is on the disk.
     stored: usize,
@@ -62,11 +64,11 @@ struct ModelPrimary {
     acked: [usize; NODES],
     /// The offset of the last write to each key.
     last_write: [usize; KEYS],
-    /// Length of the log at the promotion.
+    /// Length of the log when this node was promoted.
     inherited: usize,
     /// The offsets that replies wait for.
     replies: Vec<usize>,
-    /// The number of the proposal that is awaited, which is the tick of its creation, and its content.
+    /// The number and content of the pending proposal. The number is the tick at which the proposal was created.
     proposal: Option<(u64, Due)>,
 }
 
@@ -83,10 +85,11 @@ struct NodeGroupSimulation {
     tick: u64,
     nodes: [ModelNode; NODES],
     state: ClusterState,
-    /// The shard after each entry, with the origin and number of the entry if it is an accepted proposal.
+    /// The state of the node group after each committed entry. For an accepted proposal, the proposing node and the
+    /// proposal number are stored too.
     agreed: Vec<(NodeGroup, Option<(usize, u64)>)>,
     in_flight: Vec<ModelProposal>,
-    /// The longest log that a client was told of.
+    /// The longest log prefix that replies have revealed to clients.
     told: Vec<u64>,
 }
 
@@ -163,7 +166,7 @@ impl NodeGroupSimulation {
         self.state.node_group_of(id(0)).unwrap()
     }
 
-    /// Commits the proposals that arrive, and sometimes a failover.
+    /// Commits the proposals that have arrived by this tick. Occasionally also commits a failover.
     fn agree(&mut self) {
         let arrived: Vec<_> = self
             .in_flight
@@ -217,7 +220,7 @@ impl NodeGroupSimulation {
         }
     }
 
-    /// Applies the next entry, and takes up the role that follows from it.
+    /// Applies the next committed entry and updates the node's role to match.
     fn apply_entry(&mut self, me: usize) -> Result<(), String> {
         let node = &mut self.nodes[me];
         if !node.is_view_frozen && node.applied + 1 < self.agreed.len() {
@@ -248,7 +251,7 @@ impl NodeGroupSimulation {
             .try_for_each(|offset| self.tell(me, offset))
     }
 
-    /// Copies the log of the node that this replica takes for its primary, and acknowledges.
+    /// Copies log entries from the primary in this replica's view, and acknowledges them.
     fn replicate(&mut self, me: usize) {
         let (node_group, _) = &self.agreed[self.nodes[me].applied];
         let source = (0..NODES).find(|node| id(*node) == node_group.primary).unwrap();
@@ -304,7 +307,7 @@ impl NodeGroupSimulation {
         Ok(())
     }
 
-    /// Does what `watch::look` does.
+    /// Evaluates the replicas and proposes changes to the in-sync set, like `watch::look`.
     fn judge(&mut self, me: usize) {
         let node = &mut self.nodes[me];
         let (Some(primary), (node_group, _)) = (&mut node.primary, &self.agreed[node.applied]) else {
@@ -373,7 +376,7 @@ impl NodeGroupSimulation {
         released.map_or(Ok(()), |offset| self.tell(me, offset))
     }
 
-    /// Tells a client of a node's log up to an offset.
+    /// Simulates a reply that reveals the node's log up to `offset` to a client.
     fn tell(&mut self, node: usize, offset: usize) -> Result<(), String> {
         let log = &self.nodes[node].log[..offset];
         if let Some(new) = log.strip_prefix(self.told.as_slice()) {

@@ -38,9 +38,9 @@ struct Inner {
     rule: Rule,
     /// True while a proposal is in flight.
     is_proposing: bool,
-    /// `replication-acks in-sync`.
+    /// True if `replication-acks` is `in-sync`.
     holds_replies: bool,
-    /// `min-in-sync-replicas`.
+    /// The value of `min-in-sync-replicas`.
     least: usize,
     /// True if the reply gate waits for replicas.
     is_on: bool,
@@ -48,19 +48,20 @@ struct Inner {
 }
 
 impl Watch {
-    /// Sends a message to the other nodes once the awaited replicas have everything that is logged now.
+    /// Queues a Pub/Sub message for the other nodes. It is sent once the awaited replicas have all writes logged before
+    /// this call.
     pub fn send_message(&self, cluster: &Cluster, message: OutgoingMessage) {
         let mut inner = self.0.lock();
         inner.messages.push(cluster.engine.log.changed_to(), message);
         inner.release_messages(cluster);
     }
 
-    /// Returns `true` if publishers should be throttled because of the waiting messages.
+    /// Returns `true` if the message queue is large enough that publishers should be throttled.
     pub fn is_crowded(&self) -> bool {
         self.0.lock().messages.is_crowded()
     }
 
-    /// Returns the offset that a replica has acknowledged, if replies wait for it.
+    /// Returns the offset that a replica has acknowledged, or `None` if replies do not wait for that replica.
     pub fn acknowledged_by(&self, node: NodeId) -> Option<u64> {
         let inner = self.0.lock();
         Some(
@@ -95,7 +96,7 @@ impl Awaited {
 /// Applies the current view. Does nothing unless this node is already acting as a primary.
 pub fn refresh(cluster: &Cluster) {
     let mut inner = cluster.in_sync.0.lock();
-    // Read with the lock held: an older view never replaces a newer one.
+    // Read the view while holding the lock, so that an older view never replaces a newer one.
     inner.follow(cluster, &cluster.view());
     inner.publish(cluster);
 }
@@ -105,7 +106,7 @@ pub fn refresh(cluster: &Cluster) {
 pub fn end(cluster: &Cluster) {
     let mut inner = cluster.in_sync.0.lock();
     if inner.is_on {
-        // Discard messages and replies to blocked commands that are still in client mailboxes.
+        // Discard anything still queued in client mailboxes: messages, and replies to blocked commands.
         for client in cluster
             .engine
             .clients
@@ -150,8 +151,8 @@ pub fn look(cluster: &Arc<Cluster>) {
         return;
     };
     let due = inner.judge(cluster, node_group);
-    // From here on, replies wait for the new candidates. The log's lock provides the ordering: a reply that has already
-    // passed the gate depends at most on the end offset read below.
+    // From here on, replies wait for the new candidates. A reply that has already passed the reply gate cannot depend
+    // on anything after the end offset read below. The log's lock guarantees this ordering.
     inner.follow(cluster, &view);
     inner.publish(cluster);
     inner.rule.note_answered(cluster.engine.log.extent().end);
@@ -294,7 +295,8 @@ impl Inner {
         } else {
             if !std::mem::replace(&mut self.is_on, true) {
                 let end = cluster.engine.log.changed_to();
-                // Data written earlier is known to be on all replicas only once they reach this offset.
+                // The replicas may still lack earlier writes, so replies must wait until they reach at least this
+                // offset.
                 gate.set_floor(end);
                 gate.turn_on(
                     GateSource::InSyncReplicas,
@@ -305,7 +307,8 @@ impl Inner {
                     },
                 );
             }
-            // A remaining replica may be promoted, so reads pass only once it has what they may see.
+            // Even with too few replicas, one of them may be promoted. Allow reads only once the remaining replicas
+            // have every write that a read could see.
             let may_read = self.awaited.is_empty() || in_sync.received >= cluster.engine.log.changed_to();
             gate.set_stuck_source(GateSource::InSyncReplicas, has_too_few && may_read);
             if !has_too_few {

@@ -47,12 +47,12 @@ const SNAPSHOT_CHUNK_BYTES: usize = 64 << 10;
 const LOG_CHUNK_BYTES: usize = 256 << 10;
 /// Timeout for the target to clear the slots.
 const CLEAR_SLOTS_TIMEOUT: Duration = Duration::from_secs(120);
-/// Timeout for a stalled target while writers are being throttled because of it.
+/// Maximum wait for a stalled target, which may be causing writers to be throttled.
 const STALLED_TARGET_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum wait for the target's replicas before the handoff.
 const REPLICAS: Duration = Duration::from_millis(1000);
-/// Divisor of the time since the snapshot. A handoff expected to take no longer than the result may start, however much
-/// is left to send.
+/// Divisor for the handoff time limit, which is the time since the snapshot divided by this value. If the handoff is
+/// expected to finish within that limit, it may start regardless of how many bytes remain.
 const HANDOFF_TIME_DIVISOR: u32 = 10;
 
 /// The reason a migration attempt failed.

@@ -157,7 +157,7 @@ impl SlotFilter {
             self.put(frame, out);
             return Ok(());
         }
-        // Keys deleted by one command may be unrelated, so the deletion can be split.
+        // Deleting one key does not depend on the other keys, so the command can be reduced to the migrating keys.
         if matches!(entry.spec.name, "del" | "unlink") {
             let words: Vec<&[u8]> = [&b"DEL"[..]].into_iter().chain(inside).collect();
             let some = holdfast_resp::OwnedFrame::from_args(words);

@@ -1,4 +1,4 @@
-//! Starts and confirms the session that receives migrating slots.
+//! The target side of slot migration: starts the import session and confirms that the data was imported.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,7 +20,8 @@ pub enum NotHere {
     NotTarget,
 }
 
-/// Starts a new attempt and ends all earlier ones. Their keys must be removed before new data arrives.
+/// Starts a new import attempt and ends all earlier attempts. The keys from those attempts must be removed before new
+/// data arrives.
 ///
 /// # Errors
 /// See [`NotHere`].
@@ -68,7 +69,7 @@ pub fn begin(cluster: &Arc<Cluster>, id: MigrationId) -> Result<Importing, NotHe
 /// Confirms that everything sent so far has been imported.
 ///
 /// # Errors
-/// Returns an error reply with the reason if it has not.
+/// Returns an error reply with the reason if the import has failed or was interrupted.
 pub fn confirm(importing: &Importing, migrations: &Migrations, now_ms: i64) -> Result<(), String> {
     if let Some(failed) = importing.failure() {
         return Err(format!("ERR a command of the migration failed: {failed}"));

@@ -96,8 +96,9 @@ pub fn comes_here(view: &View, migration: &Migration) -> bool {
         .is_some_and(|node_group| node_group.id == migration.to)
 }
 
-/// Applies a new view. On return, import sessions that must end have been signalled, though a command in progress may
-/// still hold its locks. Returns the slots of abandoned imports, whose keys are now orphaned.
+/// Applies a new view and signals obsolete import sessions to end. A command of such a session may still be running,
+/// and holding its locks, when this function returns. Returns the slots of abandoned imports, whose keys are now
+/// orphaned.
 pub fn to_view(
     engine: &Engine,
     routing: &SlotRouting,
@@ -123,8 +124,8 @@ pub fn to_view(
         }
         left = left.iter().filter(|slot| !coming.contains(*slot)).collect();
     }
-    // Until this node serves them, imported keys are hidden. They are not expired or evicted either, because the source
-    // decides that.
+    // Hide imported keys until this node serves their slots. Hidden keys are not expired or evicted, because the source
+    // is still responsible for both.
     engine.keyspace.hidden.set(coming.iter());
     routing.set_coming(coming);
     migrations.table.to_view(view, engine.now_ms());

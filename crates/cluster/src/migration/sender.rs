@@ -1,6 +1,6 @@
-//! The source's connection to the target of a migration. It sends commands interleaved with marks, and the target
-//! acknowledges each mark after executing everything before it. This limits the bytes in flight to what a stalled
-//! target may buffer.
+//! The source's connection to the target of a migration. For flow control, the source inserts marks (acknowledgement
+//! requests) between the commands. The target acknowledges a mark once it has executed all preceding commands. Limiting
+//! the unacknowledged marks bounds the data that a stalled target has to buffer.
 //!
 //! Must not know: what the commands contain.
 
@@ -24,7 +24,7 @@ const MAX_MARKS_IN_FLIGHT: usize = 8;
 /// Maximum length of a reply line from the target, in bytes.
 const MAX_LINE_BYTES: usize = 64 << 10;
 
-/// Why nothing more can be sent.
+/// The reason that sending to the target failed.
 #[derive(Debug, thiserror::Error)]
 pub enum SendError {
     /// The connection could not be established or has failed.

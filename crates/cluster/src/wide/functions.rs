@@ -1,7 +1,9 @@
-//! Keeps a node's function libraries in sync with the cluster's. Until the cluster commits its first function change, a
-//! node keeps the libraries from its own files and proposes them to the cluster. A primary logs each change for its
-//! files and for replicas outside the cluster. Replicas inside the cluster ignore function changes from their primary.
-//! Must not know: what a library does.
+//! Keeps a node's function libraries in sync with the cluster state. Until the cluster commits its first function
+//! change, a node keeps the libraries from its own files and proposes them to the cluster.
+//!
+//! A primary appends each change to the replication log, so that the change reaches its own files and any replicas
+//! outside the cluster. Replicas inside the cluster ignore function changes from their primary. Must not know: what a
+//! library does.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +20,8 @@ use holdfast_log::LogRecord;
 use holdfast_resp::encode_command;
 use parking_lot::Mutex;
 
-/// How long a local client may still successfully delete a library that was deleted through another node.
+/// Grace period after a library is deleted through another node. During this period, a client can repeat the deletion
+/// on this node without an error.
 const REPEAT_DELETE_WINDOW: Duration = Duration::from_secs(60);
 /// Maximum number of deleted library names remembered.
 const MAX_DELETED: usize = 1000;
@@ -33,11 +36,12 @@ pub struct LibrarySync {
     remote: Mutex<RemoteChanges>,
 }
 
-/// Library changes made through other nodes. Clients unaware of cluster-wide functions repeat each load or delete on
-/// every node, so each node must accept the first such command it receives.
+/// Library changes made through other nodes. A client that does not know that functions are cluster-wide repeats each
+/// load or delete on every node. Each node must therefore accept the command once, even though the change is already
+/// applied.
 #[derive(Debug, Default)]
 struct RemoteChanges {
-    /// Libraries that no client of this node has loaded, by name.
+    /// Names of the libraries that were loaded only through other nodes.
     loaded: BTreeMap<Vec<u8>, ()>,
     /// Libraries deleted only through other nodes, with the time of deletion.
     deleted: BTreeMap<Vec<u8>, Instant>,
@@ -182,8 +186,8 @@ fn read(engine: &Engine, wanted: &BTreeMap<Bytes, Bytes>, now: &LibrarySet) -> V
         .collect()
 }
 
-/// Returns the name and code of each library that a primary loaded from its files, as long as the cluster has committed
-/// no function change.
+/// Returns the name and code of each local library to propose to the cluster. The list is empty unless this node is a
+/// primary, has loaded its files, and the cluster has not committed any function change yet.
 pub(super) fn to_adopt(engine: &Engine, view: &View) -> Vec<(Bytes, Bytes)> {
     if view.state.functions_index > 0 || engine.is_loading() || !view.is_primary() {
         return Vec::new();

@@ -1,7 +1,7 @@
-//! Cluster-wide state other than slots and roles: users, function libraries and some directives. A client's change is
-//! first committed (the server's `commands::agreed`). This module then applies the committed state to the node,
-//! wherever the change originated and however long the node was offline. See docs/adr/0021-cluster-wide.md for the
-//! rationale.
+//! Cluster-wide state other than slots and roles: users, function libraries and some directives. The server's
+//! `commands::agreed` first commits a client's change through Raft. This module then applies the committed state to
+//! this node, including changes made through other nodes or while this node was offline. See
+//! docs/adr/0021-cluster-wide.md for the rationale.
 //!
 //! ```text
 //! users      accounts, their connections      functions   the set of libraries      settings   directives
@@ -23,8 +23,8 @@ pub use sync::{adopt, announce, to_view};
 pub struct Wide {
     /// Held while a local client's change is being committed, so that the next client sees its effect.
     pub turn: tokio::sync::Mutex<()>,
-    /// The id of the client holding `turn` (0 if none), and whether its own change disconnects it. Its reply is sent
-    /// before the disconnect.
+    /// The id of the client holding `turn`, or 0 if there is none. `ends_asker` is set if the change requires
+    /// disconnecting that client. The client gets its reply before the disconnect.
     asker: AtomicU64,
     ends_asker: AtomicBool,
     /// The state of syncing the libraries with the cluster.

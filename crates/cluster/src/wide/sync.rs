@@ -1,4 +1,5 @@
-//! Applies the cluster's users, functions and settings to this node, and shares this node's first libraries.
+//! Applies the cluster's users, functions and settings to this node. Also proposes the function libraries that this
+//! node loaded at startup to the cluster.
 
 use std::sync::Arc;
 

@@ -37,7 +37,8 @@ pub(crate) const BITOP: Command = Command {
     run: bitop,
 };
 
-/// The operations by name. NOT maps to `None` because it takes only one string. The last four were added in Redis 8.2.
+/// The BITOP operations by name. NOT is represented by `None`, because it inverts one string instead of combining
+/// several. The last four operations were added in Redis 8.2.
 const OPERATIONS: [(&str, Option<BitOp>); 8] = [
     ("AND", Some(BitOp::And)),
     ("OR", Some(BitOp::Or)),

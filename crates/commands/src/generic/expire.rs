@@ -223,8 +223,8 @@ fn set_expiry(
     if !condition.holds(current, at) {
         return ctx.done_int(0);
     }
-    // A time in the past deletes the key, but only if this server expires keys: not while loading or replicating from a
-    // primary.
+    // An expiry time in the past deletes the key. The key is kept while loading or replicating from a primary, because
+    // the server does not expire keys then.
     if at <= ctx.data.now_ms && ctx.data.on_expired == OnExpired::Remove {
         ctx.data.delete(key);
         ctx.log.rewrite(&[b"DEL", key]);

@@ -7,7 +7,7 @@ use crate::error::CmdError;
 use crate::flags;
 use crate::spec::{Arg, CommandGroup, Spec};
 
-/// How the tables are freed; see [`check_mode`].
+/// The optional ASYNC or SYNC argument. See [`check_mode`].
 const MODE: &[Arg] = &[Arg::one_of(
     "async",
     &[

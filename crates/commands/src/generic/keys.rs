@@ -129,15 +129,17 @@ fn dbsize(ctx: &mut Ctx<'_, '_>, _: Args<'_>) -> CmdResult {
     ctx.done_int(size as i64)
 }
 
-/// Moves the lock to `shard` and returns that shard's table for the selected database.
+/// Switches from the currently locked shard to `shard`, and returns its table for the selected database.
 fn table<'a>(ctx: &'a mut Ctx<'_, '_>, shard: usize) -> &'a KeyTable {
     let db = ctx.data.db as usize;
     ctx.data.roam(shard as u16);
     &ctx.data.locked().shard(shard as u16).dbs[db].table
 }
 
-/// Returns the cutoff time: keys that expire at or before it count as missing. Scans do not remove these keys, because
-/// the removal must be logged under the shard's lock, which the scan has released by then.
+/// Returns the expiry cutoff for a scan. Keys that expire at or before this time count as missing.
+///
+/// A scan skips expired keys but does not remove them. A removal must be logged while its shard is locked, and a scan
+/// releases its locks before anything is logged.
 pub(super) fn live_at(ctx: &Ctx<'_, '_>) -> i64 {
     match ctx.data.on_expired {
         OnExpired::Remove | OnExpired::Hide => ctx.data.now_ms,

@@ -90,7 +90,8 @@ impl RestoreOptions {
         Ok(options)
     }
 
-    /// Returns the key's access clock if the option for the current eviction policy (FREQ or IDLETIME) was given.
+    /// Returns the access clock for the restored key. It is derived from FREQ under an LFU policy, and from IDLETIME
+    /// otherwise. Returns `None` if that option was not given.
     fn clock(&self, ctx: &Ctx<'_, '_>) -> Option<u32> {
         let now_ms = ctx.data.access.time_ms(ctx.data.now_ms);
         if ctx.limits.lfu {
@@ -118,8 +119,8 @@ fn restore(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let expire_at_ms = match ttl {
         0 => None,
         at if options.absolute => Some(at),
-        // Redis lets the sum wrap and drops the key. Saturate instead, because the client in effect asked for a key
-        // that never expires.
+        // In Redis, a huge TTL overflows and the key is dropped. Saturate instead, because such a TTL means that the
+        // key should never expire.
         ttl => Some(ttl.saturating_add(now_ms)),
     };
     if expire_at_ms.is_some_and(|at| at <= now_ms) && ctx.data.on_expired != OnExpired::Ignore {

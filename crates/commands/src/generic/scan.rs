@@ -141,8 +141,8 @@ fn scan(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     Ok(Outcome::Done)
 }
 
-/// Visits buckets until it has found COUNT keys or visited ten times COUNT buckets. Empty shards do not count. Returns
-/// the next cursor and the number of keys written.
+/// Scans buckets until COUNT keys are found or `10 * COUNT` buckets have been visited. Empty shards do not count toward
+/// the bucket limit. Returns the next cursor and the number of keys written.
 fn walk(ctx: &mut Ctx<'_, '_>, cursor: u64, options: &ScanOptions<'_>, keys: &mut Reply) -> (u64, usize) {
     let keyspace = ctx.data.keyspace();
     let shards = keyspace.shard_count() as u64;

@@ -320,7 +320,7 @@ fn names_are_listed() {
     );
 }
 
-/// Runs a full SCAN iteration in at most `most` calls.
+/// Runs a full SCAN iteration. `most` is the maximum number of calls.
 fn scan(f: &mut Fixture, words: &str, most: usize) -> Vec<String> {
     let (mut cursor, mut names) = ("0".to_owned(), Vec::new());
     for _ in 0..most {

@@ -467,7 +467,7 @@ fn search(ctx: &mut Ctx<'_, '_>, args: Args<'_>, asker: GeoCommand) -> CmdResult
         (hit.member.to_cow(), score)
     });
     let result = Zset::from_unsorted(scored, &limits);
-    // Each stored member counts as a change. `store` already counts one.
+    // Each stored member counts as a change. Subtract one, because `store` also records a change.
     ctx.data.effects.dirty += result.len().saturating_sub(1) as u64;
     let event = match asker {
         GeoCommand::Search | GeoCommand::SearchStore => "geosearchstore",

@@ -54,7 +54,7 @@ impl GeoCommand {
 /// The order of the results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Sort {
-    /// The order in which members are found.
+    /// No sorting: members are returned in the order in which they are found.
     None,
     Nearest,
     Farthest,
@@ -64,7 +64,7 @@ enum Sort {
 #[derive(Clone, Copy, Debug)]
 enum Centre {
     At(Point),
-    /// The centre is a member of a missing set, so the search finds nothing.
+    /// The centre was given as a member, but the key does not exist. The search finds nothing.
     Nowhere,
 }
 
@@ -98,7 +98,7 @@ impl SearchArea {
     }
 }
 
-/// A search.
+/// A parsed GEOSEARCH or GEORADIUS query.
 #[derive(Clone, Debug)]
 pub(super) struct GeoQuery<'a> {
     centre: Option<Centre>,
@@ -125,7 +125,7 @@ pub(super) struct GeoQuery<'a> {
 pub(super) struct Hit<'s> {
     /// The member.
     pub member: Item<'s>,
-    /// Its score.
+    /// The member's score.
     pub score: f64,
     /// The member's position.
     pub point: Point,

@@ -73,7 +73,7 @@ pub(super) fn polygon(rest: &mut ArgCursor<'_>) -> Result<Polygon, CmdError> {
     Polygon::new(vertices).ok_or_else(few)
 }
 
-/// Writes a distance given in metres.
+/// Converts a distance from metres to `unit` and writes it to the reply.
 pub(super) fn distance(reply: &mut Reply, metres: f64, unit: DistanceUnit) {
     reply.bulk(format_distance(metres / unit.metres()).as_bytes());
 }

@@ -231,8 +231,8 @@ fn set_expiry(
     let at_ms = expiry_ms(args.int(2)?, (unit_ms, base_ms), command, ctx.obeys())?;
     let options = FieldExpireOptions::parse(args)?;
     let (condition, fields) = (options.condition, args.from(options.first).take(options.count));
-    // A time in the past deletes the fields, but only if this server expires fields: not while loading or replicating
-    // from a primary.
+    // An expiry time in the past deletes the fields. The fields are kept while loading or replicating from a primary,
+    // because the server does not expire fields then.
     let over = at_ms <= ctx.data.now_ms && ctx.data.on_expired == OnExpired::Remove;
     ctx.reply.array(fields.len());
     let Some(mut hash) = ctx.data.edit::<Hash>(key)? else {

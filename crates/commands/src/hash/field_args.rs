@@ -30,7 +30,8 @@ pub(super) fn fields<'a>(
     Ok(fields)
 }
 
-/// Returns an error if the key holds a type other than a hash. The lookup counts as part of a write.
+/// Returns an error if the key holds a type other than a hash. As for any write, the lookup does not count as a
+/// keyspace hit or miss.
 pub(super) fn check_type(ctx: &mut Ctx<'_, '_>, key: &[u8]) -> Result<(), CmdError> {
     match ctx.data.get_for_write(key) {
         Some(value) if value.kind() != Kind::Hash => Err(CmdError::WrongType),
@@ -38,8 +39,9 @@ pub(super) fn check_type(ctx: &mut Ctx<'_, '_>, key: &[u8]) -> Result<(), CmdErr
     }
 }
 
-/// Returns the Unix time in ms that is `value` units after `base_ms`. If the command comes from a log (`obeys`), a time
-/// above the maximum is clamped, because Valkey has no such limit.
+/// Returns `base_ms + value * unit_ms` as a Unix time in ms. A time above the maximum is normally an error. If the
+/// command is replayed from a log (`obeys`), the time is clamped instead, because the log may come from Valkey, which
+/// has no such limit.
 pub(super) fn expiry_ms(
     value: i64,
     (unit_ms, base_ms): (i64, i64),

@@ -155,7 +155,7 @@ const GET_SYNTAX: Syntax = Syntax {
 #[derive(Debug)]
 struct HashExArgs {
     times: Times,
-    /// FNX: true, FXX: false.
+    /// `Some(true)` for FNX, `Some(false)` for FXX, and `None` if neither was given.
     must_be_new: Option<bool>,
     /// Argument index of the first field, and the number of fields.
     first: usize,

@@ -1,4 +1,4 @@
-//! Tests of field expiry: documentation examples, effects, errors, and a model with a clock.
+//! Tests of field expiry: documentation examples, effects, errors, and comparison with a model under a simulated clock.
 
 use std::collections::BTreeMap;
 

@@ -112,8 +112,8 @@ fn pfcount(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
             None => hll::count(text).map(|count| (false, count)),
         }
     })?;
-    // Cache the estimate in the value and log the command, so that replicas stay byte-identical. A replica does not
-    // cache for its own clients, because it would diverge.
+    // Cache the estimate in the value. This changes the value's bytes, so log the command to keep replicas identical. A
+    // replica skips this for its own clients, because its value would then differ from the primary's.
     if !cached && ctx.data.on_expired != OnExpired::Hide {
         raw::change_quietly(&mut ctx.data, key, |text| {
             hll::store_count(text, count);
@@ -126,7 +126,7 @@ fn pfcount(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 
 fn pfmerge(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let key = args.get(1);
-    // The destination is also a source, so its lookup is counted like the others.
+    // The destination is also a source, so its lookup counts as a keyspace hit or miss too.
     let sources = union(&mut ctx.data, args.from(1))?;
     let max = ctx.limits.hll_sparse_max_bytes;
     raw::change_if(&mut ctx.data, key, EVENT, raw::ANYWHERE, |text| {

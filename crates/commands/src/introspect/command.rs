@@ -63,7 +63,7 @@ impl<'a> Catalogue<'a> {
         listed.subcommands.iter().find(is_called).copied()
     }
 
-    /// COMMAND: every command as in [`info`](Self::info).
+    /// Handles plain COMMAND: describes every command in the format of [`info`](Self::info).
     pub fn all(&self, reply: &mut Reply) {
         reply.array(self.0.len());
         for listed in &self.0 {
@@ -110,8 +110,8 @@ impl<'a> Catalogue<'a> {
         reply.finish_map(map, pairs);
     }
 
-    /// COMMAND LIST [FILTERBY MODULE name | ACLCAT category | PATTERN pattern]: names of commands and subcommands.
-    /// There are no modules, so that filter finds nothing.
+    /// Handles `COMMAND LIST [FILTERBY MODULE name | ACLCAT category | PATTERN pattern]`, which lists command and
+    /// subcommand names. The MODULE filter matches nothing, because Holdfast has no modules.
     pub fn list<V: Argv + ?Sized>(&self, reply: &mut Reply, argv: &V) {
         match argv.argc() {
             2 => self.write_list(reply, |_| true),

@@ -162,7 +162,7 @@ fn commands_with_a_grammar_of_their_own() {
         (&MIGRATE, "migrate h 1 '' 0 10 auth2 keys keys keys a b", "a b"),
         (&MIGRATE, "migrate h 1 k 0 10 keys a", "!"),
         (&XREAD, "xread count 1 STREAMS a b 1 2", "a b"),
-        // The key spec would mistake the consumer name for the keyword.
+        // The consumer is called `streams`. The key spec alone would mistake that name for the STREAMS keyword.
         (&XREAD, "xreadgroup count 1 group g streams streams a >", "a"),
         (&XREAD, "xread streams a", "!"),
         (&XREAD, "xread count 1", "!"),

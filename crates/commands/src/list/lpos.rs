@@ -39,7 +39,7 @@ struct LposOptions {
     end: ListEnd,
     /// Number of matches to skip.
     skip: u64,
-    /// Number of matches to return. `None` returns a single match instead of an array.
+    /// Number of matches to return. If `None`, the reply is a single index instead of an array.
     count: Option<usize>,
     /// Maximum number of elements to compare.
     max_len: usize,

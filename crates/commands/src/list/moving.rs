@@ -198,7 +198,7 @@ fn move_element(ctx: &mut Ctx<'_, '_>, args: Args<'_>, from: ListEnd, to: ListEn
     }
     let element = list.peek(from).map(|item| item.to_vec()).unwrap_or_default();
     list.unchanged();
-    // Events come in Redis's order: the push before the pop.
+    // As in Redis, the push event comes before the pop event.
     let mut list = ctx.data.edit_or_create::<List>(destination)?;
     list.push(to, &element, limits);
     list.finish(pushed(to), 1);

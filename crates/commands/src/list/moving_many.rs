@@ -90,7 +90,7 @@ struct Move {
     from: ListEnd,
     to: ListEnd,
     count: usize,
-    /// Move exactly `count` elements, or none.
+    /// Whether to move nothing if the source has fewer than `count` elements (EXACTLY).
     exactly: bool,
     /// Preserve the order of the elements instead of moving them one by one.
     bulk: bool,
@@ -170,7 +170,8 @@ fn move_elements(ctx: &mut Ctx<'_, '_>, args: Args<'_>, what: Move) -> Result<bo
         return Ok(false);
     }
     let count = what.count.min(list.len());
-    // A list that became empty during the move would lose its expiry.
+    // Moving a whole list onto itself needs special logging. If the pop were replayed first, the list would become
+    // empty and lose its expiry.
     let is_whole = source == destination && count == list.len();
     let mut elements: Vec<Vec<u8>> = list
         .iter_end(what.from)
@@ -206,7 +207,8 @@ fn move_elements(ctx: &mut Ctx<'_, '_>, args: Args<'_>, what: Move) -> Result<bo
     elements.iter().for_each(|element| ctx.reply.bulk(element));
     let pop_first = source == destination && what.from == what.to && !is_whole;
     let to = match (is_whole, what.from) {
-        // The list holds every element twice until the pop.
+        // Log the push at the opposite end from the pop. On replay, the list briefly holds every element twice, and the
+        // pop then removes the originals.
         (true, ListEnd::Front) => ListEnd::Back,
         (true, ListEnd::Back) => ListEnd::Front,
         (false, _) => what.to,
@@ -221,7 +223,8 @@ fn move_elements(ctx: &mut Ctx<'_, '_>, args: Args<'_>, what: Move) -> Result<bo
     Ok(true)
 }
 
-/// Logs a push that leaves `elements` at `end` in the given order. Servers older than Redis 8.10 do not support LMOVEM.
+/// Logs an LPUSH or RPUSH that leaves `elements` at `end` in the given order. LMOVEM itself is not logged, because
+/// servers older than Redis 8.10 do not support it.
 fn log_push(log: &mut Propagation, key: &[u8], end: ListEnd, elements: &[Vec<u8>]) {
     let elements = elements.iter().map(Vec::as_slice);
     let argv: Vec<&[u8]> = match end {

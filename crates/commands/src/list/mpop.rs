@@ -95,7 +95,7 @@ struct What {
 }
 
 impl What {
-    /// `numkeys key [key ...] <LEFT|RIGHT> [COUNT count]`
+    /// Parses `numkeys key [key ...] <LEFT|RIGHT> [COUNT count]`.
     fn parse(mut rest: ArgCursor<'_>) -> Result<Self, CmdError> {
         let number = at_least_one(rest.word()?, "ERR numkeys should be greater than 0")?;
         let first = rest.at();

@@ -327,7 +327,7 @@ fn lpos_searches_from_either_end() {
     ]);
 }
 
-/// One step of the comparison with a deque.
+/// One operation in the property test that compares a list with a deque.
 #[derive(Clone, Debug)]
 enum Step {
     Push(bool, Vec<u8>),

@@ -58,7 +58,7 @@ pub(crate) const SUNIONCARD: Command = Command {
     run: sunioncard,
 };
 
-/// `numkeys key [key ...] [APPROX] [LIMIT limit]`
+/// The parsed arguments of a cardinality command: `numkeys key [key ...] [APPROX] [LIMIT limit]`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Counting {
     /// Number of keys; the first is argument 2.
@@ -129,7 +129,8 @@ fn sunioncard(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 
 /// Counts the members of the union, up to `limit`.
 fn count(sets: &[&Set], limit: usize) -> usize {
-    // There is no need to track the members of the largest set, because other members can be looked up in it directly.
+    // Start from the size of the largest set, and collect only the members that it lacks. This avoids copying the
+    // largest set.
     let Some((largest, others)) = largest_first(sets) else {
         return 0;
     };

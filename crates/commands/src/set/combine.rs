@@ -25,7 +25,7 @@ pub(super) fn lend<'d, 'q>(
     data.get_all(keys).into_iter().map(of).collect()
 }
 
-/// Removes duplicate references, so a key that is named several times is scanned only once.
+/// Removes duplicate references, so that a key repeated in the arguments is scanned only once.
 pub(super) fn distinct(sets: &mut Vec<&Set>) {
     if sets.len() > 2 {
         let mut seen = HashSet::with_capacity(sets.len());

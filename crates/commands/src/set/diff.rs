@@ -73,7 +73,8 @@ fn sdiffstore(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     combine::store(ctx, args.get(1), result, "sdiffstore")
 }
 
-/// Number of sets in which each member of the first set is looked up, however small they are.
+/// Number of subtracted sets that are always checked by lookup, regardless of their size. Any additional small sets are
+/// scanned instead.
 const ALWAYS_PROBED_SETS: usize = 4;
 
 /// The first set and the sets to subtract from it, which are ordered largest first.
@@ -99,7 +100,8 @@ impl<'d> Operands<'d> {
 
     /// Iterates over the difference, in the order of the first set.
     pub(super) fn members(&self) -> impl Iterator<Item = Item<'d>> {
-        // Further small sets are read once, because probing each of them would cost members times sets.
+        // Use lookups only for the largest sets, and scan the remaining small sets once. Looking up every member in
+        // every set would take `O(members * sets)` time.
         let large = self.others.partition_point(|set| set.len() >= self.first.len());
         let (probed, small) = self
             .others
@@ -116,8 +118,11 @@ impl<'d> Operands<'d> {
         })
     }
 
-    /// Builds the difference with the encoding that Redis would use. For a large first set, looking up each member in
-    /// all other sets is slower than copying it and removing their members. In that case the copy keeps its encoding.
+    /// Builds the difference with the encoding that Redis would use.
+    ///
+    /// Chooses the cheaper of two methods. One looks up each member of the first set in the other sets. The other
+    /// copies the first set and removes the other sets' members, which is faster for a large first set. The copy keeps
+    /// its encoding as it shrinks.
     fn gather(&self, limits: &SetLimits) -> Set {
         let sets = 1 + self.others.len();
         let asking = self.first.len() * sets / 2;

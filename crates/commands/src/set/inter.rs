@@ -113,8 +113,9 @@ fn members<'d>(sets: Vec<Option<&'d Set>>) -> impl Iterator<Item = Item<'d>> {
         .filter(move |member| sets.iter().all(|set| set.contains_item(member)))
 }
 
-/// Builds the intersection with the encoding that Redis 7.2 would use. It starts as an intset if the smallest set is
-/// one, and otherwise as a listpack. An all-integer result is converted to an intset at the end if it is small enough.
+/// Builds the intersection with the encoding that Redis 7.2 would use. The result starts as a listpack, unless the
+/// smallest input is an intset. At the end, a result that contains only integers is converted to an intset if it is
+/// small enough.
 fn gather(sets: Vec<Option<&Set>>, limits: &SetLimits) -> Set {
     let smallest = sets.iter().flatten().min_by_key(|set| set.len());
     let mut result = Set::new();

@@ -39,8 +39,9 @@ pub(crate) const SPOP: Command = Command {
 const POPPED: Event = Event(Class::Set, "spop");
 /// Maximum number of members per logged SREM, as in Redis.
 const MAX_MEMBERS_PER_SREM: usize = 1024;
-/// Ratio of popped to remaining members at which SPOP samples the members to keep instead. Redis uses the same ratio.
-/// The effect is visible, because the remaining members form a new set with an encoding that fits them.
+/// Threshold for the ratio of popped to remaining members, as in Redis. At this ratio, SPOP switches from picking the
+/// members to remove to picking the members to keep. Clients can see the difference, because the kept members form a
+/// new set that may have a different encoding.
 const POPPED_TO_KEPT_RATIO: usize = 5;
 
 fn spop(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {

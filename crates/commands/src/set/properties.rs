@@ -9,7 +9,7 @@ use crate::testing::Fixture;
 
 type Model = BTreeMap<String, BTreeSet<String>>;
 
-/// Returns member `i`: an integer below 10, otherwise a non-numeric string.
+/// Returns test member `i`. The member is an integer if `i` is below 10, and a non-numeric string otherwise.
 fn member(i: u8) -> String {
     if i < 10 { i.to_string() } else { format!("m{i}") }
 }

@@ -58,7 +58,7 @@ fn sunion(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     }
     let mut union = Set::new();
     if sets.iter().any(|set| set.as_intset().is_none()) {
-        // The encoding is never visible, so use the one with the fastest lookups.
+        // This set is temporary and clients never see its encoding, so choose the encoding with the fastest lookups.
         union.expect(b"", usize::MAX, limits);
     }
     for set in sets {

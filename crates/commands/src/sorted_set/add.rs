@@ -152,7 +152,7 @@ fn add(ctx: &mut Ctx<'_, '_>, args: Args<'_>, mut options: ZaddOptions) -> CmdRe
     apply(ctx, args.get(1), &pairs, options)
 }
 
-/// Scores and members; one pair needs no allocation.
+/// Score-member pairs. A single pair is stored without allocating.
 pub(crate) type Pairs<'a> = SmallVec<[(f64, &'a [u8]); 1]>;
 
 /// Adds the members and writes the reply. The scores must not be NaN.

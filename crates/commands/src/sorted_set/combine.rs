@@ -275,8 +275,8 @@ fn show(ctx: &mut Ctx<'_, '_>, args: Args<'_>, operation: CombineOperation, name
 fn keep(ctx: &mut Ctx<'_, '_>, args: Args<'_>, operation: CombineOperation, name: &'static str) -> CmdResult {
     let mut request = CombineRequest::parse(ctx, args, 2, operation, CombineOutput::Store, name)?;
     let mut members = sorted(request.result(ctx));
-    // A listpack loses the sign of -0. As in Redis, a result that cannot fit in a listpack must not start as one, so
-    // insert a long member first.
+    // If a member is too long for a listpack, insert it first, so that the result never uses that encoding. This
+    // matches Redis, and matters because a listpack turns a score of -0 into 0.
     let longest = ctx.limits.zset.max_listpack_value;
     if let Some(long) = members.iter().position(|(member, _)| member.len() > longest) {
         members.swap(0, long);
@@ -300,7 +300,7 @@ enum CombineOperation {
     Diff,
 }
 
-/// The use of the result, which determines the allowed options.
+/// Whether the result is returned, stored or counted. This determines the allowed options.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum CombineOutput {
     Show,

@@ -267,7 +267,7 @@ fn wait(ctx: &mut Ctx<'_, '_>, keys: Range<usize>, timeout_ms: Option<u64>) -> O
     Outcome::Done
 }
 
-/// `numkeys key [key ...] MIN|MAX [COUNT count]`
+/// The parsed arguments of ZMPOP and BZMPOP: `numkeys key [key ...] MIN|MAX [COUNT count]`.
 struct ZmpopRequest {
     keys: Range<usize>,
     end: ScoreEnd,

@@ -324,8 +324,8 @@ struct Query<'a> {
 }
 
 impl<'a> Query<'a> {
-    /// Parses the bounds starting at argument `min`, and the options that follow. If `order` or `rev` is given, the
-    /// corresponding option is rejected. WITHSCORES is accepted only if `show` is set.
+    /// Parses the bounds starting at argument `min`, and the options that follow. If the caller sets `order`, BYSCORE
+    /// and BYLEX are rejected. If the caller sets `rev`, REV is rejected. WITHSCORES is accepted only if `show` is set.
     fn parse(
         args: Args<'a>,
         min: usize,
@@ -382,7 +382,7 @@ impl<'a> Query<'a> {
         })
     }
 
-    /// Returns the ascending ranks that the query selects.
+    /// Returns the range of ranks that the query selects. Ranks count from the lowest score, even with REV.
     fn ranks(&self, set: &Zset) -> Range<usize> {
         match self.bounds {
             Bounds::Rank(start, stop) => {
@@ -398,7 +398,7 @@ impl<'a> Query<'a> {
         }
     }
 
-    /// Applies LIMIT to a rank range, counting in reply order.
+    /// Applies LIMIT to a range of ranks. With REV, the offset counts from the highest rank.
     fn cut(&self, range: Range<usize>) -> Range<usize> {
         let Some((offset, count)) = self.limit else {
             return range;

@@ -14,7 +14,8 @@ pub(crate) fn member(reply: &mut Reply, member: Item<'_>) {
     }
 }
 
-/// Begins an array of `len` members, each with its score if `scores`: in RESP3 the elements are pairs.
+/// Starts an array of `len` members. If `scores` is set, the array holds member-score pairs: nested in RESP3, flat in
+/// RESP2.
 pub(super) fn begin(reply: &mut Reply, len: usize, scores: bool) {
     if scores && reply.proto() == Proto::Resp2 {
         reply.array(len * 2);
@@ -34,8 +35,8 @@ pub(super) fn element(reply: &mut Reply, name: Item<'_>, score: f64, scores: boo
     }
 }
 
-/// Writes a score for ZSCAN, which uses text in both protocols. A listpack stores whole numbers as integers, so these
-/// are written with all their digits.
+/// Writes a score for ZSCAN, which uses text in both protocols. A listpack stores whole scores as integers, so they are
+/// written without exponent notation.
 pub(super) fn score_text(reply: &mut Reply, score: f64, in_listpack: bool) {
     const MAX_INTEGER_SCORE: f64 = (i64::MAX / 2) as f64;
     if in_listpack && score.fract() == 0.0 && score.abs() <= MAX_INTEGER_SCORE {

@@ -39,14 +39,14 @@ fn number(score: f64) -> f64 {
     if score.is_nan() { 0.0 } else { score }
 }
 
-/// One input.
+/// One input key of ZUNION, ZINTER or ZDIFF.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct CombineInput<'a> {
     key: &'a [u8],
     len: usize,
     /// Multiplier for this input's scores. Members of a plain set have the score 1.
     pub weight: f64,
-    /// Every member counts as if its score were 1.
+    /// True if every score is treated as 1 (AGGREGATE COUNT).
     pub counts: bool,
 }
 
@@ -54,7 +54,7 @@ pub(super) struct CombineInput<'a> {
 pub(super) type Members = Vec<(Vec<u8>, f64)>;
 
 impl<'a> CombineInput<'a> {
-    /// Looks a key up.
+    /// Looks up an input key. A missing key is treated as an empty set.
     pub fn find(data: &mut Data<'_, '_>, key: &'a [u8]) -> Result<Self, CmdError> {
         let len = match data.get(key) {
             None => 0,
@@ -146,7 +146,8 @@ impl<'a> CombineInput<'a> {
     }
 }
 
-/// Returns the union of the inputs. They are processed smallest first, which determines how sums are rounded.
+/// Returns the union of the inputs, processing the smallest input first. The order matters because it affects the
+/// rounding of floating-point sums.
 pub(super) fn union(
     data: &mut Data<'_, '_>,
     sources: &mut [CombineInput<'_>],
@@ -179,7 +180,8 @@ pub(super) fn inter(
     let Some((smallest, others)) = sources.split_first().filter(|(smallest, _)| smallest.len > 0) else {
         return Members::new();
     };
-    // Sources that repeat the smallest source's key have the same scores, so they need no lookups.
+    // The key of the smallest input may be given more than once. The repeats have the same scores, so they need no
+    // lookups.
     let (same, others): (Vec<&CombineInput<'_>>, Vec<&CombineInput<'_>>) =
         others.iter().partition(|source| source.key == smallest.key);
     let plain = CombineInput {
@@ -222,7 +224,7 @@ pub(super) fn diff(data: &mut Data<'_, '_>, sources: &[CombineInput<'_>]) -> Mem
     if small.is_empty() {
         return members;
     }
-    // Small inputs are read once, because probing each of them would cost members times inputs.
+    // Scan each small input once. Looking up every member in every input would take `O(members * inputs)` time.
     let mut left: HashMap<Vec<u8>, f64> = members.into_iter().collect();
     for source in small {
         source.each(data, |member, _| {

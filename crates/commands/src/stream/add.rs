@@ -92,9 +92,9 @@ pub(crate) const XADD: Command = Command {
 /// The requested ID of the new entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RequestedId {
-    /// `*`
+    /// `*`: the server generates the whole ID.
     Any,
-    /// `ms-*`
+    /// `ms-*`: the server generates the sequence number.
     Ms(u64),
     /// An explicit ID.
     Id(StreamId),
@@ -141,7 +141,8 @@ impl<'a> XaddArgs<'a> {
         let mut rest = args.cursor(2);
         loop {
             parsed.at = rest.at();
-            // Every option is at least four bytes long, and in practice every ID starts with a digit.
+            // Skip option matching for an argument that looks like an ID. `*` cannot be an option, because options are
+            // at least four bytes long. In practice, every other ID starts with a digit.
             match rest.peek() {
                 None => break,
                 Some(b"*") => break,
@@ -264,10 +265,11 @@ fn append<'f>(
     }
 }
 
-/// The producer of a message, and the name that it gave the message.
+/// The producer ID and message name that identify a message for deduplication (IDMP).
 type MessageName<'a> = (&'a [u8], &'a [u8]);
 
-/// Logs the command with the resolved ID and message name, and with the number of entries left after trimming.
+/// Logs XADD in a deterministic form. The logged command has the actual entry ID and message name, and an exact trim
+/// threshold.
 fn log(
     log: &mut Propagation,
     args: Args<'_>,

@@ -88,12 +88,12 @@ struct EntryClaim<'a> {
     place: StreamGroupName<'a>,
     name: &'a [u8],
     consumer: ConsumerId,
-    /// The consumer did not exist before.
+    /// True if this command created the consumer.
     created: bool,
     now_ms: i64,
     min_idle_ms: i64,
     delivered_ms: i64,
-    /// The delivery count to set. `None` increments the count, or leaves it unchanged with JUSTID.
+    /// The delivery count to set. If `None`, the count is incremented, except with JUSTID.
     deliveries: Option<u64>,
     just_id: bool,
     claimed: Vec<StreamId>,
@@ -200,7 +200,8 @@ impl<'a> EntryClaim<'a> {
     }
 }
 
-/// Finishes the edit and logs any changes that the logged claims do not cover.
+/// Finishes the edit. Logs a new consumer or a new last-delivered ID separately if no logged XCLAIM already implies
+/// that change.
 fn finish(
     log: &mut crate::ctx::Propagation,
     mut stream: holdfast_storage::data::Edit<'_, Stream>,
@@ -296,7 +297,8 @@ fn xclaim(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     claim.just_id = options.just_id;
     claim.deliveries = options.deliveries;
     claim.delivered_ms = match options.delivered_ms {
-        // The clock of the server that wrote the log may be ahead of this one.
+        // Accept a future time from a log, because the clock of the server that wrote the log may be ahead of the local
+        // clock.
         Some(time) if obeys || (0..=now_ms).contains(&time) => time,
         Some(_) | None => now_ms,
     };
@@ -324,7 +326,7 @@ fn xclaim(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     Ok(Outcome::Done)
 }
 
-/// The default COUNT of XAUTOCLAIM, and the number of entries scanned per requested entry.
+/// The default COUNT of XAUTOCLAIM. The command scans up to `ATTEMPTS_PER_ENTRY` entries for each requested entry.
 const DEFAULT_COUNT: i64 = 100;
 const ATTEMPTS_PER_ENTRY: i64 = 10;
 /// Maximum COUNT, matching Redis's size limit for an array of IDs.

@@ -60,7 +60,7 @@ pub(crate) const XDELEX: Command = Command {
     run: xdelex,
 };
 
-/// Ids of one command.
+/// The entry IDs given in one command.
 pub(super) type Ids = SmallVec<[StreamId; 8]>;
 
 /// Parses every argument as an ID.
@@ -68,7 +68,7 @@ pub(super) fn ids<'a>(arguments: impl Iterator<Item = &'a [u8]>) -> Result<Ids, 
     arguments.map(|argument| id::strict(argument, 0)).collect()
 }
 
-/// `[KEEPREF | DELREF | ACKED] IDS numids id [id ...]`, in any order.
+/// Parses `[KEEPREF | DELREF | ACKED] IDS numids id [id ...]`. The two clauses may come in either order.
 pub(super) fn references_and_ids(mut rest: ArgCursor<'_>) -> Result<(References, Ids), CmdError> {
     let (mut references, mut found) = (None, None);
     while rest.left() > 0 {
@@ -91,7 +91,7 @@ pub(super) fn references_and_ids(mut rest: ArgCursor<'_>) -> Result<(References,
     Ok((references.unwrap_or_default(), found.ok_or(CmdError::Syntax)?))
 }
 
-/// `numids id [id ...]`
+/// Parses `numids id [id ...]`.
 pub(super) fn counted_ids(rest: &mut ArgCursor<'_>) -> Result<Ids, CmdError> {
     let count = rest
         .int()

@@ -11,7 +11,7 @@ use smallvec::SmallVec;
 
 use crate::error::CmdError;
 
-/// The text of an id, as in replies and in the log.
+/// A stream ID formatted for replies and the log.
 pub(super) type IdText = SmallVec<[u8; 64]>;
 
 /// Returns the error for an invalid ID.
@@ -74,7 +74,8 @@ fn parse(argument: &[u8], missing_seq: u64) -> Result<Given, CmdError> {
     }
 }
 
-/// Parses a number like `strtoull`, but rejects negative integers in canonical form.
+/// Parses a number like `strtoull`, but rejects ordinary negative integers such as `-1`. Non-canonical forms such as
+/// `-01` are accepted and wrap around.
 fn number(text: &[u8]) -> Option<u64> {
     if let Some(number) = numeric::parse_i64(text) {
         return u64::try_from(number).ok();

@@ -64,7 +64,7 @@ pub(super) struct IdempotencyKey<'a> {
     producer: &'a [u8],
     /// The message name, or `None` to derive it from the fields (IDMPAUTO).
     name: Option<&'a [u8]>,
-    /// Index of the option.
+    /// Argument index of the IDMP or IDMPAUTO keyword.
     at: usize,
 }
 
@@ -95,8 +95,10 @@ impl<'a> IdempotencyKey<'a> {
         self.at == at
     }
 
-    /// Returns the producer and the message name. Fails unless `any_id` is set, meaning that the server generates the
-    /// entry ID or the ID comes from a log. Otherwise a resent message could not be distinguished from a new one.
+    /// Returns the producer and the message name.
+    ///
+    /// `any_id` is true if the server generates the entry ID or the command is replayed from a log. If it is false,
+    /// returns an error, because a resent message could not be distinguished from a new one.
     pub(super) fn identify<'f>(
         &self,
         any_id: bool,

@@ -1,5 +1,5 @@
-//! Logs group reads and claims. The logged commands state each pending entry's consumer and delivery time, so replay
-//! does not depend on the reader's clock or state.
+//! Logs the effects of XREADGROUP and of claims. The logged commands include each pending entry's consumer and delivery
+//! time. Replay therefore does not depend on the clock or state of the replaying server.
 //!
 //! Must not know: arguments, replies.
 

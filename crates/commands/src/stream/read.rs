@@ -86,7 +86,7 @@ fn xread(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let mut resolved = Vec::new();
     for key in parsed.keys.clone() {
         let argument = args.get(parsed.id_of(key));
-        // Look up the key regardless of the ID, because a wrong type is an error.
+        // Look up the key even if the ID is not `$`, because a key of the wrong type must cause an error.
         let stream = ctx.data.read::<Stream>(args.get(key))?;
         places.push(match argument {
             b"$" => {

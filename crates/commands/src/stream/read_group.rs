@@ -76,7 +76,8 @@ fn xreadgroup(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let header = ctx.reply.defer();
     let mut budget = StreamReplyBudget::new(&parsed, ctx.reply);
     let mut served = 0;
-    // An entry delivered from now on cannot become claimable sooner than this.
+    // If the client blocks, retry within the CLAIM idle time. That is the earliest point at which a newly delivered
+    // entry can become claimable.
     let mut retry_ms = parsed.claim_ms.map(i64::unsigned_abs);
     for (key, from) in parsed.keys.clone().zip(places) {
         let place = StreamGroupName {
@@ -217,8 +218,8 @@ impl<'a, 'd> GroupReader<'a, 'd> {
         }
     }
 
-    /// Writes the consumer's pending entries and increments their delivery counts. This is not propagated. The next
-    /// change to an entry logs its count.
+    /// Writes the consumer's pending entries and increments their delivery counts. The new counts are not propagated
+    /// now. Each count is logged with the next change to its entry.
     fn history(&mut self, out: &mut Reply, after: StreamId, count: usize, budget: &mut StreamReplyBudget) {
         let most = if count == 0 { usize::MAX } else { count };
         let ids: Vec<StreamId> = match (self.stream.group(self.place.group), after.next()) {
@@ -364,8 +365,8 @@ impl<'a, 'd> GroupReader<'a, 'd> {
         self.changes += ids.len() as u64;
     }
 
-    /// Returns the pending entries idle for at least `claim_ms`, longest idle first. Released entries come before all
-    /// others, in order of release. Also records when the next entry becomes claimable.
+    /// Returns the pending entries that have been idle for at least `claim_ms`, longest idle first. Entries released by
+    /// XNACK come before all others, in order of release. Also records when the next entry becomes claimable.
     fn claimable(&mut self, claim_ms: i64, most: usize) -> Vec<StreamId> {
         let Some(group) = self.stream.group(self.place.group) else {
             return Vec::new();

@@ -1,4 +1,5 @@
-//! Stream tests that transcripts cannot cover: effects, and features newer than the oracle.
+//! Stream tests for behavior that recorded Redis transcripts cannot cover: side effects, and features newer than the
+//! reference Redis version.
 
 use crate::testing::Fixture;
 
@@ -209,14 +210,14 @@ fn xackdel_touches_what_its_group_acknowledges() {
         f.run(line);
     }
     f.check(&[
-        // The entries are not pending in group h, so they stay pending in group g.
+        // XACKDEL on group h does nothing, because the entries are not pending there. Group g is unaffected.
         ("XACKDEL s h DELREF IDS 2 1-2 1-3", "*2 :-1 :-1"),
         ("XPENDING s g", "*4 :2 $3 1-1 $3 1-2 *1 *2 $1 c $1 2"),
         ("XLEN s", ":3"),
-        // Pending in both.
+        // Entry 1-1 is pending in both groups.
         ("XACKDEL s h DELREF IDS 1 1-1", "*1 :1"),
         ("XPENDING s g", "*4 :1 $3 1-2 $3 1-2 *1 *2 $1 c $1 1"),
-        // Deleted while it was pending.
+        // Delete an entry while it is pending.
         ("XDEL s 1-2", ":1"),
         ("XACKDEL s g ACKED IDS 1 1-2", "*1 :2"),
         ("XPENDING s g", "*4 :0 $-1 $-1 *-1"),

@@ -8,8 +8,8 @@ use super::id;
 use crate::args::ArgCursor;
 use crate::error::CmdError;
 
-/// The cap on entries removed by an approximate trim without LIMIT, and the fallback limit if the configured node size
-/// is 0.
+/// Upper bound on the default LIMIT of an approximate trim, in entries. If `stream-node-max-entries` is 0,
+/// `DEFAULT_LIMIT` is used instead.
 const MAX_DEFAULT_LIMIT: u64 = 1_000_000;
 const DEFAULT_LIMIT: u64 = 10_000;
 
@@ -26,11 +26,11 @@ pub(super) struct TrimArgs {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct TrimArgPositions {
-    /// KEEPREF, DELREF or ACKED.
+    /// Argument index of KEEPREF, DELREF or ACKED.
     references: Option<usize>,
     operator: Option<usize>,
     threshold: usize,
-    /// LIMIT and its number.
+    /// Argument index of LIMIT, which is followed by its count.
     limit: Option<usize>,
 }
 
@@ -102,8 +102,8 @@ impl TrimArgs {
         Ok(())
     }
 
-    /// Checks that the options are compatible. `must_trim` requires a trimming strategy. `obeys` means that the command
-    /// comes from a log, which records exact trims.
+    /// Checks that the options are compatible. If `must_trim` is set, MAXLEN or MINID is required. If the command is
+    /// replayed from a log (`obeys`), LIMIT is allowed without `~`, because logs record exact trims.
     pub(super) fn check(&self, must_trim: bool, obeys: bool) -> Result<(), CmdError> {
         if self.limit.is_some_and(|limit| limit > 0) && self.bound.is_none() {
             return Err(CmdError::msg(
@@ -143,8 +143,10 @@ impl TrimArgs {
         })
     }
 
-    /// Returns the argument's form in the log, where an approximate trim becomes the equivalent exact one. Returns
-    /// `None` to omit an argument that has no effect and that servers older than Redis 8.2 may not support.
+    /// Returns the argument as it should be logged. An approximate trim is logged as the equivalent exact trim.
+    ///
+    /// Returns `None` if the argument has no effect and should be omitted. Servers older than Redis 8.2 may not support
+    /// such arguments.
     pub(super) fn logged<'a>(&self, at: usize, argument: &'a [u8], exact: &'a [u8]) -> Option<&'a [u8]> {
         if self.has_idle_reference() && self.places.references == Some(at) {
             return None;
@@ -169,7 +171,7 @@ impl TrimArgs {
         }
     }
 
-    /// Returns the exact threshold that reproduces the stream's current contents.
+    /// Returns the MAXLEN or MINID threshold with which an exact trim would leave the stream's current entries.
     pub(super) fn exact_threshold(&self, stream: &Stream) -> id::IdText {
         match self.bound {
             Some(Bound::MinId(_)) if stream.is_empty() => {
@@ -185,7 +187,8 @@ impl TrimArgs {
         (self.bound.is_some() && self.approximate) || self.has_idle_reference()
     }
 
-    /// Returns `true` if a reference option has no effect, because it is the default or no trim was requested.
+    /// Returns `true` if KEEPREF, DELREF or ACKED was given but has no effect. This applies to KEEPREF, which is the
+    /// default, and to all three if no trim was requested.
     fn has_idle_reference(&self) -> bool {
         self.references
             .is_some_and(|references| references == References::Keep || self.bound.is_none())

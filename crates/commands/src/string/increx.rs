@@ -101,7 +101,8 @@ impl<'a> IncrexOptions<'a> {
         Ok(o)
     }
 
-    /// Returns the requested expiry in Unix ms. It is validated even if a bound prevents the change.
+    /// Returns the requested expiry in Unix ms. The expiry is validated even if LBOUND or UBOUND prevents the
+    /// increment.
     fn expire_at_ms(&self, ctx: &Ctx<'_, '_>) -> Result<Option<i64>, CmdError> {
         self.expiry.resolve(ctx.data.now_ms, "increx")
     }

@@ -75,7 +75,7 @@ struct LcsOptions {
     len: bool,
     idx: bool,
     with_match_len: bool,
-    /// Shorter matches are left out.
+    /// Minimum length of a reported match, in bytes (MINMATCHLEN).
     min_match_len: i64,
 }
 
@@ -112,7 +112,8 @@ struct Match {
     len: usize,
 }
 
-/// The part of the LCS table needed for backtracking: one bit per cell, set where `common` increases within a row.
+/// The part of the LCS table needed for backtracking. It has one bit per cell, which is set if the cell is larger than
+/// its left neighbour.
 struct LcsTable<'t> {
     a: &'t [u8],
     b: &'t [u8],
@@ -134,7 +135,8 @@ impl<'t> LcsTable<'t> {
         }
         let places = places(a, b);
         let mut grows = Bits::with_capacity(if keep { a.len() * b.len() } else { 0 });
-        // A bit is clear where the row increases. The first table row is all zeros, so all bits start set.
+        // A clear bit marks a cell that is larger than its left neighbour. The first row of the table is all zeros, so
+        // all bits are initially set.
         let mut flat = vec![u64::MAX; b.len().div_ceil(64)];
         let last_bits = b.len() - b.len().saturating_sub(1) / 64 * 64;
         let last = flat.len().saturating_sub(1);
@@ -157,8 +159,8 @@ impl<'t> LcsTable<'t> {
         Ok(Self { a, b, grows, total })
     }
 
-    /// Returns `true` if backtracking from a mismatch moves up, skipping the byte of `a`. If the cell is larger than
-    /// its left neighbour, its value must come from above.
+    /// Returns `true` if backtracking should move up at a mismatch, skipping a byte of `a`. This is the case if the
+    /// cell is larger than its left neighbour, because its value must then come from the cell above.
     fn is_up(&self, i: usize, j: usize) -> bool {
         self.grows.get(i * self.b.len() + j)
     }

@@ -64,8 +64,8 @@ pub(crate) fn change_quietly<R>(
 pub(crate) fn grow(text: &mut Vec<u8>, len: usize) -> bool {
     let shorter = text.len() < len;
     if shorter && len / 2 > text.len() {
-        // Most of the string is new, so allocate zeroed memory, which costs nothing until it is written. This matters
-        // because the shard is locked.
+        // Most of the string is padding, so allocate zeroed memory instead of writing zeros. Such memory costs nothing
+        // until it is written, so the shard is locked for less time.
         let mut longer = vec![0; len];
         longer[..text.len()].copy_from_slice(text);
         *text = longer;

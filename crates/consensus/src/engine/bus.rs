@@ -12,7 +12,7 @@ use crate::state::{Endpoint, MAX_NODES};
 
 /// Maximum number of messages waiting for a disk write. Beyond this, incoming messages that need a write are dropped.
 const MAX_AWAITING: usize = 4096;
-/// Maximum number of untried voter addresses reported by other nodes.
+/// Maximum number of voter addresses that other nodes have reported and that this node has not tried yet.
 const MAX_VOTER_HINTS: usize = 16;
 
 impl ConsensusEngine {
@@ -38,7 +38,8 @@ impl ConsensusEngine {
             other => other,
         };
         if cluster != self.meta.cluster {
-            // If the cluster that this node asked to join already treats it as a member, the join reply was lost.
+            // This node may have asked to join the sender's cluster. A Raft message from that cluster then means that
+            // the join succeeded and only the reply was lost.
             let raft = matches!(payload, Payload::Raft(_));
             match &self.meta.joining {
                 Some(wanted) if raft && wanted.raft_id == envelope.to && wanted.is(cluster) => {
@@ -53,7 +54,7 @@ impl ConsensusEngine {
             }
         }
         if from == self.meta.raft_id {
-            // The message was meant for another member, whose address this node now has.
+            // The message was meant for another member that used to have this node's address.
             return Ok(());
         }
         let room = self.members.contains_key(&from) || self.learned.len() < 2 * MAX_NODES;
@@ -65,8 +66,9 @@ impl ConsensusEngine {
             }
         }
         if envelope.to != self.meta.raft_id && envelope.to != 0 {
-            // The sender still associates this address with another member. Respond with the next status rather than
-            // immediately, or nodes that announce wrong addresses would exchange messages in an endless loop.
+            // The sender thinks that another member is still at this address. Correct it with the next periodic status
+            // message. An immediate reply could start an endless message loop between nodes that announce wrong
+            // addresses.
             if room {
                 self.mistaken.insert(from);
             }
@@ -169,8 +171,8 @@ impl ConsensusEngine {
         }
     }
 
-    /// Handles a manual failover message from this node's primary or one of its replicas. Ignores the message as stale
-    /// if it comes from any other node or names a different epoch of the node group.
+    /// Handles a manual failover message from this node's primary or from a replica of this node. Ignores the message
+    /// as stale if it comes from any other node, or if its epoch differs from the node group's current epoch.
     fn failover_requested(&mut self, from: RaftId, message: &proto::ManualFailover) {
         let (Some(to), Some(node_group)) = (
             self.members.get(&from).copied(),
@@ -206,7 +208,8 @@ impl ConsensusEngine {
         );
         match kind {
             MessageType::MsgHeartbeat if message.commit > self.raft.raft.raft_log.last_index() => {
-                // This node has lost entries that the leader believes it has stored. Raft would abort the process.
+                // The leader believes that this node has stored entries that the node has in fact lost. Reject the
+                // message, because Raft would abort the process on it.
                 return Err(Malformed("a commit index beyond the log"));
             }
             MessageType::MsgAppendResponse
@@ -218,8 +221,8 @@ impl ConsensusEngine {
             MessageType::MsgAppend | MessageType::MsgSnapshot if self.awaiting.len() >= MAX_AWAITING => {
                 return Ok(());
             }
-            // Raft would scan the unapplied entries for membership changes, but those entries exist only in the
-            // snapshot.
+            // Do not start an election until the received snapshot is on disk. Raft would scan the unapplied entries
+            // for membership changes, but the snapshot has replaced those entries.
             MessageType::MsgTimeoutNow if self.installed.is_some() => return Ok(()),
             MessageType::MsgSnapshot => {
                 let state = decode_snapshot_state(&message.get_snapshot().data)?;
@@ -232,7 +235,7 @@ impl ConsensusEngine {
                 }
             }
             MessageType::MsgRequestVoteResponse if !rejected => {
-                // Older versions do not send this value; assume that they use this node's timing.
+                // Older versions do not send `fence_ms`. Assume that they use this node's timing.
                 let fence = envelope.fence_ms.max(self.timing.fence_ms);
                 let left = fence.saturating_sub(envelope.silence_ms);
                 self.fences.retain(|_, (of_term, _)| *of_term == term);
@@ -240,7 +243,7 @@ impl ConsensusEngine {
             }
             _ => {}
         }
-        // This fails for responses from removed members.
+        // Ignore the error: `step` fails for responses from removed members.
         let _ = self.raft.step(message);
         let raft = &self.raft.raft;
         if leads && raft.term == term && raft.leader_id == envelope.from {
@@ -274,7 +277,7 @@ impl ConsensusEngine {
             let id = self.members.get(&raft_id)?;
             Some(self.state.nodes.get(id)?.endpoint.clone())
         };
-        // A node that announced itself before it knew its address sent only a port.
+        // Skip a learned endpoint without a host. A node sends only its port until it knows its own address.
         let learned = self
             .learned
             .get(&raft_id)
@@ -328,8 +331,8 @@ impl ConsensusEngine {
         if to == self.meta.raft_id {
             return;
         }
-        // Learners stay in contact with the leader through status replies. A lagging learner is sent its missing
-        // entries after a heartbeat.
+        // Learners need few heartbeats, because status replies keep them in contact with the leader. A lagging learner
+        // does need them, because a heartbeat triggers the sending of its missing entries.
         if message.get_msg_type() == MessageType::MsgHeartbeat && self.leadership.is_some() {
             let round = self.ticks / timing::HEARTBEAT_TICKS as u64;
             let learner = self.raft.raft.prs().conf().learners().contains(&to);
@@ -355,8 +358,8 @@ impl ConsensusEngine {
             applied: self.state.index,
             node_group_epoch,
             offset: self.report.offset,
-            // A node with a stuck disk is not ready, because anything it accepts would be lost. Nor is it ready until
-            // its incarnation number is on disk, because the next start must not reuse that number.
+            // A node with a stuck disk is not ready, because anything it accepts would be lost. A node is also not
+            // ready until its start count is on disk, because the next start must not reuse that number.
             ready: self.report.ready
                 && self.persisted_number > 0
                 && !self.stuck(self.timing.replace_voter_ms),
@@ -381,15 +384,15 @@ impl ConsensusEngine {
             // Every voter this node knows may have left, so also try one other member, round-robin.
             let next = self.state.nodes.values().nth(turn);
             others.extend(next.map(|node| node.raft_id));
-            // Members may have swapped addresses on restart, so the node now at each address will reply. One of them
-            // may have this node's former address.
+            // Members may have swapped addresses on restart. Also try the addresses in the cluster state, including
+            // this node's own former address. Any member that is now at such an address will reply.
             let mine = self.state.nodes.get(&self.meta.node);
             let former = next.into_iter().chain(mine);
             let mut former: Vec<_> = former.map(|node| (node.raft_id, node.endpoint.clone())).collect();
             former.extend(std::mem::take(&mut self.named));
             if self.state.nodes.is_empty() {
-                // This node has joined but has received nothing yet. It may have been removed since, and only these
-                // peers can tell it so.
+                // This node has joined but has not received the cluster state yet. It may have been removed in the
+                // meantime, and can find that out only from the peers in `learned`.
                 others.extend(self.learned.keys());
             }
             others.retain(|raft_id| *raft_id != self.meta.raft_id);
@@ -412,9 +415,11 @@ impl ConsensusEngine {
         self.ticks as usize / timing::HEARTBEAT_TICKS % count.max(1)
     }
 
-    /// Replies to a status received while this node is not the leader. The sender does not know the leader and may no
-    /// longer be a member. If there is no leader, replies with another voter's address, because the two may not know
-    /// each other's new addresses.
+    /// Tells the sender of a status message where to find the leader. Called when this node is not the leader. The
+    /// sender may no longer be a member.
+    ///
+    /// If no leader is known, replies with another voter's address instead, because the sender and that voter may not
+    /// know each other's new addresses.
     fn point_to_leader(&mut self, to: RaftId) {
         if !self.in_contact() {
             let heard: Vec<RaftId> = self
@@ -460,8 +465,8 @@ impl ConsensusEngine {
             self.relays.note_answer(self.clock.patient);
             self.agreed = grant.applied;
         }
-        // The leader of an older term may still reply to a node that has not heard from the new leader. Its grant is
-        // valid, because the new leader waits for such leases to expire.
+        // A previous leader may still reply before this node has learned of the new leader. A lease in such a reply is
+        // valid, because the new leader waits for the previous leader's leases to expire.
         let newer = grant.term > self.contact.term;
         let stamp = if newer { 0 } else { self.contact.stamp };
         if newer || self.contact.leader == from {
@@ -483,7 +488,8 @@ impl ConsensusEngine {
                 nodes.collect()
             };
             let (down, readable) = (known(&grant.down), known(&grant.readable));
-            // A new node may not know all members yet. The leader resends the lists until it does.
+            // Record the version of the two lists only if this node knows every member in them, which a new node may
+            // not. Until then, the leader keeps resending the lists.
             if down.len() == grant.down.len() && readable.len() == grant.readable.len() {
                 self.health = grant.health;
             }

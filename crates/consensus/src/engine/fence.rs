@@ -1,19 +1,22 @@
 //! Tracks the fence time: how long leases granted by previous leaders may remain valid.
 //!
 //! Lease length depends on the granting leader's timing settings, which can differ between nodes during a rolling
-//! restart. The leader therefore includes its fence time in every message, voters persist it before replying, and a new
-//! leader waits out the fence times that its voters report. Must not know: which nodes hold leases.
+//! restart. The leader therefore includes its fence time in every message. Voters persist that time before replying and
+//! report it when they vote. A new leader waits until all reported times have passed.
+//!
+//! Must not know: which nodes hold leases.
 
 use super::ConsensusEngine;
 
-/// Recently announced fence times. The longest one that may still apply is in `NodeMeta::fence_ms`.
+/// The fence times that leaders have announced recently. A fence time is how long a leader's leases may remain valid
+/// after its last message. The longest time that may still apply is stored in `NodeMeta::fence_ms`.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct LeaseFence {
-    /// Sequence number of the write that raised the fence time. This node replies to no leader until that write is on
-    /// disk.
+    /// Sequence number of the disk write that last raised the fence time. This node does not reply to any leader until
+    /// that write completes.
     written: u64,
-    /// Start of the period that `longest_ms` covers, on the patient clock. The persisted fence time covers earlier
-    /// announcements.
+    /// Time on the `patient` clock since which `longest_ms` has tracked the longest announced fence time. Earlier
+    /// announcements are covered by the fence time on disk.
     since: u64,
     longest_ms: u64,
 }
@@ -28,8 +31,11 @@ impl ConsensusEngine {
         }
     }
 
-    /// Records a leader's fence time: how long its leases may remain valid after this message (0 from older versions).
-    /// Returns `true` if this node may reply, which requires the value to be on disk so that it survives a restart.
+    /// Records the fence time from a leader's message: how long that leader's leases may remain valid after the
+    /// message. Older versions send 0.
+    ///
+    /// Returns `true` if this node may reply. It may do so only once the fence time is on disk, because the value must
+    /// survive a restart.
     pub(super) fn note_fence(&mut self, told_ms: u64) -> bool {
         let told_ms = told_ms.max(self.timing.fence_ms);
         let now = self.clock.patient;

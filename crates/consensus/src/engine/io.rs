@@ -20,7 +20,7 @@ pub struct ConsensusConfig {
     pub seeds: Seeds,
     /// Seed of this node's random choices.
     pub random: u64,
-    /// Number of log entries between compacting snapshots.
+    /// Number of log entries after which a snapshot is taken and the log is compacted.
     pub snapshot_every: u64,
 }
 
@@ -71,7 +71,8 @@ pub struct DataPlaneReport {
     /// True if the data set is complete: loaded, and not in the middle of a full synchronization. A primary must be
     /// ready to get a lease, and a replica must be ready to be promoted.
     pub ready: bool,
-    /// replica-priority; 0 (or cluster-replica-no-failover) means never promote it.
+    /// The value of `replica-priority`. 0 means that this node is never promoted, as does
+    /// `cluster-replica-no-failover`.
     pub priority: u32,
 }
 
@@ -127,8 +128,8 @@ pub enum ConsensusInput {
         /// The replica.
         to: NodeId,
     },
-    /// This node is shutting down and should transfer leadership if it is the leader. Repeat this input until it has
-    /// done so.
+    /// This node is shutting down and should transfer leadership if it is the leader. The caller repeats this input
+    /// until the transfer is complete.
     StepDown,
 }
 
@@ -201,7 +202,7 @@ pub enum ConsensusEvent {
     },
     /// The leader changed. `None` means that no leader is known.
     Leader(Option<NodeId>),
-    /// The target of a meet request is in the same cluster, or is this node itself.
+    /// The node to meet is in this node's cluster, or is this node itself.
     Met {
         /// The requested address.
         with: BusAddress,
@@ -286,7 +287,7 @@ pub struct Founding {
 /// Control plane status, for INFO and CLUSTER INFO.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsensusStatus {
-    /// leader, follower, candidate or learner.
+    /// The Raft role: `leader`, `follower`, `candidate` or `learner`.
     pub role: &'static str,
     /// The current term.
     pub term: u64,

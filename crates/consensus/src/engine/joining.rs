@@ -1,6 +1,10 @@
-//! Merges two nodes that meet into one cluster. Both compare their greetings using the same total order, so they agree
-//! on which one joins the other. A multi-node cluster never joins another. The joining node freezes its state until it
-//! gets a reply, because that state must not change while the request is in flight. Must not know: network latency.
+//! Handles two nodes meeting and forming one cluster.
+//!
+//! The nodes exchange greeting messages. Both rank the two greetings by the same total order, so they agree on which
+//! node joins the other. A multi-node cluster never joins another cluster. The joining node's state must not change
+//! while its request is in flight, so the node freezes the state until it gets a reply.
+//!
+//! Must not know: network latency.
 
 use std::cmp::Reverse;
 
@@ -18,7 +22,7 @@ use std::sync::Arc;
 
 /// Prefix of the reason in [`ConsensusEvent::JoinRefused`] when the peer never replied.
 pub const NO_ANSWER: &str = "no answer";
-/// The reason given for not joining an unknown node found at a known node's address.
+/// The refusal reason used when an unknown node answers at the address of a known node.
 const UNKNOWN_NODE_REASON: &str = "the node at that address is not listed in nodes.conf; if it was a member, its copy of that file is missing";
 /// Retry interval for greetings and join requests, in ticks.
 const RETRY_TICKS: u64 = 16;
@@ -41,10 +45,11 @@ pub(super) struct JoinTarget {
     pub(super) cluster: Option<ClusterId>,
     /// Endpoints of the cluster's nodes. The first is tried next. Never empty.
     pub(super) doors: Vec<Endpoint>,
-    /// The cluster's only node at the time of the request, if it had just one. If that node is now in another cluster,
-    /// the target cluster no longer exists.
+    /// The target cluster's only node, if it was a single-node cluster when the join was requested. If that node later
+    /// appears in another cluster, the target cluster no longer exists.
     pub(super) founder: Option<NodeId>,
-    /// True once the cluster has replied and so may have admitted this node. Until then, this node can safely give up.
+    /// True once the target cluster has replied. From then on, it may have admitted this node. Before that, this node
+    /// can safely abandon the join.
     pub(super) has_answered: bool,
 }
 
@@ -75,7 +80,8 @@ pub(super) struct Joining {
     persist: u64,
     /// True if the request should be sent as soon as the `persist` write completes.
     is_due: bool,
-    /// Value to echo in the request, proving to the other cluster that its replies arrive. 0 until one is received.
+    /// A value from the target cluster, or 0 if none has arrived yet. The join request echoes it to prove that the
+    /// cluster can reach this node.
     challenge: u64,
     /// Requests since the last answer.
     unanswered: u64,
@@ -120,8 +126,8 @@ impl ConsensusEngine {
         for address in going {
             self.greet(address, false, true);
         }
-        // Contact the seeds if this cluster has no slots, because another cluster may have them. Also contact them
-        // after losing the leader, because addresses may have changed.
+        // Contact the seeds if this cluster has no slots, because they may belong to a cluster that does. Also contact
+        // the seeds after losing contact with the leader, because addresses may have changed.
         if self.is_empty() || self.joining.is_some() || !self.in_contact() {
             for seed in self.config.seeds.at.clone() {
                 self.greet(seed, true, true);
@@ -129,8 +135,8 @@ impl ConsensusEngine {
         }
     }
 
-    /// Returns `true` if no node is about to join this one. Such a node would be stranded if this one joined another
-    /// cluster.
+    /// Returns `true` if no other node is about to join this node's cluster. The newcomer would be stranded if this
+    /// node left for another cluster.
     fn is_settled(&self) -> bool {
         self.proposals.len() == 0 && self.raft.raft.raft_log.last_index() == self.state.index
     }
@@ -234,15 +240,16 @@ impl ConsensusEngine {
             let is_first =
                 theirs.slots > 0 || (theirs.nodes > 1 && theirs.led && cluster > self.meta.cluster);
             if mine.nodes > 1 && mine.slots == 0 && is_first {
-                // This also covers nodes that lost their files and found each other before finding their original
-                // cluster.
+                // This case also covers nodes that lost their files and formed a new cluster before they found their
+                // original one.
                 self.forgotten(self.state.index);
                 self.founder = false;
                 self.start_joining(cluster, founder, endpoint.clone());
                 return Ok(());
             }
             let alone = mine.nodes == 1 && mine.slots == 0;
-            // A founder that discovers an existing cluster must have lost its files, so it stops acting as the founder.
+            // The first seed normally creates the cluster. If it finds that a cluster already exists, it must have lost
+            // its files, so it joins that cluster instead.
             let free = !self.founder || formed;
             if alone && free && self.is_settled() && (formed || theirs.founder) {
                 self.founder = false;
@@ -269,8 +276,9 @@ impl ConsensusEngine {
         Ok(())
     }
 
-    /// Adopts the address at which a peer reached this node, unless this node's IP is already configured or known. Uses
-    /// the host that the peer was given if it is an IP address, and otherwise the address on which the message arrived.
+    /// Learns this node's own IP address from a peer's greeting, unless the IP is already configured or known. Uses
+    /// `given`, the host that the peer connected to, if that is an IP address. Otherwise uses `at`, the local address
+    /// on which the message arrived.
     fn reached_at(&mut self, given: &str, at: &str) {
         let Some(known) = self.state.nodes.get(&self.meta.node) else {
             return;
@@ -315,13 +323,14 @@ impl ConsensusEngine {
             return;
         };
         if wanted.is(cluster) {
-            // The sender is known to be reachable now, unlike the other fallbacks.
+            // Make the sender the first fallback endpoint, because it is the only one known to be reachable.
             let known = std::mem::take(&mut wanted.doors);
             let (first, others) = known.split_at(known.len().min(1));
             let doors = [first, std::slice::from_ref(endpoint), others].concat();
             wanted.note_all(doors.into_iter());
         } else if wanted.founder == Some(node) {
-            // This node is now free to join the founder's new cluster.
+            // The target cluster's only node has moved to another cluster. Abandon the join, so that this node can join
+            // that cluster instead.
             (self.joining, self.meta.joining) = (None, None);
             self.persist_meta(false);
         }
@@ -409,11 +418,11 @@ impl ConsensusEngine {
         self.send_to(0, &at, Payload::Join(request));
     }
 
-    /// Corrects a member's recorded address when its messages arrive from a different one. A node can restart with a
-    /// new address and, without `cluster-announce-ip`, cannot know that address itself.
+    /// Corrects a member's recorded address when its messages arrive from a different address. A node can restart with
+    /// a new address, which it cannot know without `cluster-announce-ip`.
     ///
-    /// The leader corrects the addresses of the other members. Only one member corrects the leader's, because the
-    /// leader may have several addresses and members that see different ones would never agree.
+    /// The leader corrects the addresses of the other members. Only one member corrects the leader's address. Members
+    /// may see the leader at different addresses, and would otherwise keep overwriting each other's corrections.
     pub(super) fn correct_address(&mut self, from: RaftId, endpoint: &Endpoint) {
         let Some(node) = self.members.get(&from).and_then(|id| self.state.nodes.get(id)) else {
             return;
@@ -444,7 +453,7 @@ impl ConsensusEngine {
             return Ok(());
         }
         if !request.cluster.is_empty() && codec::cluster_id(&request.cluster)? != self.meta.cluster {
-            // This node has since joined a different cluster.
+            // The request is for a cluster that this node has since left.
             let (reply_to, greeting) = (
                 codec::decode_endpoint(request.reply_to.as_ref())?,
                 self.greeting(false),
@@ -546,7 +555,8 @@ impl ConsensusEngine {
             let peers = peers.filter_map(|peer| codec::decode_endpoint(peer).ok());
             let is_news = wanted.note_all(std::iter::once(from.clone()).chain(peers));
             if is_news || !wanted.has_answered {
-                // The next request may succeed even if its reply is lost.
+                // Record that the cluster has answered. The next request may get this node admitted even if the reply
+                // is lost.
                 wanted.has_answered = true;
                 self.persist_joining();
             }
@@ -561,8 +571,8 @@ impl ConsensusEngine {
         Ok(())
     }
 
-    /// Abandons the join, leaving this node unchanged. Reports the refusal to every pending meet attempt, regardless of
-    /// its address.
+    /// Abandons the join, leaving this node unchanged. Reports all pending meet attempts as refused, including attempts
+    /// to other addresses.
     fn give_up_joining(&mut self, reason: &str) {
         self.joining = None;
         let Some(wanted) = self.meta.joining.take() else {
@@ -620,7 +630,7 @@ impl ConsensusEngine {
         meta.raft_id = random_id(draw, 4);
         meta.node_group = node_group;
         meta.floor = 0;
-        // An invalid address would have been rejected when it was set.
+        // This cannot fail, because an invalid address would have been rejected when it was set.
         let Ok((log, state)) = founded(&meta, &self.config.endpoint) else {
             return;
         };

@@ -1,11 +1,16 @@
 //! The leader's decisions: which nodes are alive, which may serve, and which replica replaces a dead primary. They are
-//! based on evidence gathered during the current term, none of which is replicated. Must not know: messages, Raft's
-//! log.
+//! based on information that the leader has gathered during the current term. This information is not replicated. Must
+//! not know: messages, Raft's log.
 //!
-//! A primary may restart and lose its data without any leader noticing the outage. Its data is therefore authoritative
-//! only in an incarnation ("life") in which it was promoted, according to the state, or held a lease, according to its
-//! own status. In any other incarnation an in-sync replica takes over. The primary resumes only if no in-sync replica
-//! can have more data.
+//! A primary may restart and lose its data without any leader noticing the outage. The leader therefore tracks each
+//! node's incarnation (`life`), a number that increases with every start. A primary's data is authoritative in only two
+//! cases:
+//!
+//! - The cluster state shows that the primary was promoted in its current incarnation.
+//! - The primary's status shows that it has held a lease in its current incarnation.
+//!
+//! Otherwise an in-sync replica takes over. The restarted primary resumes only if no in-sync replica can have more
+//! data.
 
 use std::collections::BTreeMap;
 
@@ -18,9 +23,10 @@ use crate::state::{ClusterEntry, ClusterState, FailoverKind, Fence, Node, NodeGr
 /// The leader's information about a node, taken from the node's latest status.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Evidence {
-    /// Arrival time of the node's latest status, on the patient clock.
+    /// Arrival time of the node's latest status message, on the `patient` clock.
     heard: u64,
-    /// Latest time at which the node reports having heard from this leader, on the patient clock.
+    /// Time at which the node last received a message from this leader, as reported by the node. Measured on the
+    /// `patient` clock.
     reached: u64,
     sent: u64,
     boot: u64,
@@ -30,17 +36,17 @@ pub(crate) struct Evidence {
     offset: u64,
     ready: bool,
     priority: u32,
-    /// The epoch for which the node has held a primary's lease in its current incarnation.
+    /// The epoch for which the node has held a lease as primary since it last started.
     admitted: u64,
     kept: bool,
     loaded: bool,
-    /// Time of the node's latest lease grant, and the incarnation it was granted to.
+    /// Time at which the node was last granted a lease, and the node's start count at that time.
     granted: Option<(u64, u64)>,
 }
 
 impl Evidence {
-    /// Returns `true` if, as of its latest status, the node had received nothing from this leader for a full lease
-    /// period. Grants would not reach such a node, so it gets no lease.
+    /// Returns `true` if the node had received nothing from this leader for a full lease period when it sent its latest
+    /// status. Such a node is not granted a lease, because the grant would not reach it.
     fn is_deaf(&self, timing: &Timing) -> bool {
         self.heard.saturating_sub(self.reached) >= timing.lease_ms
     }
@@ -59,10 +65,10 @@ pub(crate) struct Leadership {
     /// Index of the first entry of this term. Once it is applied, all earlier entries are known.
     pub start_index: u64,
     since: u64,
-    /// Time by which all leases from previous leaders have expired, on the patient clock.
+    /// Time by which all leases from previous leaders have expired, on the `patient` clock.
     fence_until: u64,
     evidence: BTreeMap<RaftId, Evidence>,
-    /// The latest leader timestamp that each voter has acknowledged, on the eager clock.
+    /// For each voter, the send time of the latest leader message that it has acknowledged, on the `eager` clock.
     acked: BTreeMap<RaftId, u64>,
     /// Node groups with a proposed failover, and their epoch at that time. Their primaries get no further leases.
     failing: BTreeMap<NodeGroupId, u64>,
@@ -73,13 +79,16 @@ pub(crate) struct Leadership {
     pub readable: Vec<RaftId>,
     /// For each member that was sent a snapshot: the snapshot's index, and the time the transfer was first noticed.
     snapshots: BTreeMap<RaftId, (u64, u64)>,
-    /// The highest safe index announced so far. Nodes have stopped serving all slots that they lost up to this index.
+    /// The highest safe index announced so far. If an entry up to this index took slots from a node, that node has
+    /// stopped serving them.
     told_safe: u64,
 }
 
 impl Leadership {
-    /// Starts a term. `fence_ms` is the longest remaining lease time known to any voter in the electing majority. This
-    /// covers all earlier leases, because a previous leader needed a reply from one of those voters to grant one.
+    /// Starts a term. `fence_ms` is the longest remaining lease time reported by the voters that elected this leader.
+    ///
+    /// No earlier lease lasts longer. A previous leader needed replies from a majority to grant a lease, and every
+    /// majority includes at least one of those voters.
     pub(crate) fn new(term: u64, start_index: u64, now: u64, fence_ms: u64) -> Self {
         Self {
             term,
@@ -104,14 +113,15 @@ impl Leadership {
         *newest = stamp.max(*newest);
     }
 
-    /// Records that a member heard from this leader at time `at`, on the patient clock.
+    /// Records that a member received a message from this leader at time `at`, on the `patient` clock.
     pub(crate) fn reached(&mut self, member: RaftId, at: u64) {
         if let Some(evidence) = self.evidence.get_mut(&member) {
             evidence.reached = evidence.reached.max(at);
         }
     }
 
-    /// Returns `true` if the voter cannot yet vote for another leader. `now` is on the eager clock.
+    /// Returns `true` if the voter acknowledged this leader so recently that it cannot yet vote for another. `now` is
+    /// on the `eager` clock.
     pub(crate) fn is_held_by(&self, voter: RaftId, now: u64, timing: &Timing) -> bool {
         let stamp = self.acked.get(&voter).copied().unwrap_or(0);
         stamp > 0 && stamp + timing.leader_lease_ms > now
@@ -174,7 +184,8 @@ impl Leadership {
         if evidence.is_deaf(timing) {
             return false; // its last lease runs out, and another node can take over
         }
-        // A restarted primary must know every replica that it added before, or it would answer without that replica.
+        // A restarted primary must first apply the whole log, to learn which replicas it added to the in-sync set
+        // before the restart. Otherwise it could acknowledge writes without waiting for one of them.
         if !evidence.has_data_of(node_group) && !node_group.in_sync.is_empty() && status.applied < state.index
         {
             return false;
@@ -190,9 +201,9 @@ impl Leadership {
         true
     }
 
-    /// Returns `true` if a restarted primary is the node group's best option: no in-sync replica can take over, and
-    /// none that may have more data can come back. A primary that `kept` its data does not wait for unresponsive
-    /// replicas.
+    /// Returns `true` if a restarted primary may resume serving. This requires that no in-sync replica can take over
+    /// now, and that no in-sync replica can come back later with more data. If the primary `kept` its data, it does not
+    /// wait for unresponsive replicas.
     fn may_start_afresh(
         &self,
         state: &ClusterState,
@@ -216,14 +227,15 @@ impl Leadership {
             && self.choose(state, node_group, !kept, now, timing).is_none()
     }
 
-    /// Returns `true` if the primary holds the node group's data in incarnation `life`.
+    /// Returns `true` if the primary's current start count is `life` and it holds the node group's data.
     pub(crate) fn has_data_in(&self, node_group: &NodeGroup, primary: RaftId, life: u64) -> bool {
         let evidence = self.evidence.get(&primary);
         evidence.is_some_and(|e| e.boot == life && e.has_data_of(node_group))
     }
 
-    /// Returns the incarnation in which the node may be promoted, or 0 if it may not. This is the incarnation that the
-    /// leader chose, or one in which the node's data is complete.
+    /// Returns the node's current start count if the node may be promoted, or 0 otherwise. An automatic failover
+    /// requires that the node has not restarted since the leader chose it. A manual failover requires that the node's
+    /// data is complete.
     pub(crate) fn life_to_promote(&self, raft_id: RaftId, kind: FailoverKind, chosen: u64) -> u64 {
         let Some(evidence) = self.evidence.get(&raft_id) else {
             return 0;
@@ -252,7 +264,8 @@ impl Leadership {
             }
     }
 
-    /// Returns the highest index up to which every node that lost slots has stopped serving them.
+    /// Returns the safe index: the highest log index up to which all previous slot owners have stopped serving the
+    /// slots that they lost.
     pub(crate) fn safe_index<'a>(
         &self,
         state: &ClusterState,
@@ -273,8 +286,8 @@ impl Leadership {
         open.map_or(state.index, |index| index.saturating_sub(1))
     }
 
-    /// Returns the nodes that gained slots up to `safe_index` and may not yet know that the previous owners have
-    /// stopped serving them. Each node is paired with its last known incarnation.
+    /// Returns the nodes that gained slots in entries up to `safe_index` and have yet to be notified. These nodes may
+    /// still be waiting for the previous owners to stop serving. Each node is paired with its last known start count.
     pub(crate) fn gainers_up_to<'a>(
         &mut self,
         safe_index: u64,
@@ -301,15 +314,17 @@ impl Leadership {
         now.saturating_sub(heard.max(self.since))
     }
 
-    /// Returns `true` if the node has reported recently enough. A node that has not reported in this term is not alive,
-    /// but counts as dead only once [`Leadership::presumed_dead`] says so.
+    /// Returns `true` if the node has sent a status recently enough. Returns `false` for a node that has sent no status
+    /// in this term. That does not mean that the node is dead: see [`Leadership::presumed_dead`].
     pub(crate) fn alive(&self, raft_id: RaftId, now: u64, timing: &Timing) -> bool {
         let evidence = self.evidence.get(&raft_id);
         evidence.is_some_and(|e| !e.is_deaf(timing)) && self.silent(raft_id, now) < timing.lease_over_ms
     }
 
-    /// Returns `true` if this leader considers the node dead. Either the node has sent or received nothing for a lease
-    /// period in this term, or it has not reported in this term and all leases from previous leaders have expired.
+    /// Returns `true` if this leader considers the node dead, which happens in two cases:
+    ///
+    /// - The node has reported in this term, but messages from it or to it have not arrived for a lease period.
+    /// - The node has not reported in this term, and all leases from previous leaders have expired.
     pub(crate) fn presumed_dead(&self, raft_id: RaftId, now: u64, timing: &Timing) -> bool {
         match self.evidence.get(&raft_id) {
             Some(evidence) => evidence.is_deaf(timing) || self.silent(raft_id, now) >= timing.lease_over_ms,
@@ -339,8 +354,9 @@ impl Leadership {
         changed
     }
 
-    /// Returns the replicas that hold their node group's data: synchronized replicas, and in-sync replicas that
-    /// reloaded the data from their files. For a replica that has not reported in this term, the in-sync set decides.
+    /// Returns the replicas that hold their node group's data. A replica qualifies if it has synchronized with its
+    /// primary, or if it is in the in-sync set and has reloaded the data from its files. A replica that has not
+    /// reported in this term qualifies if it is in the in-sync set.
     fn readable(&self, state: &ClusterState) -> Vec<RaftId> {
         let node_groups = state.node_groups.values();
         let replicas =
@@ -432,9 +448,12 @@ impl Leadership {
         self.failing.remove(&node_group);
     }
 
-    /// Returns the best in-sync replica and its incarnation. Candidates must be alive, have complete data, and be
-    /// eligible for promotion. They are ranked by highest offset, then lowest priority number, then lowest node ID. If
-    /// the primary `is_empty`, data that a replica reloaded from its files also qualifies.
+    /// Returns the best in-sync replica to promote, and its start count. Candidates must be alive, have complete data,
+    /// and be eligible for promotion. They are ranked by highest offset, then lowest priority number, then lowest node
+    /// ID.
+    ///
+    /// If the primary has no data (`is_empty`), a replica that has only reloaded its data from files is also a
+    /// candidate.
     fn choose(
         &self,
         state: &ClusterState,

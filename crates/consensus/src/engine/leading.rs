@@ -1,5 +1,5 @@
-//! The leader's duties: answering statuses, replacing dead primaries and lost voters, and appending proposals to the
-//! log. Must not know: how evidence is evaluated (see `leadership`).
+//! The leader's duties: answering status messages, replacing dead primaries and lost voters, and appending proposals to
+//! the log. Must not know: how the nodes' reports are evaluated (see `leadership`).
 
 use std::collections::BTreeSet;
 
@@ -40,7 +40,8 @@ impl ConsensusEngine {
         })
     }
 
-    /// Transfers leadership if this leader cannot write its log, because it then cannot apply what the others commit.
+    /// Transfers leadership if this leader cannot write its log. Such a leader cannot apply the entries that the other
+    /// voters commit.
     pub(super) fn step_down_if_stuck(&mut self) {
         if self.leadership.is_none()
             || !self.ticks.is_multiple_of(timing::ELECTION_TICKS as u64)
@@ -93,7 +94,8 @@ impl ConsensusEngine {
 
     pub(super) fn lead(&mut self) {
         if self.ticks.is_multiple_of(20) {
-            // Do this even if the leader has committed nothing yet, because a lost snapshot may be the cause.
+            // Resend snapshots even if this leader has committed nothing yet, because a lost snapshot may be blocking
+            // its first commit.
             self.send_lost_snapshots_again();
         }
         if !self.established() || !self.leads_alone() {
@@ -188,7 +190,8 @@ impl ConsensusEngine {
         let mut gainers = leadership.gainers_up_to(safe_index, losses);
         gainers.remove(&from);
         for (gainer, boot) in gainers {
-            // That node's status was already answered, so it would otherwise not find out until its next one.
+            // Tell the new owner now that it may serve the slots. Otherwise it would find out only from the reply to
+            // its next status message.
             self.tell_safe(gainer, boot, &grant);
         }
         if from == self.meta.raft_id {
@@ -280,7 +283,8 @@ impl ConsensusEngine {
         }
         let window = self.state.windows.get(&proposal.origin);
         if window.is_some_and(|window| window.has(proposal.number)) {
-            // The proposer will find the result in the log once it can write to its own log again.
+            // The proposal was already applied. The proposer will learn the result from the log once it can write its
+            // own copy again.
             return;
         }
         let Some(Ok(mut entry)) = proposal.entry.as_ref().map(codec::decode_entry) else {
@@ -299,14 +303,14 @@ impl ConsensusEngine {
             }
             self.propose_members();
         } else {
-            // This fails if too much is already pending.
+            // Ignore the error: `propose` fails if too many entries are already pending.
             let _ = self.raft.propose(Vec::new(), proposal.encode_to_vec());
         }
     }
 
-    /// Amends an entry using information that only the leader has. Sets the incarnation of the replica being promoted,
-    /// and strips in-sync changes proposed by a primary that has lost its data. Returns `true` if the entry was
-    /// changed.
+    /// Amends an entry using information that only the leader has. In a failover entry, sets the start count of the
+    /// replica being promoted. In an in-sync entry, removes all changes if the proposing primary has lost its data.
+    /// Returns `true` if the entry was changed.
     fn judge(&self, entry: &mut ClusterEntry, origin: RaftId, number: u64) -> bool {
         let Some(leadership) = &self.leadership else {
             return false;
@@ -372,7 +376,8 @@ impl ConsensusEngine {
                 continue;
             }
             if change.changes.is_empty() || !valid {
-                // Append it anyway, because proposals are answered when they are applied.
+                // The entry is invalid or changes no members. Append it anyway, because a proposal gets its answer only
+                // when it is applied.
                 let _ = self.raft.propose(Vec::new(), proposal.encode_to_vec());
             } else {
                 self.propose_change(&proposal, change);
@@ -393,7 +398,8 @@ impl ConsensusEngine {
             .copied()
     }
 
-    /// Prepares for a voter's removal by moving its vote, and its leadership if any, to another node.
+    /// Prepares for a voter's removal by making another node a voter instead. If the voter is the leader, also
+    /// transfers leadership.
     fn retire(&mut self, node: NodeId) {
         let me = self.meta.node;
         if node != me {

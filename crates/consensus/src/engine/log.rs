@@ -12,7 +12,7 @@ pub(crate) struct Log {
     pub(crate) hard_state: HardState,
     /// The newest snapshot.
     pub(crate) snapshot: Snapshot,
-    /// Entries from `first` on.
+    /// The entries, starting at log index `first`.
     entries: VecDeque<Entry>,
     first: u64,
     /// Term of the entry before `first`.

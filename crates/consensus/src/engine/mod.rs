@@ -70,7 +70,7 @@ struct Contact {
     term: u64,
     leader: RaftId,
     stamp: u64,
-    /// Time of the contact, on the patient clock.
+    /// Time of the contact, on the `patient` clock.
     heard: u64,
 }
 
@@ -95,7 +95,8 @@ pub struct ConsensusEngine {
     ticks: u64,
     contact: Contact,
     fence: LeaseFence,
-    /// For each voter that voted for this node: the term, and how long leases known to that voter may remain valid.
+    /// The votes that this node has received, by voter. Each value holds the vote's term and the time for which earlier
+    /// leases may remain valid, according to that voter.
     fences: BTreeMap<RaftId, (u64, u64)>,
     /// The leader according to another node.
     hint: Option<RaftId>,
@@ -124,8 +125,8 @@ pub struct ConsensusEngine {
     persisted_number: u64,
     /// True if the commit index on disk is out of date.
     commit_unwritten: bool,
-    /// Time since which pending disk writes have made no progress, on the patient clock. `None` if no writes are
-    /// pending.
+    /// Time at which the pending disk writes began or last made progress, on the `patient` clock. `None` if no writes
+    /// are pending.
     unwritten_since: Option<u64>,
     /// Index of a snapshot from the leader that is not yet on disk.
     installed: Option<u64>,
@@ -248,8 +249,8 @@ impl ConsensusEngine {
         Ok((engine, out))
     }
 
-    /// Forgets member addresses learned before this node restarted if the cluster state also has an address, because
-    /// that one is newer.
+    /// Forgets the member addresses that this node learned before it restarted, because those in the cluster state are
+    /// newer. Keeps a learned address if the state has no address for that member.
     fn forget_old_addresses(&mut self) {
         let (members, nodes) = (&self.members, &self.state.nodes);
         self.learned.retain(|raft_id, _| {
@@ -442,8 +443,8 @@ impl ConsensusEngine {
             .is_some_and(|since| self.clock.patient.saturating_sub(since) >= millis)
     }
 
-    /// Returns `true` if there may be committed entries that this node has not applied: the leader reported some, or no
-    /// leader is in contact.
+    /// Returns `true` if there may be committed entries that this node has not applied. This is the case if the leader
+    /// has reported a higher index, or if this node has no contact with a leader.
     pub fn is_behind(&self) -> bool {
         self.leadership.is_none() && (self.agreed > self.state.index || !self.in_contact())
     }

@@ -1,5 +1,5 @@
-//! This node's pending proposals. Each is numbered, resent to the leader until it is applied locally, and answered with
-//! the result of applying it. Must not know: what they change.
+//! This node's pending proposals. Each proposal gets a number and is resent to the leader until this node has applied
+//! it. The proposer then receives the result. Must not know: what the proposals change.
 
 use std::collections::BTreeMap;
 
@@ -126,8 +126,8 @@ impl Proposals {
         }
     }
 
-    /// Drops pending automatic failovers when this node loses leadership. The next leader decides from its own
-    /// evidence.
+    /// Drops pending automatic failovers when this node loses leadership. The next leader makes its own failover
+    /// decisions.
     pub(super) fn drop_failovers(&mut self) {
         let is_automatic = |entry: &ClusterEntry| {
             matches!(
@@ -213,8 +213,8 @@ impl ConsensusEngine {
     pub(super) fn flush_proposals(&mut self) {
         let leader = self.contact.leader;
         let leads = self.established();
-        // Proposal numbers include the incarnation number. Until that is on disk, the next start could reuse it and
-        // mistake these answers for its own.
+        // Send no proposals until this node's start count is on disk, because proposal numbers include it. Otherwise a
+        // restarted node could reuse the numbers and match old answers to new proposals.
         let are_new = self.persisted_number > 0;
         if !are_new || self.joining.is_some() || !(leads || (leader != 0 && self.in_contact())) {
             return;

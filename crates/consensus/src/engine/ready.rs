@@ -19,7 +19,8 @@ use crate::codec::{self, Malformed};
 use crate::proto;
 use crate::state::{Applied, ClusterChange, ClusterEntry, ClusterState, MemberChange, Rejected};
 
-/// Number of entries before the snapshot that compaction retains for slightly lagging members.
+/// Number of entries that compaction keeps before the snapshot index, so that slightly lagging members can catch up
+/// from the log.
 const RETAINED_ENTRIES: u64 = 256;
 /// Size of the in-memory log that triggers an early compaction, in bytes.
 const MAX_LOG_BYTES: usize = 32 << 20;
@@ -294,7 +295,8 @@ impl ConsensusEngine {
                 }
                 ClusterChange::Left(_, raft_id) => drop(self.members.remove(raft_id)),
                 ClusterChange::Role(id) => {
-                    // The server's last report described the data of its previous node group.
+                    // If this node changed groups, it is no longer ready. The server's last report described the
+                    // previous node group's data.
                     self.report.ready &= *id != self.meta.node;
                     self.status_due = true;
                 }
@@ -331,7 +333,8 @@ impl ConsensusEngine {
         let begun = log.snapshot.get_metadata().index;
         let due = applied.saturating_sub(begun) >= self.config.snapshot_every.max(RETAINED_ENTRIES)
             || (log.bytes() > MAX_LOG_BYTES && applied > begun);
-        // A new member accepts a snapshot only if it is listed in it.
+        // The leader also takes a snapshot after a membership change, because a new member accepts only a snapshot that
+        // lists it as a member.
         let may_lack_members = self.leadership.is_some() && applied > begun;
         if !(due || may_lack_members) || log.len() == 0 {
             return;

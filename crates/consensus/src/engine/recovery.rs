@@ -42,7 +42,8 @@ pub fn recover_alone(restored: Restored) -> Result<Restored, Malformed> {
         ..proto::Members::default()
     };
     let mut hard_state = wire::encode_hard_state(&log.hard_state);
-    // A voter that returns with the old configuration must not win an election by having a higher log term.
+    // Raise the term by a wide margin. Otherwise a voter that returns with the old configuration could have a higher
+    // log term and win an election.
     hard_state.term += 1000;
     hard_state.vote = meta.raft_id;
     hard_state.commit = index;
@@ -67,7 +68,7 @@ pub struct StoredStateSummary {
     pub node: NodeId,
     /// Term of the last entry. Logs are compared by this term first, then by index.
     pub last_term: u64,
-    /// The index of its last entry.
+    /// Index of the last log entry.
     pub last_index: u64,
     /// The state with all entries applied, including possibly uncommitted ones.
     pub state: ClusterState,
@@ -106,7 +107,7 @@ fn replayed(restored: &Restored) -> Result<(NodeMetadata, Log, ClusterState), Ma
         state.index = index;
         if !data.is_empty() {
             let (origin, number, change) = decode_proposal(data)?;
-            // An entry rejected here is rejected on every node.
+            // Ignore rejected entries, because every other node rejects them too.
             let _ = state.apply_proposal(index, origin, number, &change);
         }
     }

@@ -31,10 +31,10 @@ const ROUTE_TTL_TICKS: u64 = 12;
 /// A node's relay routes.
 #[derive(Debug, Default)]
 pub(super) struct Relays {
-    /// When the leader last answered a status directly, on the patient clock.
+    /// Time at which the leader last answered a status message without a relay, on the `patient` clock.
     answered: u64,
-    /// For each member whose messages are relayed: the relaying member, and the latest arrival time on the patient
-    /// clock.
+    /// Relay routes, by original sender. Each value holds the member that relays the messages, and the time of the
+    /// latest message on the `patient` clock.
     ways: BTreeMap<RaftId, (RaftId, u64)>,
     /// The original sender and the forwarder of the relayed message currently being handled.
     handled: Option<(RaftId, RaftId)>,
@@ -61,8 +61,9 @@ impl Relays {
 }
 
 impl ConsensusEngine {
-    /// Sends a message to a member directly, through the relay that its own messages use, or both. Drops the message if
-    /// the address is unknown.
+    /// Sends a message to a member. A reply to a relayed message goes back through the same relay. Any other message is
+    /// sent directly, and also through a relay if the member has recently used one. Drops the message if the address is
+    /// unknown.
     pub(super) fn send(&mut self, to: RaftId, payload: Payload) {
         let answers = self.relays.handled.filter(|(sender, _)| *sender == to);
         let way = self.relays.ways.get(&to).map(|(via, _)| *via);
@@ -98,7 +99,7 @@ impl ConsensusEngine {
         taken
     }
 
-    /// Forwards a status to the leader on behalf of a sender that cannot reach it.
+    /// Forwards a status message to the leader on behalf of a node that cannot reach the leader directly.
     pub(super) fn pass_on(&mut self, mut envelope: proto::Envelope, status: proto::Status) {
         let leader = self.contact.leader;
         let knows = self.leadership.is_none() && self.in_contact() && leader != 0 && leader != envelope.from;

@@ -1,10 +1,11 @@
-//! Decides whether this node may serve its slots. It must be its node group's primary and hold a lease from the leader,
-//! and each slot's previous owner must have stopped serving it. Must not know: which node is the leader, or how that is
-//! decided.
+//! Decides whether this node may serve its slots. The node must be its node group's primary and hold a lease from the
+//! leader. In addition, each slot's previous owner must have stopped serving the slot. Must not know: which node is the
+//! leader, or how that is decided.
 //!
-//! An entry that moves slots or the primary role is a *loss* for one node and a *gain* for another. Every grant from
-//! the leader carries a safe index. For all losses up to that index, the previous owner has stopped serving: it has
-//! applied the entry or its lease has expired. Slots gained after that index are *held*, meaning not served yet.
+//! An entry that moves slots or the primary role is a *loss* for one node and a *gain* for another. Every status reply
+//! (grant) from the leader carries a log index called the *safe index*. For each loss up to that index, the previous
+//! owner has stopped serving, because it has applied the entry or its lease has expired. Slots gained after that index
+//! are *held*: their new owner does not serve them yet.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -29,15 +30,15 @@ pub(crate) struct Serving {
     lease_epoch: u64,
     pub safe_index: u64,
     gains: Vec<(u64, SlotSet)>,
-    /// Losses whose previous owner may still be serving, as far as this node knows.
+    /// Slot transfers for which this node has no confirmation yet that the previous owner has stopped serving.
     pub losses: VecDeque<Loss>,
-    /// Index of each node's latest loss. Losses before `base` are not tracked individually.
+    /// For each node, the index of the latest entry that took slots from it. Entries before `base` are not tracked
+    /// individually.
     lost_at: BTreeMap<NodeId, u64>,
     base: u64,
 }
 
-/// Maximum number of individually tracked losses. Beyond this, the oldest are merged into one loss with an unknown
-/// previous owner.
+/// Maximum number of `Loss` records. Beyond this, the oldest are merged into one record with an unknown previous owner.
 const MAX_LOSSES: usize = 10_000;
 
 impl Serving {
@@ -56,8 +57,9 @@ impl Serving {
         serving
     }
 
-    /// Resets tracking after the whole state was replaced, which hides the individual losses. A node must have applied
-    /// all of this state before it may serve. Gained slots are held unless the leader has already declared them safe.
+    /// Resets tracking after the whole state was replaced. The new state does not show which nodes lost slots or when,
+    /// so every node must have applied all of it before serving. This node does not serve its slots until the leader
+    /// has confirmed that their previous owners have stopped.
     pub(crate) fn restored(&mut self, state: &ClusterState) {
         let index = state.index;
         self.base = index;
@@ -74,8 +76,8 @@ impl Serving {
         }
     }
 
-    /// Records the losses and gains of an applied entry. `state` is the state after the entry. Returns `true` if the
-    /// set of held slots changed.
+    /// Records which nodes lost or gained slots through an applied entry. `state` is the state after the entry. Returns
+    /// `true` if this changed the set of slots that this node must not serve yet.
     pub(crate) fn note(
         &mut self,
         me: NodeId,
@@ -123,7 +125,8 @@ impl Serving {
         held
     }
 
-    /// Holds newly gained slots, unless the leader has already declared them safe.
+    /// Blocks newly gained slots from being served, unless the leader has already confirmed that their previous owner
+    /// has stopped serving them.
     fn gained(&mut self, index: u64, slots: SlotSet) -> bool {
         let held = index > self.safe_index;
         if held {
@@ -154,13 +157,13 @@ impl Serving {
         }
     }
 
-    /// Returns the index that a node must have applied to know about all its losses.
+    /// Returns the log index that a node must have applied to know about all the slots it has lost.
     pub(crate) fn must_know(&self, node: NodeId) -> u64 {
         self.lost_at.get(&node).copied().unwrap_or(0).max(self.base)
     }
 
-    /// Records the leader's safe index, up to which all previous owners have stopped serving. Returns `true` if the set
-    /// of held slots changed.
+    /// Records the leader's confirmation that slots moved by entries up to `index` are no longer served by their
+    /// previous owners. Returns `true` if this unblocks any of this node's slots.
     pub(crate) fn safe_up_to(&mut self, index: u64) -> bool {
         if index <= self.safe_index {
             return false;

@@ -11,28 +11,31 @@ pub(crate) const HEARTBEAT_TICKS: usize = 2;
 pub(crate) const ELECTION_TICKS: usize = 10;
 /// Range of the random jitter added to the election timeout, in ticks.
 pub(crate) const ELECTION_JITTER_TICKS: usize = 8;
-/// Number of heartbeat rounds per heartbeat sent to a learner. Status replies keep the learner informed in between.
+/// Interval between heartbeats to a learner, in regular heartbeat intervals. Status replies keep the learner informed
+/// in between.
 pub(crate) const LEARNER_HEARTBEATS: u64 = 10;
 
-/// Timing parameters, in milliseconds.
+/// Timing parameters, in milliseconds. The diagram shows how long a failover takes.
 ///
 /// ```text
-/// primary dies   |---- lease runs out ----|- proposal, commit -| writable           0.5 failover_ms
-/// leader too     |-- election --|-- rest of the lease by evidence --| commit | writable   up to 0.9 failover_ms
+/// primary dies      |---- lease expires ----| proposal, commit | writable           0.5 failover_ms
+/// leader dies too   |-- election --|-- remaining lease time --| commit | writable   up to 0.9 failover_ms
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
     /// Interval at which the engine must be ticked.
     pub tick_ms: u64,
-    /// Length of a primary's lease, measured from when it sent the status that the leader answered.
+    /// Length of a primary's lease. The leader grants a lease in reply to a status message, and the lease counts from
+    /// the time the primary sent that message.
     pub lease_ms: u64,
-    /// Period during which a leader may grant leases, measured from when it sent a message that a majority of voters
-    /// acknowledged.
+    /// Period for which a leader may grant leases after a majority of voters has acknowledged one of its messages. It
+    /// counts from the time that message was sent.
     pub leader_lease_ms: u64,
-    /// Time the leader waits before treating a lease as expired. It allows for the holder's clock running up to 10%
-    /// slower, and for a forward jump of the leader's clock, which adds one tick to the patient clock.
+    /// Time the leader waits before treating a lease as expired. It includes a 10% margin, because the lease holder's
+    /// clock may run slower. It also includes one tick, because a forward jump of the leader's clock can shorten the
+    /// wait by that much.
     pub lease_over_ms: u64,
-    /// Time from a leader's last message to a majority of voters until all leases it granted have expired.
+    /// Maximum time for which a leader's leases remain valid after its last message to a majority of voters.
     pub fence_ms: u64,
     /// Timeout after which a silent voter is replaced.
     pub replace_voter_ms: u64,
@@ -65,8 +68,8 @@ impl Timing {
     }
 }
 
-/// The engine's two clocks, in milliseconds. Both track the caller's monotonic clock. When that clock jumps, each errs
-/// in the direction that is safe for its purpose.
+/// The engine's two clocks, in milliseconds. Both track the caller's monotonic clock. If that clock jumps, `eager`
+/// ensures that no lease ends too late, and `patient` ensures that no wait ends too early.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ConsensusClock {
     raw: u64,
@@ -80,8 +83,8 @@ pub(crate) struct ConsensusClock {
     patient_tick: u64,
 }
 
-/// Maximum advance of the patient clock per tick, in tick intervals. It exceeds one because a loaded machine ticks
-/// late.
+/// Maximum advance of the `patient` clock per tick, in tick intervals. The value is greater than 1 because ticks arrive
+/// late on a busy machine.
 const MAX_PATIENT_ADVANCE_TICKS: u64 = 2;
 
 impl ConsensusClock {

@@ -43,8 +43,8 @@ pub(crate) fn choose(
             .filter(|other| node_group(other) == node_group(id))
             .count()
     };
-    // Prefer current voters that are not lost, then fit nodes from the node groups with the fewest voters. Keep lost
-    // voters only to make up the number.
+    // First pick current voters that are not `Lost`. Then pick `Fit` nodes, starting with the node groups that have the
+    // fewest voters. Keep `Lost` voters only if they are needed to reach the target count.
     let ranks: [Box<dyn Fn(NodeId) -> bool>; 3] = [
         Box::new(|id| current.contains(&id) && wait_state(id) != Health::Lost),
         Box::new(|id| wait_state(id) == Health::Fit),
@@ -62,7 +62,7 @@ pub(crate) fn choose(
         }
     }
     while chosen.len() > 1 && chosen.len().is_multiple_of(2) {
-        // Drop the least useful voter: lost before alive, new before existing.
+        // Drop the least healthy voter. On a tie, drop a newly chosen voter rather than an existing one.
         let least = chosen
             .iter()
             .filter(|id| **id != leader)
@@ -74,8 +74,8 @@ pub(crate) fn choose(
         };
     }
     if chosen == current && leaving.is_none() && current.iter().all(|id| health(*id) == Health::Fit) {
-        // Rebalance, because node groups can change after the voters were chosen. Swap one voter at a time, and only if
-        // that improves the spread, so the process terminates.
+        // Spread the voters evenly again, because node groups can change after the voters were chosen. Swap one voter
+        // at a time. Each swap must improve the spread, so the swapping cannot continue forever.
         let crowded = chosen
             .iter()
             .filter(|id| **id != leader)
@@ -160,7 +160,8 @@ mod tests {
         );
     }
 
-    /// Each node was in its own node group when it joined.
+    /// Every node joins as its own node group. When nodes later become replicas, the voters must be spread across the
+    /// groups again.
     #[test]
     fn voters_are_spread_again_when_nodes_become_replicas() {
         let mut state = cluster(9, &[(2, 1), (3, 1), (5, 4), (6, 4), (8, 7), (9, 7)]);

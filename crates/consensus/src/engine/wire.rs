@@ -1,6 +1,6 @@
-//! Converts between the `raft` crate's messages and ours, field by field. This way the protobuf decoder of `raft` never
-//! parses input from the network or disk (ADR 0018). Input that would make `raft` abort the process is rejected here.
-//! Must not know: the sender.
+//! Converts between the `raft` crate's messages and this crate's protobuf messages, field by field. This way the
+//! protobuf decoder of `raft` never parses input from the network or disk (ADR 0018). Input that would make `raft`
+//! abort the process is rejected here. Must not know: the sender.
 
 use raft::eraftpb::{
     ConfState, Entry, EntryType, HardState, Message, MessageType, Snapshot, SnapshotMetadata,

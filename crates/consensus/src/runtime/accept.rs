@@ -87,7 +87,7 @@ async fn begins_well(stream: &TcpStream, by_tls: bool) -> std::io::Result<bool> 
         if read == PREFACE.len() || first[..read] != PREFACE[..read] {
             return Ok(first[..read] == PREFACE[..read]);
         }
-        // Wait for the rest here, because gRPC would wait indefinitely.
+        // Wait here for the rest of the preface, because gRPC would wait for it without a timeout.
         tokio::time::sleep(PREFACE_POLL_INTERVAL).await;
     }
 }

@@ -30,8 +30,8 @@ use crate::proto::envelope::Payload;
 use crate::proto::{Challenge, ChallengeRequest, Envelope, Publish, SendEnd};
 use crate::state::{Node, View};
 
-/// Maximum message size, in bytes. A snapshot is sent as one message. Unauthenticated connections have a much lower
-/// limit: see `room`.
+/// Maximum message size, in bytes. It is large because a snapshot is sent as one message. Unauthenticated connections
+/// have a much lower limit: see `preauth`.
 pub(super) const MAX_MESSAGE_BYTES: usize = 256 << 20;
 /// Maximum number of queued messages per peer.
 pub(super) const MAX_QUEUE: usize = 1024;
@@ -172,8 +172,8 @@ impl PeerSender {
         format!("peer {}:{}", self.address.host, self.address.port)
     }
 
-    /// Reports a stream that ended with an error, which means that the peer refused it or died. Merely reaching the
-    /// peer again does not clear this notice.
+    /// Logs a stream that ended with an error, which means that the peer refused the stream or died. The warning is
+    /// rate-limited, and reconnecting to the peer does not reset that limit.
     fn ended(&self, result: &Result<Response<SendEnd>, Status>) {
         let Err(status) = result else { return };
         let notice = self.notice();
@@ -371,8 +371,8 @@ impl Bus for Receiver {
     }
 }
 
-/// Returns `true` if a pub/sub message is addressed to this node. It may instead be for the previous owner of this
-/// address, which receives it elsewhere.
+/// Returns `true` if a pub/sub message is addressed to this node. The message may instead be meant for a node that used
+/// to have this address and now receives its messages at another.
 fn is_for(view: &View, cluster: &str, to: RaftId) -> bool {
     let is_me = |node: &Node| node.raft_id == to;
     codec::cluster_id(cluster).is_ok_and(|cluster| cluster == view.state.cluster)

@@ -140,7 +140,8 @@ impl Driver {
                 ConsensusInput::Meet(address)
             }
             DriverCommand::Reset(node, node_group, answer) => {
-                // The output is performed right after this reply, with no await in between.
+                // It is safe to reply first, because the reset is carried out immediately afterwards, with no await in
+                // between.
                 let _ = answer.send(());
                 ConsensusInput::Reset { node, node_group }
             }

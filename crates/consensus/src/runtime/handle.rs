@@ -43,7 +43,7 @@ pub enum MeetError {
     Stopped,
 }
 
-/// Information about another node, from its bus connections and the leader's reports.
+/// Information about another node, gathered from the bus connections and from the leader's reports.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Peer {
     /// Time of the peer's last message, in Unix milliseconds, or 0 if there was none.
@@ -162,19 +162,20 @@ impl ClusterHandle {
         }
     }
 
-    /// Reports the data plane's status. Call this several times per failover time, and immediately whenever the data
-    /// set becomes complete or incomplete.
+    /// Reports the data plane's status. Call this several times in each `failover_ms` period, and immediately whenever
+    /// the data set becomes complete or incomplete.
     pub fn report(&self, report: DataPlaneReport) {
         // If this report is dropped, the next one makes up for it.
         let _ = self.inputs.try_send(DriverCommand::Report(report));
     }
 
-    /// Reports that the node has loaded its files, and whether they `kept` the data from its previous run. A primary
-    /// that restarts without data serves only if no in-sync replica can have more. Call this once, before the first
-    /// report with `ready` set.
+    /// Reports that the node has loaded its files. `kept` is true if they contained the data from its previous run.
+    /// This matters because a primary that restarts empty may serve only if no in-sync replica can have more data.
+    ///
+    /// Call this once, before the first report with `ready` set.
     pub fn loaded(&self, kept: bool) {
-        // This is dropped if the queue is full. The node then gets no credit for keeping data, but others still wait
-        // for it in case it did.
+        // The command is dropped if the queue is full. The leader then does not know whether this node kept its data.
+        // It does not rely on that data, but still waits for this node in case the data exists.
         let _ = self.inputs.try_send(DriverCommand::Loaded(kept));
     }
 
@@ -259,7 +260,7 @@ impl ClusterHandle {
         self.shared.boundless
     }
 
-    /// Stops and waits until the log is written and its file closed.
+    /// Stops the control plane, and waits until the log is written and its file is closed.
     pub fn stop(&self) {
         drop(self.stop.lock().take());
         for thread in std::mem::take(&mut *self.threads.lock()) {

@@ -67,7 +67,7 @@ pub struct RuntimeOptions {
     pub security: Security,
     /// Called for each event, on the engine's thread: it must not block.
     pub observer: Box<dyn FnMut(&ConsensusEvent) + Send>,
-    /// Called for each message that was published on another node, on a thread of its own.
+    /// Callback for each message that was published on another node. It runs on a dedicated thread.
     pub published: Published,
 }
 

@@ -18,7 +18,7 @@ pub(super) struct Notices {
 }
 
 impl Notices {
-    /// Returns `true` if this notice should be logged now.
+    /// Returns `true` if the log message identified by `what` may be logged now.
     pub(super) fn due(&self, what: &str) -> bool {
         self.due_at(what, Instant::now())
     }

@@ -73,7 +73,8 @@ impl Peers {
     /// Returns the likely reason why an address did not reply.
     pub(super) fn why_silent(&self, address: &BusAddress) -> Option<String> {
         let trouble = self.troubles.lock().get(address).cloned();
-        // A rejected connection is retried continually and is briefly open each time.
+        // Report a recent failure even if the connection is open. A rejected connection is retried continually, and is
+        // briefly open on each attempt.
         let is_old = |at: u64| unix_ms().saturating_sub(at) > RECENT_MS;
         match (trouble, self.open.lock().contains_key(address)) {
             (Some((at, text)), open) if !open || !is_old(at) => Some(text),

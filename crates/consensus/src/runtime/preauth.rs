@@ -1,13 +1,12 @@
-//! The waiting room for unauthenticated bus connections. It limits their number, their lifetime and how much they may
-//! send.
+//! The pool of unauthenticated bus connections. It limits their number, their lifetime and how much they may send.
 //!
 //! ```text
-//! accepted ──> room ──> a call passes the guard (see `auth`) ──> authenticated, limits lifted
-//!               └─────> closed: timed out, or evicted from a full room
+//! accepted ──> pool ──> a call passes the guard (see `auth`) ──> authenticated, limits lifted
+//!               └─────> closed: timed out, or evicted from a full pool
 //! ```
 //!
-//! A full waiting room never refuses a new connection. It evicts the oldest connection from the address that has the
-//! most. Idle connections therefore cannot lock out a real peer, which authenticates within milliseconds.
+//! A full pool never refuses a new connection. Instead, it finds the address with the most connections and evicts the
+//! oldest of them. Idle connections therefore cannot lock out a real peer, which authenticates within milliseconds.
 //!
 //! Must not know: how authentication works.
 
@@ -35,7 +34,7 @@ const AUTH_TIMEOUT: Duration = Duration::from_secs(5);
 /// and response need far less.
 const MAX_PRE_AUTH_BYTES: usize = 64 << 10;
 
-/// The waiting room: all connections that have not authenticated yet.
+/// The pool of all connections that have not authenticated yet.
 #[derive(Default)]
 pub(super) struct PreauthPool {
     /// The connections, in order of arrival.
@@ -51,7 +50,7 @@ enum Standing {
     SentAway,
 }
 
-/// A connection's entry in the waiting room.
+/// An entry in the pool of unauthenticated connections.
 struct PreauthPermit {
     /// The connection's source address, or its network prefix for IPv6.
     origin: IpAddr,
@@ -79,7 +78,7 @@ impl PreauthPermit {
 }
 
 impl PreauthPool {
-    /// Admits a connection. If the waiting room is full, another connection is closed.
+    /// Adds a connection to the pool. If the pool is full, another connection is closed.
     pub(super) fn enter(self: &Arc<Self>, from: IpAddr) -> Stay {
         let place = Arc::new(PreauthPermit {
             origin: origin(from),
@@ -123,7 +122,7 @@ fn origin(ip: IpAddr) -> IpAddr {
     }
 }
 
-/// Guard for a connection's entry in the waiting room. Dropping it removes the entry.
+/// Guard for an entry in the pool of unauthenticated connections. Dropping it removes the entry.
 pub(super) struct Stay {
     room: Arc<PreauthPool>,
     place: Arc<PreauthPermit>,
@@ -286,7 +285,7 @@ mod tests {
         let ip = |text: &str| text.parse::<IpAddr>().unwrap();
         let peer = room.enter(ip("10.0.0.1"));
         let many = |count: usize| -> Vec<Stay> {
-            // One host that uses a different address in its network for each connection.
+            // Simulate one host that connects from a different address in its IPv6 network each time.
             let each = |i| room.enter(ip(&format!("2001:db8::{i:x}")));
             (0..count).map(each).collect()
         };

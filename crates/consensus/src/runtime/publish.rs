@@ -1,6 +1,10 @@
 //! Forwards pub/sub messages to and from other nodes. Each direction has its own thread, and outbound messages use
-//! separate connections, so a flood cannot delay the engine's traffic. Publishers should be throttled when they outpace
-//! the other nodes, but not for a node that accepts nothing at all. Must not know: the subscribers.
+//! separate connections, so a flood cannot delay the engine's traffic.
+//!
+//! Publishers should be throttled when they outpace the other nodes. However, a node that accepts no messages at all
+//! must not slow them down.
+//!
+//! Must not know: the subscribers.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -35,9 +39,9 @@ const MAX_WAITING_BYTES: usize = 256 << 20;
 const THROTTLE_DIVISOR: usize = 4;
 /// Maximum bytes queued for one node, estimated as the queue length times the size of the next message.
 const MAX_PEER_BYTES: usize = 64 << 20;
-/// Maximum size of a forwarded message, in bytes. Larger messages reach only local subscribers, because the bus would
-/// treat them as an attack and close the stream, losing everything queued on it. With the default output limits, no
-/// subscriber could receive one anyway.
+/// Maximum size of a forwarded message, in bytes. Larger messages reach only local subscribers. The bus would treat
+/// such a message as an attack and close the stream, losing everything queued on it. With the default output buffer
+/// limits, no subscriber could receive a message of that size anyway.
 const MAX_LEN: usize = MAX_MESSAGE_BYTES - (1 << 16);
 /// Maximum wait for a slow node that is not known to be dead.
 const SLOW_PEER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -110,8 +114,8 @@ pub(super) fn start(
     Ok(Publisher { queue, bytes, shared })
 }
 
-/// Starts the thread that delivers messages from other nodes to local subscribers, which takes time proportional to
-/// their number. The thread exits when the queue is dropped.
+/// Starts the thread that delivers messages from other nodes to local subscribers. Delivery takes time proportional to
+/// the number of subscribers. The thread exits when the queue is dropped.
 pub(super) fn receive(published: Published) -> std::io::Result<mpsc::Sender<Publish>> {
     let (queue, mut arrived) = mpsc::channel::<Publish>(MAX_INBOUND_MESSAGES);
     holdfast_threads::spawn("cluster-heard", move || {

@@ -46,8 +46,8 @@ fn run(
             batch.push(next);
         }
         let number = batch.last().map_or(0, |last| last.number);
-        // Report a write only once it succeeds. Until then, a node with a full disk neither votes nor acknowledges
-        // entries.
+        // Retry until the write succeeds, and only then report it as complete. As a result, a node with a full disk
+        // neither votes nor acknowledges entries.
         let mut tries = 0u32;
         while let Err(error) = store.write(&batch) {
             if tries.is_multiple_of(RETRIES_PER_LOG_LINE) {

@@ -19,7 +19,7 @@ pub struct Newcomer {
     pub raft_id: RaftId,
     /// The node's addresses.
     pub endpoint: Endpoint,
-    /// ID of the node group whose primary this node is.
+    /// ID of the node group that has this node as its primary.
     pub node_group: NodeGroupId,
     /// The slots that the node served before joining.
     pub slots: SlotSet,
@@ -42,7 +42,7 @@ pub enum FailoverKind {
 pub struct Fence {
     /// The node group.
     pub node_group: NodeGroupId,
-    /// Its epoch when the change was decided.
+    /// The node group's epoch when the change was decided.
     pub epoch: u64,
 }
 
@@ -92,7 +92,8 @@ pub enum ClusterEntry {
         /// If set, every slot must belong to this node's group. CLUSTER FLUSHSLOTS lists all of that group's slots.
         node: Option<NodeId>,
     },
-    /// Reassigns slots immediately, regardless of their current owner, and clears their marks (CLUSTER SETSLOT NODE).
+    /// Reassigns slots immediately, regardless of their current owner, and clears their MIGRATING and IMPORTING marks
+    /// (CLUSTER SETSLOT NODE).
     MoveSlots {
         /// A primary.
         to: NodeId,
@@ -128,7 +129,7 @@ pub enum ClusterEntry {
         node: NodeId,
         /// The node's former role and slots.
         former: Former,
-        /// All nodes that it knew.
+        /// All nodes that the reporting node knew in the Redis Cluster.
         others: Vec<NodeId>,
     },
     /// Stops waiting for a node of the former cluster (CLUSTER FORGET).
@@ -167,8 +168,8 @@ pub enum ClusterEntry {
         to: NodeId,
         /// The trigger of the failover.
         kind: FailoverKind,
-        /// The incarnation (start count) in which the replica has the data, or 0 if unknown. The leader fills this in
-        /// when it appends the entry.
+        /// The replica's start count at the time it was known to have the data, or 0 if unknown. The leader fills this
+        /// in when it appends the entry.
         life: u64,
     },
     /// Starts a slot migration (CLUSTER MIGRATESLOTS, CLUSTER MIGRATION IMPORT).
@@ -198,16 +199,16 @@ pub enum ClusterEntry {
     Acl {
         /// The user's name.
         user: Bytes,
-        /// The complete rules in ACL SAVE format, with hashed passwords. An empty value deletes the user on all nodes
-        /// and stays as a tombstone for nodes whose files still define it. `None` removes the cluster's record of the
-        /// user.
+        /// The complete rules in ACL SAVE format, with hashed passwords. An empty value deletes the user on all nodes.
+        /// It is kept as a tombstone, because some nodes may still define the user in their files. `None` removes the
+        /// cluster's record of the user.
         rules: Option<Bytes>,
     },
     /// Loads or deletes a function library (FUNCTION LOAD, DELETE).
     Function {
         /// The library's name.
         library: Bytes,
-        /// Its code; `None` deletes.
+        /// The library's code, or `None` to delete the library.
         code: Option<Bytes>,
     },
     /// Replaces all libraries (FUNCTION FLUSH, RESTORE).
@@ -219,7 +220,7 @@ pub enum ClusterEntry {
     Setting {
         /// The directive's name.
         name: String,
-        /// The value; `None` leaves it to each node's configuration.
+        /// The value, or `None` to let each node use its own configuration.
         value: Option<Bytes>,
     },
 }

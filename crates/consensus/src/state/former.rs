@@ -8,7 +8,7 @@ use crate::slots::SlotSet;
 /// A node's role and slots in the former Redis Cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Former {
-    /// The config epoch of the slots: of two nodes that claim a slot, the one with the higher epoch had it last.
+    /// The config epoch of the slots. If two nodes claim a slot, the node with the higher epoch owned it more recently.
     pub epoch: u64,
     /// The slots that the node served or, for a replica, its primary's last known slots.
     pub slots: SlotSet,

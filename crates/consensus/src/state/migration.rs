@@ -40,7 +40,8 @@ pub struct Migration {
 /// The CLUSTER SETSLOT marks on one slot. They refer to node groups, so they survive a failover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct OpenSlot {
-    /// SETSLOT MIGRATING: the node group to which the owner redirects with ASK for keys that it no longer has.
+    /// The target node group of SETSLOT MIGRATING. If the owner no longer has a key, it redirects the client there with
+    /// ASK.
     pub migrating_to: Option<NodeGroupId>,
     /// SETSLOT IMPORTING: the node group that serves the slot to clients that send ASKING.
     pub importing: Option<NodeGroupId>,

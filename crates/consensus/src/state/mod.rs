@@ -47,13 +47,13 @@ pub const MAX_BLOB: usize = 16 << 20;
 /// Maximum number of users, of libraries, and of settings. Each kind is counted separately.
 pub const MAX_BLOBS: usize = 10_000;
 
-/// A sliding window of one node's applied proposals: the highest number, and a bitmap of the last 64. It prevents a
-/// proposal from being applied twice when it is resent after a lost answer.
+/// A sliding window of one node's applied proposals: the highest proposal number, and a bitmap of the last 64 numbers.
+/// A proposal is resent if its answer is lost, and the window prevents it from being applied twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Window {
     /// The highest number.
     pub last: u64,
-    /// Bit `n` stands for `last - n`.
+    /// Bitmap in which bit `n` is set if proposal `last - n` was applied.
     pub bits: u64,
 }
 
@@ -80,8 +80,8 @@ pub struct ClusterState {
     pub acl: BTreeMap<Bytes, Bytes>,
     /// Function library code, by name.
     pub functions: BTreeMap<Bytes, Bytes>,
-    /// Index of the last entry that concerned libraries. If 0, there was none, and nodes keep the libraries from their
-    /// own files.
+    /// Index of the last entry about function libraries, or 0 if there has been no such entry. While it is 0, nodes
+    /// keep the libraries from their own files.
     pub functions_index: u64,
     /// Cluster-wide configuration directives.
     pub settings: BTreeMap<String, Bytes>,

@@ -12,17 +12,17 @@ pub struct NodeGroup {
     pub id: NodeGroupId,
     /// The group's number in the slot owner table. Never 0. It may be reused after the group is removed.
     pub number: u16,
-    /// The node that serves its slots.
+    /// The node that serves the group's slots.
     pub primary: NodeId,
     /// The other members.
     pub replicas: BTreeSet<NodeId>,
     /// The replicas that have every acknowledged write and so may be promoted.
     pub in_sync: BTreeSet<NodeId>,
-    /// The config epoch, unique among node groups. Each change of primary takes a new one from the cluster's counter,
-    /// which invalidates leases, in-sync updates and slot changes decided earlier.
+    /// The config epoch, unique among node groups. Whenever its primary changes, the group gets a new epoch from the
+    /// cluster's counter. This invalidates all leases, in-sync updates and slot changes from the old epoch.
     pub epoch: u64,
-    /// The incarnation (start count) in which the primary was promoted, or 0 if unknown. After a restart it may no
-    /// longer have the data that qualified it.
+    /// The primary's start count at the time of its promotion, or 0 if unknown. A primary that has restarted since then
+    /// may have lost its data.
     pub life: u64,
 }
 

@@ -107,10 +107,10 @@ pub enum Rejected {
     /// Source and target are the same.
     #[error("Source and target are the same node")]
     SameNode,
-    /// A replica where a primary is needed.
+    /// The node is a replica, but the entry requires a primary.
     #[error("Node {0} is a replica, not a primary")]
     NotPrimary(NodeId),
-    /// A primary where a replica is needed.
+    /// The node is not a replica in the node group, but the entry requires one.
     #[error("Node {0} is not a replica of the shard")]
     NotReplica(NodeId),
     /// The node owns slots.
@@ -129,7 +129,7 @@ pub enum Rejected {
         /// The current epoch.
         current: u64,
     },
-    /// A replica that may lack acknowledged writes.
+    /// The replica may lack acknowledged writes.
     #[error("Replica {0} is not in sync")]
     NotInSync(NodeId),
     /// The voter list would be empty or contain a duplicate.
@@ -141,7 +141,7 @@ pub enum Rejected {
     /// The proposal was already applied.
     #[error("The proposal was applied before")]
     Duplicate,
-    /// A change of the in-sync set arrived after a later proposal of the same node.
+    /// A change to the in-sync set arrived out of order: a newer proposal from the same node was already applied.
     #[error("A later proposal of the same node was applied first")]
     Overtaken,
 }

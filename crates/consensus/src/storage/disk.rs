@@ -398,8 +398,8 @@ mod tests {
         }
     }
 
-    /// A corrupted file yields either an error or one of the last two states written. redb keeps both, and falls back
-    /// to the older one if the newer one's part of the header is corrupt.
+    /// Reading a corrupted file yields either an error or one of the last two states written. redb keeps both states,
+    /// and falls back to the older state if the header record of the newer state is corrupt.
     #[test]
     fn a_damaged_file_is_an_error() {
         use rand::rngs::SmallRng;

@@ -1,5 +1,5 @@
 //! Catches panics while reading possibly corrupt files. redb validates parts of its format with assertions, and a
-//! failed one must not terminate the process. Must not know: what is read.
+//! failed assertion must not terminate the process. Must not know: what is read.
 
 use std::cell::Cell;
 use std::panic::{self, AssertUnwindSafe};

@@ -11,7 +11,7 @@ pub struct MemoryStore {
 }
 
 impl MemoryStore {
-    /// Writes without waiting for the disk. A later sync makes it durable, too.
+    /// Records a write without syncing it. A later sync makes it durable.
     pub fn write_behind(&mut self, persist: Persist) {
         self.unsynced.push(persist);
     }
@@ -24,7 +24,7 @@ impl MemoryStore {
         }
     }
 
-    /// Simulates a power failure that only the first `kept` unsynced writes survive.
+    /// Simulates a power failure. Only the first `kept` unsynced writes survive.
     pub fn lose(&mut self, kept: usize) {
         for persist in std::mem::take(&mut self.unsynced).into_iter().take(kept) {
             perform(&mut self.durable, persist);

@@ -13,7 +13,7 @@ use holdfast_consensus::storage::{MemoryStore, Store};
 use holdfast_consensus::{NodeGroupId, NodeId, SlotSet};
 use prost::Message;
 
-/// Maximum number of messages sent in one step per message received. A leader may send a few to each member.
+/// Maximum number of messages that a node may send in response to one message. A leader may send a few to each member.
 const MAX_MESSAGES_PER_STEP: usize = 64;
 
 fn config(node: u8) -> ConsensusConfig {
@@ -200,9 +200,11 @@ fn go_on(engine: &mut ConsensusEngine, output: ConsensusOutput, now_ms: &mut u64
     }
 }
 
-/// Fuzzes bus messages. The first byte selects the receiving node, and whether to fix up the sender and receiver fields
-/// so that messages pass the admission checks. Length-prefixed messages follow. The node may reject or accept them, but
-/// must keep a valid state and must not send excessive messages.
+/// Fuzzes bus messages. The input is one control byte followed by length-prefixed messages. The control byte selects
+/// the receiving node. It also decides whether the sender and receiver fields are corrected so that the messages pass
+/// the admission checks.
+///
+/// The node may reject or accept each message, but must keep a valid state and must not send excessive messages.
 pub fn bus(data: &[u8]) {
     let Some((choice, mut rest)) = data.split_first() else {
         return;

@@ -1,4 +1,4 @@
-//! Records acknowledgements, and answers the clients in WAIT and WAITAOF that they satisfy.
+//! Records acknowledgements, and replies to clients in WAIT or WAITAOF once their condition is met.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -29,7 +29,7 @@ impl Acks {
         self.serve(engine);
     }
 
-    /// Updates the count and offsets of the in-sync replicas. `server` must be a cluster node.
+    /// Updates the count and offsets of the in-sync replicas. The server must be a cluster node.
     pub fn set_in_sync(&self, engine: &Engine, in_sync: InSync) {
         if self.in_sync.lock().replace(in_sync) != Some(in_sync) {
             self.serve(engine);

@@ -1,4 +1,4 @@
-//! Closes the connections that a change of users no longer allows.
+//! Closes connections that are no longer allowed after an ACL user is changed or removed.
 
 use std::sync::Arc;
 
@@ -8,7 +8,8 @@ use holdfast_storage::keyspace::Locked;
 use crate::client::{Client, flag};
 use crate::{Engine, blocking};
 
-/// Closes the connections of a removed user. Returns `true` if `me` is one of them; its reply is still sent.
+/// Closes the connections of a removed user. Returns `true` if they include the calling client, `me`. That client still
+/// gets its reply.
 pub fn end_connections_of(
     engine: &Engine,
     account: &Arc<Account>,
@@ -18,8 +19,8 @@ pub fn end_connections_of(
     end_where(engine, account, me, locked, |_| true)
 }
 
-/// Closes a user's connections that subscribe to channels the user may no longer access. Returns `true` if `me` is one
-/// of them.
+/// Closes each of a user's connections that is subscribed to a channel that is now forbidden. Returns `true` if they
+/// include the calling client, `me`.
 pub fn end_listeners_of(
     engine: &Engine,
     account: &Arc<Account>,

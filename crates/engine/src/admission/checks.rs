@@ -1,4 +1,4 @@
-//! The single checks, in the order in which [`super::admit`] lists them.
+//! The individual admission checks, in the order in which [`super::admit`] lists them.
 
 use std::sync::Arc;
 
@@ -20,8 +20,8 @@ type Checked = Result<(), Denial>;
 
 const OOM: &str = "OOM command not allowed when used memory > 'maxmemory'.";
 
-/// Time after a brief throttling delay during which a client is not delayed again, in ms. One delay thus covers the
-/// rest of its pipeline.
+/// Grace period after a brief throttling delay, in ms. The client is not delayed again during this period, so the rest
+/// of its pipeline can run.
 const THROTTLE_GRACE_MS: i64 = 1;
 
 /// Checks the number of arguments.
@@ -79,7 +79,7 @@ pub(super) fn acl(
     Ok(())
 }
 
-/// Applies the ACL rules that the user had when the script started.
+/// Applies the user's ACL rules to a script's command, if the user was restricted when the script started.
 #[inline]
 pub(super) fn script_acl(
     session: &mut Session,
@@ -168,7 +168,8 @@ pub(super) fn script_role(script: &ScriptState, w: &Worker) -> Checked {
     deny_if(declares_writes(script) && w.engine.is_read_only(), READONLY)
 }
 
-/// Evicts keys, sets `out_of_memory`, and refuses a script whose declared writes would fail.
+/// Evicts keys if needed and sets `out_of_memory`. If the script is declared as writing, refuses it when memory is full
+/// or the server accepts no writes.
 #[inline]
 pub(super) fn script_memory_and_disk(script: &mut ScriptState, w: &mut Worker) -> Checked {
     let is_over = w.maxmemory > 0
@@ -185,7 +186,8 @@ pub(super) fn script_memory_and_disk(script: &mut ScriptState, w: &mut Worker) -
     Ok(())
 }
 
-/// Checks replicas, disk and memory. Passes once the script has written, because it must then run to its end.
+/// Checks the state of the replicas, the disk and memory for a script's command. The checks are skipped after the
+/// script's first write, because the script must then run to completion.
 #[inline]
 pub(super) fn server_state_until_first_write(
     script: &ScriptState,
@@ -228,7 +230,7 @@ pub(super) fn replica_mode(session: &Session, entry: &CommandEntry) -> Checked {
     )
 }
 
-/// Answers BUSY while a script is over `busy-reply-threshold`.
+/// Refuses commands with BUSY while a script has been running for longer than `busy-reply-threshold`.
 #[inline]
 pub(super) fn no_busy_script(session: &Session, entry: &CommandEntry) -> Checked {
     match session.engine.scripts.busy.text() {
@@ -300,7 +302,8 @@ pub(super) fn script_slot(
     Ok(())
 }
 
-/// Redirects a blocked client whose slot has moved, and delays it while the slot changes its owner.
+/// Redirects a blocked client whose slot has moved. If the slot is still being transferred to its new owner, the client
+/// keeps waiting.
 #[inline]
 pub(super) fn waiter_slot(w: &Worker, waiter: &Waiter) -> Checked {
     match waiters::elsewhere(&w.engine, waiter) {
@@ -347,7 +350,7 @@ fn publishes(entry: &CommandEntry) -> bool {
     matches!(entry.spec.name, "publish" | "spublish")
 }
 
-/// Returns `true` for commands that Redis refuses from replicas and from monitors, which it treats as replicas.
+/// Returns `true` for commands that Redis refuses on a replica's connection. Redis treats monitors as replicas too.
 fn uses_keyspace(entry: &CommandEntry) -> bool {
     entry
         .spec
@@ -380,8 +383,8 @@ fn protected_text(entry: &CommandEntry) -> String {
     )
 }
 
-/// Returns `true` for commands that wait for acknowledgements. Scripts may call other blocking commands as of Redis
-/// 7.2, because those can reply immediately.
+/// Returns `true` for WAIT and WAITAOF, which scripts may not call. As of Redis 7.2, scripts may call the other
+/// blocking commands, because those can reply immediately.
 fn refuses_scripts(entry: &CommandEntry) -> bool {
     matches!(entry.spec.name, "wait" | "waitaof")
 }

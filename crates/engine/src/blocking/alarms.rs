@@ -1,5 +1,5 @@
-//! Timed retries for blocked commands that can succeed without a key changing. XREADGROUP with CLAIM gets a pending
-//! entry once that entry is old enough.
+//! Timed retries for blocked commands that can succeed even if no key changes. For example, XREADGROUP with CLAIM
+//! succeeds once a pending entry is old enough.
 //!
 //! A periodic job reruns these commands, so a reply can be up to one `hz` tick late, as in Redis 8.8.
 
@@ -11,14 +11,15 @@ use parking_lot::Mutex;
 
 use super::{WaitState, Waiter};
 
-/// Waiters scheduled for a retry, keyed by steady clock time in ms and by ticket.
+/// Waiters scheduled for a retry, keyed by monotonic clock time in ms and by ticket.
 #[derive(Debug, Default)]
 pub(super) struct Alarms(Mutex<BTreeMap<(i64, u64), Arc<Waiter>>>);
 
 impl Alarms {
     /// Schedules a retry in `after_ms`, unless the wait has ended.
     pub(super) fn set(&self, waiter: &Arc<Waiter>, steady_ms: i64, after_ms: u64) {
-        // Setting the alarm while `wait_state` is open guarantees that it is cleared when the wait ends.
+        // Set the alarm only while `wait_state` is locked and open. The thread that ends the wait is then sure to see
+        // the alarm and clear it.
         let wait_state = waiter.wait_state.lock();
         if *wait_state == WaitState::Open {
             let at_ms = steady_ms.saturating_add_unsigned(after_ms);

@@ -1,17 +1,20 @@
 //! Serves clients that are blocked on a key.
 //!
-//! When a command creates an awaited key, its thread serves the key's waiters before its next command, longest-waiting
-//! first. It runs each waiter's command and puts the reply in the waiter's mailbox. So a pushed element goes to a
-//! blocked client, never to the pushing client's next command.
+//! When a command creates a key that clients are blocked on, the same thread serves those clients before it runs
+//! another command. The longest-waiting client goes first. The thread runs each waiter's command and puts the reply in
+//! the waiter's mailbox. So a pushed element goes to a blocked client, never to the pushing client's next command.
+//!
+//! Each waiter has a ticket, which gives its order of arrival. Waiters that need the same thing from the key form a
+//! class.
 //!
 //! ```text
 //! queue of the key     class 4: tickets 3 5 9     class 9: tickets 4 8
 //! turns                3 (class 4), 4 (class 9)   the first client of each class, by ticket
 //! ```
 //!
-//! The client with the lowest ticket is tried first. If the key cannot serve it, the key cannot serve any client of its
-//! class, so the whole class is skipped. The work therefore depends on the number of clients served, not the number
-//! waiting.
+//! The client with the lowest ticket is tried first. If the key cannot serve that client, it cannot serve any client of
+//! the same class, so the whole class is skipped. The work therefore depends on the number of clients served, not the
+//! number waiting.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -102,12 +105,12 @@ fn turn(locked: &Locked<'_>, (db, key): &Key, from: WaitTicket) -> Option<(u64, 
 fn serve(w: &mut Worker, key: &Key, waiter: &Arc<Waiter>, locked: &mut Locked<'_>) -> ServeOutcome {
     let engine = Arc::clone(&w.engine);
     let wait_state = waiter.wait_state.lock();
-    // Skip a client that is being closed (CLIENT KILL, output limits), because the element would be lost.
+    // Skip a client that is being closed (CLIENT KILL, output limits), because an element popped for it would be lost.
     if *wait_state == WaitState::Sealed || waiter.client.is_killed() {
         return ServeOutcome::Over;
     }
-    // A deleted key or a value of another type does not end the wait. The exception is a group consumer, which is told
-    // that its group is gone.
+    // The client keeps waiting if the key was deleted or has another type. The exception is XREADGROUP, which fails
+    // because its consumer group is gone.
     let kind = kind_at(locked, key);
     if !needs_key(waiter.entry) && (kind.is_none() || kind != awaited_kind(waiter.entry)) {
         return ServeOutcome::StillBlocked(None);
@@ -149,7 +152,8 @@ fn serve(w: &mut Worker, key: &Key, waiter: &Arc<Waiter>, locked: &mut Locked<'_
         no_touch: waiter.client.has_flag(flag::NO_TOUCH),
         known: None,
     };
-    // Build the waiter's reply in a separate buffer, so that the reply of the command that woke it stays intact.
+    // Build the waiter's reply in a separate buffer, because `w.reply` holds the reply to the command that changed the
+    // key.
     let outer = std::mem::replace(&mut w.reply, Reply::new(Vec::new(), waiter.proto));
     let tracker = std::mem::replace(&mut w.tracker, waiter.client.tracker());
     let pusher = w.client.replace(Arc::clone(&waiter.client));
@@ -178,9 +182,9 @@ fn serve(w: &mut Worker, key: &Key, waiter: &Arc<Waiter>, locked: &mut Locked<'_
 }
 
 impl Waiter {
-    /// Returns the command with every key replaced by `key`. This way a client blocked on several keys is served from
-    /// the one written first, even if others have received data since. Returns `None` if the command has only one key,
-    /// or has an extra argument per key (XREAD).
+    /// Returns a copy of the command with every key replaced by `key`. A client blocked on several keys is thus served
+    /// from the key that was written first, even if its other keys have data by now. Returns `None` if the command has
+    /// only one key, or has an extra argument per key (XREAD).
     fn only(&self, key: &[u8]) -> Option<OwnedFrame> {
         if self.key_arguments.len() < 2 || self.entry.spec.group == CommandGroup::Stream {
             return None;

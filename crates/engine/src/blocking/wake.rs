@@ -1,4 +1,5 @@
-//! Starts a wait for acknowledgements, and ends any wait from outside: on a timeout, a disconnect or a finished job.
+//! Blocks clients that wait for acknowledgements. Also unblocks any kind of waiter after a timeout, a disconnect or a
+//! finished background job.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

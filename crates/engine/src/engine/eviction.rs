@@ -23,8 +23,8 @@ impl Engine {
 
     fn is_over_without_transients(&self, maxmemory: u64) -> bool {
         let soon_free = self.soon_free();
-        // Sample before and after, because other threads allocate and free replies concurrently. Using the larger value
-        // errs toward not evicting.
+        // Read the size of unsent replies both before and after `used`, because other threads allocate and free replies
+        // concurrently. Taking the larger value avoids needless evictions.
         let unsent = memory::unsent();
         let used = memory::used();
         let unsent = unsent.max(memory::unsent());
@@ -39,11 +39,11 @@ impl Engine {
     /// Returns the bytes that do not count toward `maxmemory`, because they will be freed without eviction ([ADR
     /// 0030]):
     ///
-    /// - Log data beyond `repl-backlog-size` that replicas have yet to read. If it counted, each eviction would grow
-    ///   the log and cause another, until no key was left.
+    /// - Log data beyond `repl-backlog-size` that replicas have yet to read. If this data counted, each eviction would
+    ///   grow the log and cause another eviction, until no key was left.
     /// - Values waiting for the `reclaim` thread.
-    /// - Replies that clients have yet to read, capped at both `maxmemory` and [`TOTAL_OUTPUT_HIGH_BYTES`]. Any excess does count, so
-    ///   that a large number of non-reading clients cannot multiply memory use.
+    /// - Replies that clients have yet to read, up to the smaller of `maxmemory` and [`TOTAL_OUTPUT_HIGH_BYTES`]. Any
+    ///   excess does count. Otherwise many clients that never read could push memory use far beyond the limit.
     ///
     /// [ADR 0030]: ../../../../docs/adr/0030-memory-that-counts.md
     pub fn not_counted(&self) -> u64 {
@@ -66,7 +66,8 @@ impl Engine {
             return true;
         }
         if w.import_mode || self.is_frozen_at(w.steady_ms) {
-            // No keys may be evicted now. Commands that need more memory are either paused or admitted as before.
+            // No keys may be evicted now, so do not refuse the command for lack of memory. It either waits for the
+            // pause to end or runs as usual.
             return true;
         }
         if w.policy == EvictionPolicy::NoEviction {
@@ -126,8 +127,8 @@ fn excused(unsent: u64, maxmemory: u64) -> u64 {
     unsent.min(maxmemory).min(TOTAL_OUTPUT_HIGH_BYTES as u64)
 }
 
-/// Converts `maxmemory-eviction-tenacity` to a time limit. It rises linearly to 500 us at 10, then by 15% per step. At
-/// 100 there is no limit.
+/// Converts `maxmemory-eviction-tenacity` to a time limit in us. The limit rises linearly to 500 us at tenacity 10,
+/// then by 15% per step. Returns `None` (no limit) for tenacity 100.
 fn eviction_limit_us(tenacity: i64) -> Option<u64> {
     match tenacity {
         ..=10 => Some(50 * tenacity.max(0) as u64),

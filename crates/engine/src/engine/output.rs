@@ -1,4 +1,4 @@
-//! How much output a client may have: `client-output-buffer-limit`.
+//! Enforces `client-output-buffer-limit`, which limits a client's pending output.
 //!
 //! Must not know: sockets.
 
@@ -9,7 +9,8 @@ use holdfast_config::{self as config, OutputLimit, Param};
 use super::Engine;
 use crate::client::{Client, ClientClass, flag};
 
-/// Total output of all clients, in bytes, above which each client gets only a small share.
+/// Threshold for the total pending output of all clients, in bytes. Above it, each client may buffer only a small
+/// amount.
 pub const TOTAL_OUTPUT_HIGH_BYTES: usize = 512 << 20;
 
 impl Engine {
@@ -45,7 +46,7 @@ impl Engine {
         }
     }
 
-    /// True if a client's output is over the hard limit of its class.
+    /// Returns `true` if a client's output is over the hard limit of its class.
     pub fn over_hard_limit(&self, client: &Client, bytes: usize) -> bool {
         let limit = self.output_limit(client).hard_bytes as usize;
         limit > 0 && bytes > limit
@@ -67,7 +68,7 @@ impl Engine {
         steady_ms - since > limit.soft_seconds as i64 * 1000
     }
 
-    /// Returns `true` while total client output is so large that each client gets only a small share.
+    /// Returns `true` while the total pending output is so large that each client may buffer only a small amount.
     pub fn is_output_crowded(&self) -> bool {
         self.output_crowded.load(Ordering::Relaxed)
     }

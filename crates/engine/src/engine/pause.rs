@@ -66,7 +66,7 @@ impl Engine {
         }
     }
 
-    /// True while a pause lasts.
+    /// Returns `true` during CLIENT PAUSE or an internal write pause.
     pub fn is_paused(&self) -> bool {
         self.holds_writes() || self.is_paused_by_client()
     }
@@ -87,8 +87,8 @@ impl Engine {
     }
 
     /// Returns `true` if the server must not expire or evict keys. That is the case while clients are paused, or while
-    /// a cluster node is unsure that it is still a primary. A deposed primary that removed keys could not resume
-    /// replication from the point where its successor took over.
+    /// a cluster node has no lease. A primary without a lease may already have been replaced. If it removed keys, its
+    /// log would diverge from the new primary's, and a partial resynchronization would be impossible.
     pub fn is_frozen_at(&self, steady_ms: i64) -> bool {
         let has_no_lease = || {
             let cluster = self.routing.get();
@@ -132,7 +132,7 @@ impl Engine {
         if self.pause_all.load(Ordering::Relaxed) && self.is_paused_by_client() {
             return !matches!(entry.spec.name, "client|unpause" | "client|pause");
         }
-        // Queuing a command in MULTI is not throttled, because it does not use the scarce resource.
+        // Queuing a command in MULTI is not throttled, because nothing is written until EXEC.
         (writes(entry) && (paused || multi.is_none()))
             || (entry.spec.name == "exec" && multi.is_some_and(|m| m.queue.iter().any(|(e, _)| writes(e))))
     }

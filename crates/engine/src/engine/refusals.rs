@@ -33,7 +33,8 @@ mod refuse {
     pub const DATA_LOST: u8 = 128;
 }
 
-/// The reply of a primary that has lost its data. Not LOADING or MASTERDOWN, because Sentinel takes those for signs of health.
+/// The error reply of a primary that has lost its data. The code is not LOADING or MASTERDOWN, because Sentinel
+/// considers a server with those replies healthy.
 const DATA_LOST: &str = "NODATA This primary restarted without its data and waits for Sentinel to promote a replica. \
     REPLICAOF NO ONE accepts the loss.";
 /// The reply to writes while there are fewer good replicas than `min-replicas-to-write`.
@@ -52,7 +53,7 @@ impl Engine {
         self.set_refusal(refuse::UNSAVED, failed);
     }
 
-    /// Records the error of the append-only file. Writes are refused while there is one.
+    /// Sets or clears the append-only file's error. Writes are refused while an error is set.
     pub fn set_aof_error(&self, error: Option<String>) {
         let mut current = self.aof_error.lock();
         self.set_refusal(refuse::AOF, error.is_some());
@@ -133,7 +134,8 @@ impl Engine {
         self.refusals.fetch_and(!refuse::DEPOSED, Ordering::Relaxed);
     }
 
-    /// Records whether the files that were just loaded may have been lost. A server without persistence is expected to start empty.
+    /// Records a suspected data loss if this primary has no keys after loading its files. A server without persistence
+    /// is exempt, because it is expected to start empty.
     pub fn check_empty_start(&self) {
         let persists = self.config.flag(Param::Appendonly) || !self.config.save_points().is_empty();
         if persists && !self.role.is_replica() && self.keyspace.is_empty() {
@@ -141,8 +143,8 @@ impl Engine {
         }
     }
 
-    /// Records that a promotable replica has data from before this server's start. Returns the error for the replica if it must
-    /// keep them.
+    /// Records that a promotable replica has data from before this server started. If this server is waiting for a
+    /// failover, returns the error to send to the replica, so that the replica keeps its data.
     pub fn note_replica_with_older_history(&self) -> Option<&'static str> {
         let (start, now_ms) = (&self.role.empty_start, self.steady_ms());
         if start.confirm(now_ms) {
@@ -163,7 +165,7 @@ impl Engine {
         waits
     }
 
-    /// True if sentinels say that another server is the primary.
+    /// Returns `true` if sentinels report another server as the primary.
     fn is_deposed(&self) -> bool {
         if self.refusals.load(Ordering::Relaxed) & refuse::DEPOSED == 0 {
             return false;
@@ -259,7 +261,8 @@ impl Engine {
         let queued = |wanted: &dyn Fn(&CommandEntry) -> bool| {
             entry.spec.name == "exec" && multi.is_some_and(|m| m.queue.iter().any(|(e, _)| wanted(e)))
         };
-        // In a cluster, functions are shared by all nodes and changes are committed through Raft.
+        // In a cluster, a replica accepts FUNCTION changes too, because they are committed through Raft and shared by
+        // all nodes.
         let agreed_on =
             |e: &CommandEntry| self.routing.get().is_some() && e.spec.name.starts_with("function|");
         let writes = |e: &CommandEntry| e.is(Flags::WRITE) && !agreed_on(e);
@@ -273,7 +276,7 @@ impl Engine {
         None
     }
 
-    /// True for a replica that takes no writes from clients.
+    /// Returns `true` on a replica that accepts no writes from clients.
     #[inline]
     pub fn is_read_only(&self) -> bool {
         self.role.is_replica() && self.config.flag(Param::ReplicaReadOnly)
@@ -286,7 +289,7 @@ impl Engine {
             && !self.role.owner().is_some_and(|owner| owner.is_link_up())
     }
 
-    /// True for commands that the configuration forbids (`enable-debug-command`).
+    /// Returns `true` if `enable-debug-command` or `enable-module-command` forbids the command for this client.
     pub fn is_protected(&self, entry: &CommandEntry, client: &Client) -> bool {
         if !entry.is(Flags::ADMIN) {
             return false;

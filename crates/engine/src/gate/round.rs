@@ -1,17 +1,21 @@
-//! Decides whether to delay the next sync until the clients that were just answered write again. Most clients write as
-//! soon as they get a reply, and a sync for all of them costs no more than one for a few. This is a group commit delay
-//! (PostgreSQL's `commit_delay`, <https://www.postgresql.org/docs/current/wal-configuration.html>) that backs off when
-//! it does not help.
+//! Decides whether to delay the next sync so that it covers more writes.
+//!
+//! Most clients write again as soon as they get a reply, and syncing many writes costs no more than syncing a few. So
+//! it pays to wait briefly for the clients that were just answered. This is a group commit delay (PostgreSQL's
+//! `commit_delay`, <https://www.postgresql.org/docs/current/wal-configuration.html>) that backs off when it does not
+//! help.
 //!
 //! Must not know: threads, files.
 
 use std::time::{Duration, Instant};
 
-/// Minimum number of released clients that is worth waiting for.
+/// Minimum number of clients in a round. The sync is not delayed for fewer clients.
 const MIN_CLIENTS: u32 = 4;
-/// Divisor for stragglers: the wait ends once at most one client in this number is missing.
+/// Divisor for the tolerated share of slow clients. The delay ends once at most `1 / STRAGGLER_DIVISOR` of the released
+/// clients have yet to write again.
 const STRAGGLER_DIVISOR: u32 = 8;
-/// Number of consecutive unproductive waits after which waiting is suspended.
+/// Number of consecutive unproductive waits after which waiting is suspended. A wait is unproductive if fewer than half
+/// of the released clients write again.
 const MAX_UNPRODUCTIVE_WAITS: u32 = 3;
 /// Number of rounds for which waiting is suspended.
 const BACKOFF_ROUNDS: u32 = 200;
@@ -50,8 +54,8 @@ impl Round {
         self.number
     }
 
-    /// Returns `true` if the thread should keep waiting for clients to return, for at most `longest` after their
-    /// release.
+    /// Returns `true` if the thread should keep waiting for the released clients to write again. The wait ends at most
+    /// `longest` after their release.
     pub(super) fn waits(&mut self, now: Instant, longest: Duration) -> bool {
         let missing = self.answered.saturating_sub(self.back);
         let waits = self.rest == 0
@@ -71,7 +75,7 @@ mod tests {
 
     const LONGEST: Duration = Duration::from_micros(100);
 
-    /// Runs one round with `answered` clients, of which `back` return.
+    /// Runs one round in which `answered` clients are released and `back` of them write again.
     fn round(round: &mut Round, answered: usize, back: u32, now: Instant) -> bool {
         let number = round.begin(answered, now);
         let waits = round.waits(now, LONGEST);

@@ -1,7 +1,8 @@
 //! The clock that times commands: the CPU's counter if its rate is constant, otherwise the kernel's clock.
 //!
-//! A reading takes 18 ns on the machine in docs/benchmarks.md, versus 34 ns for the kernel's clock. Each command starts
-//! when the previous one ends, so it costs one reading and every command can be timed.
+//! Reading the counter takes 18 ns on the machine in docs/benchmarks.md, versus 34 ns for the kernel's clock. The end
+//! time of one command is the start time of the next, so each command needs only one reading. That is cheap enough to
+//! time every command.
 
 /// A fast clock for timing commands. It is cheap to clone, and each worker has its own.
 #[derive(Clone, Debug)]
@@ -25,7 +26,8 @@ impl TickClock {
         self.source.raw()
     }
 
-    /// Returns the nanoseconds between two readings, or 0 if the second came from a CPU whose counter lags.
+    /// Returns the nanoseconds between two readings. Returns 0 if `to` is less than `from`, which can happen if they
+    /// were read on different CPUs.
     #[inline]
     pub fn nanos(&self, from: u64, to: u64) -> u64 {
         ((u128::from(to.saturating_sub(from)) * u128::from(self.scale)) >> 32) as u64

@@ -1,6 +1,6 @@
 //! SLOWLOG and COMMANDLOG: logs of slow commands, large requests and large replies.
 //!
-//! Each log keeps its newest entries, truncated to a fixed maximum size.
+//! Each log keeps only its newest entries. Each entry is truncated to a fixed maximum size.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,7 +10,8 @@ use parking_lot::Mutex;
 
 use super::redact::Secrets;
 
-/// Maximum number of arguments kept per command. If there are more, the last one says how many were omitted.
+/// Maximum number of arguments kept per command. For a longer command, the last kept argument is replaced by the number
+/// of omitted arguments.
 const MAX_ARGUMENTS: usize = 32;
 /// Maximum number of bytes kept per argument. A suffix says how many were omitted.
 const MAX_ARGUMENT_BYTES: usize = 128;
@@ -93,7 +94,7 @@ impl CommandLog {
         self.entries.lock().len()
     }
 
-    /// True if nothing is logged.
+    /// Returns `true` if the log has no entries.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }

@@ -89,8 +89,9 @@ impl Distribution {
         0
     }
 
-    /// Returns pairs of a bound in us and the cumulative sample count. Bounds double, and bounds that add no samples
-    /// are omitted. The labels (33 for 32.768 us) match Redis, which labels each bucket with its highest value.
+    /// Returns pairs of an upper bound in us and the number of samples up to that bound. The bounds double at each
+    /// step, and steps that add no samples are omitted. As in Redis, a bound is reported as the highest value of its
+    /// bucket (33 for 32.768 us).
     pub fn doubling(&self) -> Vec<(u64, u64)> {
         let mut pairs = Vec::new();
         let (mut seen, mut index) = (0, 0);

@@ -1,8 +1,10 @@
 //! HOTKEYS: on-demand tracking of the keys that cost the most time and bytes.
 //!
-//! For each metric, the table is trimmed to [`TRACKED_PER_REQUESTED_KEY`] times the requested number of keys by dropping the cheapest. As in
-//! the space-saving sketch, a new key starts at the highest dropped cost, so a hot key is not missed just because it
-//! appeared late. Costs are therefore upper bounds.
+//! Each metric has a table of keys and their costs. When a table grows too large, its cheapest keys are dropped,
+//! leaving [`TRACKED_PER_REQUESTED_KEY`] times the requested number of keys.
+//!
+//! As in the space-saving sketch, a new key starts with the highest cost of any dropped key. A hot key is therefore not
+//! missed just because it appeared late, but the reported costs are upper bounds.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -60,7 +62,7 @@ impl Top {
             let mut costs: Vec<u64> = self.costs.values().copied().collect();
             let (_, least, _) = costs.select_nth_unstable_by(kept - 1, |a, b| b.cmp(a));
             let least = *least;
-            // Drop some tied keys too, or a table of equal costs would never shrink.
+            // Also drop some keys whose cost equals the cutoff. Otherwise a table of equal costs would never shrink.
             let mut room = kept - costs.iter().filter(|cost| **cost > least).count();
             let mut floor = 0;
             self.costs.retain(|_, cost| {
@@ -146,7 +148,7 @@ pub struct Report {
     pub cpu_ms: (u64, u64),
     /// Keys and their time in ns, most expensive first.
     pub by_cpu: Vec<(Box<[u8]>, u64)>,
-    /// Keys and their bytes.
+    /// Keys and their request and reply bytes, most expensive first.
     pub by_net: Vec<(Box<[u8]>, u64)>,
 }
 

@@ -121,7 +121,7 @@ pub struct Meter {
     notice_reply: usize,
     /// Whether histograms are recorded (`latency-tracking`).
     tracking: bool,
-    /// True if every command must be reported.
+    /// True if every command must be passed to `record::notice`, regardless of the thresholds.
     watched: bool,
     /// Whether per-slot statistics are recorded.
     slots: bool,
@@ -178,7 +178,7 @@ impl Default for Meter {
 impl Meter {
     /// Reads the thresholds.
     pub fn configure(&mut self, c: &Config, observe: &Observe) {
-        // -1 logs nothing, 0 everything.
+        // A threshold of -1 logs no commands, and 0 logs all commands.
         let threshold = |param: Param| u64::try_from(c.int(param)).ok();
         let slow = threshold(Param::SlowlogLogSlowerThan).map(|us| us.saturating_mul(1000));
         let latency = threshold(Param::LatencyMonitorThreshold).filter(|ms| *ms > 0);
@@ -205,7 +205,7 @@ impl Meter {
         }
     }
 
-    /// Calls [`Self::skip`] and returns `true` if the skipped time makes the worker's cached time stale.
+    /// Calls [`Self::skip`]. Returns `true` if enough time was skipped that the worker must reread the clocks.
     fn skip_long(&mut self) -> bool {
         let before = self.mark;
         self.skip();

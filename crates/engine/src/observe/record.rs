@@ -59,7 +59,8 @@ pub fn suspend(w: &mut Worker, ended: &CommandEnd<'_>) {
     }
 }
 
-/// Shows a command to monitors before the commands that it runs. Other commands are shown after they run, as in Redis.
+/// Shows EVAL and similar commands to monitors before they run, so that they precede the script's own commands. As in
+/// Redis, other commands are shown after they run.
 pub fn tell_before(w: &mut Worker, ended: &CommandEnd<'_>) {
     if w.meter.watched && runs_others(ended.entry) {
         show(w, ended);
@@ -142,7 +143,8 @@ fn count_cost(w: &Worker, ended: &CommandEnd<'_>, nanos: u64, reply: usize) {
     }
     let frame = ended.args.frame();
     let mut found = KeyRefs::new();
-    // Malformed arguments have already produced an error. Their keys are not charged.
+    // Ignore malformed arguments, which have already produced an error. No cost is charged to keys that cannot be
+    // determined.
     let _misfit = find_keys(ended.entry.spec, &frame, &mut found);
     let keys: SmallVec<[(&[u8], u16); 8]> = found
         .iter()

@@ -56,7 +56,8 @@ impl SlotStats {
         }
     }
 
-    /// Returns the cost of a slot so far. The slot's key count comes from the keyspace instead.
+    /// Returns the accumulated cost of a slot. This does not include the slot's key count, which comes from the
+    /// keyspace.
     pub fn of(&self, slot: u16) -> SlotCost {
         let mut sum = SlotCost::default();
         let mut nanos = 0;

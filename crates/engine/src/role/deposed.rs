@@ -1,11 +1,14 @@
 //! Makes a primary refuse writes after Sentinel has replaced it but before Sentinel turns it into a replica.
 //!
-//! After a failover, Sentinel leaves a live old primary untouched for eight seconds, and writes sent to it are lost.
-//! However, sentinels publish the primary's address on every server every two seconds, with a configuration epoch that
-//! increases with each failover. This server uses those messages to learn that it has been replaced.
+//! After a failover, Sentinel waits eight seconds before it reconfigures an old primary that is still running. Writes
+//! sent to the old primary during that time are lost.
 //!
-//! A message counts only if its sender is allowed to run REPLICAOF, so forging one grants no extra power. It must also
-//! use a primary name under which a sentinel has previously announced this server.
+//! However, sentinels publish a hello message on every server every two seconds. It contains the primary's address and
+//! a configuration epoch that increases with each failover. This server uses those messages to learn that it has been
+//! replaced.
+//!
+//! A message is trusted only if its sender is allowed to run REPLICAOF, so forging a message grants no extra power. A
+//! sentinel must also have announced this server earlier under the same primary name.
 //!
 //! Must not know: commands, how writes are refused.
 
@@ -16,8 +19,8 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use holdfast_resp::parse_i64;
 use parking_lot::Mutex;
 
-/// How long writes are refused after a message, in ms (five Sentinel hello intervals). If no further message arrives,
-/// this server accepts writes again, because no sentinel is left to make it a replica.
+/// How long writes are refused after a sentinel announces another primary, in ms (five Sentinel hello intervals). If
+/// the announcements stop, this server accepts writes again, because no sentinel is left to make it a replica.
 const WRITE_REFUSAL_MS: i64 = 10_000;
 /// Maximum number of primary names remembered. Sentinels run by different operators may monitor the same server.
 const MAX_NAMES: usize = 16;
@@ -55,13 +58,13 @@ impl<'m> Hello<'m> {
 pub struct Deposed {
     /// For each primary name, the latest configuration epoch in which this server was that primary.
     primary_in: Mutex<BTreeMap<Box<[u8]>, i64>>,
-    /// Unix ms until which writes are refused.
+    /// Steady clock time until which writes are refused, in ms.
     until_ms: AtomicI64,
 }
 
 impl Deposed {
     /// Processes a hello message received by this primary. `own` is the address at which the sentinel reaches this
-    /// server. Returns the new primary's address if this is the first message to announce one.
+    /// server. Returns the new primary's address the first time a message shows that this server has been replaced.
     pub fn hear(&self, own: SocketAddr, message: &[u8], now_ms: i64) -> Option<SocketAddr> {
         let hello = Hello::parse(message)?;
         let own = SocketAddr::new(own.ip().to_canonical(), own.port());

@@ -1,14 +1,16 @@
-//! A primary that restarts without its files waits for Sentinel to promote a replica, instead of emptying its replicas.
+//! Protects the replicas of a primary that restarts without its data files. A full synchronization would erase their
+//! data, so the primary waits for Sentinel to promote a replica.
 //!
-//! Sentinel does not notice a restart that is faster than `down-after-milliseconds`. The primary notices the loss when a replica
-//! reconnects with data that it got from this address. It then fails PING, so that Sentinel starts a failover.
+//! Sentinel does not notice a restart that takes less than `down-after-milliseconds`. The primary detects the loss when
+//! a replica reconnects with data that it previously replicated from this address. The primary then answers PING with
+//! an error, so that Sentinel starts a failover.
 //!
 //! Must not know: commands, how they are refused.
 
 use parking_lot::Mutex;
 
-/// Time after the start in which a replica can reveal the loss, in ms. Replicas reconnect every second. It is short because a
-/// failover discards the writes accepted since the start.
+/// Period after startup during which a reconnecting replica counts as evidence of data loss, in ms. Replicas reconnect
+/// every second. The period is short, because a failover discards all writes accepted since startup.
 const DETECTION_MS: i64 = 15_000;
 /// Longest wait for the failover, in ms: three times Sentinel's default `down-after-milliseconds`.
 const FAILOVER_WAIT_MS: i64 = 90_000;
@@ -37,7 +39,8 @@ impl EmptyStart {
         };
     }
 
-    /// Records that a replica has data from before the start. Returns `true` if this starts the wait for a failover.
+    /// Records that a replica has data from before this server started. Returns `true` if the server now begins to wait
+    /// for a failover.
     pub fn confirm(&self, now_ms: i64) -> bool {
         let mut phase = self.0.lock();
         let is_lost = matches!(*phase, EmptyStartPhase::Suspect { until_ms } if now_ms < until_ms);

@@ -1,6 +1,8 @@
-//! Routes a session's commands: collects their keys, checks whether the keys exist where that matters, and calls
-//! [`super::route`]. Routing first runs without locks, before any other check. If the result may have changed since, it
-//! runs again with the keys locked, so that the decision and the command are atomic.
+//! Routes a session's commands: collects their keys, checks whether the keys exist if that affects routing, and calls
+//! [`super::route`].
+//!
+//! A command is first routed before its keys are locked. If that result may be out of date once they are locked, the
+//! command is routed again. The decision then cannot change before the command runs.
 
 use std::sync::Arc;
 
@@ -28,14 +30,16 @@ enum RoutedFor {
     Script,
 }
 
-/// Error reply for a write during which the lease expired. It is not an error that clients retry automatically, because
-/// the write stays in effect if no other node takes over.
+/// Error reply for a write if the lease expired while it ran. The write stays in effect unless another node takes over.
+/// So the reply uses an error code that clients do not retry automatically.
 pub const LATE: &str =
     "ERR The lease of this node expired while the command ran. The command may or may not have taken effect";
 
-/// Records whether scripts may run to completion regardless of cluster changes that start later, because a
-/// half-executed script would be worse. Called as soon as a script or transaction holds its locks. Slot handoffs and
-/// new views take effect only after these locks are released. The lease is checked again at the end ([`late`]).
+/// Records whether a script may run to completion even if the cluster changes meanwhile. This avoids half-executed
+/// scripts. Called as soon as a script or transaction holds its locks.
+///
+/// Slot handoffs and new views take effect only after these locks are released. The lease is checked again at the end
+/// ([`late`]).
 pub fn mark_admitted(w: &mut Worker) {
     let engine = &w.engine;
     if let (Some(router), Some(cluster)) = (&mut w.router, engine.routing.get()) {
@@ -44,8 +48,9 @@ pub fn mark_admitted(w: &mut Worker) {
     }
 }
 
-/// Returns the error to send if the lease expired while the command ran, or `None` if its reply is valid. The keys must
-/// still be locked. A thread that was suspended mid-command may resume after another node has taken over the slot.
+/// Returns the error to send if the lease expired while the command ran, or `None` if the command's reply is valid.
+/// This check is needed because a thread may be suspended mid-command until another node has taken over the slot. The
+/// keys must still be locked.
 pub fn late(w: &Worker, writes: bool) -> Option<&'static str> {
     let router = w.router.as_ref()?;
     if router.holds_lease(&w.engine) {
@@ -58,8 +63,8 @@ pub fn late(w: &Worker, writes: bool) -> Option<&'static str> {
     (!reads).then_some("CLUSTERDOWN The cluster is down")
 }
 
-/// Returns `true` if, in this node's view, the slot belongs to another node and is migrating here. The previous owner
-/// may learn that the migration is complete before this node does.
+/// Returns `true` if this node's view shows the slot as migrating here from another node. The migration may already be
+/// complete, because the previous owner can learn that before this node does.
 pub fn is_coming(w: &mut Worker, slot: u16) -> bool {
     let engine = &w.engine;
     let (Some(router), Some(cluster)) = (&mut w.router, engine.routing.get()) else {
@@ -77,7 +82,7 @@ pub fn is_behind(w: &Worker) -> bool {
     cluster.is_some_and(|cluster| cluster.plane().is_behind())
 }
 
-/// Keyspace access for routing decisions that need more than the view.
+/// Keyspace access for routing decisions that depend on whether a key exists.
 struct KeyLookup<'l, 'k> {
     keyspace: &'l Keyspace,
     locked: Option<&'l Locked<'k>>,
@@ -99,7 +104,8 @@ impl KeyLookup<'_, '_> {
         };
         match self.locked {
             Some(locked) if locked.holds(shard) => live(locked),
-            // Either this is a channel name rather than a key, or the caller takes the lock later and checks again.
+            // The shard is not locked. Either the argument is a channel name, or the caller will lock the shard and
+            // check again.
             Some(_) => true,
             None => self
                 .keyspace
@@ -119,8 +125,8 @@ impl Session {
     }
 }
 
-/// Checks whether the command may run on this node. `hash` caches the hash of a single-key command's key and is filled
-/// in if empty. Called only in cluster mode.
+/// Checks whether the command may run on this node. For a single-key command, the key's hash is computed and stored in
+/// `hash` if that is `None`. Called only in cluster mode.
 ///
 /// # Errors
 /// Returns the redirect for the client, or the reason no node can serve the command.
@@ -148,7 +154,7 @@ pub fn command(
     decide(session, w, None, commands, *hash, RoutedFor::Client).map(drop)
 }
 
-/// Makes a keyless command that modifies all slots wait during a slot handoff.
+/// Delays keyless commands that modify all slots, such as FLUSHALL, during a slot handoff.
 fn unkeyed(w: &Worker, entry: &CommandEntry) -> Result<(), Redirect> {
     match &w.router {
         Some(router) if router.slot_pause.holds_unkeyed(entry) => Err(Redirect::Wait),
@@ -286,8 +292,8 @@ fn decide<'f>(
     let mut rules = cluster.rules(&engine.config, &view);
     rules.down &= !goes_on;
     routing.decide(session.asker(), &rules)?;
-    // Either the command passed the admission checks before writes were paused, or this node was promoted and has not
-    // switched roles yet.
+    // A write must wait during a role change. Either a manual failover paused writes after the command was admitted, or
+    // this node was promoted but is still running as a replica.
     let is_changing =
         || (locked.is_some() && cluster.is_sealed()) || (view.is_primary() && engine.role.is_replica());
     if writes && is_changing() {

@@ -6,8 +6,8 @@ use holdfast_config::{Config, EndpointType, Param};
 use holdfast_consensus::state::{Endpoint, Node};
 use holdfast_resp::Reply;
 
-/// Returns this node's addresses from its configuration. If neither `cluster-announce-ip` nor `bind` gives its
-/// externally visible IP, the IP is left empty and the peer that meets this node discovers it.
+/// Returns this node's addresses from its configuration. The IP is left empty if neither `cluster-announce-ip` nor
+/// `bind` specifies an externally visible one. In that case, a peer discovers the IP when the two nodes meet.
 pub fn own(config: &Config) -> Endpoint {
     let port = |announced: Param, real: Param| match config.int(announced) {
         0 => config.int(real) as u16,
@@ -51,7 +51,8 @@ pub fn preferred(config: &Config) -> EndpointType {
     EndpointType::from_code(config.int(Param::ClusterPreferredEndpointType))
 }
 
-/// Returns the TLS or plaintext port as requested, falling back to the other if it is not set.
+/// Returns the TLS port if `tls` is true, otherwise the plaintext port. If that port is not configured, returns the
+/// other port.
 pub fn port(endpoint: &Endpoint, tls: bool) -> u16 {
     let (first, second) = if tls {
         (endpoint.tls_port, endpoint.port)

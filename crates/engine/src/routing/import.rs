@@ -43,8 +43,8 @@ impl Importing {
         self.failed.as_deref()
     }
 
-    /// Returns the decode limits for an import session, with no limit on command size. The source has already accepted
-    /// each command, and a stream arrives as a single command however large it is.
+    /// Returns the decode limits for an import session, which allow commands of any size. The source node has already
+    /// accepted each command. Also, a key of the stream type is sent as a single command, however large it is.
     pub fn decode_limits(of_clients: DecodeLimits) -> DecodeLimits {
         DecodeLimits {
             max_bulk_len: usize::MAX,

@@ -31,14 +31,14 @@ pub const BUS_OFFSET: u16 = 10_000;
 #[derive(Debug)]
 pub struct SlotRouting {
     plane: Box<dyn ControlPlane>,
-    /// Every slot has an owner.
+    /// True if every slot has an owner.
     covered: AtomicBool,
     /// True if a slot owner has been dead for `cluster-node-timeout` without being replaced.
     has_dead_owner: AtomicBool,
-    /// The time since which this primary has had no lease, in ms on the lease clock. 0 if it has a lease or the loss
-    /// has not been noticed yet.
+    /// The time at which this primary noticed that it had no lease, in ms on the lease clock. The value is 0 if it has
+    /// a lease or has not noticed the loss yet.
     down_since_ms: AtomicI64,
-    /// True if clients blocked on keys were skipped because writes were briefly impossible.
+    /// True if a blocked client was not served because writes were briefly paused.
     pub passed_over: AtomicBool,
     /// The write pause on the source at the end of a migration.
     pub slot_pause: Arc<SlotPause>,
@@ -71,7 +71,7 @@ impl SlotRouting {
         &*self.plane
     }
 
-    /// The current view.
+    /// Returns the current view.
     pub fn view(&self) -> Arc<View> {
         self.plane.view().get()
     }
@@ -110,8 +110,9 @@ impl SlotRouting {
         }
     }
 
-    /// Returns `true` if a command should wait for a missing lease, because the leader may have changed or this node
-    /// may just have been promoted. The wait is limited to the failover time.
+    /// Returns `true` if this primary has no lease and commands should wait for one instead of failing. The lease may
+    /// be missing only briefly, after a Raft leader change or right after a promotion. The wait is limited to the
+    /// failover time.
     fn note_lease(&self, config: &Config, view: &View, down: bool) -> bool {
         if !down || self.is_up(config, view) {
             if self.down_since_ms.load(Ordering::Relaxed) != 0 {
@@ -146,8 +147,8 @@ impl SlotRouting {
             .then(|| Arc::clone(&self.coming.read()))
     }
 
-    /// Returns `true` if all writes are forbidden even though this node is the primary. The flag is set with every
-    /// shard locked.
+    /// Returns `true` if this primary has stopped all writes for the last step of a manual failover. The flag is set
+    /// while all shards are locked.
     #[inline]
     pub fn is_sealed(&self) -> bool {
         self.sealed.load(Ordering::Acquire)
@@ -178,7 +179,7 @@ impl SlotRouting {
 /// Returns the time from a primary's failure until its slots are writable again.
 pub fn failover_time(config: &Config) -> Duration {
     let wanted = config.int(Param::ClusterFailoverTime);
-    // A node timeout that was lowered for Redis speeds up failover here too.
+    // Redis operators lower `cluster-node-timeout` to speed up failover, so it has that effect here too.
     let ms = wanted.min(config.int(Param::ClusterNodeTimeout)) as u64;
     Duration::from_millis(ms.max(engine::MIN_FAILOVER_MS))
 }
@@ -201,9 +202,10 @@ impl OutgoingMessage {
     }
 }
 
-/// Delays published messages until the replicas have the writes that they may announce. The `cluster` crate implements it.
+/// Delays each published message until the replicas have all earlier writes, because the message may announce one of
+/// them. The `cluster` crate implements this trait.
 pub trait MessageOutbox: Send + Sync {
-    /// Sends `message` to the other nodes once the in-sync replicas have everything that is logged now.
+    /// Sends `message` to the other nodes once the in-sync replicas have reached the current end of the log.
     fn send(&self, message: OutgoingMessage);
     /// Returns `true` if publishers should be throttled.
     fn is_full(&self) -> bool;

@@ -38,8 +38,8 @@ pub struct PeerStatus {
     pub heard_ms: i64,
     /// True if the peer is considered dead.
     pub failed: bool,
-    /// True if the peer is a voter that has been silent for longer than the failover time, and no leader is reachable
-    /// to confirm its status.
+    /// True if the peer is a Raft voter that may be down. It has been silent for longer than the failover time, but no
+    /// leader is reachable to confirm the failure.
     pub suspected: bool,
     /// True if the peer is a replica that does not have its node group's data yet and must not be read from.
     pub lacks_data: bool,
@@ -73,8 +73,8 @@ pub struct GroupStatus {
     pub term: u64,
     /// Index of the last committed entry.
     pub committed: u64,
-    /// Term and index of the last entry in this node's log. After the majority is lost, the node with the highest pair
-    /// is the most up to date.
+    /// Term and index of the last entry in this node's Raft log. If the cluster loses its majority, the highest pair
+    /// identifies the most up-to-date node.
     pub last: (u64, u64),
     /// True if this node cannot write its Raft log because the disk is full or faulty.
     pub log_fails: bool,
@@ -96,7 +96,7 @@ pub trait ControlPlane: Send + Sync + Debug {
     /// default.
     fn meet(&self, ip: IpAddr, port: u16, bus_port: u16) -> Pending<()>;
 
-    /// Sets the seeds at which to look for a cluster if this node has not joined one. The request may be dropped.
+    /// Sets the seed addresses that this node contacts if it has not joined a cluster yet. The request may be dropped.
     fn seek(&self, seeds: Seeds);
 
     /// Leaves the cluster and starts a new single-node cluster, with a new node id if `hard` is set.
@@ -124,8 +124,8 @@ pub trait ControlPlane: Send + Sync + Debug {
     /// never promote automatically).
     fn report(&self, offset: u64, ready: bool, priority: u32);
 
-    /// Reports that the data files are loaded. `kept` is true if they preserved the data from this node's previous run.
-    /// Must be called before reporting the dataset as complete.
+    /// Reports that the data files are loaded. `kept` is true if they contained the data from this node's previous run.
+    /// Must be called before `report` marks the dataset as complete.
     fn loaded(&self, kept: bool);
 
     /// Asks this node's primary for a manual failover. `offset` is this node's log offset. Must be called repeatedly.

@@ -81,16 +81,16 @@ impl Redirect {
 pub struct ClientMode {
     /// True if ASKING preceded this command.
     pub asking: bool,
-    /// READONLY is in force.
+    /// True if the client has sent READONLY.
     pub readonly: bool,
     /// True if the connection uses TLS.
     pub tls: bool,
 }
 
-/// Rules for serving commands while the cluster is down, and for naming nodes in redirects.
+/// Rules for serving commands while the cluster is down, and for choosing the address in a redirect.
 #[derive(Clone, Copy, Debug)]
 pub struct RoutingRules {
-    /// Not all slots are served, or this node is cut off.
+    /// True if some slots are not served, or this node is cut off from the cluster.
     pub down: bool,
     /// True if the outage is expected to be brief, so commands wait instead of failing.
     pub wait: bool,
@@ -142,8 +142,8 @@ impl<'v, 'k> Routing<'v, 'k> {
         self.slot.map(|(slot, _)| slot)
     }
 
-    /// Adds a command, whose keys are added next. As in Redis, channels are routed as channels only outside a
-    /// transaction.
+    /// Adds a command. The caller adds its keys next. As in Redis, the special routing rules for shard channels do not
+    /// apply inside a transaction.
     pub fn command(&mut self, entry: &CommandEntry, in_transaction: bool) {
         self.writes |= entry.is(Flags::WRITE);
         self.implies_asking |= entry.is(Flags::ASKING);

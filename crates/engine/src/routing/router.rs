@@ -35,8 +35,9 @@ impl Router {
         self.reader.is_current()
     }
 
-    /// Returns `true` if routing must be repeated now that the keys are locked: the decision depended on which keys
-    /// exist, the view has changed, or the lease has expired (this thread may have waited a long time).
+    /// Returns `true` if the command must be routed again now that its keys are locked. That is the case if the
+    /// decision depended on which keys exist, the view has changed, writes are paused, or the lease has expired. The
+    /// lease can expire during a long wait for the locks.
     #[inline]
     pub fn must_look_again(&self, engine: &Engine) -> bool {
         let is_sealed = || {
@@ -50,7 +51,8 @@ impl Router {
             || !self.holds_lease(engine)
     }
 
-    /// Returns `true` if the lease under which the last decision was made is still valid. Replicas need no lease.
+    /// Returns `true` if this node still has its lease. Also returns `true` if it was a replica at the last routing
+    /// decision, because replicas need no lease.
     #[inline]
     pub(super) fn holds_lease(&self, engine: &Engine) -> bool {
         !self.reader.seen().is_primary()

@@ -20,7 +20,7 @@ use crate::registry::{CommandEntry, KeyPlan};
 #[derive(Debug, Default)]
 pub struct SlotPause {
     on: AtomicBool,
-    /// One set for each handoff.
+    /// The paused slots, with one set for each handoff in progress.
     slots: RwLock<Vec<SlotSet>>,
 }
 
@@ -54,7 +54,8 @@ impl SlotPause {
         all.push(slots.clone());
         self.on.store(true, Ordering::Release);
         drop(all);
-        // After this loop, any writer that checked earlier has either finished or will check again.
+        // Lock each shard once, to wait for writes that are already running. Any later writer sees the pause when it
+        // checks again under its lock.
         for shard in 0..keyspace.shard_count() {
             drop(keyspace.lock_one(shard as u16));
         }

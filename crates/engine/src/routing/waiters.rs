@@ -20,9 +20,9 @@ pub fn elsewhere(engine: &Engine, waiter: &Waiter) -> Option<String> {
     redirection(engine, &view, is_ok, waiter)
 }
 
-/// Returns `true` if a client must stay blocked even though its key is ready, because its command writes and the slot
-/// is being handed off. The write would be logged too late to reach the new owner. The key's shard must be locked.
-/// A periodic job serves the client later.
+/// Returns `true` if a client must stay blocked even though its key is ready. This applies to a write command while its
+/// slot is being handed off, because the write would be logged too late to reach the new owner. A periodic job serves
+/// the client later. The key's shard must be locked.
 pub fn must_wait(engine: &Engine, waiter: &Waiter) -> bool {
     let (Some(cluster), Some(key)) = (engine.routing.get(), waiter.first_key()) else {
         return false;
@@ -35,7 +35,8 @@ pub fn must_wait(engine: &Engine, waiter: &Waiter) -> bool {
     waits
 }
 
-/// Returns the error for a blocked client that this node cannot serve under `view`. `is_ok` is the cluster state.
+/// Returns the error for a blocked client that this node cannot serve according to `view`. `is_ok` is true if the
+/// cluster is up.
 pub fn redirection(engine: &Engine, view: &View, is_ok: bool, waiter: &Waiter) -> Option<String> {
     let slot = key_slot(waiter.first_key()?);
     if !is_ok {
@@ -62,7 +63,7 @@ pub fn redirection(engine: &Engine, view: &View, is_ok: bool, waiter: &Waiter) -
     }
 }
 
-/// Returns the given channels that belong to another node group.
+/// Returns those of `channels` whose slots this node group does not own.
 pub fn foreign_channels<'c>(
     engine: &Engine,
     channels: impl Iterator<Item = &'c Box<[u8]>>,

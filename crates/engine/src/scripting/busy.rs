@@ -1,5 +1,5 @@
-//! Tracks long-running scripts. A script's hook registers it after about a millisecond of Lua, so most scripts finish
-//! without being registered.
+//! Tracks long-running scripts. The Lua hook registers a script after it has run for about a millisecond, so most
+//! scripts finish without being registered.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering};
@@ -27,7 +27,7 @@ pub struct RunningScript {
     pub command: Vec<Box<[u8]>>,
     /// Approximate start time.
     pub began: Instant,
-    /// Row of the thread that runs the script.
+    /// Index of the thread that runs the script.
     row: usize,
     /// True once the script has written. Killing it then would leave its work half done.
     pub wrote: AtomicBool,
@@ -68,12 +68,13 @@ pub struct Busy {
     pub flag: AtomicBool,
     /// Per-thread flag, set while a long script or command keeps the thread from serving clients.
     stalled: Box<[AtomicBool]>,
-    /// Number of silent scripts: those over their time limit that have not reached their hook, and so are not in
-    /// `running`.
+    /// Number of silent scripts. A script is silent if it is over its time limit but the Lua hook has not fired yet, so
+    /// it is not in `running`.
     silent: AtomicUsize,
-    /// The kind of each thread's silent script: [`ScriptKind`] plus 1, or 0 for none.
+    /// For each thread, the [`ScriptKind`] of its silent script plus 1, or 0 if it has no such script. See `silent`.
     silent_on: Box<[AtomicU8]>,
-    /// Set if SCRIPT KILL arrived during a silent script. The next script to reach its hook is killed.
+    /// Set if SCRIPT KILL arrived before the Lua hook had registered the slow script. The next script to be registered
+    /// is killed.
     kills_silent: AtomicBool,
 }
 
@@ -105,7 +106,8 @@ impl Busy {
         self.flag.load(Ordering::Relaxed).then(|| self.text_now())
     }
 
-    /// Returns the BUSY error when the caller knows that a script is, or just was, over its time limit.
+    /// Returns the BUSY error unconditionally. Use it when a script is known to be, or to have just been, over its time
+    /// limit.
     pub fn text_now(&self) -> &'static str {
         if self.slow_scripts.load(Ordering::Relaxed) > 0 {
             BUSY_SCRIPT
@@ -157,7 +159,7 @@ impl Busy {
         self.running.lock().iter().find(|r| r.row == row).cloned()
     }
 
-    /// Records that a thread's script has exceeded its time limit without reaching its hook.
+    /// Records that a thread's script has exceeded its time limit before the Lua hook could register it.
     pub fn note_silent(&self, row: usize, kind: ScriptKind) {
         if self.silent_on[row].swap(kind as u8 + 1, Ordering::AcqRel) == 0 {
             self.silent.fetch_add(1, Ordering::AcqRel);
@@ -165,7 +167,7 @@ impl Busy {
         }
     }
 
-    /// Clears a thread's silent state after its script returns.
+    /// Undoes `note_silent` after the thread's script returns.
     #[inline]
     pub fn end_silent(&self, row: usize) {
         if self.silent.load(Ordering::Relaxed) == 0 {
@@ -244,7 +246,7 @@ impl Busy {
         }
     }
 
-    /// Records whether a thread is stalled. New connections go to other threads while it is.
+    /// Records whether a thread is stalled. New connections are not assigned to a stalled thread.
     pub fn note_stalled(&self, row: usize, on: bool) {
         if let Some(stalled) = self.stalled.get(row) {
             stalled.store(on, Ordering::Relaxed);

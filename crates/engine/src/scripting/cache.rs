@@ -98,8 +98,8 @@ impl ScriptCache {
         self.scripts.lock().get(sha).cloned()
     }
 
-    /// Caches a script and returns the cached copy, which may already have existed. If `stays` is set, it is never
-    /// evicted.
+    /// Adds a script to the cache unless it is already cached, and returns the cached copy. If `stays` is set, the
+    /// script is never evicted.
     pub fn insert(&self, script: Arc<Script>, stays: bool, steady_ms: i64) -> Arc<Script> {
         let mut scripts = self.scripts.lock();
         let script = Arc::clone(scripts.entry(script.sha).or_insert(script));

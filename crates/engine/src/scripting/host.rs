@@ -1,5 +1,5 @@
-//! The server's side of a running script's requests. Script commands pass script-specific checks, then take the same
-//! path as any other command.
+//! Handles the calls that a running script makes to the server. A script's commands pass script-specific checks, then
+//! take the same path as any other command.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
@@ -23,7 +23,7 @@ use crate::session::Session;
 use crate::worker::Worker;
 use crate::{acl, memory};
 
-/// The host for one script run on locked shards.
+/// The server-side state of one script run, including its locked shards.
 pub(super) struct ScriptHost<'a, 'k> {
     pub(super) session: &'a mut Session,
     pub(super) w: &'a mut Worker,
@@ -53,8 +53,9 @@ pub(super) struct ScriptRules<'a> {
 pub(super) enum UndeclaredKeys<'e, 'k> {
     /// All shards are already locked.
     Nothing,
-    /// If the script has had no effects yet, restart it with all shards. Otherwise lock the remaining shards using the
-    /// extender. Read-only scripts, and scripts proven to use only their declared keys, need no extender and have none.
+    /// If the script has had no effects yet, restart it with all shards locked. Otherwise use the `Extender` to lock
+    /// the remaining shards. The value is `None` for scripts that never need an `Extender`: read-only scripts, and
+    /// scripts proven to use only their declared keys.
     StartOver(Option<&'e Extender<'k>>),
 }
 
@@ -88,7 +89,7 @@ impl From<&str> for Refusal {
 }
 
 impl ScriptHost<'_, '_> {
-    /// Runs a command; its reply is in the worker's buffer.
+    /// Runs a command and writes its reply to the worker's buffer.
     fn run(&mut self, frame: Frame<'_>) -> Result<(), Refusal> {
         let entry = Registry::get()
             .resolve(&frame)
@@ -204,7 +205,7 @@ impl ScriptHost<'_, '_> {
         self.take_all()
     }
 
-    /// Acquires all shards for a script that has gone beyond its declared ones.
+    /// Locks all shards when a script needs more than the shards of its declared keys.
     #[cold]
     fn take_all(&mut self) -> Result<(), Refusal> {
         let UndeclaredKeys::StartOver(extender) = self.rules.beyond else {
@@ -303,7 +304,8 @@ impl Host for ScriptHost<'_, '_> {
             }
             return Tick::Stop;
         }
-        // The shutdown save would wait for this script's keys. With an AOF, that save is not needed; see `watchdog`.
+        // The save at shutdown cannot start while this script holds its locks. With an AOF, that save is not needed;
+        // see `watchdog`.
         let keeps_from_saving = !wrote || !engine.gate.waits_for(crate::gate::GateSource::AppendOnlyFile);
         if engine.shutdown_elapsed().is_some() && keeps_from_saving && has_had_time() {
             tracing::warn!("Stopping a script for shutdown. Its writes so far are kept.");
@@ -341,8 +343,8 @@ fn log_line(level: LogLevel, text: &[u8]) {
     }
 }
 
-/// The host used while loading a library. The library may write to the server log, but only on the thread that received
-/// the load command.
+/// The host used while loading a function library. The library's log messages are written only on the thread that
+/// received the load command.
 pub(super) struct LoadingHost {
     pub(super) quiet: bool,
 }

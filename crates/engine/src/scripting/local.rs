@@ -62,8 +62,8 @@ impl Local {
         })
     }
 
-    /// Takes this thread's state, creating one if needed. Return it with [`Local::give_back`]. A state lost to a panic
-    /// is recreated.
+    /// Takes this thread's Lua state. Creates a new state on first use, or if a panic destroyed the previous one. The
+    /// caller must put it back with [`Local::give_back`].
     ///
     /// # Errors
     /// Returns an error reply if Lua cannot be started.
@@ -83,7 +83,7 @@ impl Local {
         LOCAL.with_borrow_mut(|l| *l = Some(self));
     }
 
-    /// Hashes a source, so that it can be looked up without computing its digest.
+    /// Returns a fast hash of a script's source, for lookups without computing its SHA1 digest.
     pub fn hash(&self, source: &[u8]) -> u64 {
         self.hasher.hash_one(source)
     }

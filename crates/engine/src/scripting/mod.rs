@@ -53,7 +53,7 @@ impl Scripts {
     }
 }
 
-/// Whether a script uses only its declared keys. As long as it does, only their shards are locked.
+/// A record of whether a script uses only its declared keys. If so, running it locks only the shards of those keys.
 #[derive(Debug, Default)]
 pub struct Learned(std::sync::atomic::AtomicU8);
 
@@ -68,7 +68,7 @@ impl Learned {
         Self(CERTAIN.into())
     }
 
-    /// Returns `true` if the declared shards are sufficient, as far as is known.
+    /// Returns `true` if the script uses only its declared keys, according to its source or to all runs so far.
     pub fn is_declared(&self) -> bool {
         matches!(
             self.0.load(std::sync::atomic::Ordering::Relaxed),
@@ -81,12 +81,13 @@ impl Learned {
         self.0.load(std::sync::atomic::Ordering::Relaxed) == CERTAIN
     }
 
-    /// True if nothing is known yet.
+    /// Returns `true` if nothing is known yet about the keys that the script uses.
     pub fn is_unknown(&self) -> bool {
         self.0.load(std::sync::atomic::Ordering::Relaxed) == UNKNOWN
     }
 
-    /// Records the outcome of a run. A script that has touched an undeclared key is marked undeclared permanently.
+    /// Records whether a run used only the declared keys. After one run with an undeclared key, the script always locks
+    /// all shards.
     pub fn note(&self, kept_to_its_keys: bool) {
         use std::sync::atomic::Ordering::Relaxed;
         if kept_to_its_keys {

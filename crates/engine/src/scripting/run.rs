@@ -1,5 +1,8 @@
 //! Runs a script or function: chooses the shards to lock, propagates its effects and writes its reply.
 //!
+//! The choice of shards depends on whether the script is known to use only its declared keys. The table shows the
+//! shards that are locked in each state.
+//!
 //! ```text
 //! certain     the shards of its keys: the source proves that it uses no others (key_use)
 //! unknown     all shards; becomes declared if it used only its keys, otherwise undeclared
@@ -147,8 +150,8 @@ pub fn run(
             let few = job.learned.is_declared();
             let set = if few { &declared } else { &ShardSet::All };
             let busy = &engine.scripts.busy;
-            // Acquire the extender before any shard, because a script that has written must be able to lock all of
-            // them.
+            // A script cannot be restarted after a write, so it may have to lock more shards while it runs. That
+            // requires the extender, which must be acquired before any shard.
             let mut extender = None;
             if few && state.may_write && !job.learned.is_certain() {
                 extender = engine.keyspace.extender_unless(&busy.flag);
@@ -176,7 +179,8 @@ pub fn run(
                 Err(denial) => return Err(refused(denial)),
             }
             check::mark_admitted(call.w);
-            // Time is frozen during the script. Read the clocks now, because it may have waited for its keys.
+            // Read the clocks again, because the wait for the locks may have been long. The time then stays frozen
+            // until the script ends.
             call.w.read_clocks();
             call.w.transaction = Some(Transaction::default());
             let (result, seen, wrote) = once(call, &mut locked, beyond);

@@ -26,7 +26,8 @@ impl Session {
         let whole = *input;
         let keyspace = &self.engine.keyspace;
         let mut plans: SmallVec<[Plan; LOOK_AHEAD]> = SmallVec::new();
-        // Do not prefetch for a single command, which would just stall here, or when the same key repeats.
+        // Skip prefetching for a repeated key. Also skip it for a single command, because there is no other work to
+        // overlap with the cache miss.
         let mut asked = None;
         for i in 0..count {
             let frame = scratch.frame(whole, i).0;

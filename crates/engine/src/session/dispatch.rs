@@ -11,10 +11,11 @@ use crate::registry::{CommandEntry, LookupError};
 use crate::routing::{check, route};
 use crate::worker::Worker;
 
-/// Maximum time that a command waits before being redirected if this node may be about to own its slot, in ms. This
-/// applies while the slot is migrating here, or while this node has not yet applied all committed changes. The former
-/// owner may already know of the move and would redirect the client back. Clients follow only a few redirections
-/// (go-redis three, most others five).
+/// Maximum time that a MOVED reply is delayed when this node may be about to own the slot, in ms.
+///
+/// The delay applies while the slot is migrating here, or while this node has not yet applied all committed cluster
+/// changes. The former owner may already know that the slot has moved, so the two nodes would redirect the client to
+/// each other. Clients give up after a few redirections (go-redis after three, most others after five).
 const SLOT_ARRIVAL_TIMEOUT_MS: i64 = 250;
 
 /// Maximum length of client arguments echoed in an error, in bytes.
@@ -113,7 +114,8 @@ impl Session {
             return Flow::Paused(frame.to_owned());
         }
         if matches!(redirect, route::Redirect::Ask(..)) {
-            // ASK says that the key has left. A failover would bring it back until the replicas have its deletion.
+            // ASK tells the client that the key is no longer on this node. Delay the reply until the replicas have
+            // deleted the key too, because a failover could otherwise bring it back.
             w.saw(w.engine.log.changed_to());
         }
         w.engine.stats.command(w.id, entry.id).reject();

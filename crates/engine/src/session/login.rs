@@ -24,7 +24,8 @@ impl Session {
     /// Switches to this user. Returns `false` if the user has been removed in the meantime.
     pub fn log_in(&mut self, account: Arc<Account>) -> bool {
         self.client.set_account(Arc::clone(&account));
-        // Removal marks the user before scanning for its clients, so either that scan or this check catches the race.
+        // Another thread may be deleting the user. That thread marks the user as gone before it scans for the user's
+        // clients. So either its scan finds this client, or this check sees the mark.
         if account.is_gone() {
             self.client.set_account(Arc::clone(self.login.account()));
             return false;

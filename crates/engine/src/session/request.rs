@@ -13,7 +13,7 @@ use crate::registry::CommandEntry;
 use crate::session::{Flow, Session};
 use crate::worker::Worker;
 
-/// Runs the commands that need more than the data. The `server` crate implements it.
+/// Runs the commands that need server state beyond the keyspace. The `server` crate implements this trait.
 pub trait ServerCommands: Send + Sync {
     /// Runs the command that was registered as [`crate::registry::Run::Server`] with the number `handler`.
     ///

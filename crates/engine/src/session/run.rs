@@ -22,8 +22,8 @@ use crate::routing::import::Importing;
 use crate::worker::Worker;
 
 impl Session {
-    /// Executes the commands in `input` and advances it past what was consumed. Stops early if the flow changes or if
-    /// the reply buffer grows beyond `reply_budget` bytes.
+    /// Executes the commands in `input` and advances `input` past them. Stops early if a command returns anything but
+    /// `Flow::Continue`, or if the reply buffer grows beyond `reply_budget` bytes.
     pub fn process(&mut self, input: &mut &[u8], w: &mut Worker, reply_budget: usize) -> Flow {
         w.reply.set_proto(self.proto);
         w.reply.set_limit(self.engine.reply_limit(&self.client));
@@ -82,7 +82,7 @@ impl Session {
         self.execute_planned(frame, plan, w)
     }
 
-    /// Executes a command and drops its reply if the client wants none.
+    /// Executes a command, and discards its reply if CLIENT REPLY has turned replies off.
     pub(super) fn execute_planned(&mut self, frame: Frame<'_>, mut plan: Plan, w: &mut Worker) -> Flow {
         let mark = w.reply.mark();
         w.client_id = self.client.id;
@@ -100,12 +100,12 @@ impl Session {
         }
         let flow = self.check_and_run(frame, &mut plan, w);
         if asked && self.multi.is_none() && !matches!(flow, Flow::Paused(_)) {
-            // ASKING applied only to this command or transaction.
+            // Clear ASKING, which lasts for only one command or transaction.
             self.asking &= plan.found.is_ok_and(|e| e.spec.name == "asking");
         }
         self.note_seen(w);
         if self.tracks && !is_client && self.multi.is_none() && !matches!(flow, Flow::Paused(_)) {
-            // CLIENT CACHING applied only to this command or transaction.
+            // Clear CLIENT CACHING, which lasts for only one command or transaction.
             self.client.set_flag(flag::TRACKING_CACHING, false);
         }
         if self.replies != Replies::On && !matches!(flow, Flow::Paused(_)) {
@@ -119,9 +119,11 @@ impl Session {
         flow
     }
 
-    /// Records the log offset that covers the last command's writes or reads. The offset may decrease, because the log
-    /// can be reset while this server is a replica, and it may later be promoted again. A blocked command counts as
-    /// having seen the whole log, because another thread runs it and logs its writes.
+    /// Records the log offset that covers the last command's writes or reads.
+    ///
+    /// The new offset may be lower than the previous one. This can happen if the server became a replica, had its log
+    /// reset, and was promoted again. A blocked command counts as having seen the whole log, because another thread
+    /// runs it and logs its writes.
     fn note_seen(&mut self, w: &Worker) {
         self.seen_to = if w.written_to == 0 {
             WHOLE_LOG
@@ -130,8 +132,9 @@ impl Session {
         };
     }
 
-    /// Executes a command from a slot migration. Replies only to commands that the source waits for. After an error,
-    /// further commands are ignored, and the source learns of it when it next asks.
+    /// Executes a command from a slot migration. Only CLUSTER SYNCSLOTS gets a reply, because the source waits for no
+    /// other command. After an error, the other commands are ignored, and the source learns of the error through
+    /// CLUSTER SYNCSLOTS.
     fn import(&mut self, frame: Frame<'_>, plan: &mut Plan, w: &mut Worker) -> Flow {
         let asks = plan
             .found
@@ -308,7 +311,7 @@ impl Session {
         flow
     }
 
-    /// Handles events, garbage and blocked clients after the locks are released.
+    /// Publishes events, frees removed values and serves blocked clients. Called after the locks are released.
     pub fn react(&mut self, w: &mut Worker) {
         execute::react(w);
     }

@@ -1,6 +1,6 @@
 //! WATCH: the keys that a connection watches, and whether one of them has changed.
 //!
-//! Must not know: what EXEC does with that.
+//! Must not know: how EXEC reacts to a change.
 
 use std::collections::btree_map::Entry::Vacant;
 use std::sync::Arc;
@@ -83,8 +83,8 @@ impl Session {
                 }
             }
             if !left.is_empty() {
-                // A script is over its time limit. This thread must not wait for it, because it may have to serve
-                // SCRIPT KILL.
+                // A script that is over its time limit holds these shards. Unwatch the keys on another thread, because
+                // this thread must stay free to serve SCRIPT KILL.
                 let engine = Arc::clone(&self.engine);
                 let unwatch = move || {
                     for (db, key, shard) in left {

@@ -6,11 +6,15 @@
 //! effects.touched, before unlocking                    -> table's ids, prefixes' clients -> mailboxes
 //! ```
 //!
-//! No invalidation is lost. A key is recorded under its shard's lock, so a change either precedes the read or finds the
-//! key tracked. The read's reply is in the connection's buffer before the shard is unlocked, and mailbox messages are
-//! appended after it. So an invalidation never overtakes the reply that it invalidates.
+//! No invalidation is lost, because a read is recorded while the key's shard is locked. A write therefore either
+//! happens before the read, or finds the key in the tracking table.
 //!
-//! As in Redis, keys are tracked by name, regardless of database. Must not know: data, sessions, sockets.
+//! An invalidation never overtakes the reply that it invalidates. The reply is in the connection's buffer before the
+//! shard is unlocked, and messages from the mailbox are appended after it.
+//!
+//! As in Redis, keys are tracked by name, regardless of database.
+//!
+//! Must not know: data, sessions, sockets.
 
 mod prefixes;
 mod table;
@@ -91,8 +95,10 @@ impl Tracking {
         }
     }
 
-    /// Returns `true` if any client has tracking enabled. If none has, this check is the only cost to commands. Call it
-    /// with the command's shards locked, so that it sees any client that enabled tracking before reading those keys.
+    /// Returns `true` if any client has tracking enabled. When tracking is unused, this check is its only cost.
+    ///
+    /// The command's shards must be locked. Otherwise the check could miss a client that has just enabled tracking and
+    /// read the command's keys.
     #[inline]
     pub fn is_used(&self) -> bool {
         self.clients.load(Ordering::Relaxed) > 0
@@ -148,10 +154,10 @@ impl Tracking {
         self.prefixes.of(client)
     }
 
-    /// Checks that no prefix starts with another, which would cause duplicate invalidations.
+    /// Checks that no prefix starts with another, because overlapping prefixes would cause duplicate invalidations.
     ///
     /// # Errors
-    /// Returns an overlapping pair from `new` and the client's existing prefixes.
+    /// Returns the two prefixes if one in `new` overlaps another in `new`, or overlaps one that the client already has.
     pub fn check_prefixes(&self, client: &Client, new: &[&[u8]]) -> Result<(), Collision> {
         self.prefixes.check(client, new)
     }
@@ -174,8 +180,8 @@ impl Tracking {
         }
     }
 
-    /// Evicts up to `steps` tracked keys to get down to `max_keys` (0 means no limit), and sends invalidations to their
-    /// readers.
+    /// Evicts tracked keys until at most `max_keys` remain (0 means no limit), and sends invalidations to their
+    /// readers. One call evicts at most `steps` keys.
     pub fn limit(&self, clients: &Clients, max_keys: usize, steps: usize) {
         for _ in 0..steps {
             if !self.table.is_over(max_keys) {

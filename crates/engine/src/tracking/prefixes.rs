@@ -97,8 +97,8 @@ impl Prefixes {
         self.count.load(Ordering::Relaxed)
     }
 
-    /// Implements [`super::Tracking::check_prefixes`]. Like Redis, reports the first new prefix that collides, and
-    /// prefers a collision with an existing prefix over one with a later new prefix.
+    /// Implements [`super::Tracking::check_prefixes`]. Like Redis, reports the first prefix in `new` that collides. If
+    /// it collides with both an existing prefix and a later one in `new`, the existing prefix is reported.
     pub fn check(&self, client: &Client, new: &[&[u8]]) -> Result<(), Collision> {
         let own = self.of(client);
         let own: BTreeSet<&[u8]> = own.iter().map(|p| &**p).collect();
@@ -130,8 +130,8 @@ impl Prefixes {
         })
     }
 
-    /// Groups the keys by matching prefix, and calls `tell` with each group for each client of that prefix. Prefixes
-    /// and keys are in sorted order.
+    /// Groups the keys by matching prefix. For each prefix, calls `tell` once per registered client, with the matching
+    /// keys. Prefixes and keys are in sorted order.
     pub fn each_group(&self, keys: &[(u32, Box<[u8]>)], mut tell: impl FnMut(&Arc<Client>, &[&[u8]])) {
         if self.count() == 0 {
             return;
@@ -175,8 +175,8 @@ fn overlaps_any(set: &BTreeSet<&[u8]>, prefix: &[u8]) -> bool {
         match set.range::<[u8], _>(below).next_back() {
             None => return false,
             Some(other) if prefix.starts_with(other) => return true,
-            // Any matching member is no longer than the common prefix of these two. A longer one would have been found
-            // instead of `other`.
+            // Narrow the search to the common prefix of `other` and `upto`. A longer match would sort between the two,
+            // so the lookup would have returned it instead of `other`.
             Some(other) => {
                 let common = other.iter().zip(upto).take_while(|(a, b)| a == b).count();
                 upto = &upto[..common];

@@ -24,8 +24,8 @@ type Part = IndexMap<Box<[u8]>, Ids, foldhash::fast::RandomState>;
 const PARTS: usize = 128;
 /// Largest number of keys that [`TrackingTable::clear`] frees on the calling thread.
 const MAX_KEYS_FREED_INLINE: usize = 10_000;
-/// Number of ids per key at which the ids of departed clients are pruned. Pruning repeats at each doubling. Otherwise a
-/// key that never changes would accumulate ids forever.
+/// Length at which a key's list of client ids is first pruned of clients that no longer track. The list is pruned again
+/// at each higher power of two. Otherwise a key that never changes would accumulate ids forever.
 const PRUNE_THRESHOLD_IDS: usize = 32;
 
 #[repr(align(128))]
@@ -88,8 +88,8 @@ impl TrackingTable {
 
     /// Removes a key and calls `notify` with its readers.
     ///
-    /// `notify` runs under the lock, because a writer that finds the key gone replies at once: the invalidations must be queued
-    /// by then.
+    /// `notify` runs while the partition is locked. Otherwise another writer could find the key untracked and send its
+    /// reply before the invalidations are queued.
     pub fn forget(&self, key: &[u8], notify: impl FnOnce(&[u64])) {
         let mut part = self.part(key);
         if let Some(ids) = part.swap_remove(key) {

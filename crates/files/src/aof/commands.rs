@@ -105,7 +105,8 @@ impl Commands {
         std::mem::take(&mut self.out)
     }
 
-    /// Returns `true` if the buffer ends on a command boundary. It may not, because long strings arrive in chunks.
+    /// Returns `true` if the buffer ends on a command boundary. The buffer can end inside a command because long
+    /// strings arrive in chunks.
     pub fn is_whole(&self) -> bool {
         self.open.as_ref().is_none_or(|open| open.command != b"SET")
     }

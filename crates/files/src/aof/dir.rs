@@ -21,20 +21,21 @@ const TEMP_PREFIX: &str = "temp-";
 #[derive(Debug)]
 pub struct AofDir {
     fs: Arc<dyn Fs>,
-    /// The `dir` directory, where a legacy single-file AOF would be.
+    /// The directory from the `dir` directive. A legacy single-file AOF is stored there.
     parent: PathBuf,
     /// The `appenddirname` directory inside `parent`.
     dir: PathBuf,
     /// `appendfilename`.
     filename: String,
     manifest: Manifest,
-    /// [`AofDir::start_over`] has been called, and no base has been finished since.
+    /// True if [`AofDir::start_over`] has been called and the new base file is not complete yet.
     unsaved: bool,
-    /// True if this process started the last incremental file. A pre-existing one is only loaded, never truncated.
+    /// True if this process started the last incremental file. A file from an earlier process is only loaded, never
+    /// truncated.
     begun: bool,
     /// True to keep obsolete files (`aof-disable-auto-gc`).
     keep_history: bool,
-    /// See [`AofDir::unnamed`].
+    /// AOF files that the manifest does not list. See [`AofDir::unnamed`].
     unnamed: Vec<Unnamed>,
     /// Incremental files that were replaced after an error and may still exist on disk.
     abandoned: Vec<AofPart>,
@@ -45,7 +46,8 @@ pub struct AofDir {
 pub struct Unnamed {
     /// The file's path.
     pub path: PathBuf,
-    /// The manifest line that would list the file, if it is an incremental file numbered after the last listed one.
+    /// The line that would add this file to the manifest. Set only for an incremental file whose sequence number is
+    /// higher than any in the manifest.
     pub line: Option<String>,
 }
 
@@ -143,7 +145,8 @@ impl AofDir {
                 continue;
             };
             let path = self.dir.join(&part.name);
-            // A crash before the manifest is updated leaves an empty incremental file.
+            // Ignore empty files. A crash between creating an incremental file and updating the manifest leaves such a
+            // file.
             if self.manifest.names(&part.name) || self.fs.is_blank(&path).unwrap_or(false) {
                 continue;
             }
@@ -297,7 +300,8 @@ impl AofDir {
             && !self.unsaved
             && let Some((path, _)) = self.parts().last()
         {
-            // The previous writer may have been killed before syncing, and only the last file may have a torn tail.
+            // Sync the current last file, because the previous process may have been killed before syncing it. Once
+            // another file follows, a partial write at its end would no longer be tolerated.
             self.fs.sync(&path).map_err(at(&path))?;
         }
         if let Some(path) = self.last_path()
@@ -310,8 +314,8 @@ impl AofDir {
         self.next_increment()
     }
 
-    /// Merges the trailing incremental files if there are many small ones, since each restart can add one. All files
-    /// must have been loaded first, because loading truncates torn tails.
+    /// Merges the newest incremental files if there are many small ones. They accumulate because each restart can add a
+    /// file. Call this only after all files have been loaded, because loading removes any partial write at the end.
     pub fn join_increments(&mut self) -> Result<(), AofDirError> {
         if self.begun || self.unsaved {
             return Ok(());
@@ -320,7 +324,8 @@ impl AofDir {
         for part in self.manifest.increments.iter().rev() {
             let path = self.dir.join(&part.name);
             bytes += self.fs.len(&path).map_err(at(&path))?;
-            // Preallocated space in the middle of a file would be mistaken for missing data.
+            // Stop at a file that still ends in padding. In the middle of the merged file, that padding would be
+            // mistaken for missing data.
             if bytes > MAX_MERGE_BYTES || ending(&*self.fs, &path).map_err(at(&path))?.is_some() {
                 break;
             }
@@ -332,7 +337,7 @@ impl AofDir {
         let mut text = Vec::new();
         for part in &self.manifest.increments[first..] {
             if !text.is_empty() {
-                // Each part begins in database 0.
+                // Reset the selected database, because each file assumes that it starts in database 0.
                 text.extend_from_slice(b"*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n");
             }
             let path = self.dir.join(&part.name);
@@ -388,14 +393,15 @@ impl AofDir {
         Ok(file)
     }
 
-    /// Returns the next incremental part whose file is missing or empty.
+    /// Picks the name and sequence number of the next incremental file, skipping names that belong to non-empty files.
     fn free_increment(&mut self) -> Result<AofPart, AofDirError> {
         loop {
             let mut part = self.manifest.next_increment(&self.filename);
             let path = self.dir.join(&part.name);
             if !self.fs.exists(&path).map_err(at(&path))? || self.fs.is_blank(&path).map_err(at(&path))? {
                 if self.unsaved {
-                    // Mark the file as temporary, because it is useless after a crash until its base exists.
+                    // Use a temporary name until the new base file exists. After a crash, this file would be useless
+                    // without that base.
                     part.name = format!("{TEMP_PREFIX}{}", part.name);
                 }
                 return Ok(part);
@@ -414,7 +420,7 @@ impl AofDir {
         // Make the directory entry durable before the manifest refers to it. `save` syncs the directory again.
         self.fs.sync_dir(&self.dir).map_err(at(&self.dir))?;
         if !self.unsaved {
-            // Even if this fails, the manifest on disk may list the new file, so the empty file is kept.
+            // Keep the empty file if saving fails, because the manifest on disk may list it despite the error.
             self.save(&manifest)?;
         }
         self.manifest = manifest;
@@ -427,8 +433,8 @@ impl AofDir {
         self.begun
     }
 
-    /// Creates a successor file to replace the tail of the last incremental file after a disk error. A restart ignores
-    /// it until [`AofDir::finish_successor`] is called. Can be retried after an error.
+    /// Creates a new file after a disk error. This successor file replaces the tail of the last incremental file. A
+    /// restart ignores the successor until [`AofDir::finish_successor`] is called. A failed call can be retried.
     pub fn begin_successor(&mut self) -> Result<Box<dyn WriteFile>, AofDirError> {
         let path = self.temporary_increment();
         self.fs.create(&path).map_err(at(&path))
@@ -507,9 +513,10 @@ impl AofDir {
         self.dir.join(format!("temp-rewriteaof-{}.base", self.filename))
     }
 
-    /// Installs the file at [`AofDir::temporary_base`] as the new base. It must be synced and contain everything before
-    /// incremental file `first`. Removes the replaced files on success, or the new base on error. `suffix` is `rdb` or
-    /// `aof`.
+    /// Installs the file at [`AofDir::temporary_base`] as the new base. That file must be synced and must contain all
+    /// changes made before incremental file number `first`. `suffix` is `rdb` or `aof`.
+    ///
+    /// On success, removes the replaced files. On error, removes the new base.
     pub fn finish_rewrite(&mut self, first: u64, suffix: &str) -> Result<(), AofDirError> {
         let named = self.name_increments().and_then(|()| self.free_base(suffix));
         let base = match named {
@@ -534,8 +541,8 @@ impl AofDir {
         Ok(())
     }
 
-    /// Returns the next base part whose file does not exist. Numbers are never reused, because the manifest on disk may
-    /// list this base even after a failure.
+    /// Picks an unused name and sequence number for the next base file. Numbers are never reused, because the manifest
+    /// on disk may list a base even if installing it failed.
     fn free_base(&mut self, suffix: &str) -> Result<AofPart, AofDirError> {
         loop {
             let base = self.manifest.next_base(&self.filename, suffix);
@@ -546,7 +553,7 @@ impl AofDir {
         }
     }
 
-    /// Gives their final names to the incremental files that were started before their base existed.
+    /// Removes the temporary prefix from the names of incremental files that were started before their base existed.
     fn name_increments(&mut self) -> Result<(), AofDirError> {
         for part in &mut self.manifest.increments {
             if let Some(name) = part.name.strip_prefix(TEMP_PREFIX) {

@@ -2,7 +2,8 @@
 //!
 //! Syncing a growing file is slow, because its new length must be made durable too. Writes that are synced immediately
 //! (`appendfsync always`) therefore overwrite preallocated space, called *room* in the code. This halves the sync time
-//! on ext4. The space is padded with annotations, which all readers skip, including Redis:
+//! on ext4. The space is padded with annotations, which all readers skip, including Redis. Each write to this space is
+//! a *group*: a checksum line followed by commands.
 //!
 //! ```text
 //! #INCREMENT:<id> commands #SUM:<bytes>:<crc> commands #SUM:.. commands ##### ##### #ROOM:<start>:<end>:<id>
@@ -10,12 +11,13 @@
 //!                          \---------- group ---------/
 //! ```
 //!
-//! A group is written only after the previous one is synced, so a machine crash can lose arbitrary parts of the last
-//! group only. The valid data ends at the last matching checksum ([`ending`]).
+//! A group is written only after the previous group is synced. A machine crash can therefore damage only the last
+//! group, though any part of it may be lost. The valid data ends after the last group whose checksum matches
+//! ([`ending`]).
 //!
 //! Plain appends are used for large writes, writes that no client waits for, and files that must be written
-//! sequentially (encrypted files). The ID is random, so a client cannot forge a value that looks like preallocated
-//! space.
+//! sequentially (encrypted files). The file's `<id>` is random, so a client cannot forge a value that looks like
+//! preallocated space.
 //!
 //! Must not know: when the file is synced, where the commands come from.
 
@@ -28,14 +30,14 @@ use crate::fs::{Fs, SyncFile, WriteFile};
 
 /// Number of bytes preallocated at a time.
 const ROOM: u64 = 1 << 20;
-/// Maximum average group size for using preallocation, in bytes. For larger groups, syncing the data costs more than
-/// syncing the file length.
+/// Average write size above which preallocation is not used, in bytes. For larger writes, syncing the data costs more
+/// than syncing the file length.
 const MAX_AVERAGE_GROUP_BYTES: u64 = 8 << 10;
-/// Maximum size of a single group, in bytes.
+/// Maximum size of one write to preallocated space, in bytes.
 const MAX_GROUP_BYTES: u64 = 64 << 10;
-/// Average group size assumed for a new file, in bytes.
+/// Average write size assumed for a new file, in bytes.
 const INITIAL_AVERAGE_BYTES: u64 = MAX_AVERAGE_GROUP_BYTES * 5 / 4;
-/// Smoothing divisor for the average group size: the latest group has a weight of 1/8.
+/// Smoothing divisor for the moving average of the write size. The latest write has a weight of 1/8.
 const SMOOTHING_DIVISOR: u64 = 8;
 /// Length of a padding line, in bytes. Lines end at file offsets that are multiples of this.
 const PADDING_LINE_BYTES: u64 = 64;
@@ -43,9 +45,9 @@ const PADDING_LINE_BYTES: u64 = 64;
 const BLOCK: u64 = 4096;
 /// Size of the unit that a disk writes atomically, in bytes.
 const SECTOR: u64 = 512;
-/// Maximum length of a group header, in bytes.
+/// Maximum length of the `#SUM:` line that precedes a group of commands, in bytes.
 const HEADER_MAX: u64 = 64;
-/// Maximum number of trailing zero bytes treated as a torn tail.
+/// Maximum number of trailing zero bytes that can be explained by a write lost in a crash.
 const ZEROS_MAX: u64 = 256 << 20;
 const NO_SPACE: [io::ErrorKind; 3] = [
     io::ErrorKind::StorageFull,
@@ -56,8 +58,8 @@ const GROUP: &[u8] = b"#SUM:";
 const FIRST_LINE: &str = "#INCREMENT:";
 const LAST_LINE: &str = "#ROOM:";
 
-/// Tracker that checks that padding appears only at the end of a file. A copy made while the file was being written may
-/// have padding in the middle, in place of commands written there later.
+/// State for checking that padding appears only at the end of a file. If a file is copied while being written, the copy
+/// can have padding in the middle. The commands that later overwrote that padding are then missing from the copy.
 #[derive(Debug, Default)]
 pub(super) struct LineTracker {
     /// True if the file was written by Holdfast.
@@ -106,7 +108,7 @@ pub struct Increment {
     is_synced: bool,
     /// True unless the file is known not to support preallocation.
     has_places: bool,
-    /// Moving average of the group size, in bytes.
+    /// Moving average of the write size, in bytes.
     usual: u64,
     group: Vec<u8>,
 }
@@ -170,7 +172,7 @@ impl Increment {
         self.leave_room()?;
         self.is_synced = false;
         if pieces.len() > 1 && bytes <= MAX_GROUP_BYTES {
-            // Copying this few bytes is cheaper than an extra system call.
+            // Join the pieces, because copying a small write is cheaper than an extra system call.
             let mut joined = std::mem::take(&mut self.group);
             joined.clear();
             pieces
@@ -216,7 +218,8 @@ impl Increment {
             return Ok(());
         }
         if !self.is_synced {
-            // Once the padding is gone, a partly written group would be indistinguishable from a complete one.
+            // Sync before truncating. Without the padding, crash recovery could not tell whether the last write was
+            // complete.
             self.sync()?;
         }
         self.cut()
@@ -256,7 +259,7 @@ impl Increment {
             }
             // The disk may still have enough space for the commands themselves.
             Err(error) if NO_SPACE.contains(&error.kind()) => {
-                // Inflate the average to suppress preallocation for a few hundred groups.
+                // Inflate the average write size, which disables preallocation for the next few hundred writes.
                 self.usual = u64::MAX / SMOOTHING_DIVISOR;
                 self.cut()?;
                 // Without this sync, a machine crash could leave partial padding after the next append.
@@ -288,7 +291,8 @@ fn first_line(id: u64) -> String {
     format!("{FIRST_LINE}{id:016x}\r\n")
 }
 
-/// Computes a group's checksum. It covers the file ID and offset too, so data written elsewhere does not match.
+/// Computes the checksum of a group of commands. The file ID and offset are included, so the checksum does not match in
+/// another file or at another offset.
 fn sum(id: u64, at: u64, pieces: &[impl AsRef<[u8]>]) -> u64 {
     let mut sum = Crc64::new();
     sum.update(&id.to_le_bytes());
@@ -299,8 +303,8 @@ fn sum(id: u64, at: u64, pieces: &[impl AsRef<[u8]>]) -> u64 {
     sum.get()
 }
 
-/// Returns how many bytes of a padding line's CRLF would be orphaned at offset `at`. Without a leading `#`, they would
-/// form a line that is not an annotation.
+/// Returns how many bytes of a padding line remain at offset `at` if only its CRLF or LF is left, and 0 otherwise. Such
+/// a remainder has no leading `#`, so it would not be a valid annotation.
 fn torn_line(at: u64) -> usize {
     match PADDING_LINE_BYTES - at % PADDING_LINE_BYTES {
         left @ 1..=2 => left as usize,
@@ -314,7 +318,8 @@ fn room(start: u64, end: u64, id: u64) -> Vec<u8> {
     let first = (PADDING_LINE_BYTES - start % PADDING_LINE_BYTES) as usize;
     for line_end in (first..=bytes.len()).step_by(PADDING_LINE_BYTES as usize) {
         if line_end > 2 {
-            // A shorter line would have no `#` and so would not be an annotation: see `torn_line`.
+            // Do not terminate a line of two bytes or fewer. It would have no `#` and so would not be an annotation:
+            // see `torn_line`.
             bytes[line_end - 2..line_end].copy_from_slice(b"\r\n");
         }
     }
@@ -329,7 +334,7 @@ fn room(start: u64, end: u64, id: u64) -> Vec<u8> {
 pub enum IncrementTail {
     /// Only preallocated space follows this offset.
     Room(u64),
-    /// An incomplete group follows this offset. The machine crashed, or the file was copied while being written.
+    /// An incomplete write follows this offset. The machine crashed, or the file was copied while being written.
     Torn(u64),
     /// Previously synced data is corrupt at this offset.
     Damaged(u64),
@@ -345,7 +350,8 @@ pub fn ending(fs: &dyn Fs, path: &Path) -> io::Result<Option<IncrementTail>> {
         return Ok(None);
     };
     let line = fs.read_at(path, last, PADDING_LINE_BYTES as usize)?;
-    // RDB files and encrypted files can legitimately end with a zero byte.
+    // Trailing zeros indicate a lost write only in a plaintext command file, so check the first byte too. RDB files and
+    // encrypted files can legitimately end with a zero byte.
     if line.last() == Some(&0) && matches!(fs.read_at(path, 0, 1)?[..], [b'#' | b'*' | 0]) {
         return Ok(end_of_zeros(fs, path, len)?.map(IncrementTail::Torn));
     }
@@ -367,8 +373,9 @@ pub fn ending(fs: &dyn Fs, path: &Path) -> io::Result<Option<IncrementTail>> {
     if rest == empty {
         return Ok(Some(IncrementTail::Room(at)));
     }
-    // Disks write whole sectors and copy tools copy whole blocks, so a missing write leaves the padding intact up to a
-    // sector boundary. A single byte is not enough evidence.
+    // Distinguish a lost write from corruption. Disks write whole sectors and copy tools copy whole blocks, so a lost
+    // write leaves the padding intact up to a sector boundary. If only one byte remains before that boundary, compare
+    // the next sector too, because one byte could match by chance.
     let sector = match SECTOR - at % SECTOR {
         1 => 1 + SECTOR,
         left => left,
@@ -383,8 +390,10 @@ pub fn ending(fs: &dyn Fs, path: &Path) -> io::Result<Option<IncrementTail>> {
     }))
 }
 
-/// Returns the offset at which the trailing zeros start, or `None` if there are too many to be unsynced data. Some file
-/// systems persist the length of the last append but not its bytes. Real commands end with a newline, never a zero.
+/// Returns the offset at which the trailing zeros start, or `None` if there are too many to be unsynced data.
+///
+/// Such zeros appear after a crash, because some file systems persist the new file length without the appended bytes.
+/// They cannot be valid data, because commands end with a newline.
 fn end_of_zeros(fs: &dyn Fs, path: &Path, len: u64) -> io::Result<Option<u64>> {
     let mut end = len;
     while end > 0 {

@@ -76,7 +76,7 @@ pub enum ManifestError {
     /// An incremental file's sequence number is not higher than the previous one.
     #[error("Found a non-monotonic sequence number (line {0})")]
     Order(usize),
-    /// A line of more than [`LINE_MAX`] bytes.
+    /// A line is longer than [`LINE_MAX`] bytes.
     #[error("The AOF manifest file contains too long line (line {0})")]
     TooLong(usize),
 }
@@ -142,7 +142,7 @@ impl Manifest {
         self.parts().chain(&self.history).any(|part| part.name == name)
     }
 
-    /// Ensures that future parts of the same kind get higher sequence numbers than `part`.
+    /// Ensures that future files of the same kind get higher sequence numbers than `part`.
     pub(super) fn skip(&mut self, part: &AofPart) {
         let highest = match part.kind {
             PartKind::Base => &mut self.base_seq,
@@ -171,7 +171,7 @@ impl Manifest {
         name
     }
 
-    /// Returns the part that [`Self::add_increment`] would add.
+    /// Returns the manifest entry that [`Self::add_increment`] would add.
     pub(super) fn next_increment(&self, filename: &str) -> AofPart {
         let seq = self.increment_seq + 1;
         AofPart {
@@ -187,8 +187,8 @@ impl Manifest {
         self.increments.push(part);
     }
 
-    /// Records a completed rewrite, whose `base` holds everything before incremental file `first`. The replaced files
-    /// move to the history.
+    /// Records a completed rewrite. The new `base` contains all changes made before incremental file number `first`.
+    /// The files that it replaces move to `history`.
     pub fn rebase(&mut self, base: AofPart, first: u64) {
         let old = self.base.replace(base);
         let at = self.increments.partition_point(|part| part.seq < first);
@@ -215,7 +215,7 @@ impl fmt::Display for Manifest {
 }
 
 impl AofPart {
-    /// Parses a file name into a part. Returns `None` if it does not follow the AOF naming scheme.
+    /// Parses a file name into a manifest entry. Returns `None` if the name does not follow the AOF naming scheme.
     pub(super) fn of_name(filename: &str, name: &str) -> Option<Self> {
         let rest = name.strip_prefix(filename)?.strip_prefix('.')?;
         let (seq, kind) = rest.split_once('.')?;

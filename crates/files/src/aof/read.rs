@@ -1,7 +1,7 @@
 //! Reads commands from an append-only file and tracks how much of the file is valid.
 //!
-//! After a machine crash, a file may end in the middle of a command or transaction. Truncating it to
-//! [`AofReader::good_to`] leaves only complete ones.
+//! After a machine crash, a file may end in the middle of a command or transaction. Truncating the file to
+//! [`AofReader::good_to`] removes the incomplete part.
 
 use std::io::{self, BufRead, Read};
 
@@ -269,7 +269,8 @@ impl<R: BufRead> AofReader<R> {
         }
     }
 
-    /// Maps an unexpected EOF to a truncation error. An encrypted file reports one when it ends inside a block.
+    /// Maps an unexpected EOF to a truncation error. Reading an encrypted file gives an unexpected EOF if the file ends
+    /// inside a block.
     fn whole<T>(&self, read: io::Result<T>) -> Result<T, AofError> {
         read.map_err(|error| match error.kind() {
             io::ErrorKind::UnexpectedEof => self.truncated(),

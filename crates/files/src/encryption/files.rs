@@ -34,8 +34,8 @@ pub struct EncryptedFs {
 }
 
 impl EncryptedFs {
-    /// Wraps `inner`, encrypting new files with the first of `keys`. With `None`, encrypted files are only detected and
-    /// reported.
+    /// Wraps `inner`, encrypting new files with the first of `keys`. If `keys` is `None`, new files are plaintext, and
+    /// opening an encrypted file returns an error.
     pub fn new(inner: Arc<dyn Fs>, keys: Option<KeyRing>) -> Self {
         Self {
             inner,
@@ -223,8 +223,8 @@ impl Fs for EncryptedFs {
         Ok(file)
     }
 
-    /// Opens a file for appending. It must be new or empty, or be plaintext while no key is set. The end of an
-    /// encrypted file may be torn and cannot be found without reading the whole file.
+    /// Opens a file for appending. A non-empty file is accepted only if it is plaintext and encryption is off. An
+    /// encrypted file may end in a partial block, and finding its valid end would require reading the whole file.
     fn append(&self, path: &Path) -> io::Result<Box<dyn WriteFile>> {
         let keys = self.keys();
         let encrypted = match self.inner.len(path) {
@@ -271,8 +271,8 @@ impl Fs for EncryptedFs {
         }
     }
 
-    /// Truncates a file. An encrypted file is cut in place only at a block boundary. Otherwise it is rewritten as a new
-    /// file, because a block must never be encrypted twice.
+    /// Truncates a file. An encrypted file is truncated in place only if `len` falls on a block boundary. Otherwise it
+    /// is rewritten as a new file, because a block must never be encrypted twice with the same key and nonce.
     fn truncate(&self, path: &Path, len: u64) -> io::Result<()> {
         let mut reader = match self.look(path, AllowedEnd::AnyBlock)? {
             Opened::Plain(_) => return self.inner.truncate(path, len),

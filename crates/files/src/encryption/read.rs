@@ -35,7 +35,7 @@ pub struct DecryptReader<R> {
     segments: Segments,
     /// The cipher, or `None` once the last block has been read.
     cipher: Option<DecryptorBE32<Aes256Gcm>>,
-    /// Number of blocks read in the current segment, out of `segment`.
+    /// Number of blocks read in the current segment. A full segment has `segment` blocks.
     blocks: u32,
     segment: u32,
     end: AllowedEnd,
@@ -185,8 +185,9 @@ impl<R: Read> DecryptReader<R> {
         Ok(Ok(true))
     }
 
-    /// Returns `true` if an apparently truncated block, with `got` bytes available, is really complete but has one
-    /// corrupt byte in its length. Without this check a log would be truncated here, losing everything after it.
+    /// Returns `true` if a block only looks truncated because one byte of its length field is corrupt. `got` is the
+    /// number of bytes available. Without this check, a log would be truncated at this block and all later data would
+    /// be lost.
     fn has_other_length(&self, word: u32, got: usize) -> bool {
         let own = word.to_le_bytes();
         let words = (0..own.len()).flat_map(|place| {
@@ -216,7 +217,8 @@ impl<R: Read> DecryptReader<R> {
 
     /// Decrypts the current block. Returns `false` if authentication fails.
     fn decrypt(&mut self, last: bool) -> bool {
-        // The writer never starts a segment with the last block, which does not need its own key.
+        // Switch to the next segment's key, unless this is the file's last block. The writer always encrypts that block
+        // with the current key.
         if self.blocks == self.segment && !last {
             self.cipher = Some(DecryptorBE32::from_aead(
                 self.segments.next(),

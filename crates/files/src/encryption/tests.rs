@@ -128,7 +128,8 @@ fn a_log_may_end_at_any_block_but_not_within_one() {
     }
 }
 
-/// A corrupt length must not be treated as a torn tail, because truncating a log loses data permanently.
+/// A corrupt block length must not be mistaken for a partial write at the end of the file. The log would be truncated
+/// there, losing data permanently.
 #[test]
 fn a_changed_byte_is_never_taken_for_the_end_of_a_log() {
     let keys = ring(ONE);

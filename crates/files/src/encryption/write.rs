@@ -22,7 +22,7 @@ pub struct EncryptWriter<W> {
     segments: Segments,
     /// The cipher, or `None` once the end marker has been written.
     cipher: Option<EncryptorBE32<Aes256Gcm>>,
-    /// Number of blocks written in the current segment, out of `segment`.
+    /// Number of blocks written in the current segment. A full segment has `segment` blocks.
     blocks: u32,
     segment: u32,
     /// Plaintext waiting to be encrypted.
@@ -157,7 +157,7 @@ fn unencrypted() -> io::Error {
 }
 
 impl<W: Write> Write for EncryptWriter<W> {
-    /// Consumes no bytes on error.
+    /// Buffers bytes for encryption. On error, no bytes are consumed.
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.drain()?;
         if self.cipher.is_none() {

@@ -1,5 +1,6 @@
-//! An in-memory file system that models power loss. File contents survive as of their last sync, and names as of their
-//! directory's last sync. This is stricter than most real file systems, but POSIX allows it.
+//! An in-memory file system that models power loss. After a power loss, each file has the contents from its last sync,
+//! and each directory has the entries from its last sync. This loses more than most real file systems do, but POSIX
+//! allows it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
@@ -18,7 +19,7 @@ struct Disk {
     files: BTreeMap<u64, FileContent>,
     next: u64,
     names: BTreeMap<PathBuf, u64>,
-    /// The names that would survive a power loss.
+    /// The directory entries that would survive a power loss.
     synced_names: BTreeMap<PathBuf, u64>,
     directories: BTreeSet<PathBuf>,
 }
@@ -62,9 +63,10 @@ pub enum Survives {
     Everything,
     /// Only synced data.
     Synced,
-    /// Synced data plus the first half of later changes. All name changes survive.
+    /// Synced data plus the first half of the unsynced changes. All file creations, renames and removals survive.
     HalfOfTheRest,
-    /// Synced data plus the second half of later overwrites, because disks reorder writes. All name changes survive.
+    /// Synced data plus the second half of the unsynced overwrites, as when a disk reorders writes. All file creations,
+    /// renames and removals survive.
     OtherHalf,
 }
 

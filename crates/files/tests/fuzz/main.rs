@@ -69,7 +69,7 @@ fn run(target: &str, rounds: usize, seeds: &[Vec<u8>], words: &[&str], body: fn(
     }
 }
 
-/// Mutates only the meaningful regions: the groups and the last line.
+/// Mutates only the regions that matter: the checksummed commands and the last padding line.
 #[test]
 fn whatever_an_unfinished_log_ends_with_is_in_it() {
     let seed = bodies::unfinished();

@@ -9,11 +9,11 @@
 //! ```
 //!
 //! Writers append while holding the shard locks of the changed keys, so the log order matches the order of changes to
-//! each key. The log's own lock is held for one copy. Large commands are copied outside the lock.
+//! each key. The log's own lock is held only while the bytes are copied in. Large commands are copied outside the lock.
 //!
-//! All readers share the same blocks, so several slow readers cost no more than the slowest one. Data that no reader
-//! needs is kept up to `keep` bytes (`repl-backlog-size`). A reader pins everything it has not read, and its owner must
-//! limit how far it lags.
+//! All readers share the same blocks, so several slow readers cost no more than the slowest one. The newest `keep`
+//! bytes (`repl-backlog-size`) are retained even if no reader needs them. The log also retains everything that a reader
+//! has not read, so the reader's owner must limit how far it lags.
 //!
 //! Appending does not wake readers. The writer calls [`ReplicationLog::notify`] after each batch of commands.
 
@@ -181,7 +181,8 @@ impl ReplicationLog {
         )
     }
 
-    /// Forces a SELECT before the next record, for the start of a file or a replica's stream. Returns the end offset.
+    /// Forces a SELECT before the next record. Used when a new file or a replica's stream starts here. Returns the end
+    /// offset.
     pub fn select_again(&self) -> u64 {
         let mut inner = self.inner.lock();
         inner.selected = None;
@@ -189,7 +190,7 @@ impl ReplicationLog {
     }
 
     /// Marks a starting point for a new reader. Returns the end offset and the database that the reader must select
-    /// first, or `None` if the stream will start with a SELECT.
+    /// first. The database is `None` if the stream will start with a SELECT.
     pub fn cut(&self) -> (u64, Option<u32>) {
         let mut inner = self.inner.lock();
         inner.selected = None;
@@ -205,8 +206,8 @@ impl ReplicationLog {
         last.1
     }
 
-    /// Discards the log, whose contents belong to another history, and restarts it at `offset`. Existing readers get an
-    /// error on their next read.
+    /// Discards the log's contents and restarts it at `offset`. Used when the contents belong to an obsolete
+    /// replication ID. Existing readers get an error on their next read.
     pub fn start_at(&self, offset: u64) {
         let mut inner = self.inner.lock();
         inner.blocks.clear();
@@ -295,7 +296,8 @@ impl ReplicationLog {
     /// Wakes the readers waiting for data. Call this after each batch of commands. It is almost free if no reader is
     /// waiting.
     pub fn notify(&self) {
-        // Pairs with the fence of `register`: either this sees the sleeper, or the sleeper sees what was appended.
+        // Pairs with the fence in `register`. Either this thread sees the waiting reader, or that reader sees the
+        // appended data.
         fence(Ordering::SeqCst);
         if self.asleep.load(Ordering::Relaxed) {
             let sleepers = {
@@ -411,7 +413,8 @@ impl LogBlocks {
         }
     }
 
-    /// Copies only the end of an append that is larger than the backlog. Used when there are no readers.
+    /// Appends data that is larger than the backlog, copying only the last `keep` bytes. Used when there are no
+    /// readers.
     fn write_end(&mut self, bytes: &[u8]) {
         let gone = bytes.len() - self.keep;
         self.tail_at = self.end() + gone as u64;
@@ -437,7 +440,7 @@ impl LogBlocks {
         self.blocks.push_back(Block { at, bytes });
     }
 
-    /// Drops the oldest block; its memory is used again if the tail needs some.
+    /// Drops the oldest block. Its buffer is reused for the tail if the tail has no capacity left.
     fn drop_first(&mut self) {
         let Some(block) = self.blocks.pop_front() else {
             return;

@@ -17,7 +17,7 @@ pub struct OffsetGone;
 /// The result of a read: consecutive slices that share the log's memory.
 #[derive(Clone, Debug, Default)]
 pub struct LogChunk {
-    /// The bytes read. If control commands were skipped, there are fewer than the offsets imply.
+    /// The bytes read. If control commands such as PING were skipped, the total length is less than the offset range.
     pub pieces: Vec<Bytes>,
     /// Offset just past the chunk.
     pub end: u64,
@@ -61,8 +61,8 @@ impl LogReader {
         self.read_from(place, max)
     }
 
-    /// Returns up to `max` bytes from `offset`, which may be ahead of the position. This lets a reader keep data pinned
-    /// until it is safely stored.
+    /// Returns up to `max` bytes from `offset`, which may be ahead of the reader's position. The caller can thus read
+    /// ahead while the log still retains earlier data that is not safely stored yet.
     ///
     /// # Errors
     /// Returns [`OffsetGone`] if the log was reset.
@@ -107,8 +107,8 @@ impl LogReader {
         }
     }
 
-    /// Registers `waker` to be woken when there is data after `offset`. Returns `true` if there already is some or the
-    /// log was reset, in which case the caller must not wait.
+    /// Registers `waker` to be woken when there is data after `offset`. Returns `true` if such data already exists or
+    /// the log was reset. The caller must not wait in that case.
     pub fn register(&self, offset: u64, waker: &Waker) -> bool {
         self.log.register(offset, waker)
     }

@@ -9,7 +9,7 @@
 
 use crate::history::{ReplId, first_wanted};
 
-/// The version of Valkey whose snapshots can be read.
+/// The Valkey version announced with `REPLCONF version`. This server can read that version's snapshots.
 const VALKEY_VERSION: &[u8] = b"9.0.0";
 
 /// Credentials for authenticating to the primary.
@@ -93,12 +93,13 @@ pub enum HandshakeRefusal {
     /// The password is wrong.
     #[error("Unable to AUTH to MASTER: {0}")]
     Auth(String),
-    /// The server at this address is not the primary that the cluster names, or does not confirm that it is.
+    /// The server at this address did not confirm that it is this replica's primary in the cluster. It may be a
+    /// different node.
     #[error("The server at this address is not node {wanted}, the primary of this replica: {reply}")]
     OtherNode {
-        /// The node id of the primary.
+        /// The node ID of the expected primary.
         wanted: String,
-        /// The answer of the server.
+        /// The server's reply.
         reply: String,
     },
     /// The primary is loading, busy, or disconnected from its own primary.

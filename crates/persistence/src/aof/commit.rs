@@ -1,11 +1,15 @@
-//! Inline AOF writes by workers. If a worker is about to sleep while its clients' replies wait at the reply gate, it
-//! writes the pending log itself, and syncs it if `appendfsync` is `always`. One write serves all waiting clients.
-//! Another worker that arrives in the meantime waits briefly and usually finds its data written too. This avoids a
-//! round trip to the writer thread, which costs more than a write to a fast disk.
+//! Inline AOF writes: a worker writes the file instead of waiting for the writer thread.
 //!
-//! A worker cannot serve clients while it waits for the disk. So the writer thread does the work if the disk is slow,
-//! if another thread is syncing (which can stall writes to the same file), or if more than a write and a sync is
-//! needed.
+//! A worker does this when it is about to sleep and its clients' replies are waiting at the reply gate. It writes the
+//! pending log, and syncs the file if `appendfsync` is `always`. One write serves all waiting clients. If a second
+//! worker needs the file meanwhile, it waits briefly and usually finds that its data has been written too. This avoids
+//! a round trip to the writer thread, which costs more than a write to a fast disk.
+//!
+//! A worker cannot serve clients while it waits for the disk. So the writer thread does the work in these cases:
+//!
+//! - The disk is slow.
+//! - Another thread is syncing, which can stall writes to the same file.
+//! - More than a write and a sync is needed, such as a rotation.
 //!
 //! Must not know: which clients are waiting, and for what.
 
@@ -20,8 +24,10 @@ use super::writer::Writer;
 use super::{Aof, AofState};
 use crate::Persistence;
 
-/// Average sync time above which syncs are left to the writer thread. Measured with 50 unpipelined clients on two
-/// cores, inline versus writer thread: 61k versus 48k writes/s with 115 us syncs, and 34k versus 39k with 415 us syncs.
+/// Average sync time above which syncs are left to the writer thread.
+///
+/// Measured with 50 unpipelined clients on two cores. At 115 us per sync, inline syncing reached 61k writes/s and the
+/// writer thread 48k. At 415 us, inline syncing reached 34k and the writer thread 39k.
 const MAX_INLINE_SYNC_TIME: Duration = Duration::from_micros(300);
 /// Cap on a single timing sample, so that the average recovers within a few syncs after a disk stall.
 const MAX_SAMPLE_TIME: Duration = Duration::from_millis(8);
@@ -83,7 +89,7 @@ pub struct Commits {
 }
 
 impl Commits {
-    /// Announces that the file has more of the log.
+    /// Wakes the threads that wait for more of the log to reach the file.
     pub fn note_progress(&self) {
         let _guard = self.progress_lock.lock();
         self.progress.notify_all();
@@ -116,7 +122,8 @@ impl Commits {
 }
 
 impl Aof {
-    /// Blocks until the file has all changes in the log, for `timeout` at most. Returns at once if the file cannot be written.
+    /// Blocks until all logged changes are in the append-only file, or until `timeout` expires. Returns immediately if
+    /// the file cannot be written.
     pub fn commit_and_wait(&self, persistence: &Persistence, timeout: Duration) {
         let offset = persistence.engine.log.changed_to();
         let is_behind = || self.stored_to(persistence).is_some_and(|stored| stored < offset);
@@ -187,8 +194,8 @@ impl Writer {
         let Ok(chunk) = self.reader.read_changes(self.written.offset, usize::MAX) else {
             return false;
         };
-        // Check after reading, as the writer thread does: once data past a rotation offset has been read, the rotation
-        // is visible.
+        // Check for a rotation after reading, as the writer thread does. If the chunk contains changes past a
+        // rotation's offset, the rotation request is guaranteed to be visible by now.
         if chunk.end - self.written.offset > MAX_INLINE_WRITE_BYTES || aof.rotates.load(Ordering::Acquire) {
             return false;
         }

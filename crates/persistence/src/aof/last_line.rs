@@ -5,9 +5,9 @@
 //! #HISTORY:<id>:<offset of the log>:<database selected there>:<bytes of the file before this line>
 //! ```
 //!
-//! Other readers skip the line like any annotation. It stays valid as long as nothing follows it, because a server that
-//! continues from the file starts a new replication history at that offset. The byte count detects edits that replicas
-//! have not seen, such as a removed FLUSHALL.
+//! Other AOF readers skip the line like any annotation. The line stays valid as long as it is the last in the file,
+//! because a restarted server begins a new replication history at that offset. The byte count reveals manual edits,
+//! such as a removed FLUSHALL, after which the data would differ from the replicas' data.
 
 use holdfast_files::aof::Note;
 use holdfast_log::{LogPosition, MAX_OFFSET, ReplId};
@@ -20,8 +20,8 @@ pub fn write(place: LogPosition, before: u64) -> String {
     format!("#{NAME}{id}:{offset}:{db}:{before}\r\n")
 }
 
-/// Parses a file's last annotation. Returns `None` if it is of another kind or does not match this file. `before` is
-/// the size of the preceding parts, in bytes.
+/// Parses a file's last annotation. Returns `None` if it is not a `#HISTORY` line or its byte count is wrong. `before`
+/// is the size of the preceding AOF files, in bytes.
 pub fn read(note: &Note, before: u64) -> Option<LogPosition> {
     let text = std::str::from_utf8(&note.text).ok()?.strip_prefix(NAME)?;
     let mut fields = text.split(':');

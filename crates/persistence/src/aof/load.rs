@@ -29,8 +29,8 @@ const RDB_MAGICS: [&[u8]; 2] = [b"REDIS", b"VALKEY"];
 /// Length of the longest RDB magic, in bytes.
 const MAGIC_MAX: u64 = 6;
 
-/// Why the data could not be loaded. The server exits. The files are unchanged, except that a torn tail may have been
-/// truncated.
+/// Why the data could not be loaded. The server then exits. The files are unchanged, except that an incomplete write at
+/// the end may have been truncated.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The AOF directory could not be opened.
@@ -39,7 +39,7 @@ pub enum StartError {
     /// The snapshot file or the AOF base file could not be loaded.
     #[error("{0}: {1}")]
     Rdb(PathBuf, loading::LoadError),
-    /// A part that cannot be read.
+    /// One of the AOF's files cannot be read.
     #[error("{text} {path}: {error}.{hint}")]
     Part {
         /// Redis's wording, which external scripts match on.
@@ -109,11 +109,12 @@ pub fn at_start(persistence: &Arc<Persistence>, history: &dyn HistoryKeeper) -> 
     if let Err(error) = dir.join_increments() {
         tracing::warn!("Failed to compact the small parts of the append only file: {error}");
     }
-    // All data is loaded. If the disk is full, reads are served and writes are refused until space is available.
+    // The data is loaded, so a full disk does not prevent startup. The server serves reads, and refuses writes until
+    // space is available.
     let file = dir.begin_increment();
     persistence.aof.note_finished(&dir);
-    // Use only the base size, as Redis does. The size of the incremental file at the end of the rewrite is not
-    // recorded.
+    // Measure AOF growth against the size of the base file alone, as Redis does. The size that the incremental file had
+    // at the end of the last rewrite is not recorded.
     persistence.aof.rewriting.note_base(dir.base_len().unwrap_or(0));
     let (end, selected) = persistence.engine.log.cut();
     let reader = persistence.engine.log.reader(end);
@@ -152,8 +153,8 @@ fn load_snapshot(persistence: &Arc<Persistence>, history: &dyn HistoryKeeper) ->
 /// The caller's lock on all shards, and the effects to process after it is released.
 pub type Held<'h, 'k> = (&'h mut Locked<'k>, &'h mut Effects);
 
-/// Loads all parts of an AOF directory. `held` is set if the caller holds all shards; otherwise several threads share
-/// the work. Returns the replication position if the last line records one.
+/// Loads the base and incremental files of an AOF directory. A caller that holds all shards passes them in `held`. If
+/// `held` is `None`, several threads share the work. Returns the replication position if the last line records one.
 ///
 /// # Errors
 /// See [`StartError`]. Data loaded before the error stays in the keyspace.
@@ -218,7 +219,8 @@ pub fn load_parts(
             loader.failed
         );
     }
-    // Discard the position if any command failed, because replicas may have applied that command.
+    // Discard the replication position if any command failed. Replicas may have applied that command, so their data may
+    // differ.
     let last_note = loader.last_note.take().filter(|_| loader.failed == 0);
     drop(loader);
     memory::publish();
@@ -338,7 +340,7 @@ impl Loader<'_, '_> {
         let loaded = loaded.map_err(rdb)?;
         loading::install_libraries(self.persistence, &loaded.functions, Existing::Refuse).map_err(rdb)?;
         self.persistence.loading.note(&loaded);
-        // Files of Redis 4 to 6: commands follow in the same file.
+        // In an AOF from Redis 4 to 6, commands follow the RDB preamble in the same file.
         let rest = Cursor::new(loaded.rest).chain(file);
         self.load_commands(path, rest, loaded.bytes)
     }
@@ -401,7 +403,8 @@ impl Loader<'_, '_> {
     }
 }
 
-/// Adjusts the hint of a truncation error for a part other than the last, where no data may be skipped.
+/// Replaces the hint of a truncation error in a file other than the last. Such a file cannot simply be truncated,
+/// because later files depend on the missing data.
 fn not_last(error: StartError) -> StartError {
     match error {
         StartError::Part {

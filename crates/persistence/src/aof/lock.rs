@@ -1,5 +1,5 @@
-//! Prevents two servers from writing the same append-only file. The kernel releases the lock however the process exits.
-//! The lock file remains, but its existence means nothing.
+//! Prevents two servers from writing the same append-only file. The kernel releases the lock when the process exits,
+//! even after a crash. The lock file stays on disk, so its existence does not mean that the lock is held.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};

@@ -48,7 +48,7 @@ struct AofPosition {
     len: u64,
 }
 
-/// Maximum amount of log waiting for the disk, in bytes. Beyond this, writers are throttled.
+/// Maximum amount of log waiting for the disk, in bytes. Beyond this, client writes are throttled.
 const MAX_UNSYNCED_BYTES: u64 = 64 << 20;
 
 /// The state of the append-only file.
@@ -67,7 +67,7 @@ pub enum AofState {
 #[derive(Debug)]
 struct Rotation {
     at: u64,
-    /// The database that must be selected first.
+    /// The database to select at the start of the new file.
     selected: Option<u32>,
     reply: Sender<Result<u64, String>>,
 }
@@ -98,11 +98,11 @@ pub struct Aof {
     rotates: AtomicBool,
     /// True if a full sync has replaced the data, so the files are stale until a new base is written.
     is_owed: AtomicBool,
-    /// Offset up to which the log is safe under the `appendfsync` policy.
+    /// Offset up to which the log is safe: synced to disk, or only written under `appendfsync no`.
     safe: AtomicU64,
     /// Offset up to which the log has been handed to the operating system, and so survives a process crash.
     written: AtomicU64,
-    /// Offset up to which replies may have been sent for data that was written but not synced.
+    /// Offset up to which writes may have been acknowledged to clients without waiting for a sync.
     relied_on: AtomicU64,
     /// Total size of the parts before the current incremental file, in bytes. `len` is the size of the current one.
     finished: AtomicU64,
@@ -170,7 +170,7 @@ impl Aof {
         self.syncing.load(Ordering::Relaxed)
     }
 
-    /// Returns the number of log bytes that are not safe yet.
+    /// Returns the number of log bytes that still have to be synced, or to be written under `appendfsync no`.
     pub fn behind(&self, persistence: &Persistence) -> u64 {
         match self.state() {
             AofState::Off => 0,
@@ -246,7 +246,7 @@ impl Aof {
         });
         self.set_state(state);
         self.apply_policy(persistence);
-        // If the AOF was turned off before this point, there was no writer to stop yet.
+        // Apply `appendonly` again. If it was turned off before the writer existed, nothing has stopped the writer.
         self.apply_wanted(persistence, false)
             .map_err(std::io::Error::other)
     }
@@ -347,7 +347,8 @@ impl Aof {
         reached.load(Ordering::Acquire)
     }
 
-    /// Returns the offset up to which the files have the log as `appendfsync` demands, or `None` if there are no files.
+    /// Returns the log offset up to which the AOF is synced (`appendfsync always`) or written (other policies). Returns
+    /// 0 if a full synchronization has made the files outdated. Otherwise returns `None` if the AOF is not on.
     pub fn stored_to(&self, persistence: &Persistence) -> Option<u64> {
         if self.is_outdated() {
             return Some(0);
@@ -360,14 +361,15 @@ impl Aof {
         self.is_owed.load(Ordering::Acquire)
     }
 
-    /// Notes a full synchronization at once, because the writer thread finds out only at its next read of the log.
+    /// Marks the files as outdated after a full synchronization. Without this call, the writer thread would not notice
+    /// until its next read of the log.
     pub fn mark_outdated(&self) {
         if self.state() == AofState::On {
             self.is_owed.store(true, Ordering::Release);
         }
     }
 
-    /// Applies the `appendonly` setting, as far as that is possible immediately.
+    /// Turns the AOF on or off to match `appendonly`. Steps that cannot run immediately are scheduled for later.
     ///
     /// # Errors
     /// Returns an error message for the client.
@@ -428,7 +430,7 @@ impl Aof {
 
     // ---- rotation ----
 
-    /// Requests a rotation. Called with all shards locked, so no changes can be appended.
+    /// Requests a switch to a new incremental file. Called with all shards locked, so no changes can be appended.
     fn ask_for_rotation(&self, rotation: Rotation) {
         *self.rotation.lock() = Some(rotation);
         self.rotates.store(true, Ordering::Release);
@@ -464,7 +466,7 @@ impl Aof {
         self.wake();
         let refused = {
             let mut asked = self.rotation.lock();
-            // If the writer stops after this check, it takes the request itself.
+            // If the writer stops after this check, it refuses the request as it exits.
             (self.state() == AofState::Off).then(|| asked.take()).flatten()
         };
         self.refuse(refused, TURNED_OFF);
@@ -484,8 +486,8 @@ impl Aof {
         }
     }
 
-    /// Records the written offset. Called after the write, so it sees any policy that was set before the newest change
-    /// in the file.
+    /// Records the offset up to which the log has been written. This function reads `appendfsync` after the write, so
+    /// it cannot miss a policy change that preceded any of the written commands.
     fn note_written(&self, persistence: &Persistence, offset: u64) {
         self.written.fetch_max(offset, Ordering::AcqRel);
         if self.state() == AofState::On && persistence.engine.config.appendfsync() != Appendfsync::Always {
@@ -522,8 +524,8 @@ impl Aof {
         self.balance(persistence);
     }
 
-    /// Records that there is no base, so a restart could not load the data. If there was one before, clients rely on
-    /// it, and writes are refused until a new base exists.
+    /// Records that the AOF has no valid base, so a restart could not load the data. If the AOF had a base before,
+    /// clients expect their writes to be durable. In that case, writes are refused until a new base exists.
     fn no_base(&self, persistence: &Persistence, error: &str) {
         if self.is_owed.load(Ordering::Acquire) && persistence.engine.config.flag(Param::Appendonly) {
             self.tell_error(persistence, Some(error));
@@ -541,7 +543,7 @@ impl Aof {
         persistence.engine.set_aof_error(error.map(plain));
     }
 
-    /// Throttles writers while too much data is waiting for the disk.
+    /// Throttles client writes while too much data is waiting for the disk.
     pub fn balance(&self, persistence: &Persistence) {
         let behind = self.behind(persistence);
         let on = self.late.load(Ordering::Relaxed)
@@ -593,7 +595,8 @@ pub enum OpenError {
     Lock(#[from] lock::LockError),
 }
 
-/// Closes the file at shutdown: writes and syncs everything, and records in the last line where replicas can resume.
+/// Closes the file at shutdown, after writing and syncing all pending data. The last line records the position from
+/// which replicas can resume.
 pub fn end(persistence: &Persistence, history: &dyn HistoryKeeper) {
     if persistence.aof.state() == AofState::Off {
         return;

@@ -130,7 +130,7 @@ impl Rewriting {
 /// Error message for a CONFIG SET that could not turn the AOF on.
 const NOT_ON: &str = "Unable to turn on AOF. Check server logs.";
 
-/// Turns the AOF on, with the current data as its base. [`Aof::wait_for_begin`] reports whether it started.
+/// Turns the AOF on, with the current data as its base. [`Aof::wait_for_begin`] reports whether the AOF started.
 ///
 /// # Errors
 /// Returns an error message for the client. Details are in the server log.
@@ -176,8 +176,10 @@ impl Begun {
 }
 
 impl Aof {
-    /// Waits until an AOF enabled by CONFIG SET has started. No lock may be held: the snapshot point needs all shards,
-    /// and a thread holding some of them could be waiting for the caller's lock.
+    /// Waits until an AOF enabled by CONFIG SET has started.
+    ///
+    /// The caller must hold no lock, or it could deadlock. Starting the AOF locks all shards, and a thread that holds a
+    /// shard could be waiting for the caller's lock.
     ///
     /// # Errors
     /// Returns an error message for the client if the AOF did not start.
@@ -198,7 +200,8 @@ fn spawn(persistence: &Arc<Persistence>, claim: Claim) -> Result<Begun, String> 
         .scheduled
         .store(false, Ordering::Relaxed);
     let began = Instant::now();
-    // The claim is dropped before `cut`, so a caller that sees a failure finds no snapshot in progress.
+    // The order in the tuple matters. Dropping the `cut` sender signals a failure to the caller, and `claim` must be
+    // released by then so that no snapshot appears to be running.
     crash::spawn_job(
         "aofrewrite",
         (Arc::clone(persistence), claim, cut),
@@ -312,9 +315,10 @@ fn begin(persistence: &Arc<Persistence>, claim: &Claim, cut_made: impl FnOnce())
             Ok(())
         }
         Err(error) => {
-            // The data written since the snapshot point has no base. Stop, so that the next attempt starts over.
+            // The new incremental file is useless without a base. Stop the AOF, so that the next attempt starts over.
             let _of_no_use = persistence.aof.stop(persistence);
-            // If another thread stopped the AOF, the temporary base may be complete and as large as the dataset.
+            // Remove the temporary base. If another thread stopped the AOF, that file may still exist and be as large
+            // as the dataset.
             let _mostly_gone = persistence.saving.fs.remove(&temporary);
             Err(error)
         }

@@ -1,4 +1,5 @@
-//! Rotation of the incremental file. The tests that need commands are in `crates/server/src/tests/aof.rs`.
+//! Tests for the rotation of the incremental file. The tests that need commands are in
+//! `crates/server/src/tests/aof.rs`.
 
 use std::time::Duration;
 
@@ -52,8 +53,8 @@ fn a_rotation_that_is_asked_for_after_the_end_is_refused() {
     );
 }
 
-/// A PING to replicas, for example, needs no shards, so it can be appended between a snapshot point and the rotation
-/// request.
+/// Some log entries, such as a PING to replicas, are appended without locking a shard. They can therefore land between
+/// a snapshot point and the rotation request.
 #[test]
 fn what_is_appended_aside_at_a_cut_takes_no_change_to_the_old_increment() {
     let disk = MemoryFs::new();

@@ -39,8 +39,8 @@ use super::sync::{Done, Syncer};
 use super::{AofPosition, Rotation, last_line};
 use crate::Persistence;
 
-/// Batching delay under `everysec` and `no` for changes that no client waits for. Waking the thread for every batch of
-/// commands would cost clients more than the write does.
+/// Time for which the writer thread collects changes before writing them. It applies under `everysec` and `no`, when no
+/// client is waiting. Waking the thread for every batch of commands would slow clients down more than the write itself.
 pub(super) const BATCH_DELAY: Duration = Duration::from_millis(5);
 /// Maximum time that the thread sleeps.
 const MAX_IDLE_SLEEP: Duration = Duration::from_millis(500);
@@ -68,7 +68,7 @@ pub enum Message {
 pub enum WriterExit {
     /// The thread was asked to stop.
     Asked,
-    /// The log was reset, so the file belongs to an old history.
+    /// The replication log was reset, so the file no longer matches it.
     LogGone,
 }
 
@@ -102,7 +102,7 @@ pub struct Writer {
     syncer: Syncer,
     pub(super) written: AofPosition,
     pub(super) safe: AofPosition,
-    /// True if some data counted as safe was never synced, because the policy at the time did not require it.
+    /// True if some data was marked safe without a sync, because `appendfsync` did not require a sync at the time.
     is_unsynced: bool,
     /// Start time of the running background sync, and whether it has been counted as late.
     pub(super) syncing: Option<(Instant, bool)>,
@@ -176,7 +176,7 @@ impl Writer {
     }
 
     /// Starts a new incremental file, with a SELECT if needed. If the file could not be created or written, the writer
-    /// retries later with another.
+    /// retries later with a new file.
     pub fn open(&mut self, file: Result<Box<dyn WriteFile>, AofDirError>, select: Option<u32>) {
         let begun = file.map_err(WriteFailure::from).and_then(|file| {
             self.begin(file, self.written.offset);
@@ -187,8 +187,8 @@ impl Writer {
         }
     }
 
-    /// Runs until asked to stop or until the log is reset. While idle, it unlocks the writer so that workers can use
-    /// it.
+    /// Runs the writer thread until it is asked to stop or the log is reset. The thread unlocks `shared` while idle, so
+    /// that workers can write inline.
     pub fn run(shared: &Mutex<Self>) -> WriterExit {
         loop {
             // The lock is released before the thread sleeps.
@@ -272,8 +272,9 @@ impl Writer {
         // the request is visible here.
         let rotation = self.persistence.aof.take_rotation();
         if let Some(rotation) = rotation {
-            // The rotation offset may lie beyond the data just read. It may also have been passed already, because
-            // `append_aside` needs no shards and can run before the request.
+            // Read again, up to the rotation offset, which may lie beyond the first read. The writer may also be past
+            // that offset already, because `append_aside` locks no shards and can append just before the rotation is
+            // requested.
             let before = rotation.at.saturating_sub(self.written.offset) as usize;
             let chunk = self.reader.read_changes(self.written.offset, before)?;
             let written = self.write_chunk(&chunk.pieces, chunk.end);
@@ -397,11 +398,12 @@ impl Writer {
             .set_write_error(&self.persistence, Some(&failure.to_string()));
     }
 
-    /// Writes the data that is not safe yet to a new incremental file, and truncates the old file at the safe position.
+    /// Recovers from a disk error. Writes all data after the safe position to a new incremental file, and truncates the
+    /// old file at that position.
     ///
-    /// With `everysec`, clients rely on data that was written but not synced, so the old file keeps it until the new
-    /// one has it. If no client relies on it, the old file is truncated first, because a full disk may not have space
-    /// for both copies.
+    /// With `everysec`, writes are acknowledged before they are synced. If the old file contains such writes, it is
+    /// truncated only after they are in the new file. Otherwise it is truncated first, because a full disk may not have
+    /// space for both copies.
     fn recover(&mut self) -> Result<(), WriteFailure> {
         self.wait_for_syncer();
         self.file = None;
@@ -466,7 +468,7 @@ impl Writer {
         };
         if let Err(failure) = self.try_last_line(place) {
             tracing::warn!("Replicas will have to synchronize fully after a restart: {failure}");
-            // A partial line would be mistaken for a truncated command.
+            // Remove any partial line, because it would be mistaken for a truncated command.
             self.file = None;
             let _the_data_are_safe = self.dir.lock().cut_off(self.safe.len);
         }
@@ -494,8 +496,8 @@ impl Writer {
         came && self.policy() == Appendfsync::Always && self.pace.is_quick() && self.trouble.is_none()
     }
 
-    /// Returns how long to sleep, up to `most`. An append to the log wakes the thread, unless it is sleeping to batch
-    /// new data.
+    /// Returns how long the thread should sleep, up to `most`. An append to the log ends the sleep early, except during
+    /// a `BATCH_DELAY` sleep.
     fn nap(&mut self, most: Duration) -> Duration {
         if self.trouble.is_some() || most.is_zero() {
             return most;

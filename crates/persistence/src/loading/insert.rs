@@ -72,7 +72,7 @@ pub(super) struct Inserter<'o, 'k> {
     target: &'k Keyspace,
     rng: SmallRng,
     pub(super) counts: LoadCounts,
-    /// Whether skipped keys are written to the replication log.
+    /// Whether a DEL is written to the replication log for each skipped key.
     pub(super) logs: bool,
 }
 

@@ -51,8 +51,8 @@ pub struct LoadOptions {
     /// Whether to load expired keys too. A replica does so, because its primary decides when they are deleted.
     pub keep_expired: bool,
     /// The replication log, set when a primary loads its file at startup. If the file records a replication position,
-    /// the log resumes from it. Skipped keys are then logged as DEL, because replicas resuming from that position still
-    /// have them.
+    /// the log resumes from there. A DEL is then logged for each key that the load skips, because replicas that resume
+    /// from that position still have the key.
     pub log: Option<Arc<ReplicationLog>>,
     /// Unix time in milliseconds.
     pub now_ms: i64,
@@ -201,7 +201,7 @@ struct Shared<'a> {
     options: &'a LoadOptions,
     progress: &'a LoadProgress,
     queue: BatchQueue<RawBatch>,
-    /// Whether skipped keys are written to the replication log.
+    /// Whether a DEL is written to the replication log for each skipped key.
     logs: AtomicBool,
     failed: AtomicBool,
     failure: Mutex<Option<LoadFailure>>,
@@ -255,7 +255,7 @@ fn read_all<R: Read>(
                     break;
                 }
                 progress.add_keys(1);
-                // Update progress now, because this value is large. Smaller ones go into the batch.
+                // Update the progress after each large value. Small values are counted per batch.
                 progress.note_bytes(file.offset());
                 teller.look(progress);
                 if progress.is_cancelled() {
@@ -302,7 +302,8 @@ impl Shared<'_> {
         }
     }
 
-    /// Resumes the log at the position given by the aux fields before the first key.
+    /// Resumes the replication log at the position that the file records. Only aux fields that precede the first key
+    /// are considered.
     fn begin_log(&self, loaded: &mut Loaded) {
         if let (Some(log), Some((_, offset))) = (&self.options.log, loaded.place()) {
             log.start_at(offset);

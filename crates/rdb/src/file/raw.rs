@@ -12,8 +12,8 @@ use crate::skim::{Chain, Tee, skim};
 use crate::types::Type;
 use crate::value::{EncodingLimits, read_value};
 
-/// Maximum size in bytes of a key plus value that is copied into a batch. The reader decodes larger ones itself, so
-/// that only one of them is held at a time.
+/// Maximum combined size in bytes of a key and value that are copied into a batch. The reader decodes larger values
+/// directly, so that it holds only one large value at a time.
 const MAX_RAW_BYTES: usize = if cfg!(test) { 64 } else { 4 << 20 };
 
 /// The result of one call to [`FileReader::next_raw`].
@@ -23,7 +23,7 @@ pub enum Raw {
     End,
     /// A key was added to the batch.
     Kept,
-    /// Anything else, or a key with a large value.
+    /// An item that was decoded directly: either an item other than a key, or a key with a large value.
     Item(RdbItem),
 }
 
@@ -48,7 +48,7 @@ struct RawRecord {
 pub struct RawValue<'b> {
     /// Database.
     pub db: u32,
-    /// Unix time in milliseconds.
+    /// Expiry time, in Unix milliseconds.
     pub expire_at_ms: Option<i64>,
     /// Seconds since the last access.
     pub idle_s: Option<u64>,

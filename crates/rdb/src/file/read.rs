@@ -49,7 +49,7 @@ pub enum FileError {
     },
 }
 
-/// Formats the part of an error message that names the key.
+/// Formats the key for an error message.
 fn of_key(key: Option<&[u8]>) -> String {
     /// Maximum number of key bytes shown.
     const MAX_SHOWN_BYTES: usize = 128;
@@ -69,7 +69,7 @@ pub struct RdbRecord {
     pub db: u32,
     /// Key.
     pub key: Vec<u8>,
-    /// Unix time in milliseconds.
+    /// Expiry time, in Unix milliseconds.
     pub expire_at_ms: Option<i64>,
     /// Seconds since the last access.
     pub idle_s: Option<u64>,
@@ -192,7 +192,8 @@ impl<R: Read> FileReader<R> {
         self.input.is_at_end()
     }
 
-    /// Reads up to the next key, or a whole item of another kind.
+    /// Reads the start of the next item. For a key, reads only the metadata before it. Any other item is read
+    /// completely.
     pub(super) fn head(&mut self) -> Result<ItemHead, ItemFailure> {
         let input = &mut self.input;
         let (mut expire_at_ms, mut idle_s, mut freq) = (None, None, None);
@@ -291,7 +292,7 @@ impl<R: Read> FileReader<R> {
 pub(super) enum ItemHead {
     End,
     Item(RdbItem),
-    /// Key and value follow.
+    /// A key's metadata. The key and its value come next in the input.
     Key(KeyHead),
 }
 

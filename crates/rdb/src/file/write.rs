@@ -1,5 +1,5 @@
-//! Writes an RDB to a memory buffer that the caller drains in chunks, because a snapshot sink must not block on disk
-//! I/O.
+//! Writes an RDB to a memory buffer, because a snapshot sink must not block on disk I/O. The caller drains the buffer
+//! in chunks.
 
 use holdfast_storage::access;
 use holdfast_storage::snapshot::{Element, KeyMeta, SnapshotSink};
@@ -36,7 +36,8 @@ pub struct FileWriter {
     w: RdbWriter<Vec<u8>>,
     crc: Option<Crc64>,
     clocks: Clocks,
-    /// Set if any hash has expiring fields: the dialect whose RDB version is used to store them.
+    /// The dialect used to store hashes with expiring fields, or `None` if there are no such hashes. It determines the
+    /// RDB version.
     timed: Option<Dialect>,
     db: Option<u32>,
     taken: usize,
@@ -46,8 +47,8 @@ pub struct FileWriter {
 }
 
 impl FileWriter {
-    /// Starts a file. `timed` is the dialect for hashes with expiring fields, if there may be any. If `checked` is set,
-    /// the file ends with a checksum.
+    /// Starts a file. If the data may contain hashes with expiring fields, `timed` gives the dialect to write them in.
+    /// If `checked` is set, the file ends with a checksum.
     pub fn new(compress: bool, checked: bool, timed: Option<Dialect>, clocks: Clocks) -> Self {
         let magic = match timed {
             None => format!("REDIS{BASELINE_VERSION:04}"),

@@ -231,7 +231,7 @@ fn older_forms_are_read() {
 
 #[test]
 fn an_empty_element_is_never_a_node_of_its_own() {
-    // The bytes that redis-server 7.0.15 writes. It rejects an empty plain node.
+    // The expected bytes come from redis-server 7.0.15, which rejects an empty plain node.
     let packed = b"\x12\x01\x02\x09\x09\0\0\0\x01\0\x80\x01\xff\x0a\0";
     let written = |value: Value| {
         let mut payload = payload::dump(entry(value).value(), true, Dialect::Redis);
@@ -497,7 +497,8 @@ proptest! {
         prop_assert_eq!(seen(again.value()), seen(value.value()));
     }
 
-    /// Any value that decodes can be inspected and written: no partly validated structure gets through.
+    /// Checks that validation is complete: any damaged value that still decodes can be inspected and written without a
+    /// panic.
     #[test]
     fn damaged_values_never_panic(payload in any_value(), changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..4), cut in any::<Option<prop::sample::Index>>()) {
         let mut body = payload[..payload.len() - 10].to_vec();

@@ -7,8 +7,8 @@ use holdfast_storage::digest::{DigestType, ValueDigest};
 use holdfast_storage::encoding::entry::Entry;
 use holdfast_storage::value::{Value, ValueRef};
 
-/// Fuzzes a payload body; the last byte selects the version. Any decoded value can be inspected, written and decoded
-/// again. Decoding from a stream and from memory must agree.
+/// Fuzzes a payload body. The last byte selects the version. Checks that any decoded value can be inspected, written
+/// and decoded again, and that decoding from a stream and from memory agree.
 pub fn values(data: &[u8]) {
     let Some((choice, body)) = data.split_last() else {
         return;

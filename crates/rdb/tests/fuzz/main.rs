@@ -26,13 +26,14 @@ use rand::{Rng, SeedableRng, rngs::SmallRng};
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// Returns the total bytes that decoding may allocate: fixed buffers plus the worst-case expansion of each input byte
-/// (88 times for LZF, plus structure overhead), counting every copy and reallocation.
+/// Returns the allocation budget in bytes for decoding `input` bytes. Every copy and reallocation counts against it.
+/// The budget covers fixed buffers plus the worst-case expansion of the input: 88 times for LZF, plus structure
+/// overhead.
 fn may_allocate(input: usize) -> u64 {
     (1 << 20) + 1000 * input as u64
 }
 
-/// Fails if `read` allocates more than its input justifies.
+/// Fails if `read` exceeds the allocation budget for `input`.
 fn measured(input: &[u8], read: impl FnOnce()) {
     let allocated = || thread::allocatedp::read().expect("jemalloc counts").get();
     let before = allocated();

@@ -38,7 +38,7 @@ impl ReplicaStage {
 /// A replica attached to this server.
 #[derive(Debug)]
 pub struct AttachedReplica {
-    /// Its connection.
+    /// The replica's connection.
     pub client: Arc<Client>,
     /// The details that the replica sent in its handshake.
     pub who: Introduction,
@@ -63,8 +63,8 @@ pub struct AttachedReplica {
     has_snapshot: AtomicBool,
     /// The log offset up to which everything has been written to the socket. Meaningless until log streaming starts.
     place: AtomicU64,
-    /// True until the replica has caught up after starting a full sync. Meanwhile its pending data is retained and
-    /// writers may be throttled.
+    /// True from the start of a full sync until the replica has caught up. During that time its unsent data is retained
+    /// and writers may be throttled.
     is_catching_up: AtomicBool,
 }
 
@@ -101,7 +101,7 @@ impl AttachedReplica {
         self.ip().eq_ignore_ascii_case(host) && self.who.port == i64::from(port)
     }
 
-    /// `ip:port`, or the client's id while its port is not known.
+    /// Returns `ip:port`, or the client id if the replica's port is not known yet.
     pub fn name(&self) -> String {
         match self.who.port {
             0 => format!("client id #{}", self.client.id),
@@ -193,7 +193,7 @@ impl AttachedReplica {
         self.is_catching_up.store(on, Ordering::Release);
     }
 
-    /// True if it counts for `min-replicas-to-write`.
+    /// Returns `true` if the replica counts toward `min-replicas-to-write`.
     pub fn is_good(&self, steady_ms: i64, max_lag_s: i64) -> bool {
         self.stage() == ReplicaStage::Online
             && !self.client.is_killed()

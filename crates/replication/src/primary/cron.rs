@@ -49,8 +49,8 @@ pub fn run(replication: &Arc<Replication>, steady_ms: i64) {
     }
 }
 
-/// Disconnects replicas whose lag exceeds `client-output-buffer-limit replica`. Replicas still catching up in a full
-/// sync are waited for instead.
+/// Disconnects replicas whose lag exceeds `client-output-buffer-limit replica`. Replicas that are still catching up in
+/// a full sync are exempt, because writers are throttled for them instead.
 fn limit_lag(replication: &Replication, steady_ms: i64) {
     let primary = &replication.primary;
     for replica in primary.replicas() {
@@ -118,13 +118,14 @@ fn end_silent(replication: &Replication, steady_ms: i64) {
     }
 }
 
-/// Backoff state for replicas dropped for lagging. From the second drop, the next full sync is delayed for longer each
-/// time, so that a replica that can never keep up does not cause back-to-back full syncs.
+/// Backoff state for replicas that were disconnected for lagging. Starting with the second disconnect, the replica's
+/// next full sync is delayed, and the delay grows each time. This prevents back-to-back full syncs for a replica that
+/// can never keep up.
 #[derive(Debug, Default)]
 pub struct Lagged(HashMap<String, (u32, i64)>);
 
 impl Lagged {
-    /// How long a drop is remembered, in ms.
+    /// How long a disconnect is remembered, in ms.
     const RETENTION_MS: i64 = 3600 * 1000;
     const INITIAL_DELAY: Duration = Duration::from_secs(10);
     const MAX_DELAY: Duration = Duration::from_secs(600);
@@ -167,11 +168,12 @@ const STALL_TIMEOUT_MS: i64 = 10_000;
 /// Minimum and maximum interval between throttle updates, in ms. The minimum applies while a lot of memory is retained.
 const MIN_PACING_INTERVAL_MS: u64 = 2;
 const MAX_PACING_INTERVAL_MS: u64 = 20;
-/// Assumed peak write rate, in bytes per ms. While little memory is retained, the update interval is chosen so that
-/// this rate fills less than a quarter of the budget.
+/// Assumed peak write rate, in bytes per ms. It determines the throttle update interval while little memory is
+/// retained: writes at this rate must fill less than a quarter of the budget between two updates.
 const PEAK_WRITE_BYTES_PER_MS: u64 = 800_000;
 
-/// Starts a thread that throttles writers while replicas are catching up. It exits when none is left.
+/// Starts a thread that throttles writers while replicas are catching up. The thread exits once no replica is catching
+/// up.
 pub fn begin_pacing(replication: &Arc<Replication>) {
     let primary = &replication.primary;
     if primary.pacing.swap(true, Ordering::AcqRel) {
@@ -204,7 +206,8 @@ fn pace(replication: &Arc<Replication>) {
                 .throttle
                 .set(&replication.engine.clients, Cause::FullSync, false);
             primary.pacing.store(false, Ordering::Release);
-            // A replica that arrived since the last check saw this thread running and did not start another.
+            // Check again before exiting. If a replica arrived since the last check, no new thread was started for it,
+            // because this thread was still running.
             if (primary.replicas().iter().any(|r| r.is_catching_up())
                 || migration_place(replication).is_some())
                 && !replication.engine.shutdown.is_cancelled()
@@ -229,7 +232,8 @@ fn pace(replication: &Arc<Replication>) {
         if look.is_full() {
             drop_furthest(replication, &replicas, oldest, end.saturating_sub(oldest));
         }
-        // Writers may also be stopped because pre-images are waiting for a replica's socket.
+        // Writers may also be stopped because a replica reads too slowly and old values kept for the snapshot have
+        // piled up.
         if replication.engine.throttle.stops() {
             drop_stopped(replication, &replicas);
         }
@@ -244,13 +248,13 @@ fn pace(replication: &Arc<Replication>) {
     }
 }
 
-/// Returns the offset from which the log is retained for a slot migration. Its target is treated like a replica that is
-/// catching up.
+/// Returns the oldest log offset that a slot migration still needs. The migration's target is treated like a replica
+/// that is catching up.
 fn migration_place(replication: &Replication) -> Option<u64> {
     replication.hooks()?.migration_offset()
 }
 
-/// Disconnects the catching-up replicas that pin the log at `place`, because they are too slow.
+/// Disconnects the slowest of the replicas that are catching up: those still at log offset `place`.
 fn drop_furthest(replication: &Replication, replicas: &[Arc<AttachedReplica>], place: u64, lag: u64) {
     for replica in replicas {
         if replica.is_catching_up() && replica.place() == place && !replica.client.is_killed() {

@@ -57,7 +57,7 @@ enum TransferPhase {
     /// The snapshot is sent. The log must wait for the replica's first acknowledgement, because the replica detects the
     /// snapshot's end only if nothing follows it.
     Ack(LogReader),
-    /// Streaming the log. Holds the offset up to which it has been sent or queued in `out`.
+    /// Streaming the log. The number is the log offset up to which data has been sent or queued in `out`.
     Log(LogReader, u64),
     /// There is nothing more to send.
     Over,
@@ -323,7 +323,8 @@ impl<'a> ReplicaLink<'a> {
                     return Next::End("the replication log was reset");
                 };
                 if self.session.client.is_killed() {
-                    // The chunk just read may belong to a different history than the replica's.
+                    // Do not send the chunk. The replica may have been disconnected because the history changed, and
+                    // the chunk may belong to the new history.
                     return Next::End("");
                 }
                 if !chunk.pieces.is_empty() {

@@ -61,9 +61,9 @@ pub struct Primary {
     lagged: Mutex<cron::Lagged>,
     /// The log offset just after the last GETACK.
     asked_at: AtomicU64,
-    /// The time since which there have been no replicas, in monotonic ms.
+    /// The time at which this server was last left without replicas, in monotonic ms.
     alone_since_ms: AtomicI64,
-    /// Number of good replicas at the last count.
+    /// Cached number of replicas that count toward `min-replicas-to-write`.
     good: AtomicU64,
     clock: Mutex<cron::CronTimes>,
     /// True while the writer throttling thread is running.
@@ -111,7 +111,7 @@ impl Primary {
             .cloned()
     }
 
-    /// Number of replicas.
+    /// Returns the number of replicas.
     pub fn count(&self) -> usize {
         self.replicas.read().len()
     }
@@ -156,8 +156,9 @@ impl Primary {
         if !replication.engine.role.has_backlog() || ttl_s <= 0 {
             return false;
         }
-        // Hold the lock throughout. Attaching a replica or becoming one is recorded before the backlog is checked, and
-        // detaching a replica records the time under this lock.
+        // Hold the lock throughout, so that a backlog that is needed again is not dropped. A thread that attaches a
+        // replica, or makes this server a replica, records that change before it checks the backlog. A thread that
+        // detaches a replica updates `alone_since_ms` under this lock.
         let replicas = self.replicas.write();
         if !replicas.is_empty() || replication.engine.role.is_replica() {
             return false;
@@ -185,8 +186,8 @@ impl Primary {
         let name = replica.name();
         tracing::info!("Replica {name} asks for synchronization");
         session.is_replica = true;
-        // Set the flag before choosing the kind of sync, so that a role change that invalidates the choice also
-        // disconnects this replica.
+        // Set the flag before choosing between a full and a partial sync. If a role change then invalidates the choice,
+        // it sees the flag and disconnects this replica.
         client.set_flag(flag::REPLICA, true);
         replication.engine.apply_output_limit(&client);
         replication.engine.client_memory.forget(&client);
@@ -208,7 +209,8 @@ impl Primary {
             Ok(reader) => {
                 self.counts.partial.fetch_add(1, Ordering::Relaxed);
                 replica.set_place(reader.place());
-                // A cluster node may have more in memory than in its file, so only its own acknowledgement counts.
+                // Treat the requested offset as acknowledged, unless the replica is a cluster node. A cluster node may
+                // have writes in memory that are not in its AOF yet, so it must acknowledge explicitly.
                 if replica.node.is_none() {
                     replica.note_ack(Some(reader.place()), None);
                 }
@@ -290,7 +292,7 @@ impl Primary {
 
     /// Requests acknowledgements from all replicas for a caller waiting on `offset`.
     pub fn ask_for_acks(&self, replication: &Replication, offset: u64) {
-        // A GETACK already in flight after this offset is enough.
+        // Skip the request if the log already has a GETACK after this offset.
         if self.count() == 0 || self.asked_at.load(Ordering::Acquire) > offset {
             return;
         }
@@ -372,8 +374,9 @@ pub fn has_replicas_behind(replication: &Replication) -> bool {
         && behind(replication, replication.engine.log.end_offset()) > 0
 }
 
-/// Returns `true` if an in-sync replica asks for writes that it has acknowledged: it has restarted from an older file.
-/// After a partial resynchronization it could be promoted before it has them again.
+/// Returns `true` if an in-sync replica requests writes that it has already acknowledged, which means that it restarted
+/// from an older file. Such a replica needs a full sync. After a partial resync, it could be promoted before it has
+/// received the lost writes again.
 fn has_lost_writes(replication: &Replication, replica: &AttachedReplica, ask: PsyncRequest) -> bool {
     let (Some(cluster), Some(node), PsyncRequest::Rest { offset, .. }) =
         (replication.hooks(), replica.node, ask)

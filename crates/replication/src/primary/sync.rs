@@ -1,4 +1,5 @@
-//! Full syncs: queues the replicas that need a snapshot, groups those that can share one, and produces it.
+//! Full syncs: queues the replicas that need a snapshot, groups the replicas that can share a snapshot, and produces
+//! that snapshot.
 //!
 //! ```text
 //!   PSYNC -> wait (repl-diskless-sync-delay) -> snapshot point -> scan -> +----> replica's task -> socket
@@ -7,8 +8,9 @@
 //!
 //! The snapshot is streamed to all replicas in a group at the pace of the slowest, without touching the disk. If a
 //! replica needs the length up front, or with `repl-diskless-sync no`, the snapshot is written to a file first.
-//! Concurrent writes use memory in the log, which each replica's reader pins, and in the snapshot's pre-images.
-//! [`super::cron`] throttles writers before this memory grows too large.
+//!
+//! Writes during the sync use extra memory in two ways: the log is retained until each replica has read it, and the
+//! snapshot keeps the old values of changed keys. [`super::cron`] throttles writers before this memory grows too large.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -193,7 +195,8 @@ fn make(
     group: Vec<WaitingReplica>,
 ) -> Result<(), String> {
     let began = Instant::now();
-    // Pin the log before the snapshot point, so that this offset is retained until every replica has its own reader.
+    // Pin the log before taking the snapshot, so that the log from the snapshot's offset is retained until every
+    // replica has its own reader.
     let pin = replication.engine.log.reader(replication.engine.log.end_offset());
     let notes = HeaderOptions {
         content: kind.content,
@@ -376,8 +379,8 @@ async fn send(
     }
 }
 
-/// Returns the temporary file's path. It includes the current working directory, because CONFIG SET dir may change that
-/// before the file is removed.
+/// Returns the absolute path of the temporary file. A relative path would break if CONFIG SET dir ran before the file
+/// is removed.
 fn temporary(replication: &Replication) -> PathBuf {
     let name = format!("temp-repl-{}.rdb", std::process::id());
     replication

@@ -5,8 +5,8 @@
 //! thread `replica` -> the current Link: connect, handshake, full or partial sync, stream; retry on failure
 //! ```
 //!
-//! A link is stopped with every shard locked, and its stream is applied with a shard locked. Once REPLICAOF takes
-//! effect, nothing more from the old primary is applied, whatever the thread is doing at the time.
+//! Stopping a link requires all shard locks, and applying a replicated command requires at least one, so the two cannot
+//! overlap. Once REPLICAOF takes effect, nothing more from the old primary is applied.
 
 mod primary_link;
 mod scan;
@@ -93,7 +93,7 @@ pub struct PrimaryLink {
     waiting: AtomicU64,
     /// True if the primary has refused a partial resync and the full sync has not finished yet.
     lacks_everything: AtomicBool,
-    /// A sentinel has contacted this server while the link was up.
+    /// True if a sentinel has contacted this server while the link was up.
     has_sentinel: AtomicBool,
 }
 
@@ -159,7 +159,8 @@ impl PrimaryLink {
         self.lacks_everything.load(Ordering::Acquire)
     }
 
-    /// Records that a sentinel monitors this replica. Ignored while the link is down, because the data may be another primary's.
+    /// Records that a sentinel monitors this replica. Does nothing while the link is down, because the local data may
+    /// still be from a different primary.
     pub fn note_sentinel(&self) {
         self.has_sentinel.fetch_or(self.is_up(), Ordering::Relaxed);
     }
@@ -206,8 +207,8 @@ pub struct Follower {
     is_whole: AtomicBool,
     /// The database that the stream has selected at the log's end.
     stream_db: AtomicU32,
-    /// True if the data is shared with a primary or with former replicas. The log's end offset is then meaningful even
-    /// if it is still 0.
+    /// True if this server shares a replication history with a primary or with former replicas. The log's end offset is
+    /// then meaningful even if it is still 0.
     pub has_synced: AtomicBool,
     /// Number of replicated commands that failed on this server.
     pub failed_commands: AtomicU64,
@@ -228,9 +229,9 @@ impl Follower {
         self.stream_db.store(db, Ordering::Relaxed);
     }
 
-    /// Returns `true` if this server has synced since startup and so has a complete copy of a primary's data at some
-    /// offset. This stays true if the primary is lost, and during another full sync, which loads into a separate
-    /// keyspace.
+    /// Returns `true` if this server has synced since startup, and so has a complete copy of a primary's data at some
+    /// offset. Losing the primary does not change the result. Neither does another full sync, because it loads into a
+    /// separate keyspace.
     pub fn is_whole(&self) -> bool {
         self.is_whole.load(Ordering::Acquire)
     }
@@ -314,8 +315,8 @@ impl Follower {
     }
 }
 
-/// Starts replicating from another server. `all` must hold every shard. `_functions` blocks function changes too,
-/// because they are logged without a shard lock. `node` is the other server's id in cluster mode.
+/// Starts replicating from another server. `all` must hold every shard. `_functions` blocks changes to function
+/// libraries, which are logged without a shard lock. `node` is the other server's id in cluster mode.
 pub fn follow(
     replication: &Arc<Replication>,
     all: &mut Locked<'_>,

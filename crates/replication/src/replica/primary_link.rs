@@ -24,7 +24,7 @@ use super::sync::full_sync;
 use super::{LinkState, PrimaryLink};
 use crate::Replication;
 
-/// Longest wait for the append-only file before the stream is read again.
+/// Maximum wait for an AOF write before the replica resumes reading the primary's stream.
 const FILE_TIMEOUT: Duration = Duration::from_millis(100);
 /// Interval at which the idle thread checks for shutdown.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -40,7 +40,8 @@ pub fn run(replication: &Arc<Replication>) {
     let follower = &replication.follower;
     let (mut pace, mut served): (ReconnectBackoff, Option<Arc<PrimaryLink>>) =
         (ReconnectBackoff::default(), None);
-    // The history whose tail may differ from what the primary sent. Full syncs are requested until one succeeds.
+    // Identifies the local history if its last entries may differ from what the primary sent. The replica then requests
+    // full syncs until one succeeds.
     let mut spoiled = None;
     while !replication.engine.shutdown.is_cancelled() {
         let Some(link) = follower.next_link(POLL_INTERVAL) else {
@@ -319,8 +320,8 @@ impl Mirror<'_> {
     fn run(&mut self, pace: &mut ReconnectBackoff) -> Result<std::convert::Infallible, LinkError> {
         let (mut acked, mut held) = (Instant::now(), false);
         loop {
-            // Anything that throttles writers (the disk, a snapshot) also throttles the primary's stream, so that we
-            // accept no more than we can store.
+            // If writers are throttled because of the disk or a snapshot, throttle the primary's stream too. The
+            // replica must not accept data faster than it can store it.
             let throttle = &self.replication.engine.throttle;
             held = throttle.stops() || (throttle.is_on() && !held);
             if !held {
@@ -335,8 +336,8 @@ impl Mirror<'_> {
                 pace.succeeded();
                 self.ack_wanted = true;
             }
-            // A cluster primary's clients wait for this acknowledgement. One acknowledgement covers everything from one
-            // read.
+            // In a cluster, the primary delays its replies until this acknowledgement arrives. Send one acknowledgement
+            // for all commands from one socket read.
             let is_awaited = self.replication.engine.routing.get().is_some()
                 && self.replication.offset_to_acknowledge() != self.told_to;
             let is_wanted = std::mem::take(&mut self.ack_wanted);
@@ -359,8 +360,8 @@ impl Mirror<'_> {
     fn acknowledgement(&mut self) -> Vec<u8> {
         let end = self.replication.offset_to_acknowledge();
         self.told_to = end;
-        // The AOF may still belong to the log from before a full sync, in which case it contains none of the current
-        // log.
+        // After a full sync, the AOF's synced offset may still refer to the old log. In that case nothing of the
+        // current log is synced yet.
         let synced = Some(self.replication.engine.acks.local_synced()).filter(|synced| *synced <= end);
         let (offset, synced) = (end.to_string(), synced.unwrap_or(0).to_string());
         let mut argv: Vec<&[u8]> = vec![b"REPLCONF", b"ACK", offset.as_bytes()];
@@ -390,7 +391,8 @@ impl Mirror<'_> {
         result?;
         let agrees = self.replication.engine.log.end_offset() == self.begin + self.taken;
         if taken > 0 && !agrees && !self.applier.in_transaction() {
-            // Either the role has just changed and the rest of the log is our own, or this is a bug.
+            // The offsets differ. Either the role has just changed and this server has logged its own writes, or this
+            // is a bug.
             return Err(if self.link.is_stopped() {
                 LinkError::Stopped
             } else {

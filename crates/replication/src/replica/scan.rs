@@ -1,8 +1,9 @@
-//! Finds command boundaries in a primary's stream, however it is split into reads. Each byte is examined once.
+//! Finds command boundaries in a primary's stream, regardless of how the stream is split into reads. Each byte is
+//! examined once.
 //!
 //! A primary sends only arrays of bulk strings, plus empty lines as keepalives. The client decoder could parse these,
-//! but it takes apart a command that spans reads. Here the raw bytes must stay contiguous so that they can be appended
-//! to the log.
+//! but it does not preserve the raw bytes of a command that spans several reads. A replica needs those bytes in one
+//! piece to append them to its log.
 
 use holdfast_resp::parse_i64;
 

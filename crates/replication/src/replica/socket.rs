@@ -197,7 +197,8 @@ impl<'l> Socket<'l> {
         Ok(count > 0)
     }
 
-    /// Returns `true` if the last [`Self::fill`] filled its whole buffer, so that more is probably waiting.
+    /// Returns `true` if the last [`Self::fill`] filled the whole read buffer, which suggests that the socket has more
+    /// data.
     pub fn has_backlog(&self) -> bool {
         self.has_backlog
     }

@@ -37,7 +37,7 @@ pub fn full_sync(
     link.sync_read.store(0, Ordering::Relaxed);
     link.set_state(LinkState::Transfer, replication.engine.steady_ms());
     let payload = loop {
-        // Empty lines: the primary is still preparing.
+        // Skip the empty lines that the primary sends while it prepares the snapshot.
         if let Some(payload) = PayloadHeader::parse(&socket.line()?)? {
             break payload;
         }
@@ -80,8 +80,8 @@ pub fn full_sync(
     let read = |code: &Vec<u8>| read_library(&replication.engine, code).map_err(|e| LoadError::Library(e.0));
     let libraries = loaded.functions.iter().map(read).collect::<Result<Vec<_>, _>>()?;
 
-    // A running snapshot of the old data is useless now. The exception is the final save at shutdown, in which case the
-    // link has been stopped.
+    // Cancel any running snapshot, because its data is about to be replaced. The final save at shutdown is not
+    // cancelled, because shutdown stops the link first.
     let claim = replication
         .persistence
         .snapshots

@@ -42,7 +42,7 @@ impl Slot {
     }
 }
 
-/// The arguments of one command, the name first; never empty. Cheap to copy.
+/// The arguments of one command, starting with the command name. A frame is never empty and is cheap to copy.
 #[derive(Clone, Copy)]
 pub struct Frame<'d> {
     base: &'d [u8],
@@ -63,12 +63,13 @@ impl<'d> Frame<'d> {
         Self { base, slots, shared }
     }
 
-    /// Returns the command's original bytes if it arrived in one piece and in canonical form, so it needs no
-    /// re-encoding.
+    /// Returns the command's original bytes, so that the caller can avoid re-encoding it. Returns `None` unless the
+    /// command arrived in one piece and in canonical form.
     #[inline]
     pub fn raw(&self) -> Option<&'d [u8]> {
         let first = self.slots.first()?;
-        // Frames not decoded in place store their arguments from offset 0, without headers.
+        // If the frame was decoded in place, at least 8 bytes of RESP headers precede its first argument. Other frames
+        // have no headers, so their arguments start at offset 0.
         let in_place = self.shared.is_empty() && first.start >= 8 && first.start != Slot::SHARED;
         let ended = |at: usize| self.base.get(at..at + 2) == Some(b"\r\n");
         let canonical = in_place
@@ -117,8 +118,8 @@ impl<'d> Frame<'d> {
         self.slots.get(index).map(|&slot| self.at(slot))
     }
 
-    /// Returns argument `index` if it has its own allocation, as big arguments received over several reads do. Cloning
-    /// the result only increments a reference count.
+    /// Returns argument `index` if it has its own allocation. This is the case for big arguments that arrived in
+    /// several reads. Cloning the result only increments a reference count.
     pub fn shared(&self, index: usize) -> Option<&'d Bytes> {
         self.slots
             .get(index)
@@ -173,8 +174,8 @@ impl std::fmt::Debug for Frame<'_> {
     }
 }
 
-/// A command that owns its bytes: queued by MULTI, or built by a script or a test. Small arguments lie side by
-/// side in one allocation.
+/// A command that owns its bytes, for the MULTI queue, scripts and tests. Small arguments are stored contiguously in
+/// one allocation.
 #[derive(Clone, Default)]
 pub struct OwnedFrame {
     base: Vec<u8>,

@@ -38,7 +38,7 @@ pub(super) fn split_into(line: &[u8], text: &mut Vec<u8>, slots: &mut Vec<Slot>)
     }
 }
 
-/// A quote is left open, or text follows a closing one.
+/// The error for an unclosed quote, or for text directly after a closing quote.
 #[derive(Debug)]
 pub(super) struct Unbalanced;
 
@@ -119,7 +119,7 @@ fn closed<'l>(tail: &'l [u8], rest: &mut &'l [u8]) -> Result<bool, Unbalanced> {
     }
 }
 
-/// C's `isspace`.
+/// Returns `true` if `byte` is whitespace according to C's `isspace`.
 fn is_space(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t' | b'\n' | 0x0b | 0x0c | b'\r')
 }

@@ -24,7 +24,7 @@ const BIG_ARG_INITIAL_BYTES: usize = 1 << 20;
 /// Minimum remaining bytes for reading directly into a big argument. Smaller remainders go through the shared read
 /// buffer.
 const BIG_READ_MIN: usize = 16 << 10;
-/// Capacity, in bytes, of each buffer that is kept for the next command.
+/// Maximum capacity that each buffer retains between commands, in bytes.
 const KEPT_BYTES: usize = 64 << 10;
 
 /// The result of feeding input to the state machine.
@@ -72,7 +72,7 @@ pub(super) struct Partial {
     missing_args: usize,
     /// Length of the current argument.
     arg_len: usize,
-    /// Bytes of the current small argument that are missing, CRLF included.
+    /// Number of bytes still to be received for the current small argument, including its CRLF.
     missing_bytes: usize,
     /// Length of the command as sent, up to the end of the current argument.
     wire_len: usize,
@@ -218,7 +218,7 @@ impl Partial {
         len: usize,
         limits: &DecodeLimits,
     ) -> Result<(), ProtocolError> {
-        // Saturating: a primary's stream has no limit on an argument's length.
+        // Use saturating addition, because argument lengths are unlimited in a primary's stream.
         self.wire_len = self
             .wire_len
             .saturating_add(header_len)
@@ -246,8 +246,8 @@ impl Partial {
         };
     }
 
-    /// Grows `big` if needed and returns how many bytes it can now accept. This may be less than the remainder while
-    /// little has arrived.
+    /// Grows `big` if it is full, and returns how many bytes it can now accept. The buffer grows gradually as data
+    /// arrives, so it may not have space for the whole argument yet.
     fn grow_big(&mut self) -> usize {
         let missing = self.arg_len + 2 - self.big.len();
         if self.big.capacity() == self.big.len() {
@@ -279,7 +279,7 @@ fn bulk_len(line: &[u8], limits: &DecodeLimits) -> Result<usize, ProtocolError> 
     let number = match line {
         [b'$', number @ ..] => number,
         [other, ..] => return Err(ProtocolError::ExpectedDollar(*other)),
-        // In an empty line, the terminating CR is the byte found instead of `$`.
+        // The line is empty, so report its terminating CR as the unexpected byte.
         [] => return Err(ProtocolError::ExpectedDollar(b'\r')),
     };
     let len = parse_i64(number)

@@ -8,8 +8,8 @@ use crate::encode::{Proto, Reply, encode_command};
 
 type Commands = Vec<Vec<Vec<u8>>>;
 
-/// Feeds `reads` one after the other and returns all commands, and the error that ended the stream.
-/// Where the decoder offers its own buffer, the next bytes go there, as a socket would write them.
+/// Feeds `reads` to a decoder in order. Returns the decoded commands and the error that ended the stream, if any. When
+/// the decoder offers a buffer for a big argument, writes directly into that buffer, as a socket read would.
 fn drive<'a>(
     reads: impl IntoIterator<Item = &'a [u8]>,
     limits: &DecodeLimits,

@@ -88,7 +88,7 @@ fn what_is_no_reply() {
     );
 }
 
-/// The texts were taken from `redis-cli --no-raw -3`, fed with these bytes.
+/// The expected texts are the output of `redis-cli --no-raw -3` for these replies.
 #[test]
 fn texts_of_redis_cli() {
     let cases: [(&[u8], &str); 12] = [

@@ -1,5 +1,5 @@
-//! Properties that must hold for arbitrary input. The fuzz targets in `fuzz/` and the short version next to this file
-//! share these functions, which use only the public API.
+//! Properties that must hold for arbitrary input. These functions use only the public API. They are shared by the fuzz
+//! targets in `fuzz/` and the quick tests in `main.rs`.
 
 use bytes::BufMut;
 use holdfast_resp::{
@@ -76,8 +76,8 @@ pub fn values(data: &[u8]) {
     }
 }
 
-/// Returns the commands in `reads` and the error that ended them, if any. Writes directly into the decoder's buffer
-/// when it offers one.
+/// Decodes `reads`. Returns the commands and the error that stopped decoding, if any. When the decoder offers a buffer
+/// for a big argument, writes directly into that buffer.
 fn decode(reads: &[&[u8]], limits: &DecodeLimits) -> (Commands, Option<ProtocolError>) {
     let (mut decoder, mut scratch) = (CommandDecoder::new(), DecodeScratch::new());
     let (mut commands, mut received) = (Vec::new(), 0);

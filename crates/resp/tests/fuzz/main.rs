@@ -1,4 +1,5 @@
-//! A short, deterministic version of the fuzz targets, which runs their bodies on a few thousand mutated inputs.
+//! A quick, deterministic version of the fuzz targets. It runs the checks in `bodies.rs` on a few thousand mutated
+//! inputs.
 
 mod bodies;
 
@@ -66,8 +67,8 @@ fn run(seed: u64, rounds: usize, body: fn(&[u8])) {
 #[test]
 fn commands() {
     run(1, 4000, |stream| {
-        // Mutation would rarely hit the five-byte prefix, so try each set of limits explicitly and derive the split
-        // seed from the stream.
+        // The first five bytes select the limits and the read boundaries, but random mutation would rarely change them.
+        // Try each set of limits explicitly, and derive the seed for the boundaries from the stream.
         let seed = stream.len() as u8;
         for flags in [0, 1, 6, 14, 15] {
             bodies::commands(&[&[flags, seed, seed ^ 0x55, flags, 7], stream].concat());

@@ -10,7 +10,8 @@ use super::token::{JsonToken, Tokens};
 use crate::args::LuaArgs;
 use crate::step_counter::{STEPS_PER_VALUE, StepCounter};
 
-/// Maximum nesting depth, regardless of the settings. Deeper nesting would exhaust mlua's value slots.
+/// Maximum nesting depth, regardless of the settings. Each level holds Lua references, and mlua supports only a limited
+/// number of them.
 const MAX_NESTING: usize = 6000;
 
 /// Implements `cjson.decode`.
@@ -42,7 +43,7 @@ struct JsonDecodeFrame {
     place: JsonDestination,
 }
 
-/// The index or key for the next value of an open table.
+/// The index or key under which the next decoded value is stored in its table.
 enum JsonDestination {
     Index(usize),
     Key(Vec<u8>),
@@ -120,7 +121,8 @@ impl Decoder<'_> {
         }
     }
 
-    /// Returns the innermost table if it ends here, or `None` if another value follows.
+    /// Reads the token after a value. If the token closes the innermost table, returns that table. Returns `None` if
+    /// another value follows.
     fn after_value(&mut self) -> Result<Option<Value>> {
         let token = self.tokens.next();
         let Some(innermost) = self.open.last_mut() else {

@@ -1,5 +1,5 @@
-//! Encodes Lua values as JSON. Nested tables are kept on an explicit stack, so deep nesting uses neither the native
-//! stack nor Lua's limited C call depth.
+//! Encodes Lua values as JSON. Nested tables are kept on an explicit stack, so deep nesting cannot overflow the native
+//! stack or exceed Lua's limit on nested C calls.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -13,7 +13,8 @@ use crate::args::{LuaArgs, as_double, type_name};
 use crate::limits::MAX_OUTPUT;
 use crate::step_counter::{STEPS_PER_VALUE, StepCounter};
 
-/// Maximum nesting depth, regardless of the settings. Deeper nesting would exhaust mlua's value slots.
+/// Maximum nesting depth, regardless of the settings. Each level holds Lua references, and mlua supports only a limited
+/// number of them.
 const MAX_NESTING: usize = 3000;
 /// Size of the largest buffer that is kept for the next call, in bytes.
 const MAX_KEPT_BUFFER_BYTES: usize = 64 * 1024;
@@ -85,8 +86,8 @@ enum JsonShape {
     Object { has_tables: bool },
 }
 
-/// State of one `encode` call. Its errors have no location yet, because Lua cannot see the caller from inside an mlua
-/// iteration.
+/// State of one `encode` call. Its methods return errors without a script location, because the calling Lua function is
+/// not visible during an mlua table iteration. `encode` adds the location afterwards.
 struct JsonEncoder<'a> {
     next: &'a Function,
     out: Vec<u8>,
@@ -234,9 +235,11 @@ impl JsonEncoder<'_> {
         Ok(())
     }
 
-    /// Classifies a table. It is an array if all keys are positive integers and it is not too sparse. As in lua-cjson,
-    /// an index that does not fit in a C `int` counts as negative, which makes the table an object unless a smaller
-    /// index follows.
+    /// Decides whether a table is encoded as an array or an object. It is an array if all keys are positive integers
+    /// and it is not too sparse.
+    ///
+    /// As in lua-cjson, an index that overflows a C `int` is treated as negative. The table then becomes an object,
+    /// unless the iteration finds a smaller index later.
     fn shape(&mut self, table: &Table) -> Result<JsonShape> {
         let (mut entries, mut last, mut only_indices, mut has_tables) = (0i32, 0i32, true, false);
         table.for_each(|key: Value, value: Value| {

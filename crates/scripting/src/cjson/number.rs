@@ -1,4 +1,4 @@
-//! Numbers as C reads and writes them: `strtod` and `%.{precision}g`.
+//! Parses numbers like C's `strtod`, and formats them like `%.{precision}g`.
 
 use std::io::Write;
 
@@ -130,7 +130,7 @@ fn scale(mantissa: u64, exponent: i64) -> f64 {
     if top < MIN_EXPONENT - 1 {
         return 0.0;
     }
-    // The exponent of the last bit that a double keeps.
+    // Compute the exponent of the least significant bit that fits in the double.
     let last = (top - 52).max(MIN_EXPONENT);
     let dropped = last - exponent;
     let kept = match u32::try_from(dropped) {
@@ -142,7 +142,7 @@ fn scale(mantissa: u64, exponent: i64) -> f64 {
             (kept + u128::from(up)) as f64
         }
         Ok(_) => 0.0,
-        // Fewer bits than a double has: nothing to round.
+        // The whole mantissa fits in a double, so no rounding is needed.
         Err(_) => return mantissa as f64 * power_of_two(exponent),
     };
     kept * power_of_two(last)

@@ -7,15 +7,15 @@ use mlua::{Lua, Result, Table, Value};
 
 use crate::args::{LuaArgs, add};
 
-/// The settings of one library instance. Several Lua states may share them, because in Redis all scripts share one
-/// state.
+/// The settings of one `cjson` instance. Several Lua states can share the settings. This matches Redis, where all
+/// scripts run in one Lua state and see the same settings.
 #[derive(Debug)]
 pub struct CjsonSettings {
     /// Whether an excessively sparse array is written as an object instead of raising an error.
     pub(super) sparse_convert: AtomicBool,
     /// Ratio of length to element count above which an array is too sparse. 0 disables the check.
     pub(super) sparse_ratio: AtomicI32,
-    /// Arrays up to this length are not too sparse.
+    /// Maximum length of an array that is exempt from the sparseness check.
     pub(super) sparse_safe: AtomicI32,
     pub(super) encode_max_depth: AtomicI32,
     pub(super) decode_max_depth: AtomicI32,
@@ -24,7 +24,7 @@ pub struct CjsonSettings {
     /// Whether the decoder accepts infinities, NaN and hexadecimal numbers.
     pub(super) decode_invalid: AtomicBool,
     pub(super) keep_buffer: AtomicBool,
-    /// Significant digits.
+    /// Number of significant digits in encoded numbers.
     pub(super) precision: AtomicI32,
 }
 
@@ -108,7 +108,7 @@ fn integer(args: &LuaArgs<'_>, number: usize, setting: &AtomicI32, min: i32, max
         // Keep the low 32 bits, like a cast to a C `int`.
         let value = args.integer(number)? as i32;
         if !(min..=max).contains(&value) {
-            // The error always names argument 1, as in lua-cjson.
+            // The error always refers to argument 1, as in lua-cjson.
             return Err(args.error(1, &format!("expected integer between {min} and {max}")));
         }
         setting.store(value, Relaxed);
@@ -126,7 +126,7 @@ fn switch(args: &LuaArgs<'_>, setting: &AtomicBool) -> Result<Value> {
     Ok(Value::Boolean(setting.load(Relaxed)))
 }
 
-/// Returns the index of the first argument in `words`.
+/// Looks up argument 1 in the list `words` and returns its index.
 fn option(args: &LuaArgs<'_>, words: &[&str]) -> Result<usize> {
     let given = args.string(1)?;
     let given = given.as_bytes();

@@ -1,4 +1,5 @@
-//! `cmsgpack`: MessagePack, as lua-cmsgpack 0.4.0 reads and writes it: strings as `str`, no `bin`, no extensions.
+//! `cmsgpack`: MessagePack support, compatible with lua-cmsgpack 0.4.0. Strings use the `str` type. The `bin` and
+//! extension types are not supported.
 
 mod pack;
 mod unpack;

@@ -1,4 +1,4 @@
-//! Lua values to MessagePack.
+//! Encodes Lua values as MessagePack.
 
 use mlua::{Error, Result, Table, Value};
 
@@ -6,7 +6,7 @@ use crate::args::{LuaArgs, as_double};
 use crate::limits::MAX_OUTPUT;
 use crate::step_counter::{STEPS_PER_VALUE, StepCounter};
 
-/// Tables nested deeper than this are written as `nil`: they may contain themselves.
+/// Maximum nesting depth. Deeper tables are written as `nil`, because a table may contain itself.
 const MAX_NESTING: usize = 16;
 /// Maximum number of arguments. Lua 5.1 gives a function 8000 stack slots, and Redis reserves two per argument.
 const MAX_ARGUMENTS: usize = 4000;
@@ -29,8 +29,8 @@ pub(super) fn pack(args: &LuaArgs<'_>) -> Result<Value> {
     args.lua().create_string(packer.out).map(Value::String)
 }
 
-/// State of one `pack` call. Its errors have no location yet, because Lua cannot see the caller from inside an mlua
-/// iteration.
+/// State of one `pack` call. Its methods return errors without a script location, because the calling Lua function is
+/// not visible during an mlua table iteration. `pack` adds the location afterwards.
 struct Packer<'a> {
     out: Vec<u8>,
     pace: StepCounter<'a>,
@@ -98,7 +98,8 @@ impl Packer<'_> {
     /// Writes a number. Whole numbers use the shortest integer type. Others use a 32-bit float if that is exact.
     fn number(&mut self, number: f64) {
         let integer = number as i64;
-        // 2^63 saturates to `i64::MAX`, which converts back to 2^63.
+        // Exclude `i64::MAX`. The number 2^63 saturates to that value and converts back to 2^63, so it would wrongly
+        // pass the round-trip check.
         if integer as f64 == number && integer != i64::MAX {
             self.integer(integer);
         } else if f64::from(number as f32) == number {

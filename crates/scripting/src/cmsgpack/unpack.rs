@@ -6,7 +6,7 @@ use mlua::{Lua, MultiValue, Result, Table, Value};
 use crate::args::{LuaArgs, MAX_RESULTS};
 use crate::step_counter::{STEPS_PER_VALUE, StepCounter};
 
-/// Maximum nesting depth. Deeper nesting would exhaust mlua's value slots.
+/// Maximum nesting depth. Each level holds Lua references, and mlua supports only a limited number of them.
 const MAX_NESTING: usize = 3000;
 
 /// Unpacks all values in the input.
@@ -27,7 +27,8 @@ pub(super) fn unpack_limit(args: &LuaArgs<'_>) -> Result<MultiValue> {
     unpack_some(args, limit, offset)
 }
 
-/// Unpacks up to `limit` values starting at `offset`. If both are 0, returns all values and omits the leading offset.
+/// Unpacks up to `limit` values starting at `offset`. Returns the next offset, followed by the values. If `limit` and
+/// `offset` are both 0, returns all values without an offset.
 fn unpack_some(args: &LuaArgs<'_>, limit: i64, offset: i64) -> Result<MultiValue> {
     let input = args.string(1)?;
     let input = input.as_bytes();
@@ -58,11 +59,12 @@ fn unpack_some(args: &LuaArgs<'_>, limit: i64, offset: i64) -> Result<MultiValue
         match reader.value() {
             Ok(value) => results.push(value),
             Err(UnpackError::Malformed(reason @ MalformedMsgpack::BadKey(_))) => {
-                // The table operation raises this error, so it has no caller location.
+                // Omit the script location, because this error comes from the table assignment rather than from the
+                // library call.
                 return Err(mlua::Error::RuntimeError(reason.text().to_owned()));
             }
             Err(UnpackError::Malformed(reason)) => return Err(args.raise(reason.text())),
-            // Table and string results occupy mlua's value slots, which have the same limit as the Lua stack.
+            // Each table or string result needs an mlua reference, and these have the same limit as the Lua stack.
             Err(UnpackError::Lua(mlua::Error::StackError)) => {
                 return Err(args.raise(MalformedMsgpack::TooManyResults.text()));
             }

@@ -54,8 +54,8 @@ fn value(rng: &mut SmallRng, depth: u32) -> String {
             let key = |rng: &mut SmallRng| match rng.random_range(0..4) {
                 0 => rng.random_range(-2..25).to_string(),
                 1 => pick(rng, &["1.5", "2^31", "2^31-1", "2^32", "1e300", "true", "-1e15"]).into(),
-                // Keep keys short. Redis's Lua hashes every byte of a long string and ours every other byte, so table
-                // order would differ.
+                // Keep keys short, because long keys would give a different table order than in Redis. Redis's Lua
+                // hashes every byte of a long string, while Holdfast's Lua hashes every other byte.
                 _ => literal(text(rng).get(..8).unwrap_or_default()),
             };
             let pair = |rng: &mut SmallRng| format!("[{}] = {}", key(rng), value(rng, depth - 1));

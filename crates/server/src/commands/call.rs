@@ -16,7 +16,7 @@ use holdfast_storage::keyspace::{Locked, ShardSet};
 
 use crate::server::Server;
 
-/// A declared command of the server.
+/// A server command: its declaration and its implementation.
 #[derive(Debug)]
 pub struct ServerCommand {
     /// The command's declaration.
@@ -67,7 +67,7 @@ impl<'k> Call<'_, 'k> {
         (waiter, Flow::Blocked(wait))
     }
 
-    /// Runs `job` as a task of this worker, and blocks the client until it returns the encoded reply.
+    /// Runs `job` as a task on this worker. The client is blocked until the job returns the encoded reply.
     pub fn reply_later(&self, job: impl Future<Output = Vec<u8>> + Send + 'static) -> ServerResult {
         let (waiter, blocked) = self.wait_for_job();
         let engine = Arc::clone(&self.server.engine);
@@ -78,7 +78,7 @@ impl<'k> Call<'_, 'k> {
         Ok(blocked)
     }
 
-    /// Returns this call in the form that the engine takes.
+    /// Converts this call to the engine's request type.
     pub fn request(&mut self) -> ServerRequest<'_, 'k> {
         ServerRequest {
             session: self.session,
@@ -94,8 +94,9 @@ impl<'k> Call<'_, 'k> {
         Ok(Flow::Continue)
     }
 
-    /// Inserts the messages from the client's mailbox into the reply buffer at `at`. A subscription's last messages
-    /// must precede the reply that ends it, or the client would mistake them for replies to later commands.
+    /// Inserts the messages from the client's mailbox into the reply buffer at `at`. Pending Pub/Sub messages must
+    /// precede the reply that ends the subscription. Otherwise the client would mistake them for replies to later
+    /// commands.
     pub fn deliver_mail(&mut self, at: usize) {
         if self.session.client.has_mail() && self.session.replies == Replies::On {
             let mut reply = self.w.reply.take();
@@ -160,7 +161,7 @@ pub fn help_lines(reply: &mut Reply, container: &str, lines: &[(&str, &str)]) {
     }
 }
 
-/// Returns the arity error for a subcommand whose argument count only its handler can check.
+/// Returns the arity error for a subcommand. Used by handlers that have to check their own argument count.
 pub fn wrong_subcommand(entry: &CommandEntry, args: Args<'_>) -> ServerError {
     let container = entry
         .spec

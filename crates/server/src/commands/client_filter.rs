@@ -75,7 +75,7 @@ pub enum Style {
     Kill,
 }
 
-/// A set of filters that a connection must all match.
+/// A set of connection filters. A connection must match all of them.
 #[derive(Debug)]
 pub struct ClientFilter<'a> {
     /// The requested ids in the order given, or `None` to match any id.

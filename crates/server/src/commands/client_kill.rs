@@ -94,8 +94,8 @@ fn kill_all(call: &mut Call<'_, '_>, filter: &ClientFilter<'_>) -> (i64, Flow) {
             continue;
         }
         client.kill();
-        // Unblock the client now so that it is served no data, because its own thread may not have noticed the kill
-        // yet.
+        // The client's thread may not have noticed the kill yet. Unblock the client now, so that its blocked command
+        // cannot consume any data.
         if let Some(waiter) = client.waiter() {
             blocking::unblock(&server.engine, call.locked.as_deref_mut(), &waiter, b"");
         }

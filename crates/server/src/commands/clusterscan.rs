@@ -28,7 +28,7 @@ use holdfast_storage::slot::key_slot;
 use super::{Call, ServerCommand, ServerError, ServerResult};
 use crate::commands::Action;
 
-/// The command.
+/// The commands declared in this module.
 pub const COMMANDS: &[&ServerCommand] = &[&CLUSTERSCAN];
 
 const CLUSTERSCAN: ServerCommand = ServerCommand {
@@ -191,7 +191,8 @@ fn scan(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     };
     let (session, w) = (&*call.session, &mut *call.w);
     let mut visit = |walk: &mut Walk<'_>, locked: &mut Locked<'_>| {
-        // Check again with the shard locked, because removing a slot has to wait for this lock.
+        // Check the routing again with the shard locked. The slot cannot be removed from this node while the lock is
+        // held.
         check::locked_command(session, w, entry, &frame, locked)
             .map_err(|redirect| ServerError(redirect.text()))?;
         walk.visit(&cluster.view(), locked, &mut keys)
@@ -236,7 +237,7 @@ struct Walk<'a> {
     mine: u64,
     at: Cursor,
     found: usize,
-    /// Buckets that may still be visited.
+    /// Number of buckets that this call may still visit.
     steps: usize,
 }
 
@@ -291,7 +292,7 @@ impl Walk<'_> {
         Ok(Visited::Enough((!ends).then(|| Cursor::begin(next))))
     }
 
-    /// Continues scanning a shard until its end or this call's limit.
+    /// Continues scanning a shard. Stops at the end of the shard, or when this call reaches its key or bucket limit.
     fn look(&mut self, shard: u16, locked: &Locked<'_>, keys: &mut Reply) {
         let table = &locked.look(shard).dbs[self.db].table;
         let (options, now_ms, row) = (self.options, self.now_ms, self.at.slot..=self.at.last);

@@ -1,4 +1,4 @@
-//! COMMAND: <https://redis.io/commands/command>. All of it is derived from the declarations.
+//! COMMAND: <https://redis.io/commands/command>. All replies are derived from the command declarations.
 
 use std::sync::OnceLock;
 
@@ -184,7 +184,7 @@ const COMMAND_LIST: ServerCommand = ServerCommand {
     }),
 };
 
-/// Every declared command of this server.
+/// Returns the catalogue of all commands that this server offers.
 pub fn catalogue() -> &'static Catalogue<'static> {
     static CATALOGUE: OnceLock<Catalogue<'static>> = OnceLock::new();
     CATALOGUE.get_or_init(|| Catalogue::new(Registry::get().offered().map(|e| e.spec)))

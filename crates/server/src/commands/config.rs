@@ -203,7 +203,8 @@ fn set_here(
         Ok(())
     };
     set(pairs)?;
-    // Do not wait while holding the configuration lock, or inside EXEC, whose locks the snapshot may need.
+    // Wait for the AOF to start only now that the configuration lock is released. Do not wait inside EXEC, because the
+    // AOF's snapshot may need the locks that EXEC holds.
     if may_cut
         && !before.is_empty()
         && let Err(reason) = server.persistence.aof.wait_for_begin()
@@ -216,7 +217,8 @@ fn set_here(
     Ok(())
 }
 
-/// Returns the current values of the directives in a CONFIG SET, if it may need to be rolled back.
+/// Returns the current values of the directives in a CONFIG SET, for a rollback. Only a change to `appendonly` can need
+/// this rollback, so the list is empty otherwise.
 fn values_of<'n>(server: &Server, pairs: &[(&'n [u8], &[u8])]) -> Vec<(&'n [u8], Arc<[u8]>)> {
     let known = |(name, _): &(&'n [u8], &[u8])| Some((*name, Param::find(name)?));
     let params: Vec<_> = pairs.iter().filter_map(known).collect();

@@ -1,4 +1,4 @@
-//! LOLWUT: a picture and the version. Ours is kelp, which holds fast to a rock in the swell.
+//! LOLWUT: prints a picture and the version. The picture shows kelp, which holds fast to a rock in the waves.
 
 use holdfast_commands::args::Args;
 use holdfast_commands::error::CmdError;

@@ -240,7 +240,7 @@ fn stats(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
         reply.map(3);
         reply.bulk(b"overhead.hashtable.main");
         reply.int(db.overhead as i64);
-        // Expiries are kept in the entries.
+        // There is no expires table, because expiry times are stored in the key entries.
         reply.bulk(b"overhead.hashtable.expires");
         reply.int(0);
         reply.bulk(b"overhead.hashtable.slot-to-keys");

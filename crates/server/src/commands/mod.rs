@@ -53,7 +53,7 @@ pub(crate) use call::{Action, Call, ServerCommand, ServerHandler, help, help_lin
 pub(crate) use holdfast_engine::session::ServerError;
 pub(crate) use holdfast_engine::session::ServerResult;
 
-/// The server commands. The index is the handler number that the registry knows.
+/// The server commands, indexed by the handler number stored in the registry.
 static TABLE: LazyLock<Vec<&ServerCommand>> = LazyLock::new(|| all().collect());
 
 /// Registers the server commands with the engine, once, and returns the registry of all commands.

@@ -1,4 +1,4 @@
-//! SHUTDOWN, TIME: the process as a whole.
+//! SHUTDOWN and TIME, the commands that concern the whole process.
 
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -95,7 +95,7 @@ fn shutdown(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     };
     server.engine.stats.add(call.w.id, &mut call.w.counters);
     if tokio::runtime::Handle::try_current().is_err() {
-        // This thread serves no other clients.
+        // Blocking is safe here, because this thread serves no other clients.
         let ends = server.shutdown.begin(&server, None) && shutdown::prepare(&server, options);
         if !ends {
             return Err(ServerError::new(SHUTDOWN_FAILED));

@@ -86,7 +86,8 @@ fn psync(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         if server.replication.follower.is_up()
             && u64::try_from(offset).is_ok_and(|first| first > first_wanted(has))
         {
-            // The old primary's last bytes are still in flight. Its connection closes after them.
+            // Retry later, because the end of the old primary's stream is still in flight. The replication link closes
+            // once that data has arrived.
             return Ok(Flow::Paused(args.frame().to_owned()));
         }
         take_over(call, args.get(1))?;
@@ -125,8 +126,8 @@ fn sync(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     attach(call, args, PsyncRequest::Everything, true)
 }
 
-/// Returns `true` if this is a cluster primary that may not serve or does not know its role yet. It may have restarted
-/// empty and be about to be replaced by the very replica that is asking to sync.
+/// Returns `true` if this cluster node acts as a primary but has no lease or does not know its role yet. Syncing from
+/// such a node is unsafe. It may have restarted empty, and the requesting replica may be about to replace it.
 fn is_doubtful(server: &Server) -> bool {
     if !server.engine.config.flag(Param::ClusterEnabled) || server.engine.role.is_replica() {
         return false;
@@ -135,8 +136,8 @@ fn is_doubtful(server: &Server) -> bool {
     !server.cluster.get().is_some_and(serves)
 }
 
-/// Checks that this is the node that the replica asked for, if it named one. Another node may have had this address
-/// before.
+/// Checks that this node has the node id that the replica expects, if the replica sent an id. The address may
+/// previously have belonged to another node.
 fn check_node(server: &Server, who: Option<&Introduction>) -> Result<(), ServerError> {
     let Some(wanted) = who.and_then(|who| who.primary.as_deref()) else {
         return Ok(());
@@ -154,7 +155,7 @@ fn attach(call: &mut Call<'_, '_>, args: Args<'_>, ask: PsyncRequest, is_old: bo
     let session = &mut *call.session;
     let server = Arc::clone(call.server);
     check_node(&server, session.introduction.as_deref())?;
-    // A client that only wants an RDB copy gets the current data regardless.
+    // A client that only wants an RDB copy gets the current data even if this node's role is uncertain.
     let keeps_it = session.introduction.as_ref().is_some_and(|who| who.rdb_only);
     if !keeps_it && is_doubtful(&server) {
         return Ok(Flow::Paused(args.frame().to_owned()));
@@ -205,7 +206,7 @@ fn replconf(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
                     .replication
                     .primary
                     .hear(&server.replication, replica, said);
-                // `ack <offset> fack <offset>` are two pairs of one message.
+                // One message can hold two option pairs: `ack <offset> fack <offset>`.
                 if args.from(3).len() == 0 || matches!(said, Said::Synced(_)) {
                     return Ok(Flow::Continue);
                 }

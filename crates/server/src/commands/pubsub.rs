@@ -281,8 +281,8 @@ pub(super) fn subscribe(call: &mut Call<'_, '_>, args: Args<'_>, kind: &Subscrip
     send_if_muted(call, from);
     call.session.note_subscriptions();
     if !call.session.is_unrestricted() {
-        // Check again after subscribing. An ACL change revokes the permission before it looks for subscribers, so at
-        // least one side sees the other.
+        // Check permissions again after subscribing. A concurrent ACL change first revokes the permission and then
+        // looks for subscribers. So either this check fails, or the ACL change finds this subscription.
         let user = call.session.login.user();
         let is_pattern = kind.subscribe == PATTERNS.subscribe;
         if !args.from(1).all(|name| user.may_listen(name, is_pattern)) {
@@ -325,7 +325,8 @@ pub(super) fn unsubscribe(call: &mut Call<'_, '_>, args: Args<'_>, kind: &Subscr
 }
 
 /// The Sentinel discovery channel. Its messages are not replicated, because sentinels publish to each server directly.
-/// Logging them would only push replicas past the offset of the one being promoted, forcing a full sync.
+/// During a failover, replicating them could move other replicas past the promoted replica's offset and force a full
+/// sync.
 const SENTINELS: &[u8] = b"__sentinel__:hello";
 
 fn publish(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
@@ -344,8 +345,8 @@ fn publish(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     Ok(Flow::Continue)
 }
 
-/// Starts refusing writes if a sentinel announces that another server has replaced this primary. The message counts
-/// only if its user is also allowed to make this server a replica.
+/// Starts refusing writes if a sentinel announces that another server has replaced this primary. The announcement is
+/// ignored unless the publishing user may run REPLICAOF or SLAVEOF.
 fn hear_sentinel(call: &mut Call<'_, '_>, message: &[u8]) {
     let server = Arc::clone(call.server);
     let Ok(own) = call.session.client.laddr.parse() else {

@@ -45,7 +45,8 @@ const SSUBSCRIBE: ServerCommand = ServerCommand {
             ));
         }
         let flow = subscribe(call, args, &SHARD_CHANNELS);
-        // A concurrent view change may have missed this client when it unsubscribed clients from moved slots.
+        // A view change unsubscribes clients from the channels of moved slots. If the view changed during this command,
+        // the new subscription may have been missed.
         if call.w.router.as_ref().is_some_and(|router| !router.is_current()) {
             react::send_away(&call.session.client);
         }

@@ -204,7 +204,7 @@ fn is_saving(server: &Server) -> bool {
     server.persistence.snapshots.running_for(&purposes).is_some()
 }
 
-/// Counts this pipeline's changes now, because the save includes them.
+/// Adds this pipeline's changes to the statistics before a save, so that they do not count as unsaved afterwards.
 fn count_changes(call: &mut Call<'_, '_>) {
     let server = Arc::clone(call.server);
     server.engine.stats.add(call.w.id, &mut call.w.counters);

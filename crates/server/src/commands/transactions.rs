@@ -222,7 +222,7 @@ fn exec(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             }
             execute::end_transaction(call.w, &mut locked);
             if call.w.router.is_some() && multi.queue.iter().any(|(entry, _)| !entry.spec.keys.is_empty()) {
-                // A script may have written.
+                // Treat every command that is not read-only as a write, because a script may have written.
                 let writes = multi.queue.iter().any(|(entry, _)| !entry.is(Flags::READONLY));
                 admission::confirm_reply(call.w, call.entry, &args.frame(), mark, writes);
             }

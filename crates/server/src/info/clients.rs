@@ -1,4 +1,4 @@
-//! `# Clients`.
+//! The `# Clients` section of INFO.
 
 use holdfast_config::Param;
 

@@ -1,4 +1,4 @@
-//! `# Cluster`.
+//! The `# Cluster` section of INFO.
 
 use super::row::InfoUnit::Flag;
 use super::row::{InfoLines, gauge};

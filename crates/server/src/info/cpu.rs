@@ -1,4 +1,5 @@
-//! `# CPU`. All workers are equal, so the "main thread" fields describe the worker that runs INFO.
+//! The `# CPU` section of INFO. No worker is the main thread, so the "main thread" fields describe the worker that runs
+//! INFO.
 
 use nix::sys::resource::{Usage, UsageWho};
 use nix::sys::time::{TimeVal, TimeValLike};

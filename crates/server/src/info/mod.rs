@@ -1,7 +1,8 @@
-//! The fields of INFO: one file per section and one typed [`row::InfoRow`] per field, named as in Redis 7.2 and
-//! computed from a [`Snapshot`]. A feature that this server lacks reports what Redis reports while it is disabled.
+//! The fields of INFO, with one file per section and one typed [`row::InfoRow`] per field. The fields are named as in
+//! Redis 7.2 and computed from a [`Snapshot`]. If this server lacks a feature, its fields have the values that Redis
+//! reports with that feature disabled.
 //!
-//! Source of names and forms: <https://redis.io/commands/info> and the answers of Redis 7.0.15.
+//! Names and formats follow <https://redis.io/commands/info> and the replies of Redis 7.0.15.
 
 mod clients;
 mod cluster;
@@ -75,7 +76,7 @@ pub fn text(snapshot: &Snapshot<'_>, wanted: &[&[u8]]) -> String {
     out
 }
 
-/// Returns the title and the typed lines of each section that `wanted` selects, by the rules of [`text`].
+/// Returns the title and the typed lines of each requested section. See [`text`] for the meaning of `wanted`.
 pub fn sections(
     snapshot: &Snapshot<'_>,
     wanted: &[&[u8]],

@@ -116,7 +116,7 @@ impl UndescribedRow {
         })
     }
 
-    /// Completes the row.
+    /// Adds the help text and returns the finished row.
     pub(super) fn help(self, help: &'static str) -> InfoRow {
         InfoRow { help, ..self.0 }
     }

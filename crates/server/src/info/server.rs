@@ -1,4 +1,4 @@
-//! `# Server`.
+//! The `# Server` section of INFO.
 
 use std::sync::atomic::Ordering;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -105,7 +105,7 @@ fn build_id() -> String {
     format!("{hash:016x}")
 }
 
-/// Name, release and machine, as `uname` prints them.
+/// Returns the OS name, release and machine type, as `uname` prints them.
 fn os() -> String {
     let read = |file: &str| {
         std::fs::read_to_string(format!("/proc/sys/kernel/{file}"))

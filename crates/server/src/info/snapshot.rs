@@ -13,7 +13,7 @@ use rand::Rng;
 use crate::cron::Rates;
 use crate::server::Server;
 
-/// One database.
+/// The statistics of one database.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Database {
     /// Number of keys.
@@ -50,7 +50,7 @@ pub struct Connections {
 pub struct Snapshot<'a> {
     /// The server.
     pub server: &'a Server,
-    /// Monotonic time in ms, read at the same moment as `now_ms`.
+    /// The time at which the statistics were collected, in monotonic ms.
     pub steady_ms: i64,
     /// Counters of all threads.
     pub totals: Counters,
@@ -72,7 +72,7 @@ pub struct Snapshot<'a> {
     pub connections: Connections,
 }
 
-/// Maximum number of TTL samples per database, at one key per shard.
+/// Maximum number of TTL samples per database. Each shard contributes at most one key.
 const TTL_SAMPLES: i64 = 32;
 
 impl<'a> Snapshot<'a> {
@@ -139,7 +139,7 @@ impl<'a> Snapshot<'a> {
         ratio(self.dataset() * 100, grown).min(100.0)
     }
 
-    /// CPU time.
+    /// Returns the resource usage, including CPU time, of the process or thread.
     pub fn usage(&self, who: UsageWho) -> Option<Usage> {
         getrusage(who).ok()
     }

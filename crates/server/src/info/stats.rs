@@ -1,4 +1,4 @@
-//! `# Stats`.
+//! The `# Stats` section of INFO.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -227,7 +227,7 @@ fn command_nanos(s: &Snapshot<'_>) -> u64 {
         .sum()
 }
 
-/// Formats one of the primary's replication counters.
+/// Returns the value of one of the primary's replication counters.
 fn count(s: &Snapshot<'_>, which: fn(&SyncCounts) -> &AtomicU64) -> u64 {
     which(&s.server.replication.primary.counts).load(Ordering::Relaxed)
 }

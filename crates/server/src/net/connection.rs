@@ -50,7 +50,7 @@ pub struct Connection {
     out: Output,
     /// `Some` if the worker's reply buffer contains mailbox messages; `Some(true)` if they may reflect a write.
     mail: Option<bool>,
-    /// The reply gate era in which the waiting replies were produced.
+    /// The reply gate's era when the waiting replies were produced. Each role change starts a new era.
     era: u64,
     /// Input that has not been executed yet, starting at `taken`.
     backlog: Vec<u8>,
@@ -149,7 +149,8 @@ impl Connection {
                 return Poll::Ready(());
             }
             if self.closing {
-                // The last reply is still being sent. A peer that never reads it stays until shutdown or CLIENT KILL.
+                // The last reply is still being sent. If the peer never reads it, the connection stays open until
+                // shutdown or CLIENT KILL.
                 let mut sink = [0u8; 1024];
                 let mut buf = ReadBuf::new(&mut sink);
                 return match ready!(self.stream.poll_read(cx, &mut buf)) {

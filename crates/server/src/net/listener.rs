@@ -60,7 +60,7 @@ pub fn start_workers(
     Ok((handles, threads))
 }
 
-/// Starts one worker thread. `row` is its row of counters.
+/// Starts one worker thread. `row` is its index in the per-thread counters.
 fn start_worker(
     server: &Arc<Server>,
     row: usize,
@@ -303,7 +303,8 @@ fn is_loopback(peer: &SocketAddr) -> bool {
 
 fn refuse(server: &Server, socket: SockRef<'_>, text: &str) {
     count_connection(server, false);
-    // Over TLS the message would only break the handshake, so closing the connection is just as informative.
+    // For TLS connections, `text` is empty. A plaintext error would only break the handshake, so the connection is just
+    // closed.
     let _best_effort = socket.send(text.as_bytes());
 }
 
@@ -326,9 +327,10 @@ fn give(server: &Arc<Server>, workers: &[WorkerHandle], accepted: Accepted) {
     }
 }
 
-/// Returns the worker with the fewest connections among those not busy with a script. While a script is over its time
-/// limit, returns the spare worker: the others may be blocked on the script's locks, and a client connecting to kill it
-/// must still be served.
+/// Returns the worker with the fewest connections, skipping workers that are busy with a script.
+///
+/// While a script is over its time limit, returns the spare worker instead. The regular workers may be blocked on the
+/// script's locks, and a client that connects to kill the script must still be served.
 fn choose<'w>(server: &'w Arc<Server>, workers: &'w [WorkerHandle]) -> Option<&'w WorkerHandle> {
     let busy = &server.engine.scripts.busy;
     let fewest = |free: bool| {

@@ -5,8 +5,9 @@
 //!              ^ sent        ^ free                ^ marks[0]            ^ marks[1]
 //! ```
 //!
-//! Replies are sent in order, so a reply with no dependency still waits for the ones before it. While a gate source is
-//! stuck, a read-only reply is sent unless a write reply precedes it.
+//! Replies are sent in order, so a reply with no dependency still waits for earlier replies. The reply gate can be
+//! stuck, which means that the AOF or the replicas cannot confirm writes. Replies to reads are then still sent, unless
+//! a reply to a write is waiting before them.
 //!
 //! Must not know: sockets, the meaning of the bytes.
 
@@ -23,10 +24,10 @@ const MAX_KEPT_BUFFER_BYTES: usize = 16 << 10;
 pub struct Output {
     bytes: Vec<u8>,
     sent: usize,
-    /// Everything before this may be sent.
+    /// The position in `bytes` up to which output may be sent.
     free: usize,
     marks: VecDeque<Mark>,
-    /// The offset for which the gate has been asked to wake the connection.
+    /// The log offset at which the reply gate will wake this connection, if it is registered.
     asked: Option<u64>,
     /// Buffer size last reported to [`memory::note_unsent`], in bytes.
     noted: usize,
@@ -74,7 +75,7 @@ impl Output {
         self.note_size();
     }
 
-    /// Makes the appended bytes sendable as soon as the output before them is.
+    /// Marks the appended bytes as having no dependency. They wait only for earlier output.
     pub fn settle(&mut self) {
         if self.marks.is_empty() {
             self.free = self.bytes.len();
@@ -82,7 +83,7 @@ impl Output {
         self.note_size();
     }
 
-    /// Reports the buffer size, because replies do not count toward `maxmemory` as keys do.
+    /// Reports the buffer size to the memory accounting, which excludes unsent replies from `maxmemory`.
     fn note_size(&mut self) {
         let size = self.bytes.capacity();
         if size != self.noted {
@@ -91,7 +92,7 @@ impl Output {
         }
     }
 
-    /// True while something waits for the gate.
+    /// Returns `true` if any output is waiting for the reply gate.
     pub fn is_held(&self) -> bool {
         !self.marks.is_empty()
     }

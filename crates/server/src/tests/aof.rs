@@ -296,7 +296,7 @@ fn a_disk_that_fails_and_comes_back_loses_and_tears_nothing() {
 #[test]
 fn while_the_disk_fails_writes_are_refused_and_reads_are_not() {
     let disk = MemoryFs::new();
-    // Everything up to the first write works.
+    // Let all file operations succeed until the first write command.
     let counter = FailingFs::new(MemoryFs::new(), u64::MAX, InjectedFault::Full);
     drop(Run::start(Arc::new(counter.clone()), ALWAYS).expect("it starts"));
     let failing = FailingFs::new(disk, counter.operations() - 1, InjectedFault::Full);
@@ -371,7 +371,7 @@ fn without_a_base_for_new_data_writes_are_refused() {
     assert_eq!(again.run("EXISTS other"), ":1 ");
 }
 
-/// Once the AOF is turned off, no client relies on it.
+/// Turning the AOF off allows writes again, because clients no longer rely on the file.
 #[test]
 fn who_turns_a_file_off_that_has_no_base_may_write() {
     let failing = FailingFs::new(MemoryFs::new(), u64::MAX, InjectedFault::Full);
@@ -383,7 +383,7 @@ fn who_turns_a_file_off_that_has_no_base_may_write() {
     assert_eq!(run.run("CONFIG SET appendonly no\nSET a 1"), "+OK +OK ");
 }
 
-/// A role change writes the configuration while holding all shards.
+/// Guards against a deadlock with a role change, which writes the configuration while holding all shard locks.
 #[test]
 fn a_file_that_is_turned_on_does_not_hold_the_configuration_while_it_waits_for_shards() {
     let run = Run::start(Arc::new(MemoryFs::new()), &[]).expect("it starts");
@@ -417,7 +417,8 @@ fn a_file_that_is_turned_on_does_not_hold_the_configuration_while_it_waits_for_s
     assert!(server.persistence.aof.state() != AofState::Off);
 }
 
-/// EXEC holds shards that the other client's snapshot point needs.
+/// Guards against a deadlock: CONFIG SET may run inside EXEC, holding shard locks that another client needs to start
+/// the AOF's snapshot.
 #[test]
 fn who_sets_something_else_does_not_wait_for_a_file_that_another_turns_on() {
     let mut run = Run::start(Arc::new(MemoryFs::new()), &[]).expect("it starts");

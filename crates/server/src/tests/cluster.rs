@@ -134,11 +134,11 @@ fn a_node_that_is_behind_sends_no_client_away_at_once() {
     let mut s = node.desk.session();
     node.behind.store(1, Ordering::SeqCst);
     node.check(&mut s, &[("GET b", "")]);
-    // The change that the other nodes committed arrives.
+    // This node now receives the change that the other nodes have committed.
     node.give(B, node.me);
     node.check(&mut s, &[("GET b", "$-1 ")]);
     node.give(B, node.other);
-    // If nothing arrives, the client does not wait for long.
+    // If no change arrives, the client is redirected after a short wait.
     node.behind.store(EVER, Ordering::SeqCst);
     let mut s = node.desk.session();
     node.check(&mut s, &[("GET b", "")]);
@@ -270,7 +270,8 @@ fn a_slot_that_comes_is_served_to_those_who_ask() {
         slot: B,
         importer: Some(node.me),
     });
-    // Without ASKING, the client is redirected once it is clear that the slot has not just arrived.
+    // Without ASKING, the command first waits in case this node has just become the slot's owner. Then the client is
+    // redirected.
     assert_eq!(node.desk.run(&mut s, "GET b"), "");
     assert_eq!(node.run_until_answered(&mut s, "GET b"), MOVED_B);
     node.check(
@@ -505,7 +506,7 @@ fn keys_of_a_lost_slot_go_away_and_others_stay() {
         ],
     );
     assert!(node.desk.log().contains("$3 DEL "), "replicas lose them, too");
-    // A slot that has come back meanwhile keeps its keys.
+    // If the node has regained the slot in the meantime, the slot's keys are kept.
     node.give(A, node.me);
     node.check(&mut s, &[("SET a 1", "+OK ")]);
     cluster::react::cron(&node.desk.cluster(), &mut node.desk.w);
@@ -574,8 +575,8 @@ fn the_operator_is_told_what_cannot_be() {
 
 const LATE: &str = "-ERR The lease of this node expired while the command ran. The command may or may not have taken effect ";
 
-/// Expires the lease after 0, 1, 2, ... checks, until it outlasts the command. An acknowledged write must have run
-/// under the lease, and a write that did not run must be reported as such.
+/// Expires the lease after 0, 1, 2, ... lease checks, until the command completes with the lease still valid. A write
+/// may be acknowledged only if it ran under the lease. If a write did not run, the reply must say so.
 #[test]
 fn nothing_is_acknowledged_when_the_lease_is_over() {
     let commands = [
@@ -594,7 +595,7 @@ fn nothing_is_acknowledged_when_the_lease_is_over() {
             let reply = node.desk.run(&mut s, line);
             let is_over = node.lease.load(Ordering::SeqCst) == 0;
             node.lease.store(EVER, Ordering::SeqCst);
-            // A waiting client gets no reply and is left as it is.
+            // Read through a new session, because the first client may still be waiting for its reply.
             let mut other = node.desk.session();
             let value = node.desk.run(&mut other, "GET a");
             if reply == done {

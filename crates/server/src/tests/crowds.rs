@@ -62,7 +62,7 @@ const CROWDS: &[Crowd] = &[
     crowd("", "CLIENT TRACKING ON BCAST PREFIX a", ""),
 ];
 
-/// Measures how long this many clients take to connect, be served and disconnect.
+/// Measures the time to connect, serve and disconnect the given number of clients.
 fn time(crowd: &Crowd, clients: usize) -> Duration {
     let mut desk = Desk::new();
     let mut other = desk.session();

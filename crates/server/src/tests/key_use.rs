@@ -1,4 +1,4 @@
-//! The key positions that script analysis derives from the declarations of all commands.
+//! Tests the key positions that script analysis derives from the command declarations.
 
 use holdfast_engine::scripting::key_use::keys_of;
 use holdfast_scripting::KeyArgs;

@@ -1,4 +1,4 @@
-//! The calls that a change listener receives.
+//! Tests which calls a change listener receives.
 
 use holdfast_engine::apply::{Applier, Source};
 use holdfast_engine::changes::{ChangeContext, ChangeListener};

@@ -1,11 +1,11 @@
-//! The filter that selects the commands of migrating slots from the log.
+//! Tests the filter that extracts the commands for migrating slots from the log.
 
 use holdfast_cluster::migration::filter::{NoPart, SlotFilter};
 use holdfast_consensus::SlotSet;
 use holdfast_resp::{CommandDecoder, DecodeLimits, DecodeScratch, encode_command};
 use proptest::prelude::*;
 
-/// `{a}` is in slot 15495, `{b}` in 3300.
+/// Creates a filter for slot 15495, the slot of `{a}`. `{b}` is in slot 3300.
 fn of_a() -> SlotFilter {
     crate::registry();
     SlotFilter::new(SlotSet::from_iter([15495]), 0)

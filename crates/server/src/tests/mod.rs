@@ -338,7 +338,7 @@ fn what_a_command_that_panicked_left_behind_reaches_nobody() {
         cluster_messages: Vec::new(),
         is_void: false,
     });
-    // The batch is never ended, as after a panic.
+    // Leave the batch unfinished, as a panic would.
     drop(s.client.clone());
     s.close();
     assert_eq!(desk.run(&mut other, "SET k v"), "+OK ");

@@ -122,7 +122,7 @@ fn logs_of_large_commands_and_replies() {
         "COMMANDLOG RESET large-reply\nCOMMANDLOG RESET large-request",
     );
     let (short, long) = ("x".repeat(33), "x".repeat(34));
-    // *3 $3 SET $1 k $33 x: 4 + 9 + 7 + 5 + 35 bytes; its value as a reply: 5 + 35.
+    // The request `*3 $3 SET $1 k $33 x...` is 4 + 9 + 7 + 5 + 35 bytes. The reply to GET is 5 + 35 bytes.
     desk.run(&mut s, &format!("SET k {short}\nGET k"));
     assert_eq!(
         desk.run(&mut s, "COMMANDLOG LEN large-request\nCOMMANDLOG LEN large-reply"),

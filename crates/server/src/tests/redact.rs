@@ -1,4 +1,4 @@
-//! Passwords are hidden in logs of commands.
+//! Tests that passwords are redacted in command logs.
 
 use holdfast_engine::observe::redact::Secrets;
 use holdfast_resp::OwnedFrame;

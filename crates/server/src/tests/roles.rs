@@ -1,4 +1,4 @@
-//! Commands on a server whose replication role changes.
+//! Tests commands on a server whose replication role changes.
 
 use holdfast_engine::acks::AckCondition;
 use holdfast_engine::execute;
@@ -66,7 +66,7 @@ fn who_is_promoted_alone_refuses_writes_that_want_replicas() {
     );
 }
 
-/// A false acknowledgement would satisfy WAIT.
+/// An acknowledgement beyond the end of the log must be rejected, because it would wrongly satisfy WAIT.
 #[test]
 fn a_replica_that_acknowledges_more_than_was_logged_is_dropped() {
     let mut desk = Desk::new();

@@ -60,8 +60,8 @@ impl Data<'_, '_> {
         removed
     }
 
-    /// Removes the collections that a snapshot has partly scanned and hands them to the snapshot to finish. Returns the
-    /// number removed.
+    /// Removes the collections that a snapshot has partly scanned, and returns their number. The snapshot takes
+    /// ownership of them so that it can finish the scan.
     fn remove_walked(&mut self, databases: std::ops::Range<u32>) -> u64 {
         let (keyspace, mut removed) = (self.keyspace(), 0);
         let Some(cut) = keyspace.running_cut() else {
@@ -81,9 +81,13 @@ impl Data<'_, '_> {
         removed
     }
 
-    /// Swaps two databases. All shards must be locked. Watchers of keys that exist in either database are notified,
-    /// unless an expired key replaces a missing one. Keys with blocked clients are marked ready if they now exist, or
-    /// if they were streams and are now gone.
+    /// Swaps two databases. All shards must be locked.
+    ///
+    /// A key's watchers are notified if the key exists in either database. The exception is a key that was missing
+    /// before the swap and is already expired after it.
+    ///
+    /// A key with blocked clients is marked ready if it exists after the swap, or if it was a stream and no longer
+    /// exists.
     pub fn swap_databases(&mut self, a: u32, b: u32) {
         debug_assert!(self.locked.holds_all(), "a swap takes every shard");
         self.effects.dirty += 1;

@@ -1,4 +1,4 @@
-//! Mutable access to collections: the methods that grant it and the guard that records the outcome.
+//! Mutable access to collections, through a guard that records the change.
 //!
 //! Must not know: commands, replies, the log.
 
@@ -39,8 +39,8 @@ impl Data<'_, '_> {
         Ok(Some(self.guard(s, pos, key, false)))
     }
 
-    /// Returns a guard for modifying a collection, starting with an empty one if the key does not exist. No key is
-    /// created if it stays empty.
+    /// Returns a guard for modifying a collection. If the key does not exist, the collection starts empty, and the key
+    /// is created only if elements are added.
     pub fn edit_or_create<'d, T: Collection>(&'d mut self, key: &'d [u8]) -> Result<Edit<'d, T>, WrongType> {
         match self.find_whole(key) {
             None => {
@@ -100,8 +100,9 @@ impl<T: Collection> Edit<'_, T> {
         self.record(Some(second), changes.max(1));
     }
 
-    /// Records `changes` changes to the value's metadata (a stream's groups). They are logged, but clients that watch
-    /// or cache the value are not notified. Record any events first with [`Edit::note`].
+    /// Records a change that affects only the value's metadata, such as a stream's groups, and adds `changes` to the
+    /// dirty counter. The change is logged, but clients that watch or cache the key are not notified. Record any events
+    /// first with [`Edit::note`].
     pub fn finish_quietly(mut self, changes: u64) {
         if self.new {
             return self.record(None, changes.max(1));
@@ -131,8 +132,8 @@ impl<T: Collection> Edit<'_, T> {
             .into_undoable_open()
             .and_then(|big| big.origin().cloned())
         {
-            // The snapshot continues scanning the old value. The caller gets a copy, which costs as much as the change
-            // itself.
+            // The snapshot takes the old value to finish scanning it, so the caller gets a copy. Copying costs about as
+            // much as the replacement itself.
             let copy = value.as_ref().duplicate();
             SnapshotCut::of(&origin).removed(&origin, std::mem::replace(&mut value, copy));
         }

@@ -33,14 +33,15 @@ impl Data<'_, '_> {
     fn hides_fields(&mut self, s: u16, pos: Pos) -> bool {
         let (db, now_ms) = (self.db as usize, self.now_ms);
         let d = &self.locked.shard(s).dbs[db];
-        // A caller that hides fields for any other reason is not going to write.
+        // Only `OnExpired::Remove` matters here. If fields are hidden in another mode, the caller is not going to
+        // write.
         d.fields.is_due(now_ms)
             && self.on_expired == OnExpired::Remove
             && matches!(d.table.get(pos).value(), ValueRef::Hash(hash) if hash.hides_some())
     }
 
-    /// Handles expired fields during a lookup. Called when any hash in this shard's part of the database has fields
-    /// due.
+    /// Handles expired fields during a lookup. Called if any hash in the same shard and database has fields that are
+    /// due to expire.
     #[cold]
     pub(super) fn expire_fields(&mut self, db: u32, s: u16, pos: Pos, key: &[u8]) -> Option<(u16, Pos)> {
         let (keyspace, now_ms) = (self.keyspace(), self.now_ms);

@@ -1,5 +1,5 @@
-//! How strings that commands change in place are stored: short ones inside their entry, so that a key stays one
-//! allocation, longer ones in a buffer of their own that grows.
+//! Storage of strings that commands modify in place. A short string stays inside its entry, so that the key needs only
+//! one allocation. A longer string gets a separate, growable buffer.
 //!
 //! Must not know: keys, effects.
 

@@ -1,7 +1,9 @@
 //! The large sorted set encoding. Members are stored in a slab, and their ids are indexed both by hash and by order.
 //!
-//! It must not know when a sorted set becomes large. A 17-byte member takes about 26 (slab) + 8 (index) + 18 (tree)
-//! bytes. Measured with jemalloc at a million members, the total is 56 to 60 bytes of resident memory each.
+//! A 17-byte member takes about 26 (slab) + 8 (index) + 18 (tree) bytes. Measured with jemalloc at a million members,
+//! each member uses 56 to 60 bytes of resident memory.
+//!
+//! Must not know: when a sorted set is converted to this encoding.
 
 use std::hash::{BuildHasher, Hasher};
 use std::ops::Range;
@@ -23,7 +25,8 @@ type Seen = Option<(f64, Box<[u8]>)>;
 /// rank, score ---------------------> ScoreTree: (score, id) in order
 /// ```
 ///
-/// Each operation touches a bounded number of buckets, nodes and pages: nothing grows or shrinks as a whole.
+/// Each operation touches a bounded number of buckets, nodes and pages, because all three structures are resized
+/// incrementally.
 #[derive(Debug, Clone)]
 pub struct BigZset {
     slab: MemberSlab,
@@ -126,7 +129,7 @@ impl BigZset {
         Some(score)
     }
 
-    /// Removes the members with these ranks and hands each to `each`, in order; returns how many.
+    /// Removes the members in `ranks` and passes them to the callback in order. Returns the number removed.
     pub fn remove_range(&mut self, ranks: Range<usize>, mut each: impl FnMut(&[u8], f64)) -> usize {
         let mut left = ranks.end.min(self.len()).saturating_sub(ranks.start);
         let removed = left;
@@ -163,8 +166,8 @@ impl BigZset {
         })
     }
 
-    /// Returns the number of members for which `before` is true. It must be true for a prefix of the members in order
-    /// and false for the rest.
+    /// Returns the number of members for which `before` returns `true`. As in a binary search, those members must all
+    /// sort before the others.
     pub fn count_by_member(&self, mut before: impl FnMut(&[u8]) -> bool) -> usize {
         self.tree.rank(ById(|id| before(self.slab.member(id))))
     }
@@ -227,8 +230,8 @@ impl BigZset {
         }
     }
 
-    /// Passes about `most` members to `each`, as they were when the snapshot scan began. Returns `true` when the scan
-    /// is complete.
+    /// Continues the snapshot scan: calls `each` for the next batch of members, as they were when the scan began.
+    /// `most` is the approximate batch size. Returns `true` when the scan is complete.
     pub(crate) fn walk(&mut self, most: usize, mut each: impl FnMut(&[u8], f64)) -> bool {
         let Some(undo) = self.undo.get() else { return true };
         let old = undo.take_old();
@@ -292,7 +295,7 @@ impl BigZset {
     }
 }
 
-/// Returns a search for the entry's position, ordered by score and then by bytes.
+/// Builds a tree search that locates the entry by comparing scores and then member bytes.
 fn place_of<'a>(slab: &'a MemberSlab, entry: ScoreEntry, member: &'a [u8]) -> impl TreeSearch + 'a {
     ByScore {
         score: entry.score,

@@ -18,8 +18,8 @@ type Block<K, V> = Arc<Vec<(K, V)>>;
 /// An ordered map made of copy-on-write blocks of at most `N` entries.
 #[derive(Clone, Debug)]
 pub struct BlockMap<K, V, const N: usize> {
-    /// The blocks, indexed by a lower bound that is at most the block's first key and greater than every key in the
-    /// previous block.
+    /// The blocks, indexed by their lower bounds. A block's lower bound is at most its first key, and greater than
+    /// every key in the previous block.
     blocks: BTreeMap<K, Block<K, V>>,
     len: usize,
 }
@@ -148,7 +148,8 @@ impl<K: Ord + Copy, V: Clone, const N: usize> BlockMap<K, V, N> {
     }
 }
 
-/// Returns `true` if the bounds can contain a key. `BTreeMap` panics otherwise.
+/// Returns `true` if the bounds form a non-empty range. The check is needed because `BTreeMap::range` panics on invalid
+/// bounds.
 fn is_range<K: Ord>(from: Bound<K>, to: Bound<K>) -> bool {
     match (from, to) {
         (Bound::Included(from), Bound::Included(to)) => from <= to,

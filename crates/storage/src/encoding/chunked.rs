@@ -1,11 +1,13 @@
-//! A vector that grows and shrinks one chunk at a time, so that no push ever moves all its elements.
+//! A vector that grows and shrinks one chunk at a time, so that a push never moves all elements.
 //!
-//! It must not know what it holds. Only the directory of chunks (24 bytes per [`CHUNK`] elements) is ever
-//! reallocated as a whole: at 100 million members that is a copy of about a megabyte.
+//! Only the chunk directory is ever reallocated as a whole. It takes 24 bytes per [`CHUNK`] elements, so with 100
+//! million members a reallocation copies about a megabyte.
+//!
+//! Must not know: what the elements are.
 
 use std::ops::{Index, IndexMut};
 
-/// Elements per chunk; a power of two, so that an index splits by shift and mask.
+/// Number of elements per chunk. It is a power of two, so that indexing needs only a shift and a mask.
 pub(crate) const CHUNK: usize = 256;
 
 /// A growable array in chunks of [`CHUNK`] elements. The first chunk grows by doubling, so small arrays stay small.

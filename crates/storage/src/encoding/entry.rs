@@ -1,5 +1,6 @@
-//! One key of the keyspace in one allocation: header, optional expiry, key, and either the value itself (integers,
-//! short strings) or one word that owns it (long strings, collections).
+//! A keyspace entry, stored in a single allocation. It holds a header, an optional expiry, the key and the value.
+//! Integers and short strings are stored inline. For long strings and collections, the entry holds an 8-byte owning
+//! pointer.
 //!
 //! ```text
 //!  0      1      2     3     4            7      8
@@ -10,7 +11,8 @@
 //!                                                  flag TTL   flag LONG   kind     always  inline strings
 //! ```
 //!
-//! A 16-byte key with an 8-byte value is 32 bytes in all; Redis spends a dict entry, a key string and an object on it.
+//! A 16-byte key with an 8-byte value takes 32 bytes in total. For the same data, Redis allocates a dict entry, a key
+//! string and an object.
 //!
 //! Must not know: tables, databases, time.
 
@@ -43,7 +45,8 @@ const TTL: u8 = 1;
 const LONG: u8 = 2;
 const RAW: u8 = 4;
 
-// How the payload is stored; the low values equal `Kind`'s discriminants only by chance and are never exposed.
+// Payload kinds, which say how the value is stored. They are private to this module. Any match with the discriminants
+// of `Kind` is a coincidence.
 const P_INT: u8 = 0;
 const P_INLINE: u8 = 1;
 const P_HEAP: u8 = 2;
@@ -116,8 +119,8 @@ impl EntryHeader {
     }
 }
 
-/// Rounds up to the allocator's size class (multiples of 16, then four steps per doubling), so that a value can change
-/// in place while it stays in the same class.
+/// Rounds `size` up to the allocator's size class. The classes are multiples of 16 up to 128 bytes, then four per
+/// doubling. A value can be updated in place as long as its entry stays in the same class.
 fn size_class(size: usize) -> usize {
     if size <= 128 {
         return size.next_multiple_of(16);
@@ -144,13 +147,14 @@ impl Entry {
         }
     }
 
-    /// Creates an entry whose payload is one word. `payload` must be the kind of `T`, so this is private and called
-    /// only from `new`.
+    /// Creates an entry whose payload is one 8-byte word. The payload kind `payload` must match the type `T`. To ensure
+    /// that, this function is private and only `new` calls it.
     fn new_word<T>(key: &[u8], payload: u8, value: T, expire_at_ms: Option<i64>) -> Self {
         const { assert!(size_of::<T>() == 8 && align_of::<T>() <= ALIGN) };
         let shape = EntryHeader::new(payload, key.len(), 0, expire_at_ms.is_some(), false);
         let entry = Self::alloc(shape, key, expire_at_ms);
-        // SAFETY: every payload but the inline one has a word of 8 bytes at this 8-aligned offset; `value` moves there.
+        // SAFETY: every payload kind except `P_INLINE` reserves an 8-byte word at this 8-aligned offset. `value` is
+        // moved into that word.
         unsafe { entry.0.as_ptr().add(shape.word_at()).cast::<T>().write(value) };
         entry
     }
@@ -171,7 +175,8 @@ impl Entry {
     #[inline]
     pub fn key(&self) -> &[u8] {
         let s = self.shape();
-        // SAFETY: key_at..key_at+klen lies inside the allocation that `alloc` made for this shape and is initialised.
+        // SAFETY: `key_at..key_at + klen` is initialized and lies inside the allocation that `alloc` made for this
+        // shape.
         unsafe { std::slice::from_raw_parts(self.0.as_ptr().add(s.key_at()), s.klen) }
     }
 
@@ -189,7 +194,7 @@ impl Entry {
     pub fn set_expire_at_ms(&mut self, at: Option<i64>) {
         let old = self.shape();
         if let (true, Some(ms)) = (old.flags & TTL != 0, at) {
-            // SAFETY: as in `expire_at_ms`.
+            // SAFETY: the TTL flag is set, so an 8-aligned i64 follows the header.
             unsafe { self.0.as_ptr().add(HEADER).cast::<i64>().write(ms) };
             return;
         }
@@ -263,7 +268,7 @@ impl Entry {
     #[inline]
     pub fn set_epoch(&mut self, epoch: u8) {
         let v = (self.word4() & 0x00FF_FFFF) | u32::from(epoch) << 24;
-        // SAFETY: as in `set_access`.
+        // SAFETY: bytes 4..8 belong to the header, and the offset is aligned to 4.
         unsafe { self.0.as_ptr().add(4).cast::<u32>().write(v) };
     }
 
@@ -271,8 +276,9 @@ impl Entry {
     #[inline]
     pub fn value(&self) -> ValueRef<'_> {
         let s = self.shape();
-        // SAFETY: the payload kind says which type the word holds; `new_word` wrote it, and it stays until
-        // `take_word` or drop. The word is 8-aligned. The inline range is initialised. The borrow is tied to &self.
+        // SAFETY: the payload kind identifies the type stored in the 8-aligned word. `new_word` initialized the word,
+        // and it stays valid until `take_owned` or drop. The bytes of an inline value are initialized. The borrow is
+        // tied to `&self`.
         unsafe {
             let word = self.0.as_ptr().add(s.word_at());
             match s.payload {
@@ -296,7 +302,8 @@ impl Entry {
     #[inline]
     pub fn value_mut(&mut self) -> ValueMut<'_> {
         let s = self.shape();
-        // SAFETY: as in `value`; the borrow is exclusive.
+        // SAFETY: the payload is initialized, aligned and of the type given by its kind (see `value`). `&mut self`
+        // makes the borrow exclusive.
         unsafe {
             let word = self.0.as_ptr().add(s.word_at());
             match s.payload {
@@ -449,8 +456,8 @@ impl Entry {
     }
 
     fn inline_mut(&mut self, s: EntryHeader) -> &mut [u8] {
-        // SAFETY: the caller passes the entry's own shape; the range lies inside the allocation. Bytes may be
-        // uninitialised right after `alloc`, which zeroes the value range for that reason.
+        // SAFETY: the caller passes the entry's own shape, so the range lies inside the allocation. The bytes are
+        // initialized even in a new entry, because `alloc` zeroes the value range.
         unsafe { std::slice::from_raw_parts_mut(self.0.as_ptr().add(s.value_at()), s.vlen) }
     }
 
@@ -498,7 +505,8 @@ impl Entry {
         }
     }
 
-    /// Converts the allocation to another shape with the same content. `shift` moves the part after the expiry.
+    /// Changes the entry's layout from `old` to `new`, keeping its content. `shift` must move the bytes that follow the
+    /// expiry to their new offset.
     fn reshape(
         &mut self,
         old: EntryHeader,
@@ -508,8 +516,9 @@ impl Entry {
     ) {
         let (from, to) = (old.layout(), new.layout());
         let grow = to.size() > from.size();
-        // SAFETY: the pointer was allocated with the layout `from`; growing happens before the bytes move up, shrinking
-        // after they moved down, so `shift` always works inside a block that holds both ranges.
+        // SAFETY: the pointer was allocated with the layout `from`. The allocation grows before `shift` runs and
+        // shrinks only afterwards. It therefore contains both the source and the destination range while the bytes are
+        // moved.
         unsafe {
             if grow {
                 let p = realloc(self.0.as_ptr(), from, to.size());
@@ -530,8 +539,8 @@ impl Entry {
         if matches!(s.payload, P_INT | P_INLINE) {
             return None;
         }
-        // SAFETY: the word is initialised with the type of its payload kind; ownership moves out exactly once because
-        // the payload kind becomes P_INT (same layout: a word) right after.
+        // SAFETY: the word holds an initialized value of the type given by the payload kind. The value is moved out
+        // only once, because the kind is then immediately set to `P_INT`, which has the same layout.
         unsafe {
             let word = self.0.as_ptr().add(s.word_at());
             let value = match s.payload {

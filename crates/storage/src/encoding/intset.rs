@@ -1,15 +1,15 @@
-//! The intset: a sorted array of integers in one allocation, in the byte layout of Redis's intsets, so that RDB files
-//! and `DUMP` carry it as it is. It knows nothing of strings.
+//! The intset: a sorted array of integers in one allocation. It uses Redis's byte layout, so RDB files and `DUMP` store
+//! it verbatim. This module does not deal with strings.
 //!
 //! ```text
 //!   +------------------+-----------+--------------------------------------------+
-//!   | bytes a member   | members   | members, ascending, little-endian, signed  |
+//!   | bytes per member | count     | members, ascending, little-endian, signed  |
 //!   | u32 LE: 2, 4, 8  | u32 LE    |                                            |
 //!   +------------------+-----------+--------------------------------------------+
 //!   0                  4           8
 //! ```
 //!
-//! The width grows when a member needs it and never shrinks, as in Redis.
+//! As in Redis, the member width grows when a new member does not fit, and never shrinks.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -37,7 +37,7 @@ pub enum IntsetError {
 
 struct IntsetFormat;
 
-// SAFETY: the size is computed from the eight bytes alone; the tag is below 4.
+// SAFETY: `size` depends only on the eight header bytes, and `TAG` is below 4.
 #[allow(unsafe_code)]
 unsafe impl ThinFormat for IntsetFormat {
     const LEAD: usize = HEADER;
@@ -96,9 +96,9 @@ impl Width {
     }
 }
 
-/// An owned intset, 8 bytes, never null.
+/// An owned intset: a non-null 8-byte pointer.
 ///
-/// Holds at most `u32::MAX` members (callers convert long before).
+/// It holds at most `u32::MAX` members. Callers switch to another encoding long before that limit.
 #[derive(Clone)]
 #[repr(transparent)]
 pub struct Intset(ThinBuf<IntsetFormat>);
@@ -325,7 +325,8 @@ mod tests {
 
     #[test]
     fn bytes_are_those_of_redis() {
-        // DUMP of SADD s 1 2 -3 and of SADD s 1 65536, without type and footer, redis-server 7.0.15.
+        // The expected bytes are the DUMP output of redis-server 7.0.15 after `SADD s 1 2 -3` and after `SADD s 1
+        // 65536`, without the type byte and footer.
         let mut set = Intset::new();
         assert!(set.insert(1) && set.insert(2) && set.insert(-3) && !set.insert(2));
         assert_eq!(set.as_bytes(), b"\x02\0\0\0\x03\0\0\0\xfd\xff\x01\0\x02\0");

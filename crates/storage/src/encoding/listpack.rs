@@ -32,7 +32,7 @@ use super::thin::{ThinBuf, ThinFormat};
 const HEADER: usize = 6;
 /// Size of an empty listpack in bytes.
 const EMPTY_BYTES: usize = HEADER + 1;
-/// The header's entry count when the entries must be counted by scanning.
+/// Special value of the header's count field. It means that the entries must be counted by scanning.
 const UNKNOWN_COUNT: u16 = u16::MAX;
 
 /// Maximum listpack size, enforced by callers: 1 GiB, as in Redis. The format itself allows 4 GiB.
@@ -54,7 +54,7 @@ pub enum ListpackError {
 
 struct ListpackFormat;
 
-// SAFETY: the size is read from the four bytes alone; the tag is below 4.
+// SAFETY: `size` depends only on the first four bytes, and `TAG` is below 4.
 #[allow(unsafe_code)]
 unsafe impl ThinFormat for ListpackFormat {
     const LEAD: usize = 4;
@@ -133,9 +133,10 @@ impl Listpack {
         Ok(pack)
     }
 
-    /// Builds a listpack with every value in canonical encoding. The caller must set the entry count. Values are
-    /// encoded twice (to measure, then to write), because a list of encoded entries would be many times larger than
-    /// short values.
+    /// Builds a listpack with every value in canonical encoding. The caller must set the entry count.
+    ///
+    /// Each value is encoded twice: once to measure it and once to write it. Keeping the encoded entries between the
+    /// two passes would take many times more memory than short values do.
     fn reencoded(items: &ListpackIter<'_>) -> Self {
         let entries = || items.clone().map(Encoded::of_item);
         let mut pack = Self::new();
@@ -221,23 +222,23 @@ impl Listpack {
         }
     }
 
-    /// Returns the first entry.
+    /// Returns the position of the first entry.
     pub fn first(&self) -> Option<Position> {
         (!self.is_empty()).then_some(Position::new(HEADER))
     }
 
-    /// Returns the last entry.
+    /// Returns the position of the last entry.
     pub fn last(&self) -> Option<Position> {
         (!self.is_empty()).then(|| Position::new(start_before(self.as_bytes(), self.end())))
     }
 
-    /// Returns the entry after `pos`.
+    /// Returns the position of the entry after `pos`.
     pub fn next(&self, pos: Position) -> Option<Position> {
         let next = pos.offset() + span_at(self.as_bytes(), pos.offset());
         (next < self.end()).then_some(Position::new(next))
     }
 
-    /// Returns the entry before `pos`.
+    /// Returns the position of the entry before `pos`.
     pub fn prev(&self, pos: Position) -> Option<Position> {
         (pos.offset() > HEADER).then(|| Position::new(start_before(self.as_bytes(), pos.offset())))
     }
@@ -301,8 +302,8 @@ impl Listpack {
         self.seek(index).map(|pos| self.at(pos))
     }
 
-    /// Finds the first entry at or after `start` that equals `value`, skipping `skip` entries after each comparison.
-    /// With a `skip` of 1 and an even start, only the fields of field/value pairs are compared.
+    /// Finds the first entry at or after `start` that equals `value`, skipping `skip` entries after each comparison. To
+    /// search only the fields of field/value pairs, start at a field and set `skip` to 1.
     pub fn find(&self, value: &[u8], start: Position, skip: usize) -> Option<Position> {
         // A string longer than the listpack cannot be in it, and may not even be encodable. Integers are an exception
         // because they shrink when encoded.
@@ -464,8 +465,8 @@ impl Listpack {
         tail
     }
 
-    /// Replaces the `removed` entries that occupy `span` bytes at `at` with `entries`. This is the common path for
-    /// modifying entries.
+    /// Replaces the `span` bytes at offset `at` with `entries`. `removed` is the number of entries in the replaced
+    /// bytes. This is the common path for modifying entries.
     fn splice(&mut self, at: usize, span: usize, removed: usize, entries: &[Encoded<'_>]) {
         let count = self.count_field();
         let added = entries.iter().map(Encoded::span).sum();
@@ -499,9 +500,11 @@ impl Listpack {
     }
 }
 
-/// A cached entry length for stepping over similar entries. If an entry starts with the same byte as the previous one,
-/// its length is already in a register. With the branch predicted, the CPU can load the next entry's first byte without
-/// waiting for the current one. This cut a search of 64 uniformly sized pairs from 320 ns to 190 ns.
+/// A cached entry length that speeds up stepping over similar entries.
+///
+/// If an entry starts with the same byte as the previous entry, the cached length is reused from a register. The CPU
+/// predicts that branch, so it can start loading the next entry before the current load completes. This cut a search of
+/// 64 uniformly sized pairs from 320 ns to 190 ns.
 #[derive(Default)]
 struct Stride {
     first: u8,

@@ -1,7 +1,7 @@
-//! Maps a member's hash to its id, using linear hashing (W. Litwin, 1980) with cache-line buckets.
+//! Maps a member's hash to its id, using linear hashing (W. Litwin, 1980) with cache-line buckets. Buckets are split
+//! and merged one at a time, so the whole table is never rehashed.
 //!
-//! It must not know members: callers pass hashes and a closure that compares or hashes the member for an id. Buckets
-//! are split and merged one at a time, so no insertion or removal ever rehashes the table.
+//! Must not know: the members. Callers pass in hashes, and closures that compare or hash the member with a given id.
 
 use super::chunked::Chunked;
 use super::member_slab::MemberId;
@@ -11,24 +11,25 @@ use super::prefetch::prefetch;
 const SLOTS: usize = 12;
 /// Average entries per bucket above which a bucket is split. Buckets not yet split hold up to twice the average.
 const SPLIT_ABOVE: usize = 9;
-/// Average entries per bucket below which the last bucket is merged into its buddy.
+/// Average entries per bucket below which the table shrinks. The last bucket is then merged into the bucket it was
+/// split from.
 const MERGE_BELOW: usize = 4;
 /// Link value meaning "no overflow bucket".
 const NONE: u32 = u32::MAX;
 
-/// Hash index of ids.
+/// A hash index of member ids.
 ///
 /// ```text
-/// buckets: b0 b1 .. b(n-1)     bucket of h: h mod 2^k, or h mod 2^(k-1) where that bucket is not split off yet
+/// buckets: b0 b1 .. b(n-1)     bucket of h: h mod 2^k, or h mod 2^(k-1) if that bucket does not exist yet
 ///
 /// bucket (one cache line): [ tag x 12 | id x 12 | overflow ]
-///                            tag 0 = vacant; entries stand from the left, only the last of a chain has gaps
+///                            tag 0 = vacant; slots fill from the left; only a chain's last bucket has vacant slots
 /// ```
 #[derive(Debug, Clone)]
 pub(crate) struct MemberIndex {
     buckets: Chunked<IndexBucket>,
     overflow: Chunked<IndexBucket>,
-    /// Overflow buckets not in use, linked by `overflow`.
+    /// Head of the free list of overflow buckets, which are linked through their `overflow` fields.
     vacant: u32,
     overflow_used: usize,
     len: usize,
@@ -72,7 +73,7 @@ impl MemberIndex {
         }
     }
 
-    /// Returns the id with this hash for which `is_it` returns `true`.
+    /// Returns the id of a member with this hash. `is_it` is called on each candidate id to confirm the match.
     #[inline]
     pub(crate) fn find(&self, hash: u64, mut is_it: impl FnMut(MemberId) -> bool) -> Option<MemberId> {
         let tag = tag_of(hash);
@@ -243,7 +244,7 @@ impl MemberIndex {
         }
     }
 
-    /// Adds a bucket and moves into it the entries of its buddy that now hash to it.
+    /// Splits one bucket: appends a new bucket and redistributes the entries between the two.
     fn split_one(&mut self, hash_of: impl Fn(MemberId) -> u64) {
         self.buckets.push(IndexBucket::EMPTY);
         let (low, _) = self.masks();
@@ -262,7 +263,7 @@ impl MemberIndex {
         });
     }
 
-    /// Moves the last bucket's entries to its buddy and drops it.
+    /// Removes the last bucket and moves its entries to the bucket it was split from.
     fn merge_one(&mut self) {
         let (low, _) = self.masks();
         let home = (self.buckets.len() - 1) & low as usize;

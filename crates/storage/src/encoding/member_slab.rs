@@ -1,8 +1,10 @@
 //! Member storage for a large sorted set: (score, bytes) packed into pages and addressed by 32-bit ids.
 //!
-//! It must not know about order or hashing. [`ScoreTree`](super::score_tree) and [`MemberIndex`](super::member_index)
-//! hold only ids, so each member's bytes are stored once. Using ids instead of pointers costs one lookup in a small
-//! directory, halves the size of both structures, and needs no `unsafe`.
+//! [`ScoreTree`](super::score_tree) and [`MemberIndex`](super::member_index) hold only ids, so each member's bytes are
+//! stored once. Compared with pointers, ids halve the size of both structures and need no `unsafe`. The cost is one
+//! extra lookup in a small page directory.
+//!
+//! Must not know: ordering, hashing.
 
 use super::chunked::Chunked;
 use super::prefetch::prefetch;
@@ -10,24 +12,24 @@ use super::prefetch::prefetch;
 /// Maximum number of pages that 32-bit ids can address. Enough for a billion members or more, over 100 GB in one key.
 const MAX_PAGES: u32 = 1 << (u32::BITS - SLOT_BITS);
 
-/// Number of id bits that select the slot. With pages this large, the directory for a million members fits in the L2
-/// cache.
+/// Number of id bits that select the slot within a page. With this page size, the page directory for a million members
+/// fits in the L2 cache.
 const SLOT_BITS: u32 = 10;
 /// Maximum slots per page. A page of small members may use fewer, to fit [`MAX_PAGE_BYTES`] and an allocator size
 /// class.
 const PAGE_SLOTS: usize = 1 << SLOT_BITS;
 /// Maximum size of a page's buffer, which bounds the bytes copied when a page doubles.
 const MAX_PAGE_BYTES: usize = 32 << 10;
-/// Slots that a page starts with; it doubles from there.
+/// Initial number of slots in a page. The page grows by doubling.
 const FIRST_SLOTS: usize = 8;
 /// Maximum size of a packed slot in bytes. Longer members get their own allocation.
 const MAX_SMALL_SLOT: usize = 128;
-/// Score and length byte in front of a packed member.
+/// Size in bytes of the header before a packed member: the score and a length byte.
 const SLOT_HEADER: usize = 9;
-/// One class per even slot size up to [`MAX_SMALL_SLOT`], and one for large members.
+/// Number of size classes: one per even slot size up to [`MAX_SMALL_SLOT`], plus one for large members.
 const CLASSES: usize = MAX_SMALL_SLOT / 2 + 2;
 const LARGE_CLASS: usize = CLASSES - 1;
-/// "No page" in lists of pages, and "no slot" in a page's list of vacant slots.
+/// End-of-list markers: `NO_PAGE` for lists of pages, and `NO_SLOT` for a page's list of vacant slots.
 const NO_PAGE: u32 = u32::MAX;
 const NO_SLOT: u16 = u16::MAX;
 
@@ -50,9 +52,9 @@ pub(crate) struct MemberSlab {
     pages: Chunked<Page>,
     /// For each class, the first page with a vacant slot.
     open: Box<[u32; CLASSES]>,
-    /// Pages without a buffer, linked by `next`.
+    /// Head of the list of unused pages. They have no buffer and are linked through `next`.
     vacant_pages: u32,
-    /// Bytes of all pages' buffers and of large members.
+    /// Total size in bytes of the page buffers and the large members.
     bytes: usize,
     /// Heap allocations of pages and large members.
     allocations: usize,
@@ -63,7 +65,7 @@ struct Page {
     body: SlabBody,
     /// Members in the page.
     used: u16,
-    /// First vacant slot below the high-water mark.
+    /// Head of the page's list of freed slots.
     vacant: u16,
     previous: u32,
     next: u32,
@@ -71,7 +73,7 @@ struct Page {
 
 #[derive(Debug, Clone)]
 enum SlabBody {
-    /// Packed slots of `slot_len` bytes; the buffer's length is the high-water mark.
+    /// Packed slots of `slot_len` bytes each. The buffer's length covers all slots used so far, including freed ones.
     Small {
         slot_len: u8,
         buffer: Vec<u8>,
@@ -195,7 +197,7 @@ impl MemberSlab {
         self.allocations + self.pages.allocations() + 1
     }
 
-    /// Makes an empty page of `class` the head of its list.
+    /// Creates an empty page and puts it at the head of the list for `class`. Returns the page number.
     fn open_page(&mut self, class: usize) -> u32 {
         let body = if class == LARGE_CLASS {
             SlabBody::Large(Vec::new())
@@ -335,7 +337,8 @@ impl Page {
         }
     }
 
-    /// Makes a slot vacant; returns the page's class and the bytes that the member owned outside the page.
+    /// Frees a slot. Returns the page's class and the size in bytes of the member's separate allocation, or 0 if it had
+    /// none.
     fn take(&mut self, slot: usize) -> (usize, usize) {
         self.used -= 1;
         let next = std::mem::replace(&mut self.vacant, slot as u16);
@@ -371,8 +374,8 @@ fn class_of(member_len: usize) -> usize {
     }
 }
 
-/// Returns the number of slots that best fills an allocator size class. There are four classes per doubling, so the
-/// size is rounded down to a quarter step.
+/// Returns the number of slots per page, chosen so that the buffer fills an allocator size class. The allocator has
+/// four classes per doubling, and the buffer size is rounded down to the nearest class.
 fn page_slots(slot_len: usize) -> usize {
     let bytes = (PAGE_SLOTS * slot_len).min(MAX_PAGE_BYTES);
     let quarter = (1 << bytes.ilog2()) / 4;

@@ -1,4 +1,6 @@
-//! The byte layouts of values in memory. The only folder that may hold `unsafe`; it knows nothing of commands or replies.
+//! The in-memory byte layouts of values. This is the only directory where `unsafe` code is allowed.
+//!
+//! Must not know: commands, replies.
 
 pub mod big_zset;
 pub mod block_map;

@@ -44,16 +44,17 @@ pub type HashTable = PackedTable<true>;
 const ENTRIES_PER_BUCKET: usize = 8;
 /// Average packed bytes per bucket above which a bucket is split, provided there are more entries than buckets.
 const BYTES_PER_BUCKET: usize = 208;
-/// Averages below which two buckets are merged. They are well below the split thresholds, so a fluctuating size causes
-/// no resizing.
+/// Average entries and bytes per bucket below which two buckets are merged. Both are well below the split thresholds,
+/// so that small fluctuations in size cause no resizing.
 const ENTRIES_PER_BUCKET_MIN: usize = 3;
 const BYTES_PER_BUCKET_MIN: usize = 96;
 
 const CHUNK_BITS: u32 = 10;
 const CHUNK: usize = 1 << CHUNK_BITS;
 
-/// Maximum rejection sampling attempts before falling back to the next entry, so that a stuck generator cannot hang a
-/// command. A working generator reaches this limit with probability below 10^-40.
+/// Maximum number of attempts to pick a random entry by rejection sampling. After that, the table falls back to a
+/// linear search, so that a stuck random number generator cannot hang a command. A working generator reaches this limit
+/// with probability below 10^-40.
 const RANDOM_TRIES: usize = 1000;
 
 /// A table of fields and values if `VALUES` is true. Otherwise a table of members, whose values are empty and take no
@@ -128,7 +129,8 @@ impl<const VALUES: bool> PackedTable<VALUES> {
         if found.is_none() {
             self.len += 1;
         }
-        // Long entries may call for more than one split each; two keep up with any sequence of insertions.
+        // A long entry may require more than one split. Two splits per insertion are enough for any sequence of
+        // insertions.
         for _ in 0..2 {
             if !self.wants_split() {
                 break;
@@ -188,8 +190,8 @@ impl<const VALUES: bool> PackedTable<VALUES> {
         start.checked_add(width).map_or(0, u64::reverse_bits)
     }
 
-    /// Repeats [`PackedTable::scan`] until `count` entries have been visited. Scans at least one bucket and at most `10
-    /// * count`, so that a sparse table does not stall clients.
+    /// Repeats [`PackedTable::scan`] until `count` entries have been visited. Always scans at least one bucket. Stops
+    /// after `10 * count` buckets, so that a sparse table does not stall clients.
     pub fn scan_some(&self, cursor: u64, count: usize, mut visit: impl FnMut(Entry<'_>)) -> u64 {
         let (mut cursor, mut visited) = (cursor, 0);
         for _ in 0..count.saturating_mul(10).max(1) {
@@ -259,7 +261,8 @@ impl<const VALUES: bool> PackedTable<VALUES> {
         view.find(hash::tag(hash), field).map(|place| (view, place))
     }
 
-    /// Draws until it has `count` distinct entries. Returns `None` if the generator appears to be stuck.
+    /// Picks random entries until `count` distinct ones are found. Returns `None` if the random number generator
+    /// appears to be stuck.
     fn sample_few<R: Rng + ?Sized>(&self, count: usize, rng: &mut R) -> Option<Vec<Entry<'_>>> {
         let mut chosen = Vec::with_capacity(count);
         let mut seen = HashSet::with_capacity(count);
@@ -280,8 +283,8 @@ impl<const VALUES: bool> PackedTable<VALUES> {
         if self.len == 0 {
             return None;
         }
-        // Pick random cells of a `buckets` by `max_in_bucket` grid until one holds an entry. This makes all entries
-        // equally likely.
+        // Treat the table as a grid with `buckets` rows and `max_in_bucket` columns. Pick random cells until one holds
+        // an entry. This makes all entries equally likely.
         for _ in 0..RANDOM_TRIES {
             let index = rng.random_range(0..self.buckets);
             let nth = rng.random_range(0..self.max_in_bucket.max(1));
@@ -329,8 +332,9 @@ impl<const VALUES: bool> PackedTable<VALUES> {
         }
     }
 
-    /// Passes about `most` entries to `each`, as they were when the snapshot scan began. Entries that have changed
-    /// since then include their original expiry. Returns `true` when the scan is complete.
+    /// Continues the snapshot scan: calls `each` for the next batch of entries, as they were when the scan began.
+    /// `most` is the approximate batch size. If an entry has changed since then, the callback also receives its
+    /// original expiry. Returns `true` when the scan is complete.
     pub(crate) fn walk(
         &mut self,
         most: usize,
@@ -350,7 +354,8 @@ impl<const VALUES: bool> PackedTable<VALUES> {
             let from = undo.cursor;
             let next = self.scan(from.reverse_bits(), |(field, value)| {
                 visited += weight(field.len() + value.len());
-                // The bucket may have been merged from two, the first of which was already scanned.
+                // Skip entries before the cursor, because this bucket may have been merged with one that was already
+                // scanned.
                 if hash::hash(field).reverse_bits() >= from && !undo.is_changed(field) {
                     each(field, value, None);
                 }
@@ -383,7 +388,7 @@ impl<const VALUES: bool> PackedTable<VALUES> {
                 ..Self::new()
             };
         }
-        // Two merges per removal keep up with any sequence of removals.
+        // Two merges per removal are enough for any sequence of removals.
         for _ in 0..2 {
             if !self.wants_join() {
                 break;
@@ -407,7 +412,7 @@ impl<const VALUES: bool> PackedTable<VALUES> {
         self.buckets > 1 && (light || self.len < self.buckets / 2)
     }
 
-    /// Adds a bucket and moves into it the entries of its buddy that now hash to it.
+    /// Splits one bucket: appends a new bucket and redistributes the entries between the two.
     fn split_one(&mut self) {
         let new = self.buckets;
         let bit = top_bit(new);

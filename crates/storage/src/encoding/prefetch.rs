@@ -2,7 +2,7 @@
 
 #![allow(unsafe_code)]
 
-/// The step of an element lookup to prefetch for. The second step depends on the first.
+/// The part of an element lookup to prefetch. `Slot` comes first, because the slot is needed to locate the element.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PrefetchStage {
     /// The table slot for the element's hash.
@@ -11,11 +11,11 @@ pub(crate) enum PrefetchStage {
     Element,
 }
 
-/// Fetches the line of an address into the first-level cache. Any address is allowed.
+/// Prefetches the cache line containing `address` into the L1 cache. The address need not be valid.
 #[inline(always)]
 pub(crate) fn prefetch(address: *const u8) {
     #[cfg(target_arch = "x86_64")]
-    // SAFETY: the instruction is a hint; it neither reads nor writes memory in the language's sense, and it cannot fault.
+    // SAFETY: the instruction is only a hint. It is not a memory access in Rust's memory model, and it cannot fault.
     unsafe {
         std::arch::x86_64::_mm_prefetch::<{ std::arch::x86_64::_MM_HINT_T0 }>(address.cast());
     }

@@ -270,7 +270,8 @@ impl Quicklist {
         }
     }
 
-    /// Puts `value` before element `entry` of node `n`; `entry` may be one past the node's last.
+    /// Inserts `value` before element `entry` of node `n`. `entry` may equal the node's length, to insert after its
+    /// last element.
     fn insert_at(&mut self, (n, entry): Place, value: &[u8], limits: ListLimits) {
         self.len += 1;
         if self.nodes[n].try_insert(entry, value, limits) {
@@ -398,7 +399,8 @@ impl Quicklist {
     }
 }
 
-/// Number of nodes whose counts a search sums as a group before checking them individually.
+/// Number of nodes per group when seeking an index. The search skips whole groups by their total element count, then
+/// checks individual nodes.
 const STRIDE: usize = 16;
 
 /// Locates element `index` in `nodes`. Returns `Err` with the remaining distance if it lies past their end.

@@ -2,9 +2,10 @@
 
 use rand::Rng;
 
-/// Returns a uniform sample of `count` of the `len` items in `all` (or every item, if there are fewer), in their
-/// original order. Uses selection sampling (Knuth, TAOCP 2, algorithm 3.4.2 S), which ends within `len` draws
-/// regardless of the generator's output.
+/// Returns a uniform sample of up to `count` items, in their original order. `len` is the number of items in `all`.
+///
+/// Uses selection sampling (Knuth, TAOCP 2, algorithm 3.4.2 S), which needs at most `len` random numbers regardless of
+/// their values.
 pub fn select<T, R: Rng + ?Sized>(
     all: impl Iterator<Item = T>,
     len: usize,

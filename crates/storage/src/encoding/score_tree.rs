@@ -1,8 +1,9 @@
 //! The ordered index of a large sorted set: a counted B+tree over (score, id). Finding an entry's rank and finding the
 //! entry at a rank are both O(log n).
 //!
-//! It must not know members or how ties are broken. The caller's [`TreeSearch`] guides each search by reporting which
-//! entries precede the target position.
+//! The caller's [`TreeSearch`] guides each search by reporting which entries precede the target position.
+//!
+//! Must not know: the members, or how ties are broken.
 
 mod node;
 mod search;
@@ -22,17 +23,17 @@ pub(crate) struct ScoreEntry {
     pub(crate) id: MemberId,
 }
 
-/// Entries in the caller's order, by rank (0 = first).
+/// A tree of entries that can be accessed by zero-based rank. The caller defines the order.
 ///
 /// ```text
-/// inner: first entry, count and pointer of each child      first entries are exact: a search never asks for an
-///          |            |                                  entry that has been removed
+/// inner: first entry, count and pointer of each child      first entries are kept up to date, so a search never
+///          |            |                                  compares against a removed entry
 ///        inner        inner
 ///        |   |        |   |
-///      leaf leaf ... leaf leaf     scores (63 x 8 bytes) apart from ids (63 x 4): a search reads scores only
+///      leaf leaf ... leaf leaf     scores (63 x 8 bytes) are separate from ids (63 x 4), so a search reads only scores
 /// ```
 ///
-/// Leaves are not linked: an iterator finds the next leaf by its rank, which costs a few nanoseconds per entry.
+/// Leaves are not linked. An iterator looks up the next leaf by rank, which costs a few nanoseconds per entry.
 #[derive(Debug, Clone)]
 pub(crate) struct ScoreTree {
     root: TreeNode,

@@ -19,9 +19,9 @@ use super::entry::Entry;
 const SLOTS: usize = 7;
 const CHUNK: usize = 64;
 const CHUNK_BITS: u32 = CHUNK.trailing_zeros();
-/// Average entries per bucket above which the table grows, as a fraction (11/2). At this load about a tenth of the
-/// entries are stashed, and buckets plus stashes take 13.7 bytes per entry. Fuller buckets would save one byte and
-/// double the stashes.
+/// Average entries per bucket above which the table grows, as a fraction (11/2). At this load, about a tenth of the
+/// entries overflow into a stash. Buckets and stashes together then take 13.7 bytes per entry. A higher load would save
+/// one byte per entry but double the size of the stashes.
 const MAX_LOAD_FACTOR: (usize, usize) = (11, 2);
 /// Average entries per bucket below which the table shrinks.
 const MIN_LOAD_FACTOR: usize = 2;
@@ -108,7 +108,8 @@ impl KeyTable {
         self.buckets
     }
 
-    /// Returns the bucket index for a hash: its low bits, using one more bit for buckets that have already split.
+    /// Returns the bucket index for a hash. The index is the hash's low bits, with one extra bit if the bucket has
+    /// already been split.
     fn bucket_of(&self, hash: u64) -> usize {
         let low = self.buckets.next_power_of_two() >> 1; // number of buckets at the last doubling (or all of them)
         let wide = (hash as usize) & ((low << 1).max(1) - 1);
@@ -331,8 +332,9 @@ impl KeyTable {
         if self.len == 0 || (volatile && self.volatile == 0) {
             return None;
         }
-        // Rejection sampling keeps this fair: a bucket is accepted with probability proportional to its size (sizes
-        // above FULL are rare). After many misses, fall back to scanning from a random bucket.
+        // Use rejection sampling, so that all entries are equally likely. A bucket is accepted with a probability
+        // proportional to its size; buckets larger than `FULL_BUCKET_ENTRIES` are rare. After many rejections, fall
+        // back to scanning from a random bucket.
         const FULL_BUCKET_ENTRIES: usize = 16;
         for _ in 0..64 {
             let index = rng.random_range(0..self.buckets);
@@ -375,7 +377,7 @@ impl KeyTable {
         None
     }
 
-    /// Returns the number of chunks: the unit of [`KeyTable::expired_in_chunk`].
+    /// Returns the number of chunks. [`KeyTable::expired_in_chunk`] processes one chunk per call.
     pub fn chunk_count(&self) -> usize {
         self.chunks.len()
     }
@@ -416,7 +418,8 @@ impl KeyTable {
                 out.push(entry.key().into());
             }
         }
-        // The collected keys remain until the caller removes them. The bound becomes exact on the next visit.
+        // The collected keys stay in the table until the caller removes them, so the lower bound still includes them.
+        // The next call for this chunk makes it exact.
         chunk.min_expire_ms = min;
         true
     }
@@ -608,8 +611,8 @@ pub(crate) fn next_cursor(cursor: u64, mask: u64) -> u64 {
     ((cursor | !mask).reverse_bits().wrapping_add(1)).reverse_bits()
 }
 
-/// Returns a mask with bit `8*i+7` set where tag i equals `tag`. A rare false match above a true one is harmless,
-/// because the key is compared anyway.
+/// Returns a mask with bit `8*i+7` set if tag i equals `tag`. In rare cases, a slot after a real match is a false
+/// positive. This is harmless because the caller also compares the keys.
 #[inline]
 fn match_tags(tags: &[u8; SLOTS], tag: u8) -> u64 {
     let mut bytes = [0u8; 8];

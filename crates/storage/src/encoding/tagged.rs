@@ -1,5 +1,5 @@
-//! Owning tagged pointers with two or three variants. They let a value be either a small packed encoding or a big
-//! structure in just 8 bytes.
+//! Owning tagged pointers with two or three variants. In just 8 bytes, they hold either a small packed encoding or a
+//! big structure.
 //!
 //! ```text
 //!   Tagged3<Intset, Listpack, Box<SetTable>>
@@ -11,8 +11,9 @@
 //!   +------------------------------------------------+----+
 //! ```
 //!
-//! Every owner always carries its own tag in its pointer ([`ThinOwner::TAGS`]), so the word *is* the owner. Once the
-//! tag has been checked, `&word` is a valid `&Owner`, and borrowing needs no conversion.
+//! Each variant is an owning pointer type that always keeps its tag in its low bits ([`ThinOwner::TAGS`]). The tagged
+//! word therefore has exactly the same bits as the variant. After a tag check, a reference to the word can be used
+//! directly as a reference to the variant.
 #![allow(unsafe_code)]
 
 use std::fmt;
@@ -25,15 +26,15 @@ use super::listpack::Listpack;
 use super::packed_table::HashTable;
 use crate::types::hash::HashFields;
 
-/// Bits of the pointer that tell owners apart.
+/// Mask for the pointer bits that hold the tag.
 const TAG_MASK: usize = 3;
 
-/// An owner that is one non-null pointer whose two low bits are always one of [`ThinOwner::TAGS`].
+/// An owning, non-null pointer type with a tag in its two low bits. [`ThinOwner::TAGS`] lists the possible tags.
 ///
 /// # Safety
 ///
-/// The type must have the size, the alignment and the validity of `NonNull<u8>` (be `repr(transparent)` over a
-/// pointer), and every value of it, at every moment, must have one of `TAGS` in the two low bits.
+/// The type must have the size, alignment and validity of `NonNull<u8>`, that is, be `repr(transparent)` over a
+/// pointer. The two low bits of every value must always be one of `TAGS`.
 pub unsafe trait ThinOwner: Sized {
     /// The allowed tags as a bit set: bit n is set if the two low bits may equal n.
     const TAGS: u8;
@@ -49,7 +50,8 @@ unsafe impl ThinOwner for Intset {
     const TAGS: u8 = 1 << Intset::POINTER_TAG;
 }
 
-// SAFETY: a Box of a sized type is one non-null pointer, aligned as its target: the assertion makes that 4 or more.
+// SAFETY: a Box of a sized type is a single non-null pointer, aligned for `T`. The assertion requires an alignment of
+// at least 4, so the two low bits are 0.
 unsafe impl<T> ThinOwner for Box<T> {
     const TAGS: u8 = {
         assert!(
@@ -60,7 +62,8 @@ unsafe impl<T> ThinOwner for Box<T> {
     };
 }
 
-// SAFETY: the target is aligned to 4 or more (asserted in `new`), and the pointer is never without its mark.
+// SAFETY: the target is aligned to at least 4 (asserted in `new`), and the two low bits of the pointer always equal
+// `MARK`.
 unsafe impl<T> ThinOwner for MarkedBox<T> {
     const TAGS: u8 = 1 << MARK;
 }
@@ -83,18 +86,18 @@ const fn carries(tags: u8, tag: usize) -> bool {
 /// The tag of a [`MarkedBox`].
 const MARK: usize = 3;
 
-/// A box with a distinct tag, so that a tagged word can have both it and an ordinary `Box` as variants.
+/// A box whose tag differs from that of an ordinary `Box`. This allows a tagged word to have two boxed variants.
 ///
-/// Invariant: `word` is the result of `Box::into_raw` for a `T`, plus [`MARK`], and owns that `T`.
+/// Invariant: `word` owns a `T`. Its value is the pointer from `Box::into_raw` plus [`MARK`].
 #[repr(transparent)]
 pub struct MarkedBox<T> {
     word: NonNull<u8>,
     owns: PhantomData<Box<T>>,
 }
 
-// SAFETY: it owns a T and nothing else, as a Box does.
+// SAFETY: like a `Box`, a `MarkedBox` owns a `T` and nothing else.
 unsafe impl<T: Send> Send for MarkedBox<T> {}
-// SAFETY: it owns a T and nothing else, as a Box does.
+// SAFETY: like a `Box`, a `MarkedBox` owns a `T` and nothing else.
 unsafe impl<T: Sync> Sync for MarkedBox<T> {}
 
 impl<T> MarkedBox<T> {
@@ -134,7 +137,7 @@ impl<T> std::ops::Deref for MarkedBox<T> {
 
 impl<T> std::ops::DerefMut for MarkedBox<T> {
     fn deref_mut(&mut self) -> &mut T {
-        // SAFETY: as in `deref`, borrowed mutably.
+        // SAFETY: the target is a live, owned T (invariant), and the reference borrows `self` mutably.
         unsafe { &mut *self.target() }
     }
 }
@@ -228,21 +231,23 @@ macro_rules! tagged {
                 let tag = self.tag();
                 $(
                     if carries($variant::TAGS, tag) {
-                        // SAFETY: the tag says that the word holds the bits of this variant (invariant), which has
-                        // the layout of the word (ThinOwner); the reference borrows `self`.
+                        // SAFETY: the tag matches, so the word holds this variant (invariant). `ThinOwner` guarantees
+                        // that the variant has the same layout as the word. The reference borrows `self`.
                         return $one_of::$variant(unsafe { &*(&raw const self.word).cast::<$variant>() });
                     }
                 )+
                 unreachable!("a tagged word holds one of its variants")
             }
 
-            /// Mutably borrows the current variant. If the owner changes its pointer, the word changes with it.
+            /// Mutably borrows the current variant. The reference points at the word itself, so the word stays current
+            /// if the variant reallocates.
             pub fn as_mut(&mut self) -> $one_of<$(&mut $variant),+> {
                 let tag = self.tag();
                 $(
                     if carries($variant::TAGS, tag) {
-                        // SAFETY: as in `as_ref`, borrowed mutably. A value written through the reference is of the
-                        // same variant, so the tag stays right (ThinOwner: every value carries the tag).
+                        // SAFETY: the tag matches, so the word holds this variant (see `as_ref`), and `self` is
+                        // borrowed mutably. Only a value of the same type can be written through the reference.
+                        // `ThinOwner` guarantees that such a value also has a correct tag.
                         return $one_of::$variant(unsafe { &mut *(&raw mut self.word).cast::<$variant>() });
                     }
                 )+

@@ -1,6 +1,6 @@
-//! A thin-pointer byte buffer whose size is encoded in its own leading bytes.
+//! A thin-pointer byte buffer whose size is encoded in its leading bytes, called the lead.
 //!
-//! It does not know what the bytes mean. A [`ThinFormat`] computes the size from the leading bytes.
+//! The buffer does not interpret its bytes. A [`ThinFormat`] computes the size from the lead.
 //!
 //! ```text
 //!   ThinBuf (8 bytes)            heap, aligned to 4
@@ -9,9 +9,9 @@
 //!   +-----------------+         +--------------+---------------------------+
 //! ```
 //!
-//! The pointer always carries the owner's tag in its two low bits, so that several kinds of owner fit in one word (see
-//! [`super::tagged`]) and a reference to that word is a reference to the owner. The tag is a constant, so it folds into
-//! the offset of every access at no cost.
+//! The two low bits of the pointer always hold the format's tag. One word can therefore hold any of several pointer
+//! types and be borrowed directly as that type (see [`super::tagged`]). Removing the tag costs nothing, because the
+//! compiler folds the constant into the offset of every access.
 #![allow(unsafe_code)]
 
 use std::alloc::{Layout, alloc_zeroed, dealloc, handle_alloc_error, realloc};
@@ -19,30 +19,31 @@ use std::marker::PhantomData;
 use std::ptr::NonNull;
 use std::slice;
 
-/// Alignment of every thin allocation: leaves two low bits for a tag, and is below the allocator's own smallest
-/// alignment, so that no allocation takes the slow path of aligned requests.
+/// Alignment of every thin allocation, in bytes. It leaves two low bits free for a tag. It is also below the
+/// allocator's minimum alignment, which avoids the slow path for aligned allocations.
 const ALIGN: usize = 4;
 
-/// How a buffer's size follows from its leading bytes.
+/// A format that computes a buffer's size from its leading bytes.
 ///
 /// # Safety
 ///
-/// `size` must be a pure function of `lead` (`LEAD` bytes): the same bytes give the same size, for ever.
-/// `TAG` must be below 4.
+/// `size` must be a pure function of the `LEAD` bytes in `lead`: the same bytes must always give the same size. `TAG`
+/// must be below 4.
 pub(super) unsafe trait ThinFormat {
     /// Number of leading bytes that decide the size.
     const LEAD: usize;
     /// The two low bits of the pointer.
     const TAG: usize;
-    /// Size of the whole buffer in bytes, the lead included. A result below `LEAD` is never allocated.
+    /// Returns the size of the whole buffer in bytes, including the lead. A buffer is never allocated with a size below
+    /// `LEAD`.
     fn size(lead: &[u8]) -> usize;
 }
 
-/// An owned byte buffer behind one tagged, non-null pointer.
+/// An owned byte buffer, represented by one tagged, non-null pointer.
 ///
-/// Invariant: `ptr` is the start of a live allocation of this buffer, plus `F::TAG`. The allocation was made with
-/// alignment [`ALIGN`] and `F::size(first F::LEAD bytes)` bytes, at least `F::LEAD`, all of them initialised. Only
-/// [`ThinBuf::set_lead`] writes the lead, and it resizes the allocation to match.
+/// Invariant: `ptr` is the start of the buffer's live allocation plus `F::TAG`. The allocation has alignment [`ALIGN`]
+/// and is fully initialized. Its size is `F::size(lead)`, where the lead is its first `F::LEAD` bytes, and is at least
+/// `F::LEAD`. Only [`ThinBuf::set_lead`] writes the lead, and it resizes the allocation to match.
 #[repr(transparent)]
 pub(super) struct ThinBuf<F: ThinFormat> {
     ptr: NonNull<u8>,
@@ -75,7 +76,8 @@ impl<F: ThinFormat> ThinBuf<F> {
         }
     }
 
-    /// Copies `bytes` into a buffer. Returns `None` if their lead declares a different size.
+    /// Copies `bytes` into a buffer. Returns `None` if the size declared in the leading bytes differs from
+    /// `bytes.len()`.
     pub(super) fn copy_of(bytes: &[u8]) -> Option<Self> {
         let lead = bytes.get(..F::LEAD)?;
         if F::size(lead) != bytes.len() {

@@ -1,5 +1,5 @@
-//! Undo state that lets a snapshot read a big collection while it is being modified: the scan position, and the
-//! pre-images of elements that changed ahead of it.
+//! Undo state that lets a snapshot read a big collection while it is being modified. The state holds the scan position
+//! and the pre-images (old values) of elements that changed before the scan reached them.
 //!
 //! Must not know: keys, files, how a collection is stored.
 
@@ -12,20 +12,21 @@ use super::packed_table::SetTable;
 use crate::snapshot::{Element, KeyMeta, SnapshotError};
 use crate::value::Kind;
 
-/// Element count at which a collection is scanned in slices instead of being copied.
+/// Element count at which a snapshot scans a collection incrementally instead of copying it.
 pub(crate) const BIG_ELEMENTS: usize = if cfg!(test) { 64 } else { 1024 };
-/// Size in bytes at which a collection is scanned in slices even if it has few elements.
+/// Size in bytes at which a snapshot scans a collection incrementally, even if it has few elements.
 const BIG_BYTES: usize = if cfg!(test) { 16 << 10 } else { 256 << 10 };
-/// Bytes per extra unit of element weight, so that a slice holds fewer large elements.
+/// Number of bytes that add 1 to an element's weight. Weighting by size makes a scan step process fewer elements when
+/// they are large.
 const BYTES_PER_WEIGHT_UNIT: usize = 128;
 
-/// Returns how much of a slice's budget an element of this size uses.
+/// Returns the weight of an element of this size: the amount that it counts against the budget of one scan step.
 pub(crate) fn weight(bytes: usize) -> usize {
     1 + bytes / BYTES_PER_WEIGHT_UNIT
 }
 
-/// A running snapshot as a collection sees it. This is a trait because the snapshot holds whole values and tables,
-/// which an encoding must not know.
+/// The interface that a collection uses to access a running snapshot. It is a trait because the snapshot type holds
+/// whole values and tables, and encodings must not depend on those types.
 pub(crate) trait UndoLedger: Any + Send + Sync + std::fmt::Debug {
     /// Returns `true` once the snapshot needs no more old values.
     fn is_over(&self) -> bool;
@@ -77,10 +78,11 @@ pub(crate) trait Undoable {
     }
     /// Starts keeping pre-images.
     fn open(&mut self, origin: Arc<UndoOrigin>);
-    /// Returns the collection's origin while its scan is unfinished and the snapshot is still running.
+    /// Returns the collection's metadata from the snapshot point. Returns `None` unless a running snapshot has yet to
+    /// finish scanning the collection.
     fn origin(&self) -> Option<&Arc<UndoOrigin>>;
-    /// Passes elements to `each` as they were at the snapshot point, up to a total [`weight`] of about `most`. Returns
-    /// `true` when the scan is complete.
+    /// Calls `each` for the next batch of elements, as they were at the snapshot point. Stops when their total
+    /// [`weight`] reaches about `most`. Returns `true` when the scan is complete.
     fn walk(&mut self, most: usize, each: &mut dyn FnMut(Element<'_>)) -> bool;
 }
 
@@ -155,7 +157,7 @@ impl<C: Default + Send + 'static, V: UndoPayload> UndoSlot<C, V> {
 /// Total [`weight`] of the pre-images in one batch. Each scan slice takes one batch.
 const BATCH_WEIGHT: usize = 256;
 
-/// The data of an element other than its name.
+/// The data that belongs to a field or member, such as its value or score.
 pub(crate) trait UndoPayload: Send + 'static {
     /// Returns the heap usage in bytes.
     fn heap_bytes(&self) -> usize;
@@ -185,10 +187,11 @@ pub(crate) struct Undo<C, V: UndoPayload> {
     origin: Arc<UndoOrigin>,
     /// Scan position. Elements before it have been visited.
     pub(crate) cursor: C,
-    /// Elements that changed ahead of the cursor, or moved there, since the snapshot point. The scan skips them.
+    /// Elements that the scan must skip. Since the snapshot point, each has either changed in the unscanned part of the
+    /// collection or moved into that part.
     changed: BTreeSet<Box<[u8]>>,
-    /// Pre-images of the changed elements that existed at the snapshot point and had not been visited. Stored in
-    /// batches so that, like `changed`, this is never reallocated as a whole.
+    /// Pre-images of elements that existed at the snapshot point and changed before the scan reached them. They are
+    /// stored in batches to avoid one large reallocation.
     old: Vec<Vec<(Box<[u8]>, V)>>,
     /// Weight of the last batch.
     last_weight: usize,
@@ -197,8 +200,9 @@ pub(crate) struct Undo<C, V: UndoPayload> {
 }
 
 impl<C, V: UndoPayload> Undo<C, V> {
-    /// Records that an element is about to change. `old` is its current payload, if it exists and is ahead of the
-    /// cursor. `ahead` is true if it will exist ahead of the cursor after the change.
+    /// Records that an element is about to change. `old` is its current payload, or `None` if the element does not
+    /// exist or has already been scanned. `ahead` is true if the element will be in the unscanned part after the
+    /// change.
     pub(crate) fn note(&mut self, name: &[u8], old: Option<V>, ahead: bool) {
         if (old.is_none() && !ahead) || self.changed.contains(name) {
             return;

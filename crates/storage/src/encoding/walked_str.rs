@@ -1,5 +1,5 @@
-//! A long string that a snapshot is partway through. Writes happen in place, and a piece that changes ahead of the
-//! cursor has its pre-image saved first.
+//! A long string that a snapshot is scanning in fixed-size pieces. Writes modify the string in place. Before a write
+//! changes an unscanned piece, the piece's pre-image (old content) is saved.
 //!
 //! ```text
 //!   | seen | seen | not seen | changed | not seen | added since the snapshot point
@@ -16,7 +16,7 @@ use super::undo::UndoOrigin;
 use crate::snapshot::SnapshotError;
 use crate::value::HeapStr;
 
-/// Size of a piece in bytes: the unit that a write copies and that one scan slice reads.
+/// Size of a piece in bytes. Writes save old content in whole pieces, and each scan step reads one piece.
 pub(crate) const PIECE_BYTES: usize = if cfg!(test) { 1 << 10 } else { 64 << 10 };
 
 /// A long string being scanned by a snapshot, with pre-images of its changed pieces.

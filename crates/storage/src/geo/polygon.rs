@@ -3,7 +3,7 @@
 
 use super::{Point, degrees, radians};
 
-/// An area enclosed by the edges between its vertices, the last of which is joined with the first.
+/// A closed polygon. The last vertex connects to the first.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Polygon {
     vertices: Vec<Point>,
@@ -15,8 +15,8 @@ impl Polygon {
         (vertices.len() >= 3).then_some(Polygon { vertices })
     }
 
-    /// Returns the mean of the vertices, projected onto the sphere. Distances are measured from this point, which
-    /// matches the distances in Valkey's documentation.
+    /// Returns the mean of the vertices, projected onto the sphere. Distances are measured from this point, because
+    /// that reproduces the examples in Valkey's documentation.
     pub fn centre(&self) -> Point {
         let (mut x, mut y, mut z) = (0.0, 0.0, 0.0);
         for vertex in &self.vertices {

@@ -1,4 +1,4 @@
-//! A staging keyspace that a replica loads its new data into, and that replaces the live data once complete.
+//! A staging keyspace for replicas. A replica loads its new data into it, then swaps it with the live data.
 
 use std::sync::Weak;
 use std::sync::atomic::Ordering;
@@ -21,14 +21,14 @@ impl Keyspace {
 }
 
 impl Locked<'_> {
-    /// Replaces this keyspace's data with the twin's and queues the old data as garbage. All shards must be locked. No
-    /// snapshot should be running; if one is, it fails without further harm.
+    /// Replaces this keyspace's data with the data in `twin`, and queues the old data to be freed. All shards must be
+    /// locked. No snapshot should be running. If one is, the snapshot fails but the exchange still succeeds.
     ///
     /// Watchers of keys in the old or new data are notified. Blocked clients become ready if their key now exists or
     /// their stream is gone. Client tracking is told to invalidate everything.
     ///
     /// # Panics
-    /// Panics if any shard is not locked or `twin` is not a twin of this keyspace.
+    /// Panics if any shard is not locked, or if `twin` was not created by this keyspace's `twin` method.
     pub fn exchange(&mut self, twin: Keyspace, effects: &mut Effects) {
         let keyspace = self.keyspace();
         assert!(self.holds_all(), "an exchange takes every shard");

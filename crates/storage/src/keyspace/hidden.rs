@@ -1,7 +1,7 @@
-//! Slots whose keys are hidden from keyspace scans, because they are migrating from another node that still reports
-//! them.
+//! Slots whose keys are hidden from keyspace scans. A slot is hidden while it is being imported, because the source
+//! node still reports its keys.
 //!
-//! Must not know: why.
+//! Must not know: why a slot is hidden.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -9,7 +9,7 @@ use crate::slot::{SLOTS, key_slot};
 
 const WORDS: usize = SLOTS as usize / 64;
 
-/// A set of slots that any thread can check. A check costs one load while the set is empty.
+/// A set of hidden slots that any thread can check. While the set is empty, a check costs one atomic load.
 #[derive(Debug)]
 pub struct Hidden {
     any: AtomicBool,

@@ -51,8 +51,9 @@ impl ShardSet {
     }
 }
 
-/// The exclusive right to lock more shards while already holding some. A thread acquires it before its first shard, so
-/// no thread waits for this right while holding shards. [`Locked::extend_to_all`] therefore always succeeds.
+/// The exclusive right to lock more shards while already holding some. A thread must acquire this right before it locks
+/// any shard. No thread can therefore hold a shard while waiting for the right, so [`Locked::extend_to_all`] always
+/// succeeds.
 #[derive(Debug)]
 pub struct Extender<'k>(#[allow(dead_code, reason = "held, not read")] MutexGuard<'k, ()>);
 
@@ -282,8 +283,9 @@ impl<'k> Locked<'k> {
 
     /// Locks all remaining shards while keeping those already held. Used when a script accesses an undeclared key.
     ///
-    /// This cannot deadlock. A thread that is waiting for a shard releases any it holds and starts over afterwards. A
-    /// thread that holds all the shards it requested, or a single shard, does not wait for another.
+    /// This cannot deadlock, because every other thread eventually releases its shards. A thread that is still waiting
+    /// for a shard releases those it holds, and retries after this call. A thread that already has all its shards, or
+    /// needs only one, never waits while holding a shard.
     pub fn extend_to_all(&mut self, _right: &Extender<'_>) {
         if self.holds_all() {
             return;

@@ -1,5 +1,5 @@
-//! The data protected by one lock: the keys of some slots, their watchers and blocked clients, and which keys are
-//! migrating to another server.
+//! The data protected by one shard lock: the keys of some slots, with their watchers, blocked clients and migration
+//! state.
 //!
 //! Must not know: the other shards, commands, time.
 
@@ -25,13 +25,14 @@ pub struct Db {
     pub(crate) unwalked: Option<u64>,
 }
 
-/// A flag that WATCH hands out: set when a watched key changes.
+/// A client's WATCH flag. It is set when a watched key changes.
 pub type WatchFlag = Arc<AtomicBool>;
 
 /// The observers of changes to a key.
 #[derive(Debug, Default)]
 struct KeyWatchers {
-    /// Flags of the clients that have called WATCH, by address. A flag that has been set is removed.
+    /// The flags of the clients that WATCH this key, indexed by the flag's memory address. A flag is removed once it
+    /// has been set.
     flags: BTreeMap<usize, WatchFlag>,
     /// Present while the key is migrating to another server. The flag is set if the key has changed since the migration
     /// began.
@@ -62,7 +63,7 @@ type Queues = HashMap<Box<[u8]>, WaitQueue, foldhash::fast::RandomState>;
 /// clients.
 #[derive(Debug, Default)]
 pub struct Shard {
-    /// One for each database.
+    /// This shard's part of each database.
     pub dbs: Vec<Db>,
     /// Log offset just past this shard's most recent change, or 0 if no change has been logged.
     pub(super) logged_to: u64,
@@ -146,7 +147,7 @@ impl Shard {
         let id = (db, Box::from(key));
         if let Some(watched) = self.watched.get_mut(&id) {
             watched.touch();
-            // These watchers' transactions will already fail, so later changes need not notify them.
+            // These clients' transactions are now certain to fail, so later changes need not notify them.
             watched.flags.clear();
             if watched.is_over() {
                 self.watched.remove(&id);
@@ -154,7 +155,7 @@ impl Shard {
         }
     }
 
-    /// Records a change to a key that WATCH ignores.
+    /// Records a change to a key without triggering WATCH.
     pub fn touch_quietly(&self, db: u32, key: &[u8]) {
         if !self.watched.is_empty()
             && let Some(watched) = self.watched.get(&(db, Box::from(key)))
@@ -163,8 +164,8 @@ impl Shard {
         }
     }
 
-    /// Notifies watchers that a whole database is changing (FLUSHDB, SWAPDB). `exists` reports whether a key exists
-    /// before or after the change. As in Redis, watchers of other keys are not notified.
+    /// Notifies watchers that a whole database is changing (FLUSHDB, SWAPDB). As in Redis, a key's watchers are
+    /// notified only if the key exists before or after the change. The `exists` callback checks that condition.
     pub fn touch_all(&self, db: u32, exists: impl Fn(&[u8]) -> bool) {
         for ((d, key), watched) in &self.watched {
             if *d == db && exists(key) {

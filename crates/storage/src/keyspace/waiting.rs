@@ -12,8 +12,8 @@ pub type Waiting = Arc<dyn Any + Send + Sync>;
 /// A client's position in the wait queues of its keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WaitTicket {
-    /// Equivalence class of the client's command. If a key cannot serve one client, it cannot serve any client of the
-    /// same class.
+    /// The class of the blocked command. Clients in the same class wait for the same condition: if a key cannot serve
+    /// one of them, it cannot serve any.
     pub class: u64,
     /// Sequence number of the wait. The lowest is served first.
     pub ticket: u64,
@@ -24,7 +24,7 @@ pub struct WaitTicket {
 pub struct WaitQueue(BTreeMap<WaitTicket, Waiting>);
 
 impl WaitQueue {
-    /// Adds a client. A client that names a key twice is added once.
+    /// Adds a client. The client is added only once, even if its command lists the key twice.
     pub(super) fn enter(&mut self, place: WaitTicket, client: &Waiting) {
         self.0.entry(place).or_insert_with(|| Arc::clone(client));
     }

@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use super::{Finite, LongDouble};
 
 impl LongDouble {
-    /// Compares two values; both zeros are equal.
+    /// Compares two values, treating 0 and -0 as equal.
     pub fn order(self, other: LongDouble) -> Ordering {
         self.rank().cmp(&other.rank())
     }

@@ -1,5 +1,5 @@
-//! State that writers pass to a snapshot: pre-images of the values they are about to change, and the locations of
-//! collections that are scanned in slices.
+//! State that writers share with a snapshot. It holds pre-images (old values saved before a change) and the current
+//! locations of the big collections that are scanned incrementally.
 //!
 //! Must not know: sinks; the scan order.
 
@@ -229,8 +229,8 @@ impl SnapshotCut {
     }
 }
 
-/// Saves the pre-image of an entry from an older epoch before it changes. `db` is the current database number and
-/// `cut_db` is the number at the snapshot point.
+/// Saves the pre-image of an entry that is about to change and that the snapshot has not visited yet. `db` is the
+/// current database number, and `cut_db` is the number at the snapshot point.
 #[cold]
 pub(crate) fn keep(cut: &Arc<SnapshotCut>, entry: &mut Entry, epoch: u8, db: u32, cut_db: u32) {
     entry.set_epoch(epoch);

@@ -7,7 +7,7 @@ pub struct KeyMeta<'a> {
     pub db: u32,
     /// Key.
     pub key: &'a [u8],
-    /// Unix time in milliseconds.
+    /// Expiry time, in Unix milliseconds.
     pub expire_at_ms: Option<i64>,
     /// Access clock, 24 bits.
     pub access: u32,
@@ -32,7 +32,7 @@ pub enum SnapshotError {
     /// A collection's snapshot state was lost, which indicates a bug.
     #[error("the snapshot lost the state of a collection")]
     Lost,
-    /// `Cut::give_up` was called.
+    /// The snapshot was aborted with `SnapshotCut::give_up`.
     #[error("the snapshot was aborted: it did not keep pace with the writers")]
     GivenUp,
     /// The whole data set was replaced.

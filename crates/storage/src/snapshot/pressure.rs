@@ -1,9 +1,11 @@
-//! Tracks the memory used by a snapshot's pre-images and notifies a watcher when it is too high.
+//! Tracks the memory used by a snapshot's pre-images, and reports each change of the pressure level to a watcher.
 //!
 //! ```text
 //!   0 ........ limit/2 ........ limit ....
-//!     none       some             full        each change is reported; the level drops 256 KiB below its threshold
+//!     none       some             full
 //! ```
+//!
+//! The level drops only once usage is 256 KiB below the threshold.
 //!
 //! Must not know: how the pressure is handled.
 

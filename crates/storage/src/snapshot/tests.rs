@@ -336,7 +336,7 @@ fn a_walk_sees_the_data_of_its_beginning() {
             let before = picture(&keyspace);
             let mut sink = Recorder::default();
             let commands = rng.random_range(0..20);
-            // The second scan of each seed is aborted partway.
+            // For each seed, the second scan is aborted partway.
             let mut left = if round == 1 {
                 rng.random_range(1..60)
             } else {

@@ -14,7 +14,8 @@ use crate::encoding::undo::Undoable;
 use crate::keyspace::{Keyspace, Locked, Shard};
 use crate::value::{ValueMut, ValueRef};
 
-/// Length in bytes at which a string is shared with the sink's thread instead of being written under a lock.
+/// Length in bytes at which a string is too long to write under a shard lock. The walker takes a shared reference
+/// instead, and writes the string after unlocking.
 const LONG_STRING_BYTES: usize = 32 << 10;
 /// Maximum number of entries, or elements of a big collection, per slice.
 const SLICE_ENTRIES: usize = if cfg!(test) { 16 } else { 256 };
@@ -280,8 +281,8 @@ fn emit_image(image: Image, sink: &mut impl SnapshotSink) {
 
 impl Shard {
     fn begin_snapshot(&mut self, cut: &Arc<SnapshotCut>) {
-        // Aborted snapshots leave entries with different epochs. Reset them all to one epoch before the counter wraps,
-        // which should never happen in practice.
+        // Aborted snapshots leave entries with a mix of old epochs. Reset all entries to one epoch before the counter
+        // wraps around and reuses an old value. This reset should never be needed in practice.
         if self.unfinished == u8::MAX - 1 {
             let epoch = self.epoch;
             for db in &mut self.dbs {

@@ -62,7 +62,7 @@ impl Default for HashLimits {
 /// A field and its value.
 pub type Pair<'a> = (Item<'a>, Item<'a>);
 
-/// A map from fields to values, 8 bytes.
+/// A map from fields to values. The handle is 8 bytes.
 #[derive(Clone)]
 pub struct Hash(Tagged2<HashFields, MarkedBox<Timed>>);
 
@@ -160,8 +160,8 @@ impl Hash {
         HashFields::from_listpack(pack, limits).map(Self::from)
     }
 
-    /// Prepares for setting up to `additions` fields, converting to a table up front if that exceeds the listpack
-    /// limit. Redis 7.2 also decides on this count, before duplicates are known.
+    /// Prepares for setting up to `additions` fields. Converts to a table immediately if `additions` exceeds the
+    /// listpack limit. As in Redis 7.2, this happens even if some fields turn out to be duplicates.
     pub fn expect(&mut self, additions: usize, limits: &HashLimits) {
         self.fields_mut().expect(additions, limits);
     }
@@ -259,8 +259,8 @@ impl Hash {
         }
     }
 
-    /// Returns a uniform sample of `count` distinct fields with their values, or all fields if there are fewer. They
-    /// come in storage or draw order, which is not necessarily random.
+    /// Returns a uniform sample of `count` distinct fields with their values, or all fields if there are fewer. The
+    /// result is not shuffled and may be in storage order.
     pub fn sample<R: Rng + ?Sized>(&self, count: usize, rng: &mut R) -> Vec<Pair<'_>> {
         match self.hiding() {
             None => self.fields().sample(count, rng),
@@ -471,7 +471,7 @@ impl Hash {
     }
 }
 
-/// The fields of a hash with their values.
+/// An iterator over a hash's fields and values.
 #[derive(Clone)]
 pub struct HashIter<'a> {
     fields: fields::HashFieldsIter<'a>,

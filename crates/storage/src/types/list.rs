@@ -1,8 +1,9 @@
-//! The list: one listpack while small, a quicklist beyond. It knows nothing of keys, replies or blocked clients.
+//! The list type: a single listpack while small, and a quicklist otherwise.
 //!
-//! The rules follow Redis 7.2: a listpack becomes a quicklist when a change would take it past the limit of one node
-//! (`list-max-listpack-size`), and a quicklist becomes a listpack again when a change leaves one node of at most half of
-//! that limit.
+//! Conversions follow Redis 7.2. A listpack becomes a quicklist when a change would exceed the node size limit
+//! (`list-max-listpack-size`). A quicklist converts back when it shrinks to a single node of at most half that limit.
+//!
+//! Must not know: keys, replies, blocked clients.
 
 #[cfg(test)]
 mod tests;
@@ -15,9 +16,9 @@ pub use crate::encoding::quicklist::{ListEnd, ListLimits, ListNode, NodeRef, Qui
 use crate::encoding::quicklist::{Quicklist, remove_equal};
 use crate::encoding::tagged::{OneOf2, Tagged2};
 
-/// A list of byte strings, 8 bytes.
+/// A list of byte strings. The handle is 8 bytes.
 ///
-/// An empty list is a valid value here; the keyspace removes keys whose list is empty.
+/// An empty list is a valid value here. The keyspace is responsible for removing its key.
 #[derive(Clone, Debug)]
 pub struct List(Tagged2<Listpack, Box<Quicklist>>);
 
@@ -338,7 +339,8 @@ impl List {
         true
     }
 
-    /// Removes elements that equal `value`: the first `count`, the last `-count` if negative, all if 0. Returns how many.
+    /// Removes elements equal to `value` and returns the number removed. As in LREM, a positive `count` removes up to
+    /// that many from the head, a negative `count` removes from the tail, and 0 removes all matches.
     pub fn remove(&mut self, count: i64, value: &[u8], limits: &ListLimits) -> usize {
         let end = if count < 0 { ListEnd::Back } else { ListEnd::Front };
         let most = if count == 0 {
@@ -356,7 +358,7 @@ impl List {
         removed
     }
 
-    /// Becomes a quicklist if `value` would take the listpack past the limit.
+    /// Converts the list to a quicklist if adding `value` would exceed the listpack limit.
     fn make_room(&mut self, value: &[u8], limits: &ListLimits) {
         let OneOf2::A(pack) = self.0.as_mut() else { return };
         let bytes = pack.total_bytes().saturating_add(value.len());
@@ -367,7 +369,7 @@ impl List {
         self.0 = Tagged2::from_b(Box::new(list));
     }
 
-    /// Becomes a listpack if one small node is left.
+    /// Converts the list back to a listpack if only one small node remains.
     fn shrink(&mut self, limits: &ListLimits) {
         if let OneOf2::B(list) = self.0.as_mut()
             && let Some(pack) = list.take_if_small(*limits)

@@ -1,4 +1,6 @@
-//! The data types. Each is one word that owns its encoding; a type knows nothing of keys, commands or replies.
+//! The data types. Each type is an 8-byte handle that owns its encoded data.
+//!
+//! Must not know: keys, commands, replies.
 
 pub mod hash;
 pub mod list;

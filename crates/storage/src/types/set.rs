@@ -51,7 +51,7 @@ impl SetLimits {
     }
 }
 
-/// A set of byte strings, 8 bytes.
+/// A set of byte strings. The handle is 8 bytes.
 #[derive(Clone)]
 pub struct Set(Tagged3<Intset, Listpack, Box<SetTable>>);
 
@@ -99,8 +99,8 @@ impl Set {
         })
     }
 
-    /// Prepares for adding up to `additions` members starting with `first`, skipping any packed encoding that they
-    /// would outgrow. Redis 7.2 also chooses the encoding from this count, before duplicates are known.
+    /// Prepares for adding up to `additions` members by switching to an encoding that can hold that many. `first` is
+    /// the first new member. As in Redis 7.2, the switch happens even if some members turn out to be duplicates.
     pub fn expect(&mut self, first: &[u8], additions: usize, limits: &SetLimits) {
         match self.0.as_ref() {
             OneOf3::A(ints) if ints.is_empty() => {
@@ -233,8 +233,8 @@ impl Set {
         }
     }
 
-    /// Returns a uniform sample of `count` distinct members, or all members if there are fewer. They come in storage or
-    /// draw order, which is not necessarily random.
+    /// Returns a uniform sample of `count` distinct members, or all members if there are fewer. The result is not
+    /// shuffled and may be in storage order.
     pub fn sample<R: Rng + ?Sized>(&self, count: usize, rng: &mut R) -> Vec<Item<'_>> {
         match self.0.as_ref() {
             OneOf3::A(_) | OneOf3::B(_) => select(self.iter(), self.len(), count, rng),
@@ -381,7 +381,7 @@ fn has_room(pack: &Listpack, bytes: usize) -> bool {
     pack.has_room(bytes.saturating_add(LISTPACK_ENTRY_OVERHEAD))
 }
 
-/// Returns the text length of the longest member, which is always the minimum or the maximum.
+/// Returns the length of the longest member in decimal form. Only the smallest and largest members need to be checked.
 fn longest_text(ints: &Intset) -> usize {
     let ends = [ints.get(0), ints.get(ints.len().wrapping_sub(1))];
     ends.into_iter()
@@ -391,7 +391,7 @@ fn longest_text(ints: &Intset) -> usize {
         .unwrap_or(0)
 }
 
-/// The members of a set.
+/// An iterator over a set's members.
 #[derive(Clone)]
 pub struct SetIter<'a>(SetIterSource<'a>);
 

@@ -1,16 +1,17 @@
-//! The stream type: a log of entries with ascending ids, packed into macro nodes, plus its consumer groups. Knows ids
-//! and limits, but not keys, clients, clocks or replies.
+//! The stream type: a log of entries with ascending ids, packed into macro nodes, plus its consumer groups.
 //!
 //! ```text
 //!   nodes, ordered by the id of their first entry        groups, by name
 //!   1-0 -> [ 1-0 | 1-1 | 4-0 | .. ]                      last id, entries read
-//!   9-3 -> [ 9-3 | 9-4 | .. ]                            pending: id -> when, how often, to whom
+//!   9-3 -> [ 9-3 | 9-4 | .. ]                            pending: id -> delivery time, delivery count, consumer
 //!   ...                                                  consumers -> ids
 //! ```
 //!
-//! Entries are appended to the last node until it exceeds `stream-node-max-bytes` or `-entries`. They are removed by
-//! marking them deleted or by dropping their whole node. 100 entries with two small fields share one allocation, at
-//! about 14 bytes each. An empty stream is a valid value and keeps its key.
+//! Entries are appended to the last node until it exceeds `stream-node-max-bytes` or `stream-node-max-entries`. An
+//! entry is removed by marking it as deleted or by dropping its whole node. With two small fields per entry, 100
+//! entries share one allocation and take about 14 bytes each. An empty stream is a valid value and keeps its key.
+//!
+//! Must not know: keys, clients, clocks, replies.
 
 use std::collections::BTreeMap;
 
@@ -39,15 +40,15 @@ pub use refs::{Deleted, References};
 pub use restore::{Damaged, Restore};
 pub use trim::{Bound, Trim};
 
-/// Maximum value of the entries-added counter, which commands and files represent as a signed number.
+/// Maximum value of the entries-added counter. Commands and files represent the counter as a signed 64-bit number.
 pub const MAX_ENTRIES_ADDED: u64 = i64::MAX as u64;
 
 /// Size limits of a macro node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StreamLimits {
-    /// `stream-node-max-bytes`; 0: as many as a listpack can hold.
+    /// Maximum node size in bytes (`stream-node-max-bytes`). If 0, only the listpack size limit applies.
     pub node_max_bytes: usize,
-    /// `stream-node-max-entries`; 0: any number.
+    /// Maximum number of entries per node (`stream-node-max-entries`). 0 means no limit.
     pub node_max_entries: u64,
 }
 
@@ -71,12 +72,12 @@ pub enum AppendError {
     TooLarge,
 }
 
-/// A stream, 8 bytes. A clone shares nodes and pending entries copy-on-write.
+/// A stream. The handle is 8 bytes. A clone shares nodes and pending entries copy-on-write.
 #[derive(Clone)]
 pub struct Stream(Box<StreamData>);
 
-/// Macro nodes indexed by first id. A clone shares them, and the first change afterwards copies one block of about 100
-/// KiB.
+/// Macro nodes, indexed by their first id. Clones share the nodes in blocks of about 100 KiB. A shared block is copied
+/// when it is first modified.
 type Nodes = BlockMap<StreamId, Listpack, 32>;
 
 #[derive(Clone, Default)]
@@ -151,7 +152,7 @@ impl Stream {
         self.0.entries_added
     }
 
-    /// Sets the greatest id; the caller has made sure that no entry has a greater one.
+    /// Sets the last id. The caller must ensure that no entry has a greater id.
     pub fn set_last_id(&mut self, id: StreamId) {
         self.0.last_id = id;
     }
@@ -188,7 +189,7 @@ impl Stream {
             let both = Listpack::entry_bound(field.len()).saturating_add(Listpack::entry_bound(value.len()));
             bound = bound.saturating_add(both);
         }
-        // A node that begins with this entry holds its fields twice.
+        // Reserve space for the entry's metadata, and for the master entry in case this entry starts a new node.
         const ENTRY_METADATA_BYTES: usize = 128;
         if bound.saturating_add(ENTRY_METADATA_BYTES) > MAX_BYTES {
             return Err(AppendError::TooLarge);
@@ -265,7 +266,8 @@ impl Stream {
             return false;
         };
         let found = node::StreamNodeIter::new(first, pack)
-            // Deleted entries may have greater ids than later entries, because XSETID can move the last id below them.
+            // Skip deleted entries first, because their ids may be out of order. XSETID can lower the last id below a
+            // deleted entry, and later entries then have smaller ids.
             .filter(|raw| !raw.deleted)
             .take_while(|raw| raw.entry.id <= id)
             .find(|raw| raw.entry.id == id)
@@ -401,7 +403,7 @@ fn radix_nodes(keys: &[[u8; 16]], depth: usize) -> usize {
     };
     let shared = (depth..16).take_while(|&i| first[i] == last[i]).count();
     if depth + shared == 16 {
-        // One key: the chain of its remaining bytes, and the leaf.
+        // A single key needs one compressed node for its remaining bytes, if any, plus a leaf.
         return usize::from(shared > 0) + 1;
     }
     let at = depth + shared;

@@ -65,9 +65,11 @@ pub enum ZsetError {
     Duplicate,
 }
 
-/// A sorted set, 8 bytes. A small set is a listpack. A large one reports "skiplist" but is really a counted B+tree with
-/// a hash index ([`BigZset`]). It never converts back automatically, but a newly built result chooses its own encoding
-/// ([`Zset::from_unsorted`]). Scores are never NaN, and 0 equals -0.
+/// A sorted set. The handle is 8 bytes. Scores are never NaN, and 0 equals -0.
+///
+/// A small set is a listpack. A large set is a counted B+tree with a hash index ([`BigZset`]), although OBJECT ENCODING
+/// reports "skiplist". A large set does not convert back when it shrinks. A new set built with [`Zset::from_unsorted`]
+/// gets the encoding that fits its size.
 #[derive(Debug, Clone)]
 pub struct Zset(Tagged2<Listpack, Box<BigZset>>);
 
@@ -126,7 +128,8 @@ impl Zset {
         {
             return Err(ZsetError::Score);
         }
-        // Do not preallocate for the declared count, because two listpack bytes would take more than twenty here.
+        // Limit the preallocation, because an entry that takes two bytes in the listpack takes more than twenty in this
+        // hash set.
         let mut seen = HashSet::with_capacity((items / 2).min(limits.max_listpack_entries));
         if !packed::pairs(&pack).all(|pair| seen.insert(pair.member.to_cow())) {
             return Err(ZsetError::Duplicate);
@@ -250,8 +253,8 @@ impl Zset {
         self.rank(member).map(|rank| self.len() - 1 - rank)
     }
 
-    /// Returns the rank range of the members whose scores are in `range`; its length is their count. O(log n) for a
-    /// large set.
+    /// Returns the ranks of the members whose scores are in `range`. The result's length is the number of matching
+    /// members. Takes O(log n) for a large set.
     pub fn score_range(&self, range: &ScoreRange) -> Range<usize> {
         let (start, end) = match self.0.as_ref() {
             OneOf2::A(pack) => (
@@ -266,8 +269,8 @@ impl Zset {
         start..end.max(start)
     }
 
-    /// Returns the rank range of the members from `min` to `max`; its length is their count. O(log n) for a large set.
-    /// As in Redis, this is meaningful only if all scores are equal.
+    /// Returns the ranks of the members between `min` and `max`. The result's length is the number of matching members.
+    /// Takes O(log n) for a large set. As in Redis, the result is meaningful only if all scores are equal.
     pub fn lex_range(&self, min: LexBound<'_>, max: LexBound<'_>) -> Range<usize> {
         let (start, end) = match self.0.as_ref() {
             OneOf2::A(pack) => (
@@ -382,7 +385,7 @@ impl Zset {
         }
     }
 
-    /// Returns the large encoding, which a snapshot can scan in slices, if the sorted set uses it.
+    /// Returns the underlying `BigZset`, or `None` for a listpack. A snapshot uses it to scan the set incrementally.
     pub(crate) fn undoable(&mut self) -> Option<&mut BigZset> {
         match self.0.as_mut() {
             OneOf2::B(big) => Some(big),
@@ -419,7 +422,7 @@ impl Zset {
 /// Maximum bytes that a listpack pair takes in addition to the member itself.
 const PAIR_OVERHEAD: usize = 64;
 
-/// Members and scores in order: iterator of [`Zset::range`].
+/// An ordered iterator over members and scores, returned by [`Zset::range`].
 #[derive(Debug, Clone)]
 pub struct ZsetIter<'a>(Either<'a>);
 

@@ -1,6 +1,6 @@
 //! The names of the value types. Must not know: how a value is stored.
 
-/// Type of a value, as TYPE names it.
+/// The type of a value, as reported by TYPE.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[allow(missing_docs)]
 pub enum Kind {

@@ -32,7 +32,7 @@ fn score(rng: &mut SmallRng) -> f64 {
 }
 
 fn value(rng: &mut SmallRng) -> Value {
-    // Some are too long for the small encodings.
+    // Make some collections too large for the compact encodings.
     let most = [4, 40, 300][rng.random_range(0..3)];
     let len = rng.random_range(1..most);
     match rng.random_range(0..6) {

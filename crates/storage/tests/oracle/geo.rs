@@ -66,7 +66,7 @@ fn points_are_stored_and_written_alike() {
     }
 }
 
-/// Searches are compared member by member, in the order of the reply.
+/// Runs searches and compares the results with Redis's replies, including the order of the members.
 fn searches(seed: u64, cluster: Option<(Point, f64)>) {
     let mut redis = Redis::start(&[]);
     let mut rng = SmallRng::seed_from_u64(seed);

@@ -1,6 +1,8 @@
-//! Compares the pure algorithms of `storage` with a real `redis-server`, byte for byte. Knows nothing of our
-//! own server. Ignored by default; run with `cargo test -p holdfast-storage --test oracle -- --ignored`.
-// Comparisons fail by panicking, but `unwrap_used` only exempts code inside `#[cfg(test)]` and `#[test]`.
+//! Compares the pure algorithms of `storage` with a real `redis-server`, byte for byte. The Holdfast server is not
+//! involved. These tests are ignored by default. Run them with `cargo test -p holdfast-storage --test oracle --
+//! --ignored`.
+// The test helpers report failures by panicking. Allow `unwrap_used` explicitly, because Clippy exempts only code
+// inside `#[cfg(test)]` and `#[test]`.
 #![allow(missing_docs, clippy::unwrap_used)]
 
 mod bits;

@@ -68,7 +68,7 @@ fn the_same_texts_are_integers() {
 #[test]
 #[ignore = "needs redis-server"]
 fn scores_are_read_and_written_alike() {
-    // A listpack would hold -0 as the integer 0.
+    // Disable listpacks, because they store -0 as the integer 0.
     let mut redis = Redis::start(&["--zset-max-listpack-entries", "0"]);
     let mut rng = SmallRng::seed_from_u64(5);
     let random = (0..20_000).map(|_| match f64::from_bits(rng.random()) {

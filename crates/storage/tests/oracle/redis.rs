@@ -1,4 +1,4 @@
-//! A private `redis-server` on a Unix socket, with a minimal client. Knows no commands.
+//! A private `redis-server` on a Unix socket, with a minimal client that has no command-specific logic.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;
@@ -142,7 +142,7 @@ impl Drop for Redis {
     }
 }
 
-/// The arguments of one command.
+/// Builds the argument array for a command.
 #[macro_export]
 macro_rules! cmd {
     ($($arg:expr),* $(,)?) => { [$(AsRef::<[u8]>::as_ref(&$arg).to_vec()),*] };

@@ -1,5 +1,5 @@
-//! What an operator does to a tortured cluster: failovers, migrations and the replacement of a node.
-//! Each function returns `false` if the cluster refuses to start the change.
+//! Operator actions during a torture run: failovers, slot migrations and node replacement. Each action returns `false`
+//! if the cluster refuses to start it.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::cluster::tags;
 use crate::reply::Reply;
 use crate::wait::{look_for, wait_for};
 
-/// Time for which a node that is to be replaced waits for a replica to take over.
+/// How long to wait for a replica to take over from a node that is being replaced.
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Machines {
@@ -18,7 +18,7 @@ impl Machines {
         self.is_active(replica) && self.command(replica, "CLUSTER FAILOVER").is_ok()
     }
 
-    /// Starts an atomic migration of a slot to the next shard.
+    /// Starts an atomic migration of a slot to the next node group.
     pub fn migrate_slot(&self, slot: u16) -> bool {
         let start = || {
             let (source, target) = self.primaries(self.owner(slot)?)?;
@@ -31,7 +31,7 @@ impl Machines {
         start().is_ok()
     }
 
-    /// Moves a slot to the next shard as `redis-cli --cluster reshard` does.
+    /// Moves a slot to the next node group key by key, like `redis-cli --cluster reshard`.
     pub fn migrate_keys(&self, slot: u16) -> Result<bool> {
         self.on_all("CLUSTER CANCELSLOTMIGRATIONS");
         let Ok(shard) = self.owner(slot) else {
@@ -70,7 +70,8 @@ impl Machines {
         Ok(true)
     }
 
-    /// Kills a node and has an empty one join in its place. The disk is kept if no other node of the shard serves.
+    /// Kills a node and replaces it with an empty node. If no other node in its group is serving as primary, keeps the
+    /// killed node's disk and returns `false`.
     pub fn replace_node(&mut self, node: usize) -> Result<bool> {
         let shard = self
             .shards
@@ -112,14 +113,14 @@ impl Machines {
         }
     }
 
-    /// Sends a command to a node. An error reply is an error.
+    /// Sends a command to a node. Returns an error reply as `Err`.
     pub fn command(&self, node: usize, line: &str) -> Result<Reply> {
         let reply = self.cluster.connect(node)?.command(line)?;
         ensure!(!reply.is_error(), "node {node}: {line}: {reply:?}");
         Ok(reply)
     }
 
-    /// Returns the shard that serves a slot.
+    /// Returns the node group that serves a slot.
     fn owner(&self, slot: u16) -> Result<usize> {
         let probe = format!("EXISTS {}", tags()[usize::from(slot)]);
         let serves = |shard: &usize| {
@@ -131,7 +132,7 @@ impl Machines {
             .context("no node serves the slot")
     }
 
-    /// Returns the primaries of a shard and of the next shard.
+    /// Returns the primaries of the given node group and of the next group.
     fn primaries(&self, shard: usize) -> Result<(usize, usize)> {
         let next = (shard + 1) % self.shards.len();
         self.primary(shard)

@@ -1,5 +1,7 @@
-//! Sends an operation as commands and records its outcome. A request is repeated only after a redirect, because any other
-//! repetition could take effect twice. Must not know: faults, how operations are chosen.
+//! Sends the commands for an operation and records the outcome. A request is retried only after a redirection, because
+//! any other retry could apply it twice.
+//!
+//! Must not know: faults, how operations are chosen.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -14,10 +16,10 @@ use crate::cluster::{Connect, tags};
 use crate::history::{CallOutcome, ClientOperation, ListStep, ObjectId, RecordedCall};
 use crate::reply::Reply;
 
-/// The slot of each group of objects. Each shard starts with two of them.
+/// The hash slot for each group of test keys. Each node group initially owns two of these slots.
 pub(super) const GROUP_SLOTS: [u16; 6] = [1000, 6000, 11000, 4000, 9000, 14000];
 const MAX_REDIRECTS: usize = 5;
-/// Errors by which a server promises that it has not run the command.
+/// Error codes that guarantee that the server did not run the command.
 const REFUSALS: [&str; 7] = [
     "CLUSTERDOWN",
     "EXECABORT",
@@ -27,7 +29,7 @@ const REFUSALS: [&str; 7] = [
     "READONLY",
     "TRYAGAIN",
 ];
-/// Appends each argument to its key, or reads the key if the argument is empty.
+/// A script that appends `ARGV[i]` to the list `KEYS[i]`, or reads that list if the argument is empty.
 const SCRIPT: &str = "local results = {} for i, key in ipairs(KEYS) do \
     results[i] = ARGV[i] == '' and redis.call('LRANGE', key, 0, -1) or redis.call('RPUSH', key, ARGV[i]) \
     end return results";
@@ -39,13 +41,13 @@ pub(super) struct RecordingClient {
     connections: HashMap<SocketAddr, Client>,
     owners: [SocketAddr; GROUP_SLOTS.len()],
     started: Instant,
-    /// Time after which the outcome of a call is unknown.
+    /// Reply timeout. A call that times out is recorded with an unknown outcome.
     pub timeout: Duration,
     /// Number of replicas that WAIT must confirm after each write.
     pub wait_for_replicas: Option<i64>,
-    /// Transactions are scripts instead of MULTI and EXEC.
+    /// True if transactions are sent as scripts instead of MULTI/EXEC.
     pub uses_scripts: bool,
-    /// Pops are BLPOP instead of LPOP.
+    /// True if pops use BLPOP instead of LPOP.
     pub blocks: bool,
 }
 
@@ -64,7 +66,7 @@ impl RecordingClient {
         }
     }
 
-    /// Runs an operation. It is an error if a reply does not fit its command.
+    /// Runs an operation. Fails if a reply has the wrong form for its command.
     pub fn call(&mut self, mut operation: ClientOperation) -> Result<RecordedCall> {
         let start_us = self.started.elapsed().as_micros() as u64;
         let outcome = match self.route(&operation) {

@@ -1,4 +1,6 @@
-//! The processes, disks and logs of a tortured cluster. Must not know: the order of faults, the clients.
+//! Manages the nodes' processes, disks and logs during a torture run.
+//!
+//! Must not know: the order of faults, the clients.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -19,14 +21,15 @@ const DISK_MEGABYTES: u64 = 32;
 /// Interval between two polls of all nodes.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// A cluster whose nodes have disks of their own. The order of the fields ends the processes before their disks are unmounted.
+/// A cluster in which each node has its own disk. Field order matters: the processes must be dropped before their disks
+/// are unmounted.
 pub(super) struct Machines {
     slow_disks: BTreeMap<usize, Failing>,
     pub cluster: Cluster,
     disks: Vec<Disk>,
-    /// The file for each node's log, and the last line that it has.
+    /// Each node's log file, and the last line written to that file.
     logs: Vec<(File, String)>,
-    /// The nodes of each shard. No fault moves a node to another shard.
+    /// The nodes of each node group. No fault moves a node to another group.
     pub shards: Vec<Vec<usize>>,
     /// Number of processes that ended without being killed.
     pub crashes: usize,
@@ -45,7 +48,7 @@ impl Machines {
             setup.clocks = vec![0; nodes.len()];
         }
         let cluster = Cluster::start(setup)?;
-        // One node's view is consistent even if a failover happens meanwhile.
+        // Read all node groups from a single node, because its view is consistent even during a failover.
         let mut shards = BTreeMap::<String, Vec<usize>>::new();
         wait_until("one node knows all shards", || {
             shards.clear();
@@ -86,7 +89,7 @@ impl Machines {
         self.cluster.runs(node) && !self.cluster.nodes[node].stopped
     }
 
-    /// Returns the node of a shard that says it is the primary.
+    /// Returns the node that reports being the primary of the given node group.
     pub fn primary(&self, shard: usize) -> Option<usize> {
         let mut nodes = self.shards[shard].iter().copied();
         nodes.find(|node| self.cluster.is_primary(*node).unwrap_or(false))
@@ -107,7 +110,8 @@ impl Machines {
         Ok(!running.is_empty())
     }
 
-    /// Stops a process. Returns `false` if it is not active, or is being traced.
+    /// Freezes a node with SIGSTOP. Returns `false` if the node is not active, or is being traced to simulate a slow
+    /// disk.
     pub fn stop(&mut self, node: usize) -> Result<bool> {
         let is_possible = self.is_active(node) && !self.slow_disks.contains_key(&node);
         if is_possible {
@@ -116,7 +120,7 @@ impl Machines {
         Ok(is_possible)
     }
 
-    /// Delays each sync of a process. Returns `false` if it is not active, or is slow already.
+    /// Delays each fsync of a node. Returns `false` if the node is not active or its disk is already slow.
     pub fn slow_disk(&mut self, node: usize, delay: Duration) -> Result<bool> {
         let is_possible = self.is_active(node) && !self.slow_disks.contains_key(&node);
         if is_possible {
@@ -167,8 +171,9 @@ impl Machines {
         Ok(())
     }
 
-    /// Kills a node and writes the start of a transaction where its next write would have gone.
-    /// Returns `false` if the node was not running, or its disk is full, which tears the file already.
+    /// Simulates a torn write: kills a node and writes an incomplete transaction after the last command in its AOF.
+    ///
+    /// Returns `false` if the node was not running or its disk is full. A full disk already causes torn writes.
     pub fn tear_file(&mut self, node: usize, fraction: f64) -> Result<bool> {
         const WRITE: &[u8] = b"*1\r\n$5\r\nMULTI\r\n*1\r\n$8\r\nFLUSHALL\r\n*1\r\n$4\r\nEX";
         if self.disks[node].path().join(faults::BALLAST).exists() || !self.kill(&[node])? {
@@ -181,7 +186,8 @@ impl Machines {
             return Ok(false);
         };
         let bytes = std::fs::read(dir.join(name))?;
-        // Holdfast overwrites preallocated lines of `#` (ADR 0024).
+        // Holdfast preallocates the AOF with lines of `#`, so its next write would go where those lines start (ADR
+        // 0024).
         let preallocated = bytes
             .windows(WRITE.len())
             .position(|part| part.iter().all(|byte| b"#\r\n".contains(byte)) && part[0] == b'#');
@@ -197,7 +203,7 @@ impl Machines {
         Ok(true)
     }
 
-    /// Ends the faults of a node's disk and process.
+    /// Clears a node's disk faults, and restarts or resumes its process if needed.
     pub fn heal(&mut self, node: usize) -> Result<()> {
         self.slow_disks.remove(&node);
         self.free_disk(node)?;

@@ -45,25 +45,28 @@ pub struct TortureSettings {
     pub replicas: usize,
     /// Selects `appendfsync always` instead of `everysec`.
     pub syncs_always: bool,
-    /// `cluster-failover-time`, or `cluster-node-timeout` of another server. The durations of faults are proportional to it.
+    /// The value of `cluster-failover-time`, or of `cluster-node-timeout` for Redis and Valkey. Fault durations are
+    /// proportional to this value.
     pub failover_time: Duration,
     /// Further directives for every node.
     pub directives: Vec<(String, String)>,
-    /// A write counts as answered only if a WAIT for all replicas confirms it.
+    /// If true, a write counts as acknowledged only if WAIT confirms that all replicas have it.
     pub uses_wait: bool,
     /// Calls per second of all clients together, apart from a short burst at each fault.
     pub calls_per_second: u32,
-    /// The folder that receives the faults, the nodes' logs and, after an anomaly, the history.
+    /// Output directory for the fault journal and the nodes' logs. The history is also saved there if it has an
+    /// anomaly.
     pub output: PathBuf,
 }
 
 /// Runs one seed and checks its history.
 ///
 /// # Errors
-/// The cluster cannot be set up, a node does not restart, or the cluster does not recover after its faults are healed.
+/// Fails if the cluster cannot be set up, a node does not restart, or the cluster does not recover after its faults are
+/// healed.
 pub fn run(settings: &TortureSettings) -> Result<TortureReport> {
     let isolated = || {
-        // The disks are mounted in a namespace of this thread, so that no mount outlives the processes.
+        // Give this thread its own mount namespace, so that the disk mounts do not outlive the processes.
         unshare(CloneFlags::CLONE_NEWNS).context("creating a mount namespace, which needs root")?;
         crate::docker::run(Command::new("mount").args(["--make-rprivate", "/"]))?;
         run_here(settings)

@@ -25,7 +25,8 @@ pub(super) struct Nemesis<'r> {
     counts: BTreeMap<ClusterFault, usize>,
 }
 
-/// The roles at the start of an episode. Its faults concentrate on one shard, because only that endangers data.
+/// The nodes' roles at the start of an episode. An episode mostly targets one node group, because data is at risk only
+/// when faults hit the same group.
 #[derive(Debug)]
 struct EpisodeRoles {
     primary: usize,
@@ -51,7 +52,7 @@ impl<'r> Nemesis<'r> {
         })
     }
 
-    /// Returns how often each fault was injected. Faults that were not possible at their time do not count.
+    /// Returns how often each fault was injected. Skipped faults are not counted.
     pub fn into_counts(self) -> BTreeMap<ClusterFault, usize> {
         self.counts
     }
@@ -106,7 +107,8 @@ impl<'r> Nemesis<'r> {
         }
     }
 
-    /// Injects a fault into the first of the `nodes`, or into the first `several`. Returns `false` if that is not possible now.
+    /// Injects a fault into `nodes[0]`, or into `nodes[..several]` for a multi-node fault. Returns `false` if the fault
+    /// cannot be injected now.
     fn inject(
         &mut self,
         fault: ClusterFault,
@@ -148,7 +150,8 @@ impl<'r> Nemesis<'r> {
             ClusterFault::RandomLinks => pairs.filter(|_| rng.random_ratio(1, 3)).for_each(cut),
             ClusterFault::SlowLinks => network.slow(target, Duration::from_millis(400).mul_f64(fraction)),
             ClusterFault::ClockStep => match machines.cluster.clock(target) {
-                // A server reads its clock's file once a second, so the step stays until the next one.
+                // Keep this clock offset until the next `ClockStep`, because a server reads the offset file only once
+                // per second.
                 Ok(clock) => clock.set(3600 * (fraction * 48.0 - 24.0) as i64)?,
                 Err(_) => return Ok(false),
             },
@@ -169,8 +172,10 @@ impl<'r> Nemesis<'r> {
         Ok(true)
     }
 
-    /// Cuts the power of a node that has unsynced writes. Replicas cannot leave the in-sync set just before that, because a
-    /// stall of the test machine would otherwise make this node's copy the only one.
+    /// Simulates a power loss on a node that has unsynced writes.
+    ///
+    /// First raises `replica-lag-max` to keep the replicas in the in-sync set. Otherwise a stall of the test machine
+    /// could drop them from the set, leaving this node with the only copy of some writes.
     fn lose_one_copy(&mut self, node: usize) -> Result<()> {
         let setting = self.machines.command(node, "CONFIG GET replica-lag-max")?;
         let usual = setting.elements().and_then(|pair| pair.get(1)?.text());
@@ -195,7 +200,8 @@ impl<'r> Nemesis<'r> {
         Ok(())
     }
 
-    /// Writes a line with the time of the history, and the minutes and seconds that the nodes' logs show.
+    /// Writes a journal line with two timestamps: the elapsed time, as used in the history, and the wall-clock minutes
+    /// and seconds, as used in the nodes' logs.
     fn note(&mut self, text: &str) -> Result<()> {
         let wall = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs_f64();
         let (minutes, seconds) = (wall as u64 / 60 % 60, wall % 60.0);

@@ -22,17 +22,17 @@ pub enum ClusterFault {
     Restart,
     /// SIGSTOP for one node.
     Stop,
-    /// One node reaches no other node.
+    /// One node is cut off from all other nodes.
     Isolate,
-    /// The nodes form two sides.
+    /// The network splits into two partitions.
     Split,
-    /// The nodes form two sides, and one node reaches both.
+    /// The network splits into two partitions, but one node can reach both.
     Bridge,
     /// Each node reaches only its two neighbours in a ring.
     Ring,
-    /// One node either sends or receives nothing.
+    /// One node loses either all outgoing or all incoming packets.
     OneWay,
-    /// The link between a primary and its replica or the leader is cut.
+    /// A primary loses one link, either to its replica or to the Raft leader.
     SingleLink,
     /// Each direction of each link is cut with a probability of one third.
     RandomLinks,
@@ -46,9 +46,10 @@ pub enum ClusterFault {
     SlowDisk,
     /// One node is killed, and its append-only file ends in the middle of a command.
     TornFile,
-    /// Nodes lose all that they have not synced: up to all nodes with `always`, one node with `everysec`.
+    /// Nodes lose their unsynced data. This can affect any number of nodes with `appendfsync always`, but only one with
+    /// `everysec`.
     PowerLoss,
-    /// One node loses its disk and is forgotten. A new node joins in its place.
+    /// One node loses its disk and is removed with CLUSTER FORGET. A new node replaces it.
     ReplaceNode,
     /// A slot in use moves with CLUSTER MIGRATESLOTS.
     MigrateSlot,
@@ -63,7 +64,8 @@ pub enum ClusterFault {
 pub(super) struct Episode {
     /// Each fault, and the time until the next step.
     pub faults: Vec<(ClusterFault, Duration)>,
-    /// The cluster recovers fully before the first fault. Otherwise the faults hit the recovery from the previous episode.
+    /// True if the cluster must fully recover before the first fault. Otherwise the faults start while it is still
+    /// recovering from the previous episode.
     pub starts_healthy: bool,
     /// Determines the targets and the parameters of the faults.
     pub seed: u64,
@@ -122,8 +124,8 @@ impl<'s> FaultPlan<'s> {
         self.deck.pop().expect("the deck was refilled")
     }
 
-    /// Returns `true` if the fault destroys one copy of answered writes, or is not atomic. No setting promises to survive a
-    /// second fault at the same time.
+    /// Returns `true` if the fault must not overlap with another fault. Such a fault destroys one copy of acknowledged
+    /// writes or is not atomic, so no configuration is guaranteed to survive a second fault.
     fn runs_alone(&self, fault: ClusterFault) -> bool {
         matches!(fault, ClusterFault::ReplaceNode | ClusterFault::MigrateKeys)
             || (fault == ClusterFault::PowerLoss && !self.settings.syncs_always)

@@ -32,7 +32,7 @@ pub struct TortureReport {
     pub unknown: usize,
     /// Number of anomalies of each kind.
     pub anomalies: BTreeMap<AnomalyKind, usize>,
-    /// For each series of lost appends to a slot, the time from its first to its last answer.
+    /// The duration of each series of lost appends to a slot, from the first acknowledgement to the last.
     pub loss_windows: Vec<Duration>,
 }
 

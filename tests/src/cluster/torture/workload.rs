@@ -1,5 +1,7 @@
-//! The clients of a torture run. Half of them run on the nodes' hosts and share their partitions. The others reach every node, so
-//! they can see an old and a new primary at the same time. Must not know: commands, which faults there are.
+//! The clients of a torture run. Half of them run on the nodes' hosts, so network partitions affect them too. The
+//! others can reach every node, so they can see an old and a new primary at the same time.
+//!
+//! Must not know: commands, which faults there are.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -17,9 +19,9 @@ use crate::history::{ClientOperation, ListStep, ObjectId, RecordedCall};
 use crate::wait::wait_for;
 
 const CLIENTS: usize = 18;
-/// Clients move to new objects at this interval, in seconds, so that lists stay short.
+/// Interval at which clients switch to new keys, in seconds. This keeps the lists short.
 const GENERATION_SECONDS: u64 = 20;
-/// Clients do not pause for this time before a fault, and for the same time after it.
+/// How long clients run without a rate limit before a fault, and again after it.
 const BURST: Duration = Duration::from_millis(20);
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
 
@@ -73,7 +75,8 @@ impl TortureClients {
         }
     }
 
-    /// Lifts the rate limit for a moment and returns in the middle of it, so that the next fault hits calls in flight.
+    /// Lifts the rate limit for a short burst. Returns halfway through the burst, so that the next fault hits calls in
+    /// flight.
     pub fn burst(&self) {
         let until = self.control.started.elapsed() + 2 * BURST;
         self.control
@@ -83,7 +86,7 @@ impl TortureClients {
         std::thread::sleep(BURST);
     }
 
-    /// Stops the clients, reads every object, and returns all calls in the order of their starts.
+    /// Stops the clients, reads every object, and returns all calls sorted by start time.
     pub fn finish(mut self) -> Result<Vec<RecordedCall>> {
         self.control.is_stopped.store(true, Ordering::Relaxed);
         let mut history = Vec::new();
@@ -126,7 +129,8 @@ impl Drop for TortureClients {
 }
 
 impl ClientControl {
-    /// A client stays with one group, so that a shard that is down does not take the load from the others.
+    /// Runs one client until it is stopped. The client uses only one slot, so that an outage of one node group does not
+    /// reduce the load on the others.
     fn run_client(
         &self,
         mut client: RecordingClient,
@@ -135,7 +139,8 @@ impl ClientControl {
     ) -> Result<Vec<RecordedCall>> {
         let mut history = Vec::new();
         while !self.is_stopped.load(Ordering::Relaxed) {
-            // A short timeout finds the new primary early. A long one receives the late replies of the old primary.
+            // Vary the timeout. With a short timeout, the client finds the new primary early. With a long one, it
+            // receives late replies from the old primary.
             client.timeout = Duration::from_millis(if rng.random() { 800 } else { 5000 });
             client.uses_scripts = rng.random();
             let id = ObjectId {

@@ -176,8 +176,8 @@ fn copy(p: &mut Pool) -> Command {
     }
 }
 
-/// Builds a SORT that uses STORE only with ALPHA and without BY. With BY the order of ties is undefined, and without
-/// ALPHA the oracle accepts numbers that newer servers reject.
+/// Builds a random SORT. STORE is used only with ALPHA, because the oracle's numeric sort accepts numbers that newer
+/// servers reject. STORE is never used with BY, because the order of ties is then undefined.
 fn sort(p: &mut Pool) -> Command {
     let name = p.one_of(&["SORT", "SORT", "SORT_RO"]);
     let kind = p.one_of(&[List, Set, Scored, List, Set]);

@@ -1,4 +1,4 @@
-//! Random commands on positions.
+//! Random geospatial commands.
 
 use super::Maker;
 use crate::differential::pool::Kind::{Geo, Scored};
@@ -63,7 +63,7 @@ fn position(p: &mut Pool) -> (Vec<u8>, Vec<u8>) {
             p.one_of(&["86", "-90", "x", "inf", "0"]).into(),
         );
     }
-    // Half of the places are near each other, so that searches find some and miss some.
+    // Put half of the positions close together, so that a search matches some members but not all.
     let (longitude, latitude) = if p.chance(1, 2) {
         (p.between(1_300_000, 1_400_000), p.between(3_700_000, 3_800_000))
     } else {
@@ -121,7 +121,8 @@ fn radius(command: Command, p: &mut Pool) -> Command {
     let command = command.arg(length(p)).arg(unit(p));
     if p.chance(1, 6) {
         let command = order_and_count(command, true, p);
-        // Distances as scores would decode to positions that are too near each other to be told apart.
+        // Keep STOREDIST results out of the geo keys. Their scores are distances, which would decode to almost
+        // identical positions.
         return if p.chance(1, 2) {
             command.arg("STORE").arg(p.key_of(Geo))
         } else {

@@ -1,6 +1,6 @@
 //! Random commands on lists.
 //!
-//! Outside of MULTI a blocking command gets a timeout of a hundredth of a second: an empty list costs little then.
+//! Outside MULTI, blocking commands use a 10 ms timeout, so that blocking on an empty list wastes little time.
 
 use super::Maker;
 use crate::differential::pool::Kind::List;

@@ -23,7 +23,7 @@ pub(super) use generic::DATABASES;
 /// A function that makes one command.
 type Maker = fn(&mut Pool) -> Command;
 
-/// A family of commands, as `--families` names them.
+/// A family of commands that can be selected with `--families`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Family {
     /// SET, GET, INCR and related commands.
@@ -54,7 +54,7 @@ pub enum Family {
     Scripts,
 }
 
-/// Every family, under the name that selects it.
+/// Every family, with its name in `--families`.
 pub const FAMILIES: [(Family, &str); 13] = [
     (Family::Strings, "strings"),
     (Family::Lists, "lists"),

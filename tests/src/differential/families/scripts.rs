@@ -4,7 +4,7 @@ use super::Maker;
 use crate::differential::pool::Kind::{Hash, List, Set, Text};
 use crate::differential::pool::{Command, Pool, cmd};
 
-/// Scripts that take two keys and one argument. None depends on an order that Redis leaves unspecified.
+/// Scripts that take two keys and one argument. No script depends on an order that Redis leaves unspecified.
 const SCRIPTS: &[&str] = &[
     "return redis.call('GET', KEYS[1])",
     "return redis.call('SET', KEYS[1], ARGV[1])",

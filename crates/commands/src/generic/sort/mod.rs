@@ -152,10 +152,10 @@ fn run(ctx: &mut Ctx<'_, '_>, args: Args<'_>, mut options: SortOptions<'_>) -> C
     }
 }
 
-/// Elements in the order of their collection.
+/// The elements to sort, in the order in which they were read from the collection.
 struct SortInput {
     elements: Vec<Vec<u8>>,
-    /// LIMIT has been applied.
+    /// True if LIMIT has already been applied.
     is_cut: bool,
 }
 
@@ -194,8 +194,8 @@ fn load(ctx: &mut Ctx<'_, '_>, key: &[u8], options: &mut SortOptions<'_>) -> Res
             SortBy::Element | SortBy::Pattern(_) => whole(list.iter().map(text).collect()),
         },
         Some(ValueRef::Set(set)) => {
-            // Sets are unordered. Stored results are replicated, and a script's reads determine its writes, so neither
-            // may depend on the order in memory.
+            // The iteration order of a set is arbitrary, so force a sort where the result must be deterministic. A
+            // STORE result must be identical on replicas, and a script may base its writes on the result.
             if matches!(options.by, SortBy::Nothing) && (options.store.is_some() || in_script) {
                 (options.by, options.alpha) = (SortBy::Element, true);
             }

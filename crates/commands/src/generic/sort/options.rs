@@ -25,7 +25,7 @@ pub(super) struct SortOptions<'a> {
     pub(super) by: SortBy<'a>,
     pub(super) get: SmallVec<[Pattern<'a>; 4]>,
     pub(super) descending: bool,
-    /// Compared as text, not as numbers.
+    /// Whether to compare as text instead of as numbers (ALPHA).
     pub(super) alpha: bool,
     pub(super) store: Option<&'a [u8]>,
     offset: i64,
@@ -44,7 +44,7 @@ impl<'a> SortOptions<'a> {
             offset: 0,
             count: -1,
         };
-        // As in Redis, a BY pattern that names no key disables sorting, regardless of later BY options.
+        // As in Redis, a BY pattern without `*` disables sorting, regardless of later BY options.
         let mut unsorted = false;
         while rest.left() > 0 {
             if rest.accept("ASC") {

@@ -17,7 +17,8 @@ use crate::error::CmdError;
 
 type Element = Vec<u8>;
 
-/// Length in bytes from which equal elements share one copy of their weight, so that memory is not elements times weight.
+/// Minimum length of a BY weight that is shared between duplicate elements, in bytes. Without sharing, each duplicate
+/// would need its own copy of a long weight.
 const SHARED_WEIGHT_BYTES: usize = 128;
 
 /// Sorts by element value. Only the positions in `range` are guaranteed to be sorted.
@@ -38,8 +39,8 @@ pub(super) fn by_element(
     Ok(by_number(weighted, options, range))
 }
 
-/// Sorts by the weight that `pattern` refers to for each element. Only the positions in `range` are guaranteed to be
-/// sorted.
+/// Sorts the elements by their weights, which are looked up through `pattern`. Only the positions in `range` are
+/// guaranteed to be sorted.
 pub(super) fn by_pattern(
     ctx: &mut Ctx<'_, '_>,
     elements: Vec<Element>,
@@ -124,8 +125,8 @@ fn no_number() -> CmdError {
     CmdError::msg("ERR One or more scores can't be converted into double")
 }
 
-/// Parses a number as Redis 7 does, because a SORT in its log may depend on that. Leading whitespace is skipped, a zero
-/// byte ends the text, and an empty string is 0.
+/// Parses a number as leniently as Redis 7, so that a SORT logged by Redis can be replayed. Leading whitespace is
+/// skipped, a zero byte ends the text, and an empty string is 0.
 pub(super) fn lenient_number(text: &[u8]) -> Result<f64, CmdError> {
     let end = text.iter().position(|&b| b == 0).unwrap_or(text.len());
     let text = &text[..end];

@@ -1,4 +1,5 @@
-//! The BY and GET patterns of SORT. A pattern names a key or a hash field, with `*` replaced by the element.
+//! The BY and GET patterns of SORT. Replacing the `*` in a pattern with an element gives the key or hash field to look
+//! up.
 
 use holdfast_storage::data::Data;
 use holdfast_storage::value::ValueRef;
@@ -8,9 +9,9 @@ use holdfast_storage::value::ValueRef;
 pub(super) enum Pattern<'a> {
     /// `#`: the element itself.
     Element,
-    /// A pattern without `*`, which names no key.
+    /// A pattern without `*`. It does not refer to any key.
     Constant,
-    /// `before*after` or `before*after->field`.
+    /// A reference to a key (`before*after`) or a hash field (`before*after->field`).
     Key {
         before: &'a [u8],
         after: &'a [u8],
@@ -51,8 +52,8 @@ impl<'a> Pattern<'a> {
         matches!(self, Self::Key { .. })
     }
 
-    /// Calls `with` on the value that the pattern refers to for `element`. Passes `None` if the key or field is missing
-    /// or the type is wrong.
+    /// Looks up the pattern's value for `element` and passes it to the callback `with`. Passes `None` if the key or
+    /// field is missing or the type is wrong.
     pub(super) fn look_up<R>(
         &self,
         data: &mut Data<'_, '_>,

@@ -24,8 +24,8 @@ impl ClusterState {
         })
     }
 
-    /// Sets or deletes a library. Even a no-op makes the cluster's libraries authoritative, so nodes drop any extra
-    /// ones loaded from their files.
+    /// Sets or deletes a function library. Afterwards the cluster's set of libraries is authoritative, even if this
+    /// entry changed nothing. Nodes then drop any other libraries that they loaded from their files.
     pub(super) fn set_function(&mut self, index: u64, library: &Bytes, code: Option<&Bytes>) -> Outcome {
         set(&mut self.functions, library, code)?;
         self.functions_index = index;

@@ -1,6 +1,6 @@
-//! Conversion from a Redis Cluster. Each node reports its former role and slots, which are restored once all nodes have
-//! reported. No node serves before then, because a node that was down for a long time may claim slots that another has
-//! since taken over.
+//! Conversion from a Redis Cluster. Each node reports its former role and slots. These are restored once all nodes have
+//! reported, and no node serves before then. A single report cannot be trusted: a node that was down for a long time
+//! may claim slots that another node has since taken over.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -31,7 +31,7 @@ impl ClusterState {
         self.restore_if_all_told()
     }
 
-    /// Stops waiting for this node's report.
+    /// Stops waiting for `node` to report its former role.
     pub(super) fn give_up(&mut self, node: NodeId) -> Outcome {
         if !self.former.awaited.remove(&node) {
             return Err(Rejected::UnknownNode(node));
@@ -47,7 +47,7 @@ impl ClusterState {
         }
         let owners = self.former_owners();
         if owners.is_empty() {
-            // An operator must assign the slots.
+            // No former slot owner was found, so an operator must assign the slots.
             return Ok(changes);
         }
         let FormerCluster { told, .. } = std::mem::take(&mut self.former);
@@ -55,7 +55,7 @@ impl ClusterState {
             changes.extend(self.assign_slots(*id, slots)?);
         }
         for (id, former) in told.iter().filter(|(id, _)| !owners.contains_key(id)) {
-            // A node that lost all its slots to another becomes that node's replica, as do its former replicas.
+            // A node that lost all its slots becomes a replica of their new owner. Its former replicas move with it.
             let before = former.primary.unwrap_or(*id);
             let primary = match owners.contains_key(&before) {
                 true => Some(before),
@@ -76,7 +76,8 @@ impl ClusterState {
             }
         }
         for (id, former) in &told {
-            // The node's replica may have replaced it.
+            // Find the current primary of this node's group: either the node itself, or a former replica that has
+            // replaced it.
             let is_heir =
                 |now: &NodeId| now == id || told.get(now).is_some_and(|heir| heir.primary == Some(*id));
             let Some(now) = self
@@ -106,8 +107,8 @@ impl ClusterState {
         Ok(changes)
     }
 
-    /// Returns the most recent owner of each slot, judged by config epoch. Claims from nodes without any keys rank
-    /// last.
+    /// Returns the slots to assign to each node. If several nodes claim a slot, the highest config epoch wins. However,
+    /// a node with keys always wins over a node without keys.
     fn former_owners(&self) -> BTreeMap<NodeId, SlotSet> {
         let told = &self.former.told;
         let mut claims = Vec::new();
@@ -136,8 +137,8 @@ impl ClusterState {
         owners
     }
 
-    /// Returns the node that holds a former primary's data. This is the primary itself, unless it is gone or came back
-    /// empty, in which case it is the replica with the most keys.
+    /// Returns the node that holds a former primary's data. This is normally the primary itself. If the primary is gone
+    /// or came back empty, returns its replica with the most keys.
     fn heir(&self, primary: NodeId) -> Option<NodeId> {
         let told = &self.former.told;
         let itself = told.get(&primary);
@@ -249,8 +250,8 @@ mod tests {
 
     #[test]
     fn who_was_replaced_while_it_was_away_follows_who_has_its_slots() {
-        // Node 2 replaced node 1, which does not know that. Node 3 was a replica of 1 and was down at the same time.
-        // Node 4 took one of 1's slots.
+        // Node 2 replaced node 1 as primary while node 1 and its replica, node 3, were down. Node 1 does not know about
+        // the failover. Node 4 took one of node 1's slots.
         let mut s = Story::of(4);
         s.tells(1, 3, &[(0, 100)], None).unwrap();
         s.tells(3, 0, &[], Some(1)).unwrap();
@@ -353,7 +354,7 @@ mod tests {
 
     #[test]
     fn a_successor_that_has_lost_everything_follows_who_has_something() {
-        // Node 2 replaced node 1 while 1 was down, but now comes back without keys.
+        // Node 2 replaced node 1 while node 1 was down. Node 2 then restarted without keys.
         let mut s = Story::of(2);
         s.tells_with(9, 1, 3, &[(0, 16383)], None).unwrap();
         s.tells_with(0, 2, 7, &[(0, 16383)], None).unwrap();

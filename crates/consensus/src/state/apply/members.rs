@@ -113,7 +113,7 @@ impl ClusterState {
 
     /// Adds a node group with the smallest free number. The caller must have checked that the ID is unused.
     pub(super) fn add_node_group(&mut self, id: crate::ids::NodeGroupId, primary: NodeId) {
-        // Usually the numbers have no gaps.
+        // Usually the numbers in use have no gaps, so the search can start after the last one.
         let dense = self.numbers.len() as u16;
         let is_dense = self
             .numbers

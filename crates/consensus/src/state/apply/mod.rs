@@ -58,8 +58,8 @@ impl ClusterState {
         Ok(Applied { index, changes })
     }
 
-    /// Applies a node's proposal unless it was already applied. `number` is the proposal's sequence number within
-    /// `origin`.
+    /// Applies a proposal unless it was already applied. `origin` is the proposing node, and `number` is the sequence
+    /// number that it gave the proposal.
     ///
     /// # Errors
     /// Returns any error from [`ClusterState::apply`], [`Rejected::Duplicate`] or [`Rejected::Overtaken`].
@@ -75,7 +75,8 @@ impl ClusterState {
         if !window.note(number) {
             return Err(Rejected::Duplicate);
         }
-        // A late addition must not undo a removal: the primary has stopped waiting for that replica.
+        // Reject in-sync changes that arrive out of order. A delayed entry could otherwise re-add a replica that the
+        // primary has since removed and no longer waits for.
         if number < window.last && matches!(entry, ClusterEntry::InSync { .. }) {
             return Err(Rejected::Overtaken);
         }
@@ -101,7 +102,7 @@ impl ClusterState {
         self.node_groups.get(&id).ok_or(Rejected::UnknownNodeGroup(id))
     }
 
-    /// Returns a node's node group, or an error if the node is not its primary.
+    /// Returns the node group whose primary is `id`, or an error if that node is not a primary.
     pub(super) fn primary_node_group(&self, id: NodeId) -> Result<&NodeGroup, Rejected> {
         let node_group = self.node_group(self.node(id)?.node_group)?;
         if node_group.primary == id {

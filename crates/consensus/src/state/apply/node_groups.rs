@@ -75,16 +75,19 @@ impl ClusterState {
         Ok(vec![ClusterChange::InSync(fence.node_group)])
     }
 
-    /// Promotes a replica. The other in-sync replicas stay in sync: they have every acknowledged write, and the new
-    /// primary waits for them until it removes them from the set. The old primary may have unacknowledged writes, so it
-    /// is in sync again only when the new primary says so.
+    /// Promotes a replica.
+    ///
+    /// The other in-sync replicas stay in the in-sync set. They have every acknowledged write, and the new primary
+    /// waits for their acknowledgements as long as they are in the set. The old primary may have unacknowledged writes,
+    /// so it stays out of the set until the new primary adds it.
     pub(super) fn failover(&mut self, fence: Fence, to: NodeId, kind: FailoverKind, life: u64) -> Outcome {
         let node_group = self.fenced(fence)?;
         if !node_group.replicas.contains(&to) {
             return Err(Rejected::NotReplica(to));
         }
         match kind {
-            // Unless the leader confirmed that the replica's data is complete, it may have restarted empty.
+            // A `life` of 0 means that the leader did not confirm that the replica's data is complete. The replica may
+            // have restarted empty.
             FailoverKind::Automatic | FailoverKind::Manual
                 if life == 0 || !node_group.in_sync.contains(&to) =>
             {

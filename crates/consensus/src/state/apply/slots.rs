@@ -23,9 +23,11 @@ impl ClusterState {
         Ok(self.give_without_keys(slots, Some(node_group)))
     }
 
-    /// Reassigns slots without moving keys. A migrating slot has keys in two node groups, and the group that is not the
-    /// new owner keeps its keys and an importing mark. This supports `redis-cli --cluster fix`, which assigns such a
-    /// slot to one group and then moves the other group's keys there.
+    /// Reassigns slots without moving keys.
+    ///
+    /// A migrating slot has keys in two node groups. The group that does not become the owner keeps its keys and is
+    /// marked as importing the slot. `redis-cli --cluster fix` relies on this: it assigns such a slot to one group and
+    /// then moves the other group's keys there.
     fn give_without_keys(&mut self, slots: &SlotSet, to: Option<NodeGroupId>) -> Vec<ClusterChange> {
         let marked = self.open_slots.iter().filter(|(slot, _)| slots.contains(**slot));
         let keys_elsewhere: Vec<_> = marked
@@ -131,8 +133,8 @@ impl ClusterState {
         vec![ClusterChange::Marks]
     }
 
-    /// Sets the owner of these slots, clears their marks, and appends the ownership changes to `changes`. Slots that
-    /// the node group already owned are not reported.
+    /// Sets the owner of these slots, clears their SETSLOT marks, and appends the ownership changes to `changes`. Slots
+    /// that the node group already owned are not reported.
     pub(super) fn give(
         &mut self,
         slots: &SlotSet,
@@ -161,8 +163,8 @@ impl ClusterState {
         );
     }
 
-    /// Checks that none of these slots is migrating. Otherwise the target's copy would be discarded or mistaken for the
-    /// authoritative one.
+    /// Returns an error if any of these slots is part of a running migration. If such a slot were reassigned, the
+    /// migration target's copy would be discarded or mistaken for the authoritative data.
     pub(super) fn none_travels(&self, slots: &SlotSet) -> Result<(), Rejected> {
         let busy = self
             .migrations

@@ -280,7 +280,7 @@ fn parts_that_the_manifest_lacks_are_neither_changed_nor_replaced() {
     }
 }
 
-/// Starts many times and writes one number each time.
+/// Simulates many server starts, each of which writes one numbered command.
 fn many_starts(fs: &Arc<dyn Fs>, acknowledged: &mut u32) -> Result<(), AofDirError> {
     for n in *acknowledged..20 {
         let mut dir = AofDir::open(Arc::clone(fs), Path::new(ROOT), "appendonlydir", "appendonly.aof")?;

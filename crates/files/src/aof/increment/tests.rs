@@ -6,7 +6,7 @@ use super::*;
 use crate::aof::{AofItem, AofReader};
 use crate::fs::{FailingFs, InjectedFault, MemoryFs, Survives};
 
-/// Number of small groups appended before preallocation starts.
+/// Number of small writes that are appended normally before preallocation starts.
 const APPENDED_GROUPS: u32 = 2;
 
 fn path() -> &'static Path {
@@ -96,7 +96,7 @@ fn what_was_synced_is_found_wherever_the_machine_stops_and_nothing_half() {
     }
 }
 
-/// Creates a file with `groups` groups in its preallocated space.
+/// Creates a file and makes `groups` writes to its preallocated space.
 fn with_room(groups: u32) -> (MemoryFs, Increment) {
     let fs = MemoryFs::new();
     let mut increment = Increment::new(fs.create(path()).unwrap());

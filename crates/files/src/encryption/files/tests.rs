@@ -55,8 +55,8 @@ fn plain_files_are_read_and_the_next_ones_are_encrypted() {
         assert_eq!(disk.content(path()).unwrap(), text);
         fs.set_keys(ring(ONE));
         if text == b"H" {
-            // A prefix of the magic number is indistinguishable from a truncated header, and is not a valid Holdfast
-            // file anyway.
+            // A file that holds only the start of the magic number looks like a truncated encrypted file, so reading
+            // fails. It would not be a valid Holdfast file anyway.
             assert!(read(&fs).is_err());
         } else {
             assert_eq!(read(&fs).unwrap(), text);

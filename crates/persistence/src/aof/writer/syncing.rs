@@ -15,7 +15,7 @@ use crate::aof::sync::Done;
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 /// Amount of unsynced data that triggers an early sync under `everysec`, in bytes.
 const EARLY_SYNC_BYTES: u64 = 16 << 20;
-/// Duration after which a sync counts as late. Writers then wait, as in Redis.
+/// Duration after which a running sync counts as late. Client writes are then delayed, as in Redis.
 const LATE_SYNC_THRESHOLD: Duration = Duration::from_secs(2);
 
 impl Writer {
@@ -77,7 +77,8 @@ impl Writer {
             .file
             .as_mut()
             .ok_or_else(|| io::Error::other("the incremental file is closed after an error"))?;
-        // Otherwise the background sync might receive an error that concerns data in the preallocated space.
+        // Stop using the preallocated space first. Otherwise an error from writing to that space might be reported to
+        // the background sync.
         file.leave_room()?;
         self.syncer.begin(file, self.written)?;
         self.syncing = Some((Instant::now(), false));
@@ -132,7 +133,7 @@ impl Writer {
     }
 
     pub(in crate::aof) fn make_safe(&mut self, place: AofPosition) {
-        // After an error on a file, later results for that file are not trusted.
+        // After an I/O error, do not trust later syncs of the same file.
         if self.file.is_none() || place.offset < self.safe.offset {
             return;
         }

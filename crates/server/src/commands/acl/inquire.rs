@@ -156,7 +156,7 @@ fn generate_password(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     }
     let digits = (bits as usize).div_ceil(4);
     let mut bytes = vec![0u8; digits.div_ceil(2)];
-    // Seeded by the system and cryptographically strong, unlike the worker's generator.
+    // Use this generator rather than the worker's, because it is seeded by the OS and cryptographically strong.
     rand::rng().fill_bytes(&mut bytes);
     let mut text = hex::encode(bytes);
     text.truncate(digits);

@@ -85,7 +85,7 @@ pub(in super::super) fn restore_alone(
     })
 }
 
-/// Adds the libraries to the existing ones. If any conflicts, none is added.
+/// Adds the libraries to the existing set. If any library conflicts, nothing is added.
 pub(in super::super) fn restore(
     call: &mut Call<'_, '_>,
     libraries: Vec<Library>,
@@ -145,7 +145,7 @@ fn memory(server: &Server) -> Option<&LibrarySync> {
     server.cluster.get().map(|cluster| cluster.wide.functions())
 }
 
-/// Commits the libraries that this node had before the cluster had any.
+/// Commits this node's local libraries to the cluster, if the cluster has not committed any function change yet.
 async fn share_local_libraries(server: &Server) -> Result<(), String> {
     match server.cluster.get() {
         Some(cluster) => adopt(cluster).await.map_err(|error| error.to_string()),

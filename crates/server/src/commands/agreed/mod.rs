@@ -56,13 +56,13 @@ pub(super) fn applies(call: &Call<'_, '_>) -> Result<bool, ServerError> {
     Ok(true)
 }
 
-/// Returns `true` if the command came from a primary in cluster mode, where the control plane delivers the change
-/// instead.
+/// Returns `true` if this cluster node received the command through replication. Such a command is ignored, because the
+/// control plane delivers the same change.
 pub(super) fn is_told_otherwise(call: &Call<'_, '_>) -> bool {
     call.server.cluster.get().is_some() && call.w.source == Source::Mirror
 }
 
-/// Runs `work` when it is this client's turn and replies with the result.
+/// Runs `work` after earlier cluster-wide changes by this node's clients have finished, and replies with the result.
 pub(super) fn later<F>(call: &mut Call<'_, '_>, work: F) -> ServerResult
 where
     F: Future<Output = Outcome> + Send + 'static,

@@ -163,12 +163,12 @@ fn unassign(ask: &ClusterCall<'_, '_>, slots: SlotSet) -> Outcome {
     }
     let cluster = Arc::clone(ask.cluster);
     Ok(ClusterReply::Later(Box::pin(async move {
-        // Catch up first: another node may just have become the owner, because `redis-cli --cluster fix` visits the
-        // nodes in turn.
+        // Wait for the latest committed state first. `redis-cli --cluster fix` visits the nodes in turn, so it may have
+        // just assigned the slot to another node.
         cluster.plane().propose(ClusterEntry::Barrier).await?;
         let view = cluster.view();
-        // On a node whose keys are about to be moved to the slot's owner, the command only means that this node is not
-        // the owner.
+        // Skip slots that another node owns and that are marked as importing here. Their local keys are about to be
+        // moved to the owner. For these slots, the command only confirms that this node is not the owner.
         let is_elsewhere = |slot: &u16| matches!(view.route(*slot), Route::Elsewhere { importing: true, .. });
         let slots: SlotSet = slots.iter().filter(|slot| !is_elsewhere(slot)).collect();
         if !slots.is_empty() {
@@ -181,8 +181,8 @@ fn unassign(ask: &ClusterCall<'_, '_>, slots: SlotSet) -> Outcome {
     })))
 }
 
-/// Handles CLUSTER DELSLOTS directly followed by ADDSLOTS of the same slots in a transaction, so that the slots are
-/// never unassigned.
+/// Handles a transaction in which CLUSTER DELSLOTS is directly followed by ADDSLOTS for the same slots. The pair is
+/// committed as one change, so the slots are never unassigned.
 pub fn take_slots(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     let slots = named(ask, ask.args.from(2).map(slot), None)?;
     let node = ask.view.me;
@@ -282,7 +282,7 @@ fn importing(ask: &ClusterCall<'_, '_>, slot: u16, name: &[u8]) -> Outcome {
     }
     partner(ask, name)?;
     let importer = Some(ask.view.me);
-    // The loss of the slot may not have been recorded yet.
+    // Apply the latest view first, in case this node has just lost the slot and not recorded that yet.
     react::to_view(ask.cluster);
     let cluster = Arc::clone(ask.cluster);
     Ok(ClusterReply::Later(Box::pin(async move {
@@ -313,7 +313,8 @@ fn give(ask: &ClusterCall<'_, '_>, slot: u16, name: &[u8]) -> Outcome {
     let mut hold = None;
     if ask.owns(slot) && to != ask.view.me {
         let keyspace = &ask.server.engine.keyspace;
-        // Pause writes, because keys written after the count would be lost with the slot.
+        // Pause writes before counting the keys. A key written after the count would be lost when the slot changes
+        // owner.
         hold = Some(ask.cluster.routing.slot_pause.hold(keyspace, moved.clone()));
         let locked = keyspace.lock_one(keyspace.shard_of(slot));
         if slots::count(keyspace, &locked, slot) > 0 {
@@ -417,7 +418,7 @@ pub fn forget(ask: &mut ClusterCall<'_, '_>) -> Outcome {
             react::to_view(ask.cluster);
         }
         if id.is_some_and(has_departed) {
-            // redis-cli sends FORGET to every node, but the first one already removed the node cluster-wide.
+            // redis-cli sends FORGET to every node, but the first FORGET has already removed the node cluster-wide.
             return Ok(later_ok());
         }
         return Err(error(format_args!("Unknown node {}", text(name))));
@@ -567,8 +568,8 @@ pub fn reset(ask: &mut ClusterCall<'_, '_>) -> Outcome {
         Some(word) if &word[..] == b"hard" => true,
         Some(_) => return Err(ServerError::new("ERR syntax error")),
     };
-    // The keys may be about to be flushed: this node may be a replica that was just removed from its cluster, which
-    // redis-cli does before a reset.
+    // Having keys is not an error yet, because they may be about to be flushed. redis-cli removes a replica from its
+    // cluster just before resetting it, and the removal triggers a flush.
     let has_keys = ask.view.is_primary() && ask.has_keys();
     let cluster = Arc::clone(ask.cluster);
     Ok(ClusterReply::Later(Box::pin(async move {

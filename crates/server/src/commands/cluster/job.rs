@@ -1,6 +1,6 @@
-//! Runs CLUSTER subcommands. A handler either replies immediately or returns a change that must be committed first. In
-//! that case the client blocks, but its thread does not. A transaction containing only CLUSTER subcommands, as sent by
-//! redis-cli, runs as a single such job.
+//! Runs CLUSTER subcommands. A handler either replies immediately or returns a change that must be committed first. A
+//! background job then waits for the commit, which blocks the client but not its thread. redis-cli also sends
+//! transactions that contain only CLUSTER subcommands. Such a transaction runs as a single job.
 
 use std::sync::Arc;
 
@@ -25,13 +25,13 @@ use crate::server::Server;
 pub struct ClusterCall<'a, 'k> {
     /// The server.
     pub server: &'a Arc<Server>,
-    /// Its cluster.
+    /// This node's cluster state.
     pub cluster: &'a Arc<Cluster>,
     /// The view that the reply is based on.
     pub view: Arc<View>,
     /// The subcommand itself.
     pub entry: &'static CommandEntry,
-    /// Its arguments.
+    /// The command's arguments.
     pub args: Args<'a>,
     /// The client's database.
     pub db: u32,
@@ -201,7 +201,7 @@ fn handler_of(entry: &CommandEntry) -> Option<Handler> {
         .flatten()
 }
 
-/// Runs a queue that [`takes`] has accepted: one subcommand after the other.
+/// Runs the queued subcommands of a transaction in order. [`takes`] must have returned `true` for the queue.
 pub fn run_queue(call: &mut Call<'_, '_>, queue: Vec<(&'static CommandEntry, OwnedFrame)>) -> ServerResult {
     let server = Arc::clone(call.server);
     if is_watch_broken(call) {

@@ -73,8 +73,8 @@ const METRICS: [(&str, Metric); 4] = [
 /// A slot and its metric values, in the order of [`METRICS`].
 type Figures = (u16, [u64; 4]);
 
-/// CLUSTER SLOT-STATS SLOTSRANGE first last, or ORDERBY metric [LIMIT n] [ASC|DESC]: as Valkey 8 and Redis 8.2 document
-/// it.
+/// Handles `CLUSTER SLOT-STATS SLOTSRANGE first last` and `CLUSTER SLOT-STATS ORDERBY metric [LIMIT n] [ASC|DESC]`, as
+/// documented by Valkey 8 and Redis 8.2.
 pub fn slot_stats(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     let counted = ask.server.engine.config.flag(Param::ClusterSlotStatsEnabled);
     let mut rest = ask.args.cursor(2);

@@ -262,7 +262,7 @@ async fn begin_all(server: &Arc<Server>, entries: Vec<ClusterEntry>) -> Result<(
         };
         let id = *id;
         if let Err(error) = cluster.plane().propose(entry).await {
-            // Cancel this one too, because its outcome may be unknown.
+            // Cancel the failed migration too, because its proposal may have been committed despite the error.
             begun.push(id);
             let reason = "another migration of the same command failed to start";
             for id in begun {

@@ -1,5 +1,5 @@
-//! The subcommands that inspect the cluster: INFO, NODES, SLOTS, SHARDS, REPLICAS, LINKS, MYID and others, in the
-//! formats of 7.0.15 and 7.2.
+//! The subcommands that inspect the cluster: INFO, NODES, SLOTS, SHARDS, REPLICAS, LINKS, MYID and others. The output
+//! formats match Redis 7.0.15 and 7.2.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -107,7 +107,7 @@ pub fn info(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     let leader = group.leader.map(|id| id.to_string()).unwrap_or_default();
     line("cluster_raft_leader", &leader);
     line("cluster_raft_term", &group.term);
-    // The commit index may have been read earlier, but every applied entry is committed.
+    // The commit index may be stale. Report at least the applied index, because every applied entry is committed.
     line("cluster_raft_committed", &group.committed.max(state.index));
     line("cluster_raft_applied", &state.index);
     line("cluster_raft_last_term", &group.last.0);
@@ -139,7 +139,7 @@ pub fn nodes(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     Ok(ClusterReply::Answered)
 }
 
-/// `id ip:port@bus-port[,hostname] flags primary ping pong epoch link slots...`
+/// Formats one line of CLUSTER NODES: `id ip:port@bus-port[,hostname] flags primary ping pong epoch link slots...`
 fn node_line(ask: &ClusterCall<'_, '_>, node: &Node, slots: &BTreeMap<NodeGroupId, SlotSet>) -> String {
     let Node { id, endpoint: at, .. } = node;
     let (peer, is_me) = (ask.peer(*id), *id == ask.view.me);

@@ -1,4 +1,4 @@
-//! DEBUG SLEEP, SET-ACTIVE-EXPIRE, LOG, PANIC and the like: the process and its settings.
+//! DEBUG subcommands that affect the process and its settings, such as SLEEP, SET-ACTIVE-EXPIRE, LOG and PANIC.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -46,7 +46,7 @@ pub(super) fn skip_checksum(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerRe
     call.ok()
 }
 
-/// Handles DEBUG REPLICATE. Does nothing on a replica, as in 7.0.15.
+/// Handles DEBUG REPLICATE. Does nothing on a replica, as in Redis 7.0.15.
 pub(super) fn replicate(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let words: Vec<&[u8]> = args.from(2).collect();
     let mut command = Vec::new();
@@ -115,7 +115,7 @@ pub(super) fn config_rewrite(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResu
     }
 }
 
-/// Replies with one of the allocator's numeric values that are safe to read.
+/// Replies with a numeric allocator value. Only values that are safe to read are supported.
 pub(super) fn mallctl(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     if args.len() > 3 {
         return Err(ServerError::new("ERR Operation not permitted"));
@@ -137,7 +137,7 @@ pub(super) fn mallctl(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     DONE
 }
 
-/// Replies with one of the allocator's string values that are safe to read.
+/// Replies with a string value from the allocator. Only values that are safe to read are supported.
 pub(super) fn mallctl_str(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     if args.len() > 3 {
         return Err(ServerError::new("ERR Operation not permitted"));

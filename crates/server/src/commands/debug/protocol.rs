@@ -8,7 +8,7 @@ use crate::commands::{Call, ServerError, ServerResult};
 
 type Write = fn(&mut Reply);
 
-/// A double with few digits, as Redis sends it.
+/// The sample double that Redis sends, 3.141.
 const DOUBLE: f64 = 3141.0 / 1000.0;
 
 /// The reply types, in the order that the error message lists them.

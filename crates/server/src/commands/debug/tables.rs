@@ -1,4 +1,4 @@
-//! DEBUG POPULATE, HTSTATS, HTSTATS-KEY: the tables of keys.
+//! DEBUG POPULATE, HTSTATS and HTSTATS-KEY: fill the keyspace and inspect hash tables.
 
 use holdfast_commands::args::Args;
 use holdfast_commands::error::CmdError;

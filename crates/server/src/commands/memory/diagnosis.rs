@@ -19,7 +19,7 @@ pub(super) struct MemoryState {
 
 /// Minimum memory usage needed for a diagnosis, in bytes.
 const MIN_USED_BYTES: u64 = 5 << 20;
-/// Minimum difference worth reporting regardless of the ratio, in bytes.
+/// Minimum difference worth reporting, in bytes. A smaller difference is ignored even if the ratio is high.
 const MIN_DIFFERENCE_BYTES: u64 = 10 << 20;
 /// Threshold for high memory usage per client, in bytes.
 const BIG_CLIENT_BYTES: u64 = 200 << 10;

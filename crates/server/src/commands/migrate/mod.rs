@@ -1,9 +1,11 @@
 //! MIGRATE: moves keys to another server. <https://redis.io/commands/migrate>
 //!
-//! Redis blocks the whole server until the target replies. Here only the calling client blocks. The keys are serialized
-//! under their locks, and their shards track changes while the keys are in flight. Modified keys are resent and deleted
-//! keys are deleted on the target, so no acknowledged write is lost. This server keeps serving a key while it is in
-//! flight, even in a migrating slot. Inside EXEC the whole server blocks, as in Redis.
+//! Redis blocks the whole server until the target replies. Here only the calling client blocks, except inside EXEC,
+//! where the whole server blocks as in Redis.
+//!
+//! The keys are serialized under their shard locks. This server keeps serving them while they are in flight, even in a
+//! migrating slot, and tracks any changes. A key that is modified in flight is sent again. A key that is deleted in
+//! flight is also deleted on the target. No acknowledged write is lost.
 
 mod kept;
 mod target;
@@ -179,9 +181,10 @@ impl MigrateRequest {
         shards
     }
 
-    /// Checks that this server is still responsible for the keys. Their shards must be locked. While they were
-    /// unlocked, this server may have become a replica or lost the slot, and others may then have modified the keys on
-    /// the target.
+    /// Checks that this server is still responsible for the keys. Their shards must be locked.
+    ///
+    /// While the shards were unlocked, this server may have become a replica or lost the slot. Clients may then have
+    /// modified the keys on the target.
     fn permit(&self, engine: &Engine) -> Result<(), MigrateError> {
         if engine.is_read_only() {
             return Err(MigrateError::Replica);
@@ -256,7 +259,8 @@ fn pack_first(
 ) -> Result<Vec<DumpedKey>, MigrateError> {
     plan.permit(&w.engine)?;
     let shard = |key| locked.look(shard_of(locked.keyspace(), key));
-    // A concurrent MIGRATE would see a key moved by this one as deleted, and delete it on the target.
+    // Refuse keys that another MIGRATE is already sending. If this command moved such a key, the other MIGRATE would
+    // see it as deleted and delete it on the target.
     if !plan.copy && plan.keys.iter().any(|key| shard(key).travels(plan.from_db, key)) {
         return Err(MigrateError::Travels);
     }
@@ -295,13 +299,13 @@ fn pack(
     dumps
 }
 
-/// The result of sending a set of parcels.
+/// The result of sending a batch of serialized keys.
 struct Sent {
-    /// Indices of the parcels that the target accepted.
+    /// Indices of the keys that the target accepted.
     arrived: Vec<usize>,
     /// The first error reply.
     refused: Option<TargetError>,
-    /// `Ok` if every parcel got a reply.
+    /// `Ok` if the target replied for every key.
     ended: Result<(), TargetError>,
 }
 
@@ -336,8 +340,8 @@ fn standing_still(plan: &MigrateRequest, locked: &mut Locked<'_>, w: &mut Worker
     }
 }
 
-/// Sends the parcels, blocking this thread with all locks held. The I/O runs on a helper thread, because this one is
-/// already inside its own event loop.
+/// Sends the serialized keys, blocking the calling thread with all locks held. The I/O runs on a helper thread, because
+/// the calling thread is already inside an event loop.
 fn send_standing_still(plan: &MigrateRequest, dumps: &[DumpedKey]) -> Result<Sent, ServerError> {
     let failed = |_| ServerError::new("ERR no thread could be started");
     std::thread::scope(|scope| {
@@ -365,8 +369,8 @@ fn send_standing_still(plan: &MigrateRequest, dumps: &[DumpedKey]) -> Result<Sen
 struct BackgroundMigrate {
     server: Arc<Server>,
     plan: MigrateRequest,
-    /// Parcels that are unsent, or sent but not yet settled. Unless COPY was given, their shards mark these keys as in
-    /// flight.
+    /// Serialized keys that are not sent yet, or whose result has not been processed yet. Unless COPY was given, these
+    /// keys are marked as in flight in their shards.
     dumps: Vec<DumpedKey>,
 }
 
@@ -407,8 +411,8 @@ impl BackgroundMigrate {
             return Err(MigrateError::Here);
         }
         self.travel(&mut target).await?;
-        // Cache the connection only on success. A server that refused a key may be the wrong one, so the next call
-        // reconnects.
+        // Cache the connection only on success. If the target refused a key, the connection may lead to the wrong
+        // server, so the next MIGRATE should reconnect.
         kept::keep(&self.plan.address, target);
         Ok(())
     }
@@ -441,8 +445,8 @@ impl BackgroundMigrate {
         Err(failed.map_or(MigrateError::Restless, Into::into))
     }
 
-    /// Deletes the keys that arrived and have not changed since, and serializes the changed ones again. Refused keys
-    /// stay here.
+    /// Processes the keys that the target accepted. Unchanged keys are deleted locally, and keys that changed in flight
+    /// are serialized again. Keys that the target refused stay on this server.
     fn settle(&mut self, arrived: &[usize]) -> Result<(), MigrateError> {
         if self.plan.copy {
             self.dumps.clear();

@@ -39,13 +39,13 @@ pub struct Address {
     pub host: String,
     /// Port, as the client gave it.
     pub port: String,
-    /// Database.
+    /// The database to select on the target.
     pub db: i64,
     /// Timeout for each connect, write and read.
     pub time_limit: Duration,
     /// The arguments for AUTH, if any.
     pub auth: Vec<Vec<u8>>,
-    /// True if both servers are cluster nodes, where the target is still importing the slot.
+    /// True if both servers are cluster nodes. ASKING is then needed, because the target is still importing the slot.
     pub asking: bool,
     /// The TLS configuration, if TLS is used.
     pub tls: Option<Arc<ClientConfig>>,

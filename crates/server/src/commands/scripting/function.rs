@@ -319,8 +319,8 @@ fn load(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     Ok(Flow::Continue)
 }
 
-/// Begins a change to the libraries, during which the server's role cannot change. Checks the role again, because the
-/// earlier check may be stale.
+/// Begins a change to the libraries. The server's role is fixed until the change ends. The role is checked again here,
+/// because it may have changed since the command was admitted.
 ///
 /// # Errors
 /// Returns an error if this server has become a replica in the meantime.

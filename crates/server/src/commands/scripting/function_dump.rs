@@ -20,9 +20,9 @@ pub const COMMANDS: &[&ServerCommand] = &[&DUMP, &RESTORE];
 
 /// The RDB opcode that precedes each library.
 const OPCODE_FUNCTION: u8 = 245;
-/// The library opcode of the 7.0 release candidates, whose format had different fields.
+/// The library opcode of the Redis 7.0 release candidates, whose format had different fields.
 const OPCODE_FUNCTION_PRE_GA: u8 = 246;
-/// The version of RDB that 7.0 writes and reads.
+/// The RDB version that Redis 7.0 writes and reads.
 const VERSION: u16 = 10;
 
 const DUMP: ServerCommand = ServerCommand {

@@ -208,7 +208,7 @@ fn kill(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     kill_kind(call, ScriptKind::Script)
 }
 
-/// SCRIPT KILL and FUNCTION KILL.
+/// Handles SCRIPT KILL and FUNCTION KILL.
 pub(super) fn kill_kind(call: &mut Call<'_, '_>, kind: ScriptKind) -> ServerResult {
     match call.server.engine.scripts.busy.kill(kind) {
         Ok(()) => call.ok(),

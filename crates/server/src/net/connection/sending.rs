@@ -37,7 +37,8 @@ enum Awaits {
 }
 
 impl Awaits {
-    /// Determines the condition for a reply. `open` is the gate's state for the reply's client and era.
+    /// Determines when a reply may be sent. `open` gives the offsets up to which the reply gate releases this client's
+    /// replies.
     fn new(open: Open, offset: u64, wrote: bool) -> Self {
         match open.lets_through(offset, wrote) {
             true => Self::Nothing,
@@ -102,8 +103,8 @@ impl Connection {
             .store(self.pending(), Ordering::Relaxed);
     }
 
-    /// Returns the condition for sending the worker's reply. It covers this client's writes and other clients' writes
-    /// to the data it has read (`saw`, see [`Worker::saw`]).
+    /// Returns the condition for sending the worker's reply. The reply waits for this client's own writes. It also
+    /// waits for other clients' writes to any data that this client has read (`saw`, see [`Worker::saw`]).
     #[inline]
     fn awaits(&mut self, w: &Worker, saw: Option<u64>) -> Awaits {
         let mail = self.mail.take();
@@ -112,8 +113,8 @@ impl Connection {
             return Awaits::Nothing;
         }
         let offset = match saw {
-            // Use the latest change: mailbox messages may reflect any write, and a replica does not track write offsets
-            // per shard.
+            // Wait for the latest write in the log, because no precise offset is known. Mailbox messages may reflect
+            // any write, and a replica does not track write offsets per shard.
             _ if mail.is_some() || engine.role.is_replica() => engine.log.changed_to(),
             Some(logged_to) => engine.gate.depends_on(logged_to),
             None => return Awaits::Nothing,
@@ -136,7 +137,7 @@ impl Connection {
         }
     }
 
-    /// Closes the connection instead of replying, because it is unknown whether its writes survived.
+    /// Closes the connection instead of replying, because the writes that the reply reflects may have been lost.
     fn end_void(&self) {
         self.session.client.set_flag(flag::MAIL_IS_VOID, true);
         self.session.client.kill();
@@ -153,7 +154,8 @@ impl Connection {
         self.hold(tells_of_writes);
     }
 
-    /// Holds output from other threads at the reply gate, because it may reflect data that they just wrote or read.
+    /// Makes output from other threads wait at the reply gate. That output may reflect data that those threads have
+    /// just written or read.
     pub(super) fn hold(&mut self, tells_of_writes: bool) {
         let engine = &self.session.engine;
         let era = engine.gate.era();
@@ -198,7 +200,8 @@ impl Connection {
                 self.out.ask_again();
             }
             match self.out.to_ask() {
-                // Recheck the era, because an era that just ended woke only the clients already registered.
+                // Check for a role change (a new era) after registering, because a role change wakes only the clients
+                // that were already registered.
                 Some(offset) if self.wait_at_gate(offset) && self.session.engine.gate.era() == self.era => {
                     return Poll::Pending;
                 }
@@ -214,7 +217,8 @@ impl Connection {
         let lane = Worker::with(|w, _| w.id);
         let waits = engine.gate.wait(lane, offset, &self.session.client);
         if engine.gate.times_asked(lane) >= COMMIT_THRESHOLD_CLIENTS {
-            // This thread is too busy to sleep, so commit now instead of keeping its clients waiting.
+            // The AOF is normally committed when this thread goes idle. The thread is too busy for that, so commit now
+            // instead of keeping its clients waiting.
             commit_asked(&self.server, lane);
         }
         waits
@@ -234,7 +238,7 @@ impl Connection {
             return false;
         }
         if self.session.must_log_in() && pending > UNAUTHENTICATED_OUTPUT {
-            // Not a warning: clients without a password must not be able to fill the log.
+            // Log at debug level, so that unauthenticated clients cannot flood the log.
             tracing::debug!(
                 client = self.session.client.id,
                 addr = self.session.client.addr,
@@ -269,16 +273,17 @@ impl Connection {
     }
 }
 
-/// Commits the log that this thread's clients are waiting for, as far as this thread is responsible for it. Called when
-/// the thread is idle.
+/// Commits the AOF up to the offset that this worker's clients are waiting for, unless another thread is responsible
+/// for that. Called when the worker is idle.
 pub fn before_sleep(server: &Server, lane: usize) {
-    // Wait for up to two sync durations, because clients return more slowly when they share a core with this thread.
+    // Delay the commit so that more clients can join it. Allow up to twice the usual sync time, because clients that
+    // share a CPU core with this thread take longer to send their next command.
     if server
         .engine
         .gate
         .lingers(lane, 2 * server.persistence.aof.usual_sync(&server.persistence))
     {
-        // The awaited clients may need this core.
+        // Yield, because those clients may need this core to send their commands.
         std::thread::yield_now();
     } else {
         commit_asked(server, lane);

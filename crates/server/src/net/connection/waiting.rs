@@ -1,4 +1,4 @@
-//! A command that cannot run yet: it waits for keys, or for the end of a pause.
+//! Handles commands that cannot run yet, because they are blocked on keys or the client is paused.
 //!
 //! Must not know: how output reaches the socket.
 
@@ -26,7 +26,7 @@ pub(super) enum Waiting {
     Pause {
         frame: OwnedFrame,
         timer: Pin<Box<Sleep>>,
-        /// True if the client is paused or throttled and resumes when that ends. Otherwise it retries when the timer
+        /// True if the client waits for a pause or throttling to end. If false, the command is retried when the timer
         /// fires.
         held: bool,
     },

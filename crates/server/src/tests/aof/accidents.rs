@@ -1,4 +1,4 @@
-//! Tests how the file copes with external changes, thread races and unclean shutdowns.
+//! Tests how the AOF copes with external changes, thread races and unclean shutdowns.
 
 use std::path::PathBuf;
 use std::time::Instant;

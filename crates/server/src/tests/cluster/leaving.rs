@@ -259,7 +259,7 @@ fn nothing_is_written_to_an_empty_slot_that_is_given_away() {
     assert!(!node.slot_pause().is_on());
 }
 
-/// An acknowledgement from a replica that cannot be promoted must not stand in for one that can.
+/// Only in-sync replicas can be promoted, so acknowledgements from other replicas must not count.
 #[test]
 fn only_replicas_in_sync_are_asked_what_they_have() {
     let mut node = Node::new();

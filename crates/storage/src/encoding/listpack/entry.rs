@@ -18,7 +18,7 @@ use std::borrow::Cow;
 
 use crate::numeric::parse_i64;
 
-/// The byte after the last entry. No head begins with it.
+/// The terminator byte after the last entry. No entry starts with this byte.
 pub(super) const END: u8 = 0xFF;
 
 const HEAD_STR6: u8 = 0x80;
@@ -347,8 +347,8 @@ pub(super) fn check_at(buf: &[u8], pos: usize, end: usize) -> Option<(usize, boo
     Some((span, canonical.span() == span && canonical.first() == first))
 }
 
-/// Returns the backlen size for `data_len` bytes of head and body. Every limit except the first is one less than the
-/// 7-bit groups could hold, to match the files that Redis writes.
+/// Returns the backlen size for `data_len` bytes of head and body. To match the files that Redis writes, every
+/// threshold except the first is one lower than the encoding would allow.
 const fn backlen_size(data_len: usize) -> usize {
     match data_len {
         0..=0x7F => 1,

@@ -29,7 +29,7 @@ fn value() -> impl Strategy<Value = Vec<u8>> {
 
 #[test]
 fn bytes_are_those_of_redis() {
-    // The value's entry from DUMP after `HSET h f <value>` on redis-server 7.0.15.
+    // Each case is a value and its encoded entry, taken from DUMP after `HSET h f <value>` on redis-server 7.0.15.
     for (value, entry) in [
         ("0", &b"\x00\x01"[..]),
         ("127", b"\x7f\x01"),
@@ -63,7 +63,7 @@ fn bytes_are_those_of_redis() {
 
 #[test]
 fn back_lengths_are_those_of_redis() {
-    // Lengths of head and body, and the backlen that redis-server 7.0.15 writes.
+    // Each case is the combined length of head and body, and the backlen that redis-server 7.0.15 writes for it.
     for (data_len, backlen) in [
         (127, &[0x7f][..]),
         (128, &[0x01, 0x80]),

@@ -1,5 +1,4 @@
-//! A bucket of the packed table: a few entries in one exactly sized allocation. Knows the bytes and tags, but not the
-//! hash function, the directory or its own index.
+//! A bucket of the packed table: a few entries in one exactly sized allocation, called the blob.
 //!
 //! ```text
 //! blob   | count u16 | tag 0 .. tag n-1 | record 0 .. record n-1 | data n-1 .. data 0 |
@@ -7,10 +6,13 @@
 //! data   | field | value |
 //! ```
 //!
-//! Tags and lengths are stored together in the first cache line. Data grows from the end, so summing the lengths up to
-//! an entry also locates its data. An entry of [`LARGE_ENTRY_BYTES`] bytes or more stores its data in a separate allocation
-//! (`Mixed`), so editing a neighbor never moves it. Flag bit 1 is reserved for a field expiry (8 bytes before the
-//! field).
+//! Tags and lengths are stored together in the first cache line. The data is stored backwards from the end of the blob.
+//! To locate an entry's data, sum the lengths up to that entry.
+//!
+//! An entry of [`LARGE_ENTRY_BYTES`] bytes or more keeps its data in a separate allocation (see `Mixed`), so changes to
+//! other entries never move that data. Flag bit 1 is reserved for a field expiry (8 bytes before the field).
+//!
+//! Must not know: the hash function, the bucket directory, the bucket's own index.
 
 use std::hint::black_box;
 
@@ -74,7 +76,7 @@ pub(super) struct BucketView<'a, const VALUES: bool> {
 }
 
 #[derive(Clone)]
-/// The entries of a bucket in the order in which they were added.
+/// An iterator over the positions of a bucket's entries, in insertion order.
 pub(super) struct BucketPositions<'a, const VALUES: bool> {
     blob: &'a [u8],
     left: usize,
@@ -385,7 +387,7 @@ impl<'a, const VALUES: bool> BucketView<'a, VALUES> {
 }
 
 impl<const VALUES: bool> BucketPositions<'_, VALUES> {
-    /// Skips to the entry at `index`, which has not been passed yet.
+    /// Skips to the entry at `index`. The iterator must not be past that entry already.
     fn advance_to(&mut self, index: usize) -> Option<BucketPosition> {
         loop {
             let place = self.next()?;
@@ -451,17 +453,19 @@ fn concat(parts: &[&[u8]]) -> Box<[u8]> {
     parts.concat().into_boxed_slice()
 }
 
-/// Encodes the entry count. A bucket never approaches 65,535 entries, because the table splits at an average of about
-/// ten and seeded 64-bit hashes spread them evenly. The assertion guards against a broken hash function.
+/// Encodes the entry count as 16 bits. A bucket never approaches 65,535 entries: buckets split at an average of about
+/// ten, and the seeded 64-bit hash spreads entries evenly. The assertion guards against a broken hash function.
 fn count_bytes(count: usize) -> [u8; COUNT_BYTES] {
     u16::try_from(count)
         .expect("seeded hashes keep a bucket under 65,536 entries")
         .to_le_bytes()
 }
 
-/// Compares up to eight bytes at `start` with `tag`, ignoring those past `limit`. Returns a word with the top bit set
-/// in each matching byte. The subtraction's borrow can cause a false match above a true one, but the caller compares
-/// the fields anyway.
+/// Compares up to eight bytes at `start` with `tag`, but no more than `limit` bytes. Returns a word with the top bit
+/// set in each matching byte.
+///
+/// A byte after a real match can be a false positive, because the subtraction borrows across bytes. This is harmless
+/// because the caller also compares the fields.
 #[inline]
 fn matches_in_word(blob: &[u8], start: usize, limit: usize, tag: u8) -> u64 {
     const LOW: u64 = 0x0101_0101_0101_0101;

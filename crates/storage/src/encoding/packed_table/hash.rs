@@ -17,7 +17,8 @@ pub fn hash(bytes: &[u8]) -> u64 {
     hasher.finish()
 }
 
-/// Returns the tag byte stored with each entry. Its bits are not used for bucket selection below 2^56 buckets.
+/// Returns the tag stored with each entry: the top byte of the hash. The tag is independent of the bucket index as long
+/// as there are fewer than 2^56 buckets.
 #[inline]
 pub(super) fn tag(hash: u64) -> u8 {
     (hash >> 56) as u8

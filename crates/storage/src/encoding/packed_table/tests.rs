@@ -264,7 +264,7 @@ fn random_is_fair() {
             .entry(table.random(&mut rng).unwrap().0.to_vec())
             .or_default() += 1;
     }
-    // Expect 1000 each, within six standard deviations of 31.5.
+    // Each entry should be drawn about 1000 times. The standard deviation is 31.5, and the tolerance is six times that.
     assert_eq!(drawn.len(), 100);
     assert!(
         drawn.values().all(|count| (810..1190).contains(count)),

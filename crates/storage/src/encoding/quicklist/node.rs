@@ -18,7 +18,8 @@ const MAX_NODE_ENTRIES: usize = (1 << 15) - 1;
 /// `list-compress-depth` is accepted as an option and not used: nodes are never compressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ListLimits {
-    /// -1 to -5: a node takes at most 4, 8, 16, 32 or 64 KiB. Positive: at most that many entries (and 8 KiB).
+    /// The node size limit. The values -1 to -5 mean 4, 8, 16, 32 and 64 KiB. A positive value is a maximum entry
+    /// count, and the node is then also limited to 8 KiB.
     pub max_listpack_size: i32,
 }
 
@@ -57,11 +58,11 @@ impl ListLimits {
     }
 }
 
-/// A node of a big list. RDB stores lists as the same nodes.
+/// A node of a big list. The RDB format uses the same node structure.
 #[derive(Clone, Debug)]
 pub struct ListNode {
     pub(super) inner: ListNodeStorage,
-    /// Number of elements: the listpack's number of entries, kept here so that a search does not touch the listpack.
+    /// Number of elements. It is cached here so that a search does not have to read the listpack.
     count: u32,
 }
 
@@ -77,7 +78,7 @@ pub(super) enum ListNodeStorage {
 }
 
 impl ListNodeStorage {
-    /// Makes the content unshared and puts it in normal order.
+    /// Prepares the content for modification: copies it if it is shared, and restores normal order if it is reversed.
     pub(super) fn own(&mut self) -> &mut Self {
         match self {
             Self::Reversed(pack) => *self = Self::Packed(pack.reversed()),
@@ -152,7 +153,7 @@ impl ListNode {
         }
     }
 
-    /// Converts a reversed node to normal order, for when it is no longer the head.
+    /// Converts a reversed node to normal order, for example when it stops being the head.
     pub(super) fn straighten(&mut self) {
         if let ListNodeStorage::Reversed(_) = self.inner {
             self.inner.own();
@@ -296,8 +297,10 @@ impl ListNode {
         }
     }
 
-    /// Merges the following node `next` into this one if the result fills at most three quarters of the limit, so that
-    /// the next insert does not split it again. Otherwise returns `next`.
+    /// Tries to merge the following node, `next`, into this one. Returns `next` if the nodes were not merged.
+    ///
+    /// The merged node may fill at most three quarters of the size limit, so that another insert does not immediately
+    /// split it again.
     pub(super) fn try_join(&mut self, next: Self, limits: ListLimits) -> Option<Self> {
         let (NodeRef::Packed(pack), NodeRef::Packed(tail)) = (self.view(), next.view()) else {
             return Some(next);

@@ -1,14 +1,18 @@
 //! Score tree nodes, and how they split and merge.
 //!
-//! It must not know ranks beyond a node's own subtree. All leaves are at the same depth. A non-root node is never
-//! empty, and is at least a quarter full except along edges that grew by appending.
+//! All leaves are at the same depth. A non-root node is never empty and is normally at least a quarter full. The first
+//! and last node of a level may hold less, if the tree grew by insertions at that end.
+//!
+//! Must not know: ranks outside a node's own subtree.
 
 use super::search::SCORES_PER_LINE;
 use super::{ScoreEntry, TreeSearch};
 
-/// Entries per leaf. At 12 bytes each, plus a spare score and a length, they fill the allocator's 768-byte size class.
+/// Maximum entries per leaf, chosen so that a leaf fills the allocator's 768-byte size class. A leaf holds 12 bytes per
+/// entry, one spare score and a length.
 const LEAF_CAPACITY: usize = 63;
-/// Children per inner node. At 32 bytes each, plus a spare score and a length, they fill 1024 bytes.
+/// Maximum children per inner node, chosen so that a node fills 1024 bytes. A node holds 32 bytes per child, one spare
+/// score and a length.
 const INNER_CAPACITY: usize = 31;
 
 /// Length of the score arrays, rounded up to whole cache lines. The last slot is always vacant.
@@ -30,8 +34,8 @@ impl NodeCounts {
     }
 }
 
-/// Whether a node is the first or last of its depth. Splits there leave the old node full, so sets filled in order
-/// (timestamps, counters) have full leaves.
+/// Whether a node is the first or the last on its level. A split at either end of the tree leaves the old node full. As
+/// a result, sets that are filled in order (timestamps, counters) have full leaves.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Edge {
     pub(super) first: bool,
@@ -54,7 +58,8 @@ pub(super) struct Leaf {
 
 #[derive(Debug, Clone)]
 pub(super) struct InnerNode {
-    /// First scores, first ids and counts of the children; vacant scores are NaN.
+    /// The first score of each child, or NaN in vacant slots. `ids` and `counts` hold each child's first id and entry
+    /// count.
     scores: [f64; INNER_SCORES],
     ids: [u32; INNER_CAPACITY],
     counts: [u32; INNER_CAPACITY],
@@ -129,7 +134,7 @@ impl TreeNode {
         }
     }
 
-    /// Takes the child of an inner node that has only one.
+    /// Removes and returns the child if this is an inner node with exactly one child.
     pub(super) fn only_child(&mut self) -> Option<TreeNode> {
         match self {
             TreeNode::Leaf(_) => None,
@@ -267,7 +272,8 @@ impl InnerNode {
             .saturating_sub(1)
     }
 
-    /// Returns the child that holds a rank of this subtree, and the rank within it. The rank must exist.
+    /// Returns the index of the child that contains `rank`, and the rank relative to that child. `rank` is relative to
+    /// this subtree and must exist.
     pub(super) fn child_at_rank(&self, mut rank: usize) -> (usize, usize) {
         let mut at = 0;
         while rank >= self.counts[at] as usize {

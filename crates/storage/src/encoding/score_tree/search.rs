@@ -1,23 +1,28 @@
 //! Searches the sorted entries of one node.
 //!
-//! It must not know nodes. A search by score first checks the last score of every cache line, then scans one line.
-//! These loads are independent, which measured faster than the dependent cache misses of a binary search.
+//! A search by score first checks the last score of every cache line, then scans one line. This measured faster than a
+//! binary search, because the memory loads can overlap. In a binary search, each cache miss must wait for the previous
+//! one.
+//!
+//! Must not know: the node types.
 
 use super::MemberId;
 
 /// A search target: a position that divides the entries into those before it and the rest.
 pub(crate) trait TreeSearch {
-    /// Returns how many of these sorted entries precede the position. `scores` is longer than `ids` and padded with
-    /// NaN, so a search by score compares a fixed number of scores and needs no length.
+    /// Returns how many of these sorted entries precede the target position. `scores` is longer than `ids` and padded
+    /// with NaN. This lets a search compare a fixed number of scores without checking the entry count.
     fn place(&mut self, scores: &[f64], ids: &[MemberId]) -> usize;
 }
 
-/// The position after all lower scores and, among equal scores, after the ids for which `tie` is true.
+/// A search by score. An entry precedes the target if its score is lower, or if its score is equal and `tie` returns
+/// `true` for its id.
 #[derive(Debug)]
 pub(crate) struct ByScore<F> {
     /// Not NaN.
     pub(crate) score: f64,
-    /// Must be true for a prefix of the entries with an equal score, and false for the rest.
+    /// The tie-breaker for equal scores. It must return `true` for the entries before the target and `false` for the
+    /// rest.
     pub(crate) tie: F,
 }
 
@@ -39,7 +44,7 @@ impl<F: FnMut(MemberId) -> bool> TreeSearch for ByScore<F> {
 /// Scores per cache line. A node's score array is a multiple of this length.
 pub(super) const SCORES_PER_LINE: usize = 8;
 
-/// Counts the scores for which `holds` is true. They must form a prefix.
+/// Counts the scores that satisfy `holds`. All such scores must come before the others.
 #[inline]
 fn count(scores: &[f64], holds: impl Fn(f64) -> bool) -> usize {
     let (lines, _) = scores.as_chunks::<SCORES_PER_LINE>();
@@ -55,7 +60,7 @@ fn count(scores: &[f64], holds: impl Fn(f64) -> bool) -> usize {
     }
 }
 
-/// The position after the ids for which the predicate is true, regardless of score.
+/// A search that ignores scores. An entry precedes the target if the predicate returns `true` for its id.
 #[derive(Debug)]
 pub(crate) struct ById<F>(pub(crate) F);
 

@@ -65,7 +65,8 @@ proptest! {
                 }
                 8 if !model.is_empty() => {
                     let rank = pick as usize % model.len();
-                    // Raise the score only slightly to keep the rank, because ties are ordered by id.
+                    // The rank must not change, so keep the new score strictly below the next one. Equal scores would
+                    // be ordered by id.
                     let next = model.get(rank + 1).map_or(f64::INFINITY, |entry| entry.score);
                     let score = (model[rank].score + 0.25).min(next);
                     if score < next {

@@ -18,7 +18,7 @@ const LISTPACK_PAIR_OVERHEAD: usize = 28;
 
 use super::{HashLimits, Pair};
 
-/// A map from fields to values, 8 bytes.
+/// A map from fields to values. The handle is 8 bytes.
 #[derive(Clone)]
 #[repr(transparent)]
 pub struct HashFields(Tagged2<Listpack, Box<HashTable>>);
@@ -64,8 +64,8 @@ impl HashFields {
         })
     }
 
-    /// Prepares for setting up to `additions` fields, converting to a table up front if that exceeds the listpack
-    /// limit. Redis 7.2 also decides on this count, before duplicates are known.
+    /// Prepares for setting up to `additions` fields. Converts to a table immediately if `additions` exceeds the
+    /// listpack limit. As in Redis 7.2, this happens even if some fields turn out to be duplicates.
     pub fn expect(&mut self, additions: usize, limits: &HashLimits) {
         if additions > limits.max_listpack_entries {
             self.become_table();
@@ -165,8 +165,8 @@ impl HashFields {
         }
     }
 
-    /// Returns a uniform sample of `count` distinct fields with their values, or all fields if there are fewer. They
-    /// come in storage or draw order, which is not necessarily random.
+    /// Returns a uniform sample of `count` distinct fields with their values, or all fields if there are fewer. The
+    /// result is not shuffled and may be in storage order.
     pub fn sample<R: Rng + ?Sized>(&self, count: usize, rng: &mut R) -> Vec<Pair<'_>> {
         match self.0.as_ref() {
             OneOf2::A(pack) => select(Pairs(pack.iter()), self.len(), count, rng),
@@ -281,7 +281,7 @@ fn as_pair<'a>((field, value): packed_table::Entry<'a>) -> Pair<'a> {
     (Item::Bytes(field), Item::Bytes(value))
 }
 
-/// The fields of a hash with their values.
+/// An iterator over a hash's fields and values.
 #[derive(Clone)]
 pub struct HashFieldsIter<'a>(HashIterSource<'a>);
 

@@ -1,7 +1,8 @@
-//! The expiry times of one hash's fields. A sorted set with the times as scores indexes them by field and by time. A
-//! score represents any time up to [`super::FIELD_EXPIRY_MAX_MS`] exactly.
+//! The expiry times of one hash's fields. They are stored in a sorted set, with the fields as members and the times as
+//! scores. This allows lookups by field and by time. A score can represent any time up to
+//! [`super::FIELD_EXPIRY_MAX_MS`] exactly.
 //!
-//! Knows neither values nor the clock.
+//! Must not know: field values, the clock.
 
 use crate::types::zset::{ScoreRange, Zset, ZsetLimits};
 

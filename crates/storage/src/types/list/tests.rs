@@ -104,7 +104,7 @@ fn large_elements_are_nodes_of_their_own() {
     assert_eq!(list.remove(0, &large, &DEFAULT), 2);
     assert_eq!(contents(&list), [&b"b"[..], b"small", b"c"]);
     assert_eq!(list.encoding(), "listpack");
-    // A limit that grows later does not make a plain node part of a listpack.
+    // Raising the limit later does not merge an existing plain node into a listpack.
     let wide = ListLimits {
         max_listpack_size: -5,
     };
@@ -183,7 +183,8 @@ enum Op {
     Limits(i32),
 }
 
-/// Generates few distinct values, so that pivots are found. Some are near or above the smallest size limit.
+/// Generates values from a small pool, so that pivot searches find matches. Some values are near or above the smallest
+/// size limit.
 fn value() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![
         6 => prop::sample::select(vec!["a", "b", "c", "1", "-5", "300", "", "long enough"]).prop_map(Vec::from),

@@ -37,7 +37,7 @@ impl DedupLimits {
 pub struct Dedup {
     limits: DedupLimits,
     producers: HashMap<Box<[u8]>, Producer, foldhash::fast::RandomState>,
-    /// Number of producers at which idle producers are next swept.
+    /// Producer count that triggers the next cleanup of idle producers.
     sweep_at: usize,
     added: u64,
     duplicates: u64,

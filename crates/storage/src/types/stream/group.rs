@@ -11,14 +11,14 @@ use crate::encoding::block_map::BlockMap;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConsumerId(u32);
 
-/// Maximum delivery count, which commands and files represent as a signed number.
+/// Maximum delivery count. Commands and files represent the count as a signed 64-bit number.
 pub const MAX_DELIVERIES: u64 = i64::MAX as u64;
 
 /// An entry that was delivered but not acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PendingEntry {
-    /// Time of the last delivery, in Unix ms. For entries released back to the group, this is instead a small sequence
-    /// number that orders them for the next reader.
+    /// Time of the last delivery, in Unix ms. If the entry was released back to the group, this is a small sequence
+    /// number instead. That number determines the order in which released entries are redelivered.
     pub delivered_ms: i64,
     /// Delivery count, at most [`MAX_DELIVERIES`].
     pub deliveries: u64,
@@ -56,7 +56,7 @@ impl IdSet {
 #[derive(Clone, Debug)]
 pub struct Consumer {
     name: Box<[u8]>,
-    /// Time at which a command last named this consumer, in Unix ms.
+    /// Time at which a command last used this consumer, in Unix ms.
     pub seen_ms: i64,
     /// Time at which this consumer last received entries.
     pub active_ms: Option<i64>,
@@ -256,7 +256,8 @@ impl ConsumerGroup {
     /// Adds a pending entry whose owner is set later by [`ConsumerGroup::restore_owner`]. Returns `false` if the id is already
     /// pending.
     pub fn restore_pending(&mut self, id: StreamId, delivered_ms: i64, deliveries: u64) -> bool {
-        /// Delivery times before this Unix ms value (in 2004) cannot be real, so they identify released entries.
+        /// Earliest plausible delivery time, in Unix ms (a date in 2004). Smaller values are the sequence numbers of
+        /// released entries.
         const MIN_REAL_DELIVERY_MS: i64 = 1 << 40;
         if delivered_ms < MIN_REAL_DELIVERY_MS {
             self.given_back = self.given_back.max(delivered_ms + 1);

@@ -1,8 +1,8 @@
-//! The id of a stream's entry: milliseconds and a sequence number, ordered by both.
+//! Stream entry ids. They are ordered by milliseconds, then by sequence number.
 
 use std::fmt;
 
-/// An id, `ms-seq` in text.
+/// A stream entry id, written as `ms-seq`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct StreamId {
     /// Unix time in milliseconds, or whatever number the client chose.
@@ -54,7 +54,7 @@ impl StreamId {
         bytes
     }
 
-    /// Reads what [`StreamId::to_bytes`] wrote.
+    /// Decodes an id from the format of [`StreamId::to_bytes`].
     pub fn from_bytes(bytes: [u8; 16]) -> Self {
         let number = u128::from_be_bytes(bytes);
         Self::new((number >> 64) as u64, number as u64)

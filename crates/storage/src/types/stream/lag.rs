@@ -63,7 +63,8 @@ impl Stream {
     pub fn entries_read_after(&self, read: Option<u64>, last_id: StreamId, id: StreamId) -> Option<u64> {
         let added = self.0.entries_added;
         match read {
-            // An entry that was deleted between the two ids would not be counted.
+            // Increment only if nothing was deleted after `last_id`. Otherwise the counter could miss a deleted entry
+            // between `last_id` and `id`.
             Some(read) if read < added && !self.has_holes_from(last_id) => Some(read + 1),
             Some(_) | None if added > 0 => self.entries_read_at(id),
             unknown => unknown,

@@ -32,9 +32,9 @@ type Items<'a> = SmallVec<[Item<'a>; 16]>;
 /// A decoded stream entry.
 #[derive(Clone, Debug)]
 pub struct StreamEntry<'a> {
-    /// Its id.
+    /// The entry's id.
     pub id: StreamId,
-    /// Its fields with their values.
+    /// The entry's fields and values.
     pub fields: StreamFields<'a>,
 }
 
@@ -264,7 +264,8 @@ pub(super) fn check(first: StreamId, pack: &Listpack) -> Result<(MasterEntryCoun
             seq: first.seq.wrapping_add(integer(items.next())? as u64),
         };
         any = true;
-        // XSETID can move the last id below deleted entries, so smaller ids may follow them.
+        // Check the order of live entries only. A deleted entry may be followed by smaller ids, because XSETID can
+        // lower the last id.
         if flags & DELETED as u64 == 0 {
             if id < first || last.is_some_and(|last| id <= last) {
                 return Err(DamagedNode);

@@ -27,10 +27,11 @@ pub enum Deleted {
 }
 
 impl Stream {
-    /// Deletes an entry according to `references`. Calls `forgot` with the name of each group whose pending list the
-    /// entry is removed from.
+    /// Deletes an entry according to `references`. Whenever the entry is removed from a group's pending list, calls
+    /// `forgot` with that group's name.
     ///
-    /// Even an id with no entry can be [`Deleted::Referenced`], if a group has yet to read or acknowledge it.
+    /// The result can be [`Deleted::Referenced`] even if the entry does not exist. This happens if a group has not yet
+    /// read or acknowledged the id.
     pub fn remove_with(
         &mut self,
         id: StreamId,

@@ -24,8 +24,8 @@ pub enum Damaged {
     Twice,
 }
 
-/// A stream's stored metadata. The first entry's id is derived from the nodes. RDB files before version 10 lack the
-/// last two fields; see [`Stream::restore_old`].
+/// A stream's stored metadata. The first entry's id is omitted because it is derived from the nodes. RDB files before
+/// version 10 lack `max_deleted_id` and `entries_added`; see [`Stream::restore_old`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Restore {
     /// Number of entries.
@@ -47,7 +47,7 @@ impl Stream {
         let pack = Listpack::from_bytes(bytes)?;
         let (counts, last) = node::check(first, &pack).map_err(|_| Damaged::Node)?;
         let inner = &mut *self.0;
-        // `last_id` is the last node's end until `restore_numbers` sets it.
+        // Until `restore_numbers` sets the real value, `last_id` holds the last id of the previously restored node.
         if !inner.nodes.is_empty() && first <= inner.last_id {
             return Err(Damaged::Order);
         }

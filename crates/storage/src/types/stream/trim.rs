@@ -90,8 +90,8 @@ impl Stream {
         removed
     }
 
-    /// Trims only entries that every group has read and acknowledged. Other entries are skipped, and later ones may
-    /// still be removed.
+    /// Trims only entries that every group has read and acknowledged. Trimming skips other entries instead of stopping
+    /// at them.
     fn trim_acknowledged(&mut self, trim: &Trim) -> u64 {
         let surplus = match trim.bound {
             Bound::MaxLen(max) => self.0.len.saturating_sub(max),
@@ -166,8 +166,8 @@ fn trim_inside(
         node::mark(pack, *position);
     }
     let marked = marks.len() as u64;
-    // If the node's last entry was already deleted, it may now have no live entries. A later trim removes it, as in
-    // Redis.
+    // The node can end up with no live entries if its last entry was already deleted. As in Redis, a later trim removes
+    // such a node.
     if marked > 0 {
         node::count_deleted(pack, marked);
     }

@@ -1,7 +1,9 @@
 //! The small sorted set encoding: one listpack of sorted (member, score) pairs.
 //!
-//! Knows nothing of limits. Whole-number scores of up to 17 digits are stored as integers and others as their shortest
-//! text, matching the listpacks in Redis 7.2 RDB files. As in Redis, -0 therefore becomes 0.
+//! Whole-number scores of up to 17 digits are stored as integers, so -0 becomes 0, as in Redis. Other scores are stored
+//! in their shortest text form. This matches the listpacks in Redis 7.2 RDB files.
+//!
+//! Must not know: size limits.
 
 use std::ops::Range;
 
@@ -133,7 +135,7 @@ impl ScoreText {
 pub(super) struct PackedIter<'a> {
     items: ListpackIter<'a>,
     ranks: Range<usize>,
-    /// The ranks that `items` still has.
+    /// The ranks of the pairs not yet consumed from `items`.
     held: Range<usize>,
 }
 

@@ -1,7 +1,7 @@
-//! Bounds of score and member ranges. Knows nothing of encodings: a bound only reports which side of it a score or
-//! member is on.
+//! Bounds of score ranges and member ranges. They only compare a score or member with a limit, and do not depend on the
+//! encoding.
 
-/// A range of scores, as ZRANGEBYSCORE and its family take it. Infinities stand for open ends.
+/// A score range for ZRANGEBYSCORE and related commands. An unbounded end is represented by an infinity.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct ScoreRange {
     /// The lowest score.
@@ -42,7 +42,7 @@ impl ScoreRange {
     }
 }
 
-/// One end of a range of members, as ZRANGEBYLEX and its family take it. Members compare as bytes.
+/// One end of a member range for ZRANGEBYLEX and related commands. Members are compared byte by byte.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LexBound<'a> {
     /// `-`: before every member.

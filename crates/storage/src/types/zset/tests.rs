@@ -6,7 +6,8 @@ use rand::SeedableRng;
 use rand::rngs::SmallRng;
 use std::collections::BTreeSet;
 
-/// Limits under which a set converts to the large encoding never, soon, or immediately.
+/// Three limit settings. A set never converts to the large encoding with the first, converts early with the second, and
+/// converts immediately with the third.
 const LIMITS: [ZsetLimits; 3] = [
     ZsetLimits {
         max_listpack_entries: 100_000,

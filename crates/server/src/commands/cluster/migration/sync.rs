@@ -75,8 +75,9 @@ fn brings_none() -> ServerError {
     error("this connection is not importing slots")
 }
 
-/// Replies with the number of in-sync replicas that still lack data imported by this connection, once that number is
-/// zero or the timeout expires. WAIT is unsuitable because it also counts replicas that cannot be promoted.
+/// Waits until all in-sync replicas have the data that this connection imported, or until the timeout expires. Replies
+/// with the number of in-sync replicas that still lack data. WAIT is unsuitable because it also counts replicas that
+/// cannot be promoted.
 fn replicas(call: &mut Call<'_, '_>, server: &Arc<Server>, time_limit: Duration) -> ServerResult {
     if call.session.importing.is_none() {
         return Err(brings_none());
