@@ -141,11 +141,6 @@ impl Gate {
         self.state.load(Ordering::Acquire) == era << ERA_SHIFT
     }
 
-    /// Returns `true` if replies wait for `source`.
-    pub fn waits_for(&self, source: GateSource) -> bool {
-        self.state.load(Ordering::Acquire) & bit(source) != 0
-    }
-
     /// Returns the offset up to which replies may be sent.
     pub fn open_to(&self) -> u64 {
         self.least(self.state.load(Ordering::Acquire))

@@ -375,7 +375,7 @@ impl<'a> ExportAttempt<'a> {
                 std::thread::sleep(POLL_INTERVAL);
                 continue;
             }
-            if self.manual_failover(&mut rest)? {
+            if self.transfer_ownership(&mut rest)? {
                 return Ok(());
             }
         }
@@ -398,7 +398,7 @@ impl<'a> ExportAttempt<'a> {
 
     /// Pauses writes to the slots, sends the remaining changes and transfers ownership. Returns `false` on timeout, in
     /// which case writes resume and streaming continues.
-    fn manual_failover(&self, rest: &mut CatchUp<'_>) -> Result<bool, ExportError> {
+    fn transfer_ownership(&self, rest: &mut CatchUp<'_>) -> Result<bool, ExportError> {
         self.stage(MigrationStage::Handoff);
         let timeout = Duration::from_millis(
             self.cluster

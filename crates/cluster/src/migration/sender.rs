@@ -64,7 +64,7 @@ pub struct SlotSender<'a> {
 
 impl std::fmt::Debug for SlotSender<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Courier")
+        f.debug_struct("SlotSender")
             .field("sent", &self.sent)
             .finish_non_exhaustive()
     }

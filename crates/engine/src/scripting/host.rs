@@ -306,7 +306,7 @@ impl Host for ScriptHost<'_, '_> {
         }
         // The save at shutdown cannot start while this script holds its locks. With an AOF, that save is not needed;
         // see `watchdog`.
-        let keeps_from_saving = !wrote || !engine.gate.waits_for(crate::gate::GateSource::AppendOnlyFile);
+        let keeps_from_saving = !wrote || !engine.gate.counts(crate::gate::GateSource::AppendOnlyFile);
         if engine.shutdown_elapsed().is_some() && keeps_from_saving && has_had_time() {
             tracing::warn!("Stopping a script for shutdown. Its writes so far are kept.");
             return Tick::Stop;

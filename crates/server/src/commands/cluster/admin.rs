@@ -433,7 +433,7 @@ pub fn forget(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     {
         return Err(error("Can't forget my master!"));
     }
-    let release = release_shard(ask, node)?;
+    let release = release_node_group(ask, node)?;
     let cluster = Arc::clone(ask.cluster);
     Ok(ClusterReply::Later(Box::pin(async move {
         if let Some(release) = release {
@@ -452,7 +452,7 @@ pub fn forget(ask: &mut ClusterCall<'_, '_>) -> Outcome {
 
 /// Returns the entry, if any, that must be committed before a dead primary can be removed. It promotes a replica, or
 /// unassigns the slots if the primary is the last member of its node group.
-fn release_shard(ask: &ClusterCall<'_, '_>, node: NodeId) -> Result<Option<ClusterEntry>, ServerError> {
+fn release_node_group(ask: &ClusterCall<'_, '_>, node: NodeId) -> Result<Option<ClusterEntry>, ServerError> {
     let is_dead = |id: &NodeId| *id != ask.view.me && ask.cluster.plane().peer(*id).failed;
     let node_group = ask.view.state.node_group_of(node);
     let Some(node_group) = node_group.filter(|node_group| node_group.primary == node && is_dead(&node))
