@@ -1,17 +1,21 @@
 //! Measures one command: loads the data it needs, runs it, and records how long a second client has to wait.
 
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 
 use crate::client::Client;
-use crate::reply::{Reply, encode_command};
+use crate::reply::encode_command;
 use crate::server::{Options, Role, Server};
 use crate::words;
 
 /// Timeout for one command. After a timeout, a fresh server is started.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(20);
+/// Argument of the PING that follows the command and marks the end of its replies.
+const END_MARK: &str = "end-of-replies";
 
 /// The size of a command and of the values that it accesses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -77,22 +81,23 @@ pub(super) fn run(server: &mut Server, role: Role, line: &str, plan: Plan) -> Re
     let before = reset_peak(server.pid())?;
     let mut bytes = Vec::new();
     encode_command(&command, &mut bytes);
+    encode_command(&["PING", END_MARK], &mut bytes);
+    let mut stream = TcpStream::connect(server.address())?;
     let done = AtomicBool::new(false);
     let (reply, took, held) = std::thread::scope(|scope| -> Result<_> {
         let mut other = server.connect()?;
         other.set_timeout(COMMAND_TIMEOUT);
         let done = &done;
         let prober = scope.spawn(move || longest_wait(&mut other, watched, done));
-        client.set_timeout(COMMAND_TIMEOUT);
         let began = Instant::now();
-        let reply = client.send_raw(&bytes).and_then(|()| client.receive());
+        let reply = exchange(&mut stream, &bytes);
         let took = began.elapsed();
         done.store(true, Ordering::Relaxed);
         let held = prober.join().expect("the prober does not panic");
         Ok((reply, took, held))
     })?;
     let peak = peak_bytes(server.pid())?;
-    let failed = reply.as_ref().map_or(true, Reply::is_error);
+    let failed = reply.as_ref().map_or(true, |kind| *kind == b'-');
     if reply.is_err() {
         *server = start(role)?;
     }
@@ -102,6 +107,24 @@ pub(super) fn run(server: &mut Server, role: Role, line: &str, plan: Plan) -> Re
         took_ms: took.as_secs_f64() * 1000.0,
         peak_mb: peak.saturating_sub(before) as f64 / 1e6,
     })
+}
+
+/// Sends the request and discards the replies up to [`END_MARK`]. Returns their first byte. They are not parsed, because that
+/// takes far longer than the server needs to produce them.
+fn exchange(stream: &mut TcpStream, request: &[u8]) -> Result<u8> {
+    stream.set_read_timeout(Some(COMMAND_TIMEOUT))?;
+    stream.write_all(request)?;
+    let mut first = [0];
+    stream.read_exact(&mut first)?;
+    let end = format!("{END_MARK}\r\n");
+    let (mut chunk, mut tail) = (vec![0; 64 << 10], Vec::new());
+    while !tail.ends_with(end.as_bytes()) {
+        let len = stream.read(&mut chunk)?;
+        ensure!(len > 0, "the server closed the connection");
+        tail.drain(..tail.len().saturating_sub(end.len()));
+        tail.extend_from_slice(&chunk[..len]);
+    }
+    Ok(first[0])
 }
 
 /// Polls `key` until the command finishes, and returns the maximum latency.
