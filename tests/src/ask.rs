@@ -12,8 +12,8 @@ pub fn text(client: &mut Client, line: &str) -> Result<String> {
     Ok(client.command(line)?.lines().join(" "))
 }
 
-/// Returns a field from an INFO section. Returns an empty string if it is missing, because some fields exist in only
-/// one role.
+/// Returns a field from an INFO section. A missing field yields an empty string, because some fields exist only on a
+/// primary or only on a replica.
 ///
 /// # Errors
 /// Fails if the server does not reply.

@@ -19,7 +19,8 @@ pub struct WallClock {
 }
 
 impl WallClock {
-    /// Creates a clock that is `ahead` seconds ahead of this machine's. A negative value sets it back.
+    /// Creates a clock that runs ahead of the real clock by the given number of seconds. A negative value sets the
+    /// clock back.
     ///
     /// # Errors
     /// Fails if `faketime` is not installed.

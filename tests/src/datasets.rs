@@ -6,7 +6,8 @@ use anyhow::{Result, ensure};
 
 use crate::client::Client;
 
-/// Commands that are not plain single-key writes, or that are rewritten for the log.
+/// Commands that need special handling in the replication log: they are either rewritten, or more than a plain
+/// single-key write.
 pub const LOGGED_OTHERWISE: &[&str] = &[
     "SET relative v EX 100000",
     "SETEX also 100000 v",
@@ -160,12 +161,12 @@ pub fn every_encoding() -> Vec<Vec<Vec<u8>>> {
     commands
 }
 
-/// Returns commands that create data just below and above every encoding threshold, and data that is serialized in a
-/// special way. This covers integers of every size, compressible and incompressible strings, binary keys, expiries,
-/// several databases, groups with consumers and pending entries, and function libraries.
+/// Returns commands that create edge-case data: values just below and above every encoding threshold, and values with a
+/// special serialization. This covers integers of every size, compressible and incompressible strings, binary keys,
+/// expiries, several databases, stream groups with consumers and pending entries, and function libraries.
 ///
-/// Timestamps are far in the future, or in the past for streams, so the result does not depend on when the commands
-/// run. The commands need 16 databases and leave database 0 selected.
+/// The result does not depend on when the commands run, because stream timestamps are in the past and all others are
+/// far in the future. The commands need 16 databases and leave database 0 selected.
 pub fn borders() -> Vec<Vec<Vec<u8>>> {
     let mut commands = every_encoding();
     strings(&mut commands);
@@ -327,7 +328,7 @@ fn collections(commands: &mut Vec<Vec<Vec<u8>>>) {
 fn stream_groups(commands: &mut Vec<Vec<Vec<u8>>>) {
     let mut add = |line: &str| commands.push(line.split(' ').map(|w| w.as_bytes().to_vec()).collect());
     for i in 1..=350 {
-        // Mix entries with shared and with different fields, and leave gaps in the IDs.
+        // Give most entries the same field names and some entries different ones. Also leave gaps in the IDs.
         let fields = match i % 5 {
             0 => format!("other {i} field {}", i * 1000),
             _ => format!("name n{i} value {i}"),
@@ -457,7 +458,8 @@ pub fn send<A: AsRef<[u8]> + Debug>(client: &mut Client, commands: &[Vec<A>]) ->
 /// Runs [`LOGGED_OTHERWISE`].
 ///
 /// # Errors
-/// Fails if the server rejects a command other than RESTORE, whose payload may be from another version.
+/// Fails if the server rejects a command. An error from RESTORE is ignored, because its payload may be from another
+/// version.
 pub fn send_logged_otherwise(client: &mut Client) -> Result<()> {
     for line in LOGGED_OTHERWISE {
         let reply = client.command(line)?;

@@ -1,5 +1,5 @@
-//! Test images and containers on the local Docker engine. Each has a unique name, and containers are removed when
-//! dropped.
+//! Manages the Docker images and containers that tests use on the local engine. Each has a unique name. Containers are
+//! removed when dropped.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
@@ -41,7 +41,7 @@ pub fn docker(words: &[&str]) -> Result<String> {
     run(Command::new(tool("docker", REMEDY)?).args(words))
 }
 
-/// The image of the server under test, and its base image with a shell and redis-cli.
+/// Two Docker images: the server under test, and its base image. The base image contains a shell and redis-cli.
 #[derive(Debug)]
 pub struct Images {
     /// The base image, with a shell and redis-cli.
@@ -51,7 +51,7 @@ pub struct Images {
 }
 
 impl Images {
-    /// Builds the images once per process, under names that the next run reuses.
+    /// Builds the images, at most once per process. Later test runs reuse the same image names.
     ///
     /// # Errors
     /// Fails if Docker is unavailable or the build fails.

@@ -1,9 +1,9 @@
-//! Every write command with extreme argument values. Used to check that log readers accept the logged form and end up
-//! with the same data.
+//! Test cases that run every write command with extreme argument values. They verify that a server can replay the
+//! resulting log and ends up with the same data.
 //!
-//! A case is a line of [`EVERYWHERE`] or [`NEWER`], with commands separated by ` ; `. Each `{int}`, `{float}`,
-//! `{time}`, `{text}` and `{id}` takes every value of its pool in turn. `K`, `L` and `D` become keys that are unique to
-//! the case.
+//! Each line of [`EVERYWHERE`] and [`NEWER`] is a template, with commands separated by ` ; `. The placeholders `{int}`,
+//! `{float}`, `{time}`, `{text}` and `{id}` each have a list of values, which are substituted in turn. `K`, `L` and `D`
+//! are replaced by key names that are unique to the case.
 
 /// Values of `{int}`.
 const INTS: &[&str] = &[
@@ -21,7 +21,8 @@ const INTS: &[&str] = &[
 /// Values of `{float}`.
 const FLOATS: &[&str] = &["0", "-1.5", "0.1", "1e308", "1e-320", "inf", "-inf", "nan"];
 
-/// Values of `{time}`: in the past, or so late that nothing expires during a test.
+/// The values substituted for `{time}`. Each is either in the past or too far in the future to be reached during a
+/// test.
 const TIMES: &[&str] = &[
     "-1",
     "0",
@@ -59,7 +60,7 @@ const POOLS: &[(&str, &[&str])] = &[
     ("{id}", IDS),
 ];
 
-/// Setup for cases that start with `@`: a stream that two groups have partly read.
+/// Setup commands for cases that start with `@`. They create a stream, and two consumer groups each read part of it.
 const STREAM: &str = "XADD K 1-1 a 1 ; XADD K 1-2 a 2 ; XADD K 5-5 b 3 ; XADD K 6-1 b 4 ; XGROUP CREATE K g 0 ; XGROUP CREATE K h 0 ; \
                       XREADGROUP GROUP g c COUNT 3 STREAMS K > ; XREADGROUP GROUP h c COUNT 2 STREAMS K >";
 
@@ -170,7 +171,8 @@ pub const EVERYWHERE: &[&str] = &[
     "@XGROUP CREATECONSUMER K g e ; XGROUP DELCONSUMER K g c ; XGROUP DESTROY K h",
 ];
 
-/// Cases whose logged commands can only be replayed by a server with the same commands, options or limits as Holdfast.
+/// Cases that older servers cannot replay from the log, because they lack a command or option, or have different limits
+/// than Holdfast.
 pub const NEWER: &[&str] = &[
     "@XCLAIM K g d 0 1-1 RETRYCOUNT {int} ; XCLAIM K g e 0 1-1 ; XAUTOCLAIM K g f 0 {id}",
     "@XSETID K 9-9 ENTRIESADDED {int} MAXDELETEDID 5-5 ; XADD K * a 1 ; XADD K * a 1 ; XREADGROUP GROUP g c STREAMS K >",
@@ -243,7 +245,7 @@ fn fill(word: &str, round: usize, number: usize) -> String {
     word
 }
 
-/// Appends to `differences` the case that wrote the first differing key.
+/// Finds the test case that wrote the first key listed in `differences`. Returns `differences` with that case appended.
 pub fn explain(cases: &[Case], differences: &str) -> String {
     let number = |name: &str| name.strip_suffix(':')?.rsplit(':').next()?.parse::<usize>().ok();
     let case = differences.lines().find_map(number).and_then(|n| cases.get(n));

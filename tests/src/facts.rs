@@ -1,7 +1,7 @@
 //! Collects externally visible facts about a server's data, to compare two servers key by key.
 //!
-//! A digest only shows that the data differs, while these facts show where. Collecting them changes neither the data
-//! nor the keys' access clocks (LRU idle times and LFU counters).
+//! A digest only shows that the data differs, whereas these facts show which keys differ. Collecting the facts does not
+//! change the data, the LRU idle times or the LFU counters.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -18,7 +18,8 @@ pub enum Clock {
     None,
     /// Ignore the access clocks and each stream consumer's `seen-time`, because replaying a log does not restore them.
     Replayed,
-    /// LRU policy: compare idle times in units of 1000 seconds, because they keep growing.
+    /// For LRU policies: compare idle times. They are rounded down to multiples of 1000 seconds, because they keep
+    /// growing during the test.
     Idle,
     /// LFU policy: compare the counters. `lfu-decay-time 0` keeps them stable.
     Frequency,
@@ -27,7 +28,7 @@ pub enum Clock {
 /// A map from an item (a key, the libraries, a database size) to its description.
 pub type Facts = BTreeMap<String, String>;
 
-/// Collects the facts on which two servers with the same data must agree, for databases `0..databases`.
+/// Collects facts about the databases `0..databases`. Two servers with the same data must produce the same facts.
 ///
 /// Encodings use the Redis 7.0 names, so a `listpack` list is reported as `quicklist`.
 ///
@@ -89,7 +90,8 @@ fn of_key(client: &mut Client, key: &[u8], clock: Clock) -> Result<String> {
     let encoding = line(client, &with(&["OBJECT", "ENCODING"]))?;
     let encoding = match (&kind[..], &encoding[..]) {
         ("+list", _) => "quicklist",
-        // A short string that was modified in place is `raw` until it is saved and reloaded.
+        // Treat `raw` and `embstr` as equal. A short string that was modified in place is `raw`, but its encoding
+        // changes after a save and reload.
         (_, "\"raw\"" | "\"embstr\"") => "text",
         (_, other) => other,
     };

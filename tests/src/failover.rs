@@ -130,7 +130,7 @@ pub fn fail_over(old: &Server, new: &Server) -> Result<Duration> {
     let mut began = Instant::now();
     wait_until("the replica may take over", || {
         began = Instant::now();
-        // The primary does not recognize the replica until it has completed its handshake.
+        // Retry, because the primary rejects FAILOVER until the target replica has completed its handshake.
         Ok(of.command(&command)? == Reply::ok())
     })?;
     time_until("the replica takes over", || {

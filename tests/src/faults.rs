@@ -27,7 +27,8 @@ pub fn fill(dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// A small in-memory file system, visible only to the servers started on it. It outlives them and is removed on drop.
+/// A small in-memory file system, visible only to the servers started on it. The files survive a server's exit and are
+/// removed when this value is dropped.
 pub struct SmallDisk {
     /// A sleeping process that keeps the mount namespace alive.
     keeper: Child,
@@ -161,8 +162,11 @@ pub struct Failing {
 }
 
 impl Failing {
-    /// Injects `fault` (e.g. `error=EIO`, `error=ENOSPC:when=3+`) into the server's `calls` (e.g. `fsync,fdatasync`) on
-    /// the file `path`. Without a path, all files are affected, so thread wakeups and writes to clients may fail too.
+    /// Makes some of the server's system calls fail. `calls` lists the system calls, such as `fsync,fdatasync`. `fault`
+    /// is an strace fault, such as `error=EIO` or `error=ENOSPC:when=3+`.
+    ///
+    /// If `path` is given, only calls on that file fail. Otherwise all file descriptors are affected, so thread wakeups
+    /// and writes to clients may fail too.
     ///
     /// # Errors
     /// Fails if `strace` is missing or is not permitted to trace.
@@ -186,7 +190,7 @@ impl Failing {
         let mut lines = BufReader::new(said).lines();
         let first = lines.next().transpose()?.unwrap_or_default();
         ensure!(first.contains("attached"), "strace: {first}");
-        // strace prints more as threads start, so keep draining its output.
+        // Keep draining the output of strace, because it prints a message for each new thread.
         std::thread::spawn(move || lines.for_each(drop));
         Ok(Failing { tracer })
     }

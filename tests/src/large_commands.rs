@@ -1,8 +1,8 @@
 //! Sends commands with up to 100,000 arguments to each server in turn. Measures how long other clients wait and how
 //! much memory the server uses.
 //!
-//! If a command repeats a key or has many source keys, its cost must not grow as the argument count times the value
-//! size.
+//! A command may repeat a key or have many source keys. Even then, its cost must not be proportional to the number of
+//! arguments multiplied by the value size.
 //!
 //! [`lines`] has a template for each variadic command. Every other command in COMMAND LIST is sent with the same key
 //! repeated many times. Most of those commands reject such a call.
@@ -20,7 +20,7 @@ pub use measure::{Cost, Plan};
 /// The commands of a run.
 #[derive(Debug, Clone)]
 pub struct Selection {
-    /// Include blocking commands and commands that reject many arguments.
+    /// Also run the blocking commands, and the commands that do not accept long argument lists.
     pub every_command: bool,
     /// How large each command is.
     pub plans: &'static [Plan],

@@ -1,12 +1,13 @@
-//! Simulates hosts as network namespaces, with this process routing between them. Each packet is read from the sender's
-//! TUN device and is then forwarded, dropped or delayed. A link can therefore be cut or slowed immediately in either
-//! direction. This needs no firewall rules or queueing disciplines, which some kernels lack.
+//! Simulates hosts as network namespaces, with this process acting as their router. It reads each packet from the
+//! sender's TUN device and then forwards, drops or delays the packet. A test can therefore cut or slow a link
+//! immediately, in either direction. This approach needs no firewall rules or queueing disciplines, which some kernels
+//! lack.
 //!
 //! The namespaces and devices are anonymous and owned only by this process. They disappear with the [`Network`], even
-//! after a panic or SIGKILL. Networks are isolated from each other and from real networks, so they all use the same
-//! addresses. Requires root and the kernel's `tun` driver.
+//! after a panic or SIGKILL. Each network is isolated from the others and from real networks, so all of them can use
+//! the same addresses. Requires root and the kernel's `tun` driver.
 //!
-//! Must not know: what runs on the hosts.
+//! Must not know: the programs that run on the hosts.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -265,7 +266,7 @@ impl Drop for Network {
     }
 }
 
-/// Runs `work` on a separate thread, which is free to switch namespaces.
+/// Runs `work` on a separate thread, so that it can switch namespaces without affecting the caller.
 fn aside<T: Send>(work: impl FnOnce() -> T + Send) -> Result<T> {
     std::thread::scope(|scope| match scope.spawn(work).join() {
         Ok(done) => Ok(done),
@@ -273,7 +274,8 @@ fn aside<T: Send>(work: impl FnOnce() -> T + Send) -> Result<T> {
     })
 }
 
-/// Moves this thread into a new namespace and creates the TUN device that connects it to the network.
+/// Moves this thread into a new network namespace. Creates the TUN device that connects the namespace to the simulated
+/// network.
 fn make(number: usize) -> Result<(File, SyncDevice)> {
     unshare(CloneFlags::CLONE_NEWNET).context("making a network namespace, which takes root")?;
     let namespace = File::open("/proc/thread-self/ns/net")?;
@@ -315,8 +317,8 @@ impl Host {
         })?
     }
 
-    /// Starts a server on this host. Other hosts can reach it at [`Server::address`] without a password. Use
-    /// [`Host::connect`], because [`Server::connect`] cannot reach it.
+    /// Starts a server on this host. Other hosts can reach the server at [`Server::address`] without a password.
+    /// Connect with [`Host::connect`], because [`Server::connect`] runs outside the simulated network.
     ///
     /// # Errors
     /// Fails if [`Server::start`] fails.

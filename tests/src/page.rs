@@ -91,8 +91,8 @@ pub fn run(lines: &[Line], dir: &Path, adapt: impl Fn(&str) -> String) -> Result
     Ok(())
 }
 
-/// Returns `true` if the output matches, ignoring leading and trailing blank lines. `...` stands for a number or a
-/// digest. It matches a single word, so it cannot match an error message.
+/// Returns `true` if the output matches, ignoring leading and trailing blank lines. In `expected`, `...` is a wildcard
+/// for a number or a digest. The wildcard matches only one word, so an error message cannot match by accident.
 fn is_as_said(printed: &str, expected: &str) -> bool {
     let (printed, expected) = (printed.trim(), expected.trim());
     printed.lines().count() == expected.lines().count()

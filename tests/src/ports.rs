@@ -1,13 +1,14 @@
-//! Allocates server ports that no other process takes before the server binds them.
+//! Allocates ports for test servers. The ports are chosen so that no other process takes one before the server binds
+//! it.
 //!
-//! The ports are below the ephemeral range. Client ports and cluster bus ports have separate bands:
+//! All ports are below the ephemeral range. Client ports and cluster bus ports come from two separate ranges (bands):
 //!
 //! ```text
 //! |  10,000 ports  |  10,000 bus ports, each 10,000 above its port  |  outgoing connections ...
 //! ```
 //!
-//! A process never hands out a port twice. Its starting point depends on its PID, so concurrent processes use different
-//! ports.
+//! A process never hands out a port twice. Each process derives its first port from its PID, so concurrent processes
+//! use different ports.
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -40,7 +41,7 @@ pub fn free_cluster_ports() -> Result<(u16, u16)> {
     })
 }
 
-/// Finds a port that `fits` accepts, continuing from where the last search stopped.
+/// Tries ports until the callback `fits` accepts one. Each search continues where the previous one stopped.
 fn next<T>(fits: impl Fn(u16) -> Option<T>) -> Result<T> {
     static TAKEN: AtomicU32 = AtomicU32::new(0);
     let first = first_of_band(&std::fs::read_to_string(
@@ -60,8 +61,8 @@ fn next<T>(fits: impl Fn(u16) -> Option<T>) -> Result<T> {
     }
 }
 
-/// Returns the lowest client port, given the ephemeral port range. The client and bus port bands overlap the ephemeral
-/// range if they do not fit below it.
+/// Returns the lowest client port, given the ephemeral port range. Client and bus ports normally lie just below that
+/// range. If there are too few ports below it, they extend into the ephemeral range.
 fn first_of_band(outgoing: &str) -> Result<u32> {
     let lowest: u32 = outgoing
         .split_whitespace()

@@ -1,6 +1,6 @@
-//! Builds RDB files of any version byte by byte, following the format description. Tests can build files as old Redis
-//! versions wrote them, and files that no Redis version would write. This module is independent of the server's code,
-//! so the two cannot share a bug.
+//! Builds RDB files of any version byte by byte, following the format description. Tests can reproduce the files of old
+//! Redis versions, or build files that no Redis version would write. This module uses none of the server's code, so it
+//! cannot inherit the server's bugs.
 
 /// The RDB value type codes.
 pub mod kind {
@@ -46,7 +46,7 @@ pub mod kind {
     pub const STREAM_3: u8 = 21;
     /// A Valkey 9 hash: field, value and 8-byte expiry time.
     pub const HASH_VALKEY: u8 = 22;
-    /// A Redis 7.4 hash with field expiry times, stored relative to the earliest.
+    /// A Redis 7.4 hash with field expiry times. Each time is stored as an offset from the earliest one.
     pub const HASH_METADATA: u8 = 24;
     /// A Redis 7.4 hash with field expiry times, in a listpack.
     pub const HASH_LISTPACK_EX: u8 = 25;
@@ -199,7 +199,7 @@ pub fn ziplist(items: &[&str]) -> Vec<u8> {
 }
 
 fn ziplist_entry(item: &str) -> Vec<u8> {
-    // Use an integer encoding only if the text round-trips.
+    // Use an integer encoding only if formatting the parsed number gives back the same text.
     if let Some(n) = item.parse::<i64>().ok().filter(|n| n.to_string() == item) {
         let le = n.to_le_bytes();
         return match n {
@@ -258,8 +258,8 @@ pub fn id(ms: u64, seq: u64) -> Vec<u8> {
     [ms.to_be_bytes(), seq.to_be_bytes()].concat()
 }
 
-/// Encodes a stream with entries 1-1 (`f` `a`) and 1-2 (`f` `b`), both pending for consumer `c` in group `g`. `kind` is
-/// one of the three stream type codes.
+/// Encodes a stream with two entries: 1-1 with `f` = `a`, and 1-2 with `f` = `b`. Both are pending for consumer `c` in
+/// group `g`. `kind` is one of the three RDB type codes for streams.
 pub fn stream(kind: u8) -> Vec<u8> {
     // Header: entry count, deleted count, shared field count, shared fields, terminator. Each entry: flags (2 means
     // shared fields), ID delta, values, element count.

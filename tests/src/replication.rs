@@ -179,7 +179,8 @@ pub struct FakePrimary {
 }
 
 impl FakePrimary {
-    /// Serves connections one at a time. `behave` receives the number of earlier connections.
+    /// Starts the fake primary, which serves one connection at a time. Calls `behave` for each connection, passing the
+    /// connection's zero-based index.
     ///
     /// # Errors
     /// Fails if no port is available.

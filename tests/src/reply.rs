@@ -32,7 +32,7 @@ pub enum Reply {
     Set(Vec<Reply>),
     /// `>n`
     Push(Vec<Reply>),
-    /// `,text`: kept as sent, since the text of a double is part of the protocol
+    /// A RESP3 double (`,text`). It is stored as received, because the exact formatting is part of the protocol.
     Double(Vec<u8>),
     /// `#t` or `#f`
     Boolean(bool),

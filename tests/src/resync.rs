@@ -1,5 +1,5 @@
-//! Repeatedly disconnects a replica while clients write to a data set of all types. The replica must resume with a
-//! partial resync each time and end up with the same data. Its lag is measured between disconnects.
+//! Repeatedly disconnects a replica while clients write to keys of all data types. The replica must resume with a
+//! partial resync each time and end up with the primary's data. Replication lag is measured between disconnects.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -21,7 +21,7 @@ use crate::wait::{time_until, wait_until};
 const BATCH_COMMANDS: usize = 64;
 /// Duration of the run that measures the clients' maximum rate.
 const CALIBRATION_TIME: Duration = Duration::from_secs(3);
-/// Limit on how much of its missed schedule a client catches up on after a stall.
+/// Maximum time that a rate-limited client makes up for after a stall. Writes that are further overdue are skipped.
 const CATCH_UP: Duration = Duration::from_millis(200);
 /// Number of lag samples between two disconnects.
 const LAG_SAMPLES: u64 = 5;
@@ -39,8 +39,8 @@ pub struct Plan {
     pub disconnects: u64,
     /// Number of clients that send pipelined writes.
     pub writers: u64,
-    /// Write rate, as a fraction of the rate that the clients reach without a replica. At the full rate, a replica on
-    /// the same cores would never catch up.
+    /// Write rate, as a fraction of the clients' maximum rate without a replica. At the maximum rate, a replica that
+    /// shares the CPU cores would never catch up.
     pub share: f64,
 }
 
@@ -59,7 +59,7 @@ pub struct Report {
     pub writes: u64,
     /// Time under load.
     pub time: Duration,
-    /// Lag samples: the time from a write's reply until it is visible on the replica.
+    /// Replication lag samples. Each is the time from the primary's reply until the write is visible on the replica.
     pub lags: Vec<Duration>,
 }
 
@@ -190,7 +190,7 @@ fn under_load(plan: &Plan, primary: &Server, replica: &Server, report: &mut Repo
     Ok(())
 }
 
-/// Measures the time from a write's reply until it is visible on the replica.
+/// Writes a key and measures the time from the primary's reply until the write is visible on the replica.
 fn lag(of: &mut Client, at: &mut Client, n: u64) -> Result<Duration> {
     let value = n.to_string();
     of.command(&format!("SET lag {value}"))?;

@@ -179,7 +179,8 @@ impl Deployment {
     /// # Errors
     /// Fails if the wait times out. The error includes the logs.
     pub fn wait_until_whole(&self) -> Result<()> {
-        // When a sentinel changes a server's role, it closes all client connections, including this one.
+        // Retry on errors. When a sentinel changes a server's role, it closes all of that server's client connections,
+        // including the test's.
         wait_until("the deployment is whole", || Ok(self.is_whole().unwrap_or(false)))
             .with_context(|| self.logs())
     }
@@ -386,7 +387,7 @@ fn write(client: &mut Client, n: u64) -> Result<bool> {
 /// The results of a campaign.
 #[derive(Debug)]
 pub struct Report {
-    /// The failure type and write outage of each failover.
+    /// For each failover, how the primary failed and how long writes were unavailable.
     pub outages: Vec<(Failure, Duration)>,
     /// Acknowledged writes.
     pub acked: usize,
@@ -394,7 +395,7 @@ pub struct Report {
     pub lost: Vec<u64>,
 }
 
-/// Fails the primary `failovers` times, alternating between killing and freezing it.
+/// Triggers the given number of failovers by alternately killing and freezing the primary.
 ///
 /// # Errors
 /// Fails if a failover does not complete.

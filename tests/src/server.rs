@@ -29,7 +29,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 const START_ATTEMPTS: usize = 5;
 const READY: &str = "Ready to accept connections";
 
-/// Server start options, in addition to the settings that all tests share.
+/// Options for starting a server. They are added to the settings that all tests share.
 #[derive(Debug, Clone, Default)]
 pub struct Options {
     arguments: Vec<String>,
@@ -248,8 +248,8 @@ impl Server {
             command.args(["--set-max-listpack-entries", "0"]);
         }
         command.args(&options.arguments);
-        // In redis-server, SORT ... ALPHA depends on the locale. The C locale compares bytes, which is the same
-        // everywhere.
+        // Use the C locale, because `SORT ... ALPHA` in redis-server depends on the locale. The C locale compares
+        // bytes, so the order is identical on every machine.
         command
             .env("LC_ALL", "C")
             .stdin(Stdio::null())
@@ -415,7 +415,7 @@ fn stands(pid: u32) -> Result<bool> {
         let Ok(stat) = std::fs::read_to_string(thread?.path().join("stat")) else {
             continue;
         };
-        // The state follows the thread name, which may contain any character.
+        // Parse from the right, because the state comes after the thread name and that name may contain any character.
         let state = stat.rsplit(") ").next().and_then(|rest| rest.chars().next());
         if state != Some('T') {
             return Ok(false);

@@ -202,7 +202,7 @@ impl Nodes {
             let says = |end: &[u8]| matches!(&reply, Reply::Error(text) if text.ends_with(end));
             // The source may not have learned yet that it owns the slots.
             let too_early = says(b"is not owned by the source of the migration");
-            // After a timeout waiting for the Raft majority, the request may still have been committed.
+            // The request may have been committed even if the node timed out waiting for the Raft majority.
             let open = says(b"the cluster's majority did not answer");
             let begun = asked_before && says(b"being migrated already");
             asked_before |= open;
@@ -398,8 +398,8 @@ impl ClusterClient {
         })
     }
 
-    /// Runs commands for one slot in one pipeline. Multiple commands must form a transaction, so they are redirected
-    /// together.
+    /// Sends commands for one slot in a single pipeline. If there are several commands, they must form a transaction,
+    /// so that a redirect applies to all of them.
     ///
     /// # Errors
     /// Fails if no node serves the slot before the timeout.

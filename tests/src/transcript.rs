@@ -55,11 +55,11 @@ use crate::wait::{look_for, wait_until};
 pub use file::Transcript;
 use file::{Action, Item, Step};
 
-/// How long recording waits for a delayed reply that the file does not list yet.
+/// How long to wait for further replies when recording a step whose replies are not in the file yet.
 const RECORD_WAIT: Duration = Duration::from_millis(300);
 /// How long an `(until)` command is retried.
 const UNTIL_TIMEOUT: Duration = crate::wait::WAIT_TIMEOUT;
-/// The connection that asks the server about its state.
+/// The number of the connection that the runner uses to query the server's state.
 const CONTROL: u32 = 0;
 
 /// The result of reading from a connection.
@@ -73,7 +73,7 @@ pub enum Received {
     Closed,
 }
 
-/// A server as a transcript sees it: numbered connections, opened at first use.
+/// The interface through which a transcript talks to a server. Connections are numbered and are opened on first use.
 pub trait Endpoint {
     /// Sends a command on a connection.
     ///
@@ -142,7 +142,7 @@ fn is_close(error: &anyhow::Error) -> bool {
 pub enum Expect {
     /// Redis's replies, including the alternatives marked `[redis]`.
     Redis,
-    /// The replies marked `[holdfast]` where present, and Redis's otherwise.
+    /// Expect the reply marked `[holdfast]` if the step has one, and the Redis reply otherwise.
     Holdfast,
 }
 
@@ -169,8 +169,8 @@ pub fn run(transcript: &Transcript, endpoint: &mut dyn Endpoint, expect: Expect)
     Ok(failures)
 }
 
-/// Runs a transcript against the oracle and records the replies in it. Wildcards such as `(any)` are kept if they still
-/// match.
+/// Runs a transcript against the oracle and stores the actual replies in the transcript. Wildcards such as `(any)` are
+/// kept if they still match.
 ///
 /// # Errors
 /// Fails if a connection breaks unexpectedly.
@@ -190,7 +190,7 @@ pub fn record(transcript: &mut Transcript, endpoint: &mut dyn Endpoint) -> Resul
     Ok(())
 }
 
-/// Reads, records and writes back the transcript at `path`.
+/// Runs the transcript at `path` and updates the file with the actual replies.
 ///
 /// # Errors
 /// Fails if the file is unreadable or [`record`] fails.
@@ -228,7 +228,7 @@ enum Wanted {
     Count(usize),
     Close,
     Silence,
-    /// Not known yet: the step is being recorded for the first time.
+    /// At least this many replies. The exact number is unknown, because the step is being recorded for the first time.
     AtLeast(usize),
 }
 

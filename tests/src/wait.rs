@@ -1,6 +1,7 @@
 //! Polling helpers for waiting on servers and threads. They check immediately, then after 1 ms, 2 ms, 4 ms and so on,
-//! up to 20 ms between checks. Sleeping leaves the CPU to the work being waited for. This module knows nothing about
-//! servers.
+//! up to 20 ms between checks. Sleeping between checks frees the CPU for the server or thread.
+//!
+//! Must not know: servers.
 
 use std::time::{Duration, Instant};
 

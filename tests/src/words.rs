@@ -3,7 +3,7 @@
 //! A line is split into binary arguments. Quoting produces readable text that splits back into the same bytes. This
 //! module knows nothing about commands or replies.
 
-/// Writes `bytes` in double quotes; everything outside printable ASCII becomes an escape, so the text is lossless.
+/// Returns `bytes` as a double-quoted string. Bytes outside printable ASCII are escaped, so no information is lost.
 pub fn quote(bytes: &[u8]) -> String {
     let mut out = String::with_capacity(bytes.len() + 2);
     out.push('"');

@@ -1,5 +1,7 @@
-//! An acknowledged write survives the loss of any one cluster node (`replication-acks in-sync`), and WAIT counts only
-//! copies that survive a failover (`docs/cluster.md`).
+//! Tests two guarantees from `docs/cluster.md`:
+//!
+//! - With `replication-acks in-sync`, an acknowledged write survives the loss of any one cluster node.
+//! - WAIT counts only the copies of a write that would survive a failover.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -16,14 +18,14 @@ use holdfast_tests::server::Role;
 use holdfast_tests::wait::{WAIT_TIMEOUT, wait_until};
 use holdfast_tests::words;
 
-/// Runs one cluster at a time, because its processes and clients can saturate a small machine.
+/// Takes a lock so that only one cluster runs at a time. A single cluster and its clients can saturate a small machine.
 fn alone() -> MutexGuard<'static, ()> {
     static ONE: Mutex<()> = Mutex::new(());
     ONE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Configures six nodes on separate hosts. Timeouts are long so that a node that stalls on a busy machine is not
-/// declared dead.
+/// Configures six nodes on separate hosts. Uses long timeouts, because a node can stall on a busy machine and would
+/// otherwise be declared dead.
 fn setup() -> Setup {
     Setup::new(Role::Subject)
         .on_hosts()
@@ -211,7 +213,7 @@ fn nothing_shows_a_write_before_the_replica_has_it() -> Result<()> {
     let mut opted_out = connect_patiently(&cluster, primary)?;
     opted_out.command("CLIENT REPLICATION-ACKS none")?;
     cluster.stop(replicas[0])?;
-    // Each client gets replies to all but its last command.
+    // Each client runs its commands, but sends the last one without waiting for the reply.
     let start = |node, lines: String| -> Result<(String, Client)> {
         let mut client = connect_patiently(&cluster, node)?;
         let mut commands: Vec<&str> = lines.split("; ").collect();

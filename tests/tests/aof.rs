@@ -384,7 +384,7 @@ fn a_torn_end_is_cut_off_and_writing_goes_on() -> Result<()> {
     server.terminate()?;
     let last = increments(dir.path())?.pop().context("an increment")?;
     let whole = std::fs::read(&last)?;
-    // Truncate inside the transaction, so all of it is discarded.
+    // Truncate the file in the middle of a transaction, so that loading discards the whole transaction.
     std::fs::write(&last, &whole[..whole.len() - 20])?;
     let strict = Server::start(
         Role::Subject,
@@ -600,7 +600,7 @@ impl Drop for SmallDisk {
 #[test]
 fn a_full_disk_refuses_writes_until_there_is_room() -> Result<()> {
     let Some(disk) = SmallDisk::new(512 << 10)? else {
-        // Skipping is acceptable, because tests with in-memory disks cover a full disk for every operation.
+        // Skipping this test is acceptable. Other tests use in-memory disks to check every operation on a full disk.
         println!("no file system can be mounted here");
         return Ok(());
     };
@@ -615,7 +615,7 @@ fn a_full_disk_refuses_writes_until_there_is_room() -> Result<()> {
     let push = format!("RPUSH l {}", "x".repeat(10_000));
     let mut writer = server.connect()?;
     let mut pushed = 0;
-    // The write that hits the error gets its reply once space is available.
+    // The write that finds the disk full gets no reply until space is available again.
     while persistence(&mut client, "aof_last_write_status")? == "ok" {
         writer.send(&push.split(' ').collect::<Vec<_>>())?;
         pushed += 1;

@@ -1,5 +1,5 @@
-//! Tests of a replica with its own AOF. A full sync replaces the file's contents, and a restart recovers the primary's
-//! data and all later writes. The primary may be Redis or Holdfast.
+//! Tests a replica that has its own AOF. A full sync must replace the contents of the AOF. After a restart, the replica
+//! must have the synced data and all later writes. The primary may be Redis or Holdfast.
 
 use std::path::Path;
 
@@ -19,7 +19,7 @@ fn with_file(dir: &Path, policy: &str) -> Options {
         .directive("save", "")
 }
 
-/// Waits until the replica has caught up and its AOF has a base with the synced data.
+/// Waits until the replica has caught up and has written the synced data to a new AOF base file.
 fn in_step(primary: &mut Client, replica: &mut Client) -> Result<()> {
     wait_until("the replica is in step", || {
         Ok(info(replica, "replication", "master_link_status")? == "up"

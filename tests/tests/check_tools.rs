@@ -1,5 +1,5 @@
-//! Tests of the offline tools: their reports on valid and damaged files (compared with `redis-check-rdb` and
-//! `redis-check-aof`), repairs and conversions.
+//! Tests the offline tools that check, repair and convert files. Their reports on valid and damaged files are compared
+//! with those of `redis-check-rdb` and `redis-check-aof`.
 
 use std::fs;
 use std::io::Write;
@@ -29,7 +29,7 @@ fn ours_asked(args: &[&str], answer: &str) -> Result<Output> {
         .stderr(Stdio::piped())
         .spawn()?;
     let mut input = child.stdin.take().context("it was piped")?;
-    // A tool that does not prompt may already have exited.
+    // Ignore a write error, because the tool may have exited without prompting.
     let _ = input.write_all(answer.as_bytes());
     drop(input);
     Ok(child.wait_with_output()?)
@@ -127,7 +127,7 @@ fn both_say_the_same_of_good_files() -> Result<()> {
     }
     assert!(mine_said.contains("All AOF files and manifest are valid"));
     assert!(mine_said.contains(" 1 transactions"), "{mine_said}");
-    // The tool accepts the directory instead of the manifest, and also a single file.
+    // Besides a manifest, the tool also accepts the AOF directory or a single AOF file.
     assert!(
         ours(&["check-aof", text(&dir.path().join("appendonlydir"))])?
             .status
@@ -224,7 +224,8 @@ fn both_find_the_same_whole_part_of_damaged_logs() -> Result<()> {
             );
         }
     }
-    // The file was truncated and corrupted at every third byte. The tools must agree in three of four cases.
+    // Every third byte offset was tested twice: once by truncating the file and once by corrupting it. The two tools
+    // must agree in over 75% of these cases.
     assert!(same > whole.len() / 2, "{same} of {}", 2 * whole.len() / 3);
     Ok(())
 }
@@ -389,7 +390,7 @@ fn files_are_encrypted_and_decrypted_into_what_they_were() -> Result<()> {
             said(&blind)
         );
     }
-    // A plain file cannot be decrypted, and a damaged file leaves no output.
+    // Decrypting an unencrypted file fails. Decrypting a damaged file also fails, and leaves no output file.
     assert!(said(&run("decrypt", "dump.rdb", "new")?).contains("is not encrypted"));
     let mut damaged = fs::read(path("dump.enc"))?;
     let len = damaged.len();
@@ -462,7 +463,8 @@ fn an_encrypted_log_with_a_torn_end_is_mended() -> Result<()> {
     Ok(())
 }
 
-/// For files with false length fields, the tools exit with status 1 and use far less memory than the lengths claim.
+/// Runs the tools on files whose length fields are far too large. The tools must exit with status 1 and must not
+/// allocate anywhere near those lengths.
 #[test]
 fn lengths_that_lie_take_no_memory() -> Result<()> {
     let dir = tempfile::tempdir()?;

@@ -1,4 +1,5 @@
-//! Tests of client memory: `maxmemory-clients`, and per-class output limits that change while clients are connected.
+//! Tests the limits on client memory. Covers `maxmemory-clients`, and changing `client-output-buffer-limit` while
+//! clients are connected.
 
 use anyhow::{Context, Result};
 use holdfast_tests::client::Client;

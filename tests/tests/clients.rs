@@ -1,4 +1,4 @@
-//! Programs that people use with Redis: redis-cli, redis-benchmark and redis-py.
+//! Tests Holdfast with common Redis clients: redis-cli, redis-benchmark and redis-py.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -124,8 +124,8 @@ fn redis_py_works() -> Result<()> {
     Ok(())
 }
 
-/// A script that discovers the primary through the sentinels, triggers a failover, and keeps using the same two client
-/// objects.
+/// A script that finds the primary and a replica through the sentinels, then triggers a failover. Its two client
+/// objects must keep working afterwards.
 const BY_SENTINEL: &str = r#"
 import sys, time, redis
 from redis.sentinel import Sentinel

@@ -49,21 +49,21 @@ fn a_node_is_the_same_after_a_restart() -> Result<()> {
     let mut client = server.connect()?;
     assert_eq!(client.text(&["CLUSTER", "MYID"])?, id);
     assert_eq!(client.text(&["CLUSTER", "MYSHARDID"])?, shard);
-    // The last committed state takes effect again once the node is the leader.
+    // After the restart, the last committed cluster state takes effect once the node has become the Raft leader.
     serves(&mut client)?;
     let nodes = client.text(&["CLUSTER", "NODES"])?;
     assert!(nodes.trim_end().ends_with("connected 0-16383"), "{nodes}");
     Ok(())
 }
 
-/// Waits until the node serves its slots. It gets its lease shortly after startup.
+/// Waits until the node serves its slots. The node needs a lease for that, which it gets shortly after startup.
 fn serves(client: &mut Client) -> Result<()> {
     wait_until("the cluster is up", || {
         Ok(client.text(&["CLUSTER", "INFO"])?.contains("cluster_state:ok"))
     })
 }
 
-/// Returns the error with which a node fails to start.
+/// Tries to start a node, expects the startup to fail, and returns the error.
 fn refusal(dir: &Path) -> Result<String> {
     match node(dir) {
         Ok(_) => anyhow::bail!("the node has started"),

@@ -1,5 +1,5 @@
-//! Unknown peers on the cluster bus are rejected with a clear log message, and the cluster keeps working. Also tests
-//! recovery from a lost majority.
+//! Tests that the cluster bus rejects unknown peers with a clear log message, while the cluster keeps working. Also
+//! tests recovery after the Raft majority is lost.
 
 mod authority;
 
@@ -41,7 +41,7 @@ fn goes_on(nodes: &[Node], value: &str) -> Result<()> {
     })
 }
 
-/// Checks that CLUSTER MEET fails, leaving both nodes unchanged, and returns the error.
+/// Checks that CLUSTER MEET between the two nodes fails, and returns the error.
 fn meet_fails(first: &Node, other: &Node) -> Result<String> {
     let address = other.address()?;
     let words = [
@@ -123,7 +123,8 @@ fn strangers_cannot_keep_peers_out() -> Result<()> {
     let secret = [("cluster-bus-secret", "ours")];
     let nodes = nodes::start(2, &secret)?;
     let connect = |_| Ok(TcpStream::connect(("127.0.0.1", nodes[0].bus_port()))?);
-    // Retry, because on a busy machine the silent connections may time out before a node has joined.
+    // A node must join while the idle connections are still open. Try several times, because on a busy machine those
+    // connections may time out first.
     for members in 3..8 {
         let newcomer = Node::start(&secret)?;
         // Open more connections than the bus admits.
@@ -141,8 +142,8 @@ fn strangers_cannot_keep_peers_out() -> Result<()> {
     anyhow::bail!("no node joined before the silent connections were over")
 }
 
-/// Creates a node certificate and key. The certificate has no host name, like the test certificates that Redis's script
-/// generates.
+/// Creates a certificate and key for a node. The certificate has no host name, just like the test certificates that
+/// Redis generates.
 fn sign(authority: &Authority) -> Result<[PathBuf; 2]> {
     authority.sign("node", &[])?;
     Ok(["node.crt", "node.key"].map(|name| authority.path(name)))
@@ -168,7 +169,8 @@ fn a_node_with_a_foreign_certificate_is_no_peer() -> Result<()> {
         "it is not open"
     );
     goes_on(&nodes, "AK")?;
-    // The peer's certificate is signed by a foreign CA. The peer trusts either that CA or the cluster's CA.
+    // The peer's certificate is signed by a different CA. Test twice: once with the peer trusting its own CA, and once
+    // with it trusting the cluster's CA.
     for believed in [&theirs, &ours] {
         let stranger = Node::start(&secured(&believed.path("ca.crt"), &foreign))?;
         let text = meet_fails(&stranger, &nodes[0])?;
@@ -244,7 +246,7 @@ fn one_node_is_made_the_truth_when_a_majority_is_lost() -> Result<()> {
     })?;
     let id = nodes[0].text(&["CLUSTER", "MYID"])?;
     nodes[0].end()?;
-    // Recovery must be refused if one of the other two voters responds, because it may have newer state.
+    // Recovery must be refused while either of the other two voters responds, because that voter may have newer state.
     nodes[1].restart()?;
     let yes = "--yes-the-others-are-gone";
     let (good, text) = recover(&nodes[0], &[yes])?;

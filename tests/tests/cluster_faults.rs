@@ -1,9 +1,9 @@
-//! Six-node clusters that lose primaries under write load: kills, partitions, frozen processes, slow links, skewed
-//! clocks and full disks. For the long version, run `cargo run --release -p holdfast-tests --bin cluster -- --rounds
-//! 20`, and `-- --parted`.
+//! Tests six-node clusters whose primaries fail under write load. The faults are kills, partitions, frozen processes,
+//! slow links, skewed clocks and full disks. For the long version, run `cargo run --release -p holdfast-tests --bin
+//! cluster -- --rounds 20`, then run it again with `--parted`.
 //!
-//! These tests do not depend on timing. They check which node may acknowledge a write, and that no acknowledged write
-//! is lost.
+//! These tests do not depend on timing. They check that only the right node acknowledges a write, and that no
+//! acknowledged write is lost.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -16,13 +16,13 @@ use holdfast_tests::cluster::parted::{Cut, Outcome, cut_off, slow_links, stand_s
 use holdfast_tests::cluster::{Cluster, Setup, load};
 use holdfast_tests::server::Role;
 
-/// Runs one cluster at a time, because six processes and their clients can saturate a small machine.
+/// Takes a lock so that only one cluster runs at a time. Six processes and their clients can saturate a small machine.
 fn alone() -> MutexGuard<'static, ()> {
     static ONE: Mutex<()> = Mutex::new(());
     ONE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Uses long timeouts, so that a node that stalls on a busy machine is not declared dead.
+/// Returns a setup with long timeouts, because a node can stall on a busy machine and would otherwise be declared dead.
 fn setup() -> Setup {
     Setup::new(Role::Subject)
         .directive("cluster-failover-time", "3000")
@@ -45,7 +45,8 @@ fn killed_primaries_are_replaced_and_nothing_acknowledged_is_lost() -> Result<()
     Ok(())
 }
 
-/// The primary restarts without data files, before its failure is detected and a replica is promoted.
+/// The primary restarts without its data files. The restart is so quick that the cluster has not yet detected the
+/// failure or promoted a replica.
 #[test]
 fn a_primary_that_comes_back_with_nothing_gives_way_to_who_has_the_data() -> Result<()> {
     let _one = alone();
@@ -78,7 +79,8 @@ fn a_primary_that_is_cut_off_acknowledges_nothing_once_another_serves() -> Resul
     nothing_lost(cut_off(setup(), Cut::Both)?)
 }
 
-/// The link between a primary and the Raft leader is down for longer than a failover takes.
+/// Cuts only the link between a primary and the Raft leader, for longer than the failover time. The primary must keep
+/// its role.
 #[test]
 fn one_broken_link_replaces_no_primary() -> Result<()> {
     const LINK_DOWN_TIME: Duration = Duration::from_secs(6);

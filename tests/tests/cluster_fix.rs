@@ -5,7 +5,7 @@ use holdfast_tests::cluster::{ask_redis_cli, redis_cli};
 use holdfast_tests::nodes::{self, Node};
 use holdfast_tests::wait::wait_until;
 
-/// The node with more of the slot's keys becomes the owner and receives the other node's keys.
+/// The slot's keys are split between two nodes. The node with more keys becomes the owner and receives the rest.
 #[test]
 fn redis_cli_mends_a_reshard_that_stopped_in_the_middle_of_a_slot() -> Result<()> {
     const KEYS: usize = 10;

@@ -1,5 +1,5 @@
-//! Tests of multi-node clusters: creation and changes with redis-cli, manual failovers, killed primaries and loss of
-//! the majority. Timeouts are generous so that a busy machine is not mistaken for a dead one.
+//! Tests multi-node clusters: creating and changing them with redis-cli, manual failovers, killed primaries and loss of
+//! the majority. Timeouts are long, so that a node on a busy machine is not declared dead.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -319,7 +319,8 @@ fn a_killed_primary_is_replaced_and_a_lost_majority_serves_nothing() -> Result<(
     nodes.kill(0);
     nodes.kill(2);
     wait_until("it serves no more", || {
-        // A connection is closed without a reply if the outcome of its write is not known.
+        // Retry on errors, because the server closes the connection without replying if the outcome of a write is
+        // unknown.
         let reply = nodes.connect(1)?.command("SET a 1");
         Ok(reply.is_ok_and(|reply| format!("{reply:?}").contains("CLUSTERDOWN")))
     })?;
@@ -337,7 +338,8 @@ fn a_killed_primary_is_replaced_and_a_lost_majority_serves_nothing() -> Result<(
 
 #[test]
 fn a_node_that_ends_in_order_has_given_way_before() -> Result<()> {
-    // With this failover time, waiting for the lease to expire would take seconds.
+    // Use a long failover time, so that a failover by lease expiry would take seconds. A prompt promotion then shows
+    // that the primary handed over its role.
     let mut nodes = Nodes::one_shard(3, 10_000)?;
     nodes.ok(0, "SET a 1")?;
     let server = nodes.nodes[0].server.take().context("it runs")?;
@@ -353,7 +355,7 @@ fn a_node_that_ends_in_order_has_given_way_before() -> Result<()> {
 /// resume from the offset saved in its own files.
 fn a_restart(end: impl Fn(Server) -> Result<()>, files: &[(&str, &str)]) -> Result<()> {
     let mut nodes = Nodes::one_shard(3, 2_000)?;
-    // The backlog must hold all writes during the restart, at any write rate.
+    // Make the backlog large enough for all writes during the restart, however fast the clients are.
     nodes.ok(1, "CONFIG SET repl-backlog-size 256mb")?;
     for (name, value) in files {
         nodes.ok(0, &format!("CONFIG SET {name} {value}"))?;
@@ -367,8 +369,8 @@ fn a_restart(end: impl Fn(Server) -> Result<()>, files: &[(&str, &str)]) -> Resu
                 && number(&mut client, "persistence", "aof_rewrite_scheduled")? == 0,
         )
     })?;
-    // These keys will already have expired when the node restarts. At that point, the node does not yet know that it is
-    // a replica.
+    // These keys expire before the node restarts. The node therefore finds them expired before it has learned that it
+    // is now a replica.
     let over = SystemTime::now() + Duration::from_secs(2);
     let over_ms = over.duration_since(UNIX_EPOCH)?.as_millis();
     let mut client = nodes.connect(0)?;
@@ -431,7 +433,7 @@ fn a_planned_restart_of_a_primary_copies_nothing() -> Result<()> {
     a_restart(end, &[("appendonly", "yes")])
 }
 
-/// The node starts as a primary and only then learns that it was replaced.
+/// The restarted node initially acts as a primary, and learns only later that another node has replaced it.
 #[test]
 fn a_primary_that_was_replaced_while_it_was_away_goes_on_from_its_files() -> Result<()> {
     let killed = |server: Server| {
@@ -558,7 +560,7 @@ fn redis_cli_makes_and_changes_a_cluster() -> Result<()> {
     ensure!(said.matches("| 546").count() == 3, "{said}");
     has_all(&mut client)?;
     assert_eq!(keys_of_a_backup(&first)?, KEYS);
-    // Add a fourth node, give it slots, then add and remove a replica of it.
+    // Add a fourth primary and give it slots. Then add a replica for that primary and remove the replica again.
     let fourth = nodes.add(10_000)?;
     redis_cli(&["--cluster", "add-node", &nodes.address(fourth), &first])?;
     redis_cli(&[

@@ -6,7 +6,7 @@ use holdfast_tests::nodes::{self, Node, meet, one_shard};
 use holdfast_tests::reply::Reply;
 use holdfast_tests::wait::wait_until;
 
-/// Returns the CLUSTER NODES line that node `by` shows for node `id`.
+/// Runs CLUSTER NODES on the node `by` and returns the line for the node `id`.
 fn shown(by: &Node, id: &str) -> Result<String> {
     let nodes = by.text(&["CLUSTER", "NODES"])?;
     let line = nodes.lines().find(|line| line.starts_with(id));
@@ -44,7 +44,8 @@ fn redis_cli_takes_out_a_replica_that_has_data() -> Result<()> {
     Ok(())
 }
 
-/// Returns whether CLUSTER SLOTS and CLUSTER SHARDS on `by` show the node at `port` as available.
+/// Asks the node `by` whether the node at `port` is available. Returns one answer from CLUSTER SLOTS and one from
+/// CLUSTER SHARDS.
 fn is_offered(by: &Node, port: u16) -> Result<(bool, bool)> {
     let slots = format!("{:?}", by.call(&["CLUSTER", "SLOTS"])?);
     let shards = format!("{:?}", by.call(&["CLUSTER", "SHARDS"])?);

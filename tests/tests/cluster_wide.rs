@@ -1,4 +1,5 @@
-//! Changes to users, functions and settings on any node apply to the whole cluster, including nodes that were down.
+//! Tests that a change to users, functions or settings on one node reaches the whole cluster, including nodes that were
+//! down at the time.
 
 use std::time::Duration;
 
@@ -89,7 +90,7 @@ fn a_user_is_the_same_on_all_nodes_and_passwords_are_nowhere() -> Result<()> {
             ensure!(!found, "a file has the password");
         }
     }
-    // New rules extend the user's existing rules, regardless of where those were set.
+    // New rules are added to the user's existing rules, even if those were set through another node.
     assert_eq!(
         nodes[1].text(&["ACL", "SETUSER", "ann", "+get", "~other:*"])?,
         "OK"
@@ -153,7 +154,8 @@ fn what_was_deleted_stays_so_where_a_file_has_it_and_files_are_read_for_all() ->
     nodes[2].restart()?; // its file still has the user
     // Poll, because the node may not know yet that the entries in its Raft log are committed.
     everywhere(&nodes, &["ACL", "GETUSER", "bob"], Reply::is_null)?;
-    // Loading an ACL file with an invalid line changes nothing on any node, even for users that the file omits.
+    // If the ACL file has an invalid line, ACL LOAD changes nothing on any node. It does not even delete the users that
+    // are missing from the file.
     std::fs::write(&file, "user eve on nopass ~* +@all\nuser broken nonsense\n")?;
     let text = error(&nodes[0], &["ACL", "LOAD"])?;
     assert!(text.contains("users.acl:2"), "{text}");
@@ -238,8 +240,8 @@ fn functions_of_a_file_become_the_clusters_and_do_not_come_back_once_deleted() -
     node.set("cluster-enabled", "yes");
     node.restart()?;
     let other = Node::start(&[])?;
-    // Wait until the single-node cluster has the library before merging, because either cluster may end up joining the
-    // other.
+    // Each node is a single-node cluster, and CLUSTER MEET may make either one join the other. So first wait until this
+    // node's cluster has the library.
     wait_until("the library is there", || Ok(libraries(&node)? == ["shop"]))?;
     let mut nodes = vec![node, other];
     assert_eq!(nodes[0].text(&["FUNCTION", "LOAD", OTHER])?, "other");

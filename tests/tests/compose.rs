@@ -16,8 +16,8 @@ const NODES: usize = 6;
 /// Timeout for each step, many times longer than needed on an idle machine.
 const STEP_TIMEOUT: Duration = Duration::from_secs(180);
 
-/// A script that writes numbered keys through any node and prints each number that a replica acknowledged. It stops on
-/// request.
+/// A script that writes numbered keys through any node, until `/tmp/stop` exists. It prints a key's number once a
+/// replica has acknowledged the write.
 const WRITER: &str = r#"
 n=0
 while [ ! -e /tmp/stop ]; do
@@ -149,7 +149,7 @@ impl Project {
         Ok(true)
     }
 
-    /// Returns the number of a primary other than `but`.
+    /// Finds a primary and returns its node number. The node given in `but` is excluded.
     fn a_primary(&self, but: usize) -> Result<usize> {
         for node in (1..=NODES).filter(|node| *node != but) {
             if self.ask(node, "ROLE\n")?.starts_with("master") {
@@ -163,7 +163,7 @@ impl Project {
         Ok(self.ask(node, "CLUSTER MYID\n")?.trim().to_owned())
     }
 
-    /// Waits until node `by` reports that node `id` is no longer a primary.
+    /// Polls the node `by` until it no longer lists the node `id` as a primary.
     fn wait_until_replaced(&self, by: usize, id: &str) -> Result<()> {
         let mut nodes = Vec::new();
         wait_within(STEP_TIMEOUT, "somebody takes over", || {

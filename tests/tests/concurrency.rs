@@ -1,7 +1,7 @@
 //! Checks that commands and transactions are atomic, using eight client threads against a server with four workers.
 //!
-//! Keys are in different shards unless a test says otherwise. Their order varies, so a lock ordering bug shows up as a
-//! missing reply.
+//! Keys are in different shards unless a test says otherwise. Commands list their keys in varying order. A lock
+//! ordering bug would therefore cause a deadlock, which shows up as a missing reply.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Barrier;
@@ -207,7 +207,8 @@ fn a_renamed_key_is_never_absent_nor_double() -> Result<()> {
         for round in 0..ROUNDS {
             if index < CONNECTIONS / 2 {
                 let (from, to) = ((index + round) % NAMES, (index * 2 + round * 5 + 1) % NAMES);
-                // Only one of the names exists at a time, so most renames fail. They must have no side effects.
+                // The key has only one of the names at any time, so most renames fail. A failed rename must have no
+                // side effects.
                 let name = if round % 3 == 0 { "RENAMENX" } else { "RENAME" };
                 client.command(&format!("{name} name:{from} name:{to}"))?;
             } else {
@@ -293,7 +294,7 @@ fn blpop_gives_every_element_once() -> Result<()> {
         if index < PRODUCERS {
             for item in 0..PER_PRODUCER {
                 let list = (index + item) % 3;
-                // Sometimes push to two lists in one transaction. A client must not be served twice.
+                // Sometimes push to two lists in one transaction. This must not serve the same blocked client twice.
                 if item % 10 == 0 {
                     let push = format!("RPUSH jobs:{list} {index}-{item}");
                     transaction(client, &[&push, "LPUSH other x"])?;

@@ -1,4 +1,5 @@
-//! Files written by CONFIG REWRITE and ACL SAVE load at the next start and restore the same settings.
+//! Tests that the server can restart from files written by CONFIG REWRITE and ACL SAVE, and ends up with the same
+//! settings.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
@@ -210,7 +211,8 @@ fn users_survive_in_a_file_of_their_own() -> Result<()> {
     Ok(())
 }
 
-/// The service may run as a different user than the operator, and must be able to read the file at its next start.
+/// A rewritten file must keep its owner and mode. The service may run as a different user than the operator, and needs
+/// to read the file at its next start.
 #[test]
 fn a_rewritten_file_keeps_its_owner_and_mode() -> Result<()> {
     let home = tempfile::tempdir()?;

@@ -1,4 +1,4 @@
-//! Every command that the server lists is called in a transcript.
+//! Checks that each command in the output of COMMAND appears in at least one transcript.
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -1,6 +1,6 @@
-//! Tests of startup with truncated, corrupted or missing files. The server reports the problem and its location, exits
-//! with status 1, and leaves the files unchanged. Where allowed, it loads the intact part instead. `redis-server` runs
-//! the same cases.
+//! Tests startup with truncated, corrupted or missing files. The server must report the problem and its location, exit
+//! with status 1, and leave the files unchanged. If the configuration allows it, the server loads the intact part of a
+//! file instead. The same cases also run against `redis-server`.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -31,7 +31,8 @@ fn files(dir: &Path) -> Result<BTreeMap<PathBuf, Vec<u8>>> {
     Ok(found)
 }
 
-/// Starts a server on the files in `dir`. Returns its DEBUG DIGEST, or its log if it exits.
+/// Starts a server on the files in `dir`. On success, returns its DEBUG DIGEST and its log. If the server exits,
+/// returns its log as the inner error.
 fn start(role: Role, dir: &Path, options: &Options) -> Result<Result<(String, String), String>> {
     let before = files(dir)?;
     match Server::start(role, &options.clone().dir(dir)) {
@@ -45,7 +46,8 @@ fn start(role: Role, dir: &Path, options: &Options) -> Result<Result<(String, St
             let mut after = files(dir)?;
             // Ignore the directory's lock file, which holds no data.
             after.retain(|name, _| before.contains_key(name) || !name.to_string_lossy().contains("lock"));
-            // Redis truncates a non-final incremental file before reporting that this is not allowed.
+            // Exempt Redis from this check. Only the last incremental file may be truncated, but Redis truncates an
+            // earlier file before it reports the error.
             let redis = Binary::find(role)?.is_redis();
             ensure!(redis || after == before, "{role:?} changed files: {text}");
             Ok(Err(text))
@@ -65,7 +67,7 @@ fn a_snapshot_with_any_fault() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let file = dir.path().join("dump.rdb");
     let mut bad = Vec::new();
-    // Trying every offset would take minutes here. The crate's unit tests cover that.
+    // Test only a sample of offsets, because trying all of them would take minutes. The unit tests cover every offset.
     for part in 0..16 {
         let at = good.len() * part / 16;
         bad.push((format!("cut at {at}"), good[..at].to_vec()));

@@ -28,8 +28,8 @@ fn bgsave(client: &mut Client) -> Result<String> {
     persistence(client, "rdb_last_bgsave_status")
 }
 
-/// A replica that cannot write its AOF still applies writes, but does not report them as fsynced. It writes them once
-/// space is available.
+/// A replica that cannot write to its AOF still applies commands, but does not report them as fsynced. It appends them
+/// to the AOF once disk space is available.
 #[test]
 fn a_replica_on_a_full_disk_follows_and_says_what_is_not_synced() -> Result<()> {
     let options = Options::new().directive("repl-diskless-sync-delay", "0");
@@ -77,8 +77,8 @@ fn with_save_point() -> Options {
     Options::new().directive("save", "3600 1000000").threads(2)
 }
 
-/// Checks behaviour while saves fail. `begin` breaks the disk and `end` repairs it. The previous snapshot must stay
-/// intact, and the data in memory must be served and eventually saved.
+/// Checks the server's behaviour while it cannot save. `begin` breaks the disk and `end` repairs it. The previous
+/// snapshot must stay intact. The server must keep serving its data, and save it after the repair.
 fn hold<F>(
     server: &Server,
     dir: &Path,

@@ -14,8 +14,8 @@ use holdfast_tests::reply::Reply;
 use holdfast_tests::server::{Options, Role, Server};
 use holdfast_tests::wait::wait_until;
 
-/// Longest period of writes that `appendfsync everysec` may lose in a power failure. It covers the one-second sync
-/// interval plus a sync in progress.
+/// With `appendfsync everysec`, a power failure may only lose writes that are more recent than this. The limit allows
+/// for the one-second sync interval plus a sync in progress.
 const MAX_EVERYSEC_LOSS: Duration = Duration::from_secs(2);
 /// How long clients write before the failure.
 const LOAD_DURATION: Duration = Duration::from_millis(3500);
@@ -57,7 +57,7 @@ fn fail(failure: Failure, options: &Options) -> Result<(Vec<Instant>, Instant, u
     let options = options.clone().threads(2);
     let server = Server::start(Role::Subject, &options.clone().dir(&disk.path()))?;
     let load = Load::begin(server.address())?;
-    // The load must outlast the allowed loss window, or the test would prove nothing.
+    // Keep writing for longer than the allowed loss window. Otherwise the test would pass even if all writes were lost.
     let begin = Instant::now();
     wait_until("the load has lasted", || Ok(begin.elapsed() >= LOAD_DURATION))?;
     let moment = Instant::now();

@@ -38,7 +38,7 @@ fn start(dir: &Path, encrypted: bool) -> Result<Server> {
     Server::start(Role::Subject, &options(dir, encrypted))
 }
 
-/// Returns the error with which the server fails to start.
+/// Tries to start the server, expects the startup to fail, and returns the error.
 fn refusal(dir: &Path) -> Result<String> {
     match start(dir, true) {
         Ok(_) => anyhow::bail!("it started"),
@@ -46,7 +46,7 @@ fn refusal(dir: &Path) -> Result<String> {
     }
 }
 
-/// Creates a directory with an encrypted dump.rdb that holds one key.
+/// Creates a directory with an encrypted dump.rdb that contains a single string value.
 fn small_dump() -> Result<tempfile::TempDir> {
     let dir = tempfile::tempdir()?;
     write_keys(dir.path(), ONE)?;
@@ -179,7 +179,8 @@ fn keys_are_rotated_while_the_server_runs() -> Result<()> {
     fill(&mut client)?;
     let before = digest(&mut client)?;
     assert_eq!(client.command("SAVE")?, Reply::ok());
-    // A different key under a known ID is rejected, as is a malformed file. The old keys stay in use.
+    // The server rejects a key file that is malformed or that changes the key for an existing ID. The old keys stay in
+    // use.
     for (keys, word) in [
         (TWO.replace("two", "one"), "gives the key \"one\" another value"),
         ("nonsense".to_owned(), "line 1"),
@@ -208,7 +209,7 @@ fn keys_are_rotated_while_the_server_runs() -> Result<()> {
         client.command("CONFIG SET encryption-key-file keys")?,
         Reply::ok()
     );
-    // The log arrives over a separate pipe, so it may lag the reply.
+    // Poll, because the log arrives over a separate pipe and the message may come after the reply.
     wait_until("the log says so", || Ok(server.log().contains("has lost keys")))?;
     server.terminate()?;
     let server = start(dir.path(), true)?;
@@ -347,7 +348,7 @@ fn a_torn_end_of_an_encrypted_log_is_that_of_a_plain_one() -> Result<()> {
         assert_eq!(client.command("LLEN list")?, Reply::Integer(4));
         assert_eq!(client.command("LINDEX list -1")?.text(), Some("3"));
     }
-    // A corrupted byte must not be treated as a torn tail.
+    // A corrupted byte must be reported as damage, and not mistaken for an incomplete write at the end of the file.
     let first = parts(dir.path())?.remove(1);
     let mut changed = fs::read(&first)?;
     let middle = changed.len() - 30;
@@ -394,7 +395,8 @@ fn a_plain_log_is_loaded_and_goes_on_encrypted() -> Result<()> {
     Ok(())
 }
 
-/// The server can finish and replace files that it wrote itself, even after the old key is removed.
+/// Removes the old encryption key while the AOF is in use. The server must still be able to finish and replace the
+/// files that it wrote with that key.
 #[test]
 fn encryption_is_turned_off_and_keys_are_taken_out_while_the_log_is_written() -> Result<()> {
     for encrypted_after in [false, true] {

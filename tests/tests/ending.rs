@@ -40,8 +40,8 @@ fn wait_for_the_end(client: &mut Client, waits: bool) -> Result<()> {
     })
 }
 
-/// This test skips Redis 7.0.15, which once crashed when a shutdown requested by two clients was aborted. The cause is
-/// unknown.
+/// This test does not run against Redis 7.0.15. Redis crashed once, for an unknown reason, when two clients had
+/// requested a shutdown and it was then aborted.
 #[test]
 fn an_end_that_waits_for_replicas_is_called_off() -> Result<()> {
     let (primary, replica) = pair(Role::Subject)?;
@@ -147,8 +147,8 @@ fn who_lags_at_the_end_is_named() -> Result<()> {
     Ok(())
 }
 
-/// The replica does not apply the primary's stream during its final save. The file therefore matches a single offset,
-/// from which the replica resumes.
+/// While a replica saves at shutdown, it stops applying the primary's stream. The file therefore corresponds to exactly
+/// one replication offset, and the replica can resume from there.
 #[test]
 fn a_replica_saves_once_at_its_end_while_its_primary_is_written_to() -> Result<()> {
     let dir = tempfile::tempdir()?;

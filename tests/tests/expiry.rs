@@ -1,4 +1,4 @@
-//! Keys and fields with short lifetimes are removed as fast as clients create them.
+//! Tests that the server removes expired keys and hash fields as fast as clients create new ones with short TTLs.
 
 use std::time::Duration;
 
@@ -16,8 +16,8 @@ fn size(client: &mut Client) -> Result<usize> {
     Ok(usize::try_from(size)?)
 }
 
-/// Sends batches of commands from `batch` for `rounds` TTL periods. Returns the maximum number of commands sent in one
-/// period.
+/// Sends commands from `batch` for the given number of rounds. Each round lasts as long as `TTL`. Returns the highest
+/// number of commands sent in one round.
 fn write(client: &mut Client, rounds: u32, batch: impl Fn(usize) -> Vec<Vec<String>>) -> Result<usize> {
     let (mut sent, mut most) = (0, 0);
     for _ in 0..rounds {
@@ -51,7 +51,8 @@ fn threads_that_write_remove_expired_keys_themselves() -> Result<()> {
         (first..first + BATCH).map(set).collect()
     })?;
     let left = size(&mut client)?;
-    // Expect the live keys plus some expired ones. Without removal, the keys of about 30 TTL periods would remain.
+    // Expect the live keys from the last round, plus some expired keys. If writes did not remove expired keys, the keys
+    // from all 30 rounds would remain.
     assert!(
         left < 4 * most,
         "{left} keys, but {most} were written in a lifetime"

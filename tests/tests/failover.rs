@@ -223,7 +223,8 @@ fn writes_wait_until_the_target_is_there_or_the_time_is_over() -> Result<()> {
     Ok(())
 }
 
-/// The target is frozen past the timeout but is promoted anyway, unless the failover is aborted.
+/// The target replica stays frozen until the FAILOVER timeout has passed. With FORCE it is still promoted, unless the
+/// failover is aborted.
 #[test]
 fn who_is_forced_takes_over_as_soon_as_it_can() -> Result<()> {
     let (a, b) = pair(Role::Subject, Role::Subject)?;

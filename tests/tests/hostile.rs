@@ -16,11 +16,11 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
 const MEGABYTE: u64 = 1024 * 1024;
-/// Maximum time that another client may have to wait while one misbehaves.
+/// Maximum time that a normal client may have to wait while another client misbehaves.
 const MAX_OTHER_CLIENT_WAIT: Duration = Duration::from_secs(90);
 
-/// Serializes these tests. They exhaust memory, sockets and cores, so one test's load could look like a server fault to
-/// another.
+/// Takes a lock so that these tests run one at a time. They exhaust memory, sockets and cores, so the load from one
+/// test could make another test fail.
 fn alone() -> MutexGuard<'static, ()> {
     static ALONE: Mutex<()> = Mutex::new(());
     ALONE.lock().unwrap_or_else(PoisonError::into_inner)
@@ -142,7 +142,7 @@ fn a_thousand_slow_readers() -> Result<()> {
     const GETS: usize = 64;
     const BOUND: u64 = 2048 * MEGABYTE;
     raise_file_limit()?;
-    // A thousand clients with 16 MB each would need 16 GB. The limit allows 1 MB each.
+    // Without a limit, 1,000 clients with 16 MB of unread replies each would need 16 GB. Limit each client to 1 MB.
     let options = Options::new()
         .threads(2)
         .directive("client-output-buffer-limit", "normal 1mb 0 0");
@@ -170,7 +170,8 @@ fn a_thousand_slow_readers() -> Result<()> {
         peak / MEGABYTE
     );
     assert!(peak < BOUND, "the resident set reached {} MB", peak / MEGABYTE);
-    // Every reader was disconnected or throttled. Its output may end between replies or in the middle of a reply.
+    // The server has disconnected or throttled every reader. A reader's data may therefore stop anywhere, even in the
+    // middle of a reply.
     drop(readers);
     unharmed(&server)
 }
@@ -560,13 +561,13 @@ fn same_replies(frames: &[Vec<u8>], directives: &[(&str, &str)]) -> Result<()> {
         differing.len(),
         differing.join("\n")
     );
-    // `unharmed` would fail here, because with a password set, other clients cannot run commands either.
+    // Do not call `unharmed` here. Its client does not authenticate, so its commands would fail when a password is set.
     subject.connect()?.command("PING")?;
     Ok(())
 }
 
-/// Sends a frame and returns all output until the server closes the connection. Shuts down the socket's write side, so
-/// that the server always closes.
+/// Sends a frame and returns everything received until the server closes the connection. Shuts down the socket's write
+/// side after sending, so that the server is certain to close the connection.
 fn answer(server: &Server, frame: &[u8]) -> Result<String> {
     let mut stream = TcpStream::connect(server.address())?;
     let mut bytes = frame.to_vec();

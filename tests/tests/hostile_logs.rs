@@ -1,6 +1,6 @@
-//! Tests of logs with commands that no server would write. Every command is sent through each non-client path: a
-//! primary's stream, the append-only file and a slot migration session. Afterwards the server must still serve clients
-//! and exit on SIGTERM.
+//! Tests logs that contain commands that no correct server would log. Each command is fed to the server in three ways:
+//! through the replication stream, the append-only file and a slot migration. Afterwards the server must still serve
+//! clients and exit on SIGTERM.
 
 use std::fs;
 
@@ -14,7 +14,8 @@ use holdfast_tests::wait::{wait_until, wait_within};
 
 const ID: &str = "0123456789abcdef0123456789abcdef01234567";
 
-/// Argument values that have proved invalid or too large for some command, or have made it run forever.
+/// Argument values that have caused trouble before. Each was invalid or too large for some command, or made a command
+/// run forever.
 const WORDS: [&str; 5] = ["0", "-1", "9223372036854775807", "k", "*"];
 
 /// Commands that would terminate, hang or reconfigure the server if it ran them from a log.
@@ -43,8 +44,8 @@ const HARMFUL: [&str; 22] = [
     "PSYNC ? -1",
 ];
 
-/// Commands that start or end a transaction. They are skipped, because a file with unbalanced transactions is corrupt,
-/// which is a separate case.
+/// Commands that start or end a transaction. The test skips them, because they would leave MULTI and EXEC unbalanced.
+/// Such a file is corrupt, which is a separate case.
 const TRANSACTIONS: [&str; 3] = ["multi", "exec", "discard"];
 
 /// Returns every command and subcommand with each kind of argument, plus the harmful commands.
@@ -79,8 +80,8 @@ fn commands(client: &mut Client) -> Result<Vec<Vec<String>>> {
     Ok(all)
 }
 
-/// Encodes the commands as a log, each once alone and once in a transaction. The log ends with `SET end 1` in database
-/// 0.
+/// Encodes the commands as a log. Each command appears twice: alone, and inside a transaction. The log ends with `SET
+/// end 1` in database 0.
 fn log(commands: &[Vec<String>]) -> Vec<u8> {
     let mut bytes = Vec::new();
     for words in commands {
@@ -135,7 +136,7 @@ fn no_command_in_the_append_only_file_stops_the_server() -> Result<()> {
     )?;
     let options = Options::new().dir(dir.path()).directive("appendonly", "yes");
     let server = Server::start(holdfast_tests::server::Role::Subject, &options)?;
-    // Reload the file, this time with every key locked.
+    // Load the file again with DEBUG LOADAOF, which runs while the whole keyspace is locked.
     let mut client = server.connect()?;
     let reply = client.command("DEBUG LOADAOF")?;
     ensure!(reply.text() == Some("OK"), "{reply:?}: {}", server.log());

@@ -1,7 +1,12 @@
 //! Compares the subject's COMMAND output with that of `redis-server`.
 //!
-//! Every command that both support must have the same COMMAND INFO, the same COMMAND DOCS apart from descriptive texts,
-//! and the same keys for the same arguments. One table lists the intentional differences and their reasons.
+//! For every command that both servers support, the following must match:
+//!
+//! - COMMAND INFO
+//! - COMMAND DOCS, apart from descriptive text
+//! - the keys extracted from a given list of arguments
+//!
+//! `EXPLAINED` lists the intentional differences and their reasons.
 
 use std::collections::BTreeSet;
 
@@ -407,7 +412,8 @@ fn both(ours: &mut Client, theirs: &mut Client, name: &str) -> Result<Vec<Part>>
     ])
 }
 
-/// Strips the subcommands, which are compared separately, and the key spec notes, which Holdfast words differently.
+/// Removes the subcommands and the key spec notes from a COMMAND INFO reply. Subcommands are compared separately, and
+/// Holdfast uses its own wording for the notes.
 fn without_subcommands(info: Reply) -> Reply {
     let Reply::Array(mut entries) = info else {
         return info;
@@ -447,7 +453,8 @@ fn without_items(items: Vec<Reply>, is_dropped: impl Fn(&Reply) -> bool, dropped
     let mut kept = Vec::new();
     let mut items = items.into_iter().peekable();
     while let Some(item) = items.next() {
-        // A name counts as a map key only if a value follows. An array with a single name is an argument list.
+        // Treat the item as a map key only if a value follows it. An array that holds just one name is an argument
+        // list, not a map.
         if is_dropped(&item) && items.peek().is_some() {
             items.next();
         } else {

@@ -1,12 +1,12 @@
-//! Checks that the time for which a command blocks other clients grows roughly linearly with its argument count. With
-//! 100 times as many arguments, the delay must not grow much more than 100-fold.
+//! Checks how long a large command delays other clients. The delay must grow roughly linearly with the number of
+//! arguments: 100 times as many arguments must not cause much more than 100 times the delay.
 
 use anyhow::{Result, ensure};
 use holdfast_tests::large_commands::{Plan, Row, Selection, run};
 
-/// Delay in ms below which a measurement may be noise from a loaded machine.
+/// Measured delays shorter than this (in ms) are always accepted, because they may be noise from a busy machine.
 const FLOOR_MS: f64 = 2_000.0;
-/// Maximum ratio of the growth in delay to the growth in argument count.
+/// The factor by which the measured delay may exceed linear growth.
 const MAX_GROWTH_RATIO: f64 = 10.0;
 
 #[test]

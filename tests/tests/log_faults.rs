@@ -39,7 +39,7 @@ fn takes_writes(client: &mut Client) -> Result<bool> {
 /// them.
 fn is_on_disk(server: &Server, dir: &Path) -> Result<()> {
     let mut client = server.connect()?;
-    // After the policy change, an acknowledged write is synced along with all earlier writes.
+    // Switch to `always`, so that the reply to the next write guarantees that all earlier writes are on disk too.
     ensure!(text(&mut client, "CONFIG SET appendfsync always")? == "+OK");
     // Retry, because the AOF writer thread may have hit the fault just before the disk was repaired.
     until("a write is taken", server, || {
@@ -68,8 +68,9 @@ fn is_on_disk(server: &Server, dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Checks behaviour under `everysec` while the disk fails. `begin` breaks the disk and `end` repairs it. A write that
-/// hits the error gets its reply once it is in the file. Later writes are rejected.
+/// Checks the server's behaviour with `appendfsync everysec` on a failing disk. `begin` breaks the disk and `end`
+/// repairs it. A command that hits the disk error gets no reply until the command has been written to the AOF. Later
+/// writes are rejected.
 fn hold<F>(
     server: &Server,
     dir: &Path,
@@ -268,8 +269,8 @@ fn a_second_server_on_the_same_files() -> Result<()> {
     Ok(())
 }
 
-/// When threads are slow to start, the server must not mistake a data set that is not loaded yet for an empty one. An
-/// AOF rewrite at that point would destroy the data.
+/// If threads start slowly, the keyspace is empty for a while before loading begins. The server must not rewrite the
+/// AOF during that time, because that would destroy the data.
 #[test]
 fn a_slow_start_rewrites_nothing() -> Result<()> {
     tool("strace", "apt-get install strace")?;
@@ -278,7 +279,7 @@ fn a_slow_start_rewrites_nothing() -> Result<()> {
     fill(&mut first.connect()?)?;
     let digest = text(&mut first.connect()?, "DEBUG DIGEST")?;
     first.kill()?;
-    // Creating each thread after the first two takes 1.5 s. Periodic jobs run in the meantime.
+    // Delay the creation of the third and fourth threads by 1.5 s each. Periodic jobs run in the meantime.
     let slow = [
         "-e",
         "trace=clone3,clone",
@@ -298,7 +299,8 @@ fn a_slow_start_rewrites_nothing() -> Result<()> {
     is_on_disk(&second, dir.path())
 }
 
-/// The server must refuse to shut down while the first AOF cannot be created, because the data exists only in memory.
+/// AOF is enabled at runtime, but the initial file cannot be created. The server must refuse to shut down, because the
+/// data exists only in memory.
 #[test]
 fn a_file_that_cannot_be_created_keeps_the_server_from_ending() -> Result<()> {
     let disk = OnSmallDisk::start(Role::Subject, Options::new().threads(2), 100)?;

@@ -25,7 +25,8 @@ fn replicate(of: Role, at: Role, cases: &[Case]) -> Result<Server> {
     wait_for_link(&replica)?;
     let mut client = primary.connect()?;
     for case in cases {
-        // Many commands are rejected. Only the log of the accepted ones matters.
+        // Ignore the replies. The primary rejects many commands, and the test only checks how the accepted commands are
+        // logged.
         client.pipeline(&case.commands)?;
     }
     wait_for_sync(&primary, &replica)?;

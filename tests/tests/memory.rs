@@ -1,5 +1,5 @@
-//! Tests of `used_memory` and `maxmemory`. Freed memory stops counting, regardless of which thread freed it. Replies do
-//! not cause eviction, and unauthenticated clients get almost no memory.
+//! Tests `used_memory` and `maxmemory`. Freed memory must be subtracted from `used_memory`, regardless of which thread
+//! freed it. Replies must not cause eviction, and unauthenticated clients may use almost no memory.
 
 use std::io::Write;
 use std::time::Duration;
@@ -35,7 +35,8 @@ fn may_write(client: &mut Client) -> Result<bool> {
     Ok(client.command("SET a 1")?.text() == Some("OK"))
 }
 
-/// Opens two connections on different workers, relying on connections being assigned to workers in turn.
+/// Opens two connections that are served by different workers. This works because consecutive connections are assigned
+/// to the workers in turn.
 fn connect_elsewhere(server: &Server) -> Result<(Client, Client)> {
     let writer = server.connect()?;
     Ok((server.connect()?, writer))
@@ -69,7 +70,8 @@ fn memory_is_free_at_once_whichever_thread_has_freed_it() -> Result<()> {
     ] {
         fill(&mut writer, "l", 110 * MB)?;
         ensure!(!may_write(&mut writer)?, "{free}: there was room");
-        // Lift the limit, because the server assumes that SET and RENAME need memory.
+        // Lift the limit temporarily. The server assumes that SET and RENAME need memory, so it would otherwise reject
+        // them.
         writer.command("CONFIG SET maxmemory 0")?;
         writer.command("SET a 1")?;
         let reply = writer.command(free)?;
@@ -124,7 +126,7 @@ fn replies_evict_no_keys_unless_there_are_very_many() -> Result<()> {
     })
 }
 
-/// Waits until `used_memory` agrees with what the allocator says.
+/// Waits until `used_memory` matches the usage reported by the allocator.
 fn check(what: &str, server: &Server) -> Result<()> {
     let mut client = server.connect()?;
     wait_until(&format!("used_memory is right after {what}"), || {

@@ -15,7 +15,8 @@ fn text(client: &mut Client, line: &str) -> Result<String> {
     Ok(ask::text(client, line)?.replace("   ", " "))
 }
 
-/// Runs a fixed list of commands on `from` with `to` as the target, and returns the replies.
+/// Runs a fixed list of commands on the source server `from`, and returns the replies. The MIGRATE commands use the
+/// server `to` as their target.
 fn answers(from: &Server, to: &Server) -> Result<Vec<(String, String)>> {
     // Start a new target each time, because Redis caches authenticated MIGRATE connections.
     let locked = Server::start(Role::Oracle, &Options::new().directive("requirepass", "sesame"))?;
@@ -174,9 +175,10 @@ fn what_changes_on_the_way_is_sent_again() -> Result<()> {
     assert_eq!(other.command("INCR changed")?.integer(), Some(2));
     assert_eq!(other.command("DEL deleted")?.integer(), Some(1));
     assert_eq!(other.command("SET unrelated 2")?, Reply::ok());
-    // This change does not trigger WATCH on the stream.
+    // MIGRATE must notice this change too, although XACK does not trigger WATCH.
     assert_eq!(other.command("XACK stream g 1-1")?.integer(), Some(1));
-    // A second MIGRATE would remove the key while the first is still using it.
+    // A second MIGRATE of the same key is rejected, because it would remove the key while the first MIGRATE is still
+    // using it.
     let refused = text(&mut other, &format!("MIGRATE 127.0.0.1 {port} kept 0 1000"))?;
     assert!(refused.contains("another MIGRATE"), "{refused}");
     (0..4).try_for_each(|_| puppet.answer("+OK"))?;

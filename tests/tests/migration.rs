@@ -1,5 +1,6 @@
-//! Runs docs/migrate-from-redis.md. Each `$` line is run in a shell until it prints the documented output, with test
-//! ports replacing 6379 (Redis) and 6380 (Holdfast). Writers run wherever the page allows.
+//! Runs the examples in docs/migrate-from-redis.md. Each `$` line is retried in a shell until it prints the documented
+//! output. Ports 6379 (Redis) and 6380 (Holdfast) are replaced by test ports. Clients keep writing during every step in
+//! which the guide allows writes.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -33,7 +34,7 @@ impl Move {
     }
 }
 
-/// Runs the writers against `server` while `during` runs, and stops them before returning.
+/// Calls the closure `during` while the writers send load to `server`. Stops the writers before returning.
 fn under_load(server: &Server, writers: &[Writer], during: impl FnOnce() -> Result<()>) -> Result<()> {
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {

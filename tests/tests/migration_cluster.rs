@@ -1,5 +1,6 @@
-//! Runs docs/migrate-cluster.md. A Redis Cluster with data of every type is converted to Holdfast on the same files,
-//! and back again. The conversion waits for a missing node unless it is declared gone.
+//! Runs the examples in docs/migrate-cluster.md. A Redis Cluster with data of every type is converted to Holdfast on
+//! the same files, and back again. If a node is missing, the conversion waits until that node starts or is removed with
+//! CLUSTER FORGET.
 
 use std::path::Path;
 
@@ -142,8 +143,9 @@ fn node(dir: &Path, (port, bus): (u16, u16), nodes: &str) -> Result<Server> {
     Server::start(Role::Subject, &options)
 }
 
-/// Starts two nodes of a three-node cluster, with IDs from `names`. Both must log `says` and wait for the missing node
-/// `gone`. The wait must end once CLUSTER FORGET has run on the nodes in `forgotten_on`.
+/// Starts only two nodes of a three-node cluster. `names` gives their IDs, and `gone` gives the ID of the missing node.
+/// Both nodes must log the message `says` and wait for the missing node. They must start serving once CLUSTER FORGET
+/// has run on the nodes listed in `forgotten_on`.
 fn goes_on_without(gone: usize, names: [usize; 2], says: &str, forgotten_on: &[usize]) -> Result<()> {
     let (ports, dirs) = (
         [free_cluster_ports()?, free_cluster_ports()?],
@@ -202,8 +204,8 @@ fn another_node_founds_the_cluster_if_its_founder_is_gone_for_good() -> Result<(
     goes_on_without(1, [2, 3], "discover each other through ID (127.0.0.1:1)", &[1, 0])
 }
 
-/// Two nodes started from Redis Cluster files. For each node, the test supplies an optional key to store and the
-/// `nodes.conf` fields that follow the address. The first node creates the cluster.
+/// Two nodes that are started from Redis Cluster files. The test supplies each node's line in `nodes.conf` (the part
+/// after the address), and optionally a key to store. The first node creates the cluster.
 struct Two {
     nodes: Vec<Server>,
     ports: [(u16, u16); 2],
@@ -232,7 +234,7 @@ impl Two {
             for n in 0..2 {
                 let (port, bus) = ports[n];
                 let myself = if n == me { "myself," } else { "" };
-                // Only a node's own line lists its migrating slots.
+                // In `nodes.conf`, migrating slots appear only on the `myself` line.
                 let line = match lines[n].split_once(" [") {
                     Some((line, _)) if n != me => line,
                     _ => lines[n],

@@ -1,5 +1,6 @@
-//! Tests of older and newer RDB formats, from Redis 1.2 to 8 and Valkey. For versions 1 to 10, Holdfast must load the
-//! same data as Redis 7.0. Newer files are compared with the same data created by commands.
+//! Tests older and newer RDB formats, from Redis 1.2 to 8 and Valkey. For RDB versions 1 to 10, Holdfast must load the
+//! same data as Redis 7.0. For newer versions, the test creates the expected data with commands and compares it with
+//! the loaded data.
 
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::facts::{self, Clock};
@@ -206,7 +207,7 @@ fn files_of_versions_1_to_10_are_read_as_redis_reads_them() -> Result<()> {
     Ok(())
 }
 
-/// Builds a file with the features of the newest versions, and the commands that create the same data.
+/// Builds a file that uses the features of the newest RDB versions. Also returns commands that create the same data.
 fn newest(version: u16) -> (Vec<u8>, Vec<&'static str>) {
     let mut file = RdbFile::new(version);
     file.aux(

@@ -238,7 +238,7 @@ fn ten_full_synchronizations_that_break_change_nothing() -> Result<()> {
     primary.wait_for_questions(11)?;
     wait_for_link(&server)?;
     assert_eq!(keys(&server)?, 20);
-    // The replica keeps its own history until the sync completes, so every PSYNC asks for the same position.
+    // The replica keeps its old replication ID and offset until a sync completes, so all PSYNC requests are identical.
     assert!(
         primary.asked()[..11]
             .iter()
@@ -349,7 +349,7 @@ fn a_primary_may_change_its_id_and_go_back_in_time() -> Result<()> {
         match n {
             0 => link.full_sync(ID, 5_000, &small_rdb(5)),
             1 => link.send(format!("+CONTINUE {OTHER}\r\n").as_bytes()),
-            // The expected history is gone, so the replica accepts a full sync.
+            // The primary has gone back to an earlier offset. The replica cannot resume, so it accepts a full sync.
             2 => link.full_sync(OTHER, 10, &small_rdb(2)),
             _ => link.send(b"+CONTINUE\r\n"),
         }
@@ -443,7 +443,7 @@ fn a_replica_that_waits_for_everything_has_no_offset() -> Result<()> {
         note(asked);
         match n {
             0 => link.full_sync(ID, 5_000, &small_rdb(5)),
-            // The primary announces a different history but never sends its data.
+            // The primary announces a full sync with a different replication ID, but never sends the snapshot.
             _ => link.send(format!("+FULLRESYNC {OTHER} 10\r\n").as_bytes()),
         }
         link.wait_for_close();

@@ -1,5 +1,6 @@
-//! Writes acknowledged by a replica survive host and link faults: one-way and two-way partitions, slow links, frozen
-//! and killed processes, and split brain. Also tests forced disconnects under load.
+//! Tests that a write survives host and link faults once a replica has acknowledged it. The faults are one-way and
+//! two-way partitions, slow links, frozen and killed processes, and split brain. Also tests forced disconnects under
+//! load.
 //!
 //! `REPLICATION_ROUNDS=20` repeats all scenarios 20 times.
 
@@ -23,7 +24,7 @@ use nix::sys::signal::Signal;
 /// The host of the client that writes.
 const CLIENT: usize = 2;
 
-/// Two servers on hosts of their own, one of which is the primary.
+/// A primary and its replica, each on its own host.
 struct Pair {
     network: Arc<Network>,
     nodes: [Server; 2],

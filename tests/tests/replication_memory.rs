@@ -1,10 +1,10 @@
-//! Tests the memory that a primary keeps for slow replicas.
+//! Tests how much memory a primary uses for slow replicas.
 //!
 //! As in Redis 7.0.15, unsent replication data does not count toward `maxmemory`. Otherwise it would trigger evictions,
 //! which would add more data to the replication log.
 //!
-//! If a replica never finishes loading, the data kept for it is bounded and writes continue. Also tests DEBUG
-//! REPLICATE.
+//! If a replica never finishes loading, the primary must limit the data that it buffers and keep accepting writes. This
+//! file also tests DEBUG REPLICATE.
 
 use std::time::Duration;
 
@@ -125,7 +125,8 @@ fn debug_replicate_runs_on_replicas_alone() -> Result<()> {
             wait_for_sync(&primary, replica)?;
             let mut client = replica.connect()?;
             assert_eq!(client.command("GET there")?, Reply::Bulk(b"2".to_vec()));
-            // A replica's log must stay identical to its primary's.
+            // DEBUG REPLICATE has no effect on a replica, because a replica's log must stay identical to the primary's
+            // log.
             let before = info(&mut client, "replication", "master_replid")?;
             assert_eq!(client.command("DEBUG REPLICATE SET nowhere 3")?, Reply::ok());
             assert_eq!(info(&mut client, "replication", "master_replid")?, before);

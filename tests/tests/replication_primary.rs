@@ -1,4 +1,4 @@
-//! Tests of Holdfast as a primary, with `redis-server` 7.0 replicating in every mode that it supports.
+//! Tests Holdfast as a primary. The replica is `redis-server` 7.0, in each of its replication modes.
 
 use std::time::Duration;
 
@@ -61,8 +61,8 @@ fn fill(client: &mut Client) -> Result<()> {
     Ok(())
 }
 
-/// Makes every kind of logged change: relative times, random choices, transactions, scripts, other databases and
-/// expiry.
+/// Runs writes that cover every way of logging a change: relative times, random choices, transactions, scripts, other
+/// databases and expiry.
 fn change(client: &mut Client, round: usize) -> Result<()> {
     for line in [
         "INCR counter",
@@ -207,7 +207,8 @@ fn replicas_share_a_snapshot_and_have_replicas_of_their_own() -> Result<()> {
         info(&mut behind, "master_replid")?,
         info(&mut ours, "master_replid")?
     );
-    // Promote the middle replica. Its sub-replica continues from Holdfast's replication history.
+    // Promote the middle server of the chain. Its replica resumes, using the replication ID and offset that originally
+    // came from Holdfast.
     first.command("REPLICAOF NO ONE")?;
     first.command("SET promoted 1")?;
     wait_until("the one behind is told", || {
@@ -354,8 +355,8 @@ fn a_replica_that_stands_still_is_dropped_at_its_limit() -> Result<()> {
     wait_until("it is dropped", || {
         Ok(number(&mut ours, "replicas_dropped_lag")? == 1)
     })?;
-    // Allow some slack, because the limit is checked only once per cron tick, and the log grows in blocks that are
-    // larger than one write.
+    // Allow the buffer to exceed its limit somewhat. The limit is checked only once per cron tick, and the log grows in
+    // blocks that are larger than one write.
     assert!(most < 16 << 20, "{most} bytes were held for it");
     wait_until("nothing is held any more", || {
         Ok(number(&mut ours, "mem_clients_slaves")? < 1 << 20)
@@ -437,8 +438,8 @@ fn writers_are_slowed_for_a_full_synchronization_that_takes_long() -> Result<()>
         Ok(None::<()>)
     })?;
     assert_eq!(number(&mut ours, "sync_full")?, 1);
-    // Allow some slack, because writes continue between the server's limit checks, and a busy machine can delay a
-    // check. Without throttling, the buffered data would reach hundreds of MB.
+    // Allow the buffer to exceed its limit somewhat. The server checks the limit only periodically, and a busy machine
+    // can delay a check. Without throttling, the buffered data would reach hundreds of MB.
     assert!(most < 2 * BUFFER, "{most} bytes were held");
     replica.signal(Signal::SIGCONT)?;
     wait_until("it is there", || {
@@ -485,7 +486,8 @@ fn writers_are_not_slowed_for_long_for_a_replica_that_is_gone() -> Result<()> {
             .log()
             .contains("Disconnecting timedout replica (full sync)")
     );
-    // The snapshot stopped when its last replica was dropped, so SAVE can start a new snapshot.
+    // The primary aborted the snapshot when it dropped the last replica that needed it. SAVE can therefore start a new
+    // snapshot.
     wait_until("a save can begin", || Ok(ours.command("SAVE")? == Reply::ok()))
 }
 

@@ -19,8 +19,8 @@ const DISCONNECTS: u64 = 12;
 
 fn start(role: Role, options: Options) -> Result<Server> {
     let options = options
-        // A test build of Holdfast can fall seconds behind redis-server. A partial resync needs all writes from that
-        // period in the backlog.
+        // Use a large backlog, because a test build of Holdfast can lag redis-server by seconds. A partial resync works
+        // only if the backlog still holds all missed writes.
         .directive("repl-backlog-size", "1gb")
         .directive("repl-diskless-sync-delay", "0")
         .encodings_of_redis();
@@ -61,7 +61,7 @@ fn send(primary: &Server) -> Result<()> {
     datasets::send_logged_otherwise(&mut client)
 }
 
-/// Runs the writers against the primary while `during` runs.
+/// Calls the closure `during` while the writers send load to the primary.
 fn under_load(primary: &Server, writers: &[Writer], during: impl FnOnce() -> Result<()>) -> Result<()> {
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {

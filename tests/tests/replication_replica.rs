@@ -186,14 +186,16 @@ fn the_primary_decides_what_expires() -> Result<()> {
     p.command("SET short v PX 5")?;
     p.command("SET long v EX 1000")?;
     wait_for_sync(&primary, &replica)?;
-    // The key has expired, but the primary has not deleted it yet. The replica hides it but keeps it.
+    // The key has expired, but the primary has not deleted it yet. The replica still stores the key, but hides it from
+    // clients.
     wait_until("the time is over", || {
         Ok(r.command("GET short")? == Reply::NullBulk)
     })?;
     assert_eq!(r.command("EXISTS short")?, Reply::Integer(0));
     assert_eq!(r.command("DBSIZE")?, Reply::Integer(2));
     assert_eq!(info(&mut r, "stats", "expired_keys")?, "0");
-    // The primary expires the key and sends DEL. In Redis, a key is still live during its expiry millisecond.
+    // Reading the key makes the primary expire it and send DEL. Poll, because Redis treats a key as live until the
+    // millisecond of its expiry has passed.
     wait_until("the time is over for the primary", || {
         Ok(p.command("GET short")? == Reply::NullBulk)
     })?;
@@ -370,7 +372,7 @@ fn a_replica_without_link_may_be_told_to_be_silent() -> Result<()> {
     Ok(())
 }
 
-/// The old primary's other replicas need the promoted server's backlog to resume.
+/// A promoted replica must keep its backlog, because the other replicas need it for a partial resync.
 #[test]
 fn the_backlog_of_who_is_promoted_is_kept_for_its_time() -> Result<()> {
     for role in [Role::Subject, Role::Oracle] {
@@ -570,7 +572,8 @@ fn chains_of_both_kinds_hold_the_same() -> Result<()> {
         assert_same(&first, server)?;
     }
     assert_eq!(info(&mut f, "stats", "sync_full")?, "1");
-    // The old primary rejoins with a write that no other server has, and loses it.
+    // The old primary accepts a write that no other server has. That write is lost when the old primary rejoins as a
+    // replica.
     client.command("SET lost 1")?;
     follow(&top, first.address())?;
     wait_until("it takes everything anew", || {
@@ -598,8 +601,8 @@ fn an_old_primary_goes_on_behind_the_new_one() -> Result<()> {
     Ok(())
 }
 
-/// Sentinel uses `master_link_down_since_seconds` to choose a replica to promote. When a replica is pointed at an
-/// unreachable primary, that value must count from when the previous link was lost.
+/// Sentinel uses `master_link_down_since_seconds` to choose a replica to promote. Pointing a replica at an unreachable
+/// primary must not reset this value. It must still be measured from the loss of the last working link.
 #[test]
 fn another_primary_does_not_make_a_replica_fresh() -> Result<()> {
     for role in [Role::Oracle, Role::Subject] {
@@ -674,7 +677,7 @@ fn nobody() -> Result<std::net::SocketAddr> {
     Ok(std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?)
 }
 
-/// A partial resync can start at the very beginning of a history.
+/// A partial resync works even if the replication offset is still 0.
 #[test]
 fn a_primary_that_has_logged_nothing_goes_on_behind_its_replica() -> Result<()> {
     for role in [Role::Subject, Role::Oracle] {
@@ -714,7 +717,7 @@ fn a_restart_goes_on_from_the_file() -> Result<()> {
     assert_same(&primary, &replica)?;
     assert_eq!(replica.connect()?.command("SAVE")?, Reply::ok());
     replica.terminate()?;
-    // The stream stays in database 5: no SELECT is sent again.
+    // The replication stream has already selected database 5, so the primary does not send SELECT again.
     p.command("SET after 1")?;
     let of = format!("127.0.0.1 {}", primary.address().port());
     let replica = Server::start(
@@ -762,7 +765,7 @@ fn a_replicas_append_only_file_has_what_the_primary_sent() -> Result<()> {
         // Simulate a crash.
         drop(replica);
         let again = Server::start(Role::Subject, &options())?;
-        // The primary's digest includes expired keys until it has removed them.
+        // Poll, because the digest includes expired keys until the primary has removed them.
         wait_until("the file holds what the primary does", || {
             Ok(digest(&mut again.connect()?)? == digest(&mut client)?)
         })
@@ -784,7 +787,7 @@ fn the_primary_knows_a_replica_by_the_address_that_it_announces() -> Result<()> 
         follow(&replica, primary.address())?;
         wait_for_link(&replica)?;
         let mut client = primary.connect()?;
-        // The replica can have loaded the snapshot before the primary notes that the transfer is over.
+        // Poll, because the replica may finish loading the snapshot before the primary marks the transfer as complete.
         wait_until("the primary lists the replica as online", || {
             Ok(info(&mut client, "replication", "slave0")?.contains("state=online"))
         })?;

@@ -1,5 +1,5 @@
-//! After a primary shuts down cleanly and restarts from its snapshot, its replicas resume with a partial resync. After
-//! a crash that leaves them ahead of the file, they need a full sync.
+//! Tests replication across restarts. If a primary shuts down cleanly and restarts from its snapshot, its replicas
+//! resume with a partial resync. After a crash, replicas that are ahead of the primary's saved data need a full sync.
 
 use std::path::Path;
 use std::process::Command;
@@ -16,8 +16,8 @@ use holdfast_tests::wait::wait_until;
 fn options() -> Options {
     Options::new()
         .directive("repl-diskless-sync-delay", "0")
-        // Ping often, to check that no replication ping or other background traffic advances the offset after the file
-        // is saved.
+        // Use a short ping interval. This verifies that pings and other background traffic do not advance the offset
+        // after the file is saved.
         .directive("repl-ping-replica-period", "1")
 }
 
@@ -85,7 +85,7 @@ fn a_restart(first: Role, second: Role, at: Role) -> Result<()> {
         replica.log()
     );
     assert_eq!(stat(&again, "sync_partial_ok")?, 1);
-    // Keys skipped during loading are deleted on the replica too.
+    // The primary skipped the expired keys while loading. They must be deleted on the replica too.
     assert_eq!(keys(&replica, 0)?, Some(before - 300), "{}", again.log());
     assert_eq!(
         (keys(&again, 0)?, keys(&replica, 3)?),
@@ -175,7 +175,7 @@ fn with_log(dir: &Path) -> Options {
         .directive("save", "")
 }
 
-/// The end of the AOF records the replication position. Other programs skip that record.
+/// Holdfast stores the replication ID and offset at the end of the AOF, in a form that other programs ignore.
 #[test]
 fn replicas_go_on_when_their_primary_starts_again_from_its_append_only_file() -> Result<()> {
     for at in [Role::Subject, Role::Oracle] {
@@ -260,7 +260,8 @@ fn an_append_only_file_that_somebody_has_changed_is_not_gone_on_from() -> Result
     assert_same(&primary, &replica)
 }
 
-/// A resumed replication stream stays in the database that it selected earlier.
+/// After a partial resync, the primary does not repeat SELECT. A restarted replica must therefore remember the selected
+/// database.
 #[test]
 fn a_replica_that_starts_again_twice_knows_the_database_of_its_stream() -> Result<()> {
     for of in [Role::Oracle, Role::Subject] {

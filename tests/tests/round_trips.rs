@@ -1,5 +1,5 @@
-//! Round-trips data of every type and encoding between the two servers through files. Values, encodings, expiries,
-//! access clocks, consumer groups and function libraries must all survive.
+//! Moves data of every type and encoding between Holdfast and Redis through RDB files, in both directions. Values,
+//! encodings, expiries, LRU/LFU data, consumer groups and function libraries must all survive.
 
 use std::path::Path;
 use std::process::Command;
@@ -46,7 +46,8 @@ fn facts(server: &Server, clock: Clock) -> Result<Facts> {
     facts::of(&mut server.connect()?, DATABASES, clock)
 }
 
-/// Saves `from`, has the file checked by Redis's own tool, and starts `to` with it.
+/// Runs SAVE on the server `from` and checks the file with `redis-check-rdb`. Then starts a server with the role `to`
+/// on that file.
 fn hand_over(from: &Server, to: Role, options: &Options) -> Result<Server> {
     let saved = from.connect()?.command("SAVE")?;
     ensure!(!saved.is_error(), "{saved:?}: {}", from.log());
@@ -107,7 +108,8 @@ fn both_make_the_same_of_the_same_commands() -> Result<()> {
     let of = |server: &Server| -> Result<Facts> {
         let mut client = server.connect()?;
         for words in borders() {
-            // Consumer groups record read times, which differ between the servers.
+            // Skip the commands that store the current time in a consumer group, because that time would differ between
+            // the servers.
             if !words[0].starts_with(b"XREADGROUP")
                 && !words[0].starts_with(b"XCLAIM")
                 && words[1] != b"CREATECONSUMER"

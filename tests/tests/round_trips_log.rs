@@ -1,5 +1,5 @@
-//! Round-trips the AOF directory between the two servers without data loss. Also tests upgrading from the single-file
-//! AOF used before Redis 7.
+//! Tests that an AOF directory can be moved between Holdfast and Redis, in both directions, without data loss. Also
+//! tests upgrading from the single-file AOF used before Redis 7.
 
 use std::path::Path;
 use std::process::Command;
@@ -54,7 +54,7 @@ fn check(dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Shuts a server down as an operator would, so that all its writes are in its files.
+/// Syncs a server's AOF and shuts the server down. Returns a copy of its files, which contain all writes.
 fn end(server: Server) -> Result<tempfile::TempDir> {
     let dir = tempfile::tempdir()?;
     let from = server.dir().to_path_buf();

@@ -137,7 +137,8 @@ fn a_save_that_fails_stops_writes_until_one_succeeds() -> Result<()> {
     let server = Server::start(Role::Subject, &Options::new().directive("save", "3600 1"))?;
     let mut client = server.connect()?;
     assert_eq!(client.command("SET k v")?, Reply::ok());
-    // Block the temporary file's path with a directory, because permissions would not stop root.
+    // Make the save fail by creating a directory at the temporary file's path. Removing write permission would not work
+    // when the test runs as root.
     let obstacle = server.dir().join(format!("temp-{}.rdb", server.pid()));
     std::fs::create_dir(&obstacle)?;
     assert_eq!(text(&mut client, "SAVE")?, "-ERR");
@@ -195,7 +196,7 @@ fn what_was_flushed_does_not_come_back_with_a_crash() -> Result<()> {
         fill(&mut client)?;
         assert_eq!(client.command("SAVE")?, Reply::ok());
         client.command("FLUSHALL")?;
-        // Poll, because only Redis is guaranteed to have saved before it replies to FLUSHALL.
+        // Poll, because Holdfast may reply to FLUSHALL before it has saved. Redis always saves first.
         wait_until("the file is written anew", || {
             let file = std::fs::read(dir.path().join("dump.rdb"))?;
             Ok(!file.windows(5).any(|bytes| bytes == b"hello"))
@@ -208,7 +209,8 @@ fn what_was_flushed_does_not_come_back_with_a_crash() -> Result<()> {
     Ok(())
 }
 
-/// Without the warning, the servers would silently overwrite each other's data.
+/// A second server that saves to the same directory must log a warning. Otherwise the servers would silently overwrite
+/// each other's data.
 #[test]
 fn a_second_server_that_saves_in_the_same_folder_says_so() -> Result<()> {
     let dir = tempfile::tempdir()?;

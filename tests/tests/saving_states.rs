@@ -10,7 +10,8 @@ use holdfast_tests::server::{Options, Role, Server};
 use holdfast_tests::wait::wait_until;
 
 const ROLES: [Role; 2] = [Role::Oracle, Role::Subject];
-/// The command that sets a per-key delay in microseconds, so that saving [`KEYS`] outlasts any test.
+/// A command that delays saving by 100 ms per key. Saving the keys created by [`KEYS`] then takes longer than any test
+/// runs.
 const SLOW: &str = "CONFIG SET rdb-key-save-delay 100000";
 const FAST: &str = "CONFIG SET rdb-key-save-delay 0";
 const KEYS: &str = "DEBUG POPULATE 10000 key 10";
@@ -83,7 +84,8 @@ fn while_a_snapshot_is_written() -> Result<()> {
         ensure!(text(&mut client, "LASTSAVE")? == before, "nothing has been saved");
         client.command(FAST)?;
         if role == Role::Oracle {
-            // Redis's child process keeps the delay that it started with.
+            // Terminate Redis's child process, because it does not see the new delay setting and would keep saving
+            // slowly.
             end_child(&server)?;
         }
         quiet(&mut client)?;
@@ -99,7 +101,7 @@ fn while_a_snapshot_is_written() -> Result<()> {
     })
 }
 
-/// Terminates a saving child process, as Redis does on SHUTDOWN.
+/// Terminates the child process that is writing a snapshot, as Redis does on SHUTDOWN.
 fn end_child(server: &Server) -> Result<()> {
     let pid = server.pid();
     let children = std::fs::read_to_string(format!("/proc/{pid}/task/{pid}/children"))?;
@@ -179,8 +181,8 @@ fn on_a_disk_that_fails() -> Result<()> {
     })
 }
 
-/// The file names to block: redis-server's next base file, and Holdfast's temporary base file. Blocking only the first
-/// name would not stop Holdfast, which would pick another name.
+/// File names that the test makes unwritable, so that a rewrite fails. The first is redis-server's next base file.
+/// Holdfast would just pick another name for that file, so the second is its temporary base file.
 const BASES: [&str; 2] = ["appendonly.aof.2.base.rdb", "temp-rewriteaof-appendonly.aof.base"];
 
 #[test]

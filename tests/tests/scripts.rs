@@ -26,7 +26,7 @@ fn connect(server: &Server) -> Result<Client> {
     Ok(client)
 }
 
-/// A script that lists the path of every function available to scripts.
+/// A script that returns the full names of all functions available in the Lua sandbox.
 const FUNCTIONS: &str = "
     local found = {}
     for name, value in pairs(_G) do
@@ -95,7 +95,8 @@ fn no_function_ends_the_server_or_keeps_it() -> Result<()> {
             .call(&["EVAL", EXTREMES, "0", &name, "7"])
             .with_context(|| format!("{name}; the log ends with:\n{}", server.log()))?;
         let text = format!("{reply:?}");
-        // A function's leftover allocations may exhaust the script's memory.
+        // Also accept an out-of-memory error, because allocations left over from the calls may exceed the script's
+        // memory limit.
         ensure!(
             text.contains("survived") || text.contains("not enough memory"),
             "{name}: {text}"
@@ -164,8 +165,8 @@ fn scripts_that_stray_together_after_a_write_all_come_to_their_end() -> Result<(
         if is_function {
             clients[0].call(&["FUNCTION", "LOAD", "REPLACE", library])?;
         }
-        // The first run accesses only declared keys. The server therefore locks only the declared keys in later runs of
-        // this script.
+        // Run the script once without touching undeclared keys. The server remembers this, and locks only the declared
+        // keys when the script runs again.
         clients[0].call(&[words[0], words[1], "1", "first", ""])?;
         for (i, client) in clients.iter_mut().enumerate() {
             client.send(&[
@@ -318,8 +319,8 @@ fn errors_of_the_sandbox_are_those_of_redis() -> Result<()> {
     Ok(())
 }
 
-/// The watchdog logs each command that stalls a worker: here an endless script, and a GET that waits for the script's
-/// key.
+/// The watchdog logs each command that stalls a worker. This test has two such commands: an endless script, and a GET
+/// that waits for a key locked by the script.
 #[test]
 fn the_watchdog_names_a_command_that_takes_long() -> Result<()> {
     let _alone = alone();

@@ -37,7 +37,7 @@ fn size(client: &mut Client) -> Result<i64> {
     }
 }
 
-/// Waits until a migration has brought some keys to the target.
+/// Waits until the target has imported the number of keys given by `least`.
 fn wait_for_some(nodes: &Nodes, target: usize, least: i64) -> Result<()> {
     let mut client = nodes.nodes[target].connect()?;
     wait_until("some keys have come", || Ok(raw_size(&mut client)? >= least))
@@ -110,7 +110,8 @@ fn every_type_arrives_as_it_was() -> Result<()> {
     client.command("SELECT 0")?;
     let function = "#!lua name=stays\nredis.register_function('stays', function() return 1 end)";
     client.call(&["FUNCTION", "LOAD", function])?;
-    // A stream is sent as one command, which may exceed the size limit for clients.
+    // A stream key is migrated in a single command. That command must be accepted even if it exceeds the size limits
+    // for normal clients.
     for _ in 0..3 {
         client.call(&["XADD", "long", "*", "field", &big[..1 << 19]])?;
     }
@@ -123,10 +124,9 @@ fn every_type_arrives_as_it_was() -> Result<()> {
     let name = nodes.migrate(0, 1, 0, 16383)?;
     assert_eq!(nodes.wait_for_end(0, &name)?, "success");
     let after = facts::of(&mut target, 16, facts::Clock::Replayed)?;
-    // Contents are compared by digest. The target encodes a collection for its current size, even if it was once larger
-    // on the source.
-    let strip = |facts: &facts::Facts| facts.clone();
-    let differences = facts::differences(&strip(&before), &strip(&after));
+    // Values are compared by digest. The target chooses a collection's encoding from its current size, even if the
+    // collection used to be larger on the source.
+    let differences = facts::differences(&before, &after);
     assert!(differences.is_empty(), "{differences}");
     nodes.wait_until_empty(0)
 }
@@ -141,7 +141,8 @@ fn keys_whose_time_comes_on_the_way_go_once() -> Result<()> {
         client.one(&["SET", &format!("kept:{i}"), "v", "PX", "600"])?;
     }
     let name = nodes.migrate(0, 1, 0, 16383)?;
-    // Some of these keys have already expired by both nodes' clocks. Any key that the source keeps must survive.
+    // Some of these keys may expire on both nodes before PERSIST reaches them. Every key that still exists on the
+    // source must survive the migration.
     for i in 0..200 {
         client.one(&["PERSIST", &format!("kept:{i}")])?;
     }
@@ -260,7 +261,7 @@ fn a_link_that_breaks_again_and_again_delays_a_migration() -> Result<()> {
         "cluster-announce-port".to_owned(),
         relay.address().port().to_string(),
     )];
-    // The relay forwards to the node, which announces the relay's address as its own.
+    // The new node announces the relay's address as its own, so the other nodes reach it through the relay.
     let target = nodes.add_behind(&relay, &own)?;
     fill(&nodes, 3000)?;
     let seeds: Vec<_> = nodes.nodes.iter().map(|node| node.address).collect();
@@ -362,7 +363,7 @@ fn what_empties_the_data_begins_a_migration_anew() -> Result<()> {
     set_rate(&nodes, 0, "0")?;
     assert_eq!(nodes.wait_for_end(0, &name)?, "success");
     assert_eq!(size(&mut target)?, 2000);
-    // Keys flushed on the source must not reappear either.
+    // If the source runs FLUSHALL during a migration, the flushed keys must not reappear either.
     set_rate(&nodes, 1, "300kb")?;
     let name = nodes.migrate(1, 0, 0, 16383)?;
     wait_for_some(&nodes, 0, 50)?;

@@ -91,7 +91,7 @@ fn a_snapshot_that_stands_still_is_given_up() -> Result<()> {
     assert!(matches!(replies[0], Reply::Integer(_)));
     assert!(server.log().contains("Snapshot aborted"));
     assert_eq!(field(&mut client, "current_cow_size")?, 0);
-    // An abandoned snapshot counts as a failed save until the next one succeeds.
+    // An aborted snapshot counts as a failed save, so writes are rejected until a later save succeeds.
     assert!(text(&mut client, "SET k v")?.starts_with("-MISCONF"));
     client.command("CONFIG SET rdb-key-save-delay 0")?;
     client.command("BGSAVE")?;

@@ -199,7 +199,7 @@ fn certificates_change_while_the_server_runs() -> Result<()> {
         Ok(says(&cli(&authority.path("ca.crt"), port, None, &["PING"])?) == "PONG")
     };
     assert!(pongs(&old)? && !pongs(&new)?);
-    // A key from another certificate is rejected, and the current pair stays in use.
+    // A private key that does not match the certificate is rejected. The current certificate and key stay in use.
     let mixed = [("tls-key-file", path(&new, "server.key"))];
     assert!(set(&mut client, &mixed)?.is_error());
     assert!(pongs(&old)?);

@@ -1,6 +1,5 @@
-//! Tests a client-side cache that uses CLIENT TRACKING, while writers run on other threads. Once a write is
-//! acknowledged and the reader then receives any message from the server, the reader's cache must not serve an older
-//! value.
+//! Tests a client-side cache that uses CLIENT TRACKING, while writers run on other threads. After a write is
+//! acknowledged, the cache may be stale only until the reader next receives a message from the server.
 //!
 //! Also checks that when two clients publish on one channel, all subscribers see the messages in the same order.
 
@@ -14,7 +13,7 @@ use holdfast_tests::server::{Options, Role, Server};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
-/// Number of keys. Every two-digit key number starts with 0, 1 or 2, matching the BCAST prefixes.
+/// Number of keys. Key numbers have two digits and must start with 0, 1 or 2, because those are the BCAST prefixes.
 const KEYS: usize = 24;
 const WRITERS: usize = 3;
 const READERS: usize = 2;

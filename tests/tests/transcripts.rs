@@ -95,8 +95,9 @@ fn run_files(role: Role, files: &[PathBuf], options: impl Fn() -> Result<Options
     Ok(())
 }
 
-/// Returns the transcripts for `role`. `later/` covers commands that Redis 7.0 has but Holdfast does not have yet.
-/// `newer/` covers commands added after Redis 7.0, and is written by hand from the documentation.
+/// Returns the transcripts for `role`. `later/` covers Redis 7.0 commands that Holdfast does not implement yet.
+/// `newer/` covers commands added after Redis 7.0. The transcripts in `newer/` are written by hand from the
+/// documentation.
 fn files(role: Role) -> Result<Vec<PathBuf>> {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("transcripts");
     let (later, newer) = (dir.join("later"), dir.join("newer"));

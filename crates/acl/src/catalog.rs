@@ -1,6 +1,7 @@
-//! The command catalog that ACL rules refer to: each command's id, name, categories and subcommands.
+//! The catalog of commands that ACL rules can refer to. It stores each command's id, name, categories and subcommands.
 //!
-//! A command's id is its index in the list that the catalog was built from. Each selector has one bit per id.
+//! The catalog is built from a list of commands, and a command's id is its index in that list. A selector records the
+//! allowed commands in a bitmap, with one bit per id.
 
 use std::collections::HashMap;
 
@@ -28,11 +29,12 @@ pub struct Defaults<'a> {
     pub all_channels: bool,
 }
 
-/// Upper bound on the length of a command name including its subcommand, in bytes.
+/// Maximum length of a full command name, such as `config|set`, in bytes.
 const MAX_NAME_BYTES: usize = 64;
 
 impl Catalog {
-    /// Builds the catalog from commands and subcommands (`container|sub`). The index in `specs` becomes the id.
+    /// Builds the catalog from a list of commands and subcommands (`container|sub`). Each command's id is its index in
+    /// `specs`.
     pub fn new(specs: impl IntoIterator<Item = &'static Spec>) -> Self {
         let mut commands: Vec<Known> = specs
             .into_iter()

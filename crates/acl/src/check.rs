@@ -12,7 +12,8 @@ use holdfast_storage::glob;
 use crate::selector::{KeyPattern, Selector};
 use crate::user::User;
 
-/// The reason for a denial. If several reasons apply, the variant that is declared last is reported.
+/// The reason why a command was denied. The variants are in ascending order of priority. If several reasons apply, the
+/// highest-priority reason is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Denied {
     /// The user may not run the command.
@@ -25,7 +26,7 @@ pub enum Denied {
     Channel(usize),
 }
 
-/// A SORT option that reads additional keys, whose names do not appear in the arguments.
+/// An option that makes SORT read keys that are not listed in its arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SortOption {
     /// BY
@@ -38,8 +39,9 @@ impl User {
     /// Checks whether the user may run a command. `id` is the command's catalog id, and `db` is the selected database.
     ///
     /// # Errors
-    /// Returns an error if no selector allows the command. If the selectors fail for different reasons, the order of
-    /// precedence is channel, key, command. Among denials of the same kind, the highest argument index is reported.
+    /// Returns an error if no selector allows the command. Each selector may fail for a different reason, but only one
+    /// reason is reported. A denied channel takes precedence over a denied key, and a denied key over a denied command.
+    /// Among denials of the same kind, the highest argument index wins.
     pub fn check<V: Argv + ?Sized>(&self, id: usize, spec: &Spec, argv: &V, db: u32) -> Result<(), Denied> {
         let mut keys = Keys::Unknown;
         let mut worst = Denied::Command;
@@ -52,10 +54,11 @@ impl User {
         Err(worst)
     }
 
-    /// Returns the first SORT or SORT_RO option that the user may not use. BY and GET require read access to every key,
-    /// because the key names depend on the data.
+    /// Returns the first SORT or SORT_RO option that the user may not use. BY and GET build key names from the data, so
+    /// they could read any key. They therefore require read access to all keys.
     ///
-    /// Returns `None` if an invalid argument precedes the option, because the command's handler reports that error.
+    /// Returns `None` if an invalid argument precedes the option. The command's handler will reject that argument
+    /// anyway.
     pub fn forbidden_sort_option<V: Argv + ?Sized>(
         &self,
         id: usize,
@@ -87,8 +90,8 @@ impl Keys {
     fn get<V: Argv + ?Sized>(&mut self, spec: &Spec, argv: &V) -> &[KeyRef] {
         if matches!(self, Self::Unknown) {
             let mut found = KeyRefs::new();
-            // Ignore the error, because the handler rejects malformed arguments. `found` still holds every key that the
-            // handler could access before it fails.
+            // An error means that the arguments are malformed, and the handler will report that. Ignoring the error
+            // here is safe, because `found` still holds every key that the handler could access before failing.
             let _misfit = find_keys(spec, argv, &mut found);
             *self = Self::Found(found);
         }
@@ -133,8 +136,8 @@ impl Selector {
         Ok(())
     }
 
-    /// Checks access to the databases given in a command's arguments. Also checks the selected database if the command
-    /// accesses data in it.
+    /// Checks that the selector allows every database given in the command's arguments. If the command accesses data in
+    /// the currently selected database, that database must be allowed too.
     fn check_databases<V: Argv + ?Sized>(&self, spec: &Spec, argv: &V, db: u32) -> Result<(), Denied> {
         // The command itself rejects an invalid database number.
         let number = |at: usize| {
@@ -197,8 +200,8 @@ impl Selector {
     }
 }
 
-/// Returns the argument range of the channels that a command subscribes or publishes to, and whether they are patterns.
-/// Unsubscribing needs no permission.
+/// Returns the range of arguments that are channel names, and a flag that is true if the names are patterns. Only
+/// subscribe and publish commands are covered, because unsubscribing needs no permission.
 fn channels<V: Argv + ?Sized>(spec: &Spec, argv: &V) -> (std::ops::Range<usize>, bool) {
     match spec.name {
         "subscribe" | "ssubscribe" => (1..argv.argc(), false),
@@ -208,7 +211,8 @@ fn channels<V: Argv + ?Sized>(spec: &Spec, argv: &V) -> (std::ops::Range<usize>,
     }
 }
 
-/// Returns the index of `n` in `COPY source destination [DB n] [REPLACE]`. The last DB option wins.
+/// Returns the argument index of the database number `n` in `COPY source destination [DB n] [REPLACE]`. If DB is given
+/// more than once, the last occurrence is used.
 fn copy_target<V: Argv + ?Sized>(argv: &V) -> Option<usize> {
     let is_word = |at: usize, word: &str| argv.arg(at).eq_ignore_ascii_case(word.as_bytes());
     let (mut at, mut target) = (3, None);

@@ -7,8 +7,10 @@
 //! file.rs       the ACL file format                          log.rs       the log of denials
 //! ```
 //!
-//! Follows the "ACL" and ACL SETUSER pages of the Redis documentation and the replies of 7.0.15. As in 7.2, rules are
-//! stored and displayed as they were given. Must not know: sessions, sockets, file locations, which commands exist.
+//! The behavior follows the "ACL" and ACL SETUSER pages of the Redis documentation, and the replies match Redis 7.0.15.
+//! As in Redis 7.2, rules are stored and displayed as they were given.
+//!
+//! Must not know: sessions, sockets, file locations, which commands exist.
 
 #![forbid(unsafe_code)]
 

@@ -1,5 +1,5 @@
-//! ACL LOG: a bounded list of denials, newest first. A denial repeated within a minute increments the count of the
-//! existing entry.
+//! ACL LOG: a bounded list of denials, newest first. If the same denial occurs again within a minute, the existing
+//! entry's count is incremented and no new entry is added.
 
 use std::collections::VecDeque;
 
@@ -62,9 +62,9 @@ pub struct AclLog {
     next_id: u64,
 }
 
-/// Time window in which a repeated denial is merged into the existing entry, in ms.
+/// Merge window, in ms. If a denial is repeated within this time, it is merged into the existing entry.
 const MERGE_WINDOW_MS: i64 = 60_000;
-/// Number of recent entries searched for an identical denial.
+/// Number of recent entries to check when looking for a duplicate of a new denial.
 const MAX_SEARCHED_ENTRIES: usize = 10;
 /// Maximum stored length of an object or user name, in bytes.
 const MAX_TEXT_BYTES: usize = 1024;

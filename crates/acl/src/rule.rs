@@ -1,8 +1,8 @@
-//! Errors in ACL rules, and a helper that joins a rule spread over several arguments.
+//! Errors in ACL rules, and a helper for selectors that span several arguments.
 
 use std::borrow::Cow;
 
-/// Why a rule was refused. The texts are those of redis-server 7.0.15.
+/// The reason why a rule was rejected. The messages match redis-server 7.0.15.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RuleError {
     /// No such command, subcommand or category.
@@ -35,7 +35,7 @@ pub enum RuleError {
     /// The rule restricts the first argument of a subcommand, as in `+config|get|x`.
     #[error("Allowing first-arg of a subcommand is not supported")]
     FirstArgOfSubcommand,
-    /// More passwords, patterns or selectors than a user may have.
+    /// The user would exceed the limit on passwords, patterns and selectors.
     #[error("The user would have too many passwords, patterns or selectors")]
     TooMany,
 }
@@ -47,10 +47,10 @@ impl RuleError {
     }
 }
 
-/// Joins the arguments of each parenthesized selector: `(+get` and `~a)` become one rule.
+/// Joins the arguments of each parenthesized selector. For example, `(+get` and `~a)` become one rule.
 ///
 /// # Errors
-/// Returns the argument that contains the unmatched opening parenthesis.
+/// Fails if a parenthesis is never closed. The error value is the argument that opened the parenthesis.
 pub fn join_selectors<'a>(words: impl IntoIterator<Item = &'a [u8]>) -> Result<Vec<Cow<'a, [u8]>>, &'a [u8]> {
     let mut rules = Vec::new();
     let mut open: Option<(&[u8], Vec<u8>)> = None;
@@ -75,7 +75,7 @@ pub fn join_selectors<'a>(words: impl IntoIterator<Item = &'a [u8]>) -> Result<V
     }
 }
 
-/// Returns `true` if the text contains a byte that would end a token in an ACL file.
+/// Returns `true` if the text contains whitespace or NUL. These bytes would end a token in an ACL file.
 pub(crate) fn has_space(text: &[u8]) -> bool {
     text.iter()
         .any(|&b| b == 0 || b == 0x0b || b.is_ascii_whitespace())

@@ -2,16 +2,16 @@
 //! written in parentheses.
 //!
 //! ```text
-//! bits        one per command: set if the command is allowed
-//! first_args  commands whose bit is clear but which are allowed with these first arguments
-//! base, rules the text form: +@all or -@all, then the rules applied since
-//! keys        all, or patterns, each for reading, writing or both
-//! channels    all, or patterns
-//! databases   all, or numbers (a Valkey 9.1 rule)
+//! bits        one bit per command, set if the command is allowed
+//! first_args  commands that are allowed only with certain first arguments (their bit is 0)
+//! base, rules the text form: +@all or -@all, followed by all later rules
+//! keys        all keys, or a list of patterns with read and write permissions
+//! channels    all channels, or a list of patterns
+//! databases   all databases, or a list of numbers (a Valkey 9.1 rule)
 //! ```
 //!
-//! As in Redis 7.2, the text form keeps the original rules instead of being derived from the bits. After an upgrade,
-//! `+@all -@dangerous` therefore also denies any new dangerous commands.
+//! As in Redis 7.2, the text form keeps the original rules instead of being derived from the bits. This matters when an
+//! upgrade adds a dangerous command: the saved rules `+@all -@dangerous` then deny the new command too.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -122,14 +122,15 @@ impl Selector {
         all_but_commands && self.base_all && (0..catalog.count()).all(|id| self.has(id))
     }
 
-    /// Returns `true` if the command's bit is set, which allows the command.
+    /// Returns `true` if the selector's bitmap allows the command `id`.
     pub(crate) fn has(&self, id: usize) -> bool {
         self.bits
             .get(id / 64)
             .is_some_and(|word| word & (1 << (id % 64)) != 0)
     }
 
-    /// Returns the allowed first arguments of an otherwise denied command, such as `0` for `+select|0`.
+    /// Returns the first arguments that are allowed for a command that is otherwise denied. For example, the rule
+    /// `+select|0` allows SELECT only with the argument `0`.
     pub(crate) fn first_args(&self, id: usize) -> &[Box<[u8]>] {
         self.first_args.get(&id).map_or(&[], Vec::as_slice)
     }
@@ -284,8 +285,8 @@ impl Selector {
         }
     }
 
-    /// Appends a rule to the text form. Removes earlier rules for the same name or its subcommands, because the new
-    /// rule overrides them.
+    /// Appends a rule to the selector's text form. The new rule overrides earlier rules for the same name or its
+    /// subcommands, so those rules are removed.
     fn note(&mut self, name: &[u8], allow: bool) {
         self.rules.retain(|rule| {
             !rule
@@ -379,8 +380,9 @@ impl Selector {
     }
 }
 
-/// Quotes a rule if it could not otherwise be parsed inside a selector. Quote characters are special inside
-/// parentheses, and a trailing `)` would close the selector.
+/// Quotes a rule for use inside a parenthesized selector, if necessary. A rule needs quoting if it contains a quote
+/// character, because quotes are special inside parentheses. It also needs quoting if it ends with `)`, which would
+/// close the selector.
 fn quote_if_needed(word: &[u8]) -> Vec<u8> {
     if !word.ends_with(b")") && !word.iter().any(|b| matches!(b, b'"' | b'\'')) {
         return word.to_vec();

@@ -81,7 +81,7 @@ impl User {
         }
     }
 
-    /// Creates the initial user for unauthenticated clients: full access and no password.
+    /// Creates a user with full access and no password. This is the initial user for unauthenticated clients.
     pub fn unlimited(defaults: &Defaults<'_>) -> Self {
         let mut user = Self::new(defaults);
         for rule in ["on", "nopass", "allkeys", "allchannels", "allcommands"] {
@@ -94,7 +94,8 @@ impl User {
     /// Applies one rule. A whole selector counts as one rule ([`crate::join_selectors`]).
     ///
     /// # Errors
-    /// Returns an error if the rule is invalid. That rule has no effect, but earlier rules stay applied.
+    /// Returns an error if the rule is invalid. The invalid rule has no effect, but rules from earlier calls are not
+    /// undone.
     pub fn apply(&mut self, rule: &[u8], defaults: &Defaults<'_>) -> Result<(), RuleError> {
         let is = |word: &str| rule.eq_ignore_ascii_case(word.as_bytes());
         if rule.is_empty() {
@@ -168,8 +169,8 @@ impl User {
         self.root.is_unrestricted(defaults.catalog)
     }
 
-    /// Returns `true` if the user may log in with this password. Compares digests, so timing reveals nothing about the
-    /// password.
+    /// Returns `true` if the user may log in with this password. Only hashes are compared, so the time taken reveals
+    /// nothing about the stored password.
     pub fn accepts(&self, password: &[u8]) -> bool {
         self.enabled && (self.no_password || self.passwords.contains(&PasswordHash::of(password)))
     }

@@ -1,11 +1,11 @@
 //! The user table, and the handle that links each connection to its user.
 //!
 //! ```text
-//! Users ── name ──> Account { user, version, unrestricted } <── Login { account, user as last seen } of a connection
+//! Users ── name ──> Account { user, version, unrestricted } <── Login { account, cached user }, one per connection
 //! ```
 //!
 //! Modifying a user replaces the account's `user` and increments its `version`. Each connection notices the new version
-//! before its next command. For an unrestricted user, the permission check reads only one flag.
+//! before its next command. For an unrestricted user, the permission check only has to read the `unrestricted` flag.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -19,14 +19,14 @@ use crate::file::Declared;
 use crate::rule::{RuleError, has_space, join_selectors};
 use crate::user::User;
 
-/// Name of the user that new connections start as.
+/// Name of the initial user of every new connection.
 const DEFAULT: &[u8] = b"default";
 /// Maximum length of a user name, in bytes.
 const MAX_NAME_BYTES: usize = 1024;
 /// Maximum number of users.
 const MAX_USERS: usize = 100_000;
 
-/// Why ACL SETUSER changed nothing. The texts are those of redis-server 7.0.15.
+/// The reason why ACL SETUSER failed and made no changes. The messages match redis-server 7.0.15.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SetUserError {
     /// The name cannot be stored in an ACL file.
@@ -113,7 +113,7 @@ impl Account {
     }
 }
 
-/// The effect of replacing the user table on the existing accounts.
+/// A report of how the existing accounts were affected when the user table was replaced.
 #[derive(Debug)]
 pub struct Replaced {
     /// Accounts that remain, possibly with different permissions.
@@ -151,13 +151,15 @@ impl Login {
         &self.account
     }
 
-    /// Freezes or unfreezes the permissions, so that an ACL change cannot deny a command in the middle of a script.
+    /// Freezes or unfreezes this connection's permissions. They are frozen during a script, so that an ACL change
+    /// cannot make the script fail halfway.
     pub fn pin(&mut self, on: bool) {
         self.user();
         self.is_pinned = on;
     }
 
-    /// Returns the user's permissions. Reloads them first if they have changed, unless they are frozen by `pin`.
+    /// Returns the user's permissions, reloading them first if they have changed. Permissions frozen by `pin` are not
+    /// reloaded.
     pub fn user(&mut self) -> &User {
         if !self.is_pinned && self.account.version.load(Ordering::Acquire) != self.seen {
             *self = Self::new(Arc::clone(&self.account));
@@ -294,7 +296,8 @@ impl Users {
         self.replace(&self.default, user, defaults);
     }
 
-    /// Removes a user other than `default`. The account is marked as removed so that its clients can be found.
+    /// Removes a user. The `default` user cannot be removed. The account is marked as removed, so that the server can
+    /// find the clients that are still logged in to it.
     pub fn remove(&self, name: &[u8], defaults: &Defaults<'_>) -> Option<Arc<Account>> {
         if name == DEFAULT {
             return None;
@@ -304,8 +307,8 @@ impl Users {
         Some(account)
     }
 
-    /// Replaces all users. Users that remain keep their account. If `default` is not in `users`, it is reset to its
-    /// initial state.
+    /// Replaces all users with `users`. A user that exists both before and after the call keeps its `Account`. If
+    /// `users` does not include the `default` user, that user is reset to its initial state.
     pub fn replace_all(&self, users: Vec<Declared>, defaults: &Defaults<'_>) -> Replaced {
         let mut by_name = self.by_name.write();
         let mut old = std::mem::take(&mut *by_name);

@@ -1,6 +1,8 @@
-//! Handles keys loaded at startup whose slots this node does not own, as Redis 7.0 does. The node claims unassigned
-//! slots. Slots owned by another node are marked as importing, so that the keys are neither served nor lost and
-//! `redis-cli --cluster fix` finds them. Must not know: files.
+//! Handles keys that were loaded at startup but belong to slots that this node does not own. As in Redis 7.0, the node
+//! claims such a slot if it is unassigned. If another node owns the slot, this node marks it as importing. The keys are
+//! then neither served nor lost, and `redis-cli --cluster fix` can find them.
+//!
+//! Must not know: files.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +16,8 @@ use crate::Cluster;
 /// Interval between retries while the cluster cannot commit changes.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Claims slots for the keys just loaded. A replica claims none, because its primary determines its data.
+/// Claims the slots of the keys that were just loaded. A replica claims no slots, because its data comes from its
+/// primary.
 pub async fn loaded(cluster: &Arc<Cluster>) {
     let Some(counts) = count(cluster).await else {
         return;
@@ -31,9 +34,11 @@ pub async fn loaded(cluster: &Arc<Cluster>) {
     }
 }
 
-/// Returns `true` if a multi-node cluster is still waiting for its slot assignment, whether from an operator,
-/// `cluster-initial-primaries` or a Redis Cluster conversion. If one node claimed slots for its keys now, the other
-/// nodes' slots would stay unassigned.
+/// Returns `true` if the cluster has several nodes but no slot is assigned yet.
+///
+/// The assignment will come from an operator, from `cluster-initial-primaries` or from a Redis Cluster conversion. A
+/// node must not claim slots before then. Otherwise the cluster would count as already formed, and the other nodes
+/// would get no slots.
 fn is_undecided(cluster: &Cluster) -> bool {
     let state = &cluster.view().state;
     state.nodes.len() > 1 && state.assigned() == 0
@@ -49,8 +54,8 @@ async fn when_decided(cluster: &Arc<Cluster>) {
     unclaimed(cluster).await;
 }
 
-/// Claims slots for the existing keys once this node has regained its Redis Cluster role. If a slot was being migrated
-/// at the time of the conversion, this node may have keys in a slot that it does not own.
+/// Claims the slots of the existing keys after a conversion from Redis Cluster has restored this node's role. If a slot
+/// was migrating at the time of the conversion, this node may have keys in that slot without owning it.
 pub async fn unclaimed(cluster: &Arc<Cluster>) {
     if let Some(counts) = count(cluster).await {
         claim(cluster, &counts).await;
@@ -76,7 +81,8 @@ async fn claim(cluster: &Arc<Cluster>, counts: &[u64]) {
     for slot in (0..SLOTS).filter(|slot| counts[usize::from(*slot)] > 0) {
         match view.route(slot) {
             Route::Mine { .. } | Route::Elsewhere { importing: true, .. } => {}
-            // These keys were partly imported or have migrated away, so they are not needed here.
+            // These keys belong to an incomplete import, or their slot has migrated to another node. This node does not
+            // need them.
             Route::Elsewhere { importing: false, .. } if is_in_transit(&view, slot, &travelled) => {}
             Route::Unassigned { .. } => free.insert(slot),
             Route::Elsewhere { importing: false, .. } => {
@@ -130,8 +136,8 @@ async fn abandon_travelled(cluster: Arc<Cluster>) {
     }
 }
 
-/// Returns the slots that were part of a finished migration to or from this node group and now have another owner. Any
-/// local keys in these slots are leftovers.
+/// Returns the slots that another node group owns after a finished migration to or from this node group. Any local keys
+/// in these slots are leftovers.
 fn travelled(view: &View) -> SlotSet {
     let mut slots = SlotSet::new();
     for migration in &view.state.finished_migrations {

@@ -13,7 +13,8 @@ use super::Cluster;
 const MAX_LISTED_NODES: usize = 10;
 
 impl Cluster {
-    /// Returns the reason `cluster_state` is `fail` as far as this node can tell, or `None` if it is `ok`.
+    /// Returns the reason why `cluster_state` is `fail`, as far as this node knows. Returns `None` if the state is
+    /// `ok`.
     pub fn trouble(&self, config: &Config, view: &View) -> Option<String> {
         if self.routing.is_ok(config, view) {
             return None;
@@ -40,7 +41,7 @@ impl Cluster {
         ))
     }
 
-    /// Explains why this node has no serving lease from a Raft leader.
+    /// Explains why no Raft leader has granted this node the lease that it needs to serve clients.
     fn missing_majority(&self, view: &View) -> String {
         let voters: Vec<&Node> = view.state.voters().collect();
         let silent: Vec<&Node> = voters

@@ -34,7 +34,7 @@ use crate::Cluster;
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval between failover requests.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(10);
-/// Time without a request after which the primary assumes that the replica has given up.
+/// If no request arrives for this long, the primary assumes that the replica has given up.
 const REQUEST_SILENCE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time allowed for a replica to start the failover after being asked to take over.
 const TAKEOVER_START_TIMEOUT: Duration = Duration::from_millis(200);
@@ -61,7 +61,7 @@ pub struct ManualFailover {
     running: Mutex<Option<ActiveFailover>>,
     /// The node group's epoch, set when the primary has asked this replica to take over.
     offer: Mutex<Option<u64>>,
-    /// True while this node is acting on an offer to take over.
+    /// True while this replica is taking over at the request of its primary.
     accepts: AtomicBool,
 }
 
@@ -176,8 +176,8 @@ fn has_taken_over(cluster: &Cluster, replica: NodeId, epoch: u64, until: Instant
         if !is_its(&cluster.view(), epoch) {
             return true;
         }
-        // Wait with a deadline. The thread that runs `seal` holds this lock while it waits for all shard locks, and a
-        // script may hold a shard lock indefinitely.
+        // Use a deadline, because this lock may never be released. The thread that runs `seal` holds it while waiting
+        // for all shard locks, and a script can keep a shard locked indefinitely.
         let Some(running) = cluster.manual_failover.running.try_lock_until(until) else {
             return false;
         };
@@ -256,11 +256,11 @@ fn is_its(view: &View, epoch: u64) -> bool {
             .is_some_and(|node_group| node_group.epoch == epoch)
 }
 
-/// Forbids further writes if the replica has reached the end of the log. The replica must be replicating from this
-/// node, because otherwise the same offset refers to different data.
+/// Blocks all further writes if the replica has reached the end of the log. Also checks that the replica is replicating
+/// from this node, because an equal offset in another node's log would refer to different data.
 fn seal(cluster: &Cluster, request: FailoverRequest) -> bool {
     let _all = cluster.engine.keyspace.lock(&ShardSet::All);
-    // Function changes are logged without any shard lock, so block them separately.
+    // Changes to function libraries are logged without taking a shard lock, so they must be blocked separately.
     let _functions = cluster.engine.scripts.libraries.change();
     let replica = cluster.replication.primary.replica(request.to);
     let follows =
@@ -280,7 +280,8 @@ fn release(cluster: &Cluster) {
     cluster.engine.hold_writes(WritePause::ManualFailover, false);
 }
 
-/// Proposes the failover. If it is committed, a new view reports the change. If it fails, this node resumes as primary.
+/// Proposes the failover to the Raft group. If the proposal is committed, the role change arrives in a new view. If the
+/// proposal fails, this node resumes serving as primary.
 fn agree(cluster: &Arc<Cluster>, view: &View, request: FailoverRequest) {
     let Some(node_group) = view.my_node_group() else {
         return;
@@ -334,7 +335,8 @@ fn agree(cluster: &Arc<Cluster>, view: &View, request: FailoverRequest) {
     });
 }
 
-/// Ends the failed manual failover of this epoch. Does not affect a failover that has since started in a newer epoch.
+/// Cleans up after the manual failover in `epoch` has failed. Does not affect a failover that has since started in a
+/// newer epoch.
 fn end(cluster: &Cluster, epoch: u64) {
     let mut running = cluster.manual_failover.running.lock();
     if running.as_ref().is_some_and(|now| now.epoch == epoch) {

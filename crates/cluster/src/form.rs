@@ -1,7 +1,10 @@
-//! Automatic cluster formation (`cluster-initial-primaries`). Once enough nodes have discovered each other through
-//! `cluster-seeds`, the leader proposes the primary and replica roles. The proposal is a single entry that applies only
-//! while no slot has an owner, so a cluster is never formed twice. See docs/adr/0022-forming.md for the rationale. Must
-//! not know: how nodes agree.
+//! Automatic cluster formation (`cluster-initial-primaries`).
+//!
+//! Once enough nodes have discovered each other through `cluster-seeds`, the Raft leader proposes which nodes become
+//! primaries and which become replicas. The proposal is a single Raft entry. It takes effect only if no slot has an
+//! owner yet, so a cluster is never formed twice. See docs/adr/0022-forming.md for the rationale.
+//!
+//! Must not know: how nodes agree.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -102,7 +105,8 @@ fn plan(
     node_groups.into_iter().map(ids).collect()
 }
 
-/// Removes and returns the first preferred node, or else the first node. `nodes` must not be empty.
+/// Removes and returns the first node that matches `is_preferred`. Falls back to the first node in the list if there is
+/// no match. `nodes` must not be empty.
 fn take<'n>(nodes: &mut Vec<&'n Node>, is_preferred: impl Fn(&Node) -> bool) -> &'n Node {
     let at = nodes.iter().position(|node| is_preferred(node)).unwrap_or(0);
     nodes.remove(at)

@@ -41,8 +41,8 @@ pub struct RaftControlPlane {
 }
 
 impl RaftControlPlane {
-    /// Starts this node's member of the Raft group. `told` receives its events and must not block. `conversion` is the
-    /// node's former Redis Cluster configuration, if any.
+    /// Starts Raft on this node. The callback `told` receives the consensus events and must not block. `conversion` is
+    /// the node's former Redis Cluster configuration, if any.
     ///
     /// # Errors
     /// Returns a message for the operator.
@@ -100,7 +100,7 @@ impl RaftControlPlane {
 
 /// Returns a callback that delivers messages published on other nodes to local subscribers.
 fn published(engine: &Arc<Engine>) -> Published {
-    // A weak reference, because the server owns the group.
+    // Use a weak reference to avoid a cycle, because the server owns the Raft group that stores this callback.
     let engine = Arc::downgrade(engine);
     Arc::new(move |channel, message, sharded| {
         let Some(engine) = engine.upgrade() else { return };
@@ -164,7 +164,8 @@ fn security(engine: &Engine) -> Result<Security, String> {
 }
 
 impl RaftControlPlane {
-    /// Computes [`PeerStatus::suspected`]. While there is no leader, every node talks to the voters directly.
+    /// Computes [`PeerStatus::suspected`]. A voter is suspected if it stays silent while there is no leader. Without a
+    /// leader, every node talks to the voters directly, so a live voter would respond.
     fn suspects(&self, view: &View, node: NodeId, heard_ms: i64) -> bool {
         let is_voter = view.state.nodes.get(&node).is_some_and(|node| node.voter);
         if !is_voter || node == view.me || self.handle.status().in_contact {
@@ -254,7 +255,8 @@ impl ControlPlane for RaftControlPlane {
             failed: peer.down,
             suspected: self.suspects(&view, node, peer.heard_ms as i64),
             lacks_data: node_group.is_some_and(lacks_data),
-            // Nodes talk to the leader, which tells them which other nodes are alive.
+            // A live node counts as linked even without a direct connection. Nodes normally talk to the leader, which
+            // tells them which other nodes are alive.
             linked: peer.outbound_ms.is_some()
                 || peer.inbound_ms.is_some()
                 || (!peer.down && self.handle.status().in_contact),

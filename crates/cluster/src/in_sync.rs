@@ -1,6 +1,10 @@
-//! The in-sync set: the replicas that have every write acknowledged to clients. The primary chooses the set ([`rule`])
-//! and the cluster commits it. Only replicas in the set are promoted automatically. Replies to clients wait for these
-//! replicas ([`watch`]). Must not know: how replicas are fed.
+//! The in-sync set: the replicas that are known to have all writes that were acknowledged to clients.
+//!
+//! The primary chooses the members ([`rule`]), and the cluster commits the choice through Raft. Only members are
+//! promoted automatically. A reply to a client is delayed until the members have the writes that it depends on
+//! ([`watch`]).
+//!
+//! Must not know: how data is sent to replicas.
 
 pub mod messages;
 pub mod rule;
@@ -40,7 +44,7 @@ pub fn nearest(cluster: &Cluster, view: &View) -> Vec<NodeId> {
     connected.into_iter().map(|(node, _)| node).collect()
 }
 
-/// Returns the connections of the given replicas that are currently streaming the log.
+/// Returns the connection of each node in `replicas` that is currently receiving the replication stream.
 fn connected(cluster: &Cluster, replicas: &BTreeSet<NodeId>) -> Vec<(NodeId, Arc<AttachedReplica>)> {
     let follows = |node: &NodeId| {
         let replica = cluster.replication.primary.replica(*node)?;

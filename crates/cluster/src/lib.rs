@@ -65,13 +65,14 @@ pub struct Cluster {
     /// The state used to route commands by slot.
     pub routing: Arc<SlotRouting>,
     settings: Weak<dyn ApplySetting>,
-    /// The time at which each failed slot owner was first considered dead, in monotonic ms.
+    /// For each failed primary that owns slots, the time when it was first considered dead, in monotonic ms.
     dead_owners: Mutex<BTreeMap<NodeId, i64>>,
-    /// The last state logged: either the reason this node is not serving, or that it is serving.
+    /// The cluster state that was last logged. The inner value is the reason why this node was not serving, or `None`
+    /// if it was serving.
     told: Mutex<Option<Option<String>>>,
     /// The last view processed by [`react`]. The lock is held during processing.
     seen: Mutex<Option<Arc<View>>>,
-    /// True if there may be keys of lost slots to remove.
+    /// True if this node may still have to remove keys from slots that it no longer owns.
     has_strays: AtomicBool,
     /// Slots that this node has lost and that may still contain keys.
     lost: Mutex<SlotSet>,
@@ -79,7 +80,7 @@ pub struct Cluster {
     strays: Mutex<strays::Search>,
     /// Atomic slot migrations.
     pub migrations: migration::Migrations,
-    /// Nodes that recently left the cluster, each with the time at which to forget it, in monotonic ms.
+    /// Nodes that recently left the cluster. The value is the time when the entry expires, in monotonic ms.
     departed: Mutex<BTreeMap<NodeId, i64>>,
     /// The replicas that replies wait for.
     pub in_sync: in_sync::watch::Watch,
@@ -90,7 +91,7 @@ pub struct Cluster {
     /// True while a proposal for forming the cluster is in flight: either the initial layout, or the report of this
     /// node's former role.
     forming: AtomicBool,
-    /// This node's former Redis Cluster configuration, kept until it has been restored.
+    /// The configuration that this node had in Redis Cluster. Kept until the node's role and slots are restored.
     conversion: Mutex<Option<Arc<convert::Conversion>>>,
     /// Cluster-wide users, functions and settings.
     pub wide: wide::Wide,
@@ -147,7 +148,7 @@ impl Cluster {
         }
     }
 
-    /// Returns `true` if data that this node no longer owns is about to be flushed.
+    /// Returns `true` if this node is about to flush data that it no longer owns.
     pub fn is_emptying(&self) -> bool {
         self.to_empty.load(Ordering::Acquire)
     }
@@ -160,8 +161,8 @@ impl Cluster {
             .is_some_and(|until| *until > now_ms)
     }
 
-    /// Updates the set of dead slot owners. Usually another node takes over immediately. If none does within
-    /// `cluster-node-timeout`, the slots count as uncovered.
+    /// Updates the set of failed primaries that still own slots. Usually another node takes over immediately. If no
+    /// node takes over within `cluster-node-timeout`, the slots count as uncovered.
     fn note_owners(&self, config: &Config, now_ms: i64) {
         let view = self.view();
         let mut dead = self.dead_owners.lock();
@@ -180,8 +181,8 @@ impl Cluster {
         self.tell_state(config, &view);
     }
 
-    /// Logs a change of the cluster state, with the reason if this node is not serving. Losing the majority also
-    /// changes the state, without producing a new view.
+    /// Logs the cluster state (`ok` or `fail`) if it has changed, with the reason for `fail`. The state can also change
+    /// without a new view, when this node loses contact with the majority.
     fn tell_state(&self, config: &Config, view: &View) {
         let trouble = self.trouble(config, view);
         let mut told = self.told.lock();

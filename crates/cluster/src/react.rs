@@ -1,6 +1,10 @@
-//! Applies a new cluster view: updates this node's role, redirects blocked clients and sharded Pub/Sub subscribers
-//! whose slots have moved, resets the statistics of lost slots and removes their keys. Must not know: why the view
-//! changed.
+//! Applies a new cluster view to this node:
+//!
+//! - Updates the node's role.
+//! - Redirects blocked clients and sharded Pub/Sub subscribers whose slots have moved.
+//! - Resets the statistics and removes the keys of slots that the node no longer owns.
+//!
+//! Must not know: why the view changed.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -24,7 +28,8 @@ use holdfast_storage::slot::key_slot;
 use super::{in_sync, migration, strays, wide};
 use crate::Cluster;
 
-/// How long a departed node is remembered, in ms. Needed because redis-cli sends CLUSTER FORGET to every node in turn.
+/// How long a node is remembered after it leaves the cluster, in ms. redis-cli sends CLUSTER FORGET to every node in
+/// turn, so the command can arrive after the node has already been removed.
 const DEPARTED_NODE_TTL_MS: i64 = 60_000;
 
 /// Applies the current view. Called after every view change and by cron. The caller must hold no locks.
@@ -56,7 +61,8 @@ pub fn to_view(cluster: &Arc<Cluster>) {
             cluster.to_empty.store(true, Ordering::Release);
         }
     }
-    // After this loop, any command routed with the old view has either finished or will be routed again.
+    // Lock each shard once to wait for running commands. Afterwards, every command that was routed with the old view
+    // has either finished or will be routed again.
     for shard in 0..cluster.engine.keyspace.shard_count() {
         drop(cluster.engine.keyspace.lock_one(shard as u16));
     }
@@ -146,7 +152,7 @@ fn lost(before: &View, now: &View) -> SlotSet {
         .collect()
 }
 
-/// Unblocks clients whose keys have moved or are no longer served, with a redirect or an error.
+/// Sends a redirect or an error to each blocked client whose keys have moved or are no longer served.
 pub fn to_waiters(cluster: &Cluster) {
     let view = cluster.view();
     let rules = cluster.routing.rules(&cluster.engine.config, &view);
@@ -184,7 +190,8 @@ pub fn send_away(client: &Client) {
     client.waker.wake();
 }
 
-/// Applies view and configuration changes and removes some keys of lost slots. Called on every cron tick.
+/// Applies any changes to the view or the configuration. Also removes a batch of keys from slots that this node no
+/// longer owns. Called on every cron tick.
 pub fn cron(cluster: &Arc<Cluster>, w: &mut Worker) {
     to_view(&cluster);
     cluster.note_owners(&cluster.engine.config, w.steady_ms);
@@ -211,19 +218,19 @@ pub fn announce(cluster: &Arc<Cluster>) {
         .set_endpoint(endpoint::own(&cluster.engine.config));
 }
 
-/// Reports the log offset, dataset completeness and replica priority to the control plane.
+/// Tells the control plane this node's log offset, its replica priority, and whether its dataset is complete.
 pub fn report(cluster: &Cluster) {
     let follows = cluster.engine.role.is_replica();
     let whole = !cluster.engine.is_loading() && (!follows || cluster.replication.follower.is_whole());
     let offset = cluster.engine.log.end_offset();
     if whole && !follows {
-        // Refresh the in-sync set first, because the report may get this node a lease.
+        // Refresh the in-sync set first. After the report, this node may be granted a lease and start serving.
         in_sync::watch::refresh(cluster);
     }
     cluster.plane().report(offset, whole, priority(cluster));
 }
 
-/// Returns this node's priority for replacing a failed primary. 0 means never.
+/// Returns this node's priority for replacing a failed primary. A node with priority 0 is never chosen.
 pub fn priority(cluster: &Cluster) -> u32 {
     // Do not promote a node whose AOF is outdated. As primary, it would acknowledge writes and then lose them on
     // restart.
@@ -261,8 +268,8 @@ fn empty(cluster: &Arc<Cluster>, w: &mut Worker) {
     };
     let mut all = cluster.engine.keyspace.lock(&ShardSet::All);
     if cluster.engine.role.is_replica() {
-        // Skip the flush, because the node has become a replica again in the meantime. Its data now comes from the new
-        // primary, and must not be flushed after a later promotion either.
+        // The node has become a replica again, so its data now comes from the new primary. Cancel the pending flush,
+        // because it would otherwise delete that data after a later promotion.
         cluster.to_empty.store(false, Ordering::Release);
         return;
     }
@@ -281,8 +288,8 @@ fn empty(cluster: &Arc<Cluster>, w: &mut Worker) {
     tracing::info!("This node left its cluster and discarded the cluster's data");
 }
 
-/// Removes some keys of slots that this node group has lost. Clients cannot reach these keys, but they would reappear
-/// if the node group regained the slot.
+/// Removes a batch of keys from slots that this node group no longer owns. Clients cannot reach these keys, but the
+/// keys would reappear if the node group regained the slot.
 fn remove_strays(cluster: &Arc<Cluster>, w: &mut Worker) {
     let view = cluster.view();
     let follows = view.my_node_group().is_some() && !view.is_primary();
@@ -307,8 +314,8 @@ fn remove_strays(cluster: &Arc<Cluster>, w: &mut Worker) {
     }
 }
 
-/// Returns the lost slots that another node group now owns. Slots that were regained or are being imported no longer
-/// count as lost. Unassigned slots are skipped until they get an owner.
+/// Returns the slots in `cluster.lost` that another node group now owns. Also removes a slot from `cluster.lost` if
+/// this node group owns it again or is importing it. Unassigned slots are skipped until they get an owner.
 fn strays(cluster: &Cluster, view: &View) -> SlotSet {
     let coming = cluster.routing.coming().unwrap_or_default();
     let comes = |slot| coming.contains(slot) || is_importing(view, slot);
@@ -330,8 +337,8 @@ pub fn abandon(cluster: &Cluster, slots: &SlotSet) {
     cluster.has_strays.store(true, Ordering::Release);
 }
 
-/// Removes the remaining keys of a lost slot before the slot is imported again key by key. Stale keys would conflict
-/// with the incoming keys, or become visible once this node serves the slot.
+/// Removes leftover keys from a slot that this node used to own, before the slot is imported again key by key. The
+/// leftover keys would conflict with the incoming keys, or become visible once this node serves the slot.
 pub async fn clear_lost(cluster: &Arc<Cluster>, slot: u16) {
     if !cluster.lost.lock().contains(slot) {
         return;

@@ -1,5 +1,7 @@
-//! Counts and lists the keys of hash slots. Each shard holds a few slots, so finding a slot's keys takes a scan of one
-//! shard. Must not know: which node owns a slot.
+//! Counts and lists the keys of hash slots. All keys of a slot are in one shard, which holds only a few slots. Finding
+//! the keys therefore requires scanning only that shard.
+//!
+//! Must not know: which node owns a slot.
 
 use holdfast_storage::keyspace::{Keyspace, Locked};
 use holdfast_storage::slot::key_slot;

@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 use super::failover::{self, FailoverRequest, ManualFailover};
 use super::{ApplySetting, Cluster, convert, form, group, in_sync, react};
 
-/// Maximum interval between data status reports to the control plane.
+/// Maximum interval at which this node reports the status of its data to the control plane.
 const MAX_REPORT_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Starts cluster mode if it is enabled. Must be called before the server's threads start.
@@ -36,7 +36,8 @@ pub fn start(
         ));
     }
     let name = String::from_utf8_lossy(&engine.config.text(Param::ClusterConfigFile)).into_owned();
-    // Use an absolute path that CONFIG SET dir cannot affect, because the file is reopened after a disk error.
+    // Make the path absolute. The file is reopened after a disk error, and CONFIG SET dir may have changed the working
+    // directory by then.
     let path = std::path::absolute(&name)
         .map_err(|error| format!("The cluster configuration file {name}: {error}"))?;
     let changed = Arc::new(Notify::new());
@@ -114,8 +115,8 @@ impl ClusterHooks for Cluster {
     }
 }
 
-/// Spawns a thread that applies new views immediately and reports the data status to the control plane several times
-/// per lease period.
+/// Spawns a thread that applies each new view as soon as it arrives. The thread also reports the status of this node's
+/// data to the control plane, several times per lease period.
 fn follow(cluster: &Arc<Cluster>, changed: Arc<Notify>) -> Result<(), String> {
     let cluster = Arc::clone(cluster);
     let spawned = holdfast_threads::spawn("cluster-view", move || {

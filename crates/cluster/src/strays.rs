@@ -1,5 +1,5 @@
-//! Removes stray keys: those in slots that this node has lost or only partly imported. Scans one shard at a time and
-//! removes a small batch per lock acquisition.
+//! Removes stray keys. A key is a stray if this node no longer owns its slot, or imported the slot only partly. Shards
+//! are scanned one at a time, and the shard lock is released after each small batch of removals.
 //!
 //! Must not know: why the keys are unwanted.
 
@@ -38,8 +38,8 @@ fn find(keyspace: &Keyspace, shard: u16, slots: &SlotSet) -> Found {
     Found { shard, keys }
 }
 
-/// Removes one batch of the keys found. `wanted` is called with each key's slot while the shard is locked, and returns
-/// `true` to keep the key.
+/// Removes one batch of the keys in `found`. A key is kept if `wanted` returns `true` for its slot. `wanted` is called
+/// while the shard is locked.
 fn remove(engine: &Engine, w: &mut Worker, found: &mut Found, wanted: impl Fn(u16) -> bool) {
     let Some((db, _)) = found.keys.last() else { return };
     let db = *db;
@@ -60,7 +60,7 @@ fn remove(engine: &Engine, w: &mut Worker, found: &mut Found, wanted: impl Fn(u1
     execute::react(w);
 }
 
-/// An incremental scan that removes the keys of lost slots in short time slices.
+/// An incremental scan that removes keys from slots that this node no longer owns. It runs in short time slices.
 #[derive(Debug, Default)]
 pub struct Search {
     found: Found,
@@ -70,7 +70,8 @@ pub struct Search {
 }
 
 impl Search {
-    /// Restarts the scan on the next turn, because more slots were lost or the same slots were lost again.
+    /// Makes the next call to `turn` start again from the first shard. Needed whenever this node loses slots, even
+    /// slots that the current scan already covers.
     pub fn restart(&mut self) {
         *self = Self::default();
     }
@@ -105,8 +106,8 @@ impl Search {
     }
 }
 
-/// Removes all keys of these slots, stopping early if `is_over` returns `true`. `is_over` is also called with the shard
-/// locked. Yields to other connections between batches.
+/// Removes all keys of these slots, and yields to other connections between batches. Stops early if `is_over` returns
+/// `true`. Some calls to `is_over` happen while a shard is locked.
 pub async fn purge(engine: Arc<Engine>, slots: Arc<SlotSet>, is_over: impl Fn() -> bool) {
     for shard in 0..engine.keyspace.shard_count() as u16 {
         let mut found = find(&engine.keyspace, shard, &slots);

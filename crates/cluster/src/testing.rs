@@ -23,7 +23,7 @@ pub struct Agreed {
     changing: Mutex<()>,
     /// Number of lease checks that will still succeed, or [`EVER`] for no limit.
     lease: Arc<AtomicU64>,
-    /// Number of remaining checks that will report this node as lagging the committed state.
+    /// Number of upcoming checks that will report this node's view as older than the committed state.
     pub behind: Arc<AtomicU64>,
 }
 

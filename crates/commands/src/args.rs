@@ -48,7 +48,7 @@ impl<'a> Args<'a> {
         self.0.to_bytes(i)
     }
 
-    /// Returns `true` if argument `i` has its own allocation, which can be kept by reference.
+    /// Returns `true` if argument `i` has its own allocation. Such an argument can be stored without copying.
     pub fn is_shared(&self, i: usize) -> bool {
         self.0.shared(i).is_some()
     }
@@ -63,7 +63,7 @@ impl<'a> Args<'a> {
         float(self.get(i))
     }
 
-    /// Returns `true` if argument `i` equals the upper-case `word`, ignoring case.
+    /// Returns `true` if argument `i` equals `word`, ignoring case. Pass `word` in upper case.
     pub fn is(&self, i: usize, word: &str) -> bool {
         self.opt(i)
             .is_some_and(|a| a.eq_ignore_ascii_case(word.as_bytes()))
@@ -112,7 +112,7 @@ impl<'a> ArgCursor<'a> {
         self.frame.get(self.at)
     }
 
-    /// Consumes the next argument if it equals the upper-case `word`, ignoring case.
+    /// Consumes the next argument if it equals `word`, ignoring case. Pass `word` in upper case.
     pub fn accept(&mut self, word: &str) -> bool {
         let hit = self
             .peek()
@@ -160,8 +160,10 @@ pub fn int(text: &[u8]) -> Result<i64, CmdError> {
     numeric::parse_i64(text).ok_or(CmdError::NotInteger)
 }
 
-/// Parses an integer, but rejects `i64::MIN` because it cannot be negated. If the command is replayed from a log
-/// (`obeys`), `i64::MIN` is allowed, because the server that wrote the log accepted it.
+/// Parses an integer, but rejects `i64::MIN` because that value cannot be negated.
+///
+/// Set `obeys` if the command is replayed from a log. `i64::MIN` is then allowed, because the original server has
+/// already accepted the command.
 pub fn int_with_opposite(text: &[u8], obeys: bool) -> Result<i64, CmdError> {
     match int(text)? {
         i64::MIN if !obeys => Err(CmdError::msg(

@@ -30,7 +30,8 @@ pub type CmdResult = Result<Outcome, CmdError>;
 pub enum Outcome {
     /// The handler wrote its reply.
     Done,
-    /// The handler wrote nothing and the client blocks. The command runs again when one of the keys is created.
+    /// The client must block, and the handler has written no reply. The command runs again when one of the awaited keys
+    /// is created.
     Block(KeyWait),
 }
 
@@ -39,23 +40,25 @@ pub enum Outcome {
 pub struct KeyWait {
     /// Argument indices of the keys to block on.
     pub keys: std::ops::Range<usize>,
-    /// Time until the client receives `on_timeout`, in ms. `None` waits forever.
+    /// The timeout in ms, or `None` to wait forever. When the timeout expires, the client receives the `on_timeout`
+    /// reply.
     pub timeout_ms: Option<u64>,
     /// The reply sent on timeout.
     pub on_timeout: TimeoutReply,
-    /// Resolved values of placeholder arguments such as `$`, ordered by argument index. They replace the placeholders
-    /// when the command runs again.
+    /// Replacement arguments to use when the command runs again, ordered by argument index. Each entry holds the value
+    /// that a placeholder such as `$` had when the command blocked.
     pub resolved: Vec<(usize, Box<[u8]>)>,
-    /// An identifier for the condition that the command waits for. Blocked commands with the same value type and the
-    /// same `needs` wait for the same condition. If one of them cannot be served, the server skips the others.
+    /// An identifier for the condition that the command is waiting for. Blocked commands are considered equivalent if
+    /// they have the same `needs` and wait for the same value type. If the server cannot serve a blocked command, it
+    /// does not try the equivalent commands.
     pub needs: u64,
-    /// Delay in ms before the command is retried even if no key has changed. Used by commands that can succeed merely
-    /// because time has passed. `None` means no timed retry.
+    /// Retry delay in ms, or `None` for no timed retry. After this delay, the command runs again even if no key has
+    /// changed. This is for commands that can succeed merely because time has passed.
     pub retry_ms: Option<u64>,
 }
 
 impl KeyWait {
-    /// The [`KeyWait::needs`] of a command that is satisfied by any value of the right type.
+    /// The [`KeyWait::needs`] value for a command that only needs its key to exist with the right type.
     pub const ANY_VALUE: u64 = 0;
 }
 
@@ -80,7 +83,8 @@ pub struct Ctx<'a, 'k> {
     pub log: &'a mut Propagation,
     /// Configured size limits.
     pub limits: &'a Limits,
-    /// False inside MULTI and scripts, where a blocking command replies immediately.
+    /// Whether the command may block. This is false inside MULTI and scripts, where blocking commands must reply
+    /// immediately.
     pub may_block: bool,
     /// True if a script is running the command. Unordered results are then sorted to keep the script deterministic.
     pub in_script: bool,
@@ -93,8 +97,8 @@ impl Ctx<'_, '_> {
     }
 
     /// Returns `true` if the command is replayed from a log, such as the AOF or a primary's stream. The original server
-    /// has already accepted the command, possibly under different limits. The handler must therefore apply it as
-    /// faithfully as possible, even where a client would get an error.
+    /// has already accepted the command, possibly under different limits. The handler must therefore reproduce the
+    /// command's effect as closely as possible, even if it would reject the same command from a client.
     pub fn obeys(&self) -> bool {
         self.data.on_expired == OnExpired::Ignore
     }
@@ -118,8 +122,8 @@ impl Ctx<'_, '_> {
     }
 }
 
-/// The form that a command takes in the replication log. The log records effects rather than requests, so commands that
-/// use randomness or relative times are rewritten.
+/// Instructions for how to write a command to the replication log. Replaying the log must reproduce the original
+/// effect, so commands that use randomness or relative times are rewritten.
 #[derive(Debug, Default)]
 pub struct Propagation {
     rewritten: Vec<u8>,

@@ -1,7 +1,7 @@
-//! Generates docs/commands.md from the command declarations. A test next to the list of all commands verifies that the
-//! checked-in page is up to date.
+//! Generates docs/commands.md from the command declarations, which the caller passes in. A test verifies that the
+//! checked-in page is up to date. That test is located next to the list of all commands.
 //!
-//! Must not know: which commands exist (the caller passes them), where the page is stored.
+//! Must not know: which commands exist, where the page is stored.
 
 use std::fmt::Write as _;
 

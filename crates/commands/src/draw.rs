@@ -1,6 +1,7 @@
-//! Code shared by SRANDMEMBER and HRANDFIELD: count parsing, and the size limit for replies with repeated elements.
+//! Helpers shared by SRANDMEMBER and HRANDFIELD. They parse the count argument, and limit the reply size when elements
+//! may repeat.
 //!
-//! Must not know: what is sampled.
+//! Must not know: the type of the sampled collection.
 
 use holdfast_resp::Reply;
 use rand::SeedableRng;
@@ -16,7 +17,7 @@ const MIN_BULK_REPLY_BYTES: usize = 6;
 /// The number of elements to sample.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Draw {
-    /// This many distinct elements, or all of them if there are fewer.
+    /// A request for this many distinct elements. A smaller collection is returned in full.
     Distinct(usize),
     /// Exactly this many elements, sampled with replacement.
     Repeated(usize),
@@ -52,10 +53,10 @@ pub(crate) fn fork(ctx: &mut Ctx<'_, '_>) -> SmallRng {
     SmallRng::from_rng(ctx.data.rng)
 }
 
-/// Calls `draw` `count` times. Each call writes one element, which consists of `strings` bulk strings.
+/// Writes `count` elements by calling `draw` once for each. `strings` is the number of bulk strings per element.
 ///
-/// Elements may repeat, so even a small collection could produce a huge reply. The reply is therefore limited to `max`
-/// bytes (`proto-max-bulk-len`), like a single string.
+/// Elements may repeat, so even a small collection could produce a huge reply. The whole reply is therefore limited to
+/// `max` bytes. This is the same limit as for a single string (`proto-max-bulk-len`).
 ///
 /// # Errors
 /// Returns an error if the reply would exceed `max` bytes.

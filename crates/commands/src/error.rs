@@ -1,5 +1,5 @@
-//! Error replies of the data commands. Shared messages are defined here, including their Redis error code. A message
-//! that only one command uses is built with [`CmdError::msg`].
+//! Error replies of the data commands. Messages used by several commands are defined here, including their Redis error
+//! code. Use [`CmdError::msg`] for a message that is specific to one command.
 
 use std::borrow::Cow;
 
@@ -68,7 +68,7 @@ pub enum CmdError {
     /// A timeout below 0.
     #[error("ERR timeout is negative")]
     TimeoutNegative,
-    /// A wrong argument count that is detected only while parsing the arguments.
+    /// The command passed the arity check, but parsing showed that the number of arguments is wrong.
     #[error("ERR wrong number of arguments for '{0}' command")]
     Arity(&'static str),
     /// A database number that does not exist.

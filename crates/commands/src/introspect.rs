@@ -1,8 +1,10 @@
-//! Builds the replies of COMMAND INFO, COMMAND DOCS and COMMAND GETKEYS from the command declarations.
+//! Builds the replies of COMMAND INFO, COMMAND DOCS and COMMAND GETKEYS from the command declarations, which the caller
+//! passes in.
 //!
-//! The formats match redis-server 7.0.15 (see the pages for COMMAND, COMMAND DOCS and COMMAND GETKEYSANDFLAGS).
+//! The formats match redis-server 7.0.15. See the Redis documentation for COMMAND, COMMAND DOCS and COMMAND
+//! GETKEYSANDFLAGS.
 //!
-//! Must not know: which commands exist (the caller passes them), handlers, sessions, data.
+//! Must not know: which commands exist, handlers, sessions, data.
 
 pub mod command;
 
@@ -20,8 +22,8 @@ pub struct Listed<'a> {
     pub subcommands: Vec<&'a Spec>,
 }
 
-/// Returns the commands in `specs` sorted by name, each with its subcommands (`container|subcommand`). A subcommand
-/// whose container is missing is omitted.
+/// Groups the subcommands (`container|subcommand`) in `specs` under their container commands, and returns the commands
+/// sorted by name. A subcommand is omitted if its container is not in `specs`.
 pub fn tree<'a>(specs: impl IntoIterator<Item = &'a Spec>) -> Vec<Listed<'a>> {
     let mut specs: Vec<&Spec> = specs.into_iter().collect();
     specs.sort_by_key(|spec| spec.name);
@@ -44,8 +46,11 @@ pub fn tree<'a>(specs: impl IntoIterator<Item = &'a Spec>) -> Vec<Listed<'a>> {
         .collect()
 }
 
-/// Returns the legacy first key, last key and step of COMMAND INFO, for clients that do not support key specs. Uses
-/// only key ranges at fixed positions, and merges adjacent ranges. Returns all zeros if there is no such range.
+/// Returns the legacy "first key", "last key" and "step" fields of COMMAND INFO. They are for clients that do not
+/// support key specs.
+///
+/// The fields are derived from the key ranges that start at a fixed position. Adjacent ranges are merged. If there is
+/// no such range, all three fields are 0.
 pub fn legacy_range(keys: &[KeySpec]) -> (i64, i64, i64) {
     let mut joined: Option<(i64, i64, i64)> = None;
     for key in keys {
@@ -260,7 +265,7 @@ fn write_args(reply: &mut Reply, args: &[Arg]) {
 }
 
 /// Writes the COMMAND GETKEYS reply for `argv`, or the COMMAND GETKEYSANDFLAGS reply if `with_flags` is set. The caller
-/// looks up the command and replies `Invalid command specified` if it is unknown.
+/// must look up `spec` first. For an unknown command, the caller replies with `Invalid command specified` instead.
 pub fn write_keys<V: Argv + ?Sized>(reply: &mut Reply, spec: &Spec, argv: &V, with_flags: bool) {
     if spec.keys.iter().all(|key| key.flags.has(KeyFlags::NOT_KEY)) {
         return reply.error("ERR The command has no key arguments");

@@ -1,4 +1,4 @@
-//! Writes members, fields and values from the storage types to a reply.
+//! Helpers that write stored members, fields and values to a reply.
 //!
 //! Must not know: keys, arguments.
 

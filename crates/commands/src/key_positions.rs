@@ -1,7 +1,7 @@
-//! Finds the key arguments of a command, for locking, access control, slot routing and COMMAND GETKEYS.
+//! Finds the key arguments of a command. They are needed for locking, access control, slot routing and COMMAND GETKEYS.
 //!
-//! Uses the key specs of Redis 7 (see the pages "Command key specifications" and COMMAND GETKEYSANDFLAGS), and the
-//! command's grammar where the specs are insufficient.
+//! Most keys are found through Redis 7 key specs (see the Redis pages "Command key specifications" and COMMAND
+//! GETKEYSANDFLAGS). If the key specs cannot describe a command, this module parses the command's options instead.
 //!
 //! Must not know: data, sessions, what a command does.
 
@@ -11,7 +11,7 @@ use smallvec::SmallVec;
 use crate::flags;
 use crate::spec::{BeginSearch, Find, Flags, KeyFlags, KeySpec, Spec};
 
-/// A command's arguments, including the command and subcommand names, independent of their memory layout.
+/// Read access to a command's arguments, however they are stored. The command and subcommand names count as arguments.
 pub trait Argv {
     /// Returns the number of arguments, including the command name.
     fn argc(&self) -> usize;
@@ -67,15 +67,15 @@ pub fn key_positions<V: Argv + ?Sized>(spec: &Spec, argv: &V) -> Result<KeyRefs,
     find_keys(spec, argv, &mut keys).map(|()| keys)
 }
 
-/// Replaces the contents of `keys` with the keys in `argv`. `argv` must satisfy the command's arity. Sharded pub/sub
-/// channels are included and flagged [`KeyFlags::NOT_KEY`].
+/// Finds the keys in `argv` and stores them in `keys`, which is cleared first. `argv` must satisfy the command's arity.
+/// Sharded pub/sub channels are included, with the flag [`KeyFlags::NOT_KEY`].
 ///
 /// # Errors
-/// Returns an error if a key spec does not match the arguments. COMMAND GETKEYS reports this error, but normal dispatch
-/// ignores it so that the handler can report a more specific one.
+/// Returns an error if a key spec does not match the arguments. COMMAND GETKEYS reports this error. Normal dispatch
+/// ignores it, so that the handler can reply with a more specific message.
 ///
-/// Ignoring the error is safe, because `keys` still holds the keys from the other specs. The handler accesses only
-/// those keys before it rejects the arguments.
+/// Ignoring the error is safe. `keys` still holds the keys from the specs that did match, and the handler rejects the
+/// arguments before accessing any other key.
 #[inline]
 pub fn find_keys<V: Argv + ?Sized>(spec: &Spec, argv: &V, keys: &mut KeyRefs) -> Result<(), KeysError> {
     keys.clear();
@@ -96,8 +96,8 @@ pub fn find_keys<V: Argv + ?Sized>(spec: &Spec, argv: &V, keys: &mut KeyRefs) ->
     }
 }
 
-/// Returns `true` if all shards must be locked, because the command accesses keys that [`find_keys`] cannot determine
-/// in advance.
+/// Returns `true` if the command must lock all shards. This is necessary when [`find_keys`] cannot determine all of the
+/// command's keys in advance.
 pub fn needs_all_shards<V: Argv + ?Sized>(spec: &Spec, argv: &V) -> bool {
     spec.flags.has(Flags::ALL_SHARDS) || (is_sort(spec) && sort_reads_other_keys(argv))
 }
@@ -152,7 +152,7 @@ fn find_by_spec<V: Argv + ?Sized>(
                 usize::from(step),
             ) {
                 Some((first, last)) => push_range(argv, first, last, usize::from(step), flags, keys),
-                // EVAL with no keys, or with a key count that its handler will reject.
+                // A command such as EVAL may have no keys. If its key count is invalid, the handler reports the error.
                 None if spec.flags.has(Flags::NO_MANDATORY_KEYS) => Ok(()),
                 None => Err(KeysError),
             }
@@ -174,7 +174,7 @@ fn begin_of<V: Argv + ?Sized>(begin: BeginSearch, argv: &V) -> Option<usize> {
                     .rev()
                     .find(is_word)
             };
-            // No key can follow a keyword that is the last argument.
+            // Ignore the keyword if it is the last argument, because no key follows it.
             found.map(|i| i + 1).filter(|&i| i < argc)
         }
         BeginSearch::Unknown => None,
@@ -288,7 +288,7 @@ fn skip(option: &[u8], options: &[(&str, usize)]) -> usize {
 
 const SORT_OPTIONS: &[(&str, usize)] = &[("limit", 2), ("get", 1), ("by", 1)];
 
-/// Finds the keys of `SORT key options...`. The last STORE wins.
+/// Finds the keys of `SORT key options...`. If STORE is given more than once, only the last destination is used.
 fn sort_keys<V: Argv + ?Sized>(specs: &[KeySpec], argv: &V, keys: &mut KeyRefs) -> Result<(), KeysError> {
     let source = specs.first().map_or(KeyFlags::NONE, |s| s.flags);
     let target = specs.last().map_or(KeyFlags::NONE, |s| s.flags);
@@ -362,8 +362,9 @@ fn stream_keys<V: Argv + ?Sized>(specs: &[KeySpec], argv: &V, keys: &mut KeyRefs
     Err(KeysError)
 }
 
-/// Finds the keys of GEORADIUS and GEORADIUSBYMEMBER: the source, then the STORE keys, then the STOREDIST keys. The
-/// command writes only to the last destination. The others are included to match Redis.
+/// Finds the keys of GEORADIUS and GEORADIUSBYMEMBER: the source, then the STORE keys, then the STOREDIST keys. If
+/// several destinations are given, the command writes only to the last one. All of them are still reported, as in
+/// Redis.
 fn georadius_keys<V: Argv + ?Sized>(
     specs: &[KeySpec],
     argv: &V,

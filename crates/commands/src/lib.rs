@@ -1,10 +1,10 @@
 //! Command declarations, the argument cursor and the handlers of the data commands.
 //!
-//! A handler is synchronous and deterministic. It can access data, the clock, randomness, its reply and its effects,
-//! but never a socket, a session or the process.
+//! A handler is synchronous and deterministic. It can use the keyspace, the clock and a random generator, write its
+//! reply, and record its effects. It has no access to sockets, sessions or the process.
 //!
-//! Each command or group of related commands has one file with its declaration, handler and tests. A command must also
-//! be added to its module's `COMMANDS` list. Otherwise it is dead code and the build fails.
+//! Each command or group of related commands has one file with its declaration, handler and tests. A new command must
+//! also be added to its module's `COMMANDS` list. Otherwise the build fails with a dead code error.
 
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,5 @@
-//! The configured limits that handlers need. They are copied so that this crate does not depend on the configuration.
+//! The configured limits that handlers need. Handlers receive a copy of the values, so that this crate does not depend
+//! on the `config` crate.
 
 use holdfast_rdb::Dialect;
 use holdfast_storage::types::hash::HashLimits;
@@ -7,7 +8,7 @@ use holdfast_storage::types::set::SetLimits;
 use holdfast_storage::types::stream::StreamLimits;
 use holdfast_storage::types::zset::ZsetLimits;
 
-/// Settings copied from the configuration. Each field's comment gives its directive.
+/// Settings copied from the configuration. The comment on each field shows the corresponding config directive.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     /// `list-max-listpack-size`.
@@ -34,12 +35,12 @@ pub struct Limits {
     pub rdb_dialect: Dialect,
     /// Whether RESTORE skips the checksum (DEBUG SET-SKIP-CHECKSUM-VALIDATION).
     pub skip_checksum: bool,
-    /// `cluster-enabled`: rejects operations that would need keys in other slots or databases.
+    /// `cluster-enabled`. If true, handlers reject operations that would need keys in other slots or databases.
     pub cluster: bool,
 }
 
 impl Limits {
-    /// Returns the limits that determine the encoding of a value decoded from RDB.
+    /// Returns the size limits that the RDB decoder uses to choose each value's in-memory encoding.
     pub fn rdb(&self) -> holdfast_rdb::EncodingLimits {
         holdfast_rdb::EncodingLimits {
             list: self.list,

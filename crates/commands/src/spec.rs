@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-/// One command or subcommand. Subcommands are named `container|sub`, as Redis names them.
+/// The declaration of a command or subcommand. As in Redis, a subcommand's name has the form `container|sub`.
 #[derive(Debug)]
 pub struct Spec {
     /// The lower-case name, such as `client|list` for a subcommand.
@@ -14,7 +14,7 @@ pub struct Spec {
     pub arity: i16,
     /// Command flags, as COMMAND INFO shows them.
     pub flags: Flags,
-    /// ACL categories in addition to those implied by the flags. See `acl_categories`.
+    /// Explicitly declared ACL categories. The flags imply further categories: see `acl_categories`.
     pub acl: Acl,
     /// Positions of the keys in the arguments.
     pub keys: &'static [KeySpec],
@@ -34,7 +34,7 @@ pub struct Spec {
     pub deprecated: Option<Deprecated>,
 }
 
-/// The version that deprecated a command, and its replacement.
+/// Deprecation details of a command: the version that deprecated it, and what to use instead.
 #[derive(Debug)]
 pub struct Deprecated {
     /// The version that deprecated the command.
@@ -107,32 +107,37 @@ bit_set! {
         FAST = 13, "fast";
         /// Needs no authentication.
         NO_AUTH = 14, "no_auth";
-        /// The command is not a write, but may still be replicated, so CLIENT PAUSE WRITE pauses it. Redis has this
-        /// flag, but COMMAND INFO in 7.0.15 does not show it.
+        /// The command is not a write, but may still be replicated. CLIENT PAUSE WRITE therefore pauses the command.
+        /// Redis 7.0.15 has this flag too, but omits it from COMMAND INFO.
         MAY_REPLICATE = 15, "";
         /// Available in Sentinel mode.
         SENTINEL = 16, "sentinel";
         /// Available only in Sentinel mode.
         ONLY_SENTINEL = 17, "only_sentinel";
-        /// May be called without the keys that its specs describe (EVAL with no key).
+        /// The command has key specs but may be called without any keys, like EVAL.
         NO_MANDATORY_KEYS = 18, "no_mandatory_keys";
-        /// Rejected while a replica loads a new data set and still serves the old one.
+        /// The command is rejected during async loading, when a replica serves its old data set while loading a new
+        /// one.
         NO_ASYNC_LOADING = 19, "no_async_loading";
         /// Not allowed inside MULTI.
         NO_MULTI = 20, "no_multi";
-        /// The legacy first key, last key and step fields do not cover all keys. Finding the keys requires the key
-        /// specs or command-specific logic.
+        /// The legacy "first key", "last key" and "step" fields cannot describe all of the command's keys. The keys
+        /// must be found through key specs or command-specific logic.
         MOVABLEKEYS = 21, "movablekeys";
-        /// Allowed while a script runs longer than its time limit.
+        /// The command is allowed even while the server is busy with a script that has exceeded its time limit.
         ALLOW_BUSY = 22, "allow_busy";
-        /// Locks every shard, because the keys are not known in advance. Specific to Holdfast, so it has no Redis name.
+        /// The command locks every shard, because its keys are not known in advance. This flag is specific to Holdfast
+        /// and has no Redis name.
         ALL_SHARDS = 23, "";
-        /// Locks the shards one at a time (SCAN). Specific to Holdfast, so it has no Redis name.
+        /// The command locks the shards one at a time, like SCAN. This flag is specific to Holdfast and has no Redis
+        /// name.
         ROAM = 25, "";
-        /// Intended for use between servers or in tests. Shown by COMMAND DOCS, but not by COMMAND INFO.
+        /// The command is intended for use between servers or in tests. This flag appears in COMMAND DOCS, but not in
+        /// COMMAND INFO.
         SYSCMD = 24, "";
-        /// A server command (not a data command) that may appear in a log: the append-only file, a primary's stream or
-        /// a slot migration stream. Specific to Holdfast, so it has no Redis name.
+        /// The command may appear in a log even though it is a server command rather than a data command. The log can
+        /// be the AOF, a replication stream or a slot migration stream. This flag is specific to Holdfast and has no
+        /// Redis name.
         LOGGED = 26, "";
     }
 }
@@ -204,7 +209,7 @@ bit_set! {
         INSERT = 6, "insert";
         /// Data is deleted.
         DELETE = 7, "delete";
-        /// Not a key, but routed like one (sharded pub/sub channels).
+        /// The argument is not a key, but is routed like a key. Used for sharded pub/sub channels.
         NOT_KEY = 8, "not_key";
         /// This spec may not find all keys.
         INCOMPLETE = 9, "incomplete";
@@ -267,7 +272,8 @@ impl CommandGroup {
     }
 }
 
-/// One key specification, as in COMMAND INFO: where the search begins and how keys are found from there.
+/// A key specification, as shown by COMMAND INFO. It gives a starting point in the arguments, and a method for finding
+/// the keys from that point.
 #[derive(Debug)]
 pub struct KeySpec {
     /// Note shown in COMMAND INFO; empty for none.
@@ -285,8 +291,8 @@ pub struct KeySpec {
 pub enum BeginSearch {
     /// The search starts at this argument index. The command name is argument 0.
     Index(u8),
-    /// The search starts after a keyword. The number is the argument index at which to start looking for the keyword. A
-    /// negative index looks backward from the end.
+    /// The keys come after a keyword. The search for the keyword starts at the given argument index. If the index is
+    /// negative, the search runs backward from the end.
     Keyword(&'static str, i8),
     /// Determined by command-specific logic.
     Unknown,
@@ -295,13 +301,13 @@ pub enum BeginSearch {
 /// The method for finding keys from the starting point.
 #[derive(Debug, Clone, Copy)]
 pub enum Find {
-    /// Every `step`-th argument from the starting point to `last` is a key.
+    /// The keys run from the starting point to `last`, in steps of `step` arguments.
     ///
     /// `last` is relative to the starting point. A negative `last` counts from the end of the arguments, so -1 is the
     /// last argument.
     ///
-    /// If `last` is -1, `limit` selects a fraction of the remaining arguments. For example, 2 selects the first half,
-    /// and 0 or 1 selects all of them.
+    /// If `last` is -1, `limit` can restrict the keys to a fraction of the remaining arguments. For example, a limit of
+    /// 2 selects the first half. A limit of 0 or 1 selects all remaining arguments.
     Range {
         /// Index of the last key.
         last: i16,
@@ -310,7 +316,8 @@ pub enum Find {
         /// Divisor applied to the number of remaining arguments.
         limit: u8,
     },
-    /// The key count is at offset `num` from the starting point, and the first key is at offset `first`.
+    /// An argument gives the number of keys. That argument is at offset `num`, and the first key is at offset `first`.
+    /// Both offsets are relative to the starting point.
     KeyNum {
         /// Offset of the key count.
         num: u8,
@@ -323,14 +330,14 @@ pub enum Find {
     Unknown,
 }
 
-/// One argument of COMMAND DOCS. Built with the const functions below.
+/// The description of one argument, as shown by COMMAND DOCS. Build it with the const functions below.
 #[derive(Debug, Clone, Copy)]
 pub struct Arg {
     /// Name.
     pub name: &'static str,
     /// Type.
     pub kind: ArgKind,
-    /// The keyword that precedes the value. A pure token consists of this keyword only.
+    /// The keyword that precedes the value. An argument of type `pure-token` has only the keyword and no value.
     pub token: Option<&'static str>,
     /// Index of the key spec, if the argument is a key.
     pub key_spec: Option<u8>,
@@ -449,7 +456,7 @@ impl Arg {
         self.multiple = true;
         self
     }
-    /// Makes the argument repeatable, each time with its token.
+    /// Marks the argument as repeatable. Its keyword must be repeated before each value.
     pub const fn multi_token(mut self) -> Self {
         self.multiple = true;
         self.multiple_token = true;
@@ -481,7 +488,7 @@ impl KeySpec {
             find: Find::Range { last, step, limit: 0 },
         }
     }
-    /// Creates a spec for a key count at index `num`, directly followed by the keys.
+    /// Creates a spec for `numkeys key [key ...]`, where `numkeys` is at argument index `num`.
     pub const fn counted(num: u8, flags: KeyFlags) -> Self {
         Self {
             notes: "",

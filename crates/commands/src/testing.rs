@@ -1,9 +1,10 @@
-//! Runs commands in process for this crate's tests, with a fresh keyspace, a manual clock and a seeded generator.
+//! A test fixture that runs commands without a server. It has a fresh keyspace, a manually controlled clock and a
+//! seeded random generator.
 //!
-//! As in the server, only the shards of a command's declared keys are locked. A handler that touches an undeclared key
-//! therefore fails here too.
+//! Like the server, the fixture locks only the shards of a command's declared keys. A handler that accesses an
+//! undeclared key therefore fails in tests too.
 //!
-//! Must not know: any command in particular.
+//! Must not know: individual commands.
 
 #![allow(dead_code, reason = "a tool box: not every tool is in use at every time")]
 
@@ -121,7 +122,7 @@ impl Fixture {
         }
     }
 
-    /// Runs a line that replies with an array or set, and returns the strings sorted.
+    /// Runs a command line and returns the strings in its reply, sorted. The reply must be an array or a set.
     pub(crate) fn sorted(&mut self, line: &str) -> Vec<String> {
         let (RespValue::Array(elements) | RespValue::Set(elements)) = self.value(line) else {
             panic!("{line:?} answers no array");
@@ -146,8 +147,9 @@ impl Fixture {
         }
     }
 
-    /// Runs each line and asserts the propagated commands, the events, and the increase in
-    /// `rdb_changes_since_last_save`. An expected log of `=` means that the line is propagated unchanged.
+    /// Runs each command line and checks its effects. Each row holds the line, the expected log, the expected events,
+    /// and the expected increase in `rdb_changes_since_last_save`. Use `=` as the expected log if the line should be
+    /// logged unchanged.
     #[track_caller]
     pub(crate) fn check_effects(&mut self, table: &[(&str, &str, &str, u64)]) {
         for (line, log, events, dirty) in table {
@@ -197,7 +199,7 @@ impl Fixture {
         self.with_data(|data| data.peek(key.as_bytes()).map_or("none", |value| value.encoding()))
     }
 
-    /// Calls `work` with every shard locked, and keeps its effects.
+    /// Calls `work` with every shard locked. Any effects of the call are added to `self.effects`.
     pub(crate) fn with_data<R>(&mut self, work: impl FnOnce(&mut Data<'_, '_>) -> R) -> R {
         let mut locked = self.keyspace.lock(&ShardSet::All);
         let mut data = Data::new(

@@ -7,11 +7,11 @@ use holdfast_storage::numeric;
 
 use crate::error::CmdError;
 
-/// Parses a timeout in seconds and returns it in ms, rounded up. `None` means wait forever. The deadline, counted from
-/// `now_ms`, must be representable as a Unix time.
+/// Parses a timeout in seconds and returns it in ms, rounded up. A result of `None` means wait forever. Returns an
+/// error if adding the timeout to `now_ms` would overflow.
 pub(crate) fn parse(text: &[u8], now_ms: i64) -> Result<Option<u64>, CmdError> {
     let ms = (seconds(text).ok_or(CmdError::TimeoutNotFloat)? * 1000.0).ceil();
-    // Redis 7.0 treats a value that overflows 64 bits as negative.
+    // If the timeout overflows 64 bits, report it as negative, as Redis 7.0 does.
     if ms < 0.0 || ms >= i64::MAX as f64 {
         return Err(CmdError::TimeoutNegative);
     }

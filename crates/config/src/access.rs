@@ -82,8 +82,8 @@ impl Config {
         }
     }
 
-    /// Returns the addresses to listen on. Each comes with a flag that is true if the address is optional, so it need
-    /// not exist on this machine.
+    /// Returns the addresses to listen on, each with a flag that is true if the address is optional. An optional
+    /// address need not exist on this machine.
     pub fn bind(&self) -> Vec<(String, bool)> {
         composite::bind_addresses(&self.text(Param::Bind))
     }

@@ -12,7 +12,7 @@ macro_rules! choices {
         pub enum $name { $($variant),+ }
 
         impl $name {
-            /// Every value, in the order in which errors list them.
+            /// All variants, in the order used in error messages.
             pub const ALL: &'static [$name] = &[$($name::$variant),+];
             /// The keywords and their codes.
             pub const CHOICES: &'static [Choice] =
@@ -48,11 +48,11 @@ choices! {
         VolatileTtl = "volatile-ttl", AllkeysLru = "allkeys-lru", AllkeysLfu = "allkeys-lfu",
         AllkeysRandom = "allkeys-random", Noeviction = "noeviction",
     }
-    /// What to do when a replica or the AOF applies a command that fails.
+    /// The action to take when a command from the primary or the AOF fails.
     PropagationErrors { Ignore = "ignore", Panic = "panic", PanicOnReplicas = "panic-on-replicas" }
     /// Which replicas must acknowledge a write before a cluster primary replies.
     ReplicationAcks { InSync = "in-sync", None = "none" }
-    /// The RDB format to write, Redis's or Valkey's, when the data cannot be represented in an older format.
+    /// Selects Redis's or Valkey's RDB format for data that an older format cannot represent.
     RdbDialect { Redis = "redis", Valkey = "valkey" }
     /// How a replica loads a full synchronization.
     DisklessLoad { Disabled = "disabled", OnEmptyDb = "on-empty-db", Swapdb = "swapdb" }

@@ -6,7 +6,8 @@
 use super::value::{ConfigValue, ValueError, memory, print_memory, strict_integer};
 use super::words;
 
-/// A rule to save a snapshot once `changes` keys have changed and `seconds` have passed since the last one.
+/// A rule for automatic snapshots. It triggers once `changes` keys have changed and `seconds` have passed since the
+/// last snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SavePoint {
     /// Seconds since the last snapshot.
@@ -15,12 +16,12 @@ pub struct SavePoint {
     pub changes: u64,
 }
 
-/// Output buffer limits at which a client that does not read its replies is disconnected.
+/// Limits on a client's output buffer. A client that leaves too many replies unread is disconnected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct OutputLimit {
     /// Buffer size in bytes at which the client is disconnected immediately. 0 means no limit.
     pub hard_bytes: u64,
-    /// Buffer size in bytes that may be exceeded for at most `soft_seconds`. 0 means no limit.
+    /// The soft limit, in bytes. The buffer may stay above it for at most `soft_seconds`. 0 means no limit.
     pub soft_bytes: u64,
     /// How long the buffer may stay above `soft_bytes`, in seconds.
     pub soft_seconds: u64,
@@ -109,12 +110,13 @@ pub fn save_lines(text: &[u8]) -> Vec<Vec<u8>> {
 /// Parses output limits from canonical text, in the order of [`OutputClass::ALL`].
 pub fn output_limits(text: &[u8]) -> [OutputLimit; 3] {
     let mut limits = [OutputLimit::default(); 3];
-    // Canonical text always parses. If it did not, the result would be no limits.
+    // Ignore the result, because canonical text always parses. A failure would only leave the limits unset.
     let _ = apply_limits(&mut limits, &canonical_words(text));
     limits
 }
 
-/// Applies the four-argument groups in `args` to `current` and returns the canonical text.
+/// Updates the limits in `current` from `args`, which has four arguments per client class. Returns the result as
+/// canonical text.
 pub fn merge_limits(current: &ConfigValue, args: &[&[u8]]) -> Result<Vec<u8>, ValueError> {
     let mut limits = match current {
         ConfigValue::Text(text) => output_limits(text),
@@ -242,8 +244,8 @@ pub fn parse_events(word: &[u8]) -> Result<i64, ValueError> {
     word.iter().try_fold(0, |bits, letter| Ok(bits | bit(letter)?))
 }
 
-/// Formats `bits` as letters, using `A` if every class is set. Unlike Redis 7.0.15, this function keeps `n` when it
-/// prints `A`. Otherwise CONFIG REWRITE would lose the `n` flag.
+/// Formats `bits` as letters, using `A` if every class is set. Redis 7.0.15 omits `n` when it prints `A`. This function
+/// prints both, so that CONFIG REWRITE does not lose the `n` flag.
 pub fn print_events(bits: i64) -> String {
     let mut text = String::new();
     let all = bits & events::ALL == events::ALL;

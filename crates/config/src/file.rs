@@ -118,8 +118,8 @@ fn default_value(param: Param) -> ConfigValue {
     };
     let text = row.default_text();
     let args = split_argument(row.kind.takes_words(), text.as_bytes());
-    // A test ensures that every default parses. The default of `dir` can still fail if the startup directory has been
-    // deleted. In that case, keep the unparsed text.
+    // A test ensures that all default values are valid. Parsing can still fail for `dir` if the startup directory has
+    // been deleted. In that case, keep the unparsed text.
     value::parse(row, &args, &empty).unwrap_or_else(|_| ConfigValue::text(text.as_bytes()))
 }
 
@@ -271,7 +271,7 @@ impl Settings {
         Ok(())
     }
 
-    /// Appends save points to those from earlier lines. An empty value clears them.
+    /// Adds the save points in `new` to those from earlier `save` lines. An empty value clears the list.
     fn add_save_points(&mut self, new: ConfigValue, bare: bool) -> Result<ConfigValue, Fault> {
         if bare {
             return Err(Fault::line("wrong number of arguments"));

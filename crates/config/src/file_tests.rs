@@ -431,7 +431,8 @@ proptest! {
             change(&pairs);
             text = config.rewritten(&text, None).unwrap();
             let again = read(&text).unwrap_or_else(|error| match error {
-                // Random input can enable both conflicting settings, which a real server never does.
+                // Random input can enable both `cluster-enabled` and `replicaof`. A real server never has this
+                // combination.
                 ConfigError::Contradiction { .. } => {
                     let mut settings = Settings::default();
                     settings.read_text("test", &text).unwrap();

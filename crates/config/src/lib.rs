@@ -162,8 +162,8 @@ impl Config {
             .map(|(_, words)| words.as_slice())
     }
 
-    /// Returns the directives that have a non-default value but no effect in Holdfast, each with the reason. Used for a
-    /// single startup warning.
+    /// Returns the directives that were set to a non-default value although Holdfast ignores them. Each comes with the
+    /// reason why it is ignored. The server lists them in one warning at startup.
     pub fn ignored(&self) -> Vec<(&'static str, &'static str)> {
         let reason = |param: Param| match param.row().status {
             Status::Used => None,
@@ -179,9 +179,9 @@ impl Config {
 
     /// Returns the name-value pairs for CONFIG GET, as Redis 7.0.15 does.
     ///
-    /// A pattern without `*`, `?` or `[` is an exact name. An exact name also matches hidden directives, and the reply
-    /// spells it as the client did. A directive and its alias are separate results. Each name appears once, ignoring
-    /// case.
+    /// A pattern without `*`, `?` or `[` is treated as an exact name, which can also match a hidden directive. The
+    /// reply repeats such a name in the client's spelling. A directive and its alias are separate results. Duplicate
+    /// names are removed, ignoring case.
     pub fn get(&self, patterns: &[&[u8]]) -> Vec<(Vec<u8>, Vec<u8>)> {
         let mut found: Vec<(Vec<u8>, Vec<u8>)> = Vec::new();
         let mut push = |name: &[u8], param: Param| {
@@ -211,7 +211,8 @@ impl Config {
         found
     }
 
-    /// Changes a directive from within the server (REPLICAOF, the cluster), regardless of its mutability.
+    /// Changes a directive on the server's own behalf, for example for REPLICAOF or the cluster. This works even for
+    /// immutable directives.
     ///
     /// # Errors
     /// Returns an error if the arguments are not a valid value for the directive.
@@ -232,7 +233,7 @@ impl Config {
         }
     }
 
-    /// Makes the workers reload their settings after a change to something other than a directive.
+    /// Makes the workers reload their settings even though no directive has changed.
     pub fn renew(&self) {
         self.version.fetch_add(1, Ordering::Release);
     }

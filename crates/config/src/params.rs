@@ -33,8 +33,8 @@ const fn lines(min_words: usize, max_words: usize) -> DirectiveKind {
 /// `0..=i32::MAX`, the commonest range.
 const NATURAL: DirectiveKind = int(0, INT_MAX);
 const PORT: DirectiveKind = int(0, 65535);
-/// The valid range for directives that limit the length of a string. The upper bound is the maximum key size, because
-/// any string may become a key. A longer string also could not be loaded from a snapshot.
+/// The valid range for directives that limit the length of a string. The upper bound is the maximum key size, for two
+/// reasons: any string may be used as a key, and a longer string could not be loaded from a snapshot.
 const STRING_LEN: DirectiveKind = DirectiveKind::Memory {
     min: 1 << 20,
     max: KEY_MAX as u64,

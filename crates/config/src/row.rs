@@ -2,8 +2,8 @@
 //!
 //! A row is a constant and holds no value. Parsing and printing are in `value.rs`, and the rows are in `params.rs`.
 
-/// An additional validator for a directive. It receives the stored value (numbers in decimal) and returns a message if
-/// it is invalid.
+/// An additional validator for a directive. It receives the value as text, with numbers in decimal, and returns an
+/// error message if the value is invalid.
 pub type Rule = fn(&[u8]) -> Result<(), &'static str>;
 
 /// One directive of the configuration.
@@ -26,12 +26,12 @@ pub struct Directive {
     pub hidden: bool,
     /// Whether the value does anything.
     pub status: Status,
-    /// True if the value is the path of a file that CONFIG SET reloads even when the path is unchanged. Redis does this
-    /// for certificates.
+    /// True if the value is a file path, and CONFIG SET reloads the file even when the path is unchanged. Redis does
+    /// this for certificates.
     pub reread: bool,
     /// An additional validator, run after the value has been parsed.
     pub check: Option<Rule>,
-    /// An additional validator for CONFIG SET only, to reject values that only the file may set.
+    /// An additional validator for CONFIG SET. It rejects values that are allowed only in the configuration file.
     pub check_set: Option<Rule>,
     /// Our own description of the directive, for the sample file.
     pub doc: &'static str,
@@ -86,7 +86,7 @@ pub enum DirectiveKind {
         /// Maximum size in bytes. Values above `i64::MAX` are stored as `i64::MAX`.
         max: u64,
     },
-    /// A memory size with an optional unit, or `n%` of `maxmemory`, which is stored as `-n`.
+    /// A memory size with an optional unit, or a percentage of `maxmemory`. The percentage `n%` is stored as `-n`.
     MemoryOrPercent,
     /// An octal number in `0..=max`.
     Octal {
@@ -186,7 +186,7 @@ impl DirectiveKind {
 }
 
 impl Directive {
-    /// Creates a row that is mutable, visible, not ignored and has no alias.
+    /// Creates a directive with the default properties: mutable, visible, not ignored, and without an alias.
     pub const fn new(
         name: &'static str,
         kind: DirectiveKind,

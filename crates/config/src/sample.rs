@@ -74,7 +74,8 @@ fn add_row(text: &mut String, param: Param, defaults: &Config) {
     }
 }
 
-/// Returns the default in file syntax. For `dir` this is the literal default, not this process's directory.
+/// Returns a directive's default value in configuration file syntax. The default of `dir` is returned as written in the
+/// table, without resolving it to an absolute path.
 fn default_lines(row: &Directive, value: &ConfigValue) -> Vec<String> {
     if matches!(row.kind, DirectiveKind::Directory) {
         return vec![row.default.to_owned()];

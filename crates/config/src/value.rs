@@ -89,8 +89,8 @@ fn list(choices: &[Choice]) -> String {
 
 /// Parses a directive's arguments.
 ///
-/// The `current` value is needed because `client-output-buffer-limit` updates only part of it, and a relative `dir` is
-/// resolved against it.
+/// Two directives need their `current` value. `client-output-buffer-limit` may update only some of the current limits,
+/// and a relative `dir` is resolved against the current directory.
 pub fn parse(row: &Directive, args: &[&[u8]], current: &ConfigValue) -> Result<ConfigValue, ValueError> {
     let value = parse_kind(&row.kind, args, current)?;
     if let Some(rule) = row.check {

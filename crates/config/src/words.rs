@@ -20,7 +20,7 @@ pub fn quote(word: &[u8]) -> Vec<u8> {
     out
 }
 
-/// Quotes `word` only if it would not otherwise parse back unchanged.
+/// Returns `word`, quoted only if the configuration parser would otherwise misread it.
 pub fn quote_if_needed(word: &[u8]) -> Vec<u8> {
     let bare = !word.is_empty()
         && word

@@ -13,7 +13,7 @@ pub const PROBES: [u16; 8] = [0, 1, 5460, 5461, 8000, 10922, 10923, 16383];
 
 #[derive(Default)]
 pub struct Checks {
-    /// The state at each log index of each cluster, recorded from the first node to reach that index.
+    /// The expected state for each cluster and log index. The first node to reach an index supplies the state.
     seen: BTreeMap<(ClusterId, u64), Arc<ClusterState>>,
     /// The cluster and log index last checked on each node.
     last: BTreeMap<usize, (ClusterId, u64)>,
@@ -32,8 +32,8 @@ impl Checks {
         self.one_server(world);
     }
 
-    /// Checks that all nodes apply a prefix of the same log. A given index must yield the same state on every node,
-    /// even after crashes, so no committed entry is lost. Also checks the state's own invariants.
+    /// Checks that all nodes apply a prefix of the same log. Every node must have the same state at a given index, even
+    /// after crashes. This proves that no committed entry is lost. Also checks the state's own invariants.
     fn one_log(&mut self, world: &World, node: usize) {
         let Some(engine) = world.engine(node) else { return };
         let state = engine.state();

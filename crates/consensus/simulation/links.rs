@@ -108,8 +108,8 @@ fn nobody_notices(world: &mut World, lasts: u64, ends: &[usize]) -> Result<(), S
     Ok(())
 }
 
-/// Cuts all inbound links of a primary while its outbound links keep working. It has no route to renew its lease, so a
-/// replica must take over.
+/// Cuts all inbound links of a primary while its outbound links keep working. The primary cannot receive lease
+/// renewals, so a replica must take over.
 fn silence_around_a_primary(world: &mut World) -> Result<(), String> {
     let count = world.machines.len();
     let leader = world.leader();

@@ -98,9 +98,10 @@ pub(super) fn two_node_groups(seed: u64) -> Result<World, String> {
     Ok(world)
 }
 
-/// Kills a node that is both the leader and a primary, and restarts it without data before another leader is elected. A
-/// replica with all the data must take over, and no node may serve an empty data set. The node group may restart empty
-/// only if all its nodes have lost their data.
+/// Kills a node that is both the leader and a primary, and restarts it without data before another leader is elected.
+///
+/// A replica with all the data must take over, and no node may serve an empty data set. An empty data set is allowed
+/// only if every node in the group has lost its data.
 ///
 /// # Errors
 /// Returns a description of the check that failed.
@@ -235,8 +236,9 @@ fn has_three_replicas(world: &World) -> bool {
     })
 }
 
-/// Restarts all nodes several times, in random order and with their addresses shuffled. Some start late, and some get
-/// previously unused addresses. They must find each other without seeds as long as one node is at a known address.
+/// Restarts all nodes several times, in random order and with their addresses shuffled. Some nodes start late, and some
+/// get previously unused addresses. As long as one node is at a known address, the nodes must find each other without
+/// `cluster-seeds`.
 ///
 /// # Errors
 /// Returns a description of the check that failed.
@@ -252,8 +254,8 @@ pub fn swap_addresses(seed: u64) -> Result<(), String> {
         for (node, place) in places.into_iter().enumerate() {
             world.machines[node].place = place;
         }
-        // Give unused addresses only to the nodes that start last. Nodes are not expected to find each other until one
-        // is running at a known address.
+        // Give unused addresses only to the nodes that start last. Nodes can find each other only when at least one
+        // node is running at a known address.
         for node in order.iter().rev().take(strangers) {
             world.machines[*node].place = 10 + world.machines.iter().map(|m| m.place).max().unwrap_or(0);
         }

@@ -1,5 +1,5 @@
 //! A randomized scenario ("story"). The cluster forms, then suffers all kinds of temporary faults while its members and
-//! slots change. Finally all faults are cleared, and it must serve again.
+//! slots change. Finally all faults are cleared, and the cluster must serve every slot again.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ const MAX_MACHINES: usize = 10;
 pub struct Told {
     pub steps: u64,
     pub faults: u64,
-    /// Time from clearing all faults until every slot was served, in microseconds.
+    /// Recovery time, in microseconds. It starts when all faults are cleared and ends when every slot is served.
     pub healed_us: u64,
     pub acknowledged: usize,
 }
@@ -147,7 +147,8 @@ impl Story {
                     .collect();
                 for node in dead {
                     if self.world.random.random_bool(0.7) {
-                        // Without seeds, nodes could not find each other once all their addresses had changed.
+                        // Change addresses only if seed nodes are configured. Otherwise the nodes could not find each
+                        // other after all their addresses had changed.
                         let moves = self.world.seeds > 0 && self.world.random.random_bool(0.3);
                         self.world.machines[node].moves += u8::from(moves);
                         if self.is_mixed {
@@ -377,7 +378,8 @@ impl Story {
             .world
             .until(15 * SECOND, "all slots served after healing", all_served)
             .map_err(|what| format!("{what}\n{}", self.describe()))?;
-        // A removed node is now in a single-node cluster of its own.
+        // Compare only the nodes of the cluster that serves the slots. Each removed node now has a single-node cluster
+        // of its own.
         let cluster = self
             .world
             .server_of(0)
@@ -401,7 +403,8 @@ impl Story {
                 (0..world.machines.len()).all(|n| !world.engine(n).is_some_and(|engine| engine.is_joining()))
             })
             .map_err(|what| format!("{what}\n{}", self.describe()))?;
-        // A primary whose disk was unwritable for a long time may just have been replaced.
+        // Wait again, because a failover may just have replaced a primary that could not write to its disk for a long
+        // time.
         self.world
             .until(5 * SECOND, "all slots still served", all_served)
             .map_err(|what| format!("{what}\n{}", self.describe()))?;

@@ -1,4 +1,4 @@
-//! Nodes, their clocks and disks, the network between them, and time.
+//! The simulated world: nodes with their clocks and disks, the network, and simulated time.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -25,7 +25,7 @@ pub struct Network {
     pub double: u32,
     /// Minimum and maximum delay, in microseconds.
     pub delay: (u64, u64),
-    /// Messages delivered very late, per thousand, and their maximum delay in microseconds.
+    /// How many messages per thousand are delivered very late, and their maximum delay in microseconds.
     pub late: (u32, u64),
     /// Broken one-way links, as (sender, receiver) pairs.
     pub cut: BTreeSet<(usize, usize)>,
@@ -49,7 +49,7 @@ pub struct Machine {
     pub store: MemoryStore,
     /// Counter that distinguishes the runs of this node. Events scheduled for an earlier run are dropped.
     pub life: u64,
-    /// The clock's speed, where 1,000,000 is exactly the speed of simulated time.
+    /// The speed of this machine's clock. At 1,000,000, the clock runs exactly as fast as simulated time.
     rate: u64,
     /// Sum of all clock jumps, in milliseconds.
     pub jumped: i64,
@@ -58,7 +58,7 @@ pub struct Machine {
     pub full: bool,
     /// Time at which the disk finishes all submitted writes. It processes them in order.
     busy_until: u64,
-    /// Writes waiting for disk space: the sequence number of each, and whether it needs a sync.
+    /// The writes that are waiting for disk space, as (sequence number, needs sync).
     unwritten: Vec<(u64, bool)>,
     /// Inputs that arrived while the node was paused.
     held: Vec<ConsensusInput>,
@@ -76,9 +76,9 @@ pub struct Machine {
     pub down: BTreeSet<NodeId>,
     /// Number of times the machine has moved to a previously unused address.
     pub moves: u8,
-    /// The host part of the address. Machines may swap these while they are down.
+    /// The host part of the machine's address. Machines may swap addresses while they are down.
     pub place: usize,
-    /// True if odd-numbered nodes see this machine at a different address than the other nodes do.
+    /// True if this machine has two addresses: one seen by odd-numbered nodes, and one seen by even-numbered nodes.
     pub has_two_addresses: bool,
     /// The failover time setting, in milliseconds. Takes effect at the next start.
     pub failover_ms: u64,
@@ -136,7 +136,7 @@ pub struct World {
     order: u64,
     pub checks: Checks,
     pub answers: BTreeMap<Token, Result<Applied, ProposeError>>,
-    /// For each committed proposal, the cluster that the proposer belonged to when it got the answer.
+    /// The cluster in which each proposal was committed. This is the proposer's cluster at the time of the answer.
     pub agreed_in: BTreeMap<Token, ClusterId>,
     next_token: Token,
     pub traffic: Traffic,
@@ -147,8 +147,8 @@ pub struct World {
     pub refusals: Vec<String>,
     /// Nodes that have received a manual failover request from a replica.
     pub failover_requested: BTreeSet<usize>,
-    /// Number of seed nodes (`cluster-seeds`). With seeds, nodes know the host names of the first machines but not
-    /// their own addresses, which may change.
+    /// Number of seed nodes (`cluster-seeds`). The first machines act as seeds, and every node knows their host names.
+    /// When seeds are used, a node does not know its own address, and that address may change.
     pub seeds: usize,
     /// True if nodes do not know their own addresses, as when `cluster-announce-ip` is unset.
     pub hides_addresses: bool,
@@ -588,9 +588,10 @@ impl World {
         !self.network.cut.contains(&(a, b)) && !self.network.cut.contains(&(b, a))
     }
 
-    /// Handles a primary that holds a lease but lacks its node group's data: the group starts over with this primary's
-    /// data. Records a violation if an in-sync replica still has the old data. The in-sync set is taken from the latest
-    /// committed state.
+    /// Handles a primary that holds a lease but lacks its node group's data. The group starts over with whatever data
+    /// this primary has.
+    ///
+    /// Records a violation if a replica still has the old data and is in sync according to the latest committed state.
     fn begin_to_serve(&mut self, node: usize, node_group: &NodeGroup) {
         let has = |id: &NodeId| {
             let other = self.ids.get(id).copied()?;

@@ -1,5 +1,6 @@
-//! IDs of nodes, node groups, migrations and clusters. Each is 40 lower-case hex digits, as in Redis Cluster. Must not
-//! know: what they identify.
+//! IDs of nodes, node groups, migrations and clusters. Each ID is 40 lower-case hex digits, as in Redis Cluster.
+//!
+//! Must not know: the objects that the IDs identify.
 
 use std::fmt;
 
@@ -63,8 +64,8 @@ hex_id! {
     ClusterId
 }
 
-/// A Raft member ID. Never 0. It is regenerated whenever a node starts an empty log, so a node that lost its log is
-/// never mistaken for the voter it used to be.
+/// A Raft member ID, which is never 0. A node generates a new Raft ID whenever it starts with an empty log. A voter
+/// that has lost its log therefore comes back as a different member.
 pub type RaftId = u64;
 
 #[cfg(test)]

@@ -8,8 +8,9 @@
 //! state        the replicated state: entries, their validation, and the view for the data path
 //! ```
 //!
-//! Must not know: keys, values, commands, RESP, replication streams. Of our crates, it depends only on
-//! `holdfast-threads`.
+//! Within the workspace, this crate depends only on `holdfast-threads`.
+//!
+//! Must not know: keys, values, commands, RESP, replication streams.
 
 #![forbid(unsafe_code)]
 

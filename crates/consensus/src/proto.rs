@@ -1,4 +1,6 @@
-//! Message types generated from proto/cluster.proto. Must not know: what they mean.
+//! Message types generated from proto/cluster.proto.
+//!
+//! Must not know: what the messages mean.
 
 #![allow(missing_docs, clippy::all)]
 

@@ -1,4 +1,6 @@
-//! Sets of hash slots. Must not know: their owners.
+//! Sets of hash slots.
+//!
+//! Must not know: which nodes own the slots.
 
 use std::fmt;
 
@@ -28,7 +30,8 @@ impl SlotSet {
         }
     }
 
-    /// Creates a set from inclusive ranges. Returns `None` if a range is reversed or does not stay below [`SLOTS`].
+    /// Creates a set from inclusive ranges. Returns `None` if a range is reversed or includes a slot number of
+    /// [`SLOTS`] or higher.
     pub fn from_ranges(ranges: impl IntoIterator<Item = (u16, u16)>) -> Option<Self> {
         let mut set = Self::new();
         for (first, last) in ranges {
@@ -93,8 +96,8 @@ impl SlotSet {
         })
     }
 
-    /// Returns the maximal inclusive ranges of consecutive slots in ascending order, as shown by CLUSTER SLOTS and
-    /// CLUSTER NODES.
+    /// Returns the slots as inclusive ranges in ascending order. Consecutive slots are merged into one range, as in
+    /// CLUSTER SLOTS and CLUSTER NODES.
     pub fn ranges(&self) -> Vec<(u16, u16)> {
         let mut ranges: Vec<(u16, u16)> = Vec::new();
         for slot in self.iter() {

@@ -176,14 +176,15 @@ fn who_is_being_joined_joins_nobody() {
     }
 }
 
-/// Returns `true` if a joining node has received the cluster's challenge value, which it must echo to be admitted.
+/// Returns `true` if a joining node has received the cluster's challenge value. The node must echo this value to be
+/// admitted.
 fn has_answer(world: &World, node: usize) -> bool {
     let engine = world.engine(node).expect("it runs");
     engine.is_joining() && !engine.explain(0).contains("challenge: 0,")
 }
 
-/// Starts joining a fourth node to a three-node cluster through node 0. Kills node 0 as soon as the new node has
-/// received the cluster's first reply.
+/// Builds a three-node cluster and has a fourth node ask to join through node 0. Kills node 0 as soon as the new node
+/// has received the cluster's first reply.
 fn asked_who_died(seed: u64) -> World {
     let mut world = formed(seed, 3);
     let new = world.add();
@@ -351,8 +352,9 @@ fn a_replica_that_has_started_again_reaches_a_primary_that_did_not_know_its_own_
     }
 }
 
-/// Isolates a node that is both leader and primary and uses long leases. The other nodes have restarted with shorter
-/// leases, either long before or just now. They must still wait for the long lease to expire.
+/// Isolates a node that is both the leader and a primary. This node is configured with long leases, while the other
+/// nodes have restarted with shorter leases. The other nodes must wait for the long lease to expire, whether they
+/// restarted long ago or just now.
 #[test]
 fn whoever_has_another_failover_time_waits_for_the_leases_of_the_leader_before() {
     for seed in 1..=4 {
@@ -443,7 +445,8 @@ fn a_primary_that_only_a_leader_before_took_for_dead_stays() {
             world.run(SECOND);
         }
         let leader = world.leader().unwrap();
-        // Drop the primary's outbound messages, then the leader's, so that the leader's decision is never replicated.
+        // Drop the primary's outbound messages, so that the leader decides on a failover. Then drop the leader's
+        // messages too, so that this decision is never replicated.
         world.network.cut.extend((1..5).map(|other| (0, other)));
         world.run(430_000);
         world.network.cut.extend((0..5).map(|other| (leader, other)));

@@ -1,4 +1,4 @@
-//! Real nodes in one process: threads, disks and the bus over sockets.
+//! Tests that run several nodes in one process, with real threads, files and sockets.
 
 #![allow(clippy::unwrap_used)] // test helpers
 
@@ -35,7 +35,7 @@ impl Nodes {
         Self::told(count, security, Arc::new(|_, _, _| {}))
     }
 
-    /// Creates nodes that pass pub/sub messages from other nodes to `published`.
+    /// Creates the nodes. Each node calls `published` when it receives a pub/sub message from another node.
     fn told(count: usize, security: Security, published: Published) -> Self {
         let (happens, happened) = channel();
         let listeners: Vec<_> = (0..count)
@@ -139,7 +139,7 @@ impl Nodes {
         let end = Instant::now() + TIMEOUT;
         while !holds(self) {
             assert!(Instant::now() < end, "{what}");
-            // Lease changes produce no event, so poll as well.
+            // Wait with a timeout, because no event is sent when a lease changes.
             let _ = self.happened.recv_timeout(Duration::from_millis(50));
         }
     }
@@ -184,8 +184,8 @@ fn nodes_meet_fail_over_and_come_back() {
         epoch: node_group.epoch,
     };
     nodes.until("the primary serves", |nodes| nodes.serves(0, 5));
-    // Retry the proposal, because the leader ignores a primary's in-sync updates until that primary has reported
-    // holding a lease.
+    // Retry the proposal. The leader ignores updates to the in-sync set until the primary has reported that it holds a
+    // lease.
     nodes.until("the replica is in sync", |nodes| {
         let add = vec![nodes.id(3)];
         let proposed = nodes.propose(

@@ -19,9 +19,9 @@ fn clusters_survive_what_happens_to_them() {
 fn what_once_failed_fails_no_more() {
     // These seeds exposed two bugs:
     //
-    // - Join requests looped between nodes that knew only each other's former addresses.
-    // - A node that started twice with an unwritable disk reused its start count, and so accepted answers meant for its
-    //   earlier run.
+    // - Nodes that knew only each other's former addresses forwarded join requests in a loop.
+    // - A node reused its start count when it started twice with an unwritable disk. It then accepted answers meant for
+    //   its earlier run.
     for seed in [114, 7302, 8419] {
         if let Err(what) = simulation::story::run(seed) {
             panic!("seed {seed}: {what}");

@@ -3,7 +3,7 @@
 //! Replication reports each replica's acknowledged offset, and the append-only file reports its synced offset. If the
 //! server has no replicas and no append-only file, a wait simply times out.
 //!
-//! Must not know: reply formats beyond numbers, sockets.
+//! Must not know: sockets, reply formats. The exception is the numeric replies of WAIT and WAITAOF.
 
 mod serve;
 
@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 
 use crate::blocking::Waiter;
 
-/// Error reply for a client that waits for the local append-only file while it is disabled.
+/// Error reply for a WAITAOF that requires a local sync while the append-only file is disabled.
 pub const NO_AOF: &str = "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.";
 
 /// The log offsets that one replica has acknowledged.
@@ -62,8 +62,8 @@ pub struct AckCount {
 #[derive(Debug, Default)]
 pub struct Acks {
     replicas: Mutex<BTreeMap<u64, Acked>>,
-    /// Used instead of `replicas` in cluster mode. Any in-sync replica may be promoted, so a write survives a failover
-    /// only once all of them have it.
+    /// The offsets of the in-sync replicas, used instead of `replicas` in cluster mode. Any in-sync replica may be
+    /// promoted, so a write is sure to survive a failover only once all of them have received it.
     in_sync: Mutex<Option<InSync>>,
     /// Offset up to which the local append-only file is synced, or 0 if there is no such file.
     local: AtomicU64,

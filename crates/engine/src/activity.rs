@@ -44,7 +44,7 @@ impl Activity {
         }
     }
 
-    /// Records the number of the batch that a thread is starting, or 0 when the batch ends.
+    /// Records the number of the batch that a thread is starting. Pass 0 when the batch ends.
     #[inline]
     pub fn note_batch(&self, row: usize, batch: u64) {
         self.rows[row].batch.store(batch, Relaxed);

@@ -39,7 +39,8 @@ pub enum Moment<'a, 'k> {
 /// The caller that wants to run the command, with the state that its checks need.
 #[derive(Debug)]
 pub enum Requester<'a> {
-    /// A client's command, and the hash of its only key. Routing computes the hash if it is missing.
+    /// A command sent by a client. The second field is the key's hash if the command has exactly one key. Routing
+    /// computes the hash if it is missing.
     Client(&'a mut Session, &'a mut Option<KeyHash>),
     /// EXEC, for its whole queue.
     Exec(&'a mut Session, &'a [(&'static CommandEntry, OwnedFrame)]),
@@ -132,7 +133,7 @@ pub fn admit(
         BeforeLock, Client(s, _)                 => checks::no_busy_script(s, entry);
         BeforeLock, Client(s, _)                 => checks::not_paused(s, w, entry);
         BeforeLock, Client(s, _)                 => checks::allowed_in_multi(s, entry);
-        // Users and slots may have changed since the command arrived.
+        // Check again, because permissions and slot ownership may have changed since the command arrived.
         Locked(_),  Queued(s)                    => checks::acl(s, w, entry, frame, Origin::Exec);
         Locked(_),  Blocked(b)                   => acl::permit_waiter(w, &b.client, entry, frame, b.db);
         Locked(l),  Client(s, _) | Script(s, _)  => checks::slot_again(s, w, entry, frame, l);
@@ -166,7 +167,8 @@ impl Denial {
         matches!(self, Self::Wait | Self::Redirect(Redirect::Wait))
     }
 
-    /// Returns the error reply. If the denial asks for a wait, returns the error to send when waiting is not possible.
+    /// Returns the error reply. For a denial that means "wait and retry", this is the error to send if the caller
+    /// cannot wait.
     pub fn into_text(self) -> String {
         match self {
             Self::Error(text) => text.into_owned(),

@@ -1,7 +1,8 @@
 //! Applies logged commands to the data: the append-only file at startup, or the primary's stream on a replica.
 //!
-//! These commands have already run, here or on another server. So there are no permission checks, no out-of-memory
-//! rejections and no blocking. Keys do not expire either, because the log contains a DEL for each expiry.
+//! These commands have already run once, here or on another server, and must have the same effect again. They are
+//! therefore never blocked, and never rejected for lack of permissions or memory. Keys do not expire either, because
+//! the log contains a DEL for each expiry.
 //!
 //! Only data commands and commands declared as `LOGGED` are applied. Other commands change no data and are skipped.
 //! Running them could do harm: SAVE would wait for shards that this thread holds, and SHUTDOWN would stop the server.
@@ -144,7 +145,7 @@ impl Applier {
         self.session.db
     }
 
-    /// Selects the database when the log's writer specified it outside the log, rather than with SELECT.
+    /// Selects a database. Used when the database number is given separately instead of by a SELECT in the log.
     ///
     /// # Errors
     /// Returns an error if the database does not exist.
@@ -196,8 +197,8 @@ impl Applier {
         }
     }
 
-    /// Handles stream bytes that change no data, such as PING and REPLCONF. A replica appends them to its own log at
-    /// their original position.
+    /// Handles commands in the stream that change no data, such as PING and REPLCONF. A replica still appends their
+    /// bytes to its own log, at the same offset as on the primary.
     pub fn aside(&mut self, raw: &[u8]) {
         if let Some(queue) = &mut self.queue {
             queue.raw.extend_from_slice(raw);
@@ -240,7 +241,7 @@ impl Applier {
             "multi" => self.multi(raw),
             "exec" => self.exec(raw),
             "discard" => {
-                // None of the transaction was applied, so log it as bytes that change no data.
+                // The transaction was discarded and changed no data. Log its bytes in the same way as a PING.
                 let mut all = self.queue.take().unwrap_or_default().raw;
                 all.extend_from_slice(raw);
                 self.aside(&all);
@@ -392,8 +393,8 @@ impl Applier {
         self.at_least_one(set)
     }
 
-    /// Adds a shard to an empty set on a replica, so that a lock is held when the command is appended to the log.
-    /// Starting a snapshot locks all shards, so the append happens strictly before or after the snapshot point.
+    /// Ensures that a replica locks at least one shard, by adding shard 0 if `set` is empty. A snapshot needs all shard
+    /// locks to start, so it cannot start while the command is being appended to the log.
     fn at_least_one(&self, mut set: ShardSet) -> ShardSet {
         if let ShardSet::Some(shards) = &set
             && shards.is_empty()
@@ -495,7 +496,7 @@ impl Applier {
         self.judge(entry)
     }
 
-    /// Consumes the reply and returns an error if it is an error reply.
+    /// Clears the reply buffer. Returns an error if the command replied with one.
     fn judge(&mut self, entry: &CommandEntry) -> Result<(), ApplyError> {
         let reply = self.w.reply.as_bytes();
         let result = match reply.first() {
@@ -509,7 +510,7 @@ impl Applier {
         result
     }
 
-    /// Appends a command that changed state outside the shards to the replica's own log.
+    /// Appends a command to the replica's own log. Used for commands that change state outside the keyspace.
     fn log_alone(&mut self, raw: &[u8]) {
         if self.w.source == Source::Mirror {
             let engine = Arc::clone(&self.w.engine);
@@ -531,7 +532,8 @@ impl Applier {
     fn react(&mut self) {
         execute::after_unlock(&mut self.w);
         if !self.w.effects.ready.is_empty() {
-            // Blocked clients are regular clients, so their commands run with client semantics.
+            // Reset the source while serving blocked clients, because their commands must not be treated as coming from
+            // the log.
             let source = mem::take(&mut self.w.source);
             blocking::serve_ready(&mut self.w);
             self.w.source = source;

@@ -50,7 +50,7 @@ pub struct Waiter {
     pub on_timeout: TimeoutReply,
     /// True if replies are turned off (CLIENT REPLY).
     pub muted: bool,
-    /// The required acknowledgements, if the client waits for those instead of keys.
+    /// The condition of a WAIT or WAITAOF, or `None` if the client is not waiting for acknowledgements.
     pub need: Option<AckCondition>,
     acks: Option<Arc<Acks>>,
     /// Argument indices of the awaited keys.
@@ -231,8 +231,9 @@ impl Blocking {
         })
     }
 
-    /// Ends a wait with a possibly empty reply. `wait_state` is the caller's lock on the waiter. `locked` holds the shards of
-    /// the waiter's keys; if it is `None`, the caller must hold no shards.
+    /// Unblocks a client and sends it `reply`, which may be empty. `wait_state` is the caller's lock on the waiter. If
+    /// `locked` is `Some`, it must cover the shards of the waiter's keys. Otherwise the caller must hold no shard
+    /// locks.
     fn finish(
         &self,
         waiter: &Waiter,
@@ -263,8 +264,8 @@ impl Blocking {
         }
         self.clients.fetch_sub(1, Ordering::Relaxed);
         waiter.client.set_flag(flag::BLOCKED, false);
-        // Do this last, because the client resumes here. The reply is already in its mailbox, so it precedes the reply
-        // to the next command.
+        // Set `done` last, because it lets the client run its next command. The reply must be in the mailbox by then,
+        // so that replies stay in order.
         waiter.done.store(true, Ordering::Release);
         waiter.client.waker.wake();
     }
@@ -315,8 +316,8 @@ fn resolved(args: Args<'_>, resolved: &[(usize, Box<[u8]>)]) -> OwnedFrame {
     OwnedFrame::from_args(words)
 }
 
-/// Returns the class under which a command is queued on its keys. If a key cannot serve one waiter, it cannot serve any
-/// waiter of the same class. For `needs`, see [`holdfast_commands::ctx::KeyWait::needs`].
+/// Returns the class of a blocked command. Waiters in one class need the same thing from a key, so if the key cannot
+/// serve one of them, it cannot serve the others. For `needs`, see [`holdfast_commands::ctx::KeyWait::needs`].
 fn class(entry: &CommandEntry, needs: u64) -> u64 {
     let kind = match awaited_kind(entry) {
         Some(Kind::List) => 0,

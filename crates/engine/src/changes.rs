@@ -12,9 +12,9 @@ use crate::client::Clients;
 
 /// Receives changes after they are logged, while their shards are still locked.
 ///
-/// A listener must not lock shards or wait. The changes of a transaction or script are reported when it ends. If its
-/// client uses tracking, the changes so far are also reported before each read. Keys that are loaded at startup or in a
-/// full synchronization are not reported individually.
+/// A listener must not lock shards or wait. A transaction or script reports its changes when it ends. If the client has
+/// tracking enabled, pending changes are also reported before each read in the transaction or script. Keys that are
+/// loaded at startup or in a full synchronization are not reported individually.
 pub trait ChangeListener: Send + Sync {
     /// Called with the database and the name of each key that was written, deleted, expired or evicted.
     /// Keys are collected only while a [`KeyInterest`] is registered.
@@ -35,8 +35,8 @@ pub struct ChangeContext<'a, 'k> {
     pub client_id: u64,
 }
 
-/// The number of users that need [`ChangeListener::changed`]. Changed keys are collected only while there is such a
-/// user, because collecting them costs an allocation per write.
+/// A reference count of the components that need [`ChangeListener::changed`]. Changed keys are collected only while the
+/// count is above zero, because collecting them costs an allocation per write.
 #[derive(Clone, Debug, Default)]
 pub struct KeyInterest(Arc<AtomicUsize>);
 
@@ -60,12 +60,12 @@ pub struct Listeners {
 }
 
 impl Listeners {
-    /// Adds a listener. It is called until its owner drops it.
+    /// Adds a listener. Only a weak reference is kept, so the calls stop when the listener is dropped.
     pub fn add<L: ChangeListener + 'static>(&self, listener: &Arc<L>) {
         self.all.write().push(Arc::<L>::downgrade(listener));
     }
 
-    /// Returns the counter that a listener registers with to receive changed keys.
+    /// Returns the shared interest counter. A listener must register with it to receive changed keys.
     pub fn key_interest(&self) -> KeyInterest {
         self.key_interest.clone()
     }

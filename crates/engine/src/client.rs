@@ -17,7 +17,7 @@ use crate::blocking::Waiter;
 
 pub use describe::{client_line, flags_text, write_client_line};
 
-/// Memory counted for the socket and the session of each client, in bytes.
+/// Fixed memory overhead per client for its socket and session, in bytes.
 pub const CONNECTION_BYTES: usize = 768;
 
 /// Class of a client, for output limits and CLIENT KILL TYPE.
@@ -52,13 +52,13 @@ pub mod flag {
     pub const IMPORT_SOURCE: u32 = 1 << 15;
     /// `t`: tracks keys for client-side caching.
     pub const TRACKING: u32 = 1 << 8;
-    /// `R`: the redirect target for its invalidations has disconnected.
+    /// `R`: this client's invalidations are redirected to a client that has disconnected.
     pub const TRACKING_BROKEN: u32 = 1 << 9;
     /// `B`: tracks by prefix.
     pub const TRACKING_BCAST: u32 = 1 << 10;
     /// Tracks only the command after CLIENT CACHING yes.
     pub const TRACKING_OPTIN: u32 = 1 << 11;
-    /// Does not track the command after CLIENT CACHING no.
+    /// OPTOUT mode: keys are tracked, except for the command that follows `CLIENT CACHING no`.
     pub const TRACKING_OPTOUT: u32 = 1 << 12;
     /// Receives no invalidations for its own changes.
     pub const TRACKING_NOLOOP: u32 = 1 << 13;
@@ -72,7 +72,7 @@ pub mod flag {
     pub const LEAVES_SHARDS: u32 = 1 << 17;
     /// `a`: its replies do not wait for replicas.
     pub const NO_REPLICATION_ACKS: u32 = 1 << 19;
-    /// The mailbox must not be delivered, because it reflects writes that may be lost.
+    /// The messages in the mailbox must not be delivered, because they depend on writes that may be lost.
     pub const MAIL_IS_VOID: u32 = 1 << 23;
     /// `r`: READONLY in a cluster.
     pub const READONLY: u32 = 1 << 18;
@@ -142,8 +142,8 @@ pub struct Client {
     pub fd: i32,
     /// Steady clock time when the connection was created, in ms.
     pub created_ms: i64,
-    /// The number of the round in which the [reply gate](crate::gate) last released this client, or 0. A round is a
-    /// group of clients released together. Reset to 0 when the client waits again.
+    /// The [reply gate](crate::gate) releases clients in groups, called rounds. This is the number of the round that
+    /// last released this client, or 0 if none. It is reset to 0 when the client waits again.
     pub released_in: AtomicU32,
     /// Client name, user name and library information.
     pub names: Mutex<Names>,
@@ -174,7 +174,7 @@ pub struct Client {
     pub multi_mem: AtomicUsize,
     /// Number of watched keys.
     pub watched: AtomicUsize,
-    /// A flag that is set when a watched key changes, or `None` if no key is watched.
+    /// A shared flag that is set when a watched key changes. The field is `None` if no key is watched.
     pub watch_flag: Mutex<Option<WatchFlag>>,
     /// The client's waiter while it is blocked.
     pub waits: Mutex<Weak<Waiter>>,
@@ -199,7 +199,7 @@ pub struct Client {
     mail: Mutex<Vec<u8>>,
     has_mail: AtomicBool,
     mail_limit: AtomicUsize,
-    /// True if a message in the mailbox may reflect a write.
+    /// True if a message in the mailbox may reveal the result of a write.
     mail_tells_of_writes: AtomicBool,
     end: AtomicU32,
 }
@@ -296,7 +296,7 @@ impl Client {
         }
     }
 
-    /// Returns this client if the keys it reads may need to be tracked.
+    /// Returns `Some(self)` if tracking is enabled without BCAST. Only then may the client's reads need to be recorded.
     pub fn tracker(self: &Arc<Self>) -> Option<Arc<Self>> {
         (self.has_flag(flag::TRACKING) && !self.has_flag(flag::TRACKING_BCAST)).then(|| Arc::clone(self))
     }
@@ -384,8 +384,9 @@ impl Client {
         self.send_reply(bytes, true);
     }
 
-    /// Sends the reply to a blocked command, like [`Client::send`]. Set `tells_of_writes` if the reply may reflect a
-    /// write. The reply gate then delays it until the write is durable, even while the disk is failing.
+    /// Sends the reply to a blocked command, like [`Client::send`]. Set `tells_of_writes` if the reply may reveal the
+    /// result of a write. Such a reply waits at the reply gate until the write is durable. A disk error does not
+    /// release it early.
     pub fn send_reply(&self, bytes: &[u8], tells_of_writes: bool) {
         let mut mail = self.mail.lock();
         if mail.len() + bytes.len() + self.output.load(Ordering::Relaxed)
@@ -415,7 +416,7 @@ impl Client {
         self.has_mail.load(Ordering::Acquire)
     }
 
-    /// Moves the mailbox's bytes to the end of `out`. Returns `true` if they may reflect a write.
+    /// Moves the mailbox's messages to the end of `out`. Returns `true` if they may reveal the result of a write.
     pub fn take_mail(&self, out: &mut Vec<u8>) -> bool {
         let mut mail = self.mail.lock();
         self.has_mail.store(false, Ordering::Release);
@@ -470,7 +471,8 @@ pub struct Clients {
     count: AtomicUsize,
 }
 
-/// A guard that keeps a handshaking connection counted until it is dropped.
+/// A guard for a connection in the TLS handshake. The connection is included in the client count until the guard is
+/// dropped.
 #[derive(Debug)]
 pub struct Handshake<'a>(&'a AtomicUsize);
 

@@ -1,7 +1,10 @@
-//! Tracks total client memory and enforces `maxmemory-clients` by evicting the largest clients until the total fits.
+//! Tracks total client memory and enforces `maxmemory-clients`. The largest clients are evicted until the total is
+//! within the limit.
 //!
-//! Nothing is counted if there is no limit. Otherwise a connection reports its memory after each read, execution or
-//! send. Must not know: commands, sockets.
+//! Memory is tracked only if a limit is set. A connection then reports its memory use whenever it has read input, run
+//! commands or sent output.
+//!
+//! Must not know: commands, sockets.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -108,7 +111,8 @@ impl ClientMemory {
                 bytes,
                 "Evicting a client: total client memory exceeds maxmemory-clients"
             );
-            // Count first, so that the statistic is up to date by the time the disconnect is visible.
+            // Increment the counter before killing the client, so that the statistic is up to date by the time the
+            // disconnect is visible.
             self.evicted.fetch_add(1, Ordering::Relaxed);
             client.kill();
             self.forget(&client);
@@ -154,7 +158,7 @@ mod tests {
         memory.note_all(&clients);
         assert!(large.is_killed() && !middle.is_killed() && !protected.is_killed());
         assert_eq!(memory.evicted(), 1);
-        // An evicted client no longer counts, even if its thread is still processing it.
+        // An evicted client's memory is excluded from the total, even if its worker is still serving that client.
         memory.note(&clients, &large);
         memory.forget(&large);
         assert!(!middle.is_killed());

@@ -15,7 +15,7 @@ pub struct Clock {
     pub turned: ClockOffset,
 }
 
-/// Milliseconds by which a test has turned the clocks forward.
+/// Offsets that tests add to the clocks, in ms.
 #[derive(Debug, Default)]
 pub struct ClockOffset {
     /// Offset of both clocks, in ms.

@@ -52,7 +52,7 @@ pub fn contain<R>(job: impl FnOnce() -> R) -> Result<R, String> {
     result.map_err(|_| "it panicked: see the report in the log".to_owned())
 }
 
-/// The point at which a later command or job panics after DEBUG PANIC. Works only in debug builds.
+/// The point at which DEBUG PANIC makes a later command or job panic. Works only in debug builds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum PanicPhase {

@@ -58,12 +58,12 @@ pub const REDIS_VERSION: &str = "7.2.4";
 /// The version of Holdfast.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// Size of the replication log while it has no reader, in bytes. It is small enough to stay in the CPU cache. The log
-/// grows to `repl-backlog-size` with the first reader, just as Redis creates its backlog for the first replica.
+/// Size of the replication log while it has no reader, in bytes. This size fits in the CPU cache. The log grows to
+/// `repl-backlog-size` when the first reader attaches, just as Redis creates its backlog for the first replica.
 pub const UNREAD_LOG_BYTES: usize = 64 << 10;
 
-/// Number of extra rows that follow the workers' rows in the table of per-thread counters. Extra row 0 holds the counts
-/// from closing connections. Extra rows 1 and 2 belong to the `cron` and `reclaim` threads.
+/// Number of extra rows that follow the workers' rows in the table of per-thread counters. Extra row 0 is updated when
+/// a connection closes. Extra rows 1 and 2 belong to the `cron` and `reclaim` threads.
 pub const EXTRA_ROWS: usize = 6;
 /// Counter row of the loader thread, relative to the end of the worker rows.
 pub const LOADER_ROW: usize = 3;
@@ -140,7 +140,7 @@ pub struct Engine {
     pub cron_paused: AtomicBool,
     /// Whether checksum validation is skipped (DEBUG SET-SKIP-CHECKSUM-VALIDATION).
     pub skip_checksum: AtomicBool,
-    /// The TCP port that the server actually listens on. With `port 0`, the server does not open this port.
+    /// The TCP port that the server actually listens on. If `port` is configured as 0, the server opens no such port.
     pub tcp_port: AtomicU64,
     /// The TLS configuration.
     pub tls: Tls,
@@ -211,7 +211,7 @@ impl Engine {
             output_crowded: AtomicBool::new(false),
             config,
         };
-        // This thread's allocations so far live as long as the server.
+        // Count this thread's allocations so far as startup memory, because they last for the lifetime of the server.
         memory::publish();
         engine.startup_memory = memory::used();
 

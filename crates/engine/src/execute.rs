@@ -1,7 +1,7 @@
 //! Runs a command on locked data, propagates its changes and handles its effects.
 //!
-//! All commands take this path. That includes each command in EXEC, and the command of a blocked client when another
-//! thread runs it.
+//! All commands take this path, including those inside EXEC and those that another thread runs on behalf of a blocked
+//! client.
 
 use std::sync::atomic::Ordering;
 
@@ -142,8 +142,8 @@ pub fn run_locked(
         locked.note_logged(w.written_to);
     }
     match entry.keys {
-        // The command visited the shards one at a time, and only the last is still locked. So use the offset of the
-        // latest change to any shard.
+        // The command locked one shard at a time, so the offsets of the earlier shards can no longer be read. Use the
+        // offset of the latest change to any shard instead.
         KeyPlan::Roam => w.saw(w.engine.log.changed_to()),
         KeyPlan::None | KeyPlan::One(_) | KeyPlan::Specs | KeyPlan::All => w.saw(locked.logged_to()),
     }
@@ -173,7 +173,8 @@ fn remember_read(w: &mut Worker, entry: &CommandEntry, frame: &Frame<'_>, locked
     // sees those changes, so they must not invalidate it.
     notify_listeners(w, locked, w.client_id);
     let mut keys = KeyRefs::new();
-    // Malformed arguments have already produced an error. Keys found before them are still tracked, as in Redis.
+    // Ignore malformed arguments, because the command has already replied with an error. As in Redis, the keys that
+    // precede the malformed argument are still tracked.
     let _misfit = find_keys(entry.spec, frame, &mut keys);
     let keys = keys
         .iter()
@@ -182,7 +183,8 @@ fn remember_read(w: &mut Worker, entry: &CommandEntry, frame: &Frame<'_>, locked
     remember_keys(w, keys);
 }
 
-/// Records that the current client has read these keys, if it uses tracking. The keys must still be locked.
+/// Records that the current client has read these keys, if the client has tracking enabled. The keys must still be
+/// locked.
 pub fn remember_keys<'k>(w: &Worker, keys: impl Iterator<Item = &'k [u8]>) {
     if let Some(client) = w.tracker.as_deref().filter(|c| c.remembers()) {
         let engine = &w.engine;
@@ -227,7 +229,7 @@ fn propagate(w: &mut Worker, db: u32, args: Args<'_>, is_write: bool) {
     }
 }
 
-/// Logs, verbatim, a server command that changed state outside the keyspace.
+/// Appends a server command to the replication log unchanged. Used for commands that change state outside the keyspace.
 pub fn log_call(w: &mut Worker, db: u32, args: Args<'_>) {
     let argv: SmallVec<[&[u8]; 8]> = args.frame().iter().collect();
     w.counters.dirty += 1;
@@ -280,7 +282,8 @@ pub fn delete_keys(w: &mut Worker, db: u32, keys: &[&[u8]], locked: &mut Locked<
 
 /// Logs the contents of `log_buf`: `count` commands for one database.
 fn append(w: &mut Worker, db: u32, count: usize) {
-    // A replica's log mirrors its primary's, so client writes on a writable replica stay local.
+    // A replica's log must be an exact copy of its primary's log, so client writes on a writable replica are not
+    // logged.
     if w.source != Source::Clients || w.engine.role.is_replica() {
         return;
     }
@@ -304,7 +307,7 @@ fn append(w: &mut Worker, db: u32, count: usize) {
 /// Propagates a published message to subscribers on replicas. In a transaction, the message is logged after the
 /// transaction's changes.
 pub fn log_message(w: &mut Worker, args: Args<'_>) {
-    // Skip this if the server has had no replicas.
+    // There is no need to log the message if the server keeps no backlog for replicas.
     if w.source != Source::Clients || !w.engine.role.has_backlog() {
         return;
     }
@@ -420,13 +423,13 @@ pub fn evict(w: &mut Worker, db: u32, key: &[u8]) -> bool {
         return false;
     }
     let volatile_only = w.policy.volatile_only();
-    // Free the value on this thread unless lazy eviction is enabled. Memory handed to the `reclaim` thread is still in
-    // use when the next key is chosen, so too many keys would be evicted.
+    // Free the value on this thread unless lazy eviction is enabled. The `reclaim` thread would free it only later, and
+    // more keys than necessary would be evicted in the meantime.
     let free_now = !w.engine.config.flag(Param::LazyfreeLazyEviction);
     let engine = std::sync::Arc::clone(&w.engine);
     remove_one(w, db, key, free_now, |data, key| {
-        // Check the role while the shard is locked, because the role cannot change then. A replica would not log the
-        // removal.
+        // Check the role again under the shard lock, where it cannot change. The server may have just become a replica,
+        // and a replica would not log the eviction.
         !engine.leaves_eviction() && data.evict(key, volatile_only)
     })
 }
@@ -456,7 +459,8 @@ pub fn expire(w: &mut Worker, db: u32, key: &[u8]) {
 pub fn expire_chunk(w: &mut Worker, db: u32, shard: u16, chunk: usize) -> ChunkState {
     let engine = std::sync::Arc::clone(&w.engine);
     let mut locked = engine.keyspace.lock_one(shard);
-    // Check while the shard is locked. The role cannot change then, because a role change locks all shards.
+    // Check this under the shard lock, so that the server cannot become a replica meanwhile. A role change needs all
+    // shard locks.
     if !may_expire(w) {
         return ChunkState::Missing;
     }
@@ -477,7 +481,7 @@ pub fn expire_chunk(w: &mut Worker, db: u32, shard: u16, chunk: usize) -> ChunkS
         report_changes(w, &locked);
         drop(locked);
         after_unlock(w);
-        // Notify group consumers that are blocked on a removed stream.
+        // If a stream was removed, wake the clients blocked on it in XREADGROUP.
         if !w.effects.ready.is_empty() {
             blocking::serve_ready(w);
         }
@@ -504,8 +508,8 @@ pub enum ChunkState {
     HasMore,
 }
 
-/// Removes expired keys from the bucket of the key that a command is about to write. The command has already locked the
-/// shard. This way, a thread removes short-lived keys as fast as it creates them.
+/// Removes the expired keys from the hash table bucket that a command is about to write to. Because writes do this
+/// cleanup, short-lived keys are removed as fast as they are created. The command has already locked the shard.
 #[cold]
 fn expire_beside(w: &mut Worker, db: u32, hash: KeyHash, locked: &mut Locked<'_>) {
     // Skip this in a transaction, which must log only its own changes.
@@ -519,7 +523,7 @@ fn expire_beside(w: &mut Worker, db: u32, hash: KeyHash, locked: &mut Locked<'_>
     }
     Data::new(locked, db, w.now_ms, &mut w.effects, &mut w.rng).expire_beside(hash);
     log_removals(w);
-    // A NOLOOP client must still get invalidations for these keys.
+    // Report the removals as made by the server (client id 0), so that a NOLOOP client still gets the invalidations.
     notify_listeners(w, locked, 0);
 }
 
@@ -558,7 +562,7 @@ fn remove_one(
         w.effects.garbage.clear();
     }
     after_unlock(w);
-    // Notify group consumers that are blocked on a removed stream.
+    // If a stream was removed, wake the clients blocked on it in XREADGROUP.
     if !w.effects.ready.is_empty() {
         blocking::serve_ready(w);
     }
@@ -634,7 +638,8 @@ fn expired_key_policy(w: &Worker, writes: bool) -> OnExpired {
     }
 }
 
-/// Queues a published message for the other nodes. Inside a transaction, it is queued after the commands are logged.
+/// Queues a published message for the other nodes. Inside a transaction, the message is not queued until the
+/// transaction has been logged.
 pub fn publish_to_cluster(w: &mut Worker, message: OutgoingMessage) {
     if let Some(transaction) = &mut w.transaction {
         transaction.cluster_messages.push(message);

@@ -1,13 +1,15 @@
 //! The reply gate, which decides when replies may be sent.
 //!
 //! Each reply depends on a replication log offset: the end of the last write that its client made or may have seen. The
-//! reply is sent once every enabled *source* has reached that offset. One source is the append-only file, which must be
-//! synced under `appendfsync always` and only written otherwise. The other source is the set of in-sync replicas in a
-//! cluster.
+//! reply is sent once every enabled *source* has reached that offset. There are two sources:
 //!
-//! A demoted primary may still have replies waiting for its replicas. These replies must never be sent, because the
-//! writes they confirm may be lost. So each role change ends an *era*. Replies still waiting from an older era are
-//! dropped, and their connections are closed.
+//! - The append-only file. With `appendfsync always`, it must be synced up to the offset. With the other policies, it
+//!   only has to be written.
+//! - The in-sync replicas in a cluster.
+//!
+//! A demoted primary may still have replies waiting for its replicas. These replies must never be sent, because they
+//! confirm writes that may be lost. To recognize them, the gate numbers the periods between role changes, called
+//! *eras*. Replies still waiting from an older era are dropped, and their connections are closed.
 //!
 //! With no source enabled, the gate costs one flag check per batch of commands. A waiting client does not block a
 //! thread. When the gate reaches an offset, it wakes all connections that wait for that offset. Each thread has its own
@@ -33,7 +35,8 @@ use round::Round;
 /// A consumer of the log that must catch up before a reply is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GateSource {
-    /// This server's append-only file: synced with `appendfsync always`, written with the other policies.
+    /// This server's append-only file. Replies wait for the sync with `appendfsync always`, and only for the write with
+    /// the other policies.
     AppendOnlyFile,
     /// The replicas that are in sync.
     InSyncReplicas,
@@ -50,9 +53,10 @@ const fn bit(source: GateSource) -> u64 {
 /// The log offsets up to which one client's replies may be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Open {
-    /// Offset up to which write replies may be sent.
+    /// A reply to a write may be sent if its log offset is at most this value.
     pub wrote: u64,
-    /// Offset up to which read-only replies may be sent. It exceeds `wrote` when a source is stuck.
+    /// A reply to a read may be sent if its log offset is at most this value. It can exceed `wrote`, because reads do
+    /// not wait for a stuck source.
     pub read: u64,
     /// True if the role has changed since the replies were produced. These offsets will then never advance.
     pub is_over: bool,
@@ -75,19 +79,20 @@ impl Open {
 /// The reply gate: holds each reply until all enabled sources have reached its log offset.
 #[derive(Debug)]
 pub struct Gate {
-    /// The enabled sources in the low bits, and the era number from bit [`ERA_SHIFT`] up.
+    /// Two packed values: the low bits are a mask of the enabled sources, and the bits starting at [`ERA_SHIFT`] hold
+    /// the era number.
     state: AtomicU64,
     has: [AtomicU64; SOURCES],
     /// The offset that the in-sync replicas had reached when the previous era ended.
     settled: AtomicU64,
-    /// Minimum offset that any data reply depends on. See [`Gate::set_floor`].
+    /// Every reply to a data command waits for at least this log offset. See [`Gate::set_floor`].
     floor: AtomicU64,
     /// Bit mask of the sources that are stalled indefinitely, because the disk is failing or there are too few
     /// replicas.
     stuck: AtomicU8,
     /// See [`Gate::set_strict_reads`].
     has_strict_reads: AtomicBool,
-    /// One lane per worker thread. Opening the gate costs one wakeup per thread, however many clients are waiting. Each
+    /// The waiting clients, in one lane per worker thread. When the gate advances, it wakes each thread only once. The
     /// thread then wakes its own clients, which needs no system call.
     lanes: Vec<Lane>,
 }
@@ -163,7 +168,7 @@ impl Gate {
         let state = self.state.load(Ordering::Acquire);
         let waits = !client.has_flag(flag::NO_REPLICATION_ACKS);
         if waits && state >> ERA_SHIFT != era {
-            // The final offset is known only for the previous era.
+            // `settled` holds the final offset of the previous era only. For older eras, assume 0.
             let is_last = state >> ERA_SHIFT == era + 1;
             let settled = if is_last {
                 self.settled.load(Ordering::Acquire)
@@ -203,13 +208,14 @@ impl Gate {
         }
     }
 
-    /// Returns the offset that a reply must wait for if its data was logged up to `logged_to`.
+    /// Returns the log offset that a reply must wait for. `logged_to` is the offset of the last write to the data that
+    /// the command used.
     pub fn depends_on(&self, logged_to: u64) -> u64 {
         logged_to.max(self.floor.load(Ordering::Acquire))
     }
 
-    /// Sets the minimum offset that any data reply depends on. Writes before this offset may have come from another
-    /// primary or from a file. The shards have not recorded the offsets of those writes.
+    /// Makes every reply to a data command wait for at least `offset`. This covers earlier writes that came from
+    /// another primary or from a file, because the shards do not record the offsets of such writes.
     pub fn set_floor(&self, offset: u64) {
         self.floor.store(offset, Ordering::Release);
     }
@@ -241,8 +247,8 @@ impl Gate {
         let state = self.state.load(Ordering::Acquire);
         let settled = self.least(state & bit(GateSource::InSyncReplicas));
         self.settled.store(settled, Ordering::Release);
-        // Disable the source and start the next era in one atomic step. Otherwise a waiting reply could see the source
-        // disabled in its own era, and be sent.
+        // Disable the source and start the next era in one atomic step. Otherwise a waiting client could find the
+        // source disabled but the era unchanged, and would send its reply.
         let next = |state: u64| Some((state & !bit(GateSource::InSyncReplicas)) + (1 << ERA_SHIFT));
         let _always = self.state.fetch_update(Ordering::AcqRel, Ordering::Acquire, next);
         self.set_stuck_source(GateSource::InSyncReplicas, false);
@@ -277,8 +283,8 @@ impl Gate {
         taken
     }
 
-    /// Sets whether the append-only file is unwritable. In that state, write replies keep waiting but read-only replies
-    /// are sent. Clients already waiting with read-only replies are woken.
+    /// Sets whether the append-only file is unwritable. In that state, replies to write commands keep waiting, but
+    /// replies to read commands are sent. This includes replies that are already waiting.
     pub fn set_stuck(&self, stuck: bool) {
         self.set_stuck_source(GateSource::AppendOnlyFile, stuck);
     }
@@ -291,16 +297,16 @@ impl Gate {
             false => self.stuck.fetch_and(!bit, Ordering::AcqRel),
         };
         match (before & bit != 0, stuck) {
-            // Wake all clients so that read-only replies are sent. Only clients with write replies register again, so
-            // `end_waiting` closes only those.
+            // Wake all clients, so that replies to read commands are sent. Only the clients that wrote will wait again,
+            // so a later `end_waiting` closes only their connections.
             (false, true) if source == GateSource::InSyncReplicas => self.wake_all(),
             (false, true) | (true, false) => self.wake(),
             (false, false) | (true, true) => {}
         }
     }
 
-    /// Sets whether reads wait for the append-only file even while it is unwritable. If they do, no client can see a
-    /// value that a restart would lose. Clients that have opted out of waiting for replicas are exempt.
+    /// Sets whether read commands wait for the append-only file even while it is unwritable. This prevents clients from
+    /// seeing a value that would be lost on restart. Clients that have opted out of waiting for replicas are exempt.
     pub fn set_strict_reads(&self, is_strict: bool) {
         if self.has_strict_reads.swap(is_strict, Ordering::AcqRel) != is_strict {
             self.wake();
@@ -323,14 +329,14 @@ impl Gate {
         }
         lane.asked.fetch_max(offset, Ordering::Relaxed);
         lane.times.fetch_add(1, Ordering::Relaxed);
-        // Check again, because the gate may have advanced just before the client was added to the list. A thread that
-        // advances it later will find the client in the list.
+        // Check again, because the gate may have advanced just before the client was added to the list. If the gate
+        // advances after this check, the client is already in the list and will be woken.
         let waits = !client.has_flag(flag::NO_REPLICATION_ACKS);
         let open = self.open_now(self.state.load(Ordering::Acquire), waits);
         open.wrote < offset && !self.is_stuck()
     }
 
-    /// Returns the number of waits that a thread's clients have registered since [`Self::take_asked`].
+    /// Returns how many times a thread's clients have started to wait since the last call to [`Self::take_asked`].
     pub fn times_asked(&self, lane: usize) -> u32 {
         self.lanes[lane].times.load(Ordering::Relaxed)
     }
@@ -345,9 +351,9 @@ impl Gate {
         }
     }
 
-    /// Returns `true` if an idle thread should delay its AOF commit, so that the commit can cover more clients. The
-    /// thread then polls its sockets instead of sleeping, and soon calls this function again. The delay ends at most
-    /// `longest` after the gate last released clients.
+    /// Returns `true` if an idle thread should delay its AOF commit to include writes from more clients. The thread
+    /// then polls its sockets instead of sleeping, and soon calls this function again. `longest` is the maximum delay,
+    /// measured from when the gate last released clients.
     pub fn lingers(&self, lane: usize, longest: Duration) -> bool {
         let lane = &self.lanes[lane];
         if lane.times.load(Ordering::Relaxed) == 0 {
@@ -361,12 +367,14 @@ impl Gate {
         lingers
     }
 
-    /// Returns the number of waiting entries: one per waiting connection, sometimes a few more.
+    /// Returns the number of entries in the wait lists. This can be slightly higher than the number of waiting
+    /// connections.
     pub fn waiting(&self) -> usize {
         self.lanes.iter().map(|lane| lane.waiting.lock().len()).sum()
     }
 
-    /// Releases a thread's clients as the gate opens. Runs as a task on that thread for its whole lifetime.
+    /// Wakes a thread's waiting clients whenever the gate advances. Each worker thread runs this as a task that never
+    /// ends.
     pub async fn serve(&self, lane: usize) {
         std::future::poll_fn(|cx| {
             self.lanes[lane].waker.register(cx.waker());
@@ -409,7 +417,8 @@ impl Gate {
                 }
             }
             if self.is_stuck() {
-                // These clients stay in the list, because their write replies must keep waiting.
+                // Wake these clients but keep them in the list, because their replies to write commands must still
+                // wait.
                 free.extend(waiting.iter().map(|(_, client)| Arc::clone(client)));
             }
             free

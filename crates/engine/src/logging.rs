@@ -1,4 +1,5 @@
-//! Log lines in the format that Redis tooling parses: `PID:M date level message`, followed by the `tracing` fields.
+//! Writes the server log in the format that Redis tools expect: `PID:M date level message`, followed by the `tracing`
+//! fields.
 
 use std::fmt::Write as _;
 use std::io;

@@ -36,8 +36,8 @@ pub fn figures() -> AllocatorStats {
 
 /// Immediately releases all unused pages to the system. Returns `false` if the allocator refuses.
 ///
-/// The allocator normally releases pages that have been unused for `dirty_decay_ms`. Setting that to 0 forces the
-/// release without an unsafe call.
+/// The allocator normally releases a page once it has been unused for `dirty_decay_ms`. This function temporarily sets
+/// that time to 0, which forces the release and needs no `unsafe` code.
 pub fn purge() -> bool {
     /// Serializes purges. A purge temporarily sets the decay time to 0. A concurrent purge could mistake that 0 for the
     /// original setting and restore it.

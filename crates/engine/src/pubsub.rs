@@ -1,6 +1,7 @@
-//! Pub/sub channels, patterns and their subscribers.
+//! Pub/Sub channels, patterns and their subscribers. Messages are delivered to each subscriber's mailbox. A slow
+//! subscriber is disconnected when it exceeds its output limit.
 //!
-//! Must not know: keys, commands. Messages go into mailboxes; a slow reader is disconnected by its output limit.
+//! Must not know: keys, commands.
 
 use std::collections::HashMap;
 use std::hash::BuildHasher;
@@ -16,7 +17,8 @@ use crate::client::Client;
 type Listeners = HashMap<u64, Arc<Client>>;
 type ByName = HashMap<Box<[u8]>, Listeners>;
 
-/// Number of partitions of the channel table, so that publishers to different channels rarely contend.
+/// Number of partitions in the channel table. Each has its own lock, so publishers to different channels rarely block
+/// each other.
 const PARTS: usize = 64;
 
 /// A table of either regular or shard channels, divided into partitions. A partition stays locked while a message is
@@ -150,7 +152,8 @@ impl PubSub {
         if !self.is_used() {
             return 0;
         }
-        // Hold this lock while delivering to pattern subscribers too. See `Channels`.
+        // Keep the partition locked while delivering to pattern subscribers, so that they also see the messages in the
+        // same order. See `Channels`.
         let part = self.channels.part(channel);
         let mut sent = part
             .get(channel)
@@ -166,7 +169,7 @@ impl PubSub {
         sent
     }
 
-    /// Sends a message to the subscribers of a shard channel and returns their number.
+    /// Sends a message to the subscribers of a shard channel. Returns the number of subscribers.
     pub fn spublish(&self, channel: &[u8], message: &[u8]) -> usize {
         if !self.sharded.is_used() {
             return 0;
@@ -186,7 +189,8 @@ impl PubSub {
         self.sharded.names(pattern)
     }
 
-    /// Returns `true` if the client has a subscription that `may_listen(name, is_pattern)` rejects.
+    /// Returns `true` if the client is subscribed to a forbidden channel or pattern. `may_listen(name, is_pattern)`
+    /// says which ones are allowed.
     pub fn listens_beyond(&self, client: u64, may_listen: impl Fn(&[u8], bool) -> bool) -> bool {
         let beyond = |names: &ByName, is_pattern| {
             names

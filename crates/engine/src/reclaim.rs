@@ -8,8 +8,8 @@ use holdfast_storage::effects::Garbage;
 
 use crate::memory;
 
-/// The queue to the reclaim thread. If it is full, the sender frees the garbage itself, which bounds the memory waiting
-/// to be freed.
+/// The queue of values for the `reclaim` thread to free. If the queue is full, the sending thread frees the values
+/// instead. This limits the amount of memory that is waiting to be freed.
 #[derive(Debug)]
 pub struct Reclaim {
     queue: SyncSender<Vec<Garbage>>,

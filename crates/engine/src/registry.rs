@@ -43,7 +43,7 @@ pub struct CommandEntry {
     pub run: Run,
     /// How its shards are found.
     pub keys: KeyPlan,
-    /// Argument index of the field or member that a single-key command looks up.
+    /// For a single-key command that looks up a field or member, the index of that argument.
     pub element: Option<u8>,
     /// True if the execution time grows with the size of the data.
     pub may_take_long: bool,
@@ -70,9 +70,9 @@ impl CommandEntry {
         }
     }
 
-    /// Returns `false` if the command never appears in a log, because it changes no data or is logged as other
-    /// commands. Running such a command from a log is unsafe: it might block, exit the process, or wait for shards that
-    /// its own thread has locked.
+    /// Returns `true` if the command may appear in a log. Other commands either change no data or are logged in a
+    /// rewritten form. Running one of them from a log is unsafe: it might block, exit the process, or wait for shards
+    /// that its own thread has locked.
     pub fn may_be_logged(&self) -> bool {
         match self.run {
             Run::Data(_) => true,
@@ -120,7 +120,7 @@ pub enum RenameError {
 pub struct Registry {
     /// Commands by declared name.
     by_name: Names,
-    /// Commands by client-visible name, if any have been renamed.
+    /// A map from the names that clients use to commands. Set only if `rename-command` is configured.
     renamed: OnceLock<Names>,
     /// Top-level commands, sorted by name.
     top: Vec<&'static CommandEntry>,
@@ -144,9 +144,11 @@ impl Registry {
         REGISTRY.get_or_init(|| Self::build(server_commands))
     }
 
-    /// Renames commands for clients; an empty name disables a command. Called once, before any client connects. ACL
-    /// rules use the declared names, so they may be loaded earlier. Logged commands may use either name
-    /// ([`Registry::resolve_logged`]).
+    /// Applies the `rename-command` lines. An empty new name disables a command. Called once, before any client
+    /// connects.
+    ///
+    /// ACL rules use the original names, so the rules may be loaded before this call. Commands in a log may use either
+    /// name (see [`Registry::resolve_logged`]).
     ///
     /// # Errors
     /// See [`RenameError`].
@@ -254,7 +256,7 @@ impl Registry {
         }
     }
 
-    /// Returns the command or subcommand that a client's frame calls.
+    /// Looks up the command or subcommand for a client's request.
     #[inline]
     pub fn resolve(&self, frame: &Frame<'_>) -> Result<&'static CommandEntry, LookupError> {
         resolve_in(self.called(), frame)
@@ -318,7 +320,8 @@ fn find_sub(container: &'static CommandEntry, name: &[u8]) -> Option<&'static Co
         .find(|e| e.short_name().as_bytes().eq_ignore_ascii_case(name))
 }
 
-/// Returns the argument index of the first element that a command looks up, based on the declared argument names.
+/// Returns the index of the command's first field or member argument. The index is derived from the argument names in
+/// `spec`.
 fn element(spec: &Spec) -> Option<u8> {
     let collection = matches!(
         spec.group,
@@ -362,8 +365,8 @@ fn key_plan(spec: &Spec) -> KeyPlan {
     }
 }
 
-/// Returns `true` if the command needs all shards. Server commands such as INFO, DEBUG and MEMORY may access any data.
-/// So a server command needs all shards unless it is listed here.
+/// Returns `true` if the command needs all shards locked. This is the default for server commands, because INFO, DEBUG,
+/// MEMORY and others may access any data. The exceptions are listed in the function body.
 pub fn wants_all(entry: &CommandEntry) -> bool {
     match (entry.run, entry.keys) {
         (Run::Server(_), _) => !matches!(

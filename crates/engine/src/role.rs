@@ -30,7 +30,8 @@ pub struct Role {
 pub trait RoleOwner: Send + Sync {
     /// Returns `true` if the link to the primary is up.
     fn is_link_up(&self) -> bool;
-    /// Appends commands that change no data to the log. Returns the new end offset, or `None` if the log must not grow.
+    /// Appends commands to the log. They must not change any data. Returns the new end offset, or `None` if appending
+    /// is currently not allowed.
     fn append_message(&self, commands: &[u8]) -> Option<u64>;
     /// Returns the replication id that other servers use for the log up to offset `end`.
     fn id_at(&self, end: u64) -> ReplId;

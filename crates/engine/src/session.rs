@@ -75,13 +75,14 @@ const WHOLE_LOG: u64 = u64::MAX;
 /// Watched keys.
 #[derive(Debug, Default)]
 pub struct Watching {
-    /// The Unix time in ms at which each (database, key) was first watched.
+    /// The watched (database, key) pairs, each with the Unix time in ms when it was first watched.
     pub keys: BTreeMap<(u32, Box<[u8]>), i64>,
     /// Set when a watched key changes.
     pub dirty: Option<WatchFlag>,
 }
 
-/// The state of a client's wait for a slot that is migrating to this node. Reset whenever the client sends more data.
+/// Tracks whether a client is waiting for a slot that is migrating to this node. The state is reset whenever the client
+/// sends more data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Arrival {
     /// No command has waited.
@@ -125,9 +126,9 @@ pub struct Session {
     pub replies: Replies,
     /// True if CLIENT TRACKING is on.
     pub tracks: bool,
-    /// The log offset that the next WAIT refers to. After a write, this is the end of that write. After any other
-    /// command it is [`WHOLE_LOG`], because the command may have seen other clients' writes. It is 0 before the first
-    /// command.
+    /// The log offset that the next WAIT will wait for. If the last command was a write, this is the offset at the end
+    /// of that write. Otherwise it is [`WHOLE_LOG`], because the command may have seen other clients' writes. It is 0
+    /// before the first command.
     pub seen_to: u64,
     /// Subscribed channels.
     pub channels: BTreeSet<Box<[u8]>>,
@@ -139,7 +140,7 @@ pub struct Session {
     pub is_monitor: bool,
     /// Steady clock time when the client was last released from a pause or throttle, in ms.
     pub released_at_ms: i64,
-    /// True if the postponed command is waiting for a pause or write throttling to end. A command postponed for any
+    /// True if the postponed command is waiting because of a pause or write throttling. A command postponed for any
     /// other reason is retried after a short delay.
     pub is_held: bool,
     /// Whether commands have waited for a slot that is migrating to this node. Reset on each socket read.
@@ -207,7 +208,7 @@ impl Session {
         observe.changed();
     }
 
-    /// Sets the client for which the worker tracks reads.
+    /// Tells the worker whether to track this client's reads for client-side caching.
     #[inline]
     pub fn note_tracker(&self, w: &mut Worker) {
         w.tracker = if self.tracks { self.client.tracker() } else { None };

@@ -1,4 +1,5 @@
-//! Counters. Each thread has its own row, so counting causes no contention. INFO sums the rows.
+//! Statistics counters. They form a table with one row per thread, so threads do not contend when they count. INFO sums
+//! the rows.
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
@@ -11,7 +12,7 @@ use crate::registry::Registry;
 
 macro_rules! counters {
     ($($(#[$m:meta])* $name:ident),* $(,)?) => {
-        /// Counts that a thread has not yet added to its row.
+        /// A thread's local counts, not yet added to its row in the shared table.
         #[derive(Debug, Default, Clone, PartialEq, Eq)]
         pub struct Counters { $($(#[$m])* pub $name: u64),* }
 
@@ -68,17 +69,17 @@ counters! {
     auth_failures,
     /// Commands that the user may not run.
     acl_denied_commands,
-    /// Commands on databases that the user may not use.
+    /// Commands denied because the user may not access the database.
     acl_denied_databases,
-    /// Commands on keys that the user may not use.
+    /// Commands denied because the user may not access a key.
     acl_denied_keys,
-    /// Commands on channels that the user may not use.
+    /// Commands denied because the user may not access a channel.
     acl_denied_channels,
     /// Objects freed in the background.
     lazyfreed,
     /// Batches of commands executed.
     cycles,
-    /// Time spent on command batches, including sending, in ns.
+    /// Time spent running command batches and sending their replies, in ns.
     cycle_nanos,
 }
 
@@ -150,11 +151,11 @@ pub struct Stats {
     errors: Box<[Errors]>,
     /// True if there were too many error codes. Error statistics then stay off until they are reset.
     errors_off: AtomicBool,
-    /// Time spent on removing expired keys in the background, in us.
+    /// Time spent removing expired keys in the background, in microseconds.
     pub expire_us: AtomicU64,
     /// Number of active expiry cycles that hit their time limit.
     pub expire_caps: AtomicU64,
-    /// Total duration of past periods over `maxmemory`, in ms.
+    /// Total time that memory use was over `maxmemory`, in ms. A period that is still ongoing is not included.
     exceeded_ms: AtomicU64,
     /// Steady clock time when memory use exceeded `maxmemory`, in ms, or 0 if it is within the limit.
     exceeded_since_ms: AtomicI64,
@@ -279,7 +280,8 @@ impl Stats {
         }
     }
 
-    /// Returns the time spent over `maxmemory` in ms, both in total and in the current period.
+    /// Returns two durations in ms: the total time spent over `maxmemory`, and the length of the current period over
+    /// it.
     pub fn exceeded_ms(&self, steady_ms: i64) -> (u64, u64) {
         let current = match self.exceeded_since_ms.load(Ordering::Relaxed) {
             0 => 0,

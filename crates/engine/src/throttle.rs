@@ -25,7 +25,7 @@ pub enum Cause {
 
 const CAUSES: usize = 4;
 /// Polling interval of a connection throttled by a snapshot, in ms. The interval is short because a snapshot catches up
-/// quickly. With other causes, the connection is woken when throttling ends.
+/// quickly. A connection throttled for another reason is woken explicitly when throttling ends.
 const FAST_POLL_INTERVAL_MS: u64 = 1;
 const SLOW_POLL_INTERVAL_MS: u64 = 50;
 
@@ -47,7 +47,7 @@ impl Throttle {
         self.on.load(Ordering::Relaxed) != 0
     }
 
-    /// Returns `true` if writers must wait even if they have just been delayed.
+    /// Returns `true` if writers must wait until throttling ends, rather than continue after a brief delay.
     #[inline]
     pub fn stops(&self) -> bool {
         self.on.load(Ordering::Relaxed) & !bit(Cause::Snapshot) != 0

@@ -21,18 +21,19 @@ use crate::routing::router::Router;
 use crate::stats::Counters;
 use crate::{Engine, crash, memory};
 
-/// Maximum size of one socket read, in bytes. This also bounds the input executed before replies are written.
+/// Maximum size of one socket read, in bytes. This also limits how much input is processed before the replies are sent.
 pub const READ_BUFFER: usize = 64 << 10;
 
 /// Where the commands of a thread come from.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Source {
-    /// Clients. Changes are logged and expired keys are removed.
+    /// The commands come from clients. Changes are logged, and expired keys are removed.
     #[default]
     Clients,
     /// The append-only file at startup. Nothing is logged and no notifications are sent.
     Replay,
-    /// The primary's stream. It is copied to this server's log, so effects are not logged.
+    /// The commands come from the primary. The stream is copied unchanged to this server's log, so the commands'
+    /// effects are not logged separately.
     Mirror,
 }
 
@@ -55,12 +56,12 @@ pub struct Worker {
     pub transaction: Option<Transaction>,
     /// Log offset at the end of the running command's writes, or 0 if it wrote nothing.
     pub written_to: u64,
-    /// The log offset that this batch's replies depend on, plus 1. The value 0 means that the replies depend on no
-    /// data. See [`Worker::saw`].
+    /// The highest log offset that this batch's replies depend on. It is stored as offset + 1, so that 0 can mean "no
+    /// dependency". See [`Worker::saw`].
     seen: u64,
     /// The era of the [reply gate](crate::gate) in which the batch began. Each role change starts a new era.
     pub era: u64,
-    /// True if data has been appended to the log and its readers have not been notified.
+    /// True if data has been appended to the log but the log's readers have not been woken yet.
     pub logged: bool,
     /// True if a script has asked for its writes not to be logged.
     pub unlogged: bool,
@@ -93,7 +94,7 @@ pub struct Worker {
     pub import_mode: bool,
     /// True if import mode is on and the current client has called CLIENT IMPORT-SOURCE.
     pub import_source: bool,
-    /// True if the running command comes from a slot migration, where the source decides on expiry.
+    /// True if the running command comes from a slot migration. The source node then decides when keys expire.
     pub imports_slots: bool,
     /// Number of error replies since the thread started.
     pub errors: u64,
@@ -126,7 +127,7 @@ pub struct Transaction {
     pub commands: Vec<(u32, Vec<u8>)>,
     /// Total number of commands to log. One executed command may produce several.
     pub count: usize,
-    /// Encoded publish commands. They change no data and are logged after the others.
+    /// The transaction's publish commands, encoded for the log. They change no data and are logged after its writes.
     pub messages: Vec<u8>,
     /// Messages for other nodes of the cluster. They are sent after the commands are logged.
     pub cluster_messages: Vec<OutgoingMessage>,
@@ -134,7 +135,7 @@ pub struct Transaction {
     pub is_void: bool,
 }
 
-/// Size above which a buffer is freed after a batch, in bytes.
+/// Buffers larger than this (in bytes) are freed after a batch.
 const MAX_KEPT_BUFFER_BYTES: usize = 256 << 10;
 
 thread_local! {
@@ -143,7 +144,7 @@ thread_local! {
 }
 
 impl Worker {
-    /// Creates a worker. `id` is its row of counters.
+    /// Creates a worker. `id` is its row in the table of per-thread counters.
     pub fn new(engine: Arc<Engine>, id: usize) -> Self {
         let router = Router::of(&engine);
         let mut w = Self {
@@ -245,7 +246,7 @@ impl Worker {
         self.refresh();
     }
 
-    /// Records that the reply reflects data logged up to `logged_to`. The reply waits until the [reply
+    /// Records that the reply depends on the writes up to log offset `logged_to`. The reply waits until the [reply
     /// gate](crate::gate) reaches that offset. The data must still be locked.
     #[inline]
     pub fn saw(&mut self, logged_to: u64) {
@@ -265,7 +266,7 @@ impl Worker {
         self.engine.stats.note_error(self.id, text);
     }
 
-    /// Discards the state left by a batch that a panic interrupted.
+    /// Discards the state left over from a batch that panicked.
     fn forget(&mut self) {
         self.reply.clear();
         self.effects.clear();
@@ -278,8 +279,8 @@ impl Worker {
         self.meter.resumed = false;
     }
 
-    /// Turns the collection of changed keys on or off, depending on whether a listener needs them. The shards about to
-    /// change must be locked.
+    /// Makes the next command record which keys it changes, but only if a listener needs that information. The
+    /// command's shards must already be locked.
     #[inline]
     pub fn collect_changed_keys(&mut self) {
         self.effects.want_touched = self.source != Source::Replay && self.engine.listeners.want_keys();

@@ -1,5 +1,6 @@
-//! The append-only file: a manifest listing a base file and incremental files, and the commands in those files. It uses
-//! the Redis 7 layout: <https://redis.io/docs/latest/operate/oss_and_stack/management/persistence/>.
+//! The append-only file (AOF). It consists of a base file, incremental files of commands, and a manifest that lists
+//! these files. This is the Redis 7 layout:
+//! <https://redis.io/docs/latest/operate/oss_and_stack/management/persistence/>.
 //!
 //! Must not know: the data, how commands are run.
 

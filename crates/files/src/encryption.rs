@@ -45,12 +45,14 @@ const TAG: usize = 16;
 const BLOCK: usize = 64 << 10;
 /// The last-block flag: the top bit of a block's length field.
 const LAST_BLOCK_FLAG: u32 = 1 << 31;
-/// Number of blocks encrypted with one key. This is far too few to reuse a nonce or to reach the AES-GCM data limit.
+/// Number of blocks encrypted with one key. The key changes long before a nonce could repeat or the AES-GCM data limit
+/// could be reached.
 const BLOCKS_PER_SEGMENT: u32 = 1 << 24;
-/// The nonce prefix. STREAM uses 5 of the nonce's 12 bytes. The rest can be constant because no two files share a key.
+/// The constant first 7 bytes of the 12-byte nonce. The STREAM construction supplies the other 5 bytes. A constant
+/// prefix is safe because no two files share a key.
 const NONCE_PREFIX: [u8; 7] = [0; 7];
 
-/// Why an encrypted file cannot be read. The file is never changed.
+/// An error from reading an encrypted file. The file is left unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum DecryptError {
     /// The file does not start with the encryption header.

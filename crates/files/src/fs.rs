@@ -24,8 +24,8 @@ pub trait WriteFile: Write + Send + Debug {
     fn sync(&mut self) -> io::Result<()>;
     /// Returns a second handle to the file, so that one thread can sync it while another keeps writing.
     fn handle(&self) -> io::Result<Box<dyn SyncFile>>;
-    /// Writes the data flushed so far to disk, before the file is complete. An implementation may do nothing, because
-    /// [`Self::sync`] is called at the end.
+    /// Writes already flushed data to disk while the file is still being written. An implementation may do nothing,
+    /// because [`Self::sync`] is called when the file is complete.
     fn write_behind(&mut self) -> io::Result<()> {
         Ok(())
     }
@@ -70,7 +70,8 @@ pub trait Fs: Send + Sync + Debug {
     fn open_whole(&self, path: &Path) -> io::Result<Box<dyn Read + Send>> {
         self.open(path)
     }
-    /// Reads `len` raw bytes at offset `from` without decrypting them. Returns fewer if the file ends first.
+    /// Reads `len` raw bytes at offset `from` without decrypting them. Returns fewer bytes if the end of the file is
+    /// reached.
     fn read_at(&self, path: &Path, from: u64, len: usize) -> io::Result<Vec<u8>>;
     /// Returns a file's on-disk length in bytes, or a `NotFound` error if it does not exist.
     fn len(&self, path: &Path) -> io::Result<u64>;
@@ -78,7 +79,8 @@ pub trait Fs: Send + Sync + Debug {
     fn is_blank(&self, path: &Path) -> io::Result<bool> {
         Ok(self.len(path)? == 0)
     }
-    /// Durably truncates a file so that [`Fs::open`] reads `len` bytes. The file must have no active writer.
+    /// Truncates a file and makes the change durable. `len` is the length of the content as read through [`Fs::open`].
+    /// The file must have no active writer.
     fn truncate(&self, path: &Path, len: u64) -> io::Result<()>;
     /// Makes a file's contents durable against power loss, regardless of which process wrote them.
     fn sync(&self, path: &Path) -> io::Result<()>;
@@ -90,9 +92,10 @@ pub trait Fs: Send + Sync + Debug {
     fn create_dir(&self, path: &Path) -> io::Result<()>;
     /// Returns the sorted names of the files in a directory.
     fn list(&self, path: &Path) -> io::Result<Vec<PathBuf>>;
-    /// Makes file creations, renames and removals in a directory durable against power loss.
+    /// Syncs a directory, so that changes to its entries (created, renamed or removed files) survive a power loss.
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
-    /// Returns the current working directory. It can change, so callers should resolve long-lived paths against it.
+    /// Returns the current working directory. Callers should use it to make long-lived paths absolute, because the
+    /// working directory can change.
     fn working_dir(&self) -> io::Result<PathBuf>;
 
     /// Returns `true` if the file exists.
@@ -113,9 +116,10 @@ pub fn directory_of(path: &Path) -> &Path {
     }
 }
 
-/// Atomically replaces a file, so that a crash leaves either the old or the complete new version. `write` fills a
-/// temporary file, which is synced and renamed, and then the directory is synced. On error, the temporary file is
-/// removed.
+/// Atomically replaces a file, so that a crash leaves either the old version or the complete new version.
+///
+/// Calls `write` to fill a temporary file. Then syncs that file, renames it, and syncs the directory. On error, the
+/// temporary file is removed.
 pub fn replace(
     fs: &dyn Fs,
     path: &Path,

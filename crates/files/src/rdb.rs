@@ -56,11 +56,13 @@ pub trait Watcher {
     }
 }
 
-/// Writes the rest of a snapshot to `temporary` and renames it to `path`, so that `path` always holds a complete file.
-/// `file` must already contain everything that precedes the keys. Returns the number of bytes written.
+/// Saves the remaining keys of a snapshot as an RDB file, and returns the number of bytes written. `file` must already
+/// contain everything that precedes the keys. The data is written to `temporary`, which is then renamed, so `path`
+/// always holds a complete file.
 ///
 /// # Errors
-/// See [`SaveError`]. The old file is unchanged, unless only the final directory sync failed.
+/// See [`SaveError`]. If the final directory sync fails, the old file has already been replaced. After any other error,
+/// the old file is unchanged.
 pub fn save(
     fs: &dyn Fs,
     path: &Path,
@@ -113,8 +115,8 @@ pub fn save(
     }
 }
 
-/// Saves a file like [`save`], but calls `fill` repeatedly to add the contents to `file`. `fill` returns `true` while
-/// there is more.
+/// Saves a file like [`save`], but calls `fill` repeatedly to add the contents to `file`. `fill` returns `true` as long
+/// as it has more data to add.
 ///
 /// # Errors
 /// Returns an error if the disk fails. The old file is unchanged.

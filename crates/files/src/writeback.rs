@@ -1,5 +1,5 @@
-//! Syncs a large file incrementally while it is being written. Otherwise the data piles up in memory, and the final
-//! sync keeps a core busy in the kernel long enough for clients to notice.
+//! Syncs a large file incrementally while it is being written. Otherwise unsynced data would pile up in memory. The
+//! final sync would then occupy a CPU core in the kernel for so long that clients would notice the delay.
 //!
 //! Must not know: what is in the file.
 
@@ -13,7 +13,8 @@ use crate::fs::WriteFile;
 /// The value comes from saving 100 MB on two fully loaded cores. The worst client latency was 6 ms with 512 KiB, 8 to
 /// 10 ms with 1 MiB, and 30 ms with a single sync at the end.
 const SYNC_INTERVAL_BYTES: usize = 512 << 10;
-/// Limit on the share of time spent syncing: 3 means one third. If syncs are slow, more data is written between them.
+/// Syncing may take at most `1 / SYNC_TIME_DIVISOR` of the elapsed time. If the disk is slow, the file is synced less
+/// often to stay within this limit.
 const SYNC_TIME_DIVISOR: u32 = 3;
 /// Maximum number of bytes written between syncs. Without this cap, a slow sync would lead to a larger batch and so to
 /// an even slower sync. Meanwhile, changed data would accumulate in memory.

@@ -10,9 +10,11 @@
 //!   id         <----------------- valid -------------------->
 //! ```
 //!
-//! A log offset is the number of bytes before a position. The Redis protocol instead gives the 1-based number of the
-//! first byte requested. Only this file converts between the two. Sources:
-//! <https://redis.io/docs/latest/operate/oss_and_stack/management/replication/> and the replies of Redis 7.0.15.
+//! Log offsets are 0-based: they count the bytes before a position. In the Redis protocol, a replica instead sends the
+//! 1-based number of the first byte that it needs. Only this file converts between the two conventions.
+//!
+//! Sources: <https://redis.io/docs/latest/operate/oss_and_stack/management/replication/> and the replies of Redis
+//! 7.0.15.
 //!
 //! Must not know: sockets, replies, what the bytes mean.
 
@@ -59,7 +61,7 @@ impl fmt::Debug for ReplId {
 pub struct Second {
     /// The previous replication ID.
     pub id: ReplId,
-    /// Log offset up to which both histories are identical.
+    /// The log offset at which the ID changed. The old and new histories are identical up to this offset.
     pub end: u64,
 }
 
@@ -147,15 +149,16 @@ impl History {
         self.id = id;
     }
 
-    /// Adopts the new `id` of a newly promoted primary, starting at local log offset `end`.
+    /// Switches to the new `id` that this replica's primary took when it was promoted. `end` is the local log offset of
+    /// the switch.
     pub fn renamed(&mut self, id: ReplId, end: u64) {
         if id != self.id {
             self.promoted(id, end);
         }
     }
 
-    /// Switches to `id` and forgets all earlier IDs. Used when the data set is replaced by one with another replication
-    /// ID, or to invalidate everything sent to replicas so far.
+    /// Switches to `id` and forgets all earlier IDs. Call this after loading a data set that has a different
+    /// replication ID, or to invalidate everything sent to replicas so far.
     pub fn replaced(&mut self, id: ReplId) {
         *self = Self::new(id);
     }
@@ -165,7 +168,7 @@ impl History {
         let PsyncRequest::Rest { id, offset: wanted } = ask else {
             return PsyncAnswer::Full(Why::Asked);
         };
-        // Convert to a log offset: the number of bytes before the requested one.
+        // Convert the 1-based protocol offset to a 0-based log offset.
         let place = wanted.checked_sub(1).and_then(|at| u64::try_from(at).ok());
         if id != Some(self.id) {
             match self.second {

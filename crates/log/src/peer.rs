@@ -28,7 +28,8 @@ pub struct Introduction {
     pub eof: bool,
     /// True if the replica accepts a new replication ID in `+CONTINUE` (`capa psync2`).
     pub psync2: bool,
-    /// True if the replica has data from the primary at this address, and Sentinel can promote it (`capa promotable`).
+    /// True if the replica announced `capa promotable`. This means that its data came from the primary at the address
+    /// it is connecting to, and that Sentinel can promote the replica.
     pub promotable: bool,
     /// True if the replica wants only a snapshot, without the stream (`rdb-only 1`).
     pub rdb_only: bool,
@@ -47,7 +48,7 @@ pub enum Said {
     Noted,
     /// `ack`: the replica has received the log up to this offset.
     Received(u64),
-    /// `fack`: the replica has synced the log up to this offset to its append-only file.
+    /// `fack`: the replica's append-only file is synced up to this log offset.
     Synced(u64),
     /// `getack`: a request for a replica to send an acknowledgement.
     AckWanted,

@@ -2,7 +2,8 @@
 
 use crate::ReplId;
 
-/// Upper bound for offsets read from a file, so that protocol offsets can keep growing without overflow.
+/// Maximum offset that is accepted from a file. The limit leaves enough headroom for the offset to keep growing without
+/// overflow.
 pub const MAX_OFFSET: u64 = u64::MAX / 4;
 
 /// The position of a dataset in a replication history.

@@ -6,24 +6,26 @@
 //!   rate   unlimited       |  (bound - held) / 5 s, per second   |  256 KB/s   |  0
 //! ```
 //!
-//! Writers slow down as the retained data (`held`) approaches the bound. The primary can therefore keep all the log
-//! that even a slow replica needs, which avoids another full synchronization.
+//! Writers slow down as the retained data (`held`) approaches its limit (`bound`). The primary therefore does not have
+//! to discard log data that a slow replica still needs. Discarding that data would force another full synchronization.
 //!
 //! A replica does not read the log while it loads its snapshot. A minimum rate of 256 KB/s keeps writers from stalling
-//! during that time. If the retained data reaches twice the bound despite throttling, the replica is dropped
+//! during that time. If the retained data reaches twice the limit despite throttling, the replica is dropped
 //! ([`ThrottleSample::is_full`]).
 //!
-//! Must not know: clocks, what is written, or by which client.
+//! Must not know: clocks, the written data, the clients.
 
-/// Period over which writers may use up the remaining buffer space, in milliseconds. The permitted write rate is the
-/// remaining space divided by this period.
+/// Period used to compute the permitted write rate, in milliseconds. The rate is the remaining buffer space divided by
+/// this period.
 const TIME_LEFT_MS: u64 = 5_000;
-/// Maximum burst size. Writers can save up at most this many milliseconds' worth of unused write allowance.
+/// Maximum burst size, expressed as milliseconds of writing at the permitted rate. Unused write allowance accumulates
+/// only up to this amount.
 const MAX_BURST_MS: u64 = 20;
-/// Write rate that is still permitted after the retained data has reached its limit, in bytes per second.
+/// Minimum write rate, in bytes per second. Writers may continue at this rate after the retained data has reached its
+/// limit.
 ///
-/// Suppose that the limit is 5% of the data set. At this rate, the retained data reaches twice the limit only if the
-/// replica receives and loads its snapshot at under 5 MB/s.
+/// The rate is low enough that only a very slow replica lets the retained data grow to twice the limit. For example,
+/// with a limit of 5% of the data set, the replica would have to receive and load its snapshot at under 5 MB/s.
 const MIN_BYTES_PER_SEC: u64 = 256 << 10;
 
 /// The write rate limiter for full synchronizations.
@@ -68,7 +70,7 @@ impl FullSyncThrottle {
             return true;
         }
         if !std::mem::replace(&mut self.slow, true) {
-            // Writes made before throttling began do not count against the allowance.
+            // Do not charge the allowance for data that was written before throttling began.
             self.room = 0;
             return false;
         }
@@ -93,14 +95,15 @@ mod tests {
     const BOUND: u64 = 64 << 20;
     const SAMPLE_INTERVAL_MS: u64 = 2;
 
-    /// Simulates writers that attempt `rate` bytes per ms and a replica that reads `drain` bytes per ms. Returns the
-    /// peak bytes retained and the total written.
+    /// Simulates writers that try to write `rate` bytes per ms and a replica that reads `drain` bytes per ms. Returns
+    /// the peak size of the retained data and the total size of the written data, in bytes.
     fn run(ms: u64, rate: u64, drain: u64) -> (u64, u64) {
         let (most, written, _) = run_and_wait(ms, rate, drain);
         (most, written)
     }
 
-    /// Runs the simulation and returns the peak bytes retained, the total written, and the longest writer stall in ms.
+    /// Runs the simulation. Returns the peak number of retained bytes, the total number of written bytes, and the
+    /// longest time that writers were blocked, in ms.
     fn run_and_wait(ms: u64, rate: u64, drain: u64) -> (u64, u64, u64) {
         let mut door = FullSyncThrottle::default();
         let (mut end, mut place, mut most, mut open) = (0, 0, 0, true);
@@ -164,8 +167,8 @@ mod tests {
         assert!((taken..most).contains(&written), "{written} of {taken}");
     }
 
-    /// For any writer and replica speeds, the retained data stays close to the bound. The excess is at most the writes
-    /// of one sampling interval plus the writes allowed by the minimum rate.
+    /// The retained data must stay close to its limit at any writer and replica speed. It may exceed the limit only by
+    /// the data written in one sampling interval, plus the data that the minimum rate allows.
     #[test]
     fn many_seeds_stay_below_the_bound() {
         for seed in 0..200u64 {

@@ -1,8 +1,8 @@
 //! A seeded random simulation in which servers write, replicate, lose their links, change roles and restart. Servers
 //! with the same replication ID and offset must always have applied the same bytes.
 //!
-//! It uses the real log, ID and offset logic, and replica handshake. Each data set is modelled as a hash of all bytes
-//! ever applied, so a single wrong byte causes a permanent mismatch.
+//! The simulation uses the real code for the log, for replication IDs and offsets, and for the replica handshake. Each
+//! data set is modelled as a hash of all bytes ever applied, so a single wrong byte causes a permanent mismatch.
 //!
 //! For a long run: `SIMULATION_STEPS=100000000 cargo test --release -p holdfast-log --test simulation`.
 
@@ -58,7 +58,8 @@ impl Data {
 /// A replica's link.
 enum Link {
     Down,
-    /// A snapshot transfer with `left` steps remaining. The log after the snapshot is pinned.
+    /// A snapshot transfer that completes after `left` more steps. `reader` makes the log retain all data after the
+    /// snapshot point.
     Transfer {
         id: ReplId,
         offset: u64,
@@ -191,8 +192,8 @@ impl World {
         node.saved = (node.history, node.log.end_offset(), node.data);
     }
 
-    /// Restarts a server from its saved state. A primary takes a new replication ID, because it may have sent data that
-    /// it had not saved.
+    /// Restarts a server from its saved state. A primary takes a new replication ID, because its replicas may have
+    /// received data that is missing from the saved state.
     fn restart(&mut self, n: usize) {
         let id = self.chance.id();
         let node = &mut self.nodes[n];
@@ -214,7 +215,7 @@ impl World {
         }
         self.counts.restarts += 1;
         self.drop_replicas(n);
-        // Save again, because a primary's old file may still describe it as a replica.
+        // Save again, because a primary's saved state may date from when the server was still a replica.
         self.save(n);
     }
 
@@ -404,7 +405,7 @@ impl World {
         }
     }
 
-    /// Stops injecting faults and has all servers replicate from the first one. They must end up with the same data.
+    /// Stops injecting faults and makes the first server the only primary. All servers must end up with the same data.
     fn come_to_rest(&mut self) {
         for n in 1..NODES {
             let was_primary = matches!(self.nodes[n].role, Role::Primary);

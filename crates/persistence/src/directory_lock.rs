@@ -17,7 +17,8 @@ use parking_lot::Mutex;
 pub struct Neighbours(Mutex<Option<Flock<File>>>);
 
 impl Neighbours {
-    /// Locks the new working directory. Warns if another server there may save under the same name.
+    /// Locks the new working directory. Logs a warning if another server uses that directory and might save to the same
+    /// RDB file.
     pub fn enter(&self, config: &Config) {
         let mut own = self.0.lock();
         *own = None;

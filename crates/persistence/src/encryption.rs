@@ -1,6 +1,7 @@
-//! Configures encryption at rest: selects the keys used to write and read files.
+//! Configures encryption at rest: selects the keys used to write and read files. [`holdfast_files::encryption`] does
+//! the encryption.
 //!
-//! Must not know: how files are encrypted ([`holdfast_files::encryption`]), which files exist.
+//! Must not know: how files are encrypted, which files exist.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;

@@ -1,14 +1,12 @@
 //! Limits the memory used by a snapshot's pre-images (old values kept for the snapshot). Writers are throttled when
 //! they create pre-images faster than the scan consumes them.
 //!
-//! ```text
-//!   up to half of the limit   no throttling
-//!   up to the limit           each write batch waits for one timer tick, giving the scan CPU time
-//!   at the limit              writers wait until there is space
-//!   for longer than `snapshot-hold-timeout`   the snapshot fails and writers resume
-//! ```
+//! - Up to half of the limit, writers are not throttled.
+//! - Above half of the limit, each batch of writes waits for one timer tick. This gives the scan more CPU time.
+//! - At the limit, writers wait until there is space. If that takes longer than `snapshot-hold-timeout`, the snapshot
+//!   fails and the writers resume.
 //!
-//! Must not know: sessions; what the snapshot is for.
+//! Must not know: sessions, what the snapshot is for.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -99,8 +97,8 @@ pub fn cron(persistence: &Persistence) {
     };
     let paced = [Purpose::FullSync, Purpose::SlotMigration];
     if persistence.snapshots.running_for(&paced).is_some() {
-        // Do not abandon this snapshot. Its speed depends on the replicas or the migration target, which would only
-        // request a new one. A stalled receiver is disconnected instead.
+        // Do not abandon a snapshot for a replica or a migration target. The receiver determines its speed, and would
+        // just request another snapshot. A stalled receiver is disconnected instead.
         return;
     }
     if since.elapsed() < Duration::from_millis(timeout_ms) {

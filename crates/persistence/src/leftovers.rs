@@ -9,7 +9,7 @@ use nix::unistd::Pid;
 
 use crate::Persistence;
 
-/// Returns the pid in the name of a temporary snapshot written by Holdfast or Redis.
+/// Extracts the pid from the file name of a temporary Holdfast or Redis snapshot.
 fn writer_of(name: &str) -> Option<i32> {
     let number = name.strip_prefix("temp-")?.strip_suffix(".rdb")?;
     number.strip_prefix("repl-").unwrap_or(number).parse().ok()

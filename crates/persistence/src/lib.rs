@@ -50,7 +50,8 @@ pub struct Persistence {
     pub loading: Loading,
 }
 
-/// The file system that a server uses. The default is the real one; tests use one in memory.
+/// Options for disk access, including which file system to use. Tests replace the real file system with an in-memory
+/// one.
 #[derive(Debug)]
 pub struct DiskOptions {
     /// The file system, without encryption.
@@ -70,7 +71,7 @@ pub trait HistoryKeeper {
     fn before_snapshot_load(&self);
     /// Called at startup after the snapshot file is loaded. `loaded` is `None` if there is no file.
     fn after_snapshot_load(&self, all: &Locked<'_>, loaded: Option<&Loaded>);
-    /// Called at startup with the position that the last line of the append-only file records.
+    /// Called at startup with the log position read from the last line of the append-only file.
     fn restore_place(&self, all: &Locked<'_>, place: LogPosition);
     /// Returns the log position to record at shutdown, or `None` if no other server shares this replication history.
     fn place(&self, all: &Locked<'_>) -> Option<LogPosition>;

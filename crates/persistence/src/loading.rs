@@ -65,7 +65,7 @@ pub enum Existing {
     Replace,
 }
 
-/// The current load, and statistics of the last one.
+/// The progress of the running load operation, and statistics from the previous one.
 #[derive(Debug, Default)]
 pub struct Loading {
     current: Mutex<Option<Arc<LoadProgress>>>,
@@ -93,8 +93,8 @@ impl Loading {
         }
     }
 
-    /// Sets `key-load-delay` for the current and future loads. A positive value is microseconds per key; `-n` is one
-    /// microsecond per `n` keys.
+    /// Sets `key-load-delay`, which also affects a load that is already running. A positive value is the delay per key
+    /// in microseconds. A negative value `-n` means one microsecond per `n` keys.
     pub fn set_key_delay(&self, delay: i64) {
         self.key_delay.store(delay, Ordering::Relaxed);
     }
@@ -113,7 +113,7 @@ impl Loading {
     }
 }
 
-/// A guard that keeps a load visible in INFO.
+/// A guard that makes INFO show loading progress until it is dropped.
 #[derive(Debug)]
 pub struct VisibleLoad<'l> {
     loading: &'l Loading,
@@ -135,8 +135,8 @@ impl Drop for VisibleLoad<'_> {
 
 /// Loads the server's RDB file. Returns `None` if the file does not exist.
 ///
-/// A caller that holds all shards passes the lock and its worker in `locked`. If `locked` is `None`, several threads
-/// share the work.
+/// If the caller has locked all shards, it passes the lock and its worker in `locked`. Otherwise loading uses several
+/// threads.
 ///
 /// # Errors
 /// Returns an error if the file is not a complete RDB or contains unsupported data.

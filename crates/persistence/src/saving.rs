@@ -1,7 +1,7 @@
-//! RDB saves: scheduling, and the status of recent saves.
+//! Schedules RDB saves and tracks their status.
 //!
-//! A save takes a snapshot point, scans the data and writes a file ([`crate::snapshots`], [`holdfast_files::rdb`]). It
-//! runs on its own thread while the server keeps serving.
+//! Each save runs on its own thread while the server keeps serving clients. The thread starts a snapshot, scans the
+//! data and writes the file (see [`crate::snapshots`] and [`holdfast_files::rdb`]).
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::Persistence;
 use crate::directory_lock::Neighbours;
 use crate::snapshots::{self, Claim, HeaderOptions, Progress, Purpose};
 
-/// Minimum delay before a save point retries after a failed save, in seconds.
+/// Minimum time between a failed save and the next automatic attempt, in seconds.
 const RETRY_S: i64 = 5;
 
 /// Error message for a BGSAVE that cannot start immediately.
@@ -37,9 +37,9 @@ pub struct Saving {
     pub neighbours: Neighbours,
     /// True if a BGSAVE SCHEDULE is pending.
     pub scheduled: AtomicBool,
-    /// Unix time of the last successful save or of startup, in seconds.
+    /// Unix time of the last successful save, in seconds. Initially the startup time.
     last_save_s: AtomicI64,
-    /// Steady clock time of the last successful save or of startup, in ms.
+    /// Steady clock time of the last successful save, in ms. Initially the startup time.
     saved_at_ms: AtomicI64,
     /// Steady clock time of the last attempt in ms, or 0 if there was none.
     tried_at_ms: AtomicI64,
@@ -49,7 +49,7 @@ pub struct Saving {
     last_took_s: AtomicI64,
     /// Number of successful saves.
     saves: AtomicU64,
-    /// Set at shutdown if remaining changes must be saved once all workers have stopped.
+    /// True if a snapshot was saved for shutdown. Any later changes must then be saved after all workers have stopped.
     saved_for_shutdown: AtomicBool,
 }
 
@@ -115,8 +115,8 @@ pub fn changes(persistence: &Persistence) -> u64 {
     u64::try_from(persistence.engine.totals().dirty as i64 - base).unwrap_or(0)
 }
 
-/// Returns the RDB file's path, including the current working directory. A save therefore finishes in the directory
-/// where it started, even after CONFIG SET dir.
+/// Returns the absolute path of the RDB file. Because the path is absolute, CONFIG SET dir does not affect a save that
+/// is already running.
 pub fn path(persistence: &Persistence) -> PathBuf {
     let name = String::from_utf8_lossy(&persistence.engine.config.text(Param::Dbfilename)).into_owned();
     // If the directory is gone, the error surfaces when the path is used.
@@ -158,20 +158,20 @@ pub fn begin_in_background(persistence: &Arc<Persistence>, claim: Claim) -> Resu
             match saved {
                 Ok(()) => saving.last_failed.store(false, Ordering::Relaxed),
                 Err(NotSaved::Failed(_)) => saving.last_failed.store(true, Ordering::Relaxed),
-                // A cancelled save is not a disk failure, so it must not cause writes to be refused.
+                // Cancellation is not a disk failure, so it must not make the server refuse writes.
                 Err(NotSaved::Stopped) => {}
             }
             persistence.engine.set_save_failed(saving.last_failed());
         },
     )?;
-    // The thread exits without sending if another snapshot is still in progress.
+    // If another snapshot is still in progress, the save thread exits without sending a message, and `recv` fails.
     made.recv().map_err(|_| SNAPSHOT_BUSY_ERROR)?;
     tracing::info!("Background saving started");
     Ok(())
 }
 
-/// Saves the current data. Calls `cut_made` at the snapshot point, after which changes are no longer included. No lock
-/// may be held.
+/// Saves the current data. Calls `cut_made` once the snapshot point is fixed. Changes made after that point are not
+/// saved. No lock may be held.
 ///
 /// # Errors
 /// See [`NotSaved`]. The old file is unchanged.
@@ -300,10 +300,11 @@ pub fn cron(persistence: &Arc<Persistence>) {
     }
 }
 
-/// Saves again if data has changed since the shutdown's save. Clients may have written between that save's snapshot
-/// point and the write pause. Runs at the end of shutdown, after all work has stopped.
+/// Saves again if the data has changed since the save at shutdown. This can happen because clients can still write
+/// between that snapshot and the write pause. Runs at the end of shutdown, after all work has stopped.
 ///
-/// Also removes the temporary file of a cancelled save, because that save's thread may still be blocked on the disk.
+/// Also removes the temporary file of a cancelled save. The thread that created the file may be blocked on the disk and
+/// unable to remove it.
 pub fn save_the_rest(persistence: &Persistence) {
     if persistence.saving.saved_for_shutdown.load(Ordering::Relaxed)
         && changes(persistence) > 0

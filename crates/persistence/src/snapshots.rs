@@ -91,8 +91,8 @@ impl Snapshots {
         Some(self.begin(&mut running, purpose))
     }
 
-    /// Blocks until the running snapshot ends, then claims the right to take one. If `ask_to_stop` is set, cancels the
-    /// running snapshot.
+    /// Waits until no snapshot is running, then claims the right to start a new one. If `ask_to_stop` is set, first
+    /// cancels any running snapshot.
     pub fn claim_in_turn(self: &Arc<Self>, purpose: Purpose, ask_to_stop: bool) -> Claim {
         let mut running = self.running.lock();
         while running.is_some() {
@@ -112,8 +112,7 @@ impl Snapshots {
             self.cancel();
             self.over.wait(&mut running);
         }
-        // If the request is obsolete, leave the running snapshot alone. It may belong to the request that replaced this
-        // one.
+        // If this request is obsolete, do not cancel the running snapshot, because a newer request may have started it.
         (!is_void()).then(|| self.begin(&mut running, purpose))
     }
 
@@ -138,7 +137,8 @@ impl Snapshots {
         purposes.contains(&purpose).then_some(time)
     }
 
-    /// Returns the processed and total key counts of the running snapshot, or zeros if none is running.
+    /// Returns the running snapshot's progress as (keys processed, total keys). Returns zeros if no snapshot is
+    /// running.
     pub fn keys(&self) -> (u64, u64) {
         if self.running.lock().is_none() {
             return (0, 0);
@@ -178,7 +178,8 @@ impl Snapshots {
     }
 }
 
-/// The error returned when an earlier snapshot still needs its pre-images (old values).
+/// The error returned when a snapshot cannot start, because an earlier snapshot still needs its pre-images (old
+/// values).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("another snapshot is under way")]
 pub struct SnapshotInProgress;
@@ -188,11 +189,12 @@ pub struct SnapshotInProgress;
 pub struct SnapshotPoint<'k> {
     /// The iterator over the data as of the snapshot point.
     pub walker: Walker<'k>,
-    /// A file that already contains everything preceding the keys.
+    /// The RDB writer. Everything that comes before the keys has already been written to it.
     pub file: FileWriter,
     /// Log offset of the snapshot point. The data includes all earlier changes.
     pub offset: u64,
-    /// The database to select before reading the log from `offset`, unless the log selects one itself.
+    /// The database that a reader must select before it applies the log from `offset`. It is `None` if the log will
+    /// select a database first.
     pub selected: Option<u32>,
     /// The source code of the function libraries.
     pub libraries: Vec<Vec<u8>>,
@@ -205,13 +207,13 @@ pub struct SnapshotPoint<'k> {
 pub struct HeaderOptions {
     /// True if the file is an AOF base.
     pub aof_base: bool,
-    /// The content to include. Keys are scanned only if everything is requested.
+    /// The content to include in the snapshot. Keys are included only if the full content is requested.
     pub content: SnapshotContent,
     /// The log offset, and the database selected at that offset.
     pub place: Option<(u64, u32)>,
 }
 
-/// Takes a snapshot point. No lock may be held.
+/// Starts a snapshot of the current data. No lock may be held.
 ///
 /// # Errors
 /// Returns [`SnapshotInProgress`] if an earlier snapshot still needs its pre-images.
@@ -223,8 +225,8 @@ pub fn cut<'k>(
     cut_then(persistence, claim, notes, |_, _| {})
 }
 
-/// Takes a snapshot point and calls `at_cut` with the log offset and selected database at that point. No changes can be
-/// appended to the log during the call.
+/// Starts a snapshot, and calls `at_cut` with the log offset and the selected database at the snapshot point. No
+/// changes can be appended to the log while `at_cut` runs.
 ///
 /// # Errors
 /// Fails like [`cut`], without calling `at_cut`.
@@ -238,7 +240,8 @@ pub fn cut_then<'k>(
     let walker = Walker::begin(&mut locked).ok_or(SnapshotInProgress)?;
     persistence.snapshots.images.begin(persistence, walker.cut());
     let dirty = persistence.engine.totals().dirty;
-    // Lock the libraries too, because function changes are logged without locking shards.
+    // Lock the function libraries too. Changes to them are logged without any shard lock, so the shard locks do not
+    // prevent such changes.
     let libraries = persistence.engine.scripts.libraries.change();
     let (offset, selected) = persistence.engine.log.cut();
     let notes = HeaderOptions {
@@ -289,7 +292,8 @@ pub fn begin_file(
         (persistence.engine.now_ms() / 1000).to_string().as_bytes(),
     );
     file.aux("used-mem", memory::used().to_string().as_bytes());
-    // As in Redis 7.0.15, a server that has never had a replica has no replication history to resume from.
+    // As in Redis 7.0.15, omit the replication position on a primary that has never had a replica, because no replica
+    // could resume from it.
     let role = &persistence.engine.role;
     let is_known = role.is_replica() || role.has_backlog();
     if let Some((offset, db)) = notes.place.filter(|_| is_known)

@@ -23,7 +23,7 @@ pub fn disk(fs: Arc<dyn Fs>) -> DiskOptions {
     }
 }
 
-/// Creates an engine with the data commands only, and its persistence layer on `fs`.
+/// Creates an engine and a persistence layer that stores its files on `fs`. The engine supports only data commands.
 ///
 /// # Panics
 /// Panics if `args` is not a valid command line.

@@ -32,7 +32,7 @@ pub enum RdbError {
     /// A module value.
     #[error("data of the module type '{0}', but modules are not supported")]
     Module(String),
-    /// A collection without elements, which no key can hold. Redis skips such keys when it loads a file.
+    /// An empty collection, which is not a valid value for a key. Redis skips such keys when it loads a file.
     #[error("a collection without elements")]
     Empty,
     /// A member or field that occurs twice.

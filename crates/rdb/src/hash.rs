@@ -42,8 +42,8 @@ pub(crate) fn write<W: Write>(w: &mut RdbWriter<W>, hash: &Hash, dialect: Dialec
     })
 }
 
-/// Writes a hash with expiring fields. Fields that have already expired are included, because the loader should decide
-/// on expiry using its own clock.
+/// Writes a hash with expiring fields. Already expired fields are written too, because the server that loads the hash
+/// should use its own clock to decide which fields have expired.
 fn write_timed<W: Write>(w: &mut RdbWriter<W>, hash: &Hash, earliest: i64) -> io::Result<()> {
     w.millis(earliest)?;
     w.len(hash.iter_all().count() as u64)?;

@@ -1,12 +1,12 @@
-//! Byte sources: memory, or a stream whose declared lengths are not trusted.
+//! Input sources for the decoder: a byte slice or a stream. Length prefixes in the input are not trusted.
 
 use std::io::{self, Read};
 
 use crate::crc64::Crc64;
 use crate::error::RdbError;
 
-/// Number of bytes requested from a stream per read. It also bounds how much a corrupt length can make the reader
-/// allocate beyond the bytes actually received.
+/// Number of bytes requested from a stream per read. Even with a corrupt length prefix, the reader allocates at most
+/// this much more than it has received.
 const READ_CHUNK_BYTES: usize = 64 << 10;
 
 /// A source of bytes.
@@ -48,7 +48,7 @@ pub struct StreamInput<R> {
     /// The unconsumed part of the buffer is `from..to`.
     from: usize,
     to: usize,
-    /// Buffer offset up to which the checksum has been computed.
+    /// Number of bytes at the start of the buffer that are already included in the checksum.
     summed: usize,
     /// Stream offset of the start of the buffer.
     before: u64,

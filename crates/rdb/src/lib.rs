@@ -1,9 +1,10 @@
 //! The RDB format: encodes and decodes values for `DUMP` payloads, files and full synchronization.
 //!
-//! Pure: no files, no clock, no sockets. The decoder is safe on untrusted input: it validates every structure,
-//! allocates only as much as the input justifies, and never panics. Sources: the public descriptions of the format
-//! (rdb.fnordig.de, the wikis of redis-rdb-tools and redis-replicator), and the data that redis-server 7.0.15 writes
-//! and accepts.
+//! This crate does not access files, clocks or sockets. The decoder is safe on untrusted input: it validates every
+//! structure, allocates memory only in proportion to the input size, and never panics.
+//!
+//! Sources: the public descriptions of the format (rdb.fnordig.de, the wikis of redis-rdb-tools and redis-replicator),
+//! and the data that redis-server 7.0.15 writes and accepts.
 
 #![forbid(unsafe_code)]
 

@@ -100,7 +100,8 @@ fn node(input: &mut impl RdbInput) -> Result<Option<ListNode>, RdbError> {
             if !element.is_empty() {
                 return Ok(Some(ListNode::plain(element)));
             }
-            // Redis rejects empty plain nodes, so convert this one to avoid writing it back out.
+            // Store the empty element in a packed node. Otherwise it would later be saved as an empty plain node, which
+            // Redis rejects.
             let mut pack = Listpack::new();
             pack.push_back(&element);
             Ok(Some(ListNode::packed(pack)))

@@ -1,4 +1,4 @@
-//! LZF, the compression of long strings in RDB (Marc Lehmann's liblzf, format as its documentation describes it).
+//! LZF compression, which RDB uses for long strings. The format follows the documentation of Marc Lehmann's liblzf.
 //!
 //! ```text
 //!   000lllll  + l+1 bytes                literal run of 1..=32 bytes
@@ -12,7 +12,8 @@ const MAX_LITERAL: usize = 32;
 const MAX_COPY: usize = 264;
 /// Maximum distance of a back-reference, in bytes.
 const MAX_OFFSET: usize = 8192;
-/// The search step grows by one byte for every 2^7 bytes without a match.
+/// Controls how quickly the compressor skips incompressible data: its step size grows by one byte for every 2^7 bytes
+/// without a match.
 const STEP_SHIFT: u32 = 7;
 /// Log2 of the position table's size. RDB strings are mostly short, so the table is kept small enough to clear quickly.
 const HASH_BITS: u32 = 13;

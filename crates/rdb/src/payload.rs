@@ -33,8 +33,8 @@ pub enum PayloadError {
     Value(#[from] RdbError),
 }
 
-/// Returns the DUMP payload of a value, compressing long strings if `compress` is set. Uses the lowest RDB version of
-/// `dialect` that can represent the value.
+/// Returns the DUMP payload of a value, compressing long strings if `compress` is set. The payload uses the lowest RDB
+/// version that can represent the value in the given `dialect`.
 pub fn dump(value: ValueRef<'_>, compress: bool, dialect: Dialect) -> Vec<u8> {
     let mut w = RdbWriter::new(Vec::new(), compress);
     w.byte(type_of(value, dialect).code())

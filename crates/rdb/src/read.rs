@@ -108,8 +108,8 @@ pub(crate) fn text(input: &mut impl RdbInput) -> Result<EncodedString, RdbError>
     })
 }
 
-/// Consumes a string if it is stored verbatim, fits inline in an entry, and is not an integer. Otherwise returns `None`
-/// and consumes nothing.
+/// Reads a short string without copying it. The string must be stored verbatim, be short enough to store inline in a
+/// keyspace entry, and not be an integer. Otherwise, returns `None` and consumes no input.
 pub(crate) fn short_text<'b>(input: &mut &'b [u8]) -> Option<&'b [u8]> {
     let mut rest = *input;
     let Ok(Length::Plain(len)) = length(&mut rest) else {
@@ -131,7 +131,7 @@ pub fn string_into(input: &mut impl RdbInput, out: &mut Vec<u8>) -> Result<(), R
     Ok(())
 }
 
-/// Reads a string into `out`. If it is integer-encoded, returns the integer instead and leaves `out` empty.
+/// Reads a string into `out`. If the string is integer-encoded, returns the integer instead and leaves `out` empty.
 fn text_into(input: &mut impl RdbInput, out: &mut Vec<u8>) -> Result<Option<i64>, RdbError> {
     out.clear();
     let encoding = match length(input)? {

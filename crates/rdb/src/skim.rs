@@ -1,7 +1,7 @@
 //! Finds the end of a value without decoding it. The bytes are copied verbatim, so that another thread can decode them
-//! while the reader continues.
+//! while the reader continues. Corruption inside the value is detected later, during decoding.
 //!
-//! Must not know: what the bytes mean. Corruption inside them is detected during decoding.
+//! Must not know: what the bytes mean.
 
 use crate::error::RdbError;
 use crate::input::RdbInput;

@@ -23,15 +23,16 @@ use crate::write::RdbWriter;
 const UNKNOWN: u64 = u64::MAX;
 const NEVER: i64 = -1;
 
-/// Name and seen time of the placeholder consumer for unowned pending entries.
+/// Name and `seen-time` of the placeholder consumer for unowned pending entries.
 ///
-/// An entry that is released back to the group has no owner, but RDB requires one. Such entries are written under a
-/// consumer with an empty name and seen time 0, and any reader can claim them from there. The loader can recognize this
-/// placeholder because Redis records a seen time for every real consumer.
+/// An entry that is released back to the group has no owner, but RDB requires an owner. Such entries are therefore
+/// saved under a placeholder consumer with an empty name and a `seen-time` of 0. Any reader can claim them from that
+/// consumer. The loader can recognize the placeholder because Redis records a `seen-time` for every real consumer.
 ///
 /// If a real consumer already has the empty name, no placeholder is written, because Redis rejects duplicate consumer
-/// names. The unowned entries are added to that consumer's entries instead, and the loader recognizes them by their
-/// delivery time of 0. As a result, an entry that the real consumer claimed with time 0 is also loaded as unowned.
+/// names. The unowned entries are saved under the real consumer instead, and the loader recognizes them by their
+/// delivery time of 0. As a side effect, if the real consumer claimed an entry with time 0, that entry is also loaded
+/// as unowned.
 const PLACEHOLDER_CONSUMER: (&[u8], i64) = (b"", 0);
 /// Delivery time of an entry that was released back to the group.
 const RELEASED_DELIVERY_MS: i64 = 0;

@@ -71,7 +71,7 @@ types! {
     StreamListpacks2 = 19,
     /// A set in a listpack.
     SetListpack = 20,
-    /// A stream with the consumer active times added in Redis 7.2.
+    /// A stream that also stores each consumer's `active-time` (added in Redis 7.2).
     StreamListpacks3 = 21,
     /// A hash whose fields may expire (Redis 7.4 release candidates).
     HashMetadataEarly = 22,
@@ -85,7 +85,8 @@ types! {
     HashValkey = 22,
 }
 
-/// The format used for hashes with expiring fields, which the baseline RDB version cannot represent.
+/// The format (Redis or Valkey) used to write hashes with expiring fields. The default RDB version cannot represent
+/// such hashes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Dialect {
     /// Redis 7.4, version 12.

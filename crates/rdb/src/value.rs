@@ -48,7 +48,7 @@ pub fn type_of(value: ValueRef<'_>, dialect: Dialect) -> Type {
     }
 }
 
-/// Returns the RDB version required to read the written value.
+/// Returns the minimum RDB version that a reader must support to load `value` when it is written in `dialect`.
 pub fn version_of(value: ValueRef<'_>, dialect: Dialect) -> u16 {
     match value {
         ValueRef::Hash(hash) if hash.expiring_len() > 0 => dialect.timed_version(),
@@ -131,7 +131,7 @@ pub(crate) fn module_name(id: u64) -> String {
         .collect()
 }
 
-/// Reads the bytes of an unvalidated listpack, enforcing the maximum listpack size.
+/// Reads the bytes of a listpack. Checks the maximum listpack size, but does not validate the contents.
 pub(crate) fn packed_bytes(input: &mut impl RdbInput) -> Result<Vec<u8>, RdbError> {
     let bytes = read::string(input)?;
     if bytes.len() > listpack::MAX_BYTES {

@@ -7,7 +7,7 @@ use holdfast_storage::encoding::listpack::Item;
 
 use crate::lzf::Compressor;
 
-/// Length in bytes above which strings may be compressed. Shorter strings would not benefit.
+/// Only strings longer than this (in bytes) may be compressed. Shorter strings would not benefit.
 const COMPRESS_THRESHOLD_BYTES: usize = 20;
 /// Minimum number of bytes that compression must save.
 const MIN_SAVED_BYTES: usize = 4;

@@ -87,7 +87,7 @@ fn previous_len(bytes: &[u8], at: usize) -> Option<(usize, usize)> {
     }
 }
 
-/// Returns the element whose header is at `at`, and its end offset.
+/// Decodes the element whose header starts at offset `at`. Returns the element and its end offset.
 fn entry(bytes: &[u8], at: usize) -> Option<(Item<'_>, usize)> {
     let first = *bytes.get(at)?;
     let string = |head: usize, len: usize| {

@@ -54,7 +54,7 @@ impl<'a> Iterator for Zipmap<'a> {
     }
 }
 
-/// Returns the field and value at `at`, and their end offset.
+/// Decodes the pair that starts at offset `at`. Returns the field, the value and the pair's end offset.
 fn pair(bytes: &[u8], at: usize) -> Option<(&[u8], &[u8], usize)> {
     let (len, at) = length(bytes, at)?;
     let field = bytes.get(at..at.checked_add(len)?)?;
@@ -64,7 +64,7 @@ fn pair(bytes: &[u8], at: usize) -> Option<(&[u8], &[u8], usize)> {
     Some((field, value, at + 1 + len + unused))
 }
 
-/// Returns the length encoded at `at` and the offset after it.
+/// Decodes the length prefix at offset `at`. Returns the length and the offset of the next byte.
 fn length(bytes: &[u8], at: usize) -> Option<(usize, usize)> {
     match *bytes.get(at)? {
         BIG => {

@@ -104,8 +104,8 @@ impl<I: RdbInput> Iterator for Members<'_, I> {
         }
     }
 
-    /// Returns the declared count, so that a large set uses the large encoding from the start. The count is not used to
-    /// allocate.
+    /// Returns the member count declared in the input, so that a large sorted set is built in the large encoding from
+    /// the start. No memory is preallocated based on this count.
     fn size_hint(&self) -> (usize, Option<usize>) {
         (usize::try_from(self.left).unwrap_or(usize::MAX), None)
     }

@@ -6,12 +6,12 @@
 //! ```
 //!
 //! The old primary appends a GETACK as the last entry of its log. A replica that acknowledges everything before the
-//! GETACK is fully caught up. The GETACK has already been sent when the old primary closes the connection, and the
-//! target consumes it before taking over. Both logs therefore end at the same offset, and the new primary continues
-//! from there.
+//! GETACK is fully caught up. The GETACK itself also reaches the target's log: it is sent before the connection is
+//! closed, and the target processes it before taking over. Both logs therefore end at the same offset, and the new
+//! primary continues from there.
 //!
-//! A write admitted before the pause may still extend the log, in which case another GETACK is sent. The role changes
-//! with every shard locked, so the target cannot miss a write.
+//! A write that started before the pause may still be appended after the GETACK. The old primary then sends another
+//! GETACK. It steps down only while all shards are locked, so the target cannot miss a write.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
@@ -65,7 +65,7 @@ pub struct FailoverOptions {
 #[derive(Debug, Default)]
 pub struct Failover {
     state: AtomicU8,
-    /// The current attempt number. Threads from earlier attempts must no longer act.
+    /// The number of the current failover attempt. A thread that belongs to an earlier attempt must stop.
     attempt: Mutex<u64>,
     /// Number of times the target has been asked to take over.
     times_asked: AtomicU64,
@@ -89,7 +89,8 @@ impl Failover {
         self.state.store(state as u8, Ordering::Release);
     }
 
-    /// Returns `true` if PSYNC should ask the other server to take over, and counts the request.
+    /// Returns `true` if the next PSYNC should include FAILOVER, which asks the target to take over. In that case, also
+    /// increments `times_asked`.
     pub fn note_asked(&self) -> bool {
         let asks = self.state() == FailoverState::InProgress;
         if asks {
@@ -203,7 +204,7 @@ pub fn answered(replication: &Arc<Replication>, answer: Result<(), &str>) {
     tracing::info!("Failover completed: the target is the primary now.");
 }
 
-/// Aborts a failover, leaving this server a primary that accepts writes.
+/// Aborts a failover. Afterwards this server is a primary and accepts writes again.
 fn end(replication: &Arc<Replication>, why: &str) {
     let failover = &replication.failover;
     let mut attempt = failover.attempt.lock();
@@ -229,8 +230,8 @@ fn is_wanted(replica: &AttachedReplica, options: &FailoverOptions) -> bool {
 /// Waits until a replica has caught up, then fails over to it.
 fn wait_for_target(replication: &Arc<Replication>, options: &FailoverOptions, number: u64) {
     let failover = &replication.failover;
-    // Wait for any REPLICAOF that started before this failover. REPLICAOF holds all shard locks when it checks for a
-    // failover, so taking any one lock is enough.
+    // Wait for any REPLICAOF that started before this failover to finish. REPLICAOF holds all shard locks when it
+    // checks for a failover, so locking a single shard is enough to wait for it.
     drop(replication.engine.keyspace.lock_one(0));
     let deadline = options.timeout.map(|timeout| Instant::now() + timeout);
     let mut asked = AckRequest { begin: 0, end: 0 };
@@ -284,8 +285,8 @@ fn ask(replication: &Replication) -> Option<AckRequest> {
     })
 }
 
-/// Makes this server a replica of the target. `end` is the offset at which the log must end. Returns `false` if more
-/// was written in the meantime.
+/// Makes this server a replica of the target. `end` is the expected end offset of the log, if any. Returns `false`
+/// without changing the role if the log has grown past `end`.
 fn step_down_for(
     replication: &Arc<Replication>,
     number: u64,
@@ -307,8 +308,8 @@ fn step_down_for(
     }
     failover.set(FailoverState::InProgress);
     replica::follow(replication, &mut all, &functions, host.to_owned(), port, None);
-    // Close the target's connection. The target takes over after reading the remaining data, if it has not done so
-    // already.
+    // Close the target's replication connection. If the target has not taken over yet, it will do so after reading the
+    // remaining data.
     for replica in replication.primary.replicas() {
         if replica.is_at(host, port) {
             replica.client.kill();

@@ -1,8 +1,8 @@
-//! Replication state: this server's role, the replication history of its log, and changes to both.
+//! Tracks this server's role (primary or replica) and the replication history of its log.
 //!
-//! The rules are in [`holdfast_log`], and the primary's side is in [`primary`]. Commands drive role changes (REPLICAOF,
-//! FAILOVER, PSYNC ... FAILOVER). This module handles the consequences, such as updating the backlog and making
-//! replicas reconnect.
+//! The rules for replication ids and offsets are in [`holdfast_log`], and the primary's side is in [`primary`]. A role
+//! change is triggered by REPLICAOF, FAILOVER or PSYNC ... FAILOVER. This module handles the consequences, such as
+//! updating the backlog and making replicas reconnect.
 
 #![forbid(unsafe_code)]
 
@@ -66,17 +66,18 @@ pub struct Replication {
 struct ReplicationState {
     role: ConfiguredRole,
     history: History,
-    /// True during shutdown, when non-write commands may no longer be appended. The log must not grow past the offset
-    /// saved in the final data file.
+    /// True during shutdown. Commands that change no data are then no longer appended to the log, because the log must
+    /// not grow past the offset saved in the final data file.
     is_shutting_down: bool,
-    /// The replication position loaded from this server's files. It is kept while the server has a new replication id
-    /// that no replica has seen yet. Valid only until something is logged.
+    /// The replication id and offset that were loaded from this server's files. A primary switches to a new id after
+    /// loading, but keeps this position until a replica has seen the new id. The position becomes invalid as soon as
+    /// the log grows.
     taken_up: Option<LogPosition>,
 }
 
 impl ReplicationState {
-    /// Returns the position loaded from the files if the log still ends there. In that case only the replication id has
-    /// changed, and other servers still know the data under the old id.
+    /// Returns the position that was loaded from the files, if nothing has been logged since. In that case the data is
+    /// unchanged, and other servers still identify it by the old replication id.
     fn known_place(&self, end: u64) -> Option<LogPosition> {
         self.taken_up.filter(|place| place.offset == end)
     }
@@ -93,7 +94,7 @@ pub trait ClusterHooks: Send + Sync {
 }
 
 impl Replication {
-    /// Creates the replication layer of a primary with a new history and no replicas.
+    /// Creates the replication layer. The server starts as a primary with a new replication id and no replicas.
     pub fn new(persistence: &Arc<Persistence>) -> Arc<Self> {
         let replication = Arc::new(Self {
             engine: Arc::clone(&persistence.engine),
@@ -117,8 +118,8 @@ impl Replication {
         replication
     }
 
-    /// Returns `true` if this node, as a replica, acknowledges a write only once it is in the AOF. If the node is
-    /// promoted and then restarts, it can recover only the writes in that file.
+    /// Returns `true` if this node, when it is a replica, must write a command to its AOF before acknowledging it.
+    /// Otherwise the node could lose acknowledged writes if it were promoted and then restarted.
     pub fn acknowledges_from_file(&self) -> bool {
         self.engine.routing.get().is_some()
             && self.engine.config.replication_acks() == ReplicationAcks::InSync
@@ -160,8 +161,8 @@ impl Replication {
         }
     }
 
-    /// Appends commands that change no data to the log and returns their end offset. Returns `None` if the log mirrors
-    /// another server's log or is frozen for a failover.
+    /// Appends commands that do not modify data, such as PING, to the log. Returns the new end offset. Returns `None`
+    /// if this server is a replica or the log is frozen for a failover.
     pub fn append_aside(&self, commands: &[u8]) -> Option<u64> {
         if self.failover.is_running() {
             return None;
@@ -180,20 +181,20 @@ impl Replication {
         self.state.lock().history
     }
 
-    /// Records that replicas are about to receive our own replication id, which now supersedes the one loaded from the
-    /// files.
+    /// Records that this server's current replication id is about to be sent to replicas. The id that was loaded from
+    /// the files is no longer used afterwards.
     pub fn note_told(&self) {
         self.state.lock().taken_up = None;
     }
 
-    /// Makes this server a replica. `all` must hold every shard.
+    /// Makes this server a replica. `all` must hold every shard lock.
     ///
     /// The log is kept, so a partial resync is possible if the new primary has the same history. A server may start as
-    /// a primary before it learns its role. If it has written nothing since, it can still resync from the position in
-    /// its files.
+    /// a primary and learn only later that it is a replica. If it has written nothing in between, it can still resync
+    /// from the position saved in its files.
     ///
-    /// This server's own replicas stay connected until the history changes, so a wrong primary address does not
-    /// disconnect them.
+    /// This server's own replicas are disconnected only when the history changes. They therefore stay connected if the
+    /// new primary's address turns out to be wrong.
     pub fn become_replica(&self, all: &Locked<'_>, host: String, port: u16, node: Option<NodeId>) {
         assert!(all.holds_all(), "a role change requires all shard locks");
         let known = {
@@ -210,15 +211,17 @@ impl Replication {
         }
         self.engine.note_role(true);
         if self.engine.role.has_backlog() {
-            // Former replicas may share this server's history, so the log's end offset is meaningful even if it is 0.
+            // The new primary may be a former replica that shares this server's history. The log's end offset is
+            // therefore valid for a partial resync, even if it is 0.
             self.follower.has_synced.store(true, Ordering::Relaxed);
         }
         self.primary.keep_backlog(self);
     }
 
-    /// Makes this server a primary, with a new history that continues the one it was replicating. The old primary's
-    /// stream must already be stopped, and `all` must hold every shard. Returns `false` if the server was already a
-    /// primary.
+    /// Makes this server a primary. The server gets a new replication id, and its log continues from the replicated
+    /// history. Returns `false` if the server was already a primary.
+    ///
+    /// The stream from the old primary must already be stopped, and `all` must hold every shard lock.
     pub fn become_primary(&self, all: &Locked<'_>) -> bool {
         assert!(all.holds_all(), "a role change requires all shard locks");
         {
@@ -237,7 +240,8 @@ impl Replication {
             self.disconnect_replicas();
         }
         self.engine.note_role(false);
-        // There are no replicas yet, and `min-replicas-to-write` must apply from the first write.
+        // Recount the good replicas now. No replica is connected yet, and `min-replicas-to-write` must already apply to
+        // the first write.
         self.primary.refresh_good(self);
         true
     }
@@ -266,16 +270,19 @@ impl Replication {
                 Some(_) | None => return,
             }
         }
-        // Our replicas must learn the new id, or they could not partially resync later.
+        // Make this server's own replicas reconnect, so that they learn the new id. They need it for later partial
+        // resyncs.
         self.disconnect_replicas();
     }
 
-    /// Restores the replication history recorded in a loaded file. A replica continues that history if its primary
-    /// still has the log from that offset. A primary starts a new history, because other servers may have extended the
-    /// old one. As in Redis 7.0.15, the primary keeps the old id as its secondary id, so replicas that are not ahead of
-    /// the file can partially resync.
+    /// Restores the replication id and offset that a loaded file records.
     ///
-    /// Returns `false` if the file records no history. `all` must hold every shard so that the role cannot change.
+    /// A replica keeps the id, and can partially resync if its primary's backlog still contains the offset. A primary
+    /// takes a new id, because other servers may have logged more writes under the old id. As in Redis 7.0.15, the old
+    /// id becomes the secondary id. Replicas can therefore partially resync unless they are past the file's offset.
+    ///
+    /// Returns `false` if the file records no id and offset. `all` must hold every shard lock, so that the role cannot
+    /// change.
     pub fn restore(&self, all: &Locked<'_>, loaded: &Loaded) -> bool {
         assert!(all.holds_all(), "a cluster may change the role at any time");
         let Some((id, offset)) = loaded.place() else {
@@ -294,7 +301,8 @@ impl Replication {
         true
     }
 
-    /// Resumes the history at `place`. The data must be loaded and the log already positioned.
+    /// Continues the replication history from the position `place`. The caller must already have loaded the data and
+    /// set the log's offset.
     fn resume(&self, place: LogPosition) {
         let LogPosition { id, offset, db } = place;
         if self.engine.role.is_replica() {
@@ -310,8 +318,8 @@ impl Replication {
                 state.taken_up = Some(place);
             }
             if self.engine.log.end_offset() == offset {
-                // This server may still become a replica and resume its primary's stream at this offset, without a
-                // SELECT. Files that start at this offset must therefore record the selected database.
+                // This server may still become a replica and resume replication at this offset. A resumed stream does
+                // not begin with a SELECT, so any file that starts at this offset must record the selected database.
                 self.engine.log.mirrors_from_here(db);
             }
             self.primary.note_alone(self);
@@ -323,7 +331,7 @@ impl Replication {
         }
     }
 
-    /// Sets the database that commands from the primary apply to until the next SELECT.
+    /// Selects the database for commands from the primary. It stays selected until the primary sends a SELECT.
     pub fn select_in_stream(&self, db: u32) {
         self.follower.set_stream_db(db);
         self.engine.log.mirrors_from_here(db);
@@ -347,15 +355,15 @@ impl Replication {
 }
 
 impl RoleOwner for Replication {
-    /// Returns `true` if this replica's link to its primary is up. While it is down, the replica cannot serve its own
-    /// replicas.
+    /// Returns `true` if this replica's link to its primary is up. While the link is down, this replica cannot serve
+    /// replicas of its own.
     fn is_link_up(&self) -> bool {
         self.follower.is_up()
     }
 
-    /// Appends commands that change no data to the log, even during FAILOVER. Used for the failover's own GETACKs and
-    /// for messages from clients admitted before it began. The failover notices that the log has grown and sends
-    /// another GETACK.
+    /// Appends commands that do not modify data to the log, even during FAILOVER. Used for the failover's own GETACKs,
+    /// and for messages from client commands that started before the failover. After such a message, the failover sees
+    /// that the log has grown and sends another GETACK.
     fn append_message(&self, commands: &[u8]) -> Option<u64> {
         let state = self.state.lock();
         let may_grow =
@@ -363,8 +371,8 @@ impl RoleOwner for Replication {
         may_grow.then(|| self.engine.log.append_aside(commands))
     }
 
-    /// Returns the replication id to record in a file that ends at offset `end`. This is the id under which other
-    /// servers know that data. The caller must hold all shard locks.
+    /// Returns the replication id to record in a file that ends at offset `end`. Other servers identify the file's data
+    /// by this id. The caller must hold all shard locks.
     fn id_at(&self, end: u64) -> ReplId {
         let state = self.state.lock();
         state
@@ -381,7 +389,8 @@ impl HistoryKeeper for Replication {
     fn before_snapshot_load(&self) {
         if !self.engine.role.is_replica() {
             self.primary.note_alone(self);
-            // Loading may append deletions to the log, so keep a backlog to retain them.
+            // Loading may append key deletions to the log. Enable the backlog, so that replicas can receive these
+            // deletions later.
             self.primary.keep_backlog(self);
         }
     }

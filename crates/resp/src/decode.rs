@@ -1,9 +1,12 @@
 //! The per-connection decoder that turns a byte stream into commands.
 //!
-//! The common case is a complete multibulk command in the read buffer. It is decoded without copying or allocating, and
-//! its arguments are ranges of that buffer. Commands split across reads, inline commands and errors go through the
-//! resumable state machine in [`partial`], which gives identical results. This module knows nothing about sockets or
-//! what commands mean.
+//! Usually the read buffer holds a complete multibulk command. This fast path does not copy or allocate, because the
+//! arguments point into the buffer.
+//!
+//! The resumable state machine in [`partial`] handles everything else: inline commands, errors, and commands that span
+//! several reads. Both paths give identical results.
+//!
+//! Must not know: sockets, what commands mean.
 
 mod error;
 mod frame;
@@ -21,14 +24,16 @@ use partial::{DecodeProgress, Partial};
 /// Limits on client input, in bytes. They may change between calls, for example after `CONFIG SET` or `AUTH`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DecodeLimits {
-    /// Maximum argument length: `proto-max-bulk-len`. Pass `usize::MAX` for a primary's stream, which is exempt.
+    /// Maximum argument length (`proto-max-bulk-len`). The limit does not apply to a replication stream, so use
+    /// `usize::MAX` there.
     pub max_bulk_len: usize,
-    /// Maximum length of an inline command or a `*` or `$` line (64 KiB in Redis). Redis checks only unterminated
-    /// lines, so it accepts a longer line that arrives in one read. This decoder applies the limit regardless of how
-    /// the input is split into reads.
+    /// Maximum length of an inline command, or of a header line that starts with `*` or `$`. Redis uses 64 KiB.
+    ///
+    /// Redis checks the limit only while a line is still incomplete, so a longer line is accepted if it arrives in one
+    /// read. This decoder always applies the limit.
     pub max_inline_len: usize,
-    /// Maximum wire size of a multibulk command, including headers: `client-query-buffer-limit`. It is checked against
-    /// the declared lengths, so an oversized command is rejected before its bytes arrive.
+    /// Maximum wire size of a multibulk command, including headers (`client-query-buffer-limit`). The decoder checks
+    /// the lengths given in the headers, so it can reject an oversized command before the data arrives.
     pub max_query_buffer: usize,
     /// True once the client is authenticated. Until then, a command is limited to 10 arguments of 16 KiB each.
     pub authenticated: bool,
@@ -75,15 +80,16 @@ impl DecodeLimits {
 /// connections.
 #[derive(Debug, Default)]
 pub struct DecodeScratch {
-    /// Argument ranges of the command decoded last, or of the commands of a batch.
+    /// Positions of the arguments of the most recently decoded command or batch.
     slots: Vec<Slot>,
     /// Commands of a batch.
     batch: Vec<Whole>,
-    /// State from the last reassembled command, kept for reuse.
+    /// A spare state machine, left over from the last command that needed reassembly. It is kept for reuse.
     spare: Option<Box<Partial>>,
 }
 
-/// The end of one command in a batch, as an offset in the input and as an index into `slots`.
+/// The position where one command of a batch ends. `end` is an offset in the input, and `slots_end` is an index into
+/// `slots`.
 #[derive(Clone, Copy, Debug)]
 struct Whole {
     end: usize,
@@ -91,7 +97,8 @@ struct Whole {
 }
 
 impl DecodeScratch {
-    /// Returns command `i` of the batch that [`CommandDecoder::batch`] found in `input`, and its end offset.
+    /// Returns command `i` of the current batch, and the offset in `input` where that command ends. Call
+    /// [`CommandDecoder::batch`] with the same `input` first.
     ///
     /// # Panics
     /// Panics if there is no such command.
@@ -114,11 +121,11 @@ impl DecodeScratch {
     }
 }
 
-/// A `BufMut` for reading the rest of a big argument directly from the socket. It accepts no more than the missing
-/// bytes.
+/// A `BufMut` for reading the rest of a big argument directly from the socket. Its capacity is limited, so a read
+/// cannot run past the end of the argument.
 pub type BigRead<'a> = bytes::buf::Limit<&'a mut Vec<u8>>;
 
-/// Number of argument slots that the scratch space retains between commands.
+/// Maximum capacity that `DecodeScratch::slots` keeps between commands, in arguments.
 const KEPT_SLOTS: usize = 16 << 10;
 
 /// A connection's command decoder. It takes only a pointer's worth of memory unless a command is partly received.
@@ -152,7 +159,7 @@ impl CommandDecoder {
     ///
     /// Returns `None` when `input` is exhausted. The decoder buffers any incomplete command, so the caller can reuse
     /// its read buffer immediately. Empty commands (`*0` or an empty line) are skipped, as in Redis. Time and memory
-    /// are linear in the bytes received, however they are split into reads.
+    /// use grow linearly with the input size, no matter how the input is split into reads.
     ///
     /// # Errors
     /// Returns an error on a protocol violation. Reply with [`ProtocolError::write_reply`] and close the connection.
@@ -231,8 +238,8 @@ impl CommandDecoder {
     /// Returns a buffer for reading the rest of a big argument directly from the socket, which avoids a copy. Call
     /// [`next`](Self::next) afterwards, even with empty input.
     ///
-    /// Returns `None` if no big argument is pending, or if the remainder is small enough that the shared read buffer is
-    /// better.
+    /// Returns `None` if no big argument is being received. Also returns `None` if only a small part is missing,
+    /// because the shared read buffer is then more efficient.
     pub fn big_buf(&mut self) -> Option<BigRead<'_>> {
         self.partial.as_mut().and_then(|partial| partial.big_buf())
     }
@@ -270,8 +277,11 @@ impl CommandDecoder {
     }
 }
 
-/// Decodes a complete multibulk command from `input`, which must start with `*`, and returns its length. Returns `None`
-/// if the command is incomplete, empty, over a limit or malformed. The slots are then meaningless.
+/// Decodes the multibulk command at the start of `input` and returns the command's length in bytes. `input` must start
+/// with `*`.
+///
+/// Returns `None` if the command is incomplete, empty, over a limit or malformed. The caller must then ignore any
+/// entries that were added to `slots`.
 #[inline]
 fn take_whole(input: &[u8], slots: &mut Vec<Slot>, limits: &DecodeLimits) -> Option<usize> {
     let window = &input[..input.len().min(limits.max_query_buffer).min(Slot::MAX_OFFSET)];
@@ -294,10 +304,10 @@ fn take_whole(input: &[u8], slots: &mut Vec<Slot>, limits: &DecodeLimits) -> Opt
     Some(at)
 }
 
-/// Parses the canonical decimal number at `at`. Returns the number and the offset after the line terminator.
+/// Parses the canonical decimal number at offset `at`. Returns the number and the offset of the next line.
 ///
-/// As in Redis, the byte after `\r` is skipped without checking that it is `\n`. The number may have at most 10 digits,
-/// so that adding it to an offset cannot overflow.
+/// As in Redis, the byte after `\r` is assumed to be `\n` and is not checked. The number is limited to 10 digits, so
+/// that adding it to an offset cannot overflow.
 #[inline(always)]
 fn take_length(window: &[u8], at: usize) -> Option<(usize, usize)> {
     match window.get(at..)? {

@@ -1,7 +1,9 @@
 //! Encodes replies as RESP2 or RESP3.
 //!
-//! A handler describes its reply in RESP3 types. For RESP2 clients, each type is downgraded as in Redis. This module
-//! knows nothing about the client or when the bytes are sent.
+//! Handlers always write their replies using RESP3 types. For a RESP2 client, the encoder converts each type to its
+//! RESP2 equivalent, as Redis does.
+//!
+//! Must not know: the client, when the bytes are sent.
 
 #[cfg(test)]
 mod tests;
@@ -29,11 +31,11 @@ pub struct Deferred {
     at: usize,
 }
 
-/// Placeholder bytes for a deferred header, large enough for lengths up to 9.
+/// The placeholder for a header whose length is filled in later. It has space for a one-digit length.
 const DEFERRED: &[u8; 4] = b"*0\r\n";
 
-/// The output buffer of a client. One worker-wide `Vec` can serve all connections: see [`Reply::new`] and
-/// [`Reply::into_inner`].
+/// The output buffer of a client. All connections of a worker can reuse the same `Vec`: pass it to [`Reply::new`], and
+/// get it back with [`Reply::into_inner`].
 #[derive(Debug)]
 pub struct Reply {
     buf: Vec<u8>,
@@ -61,14 +63,14 @@ impl Reply {
         }
     }
 
-    /// Sets the buffer size limit, in bytes. Strings that would exceed it are omitted, which makes the reply invalid:
-    /// see [`Reply::take_cut`].
+    /// Sets the buffer size limit, in bytes. A string that does not fit within the limit is omitted, which makes the
+    /// reply invalid. Use [`Reply::take_cut`] to detect this case.
     pub fn set_limit(&mut self, bytes: usize) {
         self.limit = bytes;
     }
 
-    /// Returns `true` if a string was omitted because of the size limit, and resets that flag. In that case the reply
-    /// is incomplete and must not be sent.
+    /// Returns `true` if the size limit caused a string to be omitted since the last call. The reply is then incomplete
+    /// and must not be sent.
     #[inline]
     pub fn take_cut(&mut self) -> bool {
         std::mem::take(&mut self.is_cut)
@@ -158,8 +160,8 @@ impl Reply {
         self.line(text.as_bytes());
     }
 
-    /// Appends an error, `-text`. `text` starts with the error code (`ERR`, `WRONGTYPE`), without the `-`. As in Redis,
-    /// leading and trailing line breaks are trimmed and inner ones become spaces.
+    /// Appends an error reply. `text` must start with an error code, such as `ERR` or `WRONGTYPE`. The `-` prefix is
+    /// added automatically. As in Redis, line breaks at either end are removed, and other line breaks become spaces.
     pub fn error(&mut self, text: &str) {
         self.error_bytes(text.as_bytes());
     }
@@ -225,8 +227,9 @@ impl Reply {
     pub fn double(&mut self, value: f64) {
         match self.proto {
             Proto::Resp2 => {
-                // The formatted double has at most 24 bytes, so its length has one or two digits. Reserve two digits in
-                // the header. If one is enough, shift the text left by one byte afterwards.
+                // The formatted double is at most 24 bytes long, so the length in the header has one or two digits.
+                // Reserve space for two digits. If the length needs only one digit, shift the text left by one byte
+                // afterwards.
                 let at = self.buf.len();
                 self.raw(b"$00\r\n");
                 let start = self.buf.len();
@@ -298,7 +301,8 @@ impl Reply {
         self.header(b'*', len);
     }
 
-    /// Starts a map of `pairs` entries, each written as key then value. In RESP2 it is an array of twice that length.
+    /// Starts a map with `pairs` entries. The caller then writes each key followed by its value. In RESP2, the map
+    /// becomes an array of `2 * pairs` elements.
     #[inline]
     pub fn map(&mut self, pairs: usize) {
         let (kind, len) = self.map_header(pairs);
@@ -316,8 +320,8 @@ impl Reply {
         self.header(self.kind(b'>'), len);
     }
 
-    /// Starts `pairs` key-value attributes for the next reply. In RESP2, which has no attributes, writes nothing and
-    /// returns `false`; the caller must then omit the pairs.
+    /// Starts an attribute map with `pairs` entries, which applies to the next reply. RESP2 has no attributes, so in
+    /// RESP2 this method writes nothing and returns `false`. The caller must then skip the entries too.
     #[must_use]
     pub fn attribute(&mut self, pairs: usize) -> bool {
         if self.proto == Proto::Resp3 {
@@ -326,8 +330,9 @@ impl Reply {
         self.proto == Proto::Resp3
     }
 
-    /// Starts an aggregate whose length is filled in later. Lengths below 10 cost nothing extra; larger ones shift the
-    /// elements to fit the extra digits. Finish nested aggregates innermost first.
+    /// Starts an array, map or set whose length is filled in later. Space is reserved for a one-digit length. For a
+    /// length of 10 or more, the elements have to be shifted to fit the extra digits. If deferred aggregates are
+    /// nested, finish the innermost one first.
     #[inline]
     pub fn defer(&mut self) -> Deferred {
         let at = self.buf.len();
@@ -363,7 +368,7 @@ impl Reply {
         }
     }
 
-    /// Returns the type byte for an aggregate that becomes an array in RESP2.
+    /// Returns the type byte of an aggregate: `resp3` in RESP3, or `*` (array) in RESP2.
     fn kind(&self, resp3: u8) -> u8 {
         match self.proto {
             Proto::Resp2 => b'*',

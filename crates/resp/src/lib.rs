@@ -1,16 +1,18 @@
-//! RESP2 and RESP3: commands in, replies out.
+//! The RESP2 and RESP3 protocols.
 //!
-//! This crate turns bytes into argument vectors and replies into bytes. It must not know what a command means,
-//! what a key is, or where the bytes come from: no I/O, no clock, no types of the other crates.
+//! This crate decodes bytes into command arguments and encodes replies as bytes. It does no I/O, reads no clock, and
+//! uses no types from other Holdfast crates.
+//!
+//! Must not know: what commands mean, keys, where the bytes come from.
 //!
 //! | what | where |
 //! |---|---|
-//! | commands from a stream of bytes | [`CommandDecoder`], [`Frame`], [`OwnedFrame`] |
-//! | replies | [`Reply`], [`Proto`] |
-//! | commands as bytes (replication log, AOF) | [`encode_command`] |
-//! | texts of numbers | [`format_double`], [`parse_i64`] |
+//! | decoding commands from a byte stream | [`CommandDecoder`], [`Frame`], [`OwnedFrame`] |
+//! | encoding replies | [`Reply`], [`Proto`] |
+//! | encoding commands for the replication log and AOF | [`encode_command`] |
+//! | formatting and parsing numbers | [`format_double`], [`parse_i64`] |
 //! | quoting rules of inline commands and config files | [`split_args`] |
-//! | replies as values, for tests and tools | [`RespValue`], [`decode_value`] |
+//! | decoding replies, for tests and tools | [`RespValue`], [`decode_value`] |
 
 #![forbid(unsafe_code)]
 

@@ -34,9 +34,9 @@ pub fn parse_i64(text: &[u8]) -> Option<i64> {
     }
 }
 
-/// Appends `value` formatted like C's `%.17g`, which Redis 7.0 uses for scores and coordinates. This gives 17
-/// significant digits without trailing zeros, with exponent notation below 1e-4 and from 1e17 up. Special values are
-/// `inf`, `-inf` and `nan`.
+/// Appends `value` formatted like C's `%.17g`, which Redis 7.0 uses for scores and coordinates. The output has up to 17
+/// significant digits and no trailing zeros. Exponent notation is used if the magnitude is less than 1e-4 or at least
+/// 1e17. The special values are written as `inf`, `-inf` and `nan`.
 pub fn format_double(value: f64, out: &mut Vec<u8>) {
     let magnitude = value.abs();
     if value.is_nan() {
@@ -56,23 +56,26 @@ pub fn format_double(value: f64, out: &mut Vec<u8>) {
     }
 }
 
-/// Bound below which integers have at most 17 digits and print without rounding.
+/// Limit for exact integer formatting. Smaller integers have at most 17 digits, so they can be printed without
+/// rounding.
 const MAX_EXACT: f64 = 1e17;
 
-/// Returns `value` rounded to 17 digits (ties to even), and the decimal exponent of the first digit.
+/// Rounds `value` to 17 significant digits (ties to even). Returns the digits as an integer, and the decimal exponent
+/// of the first digit.
 ///
-/// This fast path is exact, and several times faster than the general path. It handles only non-integers between about
-/// 1e-11 and 1e17, because the scaled mantissa must fit in 128 bits.
+/// This fast path is exact, and several times faster than the general path. Its intermediate result must fit in 128
+/// bits, so it handles only non-integers between about 1e-11 and 1e17.
 fn everyday_digits(value: f64) -> Option<(u64, i32)> {
     const MANTISSA_BITS: u32 = f64::MANTISSA_DIGITS - 1;
     let bits = value.to_bits();
     let binary_exponent = (bits >> MANTISSA_BITS) as i32 - 1023;
     let mantissa = bits & ((1 << MANTISSA_BITS) - 1) | 1 << MANTISSA_BITS;
-    // log10(2) = 0.30103. The estimate ignores the mantissa, so it may be too small by one.
+    // Estimate the decimal exponent by multiplying the binary exponent by log10(2) = 0.30103. This ignores the
+    // mantissa, so the estimate may be too small by 1.
     let mut exponent = (binary_exponent * 30103).div_euclid(100_000);
     loop {
-        // Choose k so that value * 10^k has 17 digits before the point, and compute that product as mantissa * 5^k /
-        // 2^shift. Limit k to 27, so that 5^k fits in a u64.
+        // Choose `k` so that `value * 10^k` has 17 digits before the decimal point. That product equals `mantissa * 5^k
+        // / 2^shift`. `k` must not exceed 27, because `5^k` must fit in a `u64`.
         let k = 16 - exponent;
         let shift = MANTISSA_BITS as i32 - binary_exponent - k;
         if !(0..=27).contains(&k) || !(1..128).contains(&shift) {

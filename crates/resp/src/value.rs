@@ -14,7 +14,7 @@ use crate::number::parse_i64;
 pub enum RespValue {
     /// A status, `+`.
     Simple(Vec<u8>),
-    /// An error, `-` or RESP3's `!`, without the type byte.
+    /// An error message, without its type byte. The type byte is `-`, or `!` for a RESP3 bulk error.
     Error(Vec<u8>),
     /// An integer, `:`.
     Int(i64),
@@ -36,9 +36,9 @@ pub enum RespValue {
     Bool(bool),
     /// A verbatim string, `=`: its three-letter format and its text.
     Verbatim([u8; 3], Vec<u8>),
-    /// `(`: the digits of an integer of any size.
+    /// A big number, `(`, stored as the digits of an arbitrarily large integer.
     BigNumber(Vec<u8>),
-    /// `|`: attributes, and the reply that they belong to.
+    /// An attribute map, `|`, together with the reply that it annotates.
     Attribute(Vec<(RespValue, RespValue)>, Box<RespValue>),
 }
 
@@ -48,7 +48,7 @@ pub enum RespValueError {
     /// The type byte is unknown.
     #[error("no reply type begins with byte 0x{0:02x}")]
     UnknownType(u8),
-    /// A length is not a number, or negative, or above the limit.
+    /// A length is negative, exceeds the limit, or is not a number.
     #[error("invalid length")]
     InvalidLength,
     /// An integer, a double or a boolean does not parse.
@@ -67,8 +67,8 @@ pub const MAX_DEPTH: usize = 128;
 /// Maximum string length in bytes, and maximum element count.
 const MAX_LEN: usize = 1 << 30;
 
-/// Decodes the reply at the start of `input`. Returns the value and its length in bytes, or `None` if it is incomplete.
-/// Memory use depends on the bytes present, not on declared lengths.
+/// Decodes the reply at the start of `input`. Returns the value and the number of bytes consumed, or `None` if the
+/// reply is incomplete. Memory use depends on the actual input size, not on the lengths given in headers.
 ///
 /// ```
 /// use holdfast_resp::{RespValue, decode_value};
@@ -90,7 +90,8 @@ pub fn decode_value(input: &[u8]) -> Result<Option<(RespValue, usize)>, RespValu
 }
 
 impl RespValue {
-    /// Encodes the value as a server would, downgrading types that `reply`'s protocol lacks.
+    /// Encodes the value as a server would. If `reply` uses RESP2, RESP3 types are converted to their RESP2
+    /// equivalents.
     pub fn write(&self, reply: &mut Reply) {
         match self {
             Self::Simple(text) => reply.simple(&String::from_utf8_lossy(text)),

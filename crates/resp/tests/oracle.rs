@@ -1,5 +1,5 @@
-//! Compares the decoder with a real `redis-server`, using streams of valid and malformed commands. Redis quotes the
-//! arguments of an unknown command in its error, so the replies show how it parsed the input.
+//! Compares the decoder with a real `redis-server`, using streams of valid and malformed commands. Redis's "unknown
+//! command" error includes the command's arguments, which reveals how Redis parsed the input.
 //!
 //! Ignored by default; run with `cargo test -p holdfast-resp --test oracle -- --ignored`.
 
@@ -62,7 +62,7 @@ impl Drop for Redis {
     }
 }
 
-/// Returns the replies that a server with no known commands would send for `stream`.
+/// Returns the expected replies to `stream`, assuming that the server rejects every command as unknown.
 fn expected(mut stream: &[u8]) -> Vec<u8> {
     let (mut decoder, mut scratch) = (CommandDecoder::new(), DecodeScratch::new());
     let mut reply = Reply::new(Vec::new(), Proto::Resp2);
@@ -92,7 +92,8 @@ fn unknown(frame: Frame<'_>) -> Vec<u8> {
     text
 }
 
-/// Generates a short random stream. Its arguments are never command names and are short enough to be quoted in full.
+/// Generates a short random command stream that contains no real command names. The arguments are short, so that Redis
+/// does not truncate them in its error message.
 fn stream(rng: &mut SmallRng) -> Vec<u8> {
     let mut out = Vec::new();
     for _ in 0..rng.random_range(1..6) {

@@ -1,4 +1,5 @@
-//! Native functions for `sandbox.lua`: calls into the host, and operations that cannot be written in Lua.
+//! Rust functions used by `sandbox.lua`. They either call the server or perform operations that cannot be written in
+//! Lua.
 
 use std::cell::{Cell, RefCell};
 use std::fmt;
@@ -17,12 +18,12 @@ use crate::strings;
 
 /// Maximum time that a library's code may run during loading.
 const LOAD_TIMEOUT: Duration = Duration::from_millis(500);
-/// Interval at which a running script asks the host whether it may continue.
+/// Interval between checks for whether the server wants to abort a running script.
 const ASK_INTERVAL: Duration = Duration::from_millis(1);
-/// Size of the largest command argument buffer that is kept for reuse, in bytes.
+/// Size limit for reusing the argument buffer, in bytes. A larger buffer is freed.
 const MAX_KEPT_ARGV_BYTES: usize = 256 << 10;
 
-/// State shared between the callbacks and the owner of the Lua state.
+/// State shared between the `Vm` and the Rust callbacks that Lua calls.
 #[derive(Debug)]
 pub(crate) struct ApiState {
     pub(crate) names: ReplyFieldNames,
@@ -31,11 +32,11 @@ pub(crate) struct ApiState {
     pub(crate) resp: Cell<Proto>,
     /// True if the script must be aborted.
     pub(crate) dying: Cell<bool>,
-    /// When the host was last asked whether the script may continue. `None` if the script has only just started.
+    /// Time of the last check for whether the script must be aborted. `None` if the script has only just started.
     pub(crate) asked: Cell<Option<Instant>>,
     /// Memory limit of the Lua state while Lua code runs, in bytes.
     pub(crate) memory_limit: Cell<usize>,
-    /// Start time of the current library load, and the functions registered so far.
+    /// State of the library that is being loaded, if any: the start time and the functions registered so far.
     pub(crate) loading: RefCell<Option<(Instant, Vec<Registered>)>>,
     /// True if the library load has timed out.
     pub(crate) timed_out: Cell<bool>,
@@ -121,7 +122,7 @@ impl RaisedError {
         }
     }
 
-    /// Returns the reply text for an error of any origin.
+    /// Converts any `mlua` error to the text of an error reply.
     pub(crate) fn text_of(error: &mlua::Error) -> Vec<u8> {
         match Self::find(error) {
             Some(raised) => raised.text.clone(),
@@ -150,10 +151,11 @@ fn stop() -> mlua::Error {
     })
 }
 
-/// Fills `argv` with a call's arguments. Numbers are formatted the Redis way, not the Lua way.
+/// Copies the arguments of a command call from Lua into `argv`. Numbers are formatted by Redis's rules rather than
+/// Lua's.
 ///
 /// # Errors
-/// Returns an error if there are no arguments, or one is neither a string nor a number.
+/// Returns an error if there are no arguments, or if any argument is not a string or a number.
 fn read_args(argv: &mut OwnedFrame, args: &[Value]) -> Result<(), &'static str> {
     argv.clear();
     if args.is_empty() {
@@ -181,11 +183,11 @@ fn error_table(lua: &Lua, names: &ReplyFieldNames, text: impl AsRef<[u8]>) -> ml
     Ok(Value::Table(table))
 }
 
-/// Runs `f` with the memory limit disabled. This is three times as fast, because `mlua` can create strings and tables
-/// without a protected call.
+/// Runs `f` with Lua's memory limit disabled. While a limit is set, `mlua` needs a protected call to create each string
+/// or table. Avoiding those calls makes `f` three times as fast.
 ///
 /// Memory use stays bounded, because `f` only converts one reply that the server has already built. The limit is
-/// checked afterwards, so a script cannot exceed it by accumulating replies.
+/// checked after `f` returns, so a script cannot bypass the limit by accumulating replies.
 fn unlimited<R>(lua: &Lua, state: &ApiState, f: impl FnOnce() -> mlua::Result<R>) -> mlua::Result<R> {
     lua.set_memory_limit(0)?;
     let mut result = f();
@@ -358,7 +360,8 @@ fn set_repl(lua: &Lua, args: &[Value]) -> mlua::Result<()> {
     Ok(())
 }
 
-/// Returns the location where the current error was raised: the innermost stack frame in script code.
+/// Returns the chunk name and line where the current error was raised. They are taken from the innermost stack frame
+/// that belongs to the user's script.
 fn place(lua: &Lua) -> Option<(String, usize)> {
     const FRAMES: usize = 64;
     for level in 0..FRAMES {
@@ -375,7 +378,7 @@ fn place(lua: &Lua) -> Option<(String, usize)> {
     None
 }
 
-/// Chunk name of `sandbox.lua`. Messages show it as [`args::SANDBOX`].
+/// Lua chunk name of `sandbox.lua`. It appears in error messages as [`args::SANDBOX`].
 pub(crate) const SANDBOX_NAME: &str = "=sandbox";
 
 /// Builds the `native` table for `sandbox.lua`.

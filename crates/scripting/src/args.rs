@@ -1,12 +1,12 @@
-//! Argument checks and errors for library functions. The wording follows Lua's auxiliary library, because scripts match
-//! on these messages.
+//! Validates the arguments of library functions and builds their error messages. The wording matches Lua's auxiliary
+//! library, because scripts depend on the exact text.
 //!
-//! Must not know: what any function does.
+//! Must not know: what the individual functions do.
 
 use mlua::{Error, IntoLuaMulti, Lua, LuaString, MultiValue, Result, Table, Value};
 
-/// Maximum number of values that a function may return. Lua 5.1 gives a C function 8000 stack slots, and the arguments
-/// and mlua need some of them.
+/// Maximum number of values that a function may return. It is slightly below Lua 5.1's limit of 8000 stack slots per C
+/// function, to leave space for the arguments and for mlua.
 pub(crate) const MAX_RESULTS: usize = 7900;
 
 /// Chunk name of `sandbox.lua` as shown in messages.
@@ -87,8 +87,8 @@ impl<'a> LuaArgs<'a> {
         self.error(number, &format!("{expected} expected, got {got}"))
     }
 
-    /// Builds the error for an invalid argument value. The message uses the name by which the script called the
-    /// function.
+    /// Builds the error for an invalid argument value. The function name in the message is taken from the script's call
+    /// site.
     pub(crate) fn error(&self, number: usize, message: &str) -> Error {
         let (name, is_method) = self
             .lua
@@ -116,7 +116,7 @@ impl<'a> LuaArgs<'a> {
         )
     }
 
-    /// Adds the location of the call to an error that has none yet.
+    /// Adds the script location of the current call to `error`. The error must not already include a location.
     pub(crate) fn placed(&self, error: Error) -> Error {
         match error {
             Error::RuntimeError(message) => self.raise(&message),
@@ -130,9 +130,10 @@ impl<'a> LuaArgs<'a> {
     }
 }
 
-/// Builds an error, prefixed with the call's location if the caller is a Lua function in the script.
+/// Builds an error. If the failing function was called from the script's Lua code, the message starts with the location
+/// of that call.
 pub(crate) fn raise(lua: &Lua, message: &str) -> Error {
-    // There may be a sandbox function on the stack between the script and the failing function.
+    // Check two stack levels, because the script may have called the failing function through a sandbox wrapper.
     let place = (1..=2).find_map(|level| {
         lua.inspect_stack(level, |caller| {
             let source = caller.source().short_src.unwrap_or_default();
@@ -171,8 +172,8 @@ pub(crate) fn type_name(value: &Value) -> &'static str {
     }
 }
 
-/// Returns the value as a double if it is a number. mlua exposes whole numbers as integers, but Lua 5.1 has only
-/// doubles.
+/// Returns the value as a double, or `None` if it is not a number. Lua 5.1 has only doubles, but mlua presents whole
+/// numbers as integers, so both variants are accepted.
 pub(crate) fn as_double(value: &Value) -> Option<f64> {
     match value {
         Value::Integer(n) => Some(*n as f64),

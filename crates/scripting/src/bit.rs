@@ -28,7 +28,8 @@ pub(crate) fn table(lua: &Lua) -> Result<Table> {
 
 /// Rounds the argument to the nearest integer (ties to even) and returns the low 32 bits.
 fn operand(args: &LuaArgs<'_>, number: usize) -> Result<u32> {
-    // Adding 2^52 + 2^51 leaves the integer in the low bits of the mantissa, in two's complement.
+    // Adding 2^52 + 2^51 to a double rounds it to an integer. The low bits of the sum's mantissa then hold that integer
+    // in two's complement.
     const TO_MANTISSA: f64 = 6_755_399_441_055_744.0;
     Ok((args.number(number)? + TO_MANTISSA).to_bits() as u32)
 }
@@ -44,8 +45,8 @@ fn shift(args: &LuaArgs<'_>, shift: fn(u32, u32) -> u32) -> Result<i32> {
     Ok(shift(bits, operand(args, 2)? & 31) as i32)
 }
 
-/// Returns the low hexadecimal digits of a number. The second argument is the digit count; a negative count selects
-/// upper case.
+/// Formats a number as hexadecimal. The second argument specifies how many of the least significant digits to return. A
+/// negative count selects upper case.
 fn to_hex(args: &LuaArgs<'_>) -> Result<String> {
     let bits = operand(args, 1)?;
     let digits = if args.len() < 2 {

@@ -19,7 +19,8 @@ impl ScriptFlags {
     pub const NO_CLUSTER: Self = Self(8);
     /// The script may use keys from several slots.
     pub const ALLOW_CROSS_SLOT_KEYS: Self = Self(16);
-    /// The script has no header line, so each command is checked when it is called.
+    /// The script has no `#!lua` header and therefore declares no flags. Instead, the server checks each command when
+    /// the script calls it.
     pub const COMPAT: Self = Self(32);
 
     /// Flags and their names, in Redis's order.
@@ -83,10 +84,10 @@ fn error(text: &str, quoted: &[u8]) -> HeaderError {
     HeaderError([text.as_bytes(), quoted].concat())
 }
 
-/// Parses and strips the header line of an EVAL script, if it has one.
+/// Parses and strips the optional header line of an EVAL script.
 ///
 /// # Errors
-/// Returns an error if the header names an unknown engine, option or flag.
+/// Returns an error if the header contains an unknown engine, option or flag.
 pub fn script_header(source: &[u8]) -> Result<ScriptHeader<'_>, HeaderError> {
     if !source.starts_with(b"#!") {
         return Ok(ScriptHeader {
@@ -117,7 +118,7 @@ pub fn script_header(source: &[u8]) -> Result<ScriptHeader<'_>, HeaderError> {
 /// Parses and strips the header line of a library.
 ///
 /// # Errors
-/// Returns an error if the header is missing, has no library name, or names an unknown engine or option.
+/// Returns an error if the header is missing, lacks the library name, or contains an unknown engine or option.
 pub fn library_header(source: &[u8]) -> Result<LibraryHeader<'_>, HeaderError> {
     if !source.starts_with(b"#!") {
         return Err(error("Missing library metadata", b""));
@@ -161,7 +162,7 @@ pub(crate) fn is_name(name: &[u8]) -> bool {
     !name.is_empty() && name.iter().all(|&b| b.is_ascii_alphanumeric() || b == b'_')
 }
 
-/// Splits `source` into the first line and the rest, which starts with the newline.
+/// Splits `source` into the first line and the rest. The newline is included in the rest.
 fn split_line(source: &[u8]) -> Option<(&[u8], &[u8])> {
     let end = source.iter().position(|&b| b == b'\n')?;
     Some(source.split_at(end))

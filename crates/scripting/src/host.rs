@@ -1,7 +1,8 @@
-//! The interface from a running script to the server, and how Lua callbacks access it.
+//! The interface that a running script uses to call the server.
 //!
-//! Lua callbacks outlive each run, so they cannot borrow the server. Instead, a scoped thread-local holds the [`Host`]
-//! for the duration of a run. `mlua`'s scopes are not used, because they create and drop objects on every call.
+//! Lua callbacks live longer than a single script run, so they cannot hold a reference to the server. Instead, they get
+//! the [`Host`] from a scoped thread-local, which is set while a script runs. `mlua`'s scopes would be an alternative,
+//! but they create and drop objects on every call.
 
 use holdfast_resp::{Frame, Proto};
 use scoped_tls_hkt::scoped_thread_local;
@@ -28,7 +29,7 @@ pub enum LogLevel {
     Warning,
 }
 
-/// The host's response to a periodic check from a running script.
+/// The server's decision on whether a running script may continue. The script asks periodically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tick {
     /// The script may continue.
@@ -41,8 +42,8 @@ pub enum Tick {
 pub trait Host {
     /// Runs a command and returns its reply, encoded in protocol `proto`. The reply is valid until the next call.
     fn call(&mut self, argv: Frame<'_>, proto: Proto) -> Called<'_>;
-    /// Returns the new memory limit of the Lua state in bytes, or `None` for the run's initial limit. Called after each
-    /// command.
+    /// Returns an updated memory limit for the Lua state, in bytes. `None` selects the limit that the script started
+    /// with. This method is called after each command.
     fn memory_limit(&self) -> Option<usize> {
         None
     }

@@ -1,17 +1,18 @@
-//! Static check that a script uses only its declared keys.
+//! A static analysis that checks whether a script uses only its declared keys.
 //!
-//! The check works on tokens. In every command call, the command name must be a string literal. Each key must be
-//! `KEYS[...]`, a local variable holding such a key, or `unpack(KEYS)`. Anything that could call a command indirectly
-//! or modify `KEYS` fails the check.
+//! The analysis works on the script's tokens. A script passes if it meets these conditions:
+//! - In every command call, the command name is a string literal.
+//! - Every key argument is `KEYS[...]`, a local variable that holds such a key, or `unpack(KEYS)`.
+//! - Nothing in the script could call a command indirectly or modify `KEYS`.
 //!
-//! The check is conservative. A safe script that fails the check only runs more slowly, but an unsafe script that
-//! passes could be aborted partway through.
+//! When in doubt, the check fails. Wrongly failing a script only makes it run more slowly. Wrongly passing a script
+//! could cause it to be aborted partway through.
 //!
 //! Must not know: which commands exist.
 
 use std::collections::HashSet;
 
-/// Length of the longest source that is analyzed, in bytes.
+/// Maximum script length for the analysis, in bytes. Longer scripts fail the check.
 const MAX_SOURCE_BYTES: usize = 64 << 10;
 
 /// Positions of a command's key arguments. The command name is argument 0.
@@ -19,16 +20,17 @@ const MAX_SOURCE_BYTES: usize = 64 << 10;
 pub struct KeyArgs {
     /// Index of the first key.
     pub first: usize,
-    /// Index of the last key. `None` means the last argument.
+    /// Argument index of the last key, or `None` if the keys continue to the end of the command.
     pub last: Option<usize>,
     /// Distance between consecutive keys.
     pub step: usize,
 }
 
-/// A lookup from command name to key positions. It returns `None` if the name alone does not determine them.
+/// A function that returns the key positions for a command name. It returns `None` if the positions cannot be
+/// determined from the name alone.
 pub type KeysOf<'a> = &'a dyn Fn(&[u8]) -> Option<Vec<KeyArgs>>;
 
-/// Returns `true` if every run of the script uses only its declared keys.
+/// Returns `true` if the script is guaranteed to use only its declared keys.
 pub fn uses_only_its_keys(source: &[u8], keys_of: KeysOf<'_>) -> bool {
     if source.len() > MAX_SOURCE_BYTES {
         return false;
@@ -50,7 +52,7 @@ enum LuaToken<'s> {
     Name(&'s [u8]),
     /// A quoted string without escapes.
     Text(&'s [u8]),
-    /// A symbol, a number or any other kind of string.
+    /// A symbol, a number, a long string, or a quoted string with escapes.
     Other(&'s [u8]),
 }
 
@@ -123,7 +125,8 @@ fn quoted(rest: &[u8]) -> Option<(Option<LuaToken<'_>>, usize)> {
     Some((Some(token), at + 1))
 }
 
-/// A tokenized script with its local variables classified. Methods return `None` when their check fails.
+/// A tokenized script, and information about which of its local variables hold keys. The checking methods return `None`
+/// if the script fails the check.
 struct AnalyzedScript<'s> {
     tokens: &'s [LuaToken<'s>],
     /// Variables that are assigned a key at least once.
@@ -142,7 +145,8 @@ impl<'s> AnalyzedScript<'s> {
         matches!(self.tokens.get(at), Some(Name(text) | Other(text)) if *text == symbol.as_bytes())
     }
 
-    /// Returns the name at token `at`, unless it is a field name.
+    /// Returns the identifier at token index `at`. Returns `None` for other tokens, and for field names after `.` or
+    /// `:`.
     fn name(&self, at: usize) -> Option<&'s [u8]> {
         let is_field = at > 0 && (self.is(at - 1, ".") || self.is(at - 1, ":"));
         match self.tokens.get(at) {
@@ -151,7 +155,7 @@ impl<'s> AnalyzedScript<'s> {
         }
     }
 
-    /// Returns the index of the closing bracket that matches the one at `at`.
+    /// Finds the closing bracket for the opening bracket at token index `at`, and returns its index.
     fn closing(&self, at: usize) -> Option<usize> {
         let mut depth = 0usize;
         for i in at..self.tokens.len() {
@@ -167,7 +171,7 @@ impl<'s> AnalyzedScript<'s> {
         None
     }
 
-    /// Returns the index of the opening bracket that matches the one at `at`.
+    /// Finds the opening bracket for the closing bracket at token index `at`, and returns its index.
     fn opening(&self, at: usize) -> Option<usize> {
         let mut depth = 0usize;
         for i in (0..=at).rev() {
@@ -183,13 +187,15 @@ impl<'s> AnalyzedScript<'s> {
         None
     }
 
-    /// Returns the index after `KEYS[...]` if such an expression starts at `at`.
+    /// If a `KEYS[...]` expression starts at token index `at`, returns the index of the first token after the
+    /// expression.
     fn behind_key(&self, at: usize) -> Option<usize> {
         let is_key = self.name(at) == Some(b"KEYS") && self.is(at + 1, "[");
         is_key.then(|| self.closing(at + 1)).flatten().map(|end| end + 1)
     }
 
-    /// Returns `true` if the expression ends at `at`, with no operator or call following.
+    /// Returns `true` if the token at index `at` ends the preceding expression. An operator or a call would continue
+    /// the expression instead.
     fn ends_value(&self, at: usize) -> bool {
         match self.tokens.get(at) {
             None => true,
@@ -199,7 +205,7 @@ impl<'s> AnalyzedScript<'s> {
         }
     }
 
-    /// Classifies all variables that the script declares or assigns.
+    /// Finds every variable that the script declares or assigns, and records whether the assigned value is a key.
     fn read_names(&mut self) -> Option<()> {
         let mut declared = HashSet::new();
         for at in 0..self.tokens.len() {
@@ -246,7 +252,8 @@ impl<'s> AnalyzedScript<'s> {
         equals
     }
 
-    /// Classifies loop variables. Only the second variable of `for _, key in ipairs(KEYS) do` counts as a key.
+    /// Records whether the variables of a `for` loop hold keys. The only recognized case is the variable `key` in a
+    /// loop of the form `for _, key in ipairs(KEYS) do`.
     fn read_for(&mut self, at: usize) {
         let words = ["in", "ipairs", "(", "KEYS", ")", "do"];
         let over_keys = self.is(at + 1, ",") && words.iter().zip(at + 3..).all(|(word, i)| self.is(i, word));
@@ -269,7 +276,8 @@ impl<'s> AnalyzedScript<'s> {
     fn read_assignment(&mut self, equals: usize) -> Option<()> {
         let mut end = equals;
         loop {
-            // A target is a name followed by any fields and indices.
+            // Scan backward to the variable name. The target may have fields and indices after the name, as in
+            // `a.b[1]`.
             let Some(mut at) = end.checked_sub(1) else {
                 return Some(());
             };

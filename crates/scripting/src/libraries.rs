@@ -1,12 +1,16 @@
-//! The libraries available to scripts in addition to Lua's own: `bit`, `struct`, `cjson`, `cmsgpack`.
+//! The libraries that scripts can use in addition to Lua's standard libraries: `bit`, `struct`, `cjson` and `cmsgpack`.
 //!
-//! They raise [`mlua::Error::RuntimeError`] with exactly the message that Redis produces, including the call location.
-//! Lua code sees these errors as objects until `pcall` or a similar function converts them to strings.
+//! Their functions raise [`mlua::Error::RuntimeError`] with exactly the same message as Redis, including the call
+//! location. Inside Lua, such an error starts as an object. It is converted to a string when `pcall` or a similar
+//! function catches it.
 
 use mlua::{Lua, Result, Table};
 
-/// Adds the libraries to a table of globals. Lua's own `next` must still be defined. `cjson` reads its settings from
-/// the application data of `lua` (an `Arc<CjsonSettings>`), so several Lua states can share them.
+/// Adds the libraries to the table `globals`. Call this while Lua's standard `next` function is still defined as a
+/// global.
+///
+/// `cjson` takes its settings from an `Arc<CjsonSettings>` in the app data of `lua`. This allows several Lua states to
+/// share the settings.
 ///
 /// # Errors
 /// Returns an error if Lua runs out of memory.

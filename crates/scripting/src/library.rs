@@ -124,7 +124,7 @@ fn finish(
     })
 }
 
-/// Returns the bytes of a string, or of a number formatted by Lua.
+/// Returns the bytes of a Lua string. A number is first converted to a string by Lua's rules.
 fn text(value: &Value) -> Option<Vec<u8>> {
     match value {
         Value::String(s) => Some(s.as_bytes().to_vec()),

@@ -1,5 +1,5 @@
-//! Evaluates Lua expressions for unit tests. One wrapper script works both locally and in `redis-server`, so the
-//! results can be compared.
+//! Evaluates Lua expressions for unit tests. Each expression is wrapped in a script that can also run in
+//! `redis-server`, so the results can be compared with Redis.
 
 use mlua::{Error, Function, Lua, Value};
 
@@ -34,7 +34,7 @@ pub(crate) fn script(expression: &str) -> String {
     SCRIPT.trim().replace('\n', " ").replace("EXPRESSION", expression)
 }
 
-/// Creates a Lua state with the libraries installed. Errors are strings, as in Redis.
+/// Creates a Lua state with the libraries installed. As in Redis, Lua code receives errors as strings.
 pub(crate) fn lua() -> Lua {
     lua_with(Lua::new())
 }
@@ -43,8 +43,8 @@ pub(crate) fn lua() -> Lua {
 pub(crate) fn lua_with(lua: Lua) -> Lua {
     let globals = lua.globals();
     crate::libraries::install(&lua, &globals).unwrap();
-    // Remove `next` to mimic real scripts, which do not run with the globals that existed when the libraries were
-    // installed.
+    // Real scripts run with a different set of globals than the libraries saw during installation. Simulate this by
+    // removing the global `next`.
     globals.set("next", Value::Nil).unwrap();
     let as_text = lua
         .create_function(|lua, value: Value| match value {

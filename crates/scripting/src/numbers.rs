@@ -13,7 +13,7 @@ pub(crate) struct Random(Cell<u64>);
 const MULTIPLIER: u64 = 0x5_DEEC_E66D;
 const INCREMENT: u64 = 0xB;
 const MASK: u64 = (1 << 48) - 1;
-/// Initial state of an unseeded POSIX generator. Each script continues from the state that the previous one left.
+/// Initial state of an unseeded POSIX generator. The generator is not reset between scripts.
 const INITIAL_STATE: u64 = 0x1234_ABCD_330E;
 /// Low bits of the state after seeding.
 const SEED_LOW_BITS: u64 = 0x330E;

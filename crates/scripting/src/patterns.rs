@@ -1,8 +1,10 @@
 //! Lua 5.1 pattern matching: `string.find`, `match`, `gmatch` and `gsub`.
 //!
-//! Lua's own functions recurse once per pattern item, and some patterns take exponential time. They cannot be
-//! interrupted, because Lua's hook does not run in C code. This implementation limits the recursion depth, as Lua 5.2
-//! does, and can abort the script in the middle of a search.
+//! This module replaces Lua's built-in functions, which have two problems. They recurse once per pattern item, with no
+//! limit. They can also take exponential time and cannot be interrupted, because Lua's hook does not run in C code.
+//!
+//! This implementation limits the recursion depth, as Lua 5.2 does. It can also abort the script in the middle of a
+//! search.
 
 use std::cell::Cell;
 
@@ -17,10 +19,11 @@ use crate::step_counter::StepCounter;
 const MAX_CAPTURES: usize = 32;
 /// Maximum nesting depth of pattern items and captures, as in Lua 5.2.
 const MAX_DEPTH: usize = 200;
-/// Special characters. A pattern with none of them is plain text.
+/// Characters with a special meaning in patterns. A pattern without these characters is plain text.
 const SPECIALS: &[u8] = b"^$*+?.([%-";
 
-/// Adds the pattern functions to a table. `gsub` handles string replacements; other replacement types use `next_match`.
+/// Adds the pattern functions to `table`. The native `gsub` supports only a string as the replacement. `sandbox.lua`
+/// implements the other replacement types on top of `next_match`.
 pub(crate) fn install(lua: &Lua, table: &Table) -> Result<()> {
     add(lua, table, "find", |args| search(args, true))?;
     add(lua, table, "match", |args| search(args, false))?;
@@ -56,7 +59,8 @@ fn search(args: &LuaArgs<'_>, is_find: bool) -> Result<MultiValue> {
     }
 }
 
-/// Converts a Lua position to a start offset. Positions count from 1, or from the end if negative.
+/// Converts a Lua string position to a zero-based offset. Lua positions start at 1, and negative positions count from
+/// the end.
 fn start_of(position: i64, len: usize) -> usize {
     match usize::try_from(position) {
         Ok(position) => position.saturating_sub(1).min(len),
@@ -146,7 +150,8 @@ fn gsub(args: &LuaArgs<'_>) -> Result<(LuaString, f64)> {
     Ok((args.lua().create_string(out)?, count as f64))
 }
 
-/// Finds the next match starting at a position. Returns its start, end and captures, or no values if nothing matches.
+/// Finds the first match at or after a given position. Returns the start, end and captures of the match. Returns no
+/// values if nothing matches.
 fn next_match(args: &LuaArgs<'_>) -> Result<MultiValue> {
     let (text, pattern) = (args.string(1)?, args.string(2)?);
     let (text, pattern) = (text.as_bytes(), pattern.as_bytes());
@@ -188,7 +193,8 @@ enum Len {
 struct Matcher<'a> {
     args: &'a LuaArgs<'a>,
     text: &'a [u8],
-    /// The pattern without its `^` anchor. Patterns never contain a zero byte, so `item` returns 0 to signal the end.
+    /// The pattern without its `^` anchor. It never contains a NUL byte, so the `item` method can use 0 to mean the end
+    /// of the pattern.
     pattern: &'a [u8],
     captures: [Capture; MAX_CAPTURES],
     level: usize,
@@ -196,8 +202,8 @@ struct Matcher<'a> {
     pace: StepCounter<'a>,
 }
 
-/// The end position of a matched pattern item, or `None` for no match. Errors are boxed to keep this frequently
-/// returned type small.
+/// The result of matching a pattern item: the end position, or `None` if the item does not match. This type is returned
+/// very frequently, so the error is boxed to keep the type small.
 type Match = std::result::Result<Option<usize>, Box<Error>>;
 
 impl<'a> Matcher<'a> {
@@ -237,7 +243,7 @@ impl<'a> Matcher<'a> {
         self.pattern.get(at).copied().unwrap_or(0)
     }
 
-    /// Matches the rest of the pattern, starting at `p`, against the text at `s`.
+    /// Matches `pattern[p..]` against the text, starting at text offset `s`.
     fn matches(&mut self, s: usize, p: usize) -> Match {
         if self.depth >= MAX_DEPTH {
             return Err(self.fail("pattern too complex"));
@@ -355,7 +361,8 @@ impl<'a> Matcher<'a> {
         Ok(end)
     }
 
-    /// Matches `%bxy`: from the `x` at `s` to the `y` that balances it.
+    /// Matches the pattern item `%bxy` at text offset `s`. The match runs from an opening `x` to the corresponding
+    /// closing `y`.
     fn balanced(&mut self, s: usize, p: usize) -> Match {
         let (opens, closes) = (self.item(p), self.item(p + 1));
         if opens == 0 || closes == 0 {
@@ -380,8 +387,8 @@ impl<'a> Matcher<'a> {
         Ok(None)
     }
 
-    /// Matches `%f[set]`: the boundary between a byte outside the set and a byte in it. Returns the pattern position
-    /// after the item.
+    /// Matches the frontier pattern `%f[set]`. It matches if the current byte is in the set and the previous byte is
+    /// not. Returns the position of the next pattern item.
     fn frontier(&self, s: usize, p: usize) -> Match {
         if self.item(p) != b'[' {
             return Err(self.fail("missing '[' after '%f' in pattern"));
@@ -413,7 +420,7 @@ impl<'a> Matcher<'a> {
         }
     }
 
-    /// Returns the pattern position after the single item at `p`.
+    /// Returns the end position of the single-character pattern item that starts at `p`.
     fn class_end(&self, p: usize) -> std::result::Result<usize, Box<Error>> {
         match self.item(p) {
             b'%' if self.item(p + 1) == 0 => Err(self.fail("malformed pattern (ends with '%')")),
@@ -452,7 +459,8 @@ impl<'a> Matcher<'a> {
         }
     }
 
-    /// Returns `true` if `byte` is in the set between the brackets at `p` and `end`.
+    /// Returns `true` if `byte` matches a `[...]` character set. `p` and `end` are the positions of the two brackets in
+    /// the pattern.
     fn in_set(&self, byte: u8, mut p: usize, end: usize) -> bool {
         let is_negated = self.item(p + 1) == b'^';
         p += 1 + usize::from(is_negated);
@@ -498,7 +506,8 @@ impl<'a> Matcher<'a> {
         (0..self.level.max(1)).map(|i| self.capture(i, found)).collect()
     }
 
-    /// Appends a replacement. `%0` is the match, `%1` to `%9` are captures, and any other byte after `%` is literal.
+    /// Expands a `gsub` replacement string and appends the result to `out`. `%0` stands for the whole match, and `%1`
+    /// to `%9` for the captures. Any other byte after `%` is copied literally.
     fn expand(&self, replacement: &[u8], found: MatchSpan, out: &mut Vec<u8>) -> Result<()> {
         let mut rest = replacement;
         while let Some(at) = memchr::memchr(b'%', rest) {
@@ -520,7 +529,8 @@ impl<'a> Matcher<'a> {
     }
 }
 
-/// Returns `true` if `byte` is in a character class of the C locale. An upper-case class letter means the complement.
+/// Returns `true` if `byte` belongs to a character class such as `%a`, using the C locale. An upper-case letter, as in
+/// `%A`, negates the class.
 fn in_class(byte: u8, class: u8) -> bool {
     let is_in = match class.to_ascii_lowercase() {
         b'a' => byte.is_ascii_alphabetic(),
@@ -546,7 +556,8 @@ mod tests {
     use super::install;
     use crate::lua_testing::{eval, lua};
 
-    /// Compares against Lua's own functions, which are correct for short strings and patterns.
+    /// Compares this implementation with Lua's built-in functions. The built-in functions are a valid reference as long
+    /// as strings and patterns are short.
     #[test]
     fn they_do_what_those_of_lua_do() {
         const PIECES: [&str; 34] = [

@@ -3,7 +3,8 @@
 use holdfast_resp::{Proto, parse_i64};
 use mlua::{Lua, LuaString, Table, Value};
 
-/// Cached field names. Creating these strings for each reply would cost more than the reply itself.
+/// Cached Lua strings for the field names of reply tables, such as `ok` and `err`. Creating them for each reply would
+/// cost more than the reply itself.
 #[derive(Debug)]
 pub(crate) struct ReplyFieldNames {
     pub(crate) ok: LuaString,
@@ -35,7 +36,7 @@ impl ReplyFieldNames {
     }
 }
 
-/// Converts a reply to a Lua value. `bytes` is one complete reply, written by our own encoder in protocol `proto`.
+/// Converts a reply to a Lua value. `bytes` must be one complete reply from Holdfast's encoder, in protocol `proto`.
 pub(crate) fn to_lua(lua: &Lua, names: &ReplyFieldNames, bytes: &[u8], proto: Proto) -> mlua::Result<Value> {
     let mut reader = ReplyConverter {
         lua,
@@ -172,7 +173,7 @@ impl<'r> ReplyConverter<'r> {
     }
 }
 
-/// Sets a table entry. Skips `nil` and NaN, which are not valid keys.
+/// Sets a table entry. Does nothing if the key is `nil` or NaN, because Lua does not allow these keys.
 fn set(table: &Table, key: Value, value: Value) -> mlua::Result<()> {
     match key {
         Value::Nil => Ok(()),

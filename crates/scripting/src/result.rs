@@ -10,17 +10,18 @@ use crate::reply::ReplyFieldNames;
 /// Maximum nesting depth of tables. Each level uses one of Lua's 8,000 stack slots.
 const MAX_DEPTH: usize = 4000;
 
-/// Maximum work for converting one result, in steps. This corresponds to a few seconds.
+/// Work limit for converting one script result to a reply, in steps. This many steps take a few seconds.
 ///
-/// A small table can produce unbounded output if it references itself or another table many times. SCRIPT KILL cannot
-/// stop the conversion, because the script has already finished.
+/// The limit is needed because a small table can produce unbounded output, by referencing itself or by referencing
+/// another table many times. SCRIPT KILL would not help, because the script has already finished.
 const MAX_STEPS: usize = if cfg!(test) { 1 << 20 } else { 1 << 24 };
-/// Cost of a table, in steps. It is higher than for a number because several fields must be checked.
+/// Cost of converting a table, in steps. A table costs more than a number, because it must be checked for several
+/// special fields.
 const TABLE_STEPS: usize = 8;
-/// Cost of a map or set member, in steps. Members are buffered until they are written.
+/// Cost of buffering one member of a map or set, in steps. All members are buffered before they are written.
 const KEPT_STEPS: usize = 8;
-/// Number of moved bytes that count as one step. Bytes are moved when an array's length is inserted before its
-/// elements.
+/// Number of bytes that can be moved for the cost of one step. An array's length is inserted into the reply after its
+/// elements have been written, which can require moving the elements.
 const BYTES_PER_STEP: usize = 64;
 
 /// An aggregate that is being written.
@@ -37,9 +38,9 @@ enum ResultFrame {
     Rest(Vec<Value>),
 }
 
-/// The remaining size and work budget for a result.
+/// The output size and the amount of work that the conversion of a result may still use.
 struct ResultBudget {
-    /// Length of the reply buffer at which the result is too large.
+    /// Maximum length of the reply buffer, in bytes. If the buffer grows beyond this length, the result is too large.
     end: usize,
     steps: usize,
 }
@@ -56,11 +57,11 @@ impl ResultBudget {
     }
 }
 
-/// Writes a script's result. `resp` is the protocol chosen with `redis.setresp`, and `most` is the maximum reply size
-/// in bytes.
+/// Writes a script's result to `reply`. `resp` is the protocol chosen with `redis.setresp`, and `most` is the maximum
+/// reply size in bytes.
 ///
 /// # Errors
-/// Returns an error if the result is too large. Part of it has already been written in that case.
+/// Returns an error if the result is too large. `reply` then contains a partial result.
 pub(crate) fn write(
     names: &ReplyFieldNames,
     value: Value,
@@ -72,7 +73,8 @@ pub(crate) fn write(
         end: reply.len().saturating_add(most.min(MAX_OUTPUT)),
         steps: MAX_STEPS,
     };
-    // Avoid recursion, because the script controls the nesting depth.
+    // Use an explicit stack. With recursion, a script could overflow the native stack by returning deeply nested
+    // tables.
     let mut open: Vec<ResultFrame> = Vec::new();
     let mut next = Some(value);
     loop {
@@ -112,7 +114,7 @@ pub(crate) fn write(
     }
 }
 
-/// Writes a value, or the header of an aggregate whose members come next.
+/// Writes a scalar value in full. For an aggregate, writes only the header and leaves the members to the caller.
 fn begin(
     names: &ReplyFieldNames,
     value: Value,

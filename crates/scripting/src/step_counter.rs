@@ -1,5 +1,5 @@
-//! Makes long-running Rust code interruptible when a script calls it. Lua's hook fires only in Lua code, so the Rust
-//! code has to check whether the script must be aborted.
+//! Allows a script to be aborted while it is inside a long-running Rust function. Lua's hook fires only in Lua code, so
+//! Rust functions must periodically check for an abort request.
 
 use std::rc::Rc;
 
@@ -7,12 +7,13 @@ use mlua::{Lua, Result};
 
 use crate::api::ApiState;
 
-/// Number of steps between checks for an aborted script. This is about a millisecond of pattern matching.
+/// Number of steps between checks for whether the script must be aborted. In pattern matching, this many steps take
+/// about a millisecond.
 const STEPS_PER_CHECK: usize = 1 << 17;
 /// Cost of reading or writing one Lua value, in steps.
 pub(crate) const STEPS_PER_VALUE: usize = 16;
 
-/// Counts the steps of one call of a library function.
+/// A counter for the work done during one library function call, in steps.
 #[derive(Debug)]
 pub(crate) struct StepCounter<'l> {
     lua: &'l Lua,

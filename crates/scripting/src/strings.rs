@@ -1,5 +1,5 @@
-//! Replacements for some of Lua's `string` functions. The originals can overflow the native stack, or run for minutes
-//! without calling the hook that aborts scripts.
+//! Replacements for some of Lua's `string` functions. The originals can overflow the native stack. They can also run
+//! for minutes without calling Lua's hook, so the script cannot be aborted during that time.
 
 use std::rc::Rc;
 

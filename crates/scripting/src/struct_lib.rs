@@ -7,7 +7,7 @@ use crate::args::{LuaArgs, MAX_RESULTS, add, truncate};
 
 /// Size of the widest integer, in bytes.
 const MAX_INTEGER: usize = 32;
-/// Alignment selected by `!` without a number, in bytes.
+/// Default alignment in bytes, used when the `!` format option has no number.
 const NATIVE_ALIGNMENT: usize = 8;
 
 const TOO_MANY_RESULTS: &str = "stack overflow (too many results)";
@@ -83,7 +83,8 @@ impl<'a> StructFormat<'a> {
         number.ok_or_else(|| self.args.raise("integral size overflow"))
     }
 
-    /// Returns the number of padding bytes at `position` before an option of `size` bytes.
+    /// Returns the number of padding bytes needed to align a field of `size` bytes that would otherwise start at
+    /// `position`.
     fn padding(&self, position: usize, option: u8, size: usize) -> usize {
         if size == 0 || option == b'c' {
             return 0;
@@ -93,7 +94,7 @@ impl<'a> StructFormat<'a> {
         (size - (position & (size - 1))) & (size - 1)
     }
 
-    /// Applies a control option, which has no associated value.
+    /// Applies a format option that does not pack or unpack a value, such as a byte order or alignment option.
     fn control(&mut self, option: u8) -> Result<()> {
         match option {
             b' ' => {}
@@ -153,8 +154,8 @@ fn takes_value(option: u8) -> bool {
     b"bBhHlLTiIfdcs".contains(&option)
 }
 
-/// Returns a numeric argument of `struct.pack`. The error for a missing argument says "got nil", because Redis appends
-/// `nil` to the arguments.
+/// Returns a numeric argument of `struct.pack`. If the argument is missing, the error says "got nil" instead of "got no
+/// value". This matches Redis, which appends a `nil` to the arguments.
 fn packed_number(args: &LuaArgs<'_>, number: usize) -> Result<f64> {
     if number > args.len() {
         return Err(args.error(number, "number expected, got nil"));
@@ -170,7 +171,7 @@ fn put_string(args: &LuaArgs<'_>, number: usize, option: u8, size: usize, out: &
     let bytes = string.as_bytes();
     let size = if size == 0 { bytes.len() } else { size };
     let Some(bytes) = bytes.get(..size) else {
-        // The error reports the number of the next argument instead of the string's own number, as in Redis.
+        // To match Redis, the argument number in this error message is too high by 1.
         return Err(args.error(number + 1, "string too short"));
     };
     out.extend_from_slice(bytes);
@@ -221,8 +222,8 @@ fn size(args: &LuaArgs<'_>) -> Result<f64> {
         if !option.is_ascii_alphanumeric() {
             format.control(option)?;
         }
-        // The total is bounded, because each option adds less than 2^31 and takes at least one byte of the format
-        // string.
+        // Each option adds less than 2^31 to the total, and the format string has at most one option per byte. The
+        // total is therefore bounded.
         total = total.saturating_add(padding).saturating_add(size);
     }
     Ok(total as f64)
@@ -280,8 +281,8 @@ fn unpack(args: &LuaArgs<'_>) -> Result<MultiValue> {
     Ok(results.into())
 }
 
-/// Creates a result string. Each string needs an mlua reference, and mlua may run out of references before Lua's stack
-/// is full.
+/// Creates a Lua string to return from `struct.unpack`. Each string needs an mlua reference, and mlua may run out of
+/// references before Lua's stack is full. That case is reported as "too many results".
 fn string(args: &LuaArgs<'_>, bytes: &[u8]) -> Result<Value> {
     let string = args.lua().create_string(bytes).map_err(|error| match error {
         Error::StackError => args.raise(TOO_MANY_RESULTS),
@@ -304,8 +305,8 @@ fn length_before(args: &LuaArgs<'_>, results: &mut Vec<Value>) -> Result<usize> 
     Ok(to_word(length) as usize)
 }
 
-/// Reads an integer, keeping only its low 64 bits. If the integer is wider than 64 bits, the position of its sign bit
-/// wraps modulo 64, like a C shift on x86-64.
+/// Reads an integer, keeping only its low 64 bits. For an integer wider than 64 bits, the position of the sign bit is
+/// taken modulo 64. This reproduces the behavior of an oversized shift in C on x86-64.
 fn get_integer(bytes: &[u8], big_endian: bool, signed: bool) -> f64 {
     let join = |word: u64, byte: &u8| word << 8 | u64::from(*byte);
     let word = if big_endian {

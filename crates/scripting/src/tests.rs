@@ -1,4 +1,4 @@
-//! Tests that run scripts against a mock host that stores a few strings.
+//! Tests that run scripts against a mock server. The mock stores only a few strings.
 
 use std::collections::HashMap;
 

@@ -1,4 +1,5 @@
-//! A Lua state that compiles and runs scripts and holds library functions. Each worker thread has one.
+//! A Lua state for compiling and running scripts. It also holds the loaded library functions. Each worker thread has
+//! its own Lua state.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -17,12 +18,14 @@ use crate::host::{self, Host};
 use crate::library::{LibraryLoadError, Registered};
 use crate::result;
 
-/// Number of Lua instructions between clock checks. They normally take a few microseconds in total, but one instruction
-/// can take milliseconds if it concatenates long strings.
+/// Number of Lua instructions to run before checking the clock again. This many instructions normally take a few
+/// microseconds. However, a single instruction can take milliseconds if it concatenates long strings.
 const HOOK_INTERVAL_INSTRUCTIONS: u32 = 1000;
-/// Memory use above which a state is garbage-collected right after a run, in bytes.
+/// Garbage collection threshold, in bytes. If the Lua state uses more memory than this after a script has run, garbage
+/// is collected immediately.
 const GC_THRESHOLD_BYTES: usize = 16 << 20;
-/// Maximum source length that is compiled in one piece, in bytes. Longer code is compiled in pieces under a time limit.
+/// Length threshold for long scripts, in bytes. Scripts up to this length are compiled in one step. Longer scripts are
+/// compiled piece by piece, under a time limit.
 const LONG_SOURCE_BYTES: usize = 64 << 10;
 
 /// Server information and settings exposed to scripts.
@@ -47,7 +50,7 @@ pub struct Vm {
     load: Function,
     compile: Function,
     functions: HashMap<Vec<u8>, (Function, ScriptFlags)>,
-    /// Version of the library set from which the functions were loaded.
+    /// The version that the server's set of libraries had when this state loaded its functions.
     pub functions_version: u64,
 }
 
@@ -239,8 +242,8 @@ impl Vm {
         }
     }
 
-    /// Returns `true` if the script returned a command's error reply. Such an error is already included in the error
-    /// statistics.
+    /// Returns `true` if the script's return value is an error reply that came from a command. Such an error is already
+    /// included in the error statistics.
     pub fn is_counted(&self, answer: &ScriptReturn) -> bool {
         match &answer.value {
             Value::Table(t) => matches!(t.raw_get(&self.state.names.counted), Ok(Value::Boolean(true))),
@@ -257,8 +260,8 @@ impl Vm {
         }
     }
 
-    /// Runs a library's code (without the header line) and returns the functions it registered. They are not yet
-    /// available to [`Vm::call`].
+    /// Runs a library's code and returns the functions that the code registered. `body` must not include the header
+    /// line. This method does not make the functions available to [`Vm::call`].
     ///
     /// # Errors
     /// See [`LibraryLoadError`].
@@ -315,8 +318,8 @@ impl Vm {
             .expect("the state has mlua's own allocator");
     }
 
-    /// Converts the Lua error value of a failed run to a `ScriptError`. The value is built by `handler` in
-    /// `sandbox.lua`.
+    /// Converts the Lua error value of a failed script to a `ScriptError`. The Lua value comes from the `handler`
+    /// function in `sandbox.lua`.
     fn raised(&self, error: Value) -> ScriptError {
         let text = |v: &Value| match v {
             Value::String(s) => s.as_bytes().to_vec(),
@@ -338,7 +341,8 @@ impl Vm {
                 }
                 made.counted = matches!(t.raw_get(4), Ok(Value::Boolean(true)));
             }
-            // The handler did not produce this error: either memory ran out or the handler itself failed.
+            // A plain string cannot have come from the sandbox's error handler. Either memory ran out or the error
+            // handler itself failed.
             Value::String(s) => made.text = [b"ERR ", &*s.as_bytes()].concat(),
             other => made.text = text(other),
         }

@@ -135,7 +135,7 @@ pub fn run(server: &Arc<Server>, row: usize) {
                 let every = if *every == 0 { hz } else { *every };
                 if tick.is_multiple_of(every) {
                     tracing::trace!(name, "periodic job");
-                    // The preceding jobs may have taken a long time.
+                    // Read the clocks again, because the preceding jobs may have taken a long time.
                     worker.read_clocks();
                     crash::point(PanicPhase::Cron);
                     job(&mut cron, &mut worker);
@@ -168,8 +168,8 @@ fn active_expire(cron: &mut Cron, w: &mut Worker) {
         .fetch_add(u64::from(!complete), Ordering::Relaxed);
 }
 
-/// Removes expired keys, shard by shard. Scans only chunks whose earliest expiry has passed, so it is cheap when
-/// nothing is due. Returns `false` if time ran out before the pass finished.
+/// Removes expired keys, shard by shard. A chunk of a table is skipped unless its earliest expiry time has passed, so
+/// the scan is cheap when no key has expired. Returns `false` if time ran out before all shards were scanned.
 fn remove_expired(cron: &mut Cron, w: &mut Worker, began: Instant) -> bool {
     let engine = Arc::clone(&w.engine);
     let effort = engine.config.int(Param::ActiveExpireEffort).clamp(1, 10) as u32;
@@ -195,8 +195,8 @@ fn remove_expired(cron: &mut Cron, w: &mut Worker, began: Instant) -> bool {
     cron.expire_pace.note(true)
 }
 
-/// Removes expired hash fields by checking each shard's earliest field expiry. Does nothing if no hash has expiring
-/// fields.
+/// Removes expired hash fields. Each shard's earliest field expiry time shows whether the shard has any fields to
+/// remove. Does nothing if no hash has expiring fields.
 fn expire_fields(cron: &mut Cron, w: &mut Worker) {
     const BATCH: usize = 64;
     const MIN_BUDGET_PERMILLE: u32 = 50;
@@ -234,15 +234,15 @@ fn expire_fields(cron: &mut Cron, w: &mut Worker) {
     cron.fields_pace.note(true);
 }
 
-/// A job's adaptive time budget. The budget doubles after a run that runs out of time, up to three quarters of the cron
-/// period. It halves after a run that finishes its work.
+/// The adaptive time budget of a periodic job. If the job runs out of time, the budget doubles, up to three quarters of
+/// the cron period. If the job finishes its work, the budget is halved.
 #[derive(Debug, Default)]
 struct TimeBudget {
     doublings: u32,
 }
 
 impl TimeBudget {
-    /// Returns the time budget for the next run. `share` is the minimum, in thousandths of the period.
+    /// Returns the time budget for the next run. `share` is the minimum budget, in thousandths of `period`.
     fn budget(&self, period: Duration, share: u32) -> Duration {
         (period * share / 1000 * (1 << self.doublings)).min(period * 3 / 4)
     }
@@ -316,8 +316,8 @@ fn clients(_: &mut Cron, w: &mut Worker) {
         .store(output > TOTAL_OUTPUT_HIGH_BYTES, Ordering::Relaxed);
 }
 
-/// Enforces `maxmemory-clients` for idle connections. They can exceed the limit if it is lowered or if messages pile up
-/// in their mailboxes.
+/// Enforces `maxmemory-clients` for idle connections. Even idle connections can exceed the limit, because the limit can
+/// be lowered and messages can pile up in their mailboxes.
 fn client_memory(_: &mut Cron, w: &mut Worker) {
     w.engine.client_memory.note_all(&w.engine.clients);
 }

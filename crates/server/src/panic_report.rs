@@ -21,7 +21,7 @@ pub fn watch(server: &Arc<Server>) {
     let _first = SERVER.set(Arc::downgrade(server));
 }
 
-/// A guard that aborts the server if an essential task panics. The task holds it while it runs.
+/// A guard that aborts the server if an essential task panics. The task must hold the guard for as long as it runs.
 #[derive(Debug)]
 pub struct AbortOnPanic;
 
@@ -68,7 +68,8 @@ fn report(panic: &PanicHookInfo<'_>) {
     }
 }
 
-/// Writes out acknowledged data, then aborts the process with a signal so that its supervisor sees a crash.
+/// Writes acknowledged data to the AOF, then aborts the process. Aborting raises a signal, so the process supervisor
+/// sees a crash.
 fn end() -> ! {
     if let Some(server) = SERVER.get().and_then(Weak::upgrade) {
         watchdog::sync_log(&server);

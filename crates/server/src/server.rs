@@ -36,7 +36,7 @@ pub struct Server {
     pub cluster: OnceLock<Arc<Cluster>>,
     /// The shutdown that is in progress, if any.
     pub(crate) shutdown: Shutdown,
-    /// An extra worker, started when a script keeps the other workers from serving new connections.
+    /// An extra worker for new connections. It is started when a script blocks the regular workers.
     pub(crate) spare: OnceLock<WorkerHandle>,
     /// The rates that INFO shows.
     pub(crate) rates: Mutex<Rates>,

@@ -1,4 +1,4 @@
-//! The shutdown sequence: let replicas catch up, then save the data.
+//! The shutdown sequence: waits for replicas to catch up, then saves the data.
 //!
 //! ```text
 //!   SHUTDOWN, SIGTERM, SIGINT -> wait for replicas (shutdown-timeout; writes paused) -> save -> exit
@@ -6,8 +6,8 @@
 //!              +-> in a cluster, a replica takes over first
 //! ```
 //!
-//! Only one shutdown runs at a time. A client that requests another gets the outcome of the one in progress. Sources:
-//! <https://redis.io/commands/shutdown> and the behavior of Redis 7.0.15.
+//! Only one shutdown runs at a time. If a client sends SHUTDOWN during a shutdown, it gets the result of the running
+//! shutdown. Sources: <https://redis.io/commands/shutdown> and the behavior of Redis 7.0.15.
 //!
 //! Must not know: how a snapshot is written, the listeners.
 
@@ -66,7 +66,7 @@ enum ShutdownStage {
 /// Shutdown options, from SHUTDOWN or a signal.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ShutdownOptions {
-    /// Whether to save. `None` means save if save points are configured.
+    /// Whether to save the data. With `None`, the data is saved only if save points are configured.
     pub save: Option<bool>,
     /// Whether to skip waiting for replicas.
     pub now: bool,
@@ -137,11 +137,14 @@ fn refuse(server: &Server, asked: &[Arc<Waiter>]) {
     }
 }
 
-/// Runs the shutdown sequence after the caller has [begun](Shutdown::begin) it. Blocks, so it must not run on a thread
-/// that serves clients. Returns `false` if the server keeps running; the requesting clients have then been notified.
+/// Runs the shutdown sequence. The caller must have called [`begin`](Shutdown::begin) first. This function blocks, so
+/// it must not run on a thread that serves clients.
+///
+/// Returns `false` if the shutdown failed or was aborted. The clients that requested the shutdown have then been
+/// notified.
 pub fn prepare(server: &Arc<Server>, options: ShutdownOptions) -> bool {
-    // Operators use SHUTDOWN NOSAVE to stop a runaway script. The script keeps its keys locked, so the shutdown must
-    // not wait in that case.
+    // Do not wait for replicas if this is a SHUTDOWN NOSAVE during a busy script. Operators use that command to stop a
+    // runaway script, and the wait would block on the script's locks.
     let is_way_out = options.save == Some(false) && server.engine.scripts.busy.text().is_some();
     let fails_over = || {
         let time = timeout(server).min(failover_time(&server.engine.config));
@@ -164,13 +167,13 @@ pub fn prepare(server: &Arc<Server>, options: ShutdownOptions) -> bool {
 
 /// Returns `shutdown-timeout` as a duration.
 fn timeout(server: &Server) -> Duration {
-    // Clamp the timeout so that the deadline can be represented. The cap is effectively infinite.
+    // Limit the timeout so that computing the deadline cannot overflow. The limit is too large to matter in practice.
     let far = Duration::from_secs(u64::from(u32::MAX));
     Duration::from_secs(server.engine.config.int(Param::ShutdownTimeout).unsigned_abs()).min(far)
 }
 
-/// Pauses writes and waits up to `shutdown-timeout` for all replicas to catch up. Returns `false` if the shutdown was
-/// aborted, in which case the aborting thread has cleaned up.
+/// Pauses writes and waits up to `shutdown-timeout` for all replicas to catch up. Returns `false` if SHUTDOWN ABORT
+/// ended the wait. That command has then already done the cleanup.
 fn wait_for_replicas(server: &Server) -> bool {
     if !primary::has_replicas_behind(&server.replication) {
         return true;
@@ -185,7 +188,7 @@ fn wait_for_replicas(server: &Server) -> bool {
         server.engine.hold_writes(WritePause::Shutdown, true);
         state.waits
     };
-    // Wait for writers that were already admitted and still hold their shards.
+    // Lock all shards once, to wait for writes that started before the pause.
     drop(server.engine.keyspace.lock(&ShardSet::All));
     let end = server.engine.log.end_offset();
     server.replication.primary.ask_for_acks(&server.replication, end);
@@ -229,7 +232,7 @@ pub fn save_before_shutdown(server: &Server, save_asked: Option<bool>) -> Result
         && !server.engine.is_loading()
         && let Some(error) = server.engine.aof_error()
     {
-        // The writes missing from the file exist only in memory.
+        // Refuse to exit, because the writes that are missing from the AOF exist only in memory.
         tracing::warn!(
             error,
             "The append only file lacks acknowledged writes, can't exit. SHUTDOWN NOSAVE exits without them."
@@ -256,7 +259,8 @@ pub fn save_before_shutdown(server: &Server, save_asked: Option<bool>) -> Result
         return Ok(());
     }
     if wanted || server.persistence.aof.state() == AofState::On {
-        // Freeze the log at the offset that the files will record, so that replicas can resume from it.
+        // Stop the log from growing, so that its final offset matches the offset saved in the files. Replicas can then
+        // resume from that offset after a restart.
         server.engine.pause(i64::MAX / 2, holdfast_engine::PauseMode::All);
         server.replication.set_shutting_down(true);
     }
@@ -264,8 +268,8 @@ pub fn save_before_shutdown(server: &Server, save_asked: Option<bool>) -> Result
         return Ok(());
     }
     tracing::warn!("Saving the final RDB snapshot before exiting.");
-    // The client pause does not stop replication from the primary. Stop that too, or changes that arrive during the
-    // save would need another save.
+    // Stop replicating, because the client pause does not apply to commands from the primary. Changes that arrived
+    // during the save would be missing from the file.
     let follower = &server.replication.follower;
     follower.halt(&mut server.engine.keyspace.lock(&ShardSet::All));
     let claim = server.persistence.snapshots.claim_in_turn(Purpose::Save, true);

@@ -38,8 +38,8 @@ pub enum ExitReason {
 /// Runs a server until shutdown.
 ///
 /// # Errors
-/// Returns an error if startup fails because a directory, file or address is unavailable. The caller should show the
-/// message to the operator, as the log file may go unread.
+/// Returns an error if startup fails because a directory, file or address is unavailable. The caller should print the
+/// message, because the operator may not check the log file.
 pub fn run(config: Config) -> anyhow::Result<ExitReason> {
     let dir = text(&config, Param::Dir);
     std::env::set_current_dir(&dir).with_context(|| format!("Can't chdir to '{dir}'"))?;
@@ -101,8 +101,8 @@ fn serve(config: Config) -> anyhow::Result<()> {
         bail!("Configured to not listen anywhere");
     }
     note_port(&server);
-    // Starting the cluster may convert Redis's files to Holdfast's format. It therefore comes after all other steps
-    // that can fail on a bad configuration.
+    // Start the cluster only after every other step that can reject the configuration. Starting it may convert Redis's
+    // files to Holdfast's format, which should not happen if startup then fails.
     if server.engine.config.flag(Param::ClusterEnabled) {
         let cluster = holdfast_cluster::start(&server.replication, Arc::<Server>::downgrade(&server));
         let _first = server.cluster.set(cluster.map_err(anyhow::Error::msg)?);
@@ -237,8 +237,9 @@ fn spawn_acceptors(
     Ok(Accepting { tasks, sockets })
 }
 
-/// Rebinds to the configured addresses. Normally the new sockets are bound while the old ones are still open. If they
-/// conflict (different addresses on the same port), the old ones are closed first and reopened on failure.
+/// Rebinds to the configured addresses. Normally the new sockets are bound before the old sockets are closed. That can
+/// fail if the address changes but the port does not. In that case the old sockets are closed first, and are reopened
+/// if binding still fails.
 async fn rebind_now(
     server: &Arc<Server>,
     accepting: &mut Accepting,
@@ -294,8 +295,8 @@ fn same_port(server: &Server, accepting: &Accepting) -> bool {
         .any(|s| s.socket.local_addr().is_ok_and(|a| ports.contains(&a.port())))
 }
 
-/// Starts loading the data on a separate thread. Clients get LOADING until it finishes. [`run`] set the loading flag
-/// before starting any thread.
+/// Starts loading the data on a separate thread. Clients get a LOADING error until the load finishes. The loading flag
+/// is already set, because [`run`] sets it before starting any thread.
 fn load(server: &Arc<Server>) -> io::Result<tokio::sync::oneshot::Receiver<Result<(), String>>> {
     let (done, loaded) = tokio::sync::oneshot::channel();
     if let Some((host, port)) = server.engine.config.replicaof() {
@@ -345,7 +346,8 @@ enum ShutdownCause {
     Signal(Param),
 }
 
-/// The signal listeners. They stay registered, because a signal may arrive right after an earlier shutdown was aborted.
+/// The signal listeners. They stay registered during a shutdown, because the shutdown may be aborted and another signal
+/// may follow immediately.
 struct Signals {
     term: Signal,
     int: Signal,
@@ -431,7 +433,8 @@ fn mode(config: &Config) -> &'static str {
     }
 }
 
-/// Returns the `pidfile` path. With `daemonize`, falls back to Redis's default path.
+/// Returns the path of the pid file, if any. If `daemonize` is on and `pidfile` is not set, returns Redis's default
+/// path.
 fn pidfile(config: &Config) -> Option<String> {
     let path = text(config, Param::Pidfile);
     match (path.is_empty(), config.flag(Param::Daemonize)) {
@@ -524,7 +527,8 @@ fn set_title(server: &Server) {
     proctitle::set_title(title.trim());
 }
 
-/// Returns the process's umask. It can only be read by setting it, so no other thread may be running yet.
+/// Returns the process's umask. The only way to read the umask is to change it temporarily, so this must be called
+/// before other threads start.
 fn own_umask() -> u32 {
     let mask = umask(Mode::empty());
     umask(mask);

@@ -1,15 +1,15 @@
 //! The watchdog thread, which detects workers that are stuck in a batch of commands.
 //!
-//! Each worker publishes its current batch, its client and the key of a potentially slow command in its own row of a
-//! shared table. The watchdog checks all rows. When it finds a stuck worker, it:
+//! Each worker has a row in a shared table, where it records its current batch and client. For a potentially slow
+//! command, it also records the key. The watchdog checks all rows. When it finds a stuck worker, it:
 //!
 //! - reports the worker in the log and in INFO
 //! - stops new connections from going to that worker
-//! - enables BUSY replies if a script is stuck and cannot reach its Lua hook
+//! - enables BUSY replies if a script is stuck where its Lua hook cannot run
 //! - exits the process if a shutdown was requested
 //!
-//! Workers only do atomic stores. No thread waits for the watchdog, and the watchdog never waits for a lock that a
-//! worker may hold.
+//! Workers update the table with atomic stores only. No thread waits for the watchdog, and the watchdog never waits for
+//! a lock that a worker may hold.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -27,17 +27,17 @@ use crate::server::Server;
 
 /// Interval between checks of the workers.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
-/// Duration after which a running batch is reported. It is reported again each time its duration doubles.
+/// A batch that runs longer than this is reported. The report is repeated each time the batch's running time doubles.
 const LONG_BATCH: Duration = Duration::from_secs(1);
-/// Time that shutdown waits for a stuck worker if no acknowledged write would be lost. It is below the ten seconds
-/// after which a stopping container is killed.
+/// How long a shutdown waits for a stuck worker if exiting would lose no acknowledged write. The value is below ten
+/// seconds, because a container is killed ten seconds after it is asked to stop.
 const STUCK_WORKER_TIMEOUT: Duration = Duration::from_secs(8);
-/// Time that shutdown waits for a stuck worker if unsaved data would be lost.
+/// How long a shutdown waits for a stuck worker if exiting would lose unsaved data.
 const STUCK_WORKER_UNSAVED_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for flushing the append-only file when the process exits without waiting for its workers.
 const FINAL_SYNC_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Index of the cron thread in the per-thread tables, as an offset from the number of workers.
+/// Position of the cron thread in the per-thread tables. Its index is the number of workers plus this value.
 const CRON_ROW: usize = 1;
 
 /// The watchdog's last observation of one thread.
@@ -47,7 +47,7 @@ struct ThreadWatch {
     batch: u64,
     /// When the batch was first seen.
     since: Instant,
-    /// The batch duration at which the next report is due.
+    /// The next report is due once the batch has run for this long.
     report_at: Duration,
 }
 
@@ -91,8 +91,8 @@ impl ThreadWatch {
         Some((took, is_due))
     }
 
-    /// Enables BUSY replies if the thread's script is over its time limit. The script's hook normally does this, but
-    /// cannot while the script is stuck in a single command.
+    /// Enables BUSY replies if the thread's script is over its time limit. Normally the script's Lua hook enables them,
+    /// but the hook does not run while the script is stuck in a single command.
     fn note_script(&self, server: &Server, took: Duration) {
         let busy = &server.engine.scripts.busy;
         let threshold = server.engine.config.int(Param::BusyReplyThreshold).max(0) as u64;
@@ -119,14 +119,15 @@ pub fn run(server: &Arc<Server>) {
             .iter_mut()
             .filter_map(|seen| Some((seen.look(server)?, seen.row)))
             .collect();
-        // Prefer reporting client commands, because a stalled periodic job is usually waiting for their locks.
+        // Report a stalled worker in preference to the cron thread, because the cron thread is usually just waiting for
+        // that worker's locks.
         let is_job = |row: usize| row == server.engine.threads + CRON_ROW;
         let first = long.iter().max_by_key(|((took, _), row)| (!is_job(*row), *took));
         let Some(((took, _), row)) = first else {
             continue;
         };
-        // Report every stalled worker, because the watchdog cannot tell the lock holder from the workers waiting for
-        // the lock.
+        // Report every stalled worker, because the watchdog does not know which worker holds the lock and which are
+        // only waiting for it.
         let reported = long
             .iter()
             .filter(|((_, is_due), other)| *is_due && (other == row || !is_job(*other)));
@@ -146,7 +147,7 @@ pub fn run(server: &Arc<Server>) {
     }
 }
 
-/// Returns `true` if shutdown has waited long enough for a thread that has been stuck for `took`.
+/// Returns `true` if the shutdown should stop waiting for a stuck thread. `took` is how long the thread has been stuck.
 fn must_end_without(server: &Server, took: Duration) -> bool {
     let is_kept = server.engine.shutdown.is_cancelled() || server.persistence.aof.state() == AofState::On;
     let most = if is_kept {
@@ -157,7 +158,7 @@ fn must_end_without(server: &Server, took: Duration) -> bool {
     took > most && server.engine.shutdown_elapsed().is_some_and(|time| time > most)
 }
 
-/// Flushes the append-only file and exits the process, although a thread is stuck.
+/// Flushes the append-only file and exits the process without waiting for the stuck thread.
 fn end_without(server: &Arc<Server>, row: usize) -> ! {
     let changes = saving::changes(&server.persistence);
     let lost = if server.persistence.aof.state() == AofState::On {

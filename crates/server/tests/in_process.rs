@@ -1,7 +1,8 @@
-//! Runs every transcript in process, using sessions and a worker on this thread instead of sockets.
+//! Runs every transcript test inside the test process. Commands go directly to sessions and a worker on this thread,
+//! without sockets.
 //!
-//! If the result differs from the run over a socket, suspect the connection code rather than the commands. A debugger
-//! can also step straight from the command to its handler.
+//! If a result differs from the same test over a socket, the bug is probably in the connection code and not in the
+//! command. These tests also let a debugger step straight from a command into its handler.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -21,7 +22,7 @@ use holdfast_tests::reply::{DecodeError, Reply, encode_command};
 use holdfast_tests::transcript::{Endpoint, Expect, Received, Transcript, run};
 use holdfast_tests::wait::look_for;
 
-/// The server's allocator, which it needs to measure memory use.
+/// The allocator of the real server. The server needs jemalloc to measure its memory use.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
@@ -123,7 +124,7 @@ impl Link {
         worker.end_batch();
         match flow {
             Flow::Continue => {}
-            // A replication stream would follow, which this scheduler does not support.
+            // Close the connection of a replica too, because this test harness does not support replication streams.
             Flow::Close | Flow::Replica(_) => self.closing = true,
             Flow::Blocked(wait) => {
                 let until = wait

@@ -6,14 +6,14 @@
 
 use rand::Rng;
 
-/// Initial LFU counter of a new key, so that it is not the first to be evicted.
+/// Initial LFU counter of a new key. It is above 0 so that new keys are not the first to be evicted.
 pub const LFU_INIT: u8 = 5;
 const CLOCK_MAX: u32 = (1 << 24) - 1;
 
 /// The current settings for recording accesses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AccessPolicy {
-    /// True to count access frequency (an LFU policy is set) instead of recording access times.
+    /// True if an LFU policy is set. The access clock then tracks access frequency instead of the last access time.
     pub lfu: bool,
     /// `lfu-log-factor`.
     pub lfu_log_factor: u32,
@@ -21,8 +21,8 @@ pub struct AccessPolicy {
     pub lfu_decay_minutes: u32,
     /// True to record no accesses at all (CLIENT NO-TOUCH).
     pub no_touch: bool,
-    /// Milliseconds by which the access clock is ahead of the wall clock. The access clock does not jump when the wall
-    /// clock is set.
+    /// Access clock time minus wall-clock time, in milliseconds. This offset keeps the access clock from jumping when
+    /// the system time is changed.
     pub ahead_ms: i64,
 }
 

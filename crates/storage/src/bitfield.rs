@@ -25,8 +25,8 @@ pub enum Overflow {
 }
 
 impl FieldType {
-    /// Parses `i16`, `u8` and so on; `None` if Redis would answer `ERR Invalid bitfield type. Use something like
-    /// i16 u8. Note that u64 is not supported but i64 is.`
+    /// Parses a type such as `i16` or `u8`. Returns `None` if Redis would reply `ERR Invalid bitfield type. Use
+    /// something like i16 u8. Note that u64 is not supported but i64 is.`
     pub fn parse(text: &[u8]) -> Option<FieldType> {
         let (signed, width) = match text {
             [b'i', width @ ..] => (true, width),
@@ -76,8 +76,9 @@ impl FieldType {
         }
     }
 
-    /// Stores `value` at `offset` and returns the previous integer, or `None` if `value` does not fit and `overflow` is
-    /// [`Overflow::Fail`]. An unsigned type treats a negative `value` as a very large one.
+    /// Stores `value` at `offset` and returns the previous integer. Returns `None` if `value` does not fit and
+    /// `overflow` is [`Overflow::Fail`]. For an unsigned type, a negative `value` is treated as a very large positive
+    /// number.
     pub fn set(self, bytes: &mut [u8], offset: u64, value: i64, overflow: Overflow) -> Option<i64> {
         let wide = if self.signed {
             i128::from(value)
@@ -86,7 +87,7 @@ impl FieldType {
         };
         let (_, max) = self.limits();
         // Redis computes `max - value` in 64 bits. The subtraction wraps for very negative values, so Redis treats
-        // those values as above the maximum.
+        // those values as greater than the maximum.
         let room_wraps = self.signed && max - wide > i128::from(i64::MAX);
         let fitted = match overflow {
             Overflow::Sat if room_wraps && self.bits < 64 => max as i64,
@@ -97,8 +98,8 @@ impl FieldType {
         Some(old)
     }
 
-    /// Adds `increment` to the integer at `offset` and returns the new one, or `None` if it does not fit and
-    /// `overflow` is [`Overflow::Fail`].
+    /// Adds `increment` to the integer at `offset` and returns the result. Returns `None` if the result does not fit
+    /// and `overflow` is [`Overflow::Fail`].
     pub fn incr_by(self, bytes: &mut [u8], offset: u64, increment: i64, overflow: Overflow) -> Option<i64> {
         let sum = i128::from(self.get(bytes, offset)) + i128::from(increment);
         let fitted = self.fit(sum, overflow)?;
@@ -152,8 +153,8 @@ impl FieldType {
     }
 }
 
-/// Returns 16 bytes as a big-endian number, starting at the byte that contains bit `offset`. Bytes past the end of the
-/// string read as 0. A BITFIELD integer spans at most 9 bytes.
+/// Returns 16 bytes as a big-endian number, starting at the byte that contains bit `offset`. This is enough for any
+/// BITFIELD integer, which spans at most 9 bytes. Bytes past the end of the string are treated as 0.
 fn window(bytes: &[u8], offset: u64) -> u128 {
     let tail = usize::try_from(offset / 8)
         .ok()

@@ -11,8 +11,8 @@ pub fn get_bit(bytes: &[u8], offset: u64) -> bool {
     byte.is_some_and(|byte| byte & (0x80 >> (offset % 8)) != 0)
 }
 
-/// Sets the bit at `offset` and returns its previous value. Does nothing past the end, so the caller must grow the
-/// string first.
+/// Sets the bit at `offset` and returns its previous value. Does nothing if `offset` is past the end of the string, so
+/// the caller must grow the string first.
 pub fn set_bit(bytes: &mut [u8], offset: u64, bit: bool) -> bool {
     let Some(byte) = usize::try_from(offset / 8).ok().and_then(|at| bytes.get_mut(at)) else {
         return false;
@@ -55,9 +55,10 @@ pub fn count_range(bytes: &[u8], start: i64, end: i64, unit: IndexUnit) -> u64 {
     resolve(bytes, start, end, unit).map_or(0, |(first, last)| count_bits(bytes, first, last))
 }
 
-/// Finds the first bit equal to `bit` in an inclusive range (BITPOS). Negative indexes count from the end. Without
-/// `end`, the string is treated as zero-padded, unless the range from `start` is empty. Returns the position from the
-/// start of the string, or -1.
+/// Finds the first bit equal to `bit` in an inclusive range (BITPOS). Returns its position from the start of the
+/// string, or -1 if no bit matches. Negative indexes count from the end.
+///
+/// If `end` is not given, the string is treated as if zeros followed it. An empty range still returns -1.
 pub fn position(bytes: &[u8], bit: bool, start: i64, end: Option<i64>, unit: IndexUnit) -> i64 {
     let Some((first, last)) = resolve(bytes, start, end.unwrap_or(-1), unit) else {
         return -1;
@@ -69,7 +70,8 @@ pub fn position(bytes: &[u8], bit: bool, start: i64, end: Option<i64>, unit: Ind
     }
 }
 
-/// Converts command indexes to the first and last bit of the range. Returns `None` if the range is empty.
+/// Converts a command's `start` and `end` arguments to the positions of the first and last bit of the range. Returns
+/// `None` if the range is empty.
 fn resolve(bytes: &[u8], start: i64, end: i64, unit: IndexUnit) -> Option<(u64, u64)> {
     let scale = match unit {
         IndexUnit::Byte => 1,
@@ -146,16 +148,16 @@ pub enum BitOp {
     Xor,
     /// Bits set only in the first source.
     Diff,
-    /// Bits clear in the first source and set in any other.
+    /// Keeps the bits that are 0 in the first source and 1 in at least one other source.
     Diff1,
-    /// Bits set in the first source and in at least one other.
+    /// Keeps the bits that are 1 in the first source and also in at least one other source.
     AndOr,
     /// Bits set in exactly one source.
     One,
 }
 
-/// Combines `sources` bit by bit (BITOP). Shorter sources are zero-padded to the length of the longest. A repeated
-/// source is processed at most twice, however often it is given.
+/// Combines `sources` bit by bit (BITOP). Shorter sources are zero-padded to the length of the longest. Even if a
+/// source is listed many times, it is processed at most twice.
 pub fn combine(op: BitOp, sources: &[&[u8]]) -> Vec<u8> {
     let Some((first, others)) = sources.split_first() else {
         return Vec::new();
@@ -186,8 +188,8 @@ pub fn combine(op: BitOp, sources: &[&[u8]]) -> Vec<u8> {
     out
 }
 
-/// Removes redundant repeats from `sources` without changing the result of `op`. A repeat is a slice with the same
-/// address and length. The first source is always kept.
+/// Returns `sources` without the duplicates that do not affect the result of `op`. Two slices are duplicates if they
+/// have the same address and length. The first source is always kept.
 fn without_repeats<'s>(op: BitOp, sources: &[&'s [u8]]) -> Vec<&'s [u8]> {
     if sources.len() < 3 {
         return sources.to_vec();

@@ -1,8 +1,10 @@
 //! Data access. Every read and write of a key goes through [`Data`], which expires keys lazily, records accesses,
-//! notifies watchers and records [`Effects`]. No change can go unrecorded: values are mutable only through [`Edit`]
-//! guards, which count as a change unless explicitly released as unchanged.
+//! notifies watchers and records [`Effects`]. The caller passes in the current time.
 //!
-//! Must not know: commands, replies, the log; the clock (it is passed in).
+//! Values can be modified only through an [`Edit`] guard, so every change is recorded. The guard assumes that the value
+//! has changed unless the caller explicitly reports otherwise.
+//!
+//! Must not know: commands, replies, the log, the clock.
 
 mod collection;
 mod databases;
@@ -72,7 +74,7 @@ pub struct Data<'a, 'k> {
     pub on_expired: OnExpired,
     /// Random number generator.
     pub rng: &'a mut SmallRng,
-    /// Address, length and hash of the key argument that dispatch has already hashed.
+    /// Cached hash of the key argument, computed during command dispatch. Stored as (key address, key length, hash).
     known: (usize, usize, KeyHash),
 }
 
@@ -97,7 +99,8 @@ impl<'a, 'k> Data<'a, 'k> {
         }
     }
 
-    /// Caches the hash of `key` (this exact slice) to avoid recomputing it.
+    /// Caches the hash of `key` to avoid recomputing it. The cached hash is used only for a slice with the same address
+    /// and length.
     #[inline]
     pub fn know(&mut self, key: &[u8], hash: KeyHash) {
         self.known = (key.as_ptr().addr(), key.len(), hash);
@@ -113,7 +116,8 @@ impl<'a, 'k> Data<'a, 'k> {
         self.locked
     }
 
-    /// Switches to `shard`, for commands that scan all shards without blocking other commands. See [`Locked::roam`].
+    /// Releases the current shard and locks `shard` instead. This lets a command scan all shards without blocking other
+    /// commands. See [`Locked::roam`].
     pub fn roam(&mut self, shard: u16) {
         self.locked.roam(shard);
     }
@@ -329,8 +333,8 @@ impl<'a, 'k> Data<'a, 'k> {
         self.effects.event(db, Event::NEW, key);
     }
 
-    /// Sets the expiry (Unix ms), or removes it if `at` is `None`. Returns `false` if the key does not exist. Records
-    /// no event, because the event name depends on the command; callers use [`Data::changed`].
+    /// Sets the expiry (Unix ms), or removes it if `at` is `None`. Returns `false` if the key does not exist. The
+    /// caller must record the event with [`Data::changed`], because the event name depends on the command.
     pub fn set_expire_at_ms(&mut self, key: &[u8], at: Option<i64>) -> bool {
         let Some((s, pos)) = self.find(key) else {
             return false;
@@ -364,8 +368,8 @@ impl<'a, 'k> Data<'a, 'k> {
 
     /// Evicts a key. Returns `false` if the key was not evicted or no longer exists.
     ///
-    /// With `volatile_only`, the key is evicted only if it still has an expiry. The expiry may have been removed after
-    /// the key was selected.
+    /// With `volatile_only`, the key is evicted only if it still has an expiry. This is checked again here because the
+    /// expiry may have been removed since the key was chosen for eviction.
     pub fn evict(&mut self, key: &[u8], volatile_only: bool) -> bool {
         let Some((s, pos)) = self.find(key) else {
             return false;
@@ -382,8 +386,8 @@ impl<'a, 'k> Data<'a, 'k> {
         let _gone = self.find(key);
     }
 
-    /// Removes the expired keys from the bucket that `hash` maps to. Also removes the expired fields of one hash-type
-    /// key in the same shard.
+    /// Removes the expired keys from the table bucket for the given key hash. If the shard contains hashes (the data
+    /// type) with expired fields, also removes those fields from one of them.
     pub fn expire_beside(&mut self, hash: KeyHash) {
         /// Maximum number of keys removed per call. It is larger than a bucket's capacity because overflow entries move
         /// into the bucket as keys are removed.
@@ -410,7 +414,8 @@ impl<'a, 'k> Data<'a, 'k> {
 }
 
 impl Db {
-    /// Returns `true` if [`Data::expire_beside`] has work to do. Costs only two comparisons if it has none.
+    /// Returns `true` if [`Data::expire_beside`] has expired keys or fields to remove. If nothing has expired, the
+    /// check costs only two comparisons.
     #[inline]
     pub fn has_expired_beside(&self, hash: KeyHash, now_ms: i64) -> bool {
         self.fields.is_due(now_ms) || self.table.expired_beside(hash.hash, now_ms).is_some()
@@ -443,14 +448,15 @@ fn note_touched(effects: &mut Effects, db: u32, key: &[u8]) {
     }
 }
 
-/// Wakes group consumers blocked on a removed stream, because their group no longer exists.
+/// If the removed key was a stream, wakes the consumers that are blocked on it, because their consumer group no longer
+/// exists.
 fn note_gone(effects: &mut Effects, shard: &Shard, db: u32, key: &[u8], entry: &Entry) {
     if entry.kind() == Kind::Stream && shard.is_awaited(db, key) {
         effects.ready.push((db, key.into()));
     }
 }
 
-/// The `free_effort` above which a value is queued as garbage instead of being freed inline.
+/// Values with a `free_effort` above this limit are queued to be freed later instead of immediately.
 const MAX_INLINE_FREE_EFFORT: usize = 64;
 
 fn discard(effects: &mut Effects, mut value: Value) {

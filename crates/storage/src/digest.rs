@@ -27,12 +27,12 @@ use crate::numeric;
 use sha1::{Digest as _, Sha1};
 use std::fmt;
 
-/// A digest's 20 bytes, all zero at first. `Display` writes them as 40 hexadecimal digits.
+/// A 20-byte digest, initially all zeros. `Display` formats it as 40 hexadecimal digits.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Digest([u8; 20]);
 
 impl Digest {
-    /// Adds `data` so that the order of several additions does not matter.
+    /// Adds `data` to the digest with XOR, so the order of calls does not matter.
     pub fn xor(&mut self, data: &[u8]) {
         let hash: [u8; 20] = Sha1::digest(data).into();
         self.0
@@ -59,7 +59,7 @@ impl fmt::Display for Digest {
     }
 }
 
-/// The type of a value, with the number that Redis mixes in for it.
+/// The type of a value. Each discriminant is the type number that Redis includes in the digest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DigestType {
     /// A string, HyperLogLogs and bitmaps included.
@@ -86,7 +86,7 @@ impl ValueDigest {
         ValueDigest::start(Digest::default(), kind)
     }
 
-    /// Starts the digest that `key` contributes to the data set's digest.
+    /// Starts a digest that covers both `key` and its value, for use in the digest of the whole data set.
     pub fn with_key(key: &[u8], kind: DigestType) -> ValueDigest {
         let mut digest = Digest::default();
         digest.mix(key);
@@ -133,7 +133,7 @@ impl ValueDigest {
         self.field(member, &numeric::format_f64_17g(score));
     }
 
-    /// Adds the ID of a stream's next entry; its fields and values follow as [`ValueDigest::item`]s.
+    /// Adds the ID of a stream's next entry. Add the entry's fields and values afterwards with [`ValueDigest::item`].
     pub fn stream_id(&mut self, ms: u64, seq: u64) {
         self.0.mix(format!("{ms}.{seq}").as_bytes());
     }
@@ -157,13 +157,13 @@ impl DatasetDigest {
         self.0.mix(&index.to_be_bytes());
     }
 
-    /// Adds a key's digest, started with [`ValueDigest::with_key`], to the current database. Keys may be added in any
-    /// order.
+    /// Adds one key of the current database. `entry` must be a digest that was started with [`ValueDigest::with_key`].
+    /// Keys may be added in any order.
     pub fn entry(&mut self, entry: &Digest) {
         self.0.xor(entry.as_bytes());
     }
 
-    /// Returns the digest; all zero if there is no key at all.
+    /// Returns the digest, which is all zeros if the data set is empty.
     pub fn finish(self) -> Digest {
         self.0
     }
@@ -178,7 +178,7 @@ mod tests {
         assert_eq!(DatasetDigest::default().finish().to_string(), "0".repeat(40));
     }
 
-    /// Matches the reply to DEBUG DIGEST after `SET a 1`.
+    /// Checks the digest against the reply to DEBUG DIGEST after `SET a 1`.
     #[test]
     fn one_string() {
         let mut value = ValueDigest::with_key(b"a", DigestType::String);

@@ -92,7 +92,7 @@ pub struct Removal {
 pub struct FieldRemoval {
     /// Database number.
     pub db: u32,
-    /// The key of the hash, which still has other fields.
+    /// The key of the hash. The hash still exists, because not all of its fields have expired.
     pub key: Box<[u8]>,
     /// The fields.
     pub fields: Vec<Box<[u8]>>,
@@ -135,13 +135,13 @@ pub struct Effects {
     pub removals: Vec<Removal>,
     /// Fields that expired, in order.
     pub field_removals: Vec<FieldRemoval>,
-    /// Number of expired fields, including those of hashes that were deleted as a result.
+    /// Number of expired hash fields. Fields are counted even if their expiry caused the whole hash to be deleted.
     pub expired_fields: u64,
     /// Events of the classes in `event_mask`, in order.
     pub events: Vec<KeyEvent>,
     /// Event classes that have listeners (bits of [`Class`]). Other events are not recorded.
     pub event_mask: u16,
-    /// Newly created keys that clients are blocked on, in order, as (database, key).
+    /// Newly created keys that have blocked clients. Listed in order, as (database, key) pairs.
     pub ready: Vec<(u32, Box<[u8]>)>,
     /// Values to be freed after the locks are released, perhaps by another thread.
     pub garbage: Vec<Garbage>,

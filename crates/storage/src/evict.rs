@@ -40,8 +40,8 @@ impl EvictionPolicy {
 /// An eviction candidate. Higher scores are evicted first.
 #[derive(Clone, Debug)]
 pub struct EvictionCandidate {
-    /// The eviction score. Depending on the policy, it is the idle time in ms, 255 minus the access frequency, or a
-    /// value that is higher for an earlier expiry.
+    /// The eviction score. For LRU, it is the idle time in ms. For LFU, it is 255 minus the access frequency. For
+    /// `volatile-ttl`, an earlier expiry gives a higher score.
     pub score: u64,
     /// Database.
     pub db: u32,
@@ -50,7 +50,7 @@ pub struct EvictionCandidate {
 }
 
 const POOL_CAPACITY: usize = 16;
-/// Maximum number of randomly chosen shards probed per selection.
+/// Maximum number of random shards to try when choosing one key to evict.
 const MAX_RANDOM_PROBES: usize = 64;
 
 /// The best candidates seen so far.

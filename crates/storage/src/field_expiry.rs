@@ -1,8 +1,8 @@
 //! An index of the hashes that have expiring fields, ordered by earliest field expiry. Each shard has one index per
-//! database. It finds expired fields without a search, and costs nothing while it is empty.
+//! database. The index avoids having to search for expired fields, and costs nothing while it is empty.
 //!
-//! The mutating methods of [`crate::data`] keep the index up to date: each such hash appears exactly once, with its
-//! earliest expiry.
+//! The mutating methods of [`crate::data`] keep the index up to date. Every hash with expiring fields is listed exactly
+//! once, under its earliest expiry.
 
 use std::collections::BTreeSet;
 
@@ -46,8 +46,9 @@ impl FieldIndex {
         due.take(most).map(|(_, key)| &**key)
     }
 
-    /// Updates a key's earliest field expiry from `before` to `after`. `None` means that no field expires, or that the
-    /// key is missing or not a hash. Returns the change in the number of indexed hashes.
+    /// Changes a key's earliest field expiry in the index from `before` to `after`. Either value is `None` if the key
+    /// is missing, is not a hash, or has no expiring fields at that point. Returns the change in the number of indexed
+    /// hashes.
     pub fn note(&mut self, key: &[u8], before: Option<i64>, after: Option<i64>) -> isize {
         if before == after {
             return 0;

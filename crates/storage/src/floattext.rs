@@ -1,7 +1,8 @@
-//! The grammar of C's `strtod`, shared by doubles and long doubles: splits text into its components and rounds binary
-//! mantissas. The limits of the target format are passed in by the caller.
+//! Parses the number syntax of C's `strtod`, for both doubles and long doubles. This module splits the text into its
+//! components and rounds binary mantissas. The caller passes in the limits of the target format.
 
-/// Text that `strtod` accepts in its entirety. NaN is excluded, because every caller rejects it.
+/// The components of a number whose whole text is valid for `strtod`. There is no variant for NaN, because every caller
+/// rejects NaN.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Scanned<'a> {
     /// `inf` or `infinity`.
@@ -32,14 +33,14 @@ pub(crate) struct Decimal<'a> {
 pub(crate) struct Hex {
     pub negative: bool,
     pub mantissa: u128,
-    /// True if nonzero digits below the mantissa were discarded.
+    /// True if nonzero low-order digits were discarded because they did not fit in the mantissa.
     pub sticky: bool,
     /// Power of two.
     pub exponent: i64,
 }
 
-/// Magnitude to which exponents are clamped. Clamping cannot change the result: bringing such a number back into range
-/// would take more digits than fit in memory.
+/// Exponents are clamped to plus or minus this limit. Clamping cannot change the result, because the number is out of
+/// range either way. Offsetting such an exponent would take more digits than fit in memory.
 const EXPONENT_LIMIT: i64 = 1 << 50;
 
 impl Scanned<'_> {
@@ -118,7 +119,8 @@ fn split_digits(text: &[u8], is_digit: impl Fn(&u8) -> bool) -> Option<Digits<'_
     (!integer.is_empty() || !fraction.is_empty()).then_some((integer, fraction, rest))
 }
 
-/// Parses an optional exponent: `mark`, an optional sign, and digits up to the end of `text`.
+/// Parses an optional exponent, which consists of the letter `mark`, an optional sign, and digits. No other text may
+/// follow.
 fn scan_exponent(text: &[u8], mark: u8) -> Option<i64> {
     let Some((first, rest)) = text.split_first() else {
         return Some(0);

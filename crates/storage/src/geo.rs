@@ -45,7 +45,7 @@ impl Point {
         GeoCell::at(self, MAX_STEP, LATITUDE_LIMIT).bits() as f64
     }
 
-    /// Decodes a score to the center of its cell, which is the stored point's effective position.
+    /// Decodes a score to the center of its geohash cell. That center is used as the position of the stored point.
     pub fn from_score(score: f64) -> Point {
         let area = GeoCell::from_bits(score as u64, MAX_STEP).area();
         let middle = |(min, max): (f64, f64), limit: f64| ((min + max) / 2.0).clamp(-limit, limit);
@@ -101,8 +101,8 @@ pub enum DistanceUnit {
 }
 
 impl DistanceUnit {
-    /// Parses a unit in any case; `None` if Redis would answer `ERR unsupported unit provided. please use M, KM,
-    /// FT, MI`.
+    /// Parses a distance unit, ignoring case. Returns `None` if Redis would reply `ERR unsupported unit provided.
+    /// please use M, KM, FT, MI`.
     pub fn parse(text: &[u8]) -> Option<DistanceUnit> {
         let units = [
             ("m", DistanceUnit::Metres),
@@ -206,8 +206,8 @@ pub(crate) struct CellBounds {
 }
 
 impl GeoCell {
-    /// Returns the cell containing `point` on a map that extends to `latitude_limit`. A point exactly on the north or
-    /// east edge maps to one row or column past the last, as in Redis.
+    /// Returns the cell containing `point`, on a map whose latitudes extend to `latitude_limit`. As in Redis, a point
+    /// exactly on the north or east edge gets a row or column index that is one past the end of the grid.
     pub fn at(point: Point, step: u32, latitude_limit: f64) -> GeoCell {
         let cells = (1u64 << step) as f64;
         let index = |degrees: f64, limit: f64| ((degrees + limit) / (2.0 * limit) * cells) as u32;
@@ -245,8 +245,8 @@ impl GeoCell {
         }
     }
 
-    /// Returns the cell `east` columns and `north` rows away, wrapping at the map's edges. If `east` or `north` is 0,
-    /// that coordinate is not wrapped, even if it lies past the edge.
+    /// Returns the cell that is offset from this cell by `east` columns and `north` rows, wrapping at the map's edges.
+    /// An offset of 0 leaves that coordinate unchanged, even if it lies past the edge.
     pub fn moved(self, east: i32, north: i32) -> GeoCell {
         let mask = (1u32 << self.step) - 1;
         let moved = |index: u32, by: i32| {

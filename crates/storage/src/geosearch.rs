@@ -1,9 +1,9 @@
-//! Computes the score ranges that GEOSEARCH and GEORADIUS must scan. The ranges correspond to the center's grid cell
-//! and its eight neighbors. The grid is the finest one on which these nine cells cover the shape. This module does not
-//! deal with sorted sets.
+//! Computes the score ranges that GEOSEARCH and GEORADIUS must scan. The ranges correspond to nine grid cells: the cell
+//! that contains the search center, and its eight neighbors. The cells are made as small as possible while still
+//! covering the search area. This module does not deal with sorted sets.
 //!
-//! The cells are returned in the order Redis visits them, because that determines the reply order of an unsorted
-//! search:
+//! The cells are returned in the order in which Redis visits them, because this order determines the reply order of an
+//! unsorted search:
 //!
 //! ```text
 //!     6 1 5      0 centre
@@ -42,8 +42,8 @@ pub struct GeohashRange {
     pub max: f64,
 }
 
-/// Returns non-overlapping score ranges that cover all points of `shape` around `centre`. They also cover other points,
-/// so the caller filters with [`GeoShape::distance_within`].
+/// Returns non-overlapping score ranges that cover all points of `shape` around `centre`. The ranges also include
+/// points outside the shape, so the caller must filter the results with [`GeoShape::distance_within`].
 pub fn ranges(shape: GeoShape, centre: Point) -> Vec<GeohashRange> {
     let bounds = bounding_box(shape, centre);
     let radius = match shape {
@@ -56,8 +56,8 @@ pub fn ranges(shape: GeoShape, centre: Point) -> Vec<GeohashRange> {
     }
     let cell = GeoCell::at(centre, step, LATITUDE_LIMIT);
     let area = cell.area();
-    // Skip the neighbors on any side where the center cell already covers the shape. Skip nothing on the coarsest grid,
-    // because opposite neighbors are the same cell there.
+    // Skip the neighbors on each side where the shape does not extend beyond the center cell. On the coarsest grid, the
+    // neighbors on opposite sides are the same cell, so no neighbor can be skipped.
     let needed = |(east, north): (i32, i32)| {
         step == 1
             || !((north < 0 && area.latitude.0 < bounds.latitude.0)
@@ -82,8 +82,8 @@ pub fn ranges(shape: GeoShape, centre: Point) -> Vec<GeohashRange> {
 /// Maximum number of cells that a box is divided into.
 const BOX_CELLS: u64 = 16;
 
-/// Returns non-overlapping score ranges that cover the box with the given south-west and north-east corners. They also
-/// cover points outside it.
+/// Returns non-overlapping score ranges that cover the box with the given south-west and north-east corners. The ranges
+/// also include points outside the box.
 pub fn ranges_of_box(low: Point, high: Point) -> Vec<GeohashRange> {
     let corners = |step| {
         (
@@ -102,7 +102,8 @@ pub fn ranges_of_box(low: Point, high: Point) -> Vec<GeohashRange> {
         .find(|step| cells(*step) <= BOX_CELLS)
         .unwrap_or(1);
     let (low, high) = corners(step);
-    // A corner exactly on the map's edge falls past the last cell, where there are no points.
+    // A corner exactly on the map's edge gets an index past the last cell. There is nothing to find there, so clamp the
+    // index.
     let last = (1u32 << step) - 1;
     (low.lat.min(last)..=high.lat.min(last))
         .flat_map(|lat| (low.lon.min(last)..=high.lon.min(last)).map(move |lon| GeoCell { lon, lat, step }))
@@ -126,7 +127,7 @@ fn bounding_box(shape: GeoShape, centre: Point) -> CellBounds {
         GeoShape::Box { width_m, height_m } => (width_m / 2.0, height_m / 2.0),
     };
     let lat = degrees(north_m / EARTH_RADIUS_M);
-    // The edge nearer to the pole spans more degrees.
+    // Measure the width along the edge nearer to the pole, where the same distance spans more degrees of longitude.
     let widest = if centre.latitude < 0.0 {
         centre.latitude - lat
     } else {
@@ -199,7 +200,8 @@ mod tests {
     }
 
     proptest! {
-        /// Away from the poles and the map's edge, nothing within the shape is missed.
+        /// Checks that the ranges cover every point in the shape, for shapes that are not near the poles or the map's
+        /// edge.
         #[test]
         fn every_point_of_the_shape_is_in_range(
             longitude in -120.0..120.0f64,

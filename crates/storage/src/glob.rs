@@ -24,7 +24,8 @@ pub fn matches(pattern: &[u8], text: &[u8], nocase: bool) -> bool {
     }
     let mut pattern = pattern;
     let mut rest = text;
-    // The pattern after the last `*`, and the text position to retry it from.
+    // The backtracking point: the rest of the pattern after the most recent `*`, and the text position where that part
+    // was last tried.
     let mut retry: Option<(&[u8], &[u8])> = None;
     loop {
         let matched = match (pattern.split_first(), rest.split_first()) {
@@ -45,7 +46,7 @@ pub fn matches(pattern: &[u8], text: &[u8], nocase: bool) -> bool {
                 }
                 None => false,
             },
-            // The text is exhausted, so a later start cannot match either.
+            // The text ended before the pattern. Backtracking cannot help, because it would leave even less text.
             (Some(_), None) => return false,
             (None, Some(_)) => false,
         };
@@ -62,7 +63,8 @@ pub fn matches(pattern: &[u8], text: &[u8], nocase: bool) -> bool {
     }
 }
 
-/// Returns `true` if `pattern` contains a special byte and so may match more than its literal text.
+/// Returns `true` if `pattern` contains a glob metacharacter, which means that it cannot be treated as a literal
+/// string.
 pub fn is_pattern(pattern: &[u8]) -> bool {
     pattern
         .iter()
@@ -130,8 +132,8 @@ fn same(a: u8, b: u8, nocase: bool) -> bool {
     }
 }
 
-/// Returns `true` if `byte` is in the range. As in Redis, the bounds are ordered before they are lowercased, so a
-/// case-insensitive `[Z-a]` matches nothing.
+/// Returns `true` if `byte` is in the range. As in Redis, the bounds are sorted first and lowercased afterwards. A
+/// case-insensitive `[Z-a]` therefore becomes the empty range `z-a` and matches nothing.
 fn in_range(low: u8, high: u8, byte: u8, nocase: bool) -> bool {
     if nocase {
         (low.to_ascii_lowercase()..=high.to_ascii_lowercase()).contains(&byte.to_ascii_lowercase())

@@ -1,5 +1,5 @@
-//! HyperLogLog in Redis's exact string format: PFADD, PFCOUNT, PFMERGE. Knows no keys. The sparse encoding is in
-//! `hllsparse`.
+//! HyperLogLog operations (PFADD, PFCOUNT, PFMERGE), using exactly the same string format as Redis. This module does
+//! not deal with keys. The sparse encoding is in `hllsparse`.
 //!
 //! ```text
 //! +------+-----+-----+----------+     16 bytes, then the registers
@@ -10,9 +10,10 @@
 //! sparse: runs of equal registers
 //! ```
 //!
-//! The low 14 bits of an element's hash (MurmurHash64A) select a register. The register stores the largest number of
-//! trailing zeros seen in the remaining bits, plus one. Counting uses the improved estimator from Otmar Ertl, "New
-//! cardinality estimation algorithms for HyperLogLog sketches" (2017), which needs no bias tables.
+//! The low 14 bits of an element's hash (MurmurHash64A) select a register. The element's rank is one plus the number of
+//! trailing zeros in the remaining bits. Each register stores the highest rank seen so far. Counting uses the improved
+//! estimator from Otmar Ertl, "New cardinality estimation algorithms for HyperLogLog sketches" (2017), which needs no
+//! bias tables.
 //!
 //! Source: the PFADD, PFCOUNT and PFMERGE command pages, the paper, and the bytes produced by Redis 7.0.15.
 
@@ -22,7 +23,7 @@ use crate::hllsparse;
 pub const REGISTERS: usize = 16384;
 /// Bits of the hash that choose the register.
 const INDEX_BITS: u32 = 14;
-/// Bits of the hash that are searched for zeros.
+/// Number of hash bits that remain after the register index is removed. Trailing zeros are counted in these bits.
 const RANK_BITS: u32 = 50;
 const _: () = assert!(1 << INDEX_BITS == REGISTERS && INDEX_BITS + RANK_BITS == 64);
 
@@ -117,7 +118,7 @@ pub fn add(hll: &mut Vec<u8>, element: &[u8], sparse_max_bytes: usize) -> Result
     raise(hll, index, rank, sparse_max_bytes)
 }
 
-/// Returns the estimate that the header holds, if it is not stale.
+/// Returns the cardinality cached in the header, or `None` if the cached value is stale.
 pub fn cached_count(hll: &[u8]) -> Option<u64> {
     let count = u64::from_le_bytes(hll.get(COUNT)?.try_into().ok()?);
     (count & STALE == 0).then_some(count)
@@ -268,8 +269,8 @@ pub fn self_test(seed: u64, elements: u64) -> Result<(), String> {
                     "TESTFAILED dense counts {one:?} and sparse {other:?} of {n} elements"
                 ));
             }
-            // Allow six times the standard error of 1.04 / sqrt(16384). Allow at least 2, because small sets can have a
-            // collision or two.
+            // The tolerance is six times the standard error, which is 1.04 / sqrt(16384). The minimum tolerance is 2,
+            // because small sets can have a hash collision or two.
             let allowed = (n as f64 * 0.0081 * 6.0).ceil().max(2.0) as u64;
             if one.is_ok_and(|count| count.abs_diff(n) > allowed) {
                 return Err(format!("TESTFAILED counted {one:?} of {n} elements"));
@@ -283,7 +284,7 @@ fn make_stale(hll: &mut [u8]) {
     hll[COUNT.end - 1] |= 0x80;
 }
 
-/// Returns an element's register index and the minimum value that the register must hold.
+/// Returns an element's register index and its rank. Adding the element raises that register to at least the rank.
 fn index_and_rank(element: &[u8]) -> (usize, u8) {
     let hash = murmur64a(element, HASH_SEED);
     // A sentinel bit above the hash bits caps the number of trailing zeros.
@@ -291,7 +292,7 @@ fn index_and_rank(element: &[u8]) -> (usize, u8) {
     (hash as usize & (REGISTERS - 1), rest.trailing_zeros() as u8 + 1)
 }
 
-/// Raises a register to `value`. Returns `true` if it was lower.
+/// Sets a register to `value` if its current value is lower. Returns `true` if the register changed.
 fn raise(hll: &mut Vec<u8>, index: usize, value: u8, sparse_max_bytes: usize) -> Result<bool, HllError> {
     let changed = match encoding(hll)? {
         Encoding::Dense => raise_dense(&mut hll[HEADER_LEN..], index, value),

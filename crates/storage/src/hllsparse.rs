@@ -16,11 +16,12 @@ pub(crate) const EMPTY: [u8; 2] = [0x7f, 0xff];
 
 /// Largest register value that the sparse encoding can hold.
 const MAX_VALUE: u8 = 32;
-/// Longest run of a value that is not 0.
+/// Maximum length of a run of nonzero registers.
 const MAX_VALUE_RUN: u16 = 4;
 /// Longest run of zeros that takes one byte.
 const MAX_SHORT_ZEROS: u16 = 64;
-/// Number of runs checked for merging after a change. The check starts one run before the changed run.
+/// Number of runs to check for possible merges after a register changes. The check starts at the run that precedes the
+/// modified run.
 const JOIN_SCAN: usize = 5;
 
 /// Consecutive registers with the same value.
@@ -196,7 +197,8 @@ fn find(hll: &[u8], index: usize) -> Result<RunPosition, HllError> {
     }
 }
 
-/// Merges adjacent runs with the same nonzero value, up to the maximum run length, starting at `at`.
+/// Merges adjacent runs that have the same nonzero value, starting at byte offset `at`. Two runs are merged only if the
+/// result does not exceed the maximum run length.
 fn join(hll: &mut Vec<u8>, mut at: usize) {
     for _ in 0..JOIN_SCAN {
         let Some((run, bytes)) = hll.get(at..).and_then(first_run) else {
@@ -211,7 +213,7 @@ fn join(hll: &mut Vec<u8>, mut at: usize) {
                     ..run
                 }
                 .push_to(&mut joined);
-                // Do not advance, because the merged run may merge again.
+                // Do not advance, because the combined run may also merge with the next run.
                 hll.splice(at..at + 2, joined);
             }
             Some(_) | None => at += bytes,

@@ -1,8 +1,10 @@
-//! The shared keyspace: hash slot -> shard -> lock -> databases. Any thread may lock and operate on any shards.
+//! The shared keyspace. Each hash slot belongs to a shard, and each shard has a lock that protects its part of every
+//! database. Any thread may lock and operate on any shards.
 //!
 //! Lock order: [`Keyspace::lock`] acquires all required shards in one call, in ascending order. A thread that holds
-//! shards never requests more, so there is no deadlock. The one exception is a script that discovers too late that it
-//! needs more shards; see [`Extender`]. A lock is never held across an await, because [`Locked`] is not Send.
+//! shard locks never requests more, so threads cannot deadlock. The one exception is a script that accesses an
+//! undeclared key when it can no longer be restarted (see [`Extender`]). A lock is never held across an await, because
+//! [`Locked`] is not `Send`.
 //!
 //! Must not know: commands, time, effects.
 
@@ -29,7 +31,7 @@ use crate::slot;
 use crate::snapshot::SnapshotCut;
 use crate::value::ValueRef;
 
-/// Hash slot and table hash of a key, computed once.
+/// A key's cluster slot and its hash for table lookups, cached so that they are computed only once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyHash {
     /// Redis Cluster hash slot.
@@ -52,22 +54,24 @@ pub struct Keyspace {
     contended: AtomicU64,
     /// Number of hashes with expiring fields, across all shards.
     timed_hashes: AtomicIsize,
-    /// Slots that are being imported, whose keys are hidden.
+    /// The slots that are being imported. Their keys are hidden from keyspace scans.
     pub hidden: Hidden,
     /// The most recently started snapshot.
     cut: Mutex<Weak<SnapshotCut>>,
-    /// Held by the one thread that may lock additional shards while already holding some. See [`Extender`].
+    /// A thread must hold this mutex to lock additional shards while it already holds shard locks. Only one thread at a
+    /// time can therefore do so. See [`Extender`].
     extender: Mutex<()>,
     /// True while a thread is locking additional shards. During that time, any other thread that is waiting for a shard
     /// must release the shards it already holds.
     extending: AtomicBool,
-    /// Held while `extending` is set, so that other threads can wait for the extension to finish.
+    /// Held while `extending` is set. Other threads block on this mutex until the extending thread has locked its
+    /// additional shards.
     extension: Mutex<()>,
 }
 
 impl Keyspace {
-    /// Number of shards per server: enough that sixteen threads rarely contend, and few enough to lock them all in
-    /// microseconds.
+    /// Number of shards per server. It is large enough that sixteen threads rarely contend for a lock, and small enough
+    /// that locking all shards takes only microseconds.
     pub const SHARDS: usize = 512;
 
     /// Creates an empty keyspace.
@@ -110,7 +114,7 @@ impl Keyspace {
         self.shards.len()
     }
 
-    /// Returns `true` if no database has a key. Locks one shard at a time, so the caller must hold none.
+    /// Returns `true` if all databases are empty. Locks each shard in turn, so the caller must not hold any shard lock.
     pub fn is_empty(&self) -> bool {
         (0..self.shard_count() as u16).all(|shard| {
             let locked = self.lock_one(shard);
@@ -154,7 +158,7 @@ impl Keyspace {
         }
     }
 
-    /// Returns the hash of a key for the tables.
+    /// Returns the hash used to look up `key` in a key table.
     #[inline]
     pub fn table_hash(&self, key: &[u8]) -> u64 {
         let mut h = self.hasher.build_hasher();
@@ -177,7 +181,8 @@ impl Keyspace {
         }
     }
 
-    /// Prefetches a key's entry, which a lookup reads after the bucket. Does nothing if the shard is locked.
+    /// Prefetches a key's entry. This is the second step, after its bucket has been prefetched. Does nothing if the
+    /// shard is locked.
     #[inline]
     pub fn prefetch_entry(&self, db: u32, key: KeyHash) {
         if let Some(shard) = self.shards[self.shard_of(key.slot) as usize].0.try_lock() {
@@ -185,8 +190,8 @@ impl Keyspace {
         }
     }
 
-    /// Prefetches elements of one collection that consecutive commands will look up: first their table slots, then the
-    /// elements. Does nothing if the shard is locked.
+    /// Prefetches several elements of one collection, for consecutive commands that are about to look them up. All
+    /// their table slots are prefetched first, and then the elements themselves. Does nothing if the shard is locked.
     pub fn prefetch_elements<'e>(
         &self,
         db: u32,

@@ -1,6 +1,7 @@
 //! The keyspace, its types and encodings, expiry and eviction.
 //!
-//! No I/O, no clock, no RESP: time and randomness are passed in, changes come out as [`effects::Effects`].
+//! This crate does no I/O, reads no clock and knows nothing of RESP. The caller passes in the time and a source of
+//! randomness, and receives the changes as [`effects::Effects`].
 
 pub mod access;
 pub mod bitfield;

@@ -49,8 +49,8 @@ pub fn incr_by_float(old: &[u8], increment: &[u8]) -> Result<Vec<u8>, IncrByFloa
     Ok(sum.to_text())
 }
 
-/// Returns `value` as `%.17Lf` without trailing zeros, the form in which GEOPOS writes coordinates. An
-/// infinite or undefined value is written `inf`, `-inf` or `nan`.
+/// Formats `value` as `%.17Lf` without trailing zeros. GEOPOS uses this format for coordinates. Non-finite values are
+/// written as `inf`, `-inf` or `nan`.
 pub fn format_f64_human(value: f64) -> Vec<u8> {
     if value.is_nan() {
         b"nan".to_vec()
@@ -113,7 +113,7 @@ impl LongDouble {
         }
     }
 
-    /// Returns `true` if the value is finite. HINCRBYFLOAT rejects other increments immediately.
+    /// Returns `true` if the value is finite. HINCRBYFLOAT uses this to reject an infinite increment immediately.
     pub fn is_finite(self) -> bool {
         matches!(self, LongDouble::Finite(_))
     }
@@ -162,8 +162,8 @@ fn add(a: Finite, b: Finite) -> LongDouble {
         });
     }
     let (high, low) = if a.exponent >= b.exponent { (a, b) } else { (b, a) };
-    // Align the operands. Shift the one with the higher exponent left, keeping one of the 128 bits spare. Shift the
-    // other right by the remaining distance, and set the sticky flag if it loses nonzero bits.
+    // Give both operands the same exponent. Shift `high` left by at most 63 bits, which leaves one of the 128 bits free
+    // for a carry. Shift `low` right by the remaining difference, and set `sticky` if that discards nonzero bits.
     let distance = high.exponent - low.exponent;
     let left = distance.min(63);
     let right = distance - left;
@@ -232,7 +232,8 @@ fn from_decimal(decimal: &Decimal<'_>) -> LongDouble {
     finite(negative, top, sticky || cut, binary + dropped)
 }
 
-/// Handles the common case without big integers: both the digits and the power of five fit in a word.
+/// Converts a decimal without using big integers. This handles the common case where the digits and the required power
+/// of five each fit in a u64.
 fn from_short_decimal(negative: bool, digits: &[u8], exponent: i64) -> Option<LongDouble> {
     if digits.len() > TENS.1 || !(-(FIVES.1 as i64)..=0).contains(&exponent) {
         return None;
@@ -288,7 +289,8 @@ fn shift_right_to_even(value: u128, shift: u64) -> u128 {
     kept + u128::from(rest > half || (rest == half && kept & 1 == 1))
 }
 
-/// A natural number of any size, least significant word first, without zero words at the top.
+/// An arbitrary-precision unsigned integer. Its 64-bit words are stored least significant first, and the last word is
+/// never zero.
 struct BigNatural(Vec<u64>);
 
 /// The largest power of five that fits in a u64, and its exponent.
@@ -363,8 +365,8 @@ impl BigNatural {
         self.shift_left_words((bits / 64) as usize);
     }
 
-    /// Returns the two most significant words, the number of remaining low bits, and whether any of the low bits is
-    /// set.
+    /// Returns the two most significant words, the number of bits below those words, and whether any of those lower
+    /// bits is set.
     fn top(&self) -> (u128, i64, bool) {
         match self.0.as_slice() {
             [] => (0, 0, false),
@@ -519,7 +521,8 @@ mod tests {
             prop_assert_eq!(String::from_utf8(format_f64_human(value)).unwrap(), text);
         }
 
-        /// A double converts to a long double without loss, and its exact decimal text parses exactly.
+        /// Checks that parsing a double's exact decimal text gives the same long double as converting the double
+        /// directly. Neither path may lose precision.
         #[test]
         fn exact_texts_are_exact(bits: u64) {
             let value = f64::from_bits(bits);

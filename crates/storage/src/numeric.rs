@@ -39,9 +39,9 @@ pub fn parse_i64(text: &[u8]) -> Option<i64> {
     }
 }
 
-/// Parses a double the way ZADD parses scores. C's `strtod` must accept the whole text (decimal and hexadecimal floats,
-/// case-insensitive `inf` and `infinity`, a leading plus). Rejects leading spaces, NaN, and values that overflow to
-/// infinity or underflow to zero.
+/// Parses a double the way ZADD parses scores. The whole text must be valid for C's `strtod`. That allows decimal and
+/// hexadecimal floats, a leading plus sign, and case-insensitive `inf` and `infinity`. Rejects leading spaces, NaN, and
+/// values that overflow to infinity or underflow to zero.
 #[inline]
 pub fn parse_f64(text: &[u8]) -> Option<f64> {
     if let Some(value) = parse_short_integer(text) {
@@ -56,8 +56,10 @@ pub fn parse_f64(text: &[u8]) -> Option<f64> {
     (!out_of_range).then_some(value)
 }
 
-/// Parses a score bound for ZRANGEBYSCORE and ZCOUNT, without its `(`. More lenient than [`parse_f64`]: leading
-/// whitespace is skipped, a zero byte ends the text, empty text is 0, and out-of-range values become infinity or zero.
+/// Parses a score bound for ZRANGEBYSCORE and ZCOUNT. The caller must strip any `(` prefix first.
+///
+/// This is more lenient than [`parse_f64`]. Leading whitespace is skipped, and a NUL byte ends the text. Empty text
+/// parses as 0, and out-of-range values become infinity or zero.
 pub fn parse_score_bound(text: &[u8]) -> Option<f64> {
     let end = memchr::memchr(0, text).unwrap_or(text.len());
     let text = &text[..end];
@@ -132,12 +134,13 @@ fn hex_to_f64(hex: &floattext::Hex) -> f64 {
     f64::from_bits(((biased as u64) << (MANTISSA_BITS - 1)) | (mantissa & (implicit - 1)))
 }
 
-/// Largest magnitude for which [`format_f64_17g`] prints whole numbers directly as integers. Such numbers have at most
-/// 17 digits.
+/// [`format_f64_17g`] prints whole numbers up to this magnitude directly as integers. Such numbers have at most 17
+/// digits.
 const MAX_EXACT_INTEGER: f64 = 4_503_599_627_370_496.0;
 
-/// Formats a value like C's `%.17g`, which Redis 7.0 uses for scores: 17 significant digits without trailing zeros, in
-/// scientific notation if the exponent is below -4 or at least 17. Special values are `inf`, `-inf`, `nan` and `-0`.
+/// Formats a value like C's `%.17g`, which Redis 7.0 uses for scores. The output has 17 significant digits, with
+/// trailing zeros removed. Scientific notation is used if the exponent is below -4 or at least 17. Special values are
+/// written as `inf`, `-inf`, `nan` and `-0`.
 pub fn format_f64_17g(value: f64) -> Vec<u8> {
     let mut out = Vec::with_capacity(24);
     push_f64_17g(&mut out, value);
@@ -167,7 +170,7 @@ pub fn push_f64_17g(out: &mut Vec<u8>, value: f64) {
         push_plain(out, digits, point);
         return;
     }
-    // `d.dddddddddddddddde-x`, correctly rounded with ties to even, as glibc's printf does.
+    // Format as `d.dddddddddddddddde-x`. Like glibc's printf, Rust rounds correctly, with ties to even.
     let text = format!("{:.*e}", DIGITS as usize - 1, value.abs());
     let (mantissa, exponent) = text
         .split_once('e')
@@ -208,8 +211,9 @@ pub fn push_f64_17g(out: &mut Vec<u8>, value: f64) {
     }
 }
 
-/// Returns the 17 significant digits of a number between 0.0001 and 2^53, and the position of the decimal point. The
-/// position is the number of digits before the point. A negative position counts the leading zeros after the point.
+/// Returns the 17 significant digits of a number between 0.0001 and 2^53, and the position of the decimal point. A
+/// positive position is the number of digits before the point. A position of -n means that n zeros come between the
+/// point and the first digit.
 ///
 /// This fast path covers most scores and needs no arbitrary-precision arithmetic.
 fn plain_digits(value: f64) -> Option<(u64, i32)> {
@@ -265,7 +269,8 @@ fn push_fraction(out: &mut Vec<u8>, digits: &[u8]) {
     }
 }
 
-/// Returns a number of bytes as INFO's `_human` fields write it: `0B`, `1023B`, `1.00K`, `1.50M`, up to `P`.
+/// Formats a byte count like the `_human` fields of INFO, for example `0B`, `1023B`, `1.00K` or `1.50M`. The largest
+/// unit is `P`.
 pub fn bytes_human(bytes: u64) -> String {
     const UNITS: [(u32, char); 5] = [(50, 'P'), (40, 'T'), (30, 'G'), (20, 'M'), (10, 'K')];
     match UNITS.iter().find(|(shift, _)| bytes >> shift != 0) {

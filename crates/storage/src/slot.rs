@@ -9,8 +9,8 @@ pub const SLOTS: u16 = 16384;
 
 const _: () = assert!(SLOTS.is_power_of_two());
 
-/// Maximum key length in bytes for the inline search for `{`, which checks 8 bytes at a time. Longer keys use `memchr`.
-/// For short keys, the setup cost of `memchr` outweighs its speed.
+/// Keys up to this length (in bytes) are searched for `{` by an inline loop that checks 8 bytes at a time. Only longer
+/// keys use `memchr`, because its setup cost outweighs its speed on short keys.
 const INLINE_SCAN_MAX: usize = 64;
 
 /// Returns the hash slot (`0..SLOTS`) of `key`.
@@ -34,7 +34,7 @@ pub fn hash_tag(key: &[u8]) -> Option<&[u8]> {
     (close > 0).then(|| &rest[..close])
 }
 
-/// Returns `false` if `key` definitely contains no `{`. The word-wise zero-byte test has no false negatives.
+/// Returns `false` if `key` definitely contains no `{`. The check tests 8 bytes at a time and never misses a brace.
 #[inline]
 fn may_hold_open_brace(key: &[u8]) -> bool {
     const LOW: u64 = 0x0101_0101_0101_0101;
@@ -44,8 +44,8 @@ fn may_hold_open_brace(key: &[u8]) -> bool {
         let x = u64::from_le_bytes(*word) ^ BRACES;
         x.wrapping_sub(LOW) & !x & HIGH
     };
-    // Check the last 8 bytes as an extra word. It may overlap the previous word, but it leaves no trailing bytes to
-    // handle separately.
+    // Check the last 8 bytes as one extra word, even if they overlap the previous word. This avoids a separate loop for
+    // leftover bytes.
     let Some(last) = key.last_chunk::<8>() else {
         return key.contains(&b'{');
     };
@@ -66,7 +66,7 @@ pub fn crc16(data: &[u8]) -> u16 {
         // table lookups. The running CRC is XORed into the first two bytes.
         let b = u64::from_le_bytes(*block) ^ u64::from(crc.swap_bytes());
         let at = |n: u32| look_up(7 - n as usize, (b >> (8 * n)) as u8);
-        // Combine the terms that do not depend on the previous block first.
+        // First combine the terms that are independent of the previous block's CRC.
         crc = ((at(2) ^ at(3)) ^ (at(4) ^ at(5)) ^ (at(6) ^ at(7))) ^ (at(0) ^ at(1));
     }
     if let Some((b, rest)) = tail.split_first_chunk::<4>() {

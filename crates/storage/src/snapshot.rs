@@ -38,14 +38,15 @@ use crate::value::{Kind, ValueRef};
 pub trait SnapshotSink {
     /// Writes a whole value.
     fn value(&mut self, meta: &KeyMeta<'_>, value: ValueRef<'_>);
-    /// Starts a collection of exactly `len` elements, or a string of exactly `len` bytes. Set and hash elements follow
-    /// in any order, including expired fields. Sorted set elements follow in nearly sorted order.
+    /// Starts a collection of exactly `len` elements, or a string of exactly `len` bytes. The elements of a set or hash
+    /// then arrive in arbitrary order, and expired hash fields are included. The elements of a sorted set arrive in
+    /// nearly sorted order.
     fn begin(&mut self, meta: &KeyMeta<'_>, kind: Kind, len: usize);
     /// Writes the next element of the current value.
     fn element(&mut self, element: Element<'_>);
     /// Ends the current value.
     fn end(&mut self);
-    /// Returns the total bytes written to the sink. Used to limit the size of a slice.
+    /// Returns the total number of bytes written to the sink. Used to limit the amount of work in one scan step.
     fn written(&self) -> usize;
 }
 

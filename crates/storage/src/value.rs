@@ -1,5 +1,5 @@
-//! A key's value in owned, borrowed and mutably borrowed form. Matches on these enums have no wildcard arm, so the
-//! compiler flags every place that must handle a new type.
+//! A key's value in owned, borrowed and mutably borrowed form. Every `match` on these enums lists all variants instead
+//! of using a wildcard. When a type is added, the compiler therefore reports all code that must handle it.
 
 mod kind;
 
@@ -20,7 +20,8 @@ use crate::types::set::Set;
 use crate::types::stream::Stream;
 use crate::types::zset::Zset;
 
-/// A separately allocated string. It is shared with the network layer until first modified, and is growable afterwards.
+/// A separately allocated string. Its buffer is initially shared with the network layer. The first modification turns
+/// it into a private, growable buffer.
 #[derive(Debug)]
 pub enum HeapStr {
     /// Unmodified, reference-counted bytes.
@@ -31,8 +32,8 @@ pub enum HeapStr {
     Walked(Box<WalkedStr>),
 }
 
-/// Length in bytes at which a snapshot scans a string in pieces. A shorter string is shared with the snapshot and
-/// copied in full if it is modified. That copy takes a few tenths of a millisecond.
+/// A snapshot scans strings of at least this many bytes in pieces. A shorter string is shared with the snapshot, and is
+/// copied in full if a command modifies it. That copy takes a few tenths of a millisecond.
 const MIN_SLICED_STRING_BYTES: usize = if cfg!(test) { 4 << 10 } else { 1 << 20 };
 
 impl HeapStr {
@@ -45,7 +46,8 @@ impl HeapStr {
         }
     }
 
-    /// Saves the pre-image of a byte range that is about to change, if a snapshot has not yet scanned it.
+    /// Saves the old content of a byte range that is about to change, if a running snapshot has not yet scanned that
+    /// range.
     pub(crate) fn note(&mut self, bytes: &Range<usize>) {
         if let Self::Walked(walked) = self {
             walked.note(bytes);
@@ -74,7 +76,8 @@ impl HeapStr {
         self.to_bytes()
     }
 
-    /// Returns a reference-counted handle to the bytes, copying them if they are in the growable form.
+    /// Returns a reference-counted handle to the bytes. If the string is in a private, growable buffer, this makes a
+    /// copy.
     pub fn to_bytes(&self) -> Bytes {
         match self {
             Self::Shared(b) => b.clone(),
@@ -251,7 +254,8 @@ impl ValueRef<'_> {
         }
     }
 
-    /// Estimates the bytes used outside the entry itself, from `samples` elements of a collection (0 means all).
+    /// Estimates the value's memory usage in bytes, excluding the keyspace entry itself. For a collection, `samples` is
+    /// the number of elements to sample (0 means all).
     pub fn memory_usage(&self, samples: usize) -> usize {
         match self {
             Self::Int(_) | Self::Str { .. } => 0,
@@ -290,7 +294,7 @@ impl<'a> ValueMut<'a> {
         }
     }
 
-    /// Returns the collection if it is large enough for a snapshot to scan in slices.
+    /// Returns the collection if it is so large that a snapshot should scan it incrementally.
     pub(crate) fn into_undoable(self) -> Option<&'a mut dyn Undoable> {
         self.undoable_any().filter(|big| big.is_big())
     }

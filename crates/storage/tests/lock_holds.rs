@@ -24,14 +24,14 @@ use rand::rngs::SmallRng;
 const CHANGE: Event = Event(Class::Generic, "change");
 const KEY: &[u8] = b"big";
 
-/// A sink that sums its input, so that different values can be told apart.
+/// A snapshot sink that computes a simple checksum of its input, so that the test can compare snapshots.
 #[derive(Default)]
 struct Sum {
     elements: u64,
     bytes: u64,
     written: usize,
-    /// Time at which the sink received the end of the last value. Later work does not count as lock hold time, because
-    /// memory is freed after the lock is released.
+    /// Time at which the sink received the end of the last value. Time after this point is not counted as time under
+    /// the lock, because the remaining work (freeing memory) happens after unlocking.
     ended: Option<Duration>,
 }
 
@@ -84,7 +84,8 @@ impl SnapshotSink for Sum {
     }
 }
 
-/// Returns this thread's CPU time, so that time spent descheduled does not count as lock hold time.
+/// Returns this thread's CPU time. Unlike wall-clock time, it does not inflate the measurements when the thread is
+/// descheduled.
 fn now() -> Duration {
     clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID)
         .expect("Linux has this clock")
@@ -110,8 +111,8 @@ fn long_name(i: usize, bytes: usize) -> Vec<u8> {
     name
 }
 
-/// Returns the element count and the extra bytes per element for a kind of value. The "of large" kinds have few, large
-/// elements.
+/// Returns the element count and the padding per element (in bytes) for a test case. Cases whose name ends in "of
+/// large" use a few large elements.
 fn sizes(kind: &str, count: usize) -> (usize, usize) {
     match kind.ends_with(" of large") {
         true => ((count / 40).min(1000), count / 10),
@@ -230,7 +231,8 @@ fn change(d: &mut Data<'_, '_>, kind: &str, at: usize, count: usize, bytes: usiz
     }
 }
 
-/// Scans the value, with changes between the slices. Returns the sum and the duration of each step and each change.
+/// Takes a snapshot of the value. If `changing` is set, modifies the value between scan steps. Returns the checksum,
+/// the duration of each step, and the duration of each modification.
 fn walk(kind: &str, count: usize, changing: bool) -> (Sum, Times, Times) {
     let keyspace = Keyspace::new(1, 4);
     let (count, bytes) = sizes(kind, count);
@@ -253,7 +255,8 @@ fn walk(kind: &str, count: usize, changing: bool) -> (Sum, Times, Times) {
     }
 }
 
-/// Number of runs. Machine noise affects a single run, while a genuinely slow step is slow in all of them.
+/// Number of times each measurement is repeated. Repeating filters out machine noise: noise affects a single run, while
+/// a step that is really slow is slow in every run.
 const RUNS: usize = 3;
 
 type Times = Vec<Duration>;

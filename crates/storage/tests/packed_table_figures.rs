@@ -1,6 +1,8 @@
-//! Benchmarks the packed table against the standard library's table, using the production allocator: CPU nanoseconds
-//! per operation and resident bytes per entry. Run manually: `cargo test --release -p holdfast-storage --test
-//! packed_table_figures -- --ignored --nocapture`.
+//! Benchmarks the packed table against the standard library's hash table, using the production allocator. Reports CPU
+//! nanoseconds per operation and resident bytes per entry.
+//!
+//! Run it manually with `cargo test --release -p holdfast-storage --test packed_table_figures -- --ignored
+//! --nocapture`.
 
 use std::collections::HashSet;
 use std::hint::black_box;

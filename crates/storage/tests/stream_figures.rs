@@ -11,9 +11,9 @@ const ENTRIES: u64 = 1_000_000;
 const PAGE: usize = 4096;
 /// Maximum bytes per entry, including node, tree and allocator overhead.
 ///
-/// Nearly one byte of this is memory that is free but still resident. All streams in this test grow at the same time,
-/// so their nodes leave unused blocks in the smaller size classes. The allocator releases those blocks after its decay
-/// time.
+/// Nearly one byte per entry is memory that has been freed but is still resident. All streams in this test grow at the
+/// same time, so when their nodes outgrow the smaller size classes, nothing reuses the freed blocks. The allocator
+/// releases those blocks only after its decay time.
 const MAX_ENTRY_BYTES: f64 = 15.0;
 
 fn resident_bytes() -> usize {

@@ -1,5 +1,7 @@
-//! Benchmarks a large sorted set: CPU ns per operation and resident bytes per member. It only prints figures: `cargo
-//! test -p holdfast-storage --release --test zset_figures -- --ignored --nocapture`.
+//! Benchmarks a large sorted set. Prints CPU nanoseconds per operation and resident bytes per member, but does not
+//! check them.
+//!
+//! Run it with `cargo test -p holdfast-storage --release --test zset_figures -- --ignored --nocapture`.
 
 #![allow(missing_docs, clippy::unwrap_used)]
 

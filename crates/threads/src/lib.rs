@@ -49,7 +49,7 @@ fn begin<T: Send + 'static>(
     })
 }
 
-/// Starts a thread that exits before `scope` ends.
+/// Starts a scoped thread, which is joined before `scope` ends.
 ///
 /// # Errors
 /// Returns an error if the OS cannot create a thread.
@@ -69,7 +69,7 @@ pub fn runtime() -> tokio::runtime::Builder {
     runtime_with(|| {})
 }
 
-/// Returns a builder like [`runtime`] whose thread also calls `before_sleep` whenever it goes idle.
+/// Returns a runtime builder, like [`runtime`]. The runtime's thread also calls `before_sleep` whenever it goes idle.
 pub fn runtime_with(before_sleep: impl Fn() + Send + Sync + 'static) -> tokio::runtime::Builder {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     builder

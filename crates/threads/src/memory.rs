@@ -1,12 +1,12 @@
-//! Tracks the total memory allocated by all threads, cheaply enough to check before every write.
+//! Tracks the total memory allocated by all threads. Reading the total is cheap enough to do before every write.
 //!
 //! ```text
 //! rows   | worker-0 | worker-1 | cron | ... |     one cache line each, so threads never contend
 //! rest   net bytes allocated by exited threads and by threads without a row
 //! ```
 //!
-//! Each thread publishes its counters in its own row of a shared table. It claims the row on first use and releases it
-//! on exit.
+//! Each thread publishes its counters in its own row of a shared table. The thread claims the row on first use and
+//! releases it on exit.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
@@ -26,7 +26,7 @@ static REST: AtomicI64 = AtomicI64::new(0);
 struct MemoryRow {
     /// Bytes allocated minus bytes freed by the thread.
     allocated: AtomicI64,
-    /// Bytes of replies in the buffers of the thread's connections.
+    /// Total size of the unsent replies on this thread's connections, in bytes.
     unsent: AtomicI64,
 }
 
@@ -45,7 +45,7 @@ struct ThreadAccount {
     /// The thread's row in the counter table. `None` if all rows were taken, in which case the thread adds its bytes to
     /// [`REST`].
     row: Option<usize>,
-    /// Bytes that a thread without a row has added to [`REST`].
+    /// Number of bytes that this thread has added to [`REST`]. Used only if the thread has no row in the counter table.
     added: Cell<i64>,
     unsent: Cell<i64>,
 }
@@ -98,8 +98,8 @@ impl Drop for ThreadAccount {
         let Some(row) = self.row else {
             return self.publish();
         };
-        // Clear the row before adding its bytes to `REST`. `used` reads the two in the opposite order, so it never
-        // counts these bytes twice. Double counting could evict keys needlessly.
+        // Clear the row before adding its bytes to `REST`. `used` reads `REST` first and the rows second, so it never
+        // counts these bytes twice. Double counting could cause needless evictions.
         TABLE[row].allocated.store(0, Ordering::Relaxed);
         TABLE[row].unsent.store(0, Ordering::Relaxed);
         REST.fetch_add(self.bytes(), Ordering::Release);
@@ -114,8 +114,8 @@ pub fn publish() {
     let _closed = ACCOUNT.try_with(ThreadAccount::publish);
 }
 
-/// Adjusts the size of this thread's reply buffers by `bytes`, which may be negative. Takes effect at the next
-/// [`publish`].
+/// Adds `bytes` to this thread's count of unsent reply bytes. `bytes` may be negative. The change becomes visible at
+/// the next [`publish`].
 #[inline]
 pub fn note_unsent(bytes: i64) {
     let _closed = ACCOUNT.try_with(|account| account.unsent.set(account.unsent.get() + bytes));
@@ -129,7 +129,7 @@ pub fn used() -> u64 {
     (rest + rows).max(0) as u64
 }
 
-/// Returns the bytes of buffered replies that clients have not read yet.
+/// Returns the total size of the buffered replies that clients have not read yet, in bytes.
 pub fn unsent() -> u64 {
     let rows = &TABLE[..USED_ROWS.load(Ordering::Relaxed)];
     let rows: i64 = rows.iter().map(|row| row.unsent.load(Ordering::Relaxed)).sum();

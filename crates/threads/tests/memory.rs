@@ -1,5 +1,5 @@
-//! Compares the memory total that threads publish with the allocator's own total. Both totals are process-wide, so all
-//! checks run in a single test.
+//! Checks that the sum of the per-thread memory counters matches the allocator's own total. All checks run in a single
+//! test, because both totals are process-wide and parallel tests would disturb them.
 
 use std::sync::mpsc::channel;
 
@@ -11,8 +11,8 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 const MB: usize = 1 << 20;
 
-/// Asserts that both totals match. The tolerance grows with the number of `threads`, because the allocator's figure
-/// includes each thread's cache.
+/// Asserts that the sum of the per-thread counters matches the allocator's total. The tolerance grows with the number
+/// of `threads`, because the allocator's total includes each thread's cache.
 fn assert_exact(when: &str, threads: usize) {
     memory::publish();
     epoch::advance().expect("the allocator answers");
@@ -27,7 +27,8 @@ fn assert_exact(when: &str, threads: usize) {
 #[test]
 fn the_sum_is_right_whichever_thread_allocates_and_frees() {
     assert_exact("at first", 2);
-    // Run more concurrent threads than the counter table has rows. Each allocates memory that another thread frees.
+    // Run enough concurrent threads that some get no row in the counter table. Each thread allocates memory that
+    // another thread frees.
     let (give, take) = channel();
     let threads: Vec<_> = (0..300)
         .map(|_| {

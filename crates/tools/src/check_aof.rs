@@ -1,7 +1,8 @@
-//! `check-aof`: reads an entire append-only file, reports any corruption, and optionally truncates the file at that
-//! point.
+//! `check-aof`: reads an entire append-only file and reports any corruption. On request, it truncates the file where
+//! the corruption starts.
 //!
-//! Only the last file may be truncated, because any other file is followed by newer data.
+//! In a multi-part AOF, only the last file may be truncated. Truncating an earlier file would leave a gap before the
+//! newer data.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -19,12 +20,12 @@ use crate::progress::ProgressReporter;
 
 /// Maximum number of command names counted separately.
 const MAX_COMMAND_NAMES: usize = 256;
-/// Maximum length of a counted command name, in bytes.
+/// Maximum length of a command name in the statistics, in bytes. Longer names are truncated.
 const NAME_MAX: usize = 32;
 /// Read buffer size, in bytes.
 const READ_BUFFER_BYTES: usize = 256 << 10;
 
-/// Runs the tool. Returns `false` if it reported corruption that was not repaired.
+/// Runs the tool. Returns `false` if the AOF is corrupt and was not repaired.
 pub fn run(options: &CheckAof, answers: &mut dyn BufRead, out: &mut dyn Write) -> Result<bool, String> {
     let fs = file_system(options.key_file.as_deref())?;
     let path = the_file(&options.file)?;
@@ -44,7 +45,8 @@ pub fn run(options: &CheckAof, answers: &mut dyn BufRead, out: &mut dyn Write) -
     Ok(good)
 }
 
-/// Returns `path` if it is a file, or its manifest if it is a directory.
+/// Returns the file to check. If `path` is a directory, this is the manifest in that directory. Otherwise it is `path`
+/// itself.
 fn the_file(path: &Path) -> Result<PathBuf, String> {
     if !path.is_dir() {
         return Ok(path.to_owned());
@@ -56,7 +58,7 @@ fn the_file(path: &Path) -> Result<PathBuf, String> {
     }
 }
 
-/// Returns `true` if the first non-comment line is a manifest line.
+/// Returns `true` if the file is an AOF manifest, judging by its first non-comment line.
 fn is_manifest(path: &Path, fs: &EncryptedFs) -> Result<bool, String> {
     let file = fs.open(path).map_err(at(path))?;
     let mut beginning = Vec::new();
@@ -85,10 +87,11 @@ macro_rules! say {
     };
 }
 
-/// A problem found after the valid prefix of a file.
+/// A problem that marks the end of the valid part of a file.
 struct AofFault {
     what: String,
-    /// True if truncation is a safe repair, because the preceding data is known to be valid.
+    /// True if the file can safely be repaired by truncating it. This requires that the data before the problem is
+    /// known to be valid.
     mendable: bool,
 }
 
@@ -336,7 +339,7 @@ impl Check<'_> {
     }
 }
 
-/// Converts a read error caused by corruption to an `AofFault`. Returns `Err` for a disk failure.
+/// Classifies a read error. Returns an `AofFault` if the file is corrupt, or `Err` if the disk failed.
 fn fault(error: AofError, seen: u64) -> Result<AofFault, io::Error> {
     let what = error.to_string();
     match error {
@@ -354,8 +357,8 @@ fn fault(error: AofError, seen: u64) -> Result<AofFault, io::Error> {
                 Some(DecryptError::Trailing { .. }) => u32::MAX,
                 Some(_) | None => return Err(error),
             };
-            // Do not offer truncation if the first block fails authentication, because the cause may be a wrong key
-            // rather than corruption.
+            // If the very first encrypted block fails authentication, the file may be intact and the encryption key
+            // wrong. Do not offer to truncate the file in that case.
             Ok(AofFault {
                 what,
                 mendable: block > 0,
@@ -371,8 +374,8 @@ struct AofCounts {
     transactions: u64,
     /// Earliest and latest timestamp.
     times: Option<(i64, i64)>,
-    /// Number of commands and their total bytes, by command name. After `MAX_COMMAND_NAMES` distinct names, further
-    /// names are counted under the empty string.
+    /// The count and total size in bytes for each command name. Once the map has `MAX_COMMAND_NAMES` entries, commands
+    /// with a new name are grouped under the empty string.
     names: BTreeMap<String, (u64, u64)>,
     keys: LogKeys,
 }

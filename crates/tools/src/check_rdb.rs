@@ -16,7 +16,7 @@ use crate::summary::Summary;
 /// Maximum number of bytes shown for an AUX field.
 const MAX_AUX_SHOWN_BYTES: usize = 100;
 
-/// Runs the tool. Returns `false` if it reported the file as corrupt.
+/// Runs the tool. Returns `false` if the file is corrupt.
 pub fn run(options: &CheckRdb, out: &mut dyn Write) -> Result<bool, String> {
     let path = &options.file;
     if path.is_dir() {
@@ -47,7 +47,8 @@ pub enum Checked {
     Damaged,
 }
 
-/// Reads an RDB from the start and writes a report. `len` is its approximate size in bytes, used for progress output.
+/// Reads an RDB from the start and writes a report. `len` is the approximate size of the RDB in bytes, and is used to
+/// show progress.
 ///
 /// # Errors
 /// Returns an error if the report cannot be written.

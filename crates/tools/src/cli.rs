@@ -10,13 +10,13 @@ use clap::{Args, Parser};
 pub enum Tool {
     /// Check a snapshot file and summarize its contents.
     CheckRdb(CheckRdb),
-    /// Check an append-only file: either a manifest and all the files it lists, or a single file.
+    /// Check an append-only file. If given a manifest, check all the files listed in it.
     CheckAof(CheckAof),
     /// Encrypt a file or an AOF directory with the first key in the key file.
     Encrypt(Convert),
     /// Decrypt a file or an AOF directory.
     Decrypt(Convert),
-    /// Generate a new key and print it as a key file line.
+    /// Generate a new encryption key and print it in the key file format.
     GenerateKey(GenerateKey),
     /// Recover the cluster from this node's Raft log after a majority of the voting nodes is permanently lost.
     RecoverCluster(RecoverCluster),
@@ -76,11 +76,12 @@ pub struct GenerateKey {
 /// `recover-cluster`.
 #[derive(Debug, Args)]
 pub struct RecoverCluster {
-    /// Perform the recovery, discarding cluster changes known only to the lost nodes. Without this flag, only print a
-    /// report.
+    /// Perform the recovery. Cluster changes that were stored only on the lost nodes are discarded. Without this flag,
+    /// the tool only prints a report.
     #[arg(long)]
     pub yes_the_others_are_gone: bool,
-    /// Recover even if other voters respond. If they keep running, there will be two clusters.
+    /// Recover even if other voting nodes still respond. If those nodes keep running, the result is two separate
+    /// clusters.
     #[arg(long, requires = "yes_the_others_are_gone")]
     pub even_if_they_answer: bool,
     /// The node's cluster-config-file. The node must be stopped.

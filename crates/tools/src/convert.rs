@@ -24,7 +24,8 @@ enum To {
     Plain,
 }
 
-/// Runs `encrypt`. Input encrypted with another key from the key file is decrypted first.
+/// Runs `encrypt`. If the input is already encrypted with another key from the key file, it is decrypted and then
+/// re-encrypted.
 pub fn encrypt(options: &Convert, out: &mut dyn Write) -> Result<bool, String> {
     convert(options, To::Encrypted, out)
 }
@@ -259,7 +260,7 @@ fn make<T>(target: &Path, mode: u32, write: impl FnOnce(&mut File) -> io::Result
         let done = write(&mut file)?;
         file.set_permissions(Permissions::from_mode(mode & 0o7777))?;
         file.sync_all()?;
-        // Unlike a rename, a link fails if the target exists.
+        // Use a hard link, because linking fails if the target exists. A rename would overwrite the target.
         fs::hard_link(&temporary, target)?;
         Ok(done)
     })();

@@ -69,8 +69,8 @@ pub fn manifests(dir: &Path) -> Result<Vec<PathBuf>, String> {
     Ok(found)
 }
 
-/// Locks the server lock files in the directory that contains `file`. No server can use the directory until the
-/// returned locks are dropped.
+/// Acquires all server lock files in the directory that contains `file`. This prevents a server from using the
+/// directory until the returned locks are dropped.
 pub fn hold_directory(file: &Path) -> Result<Vec<Flock<File>>, String> {
     let dir = directory_of(file);
     let mut held = Vec::new();

@@ -1,6 +1,7 @@
-//! `healthcheck`: checks whether a server is ready to serve requests, for a container's HEALTHCHECK.
+//! `healthcheck`: checks whether a server is ready to serve requests. It is intended for a container's HEALTHCHECK. The
+//! tool does not authenticate, so a server that asks for a password is considered healthy.
 //!
-//! Must not know: passwords. A server that asks for a password counts as healthy.
+//! Must not know: passwords.
 
 use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
@@ -11,7 +12,8 @@ use crate::cli::Healthcheck;
 /// Maximum reply length, in bytes. A Holdfast server replies with a single line.
 const MAX_REPLY_BYTES: usize = 1024;
 
-/// Runs the check. Returns `true` if the server is serving, and `false` otherwise, for example while it is loading.
+/// Runs the check. Returns `true` if the server is ready to serve requests. Returns `false` if the server replies but
+/// is not ready, for example while loading data.
 ///
 /// # Errors
 /// Returns a descriptive error if the server is unreachable or does not reply in time.
@@ -59,8 +61,12 @@ fn ask(options: &Healthcheck) -> io::Result<String> {
     Err(failed)
 }
 
-/// Returns `true` for PONG and for errors that a working server can send: a password is required, the user lacks
-/// permission, a replica has lost its primary, or a long script is running.
+/// Returns `true` if the reply to PING shows that the server is working. Besides PONG, the errors for these conditions
+/// are accepted:
+/// - A password is required.
+/// - The user lacks permission.
+/// - A replica has lost its primary.
+/// - A long script is running.
 fn serves(line: &str) -> bool {
     line == "+PONG"
         || ["-NOAUTH", "-NOPERM", "-MASTERDOWN", "-BUSY", "-WRONGPASS"]

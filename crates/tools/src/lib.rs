@@ -46,9 +46,11 @@ pub const TOOLS: [&str; 7] = [
     "recover-cluster",
 ];
 
-/// Runs the tool selected by `args`, which include the program name. A tool is selected by subcommand (`holdfast
-/// check-rdb FILE`) or by program name (a link named `redis-check-rdb`). Returns `None` if the server should run
-/// instead.
+/// Runs the tool selected by the command line `args`, which must start with the program name. Returns `None` if no tool
+/// is selected, in which case the caller should start the server.
+///
+/// A tool can be selected by a subcommand, as in `holdfast check-rdb FILE`. It can also be selected by running the
+/// binary through a link with a name such as `redis-check-rdb`.
 pub fn run(args: &[OsString]) -> Option<ExitCode> {
     let args = tool_arguments(args)?;
     let tool = match Tool::try_parse_from(args) {
@@ -84,7 +86,8 @@ pub fn run(args: &[OsString]) -> Option<ExitCode> {
     })
 }
 
-/// Returns the arguments with the tool name in second position, or `None` if they do not select a tool.
+/// Normalizes the command line to the form `program tool args...`. Returns `None` if the command line does not select a
+/// tool.
 fn tool_arguments(args: &[OsString]) -> Option<Vec<OsString>> {
     let program = args.first()?;
     let called = Path::new(program)

@@ -1,7 +1,9 @@
 //! Finds the keys that take the most space in an append-only file. A key's size is the total size of the commands on
 //! that key. Only the largest keys are tracked, so memory use stays low for any file size.
 //!
-//! Must not know: what the commands do, beyond the positions of their keys.
+//! Must not know: what the commands do.
+//!
+//! This module only knows which arguments are keys.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -12,8 +14,8 @@ use std::io::{self, Write};
 const MAX_LISTED_KEYS: usize = 10;
 /// Maximum number of bytes shown per key.
 const MAX_KEY_SHOWN_BYTES: usize = 64;
-/// Number of keys kept after pruning. The table is pruned when it reaches twice this size. Any key with a significant
-/// share of the log survives pruning.
+/// Number of keys to keep when the table is pruned. When the table reaches twice this size, its smallest keys are
+/// dropped. Keys that account for a significant share of the AOF are kept.
 const RETAINED_KEYS: usize = if cfg!(test) { 100 } else { 50_000 };
 /// Commands without a key.
 const KEYLESS: [&[u8]; 11] = [
@@ -49,12 +51,12 @@ struct Share {
 }
 
 impl LogKeys {
-    /// Starts a new AOF file, which always begins in database 0.
+    /// Resets the selected database before the next AOF file is read, because every file begins in database 0.
     pub fn begin_part(&mut self) {
         self.db = 0;
     }
 
-    /// Counts a command of `bytes` bytes. `name` is the command name in upper case.
+    /// Adds a command to the statistics. `name` is the command name in upper case, and `bytes` is the command's size.
     pub fn add(&mut self, name: &[u8], args: &[Vec<u8>], bytes: u64) {
         if name == b"SELECT" {
             let db = args
@@ -101,7 +103,7 @@ impl LogKeys {
         }
     }
 
-    /// Writes the table of the largest keys, or nothing if no command had a key.
+    /// Prints a table of the largest keys. Prints nothing if no keys were found.
     pub fn write(&self, out: &mut dyn Write) -> io::Result<()> {
         if self.keys.is_empty() {
             return Ok(());

@@ -1,8 +1,10 @@
-//! `recover-cluster`: recovers from the permanent loss of a majority of the Raft voters. One node becomes the only
-//! voter, and its Raft log becomes authoritative. The other surviving nodes accept that node as leader as soon as they
-//! receive a message from it. Without explicit confirmation, the tool only prints a report.
+//! `recover-cluster`: recovers a cluster that has permanently lost a majority of its Raft voters.
 //!
-//! Must not know: how consensus works, the server.
+//! The tool makes one surviving node the only voter, and that node's Raft log becomes authoritative. The other
+//! survivors accept the node as leader as soon as it contacts them. Without explicit confirmation, the tool only prints
+//! a report.
+//!
+//! Must not know: the server, how consensus works.
 
 use std::ffi::OsString;
 use std::io::{self, Write};

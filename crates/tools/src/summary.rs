@@ -1,4 +1,5 @@
-//! Summarizes a snapshot: key counts and bytes by type and encoding, and the largest keys.
+//! Summarizes a snapshot. Reports the number and total size of keys for each type and encoding, and lists the largest
+//! keys.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -34,7 +35,7 @@ struct KeyTotals {
     bytes: u64,
 }
 
-/// One of the largest keys. Ordered by size first.
+/// An entry in the list of the largest keys. Entries are compared by size first.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct BigKey {
     bytes: u64,
@@ -46,7 +47,7 @@ struct BigKey {
 }
 
 impl Summary {
-    /// Counts a key that occupies `bytes` bytes in the file.
+    /// Adds a key to the summary. `bytes` is the key's size in the file.
     pub fn add(&mut self, record: &RdbRecord, bytes: u64, now_ms: i64) {
         self.keys += 1;
         if let Some(at_ms) = record.expire_at_ms {

@@ -28,7 +28,8 @@ pub enum PeerStream {
 pub struct PeerTimeouts {
     /// Timeout of each read during the TLS handshake.
     pub handshake: Duration,
-    /// Time after which [`PeerStream::read`] returns without data, so that the caller can check for cancellation.
+    /// Read timeout. [`PeerStream::read`] returns after this long without data, so that the caller can check for
+    /// cancellation.
     pub poll: Duration,
     /// Timeout of each write.
     pub write: Duration,
@@ -96,7 +97,7 @@ impl PeerStream {
 /// Calls `attempt` with each address of `host`, and returns the first success.
 ///
 /// # Errors
-/// Returns the error of the name lookup or of the last address.
+/// Returns an error if the name cannot be resolved. If all attempts fail, returns the error from the last one.
 pub fn try_addresses<T>(
     host: &str,
     port: u16,
@@ -148,8 +149,8 @@ fn over_tls(tls: &Tls, host: &str, mut tcp: TcpStream, within: Duration) -> io::
     Ok(StreamOwned::new(session, tcp))
 }
 
-/// Reads from the TLS stream without flushing pending writes. The stream's own `read` flushes first, and a failure
-/// there would lose data that has already arrived.
+/// Reads from the TLS stream without flushing pending writes. `TlsStream::read` is avoided because it flushes first. If
+/// that flush failed, data that had already arrived would be lost.
 fn read_tls(tls: &mut TlsStream, buf: &mut [u8]) -> io::Result<usize> {
     loop {
         match tls.conn.reader().read(buf) {

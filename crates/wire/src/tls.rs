@@ -25,7 +25,8 @@ use rustls::{
     SupportedProtocolVersion,
 };
 
-/// Number of TLS sessions cached if `tls-session-cache-size` is 0. In Redis, 0 means no limit.
+/// Size of the TLS session cache when `tls-session-cache-size` is 0. This large value approximates Redis, where 0 means
+/// no limit.
 const MANY_SESSIONS: usize = 1 << 20;
 
 /// Why TLS cannot be used as configured. The text is for the log.
@@ -34,7 +35,7 @@ pub enum TlsError {
     /// A required directive is missing.
     #[error("{0}")]
     Missing(&'static str),
-    /// `tls-protocols` contains an unknown name or no supported version.
+    /// `tls-protocols` contains an unknown protocol name, or does not list any supported TLS version.
     #[error("Invalid tls-protocols specified: {0}. Use a combination of 'TLSv1.2' and 'TLSv1.3'")]
     Protocols(String),
     /// A file cannot be read or has no usable content.
@@ -301,7 +302,7 @@ pub fn pems(config: &Config) -> Result<Pems, TlsError> {
     })
 }
 
-/// Returns the CA file, plus the files in the CA directory that contain certificates.
+/// Returns the paths of the CA file and of all certificate files in the CA directory.
 fn authority_files(config: &Config) -> Result<Vec<PathBuf>, TlsError> {
     let (file, dir) = (
         text(config, Param::TlsCaCertFile),
@@ -366,7 +367,7 @@ fn text(config: &Config, param: Param) -> String {
     String::from_utf8_lossy(&config.text(param)).into_owned()
 }
 
-/// A verifier that checks a certificate's issuer but ignores its name.
+/// A verifier that checks a certificate's issuer but not the host name in the certificate.
 #[derive(Debug)]
 struct AnyName(Arc<WebPkiServerVerifier>);
 

@@ -1,8 +1,8 @@
-//! Compares the cost of `replication-acks in-sync` with `none` and with Redis using WAIT. Also measures how long a
-//! planned failover pauses writes.
+//! Compares write performance in three setups: `replication-acks in-sync`, `replication-acks none`, and Redis with
+//! WAIT. Also measures how long a planned failover pauses writes.
 //!
-//! The load goes to one primary with one replica, in a six-node cluster. `redis-benchmark` cannot send WAIT after each
-//! write, so this module generates the load, using one thread that drives all connections in turn.
+//! The load goes to one primary with one replica, in a six-node cluster. This module generates the load, because
+//! `redis-benchmark` cannot send WAIT after each write. One thread drives all connections in turn.
 
 use std::io::{Read, Write};
 use std::time::{Duration, Instant};

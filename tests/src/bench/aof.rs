@@ -1,5 +1,5 @@
-//! Compares append-only file performance with Redis. Measures acknowledged writes per second from 50 clients under each
-//! fsync policy, and relates that to the same server's throughput without the file.
+//! Compares the AOF performance of Holdfast and Redis. Measures acknowledged writes per second from 50 clients under
+//! each fsync policy. Each result is also compared with the same server's throughput with the AOF disabled.
 //!
 //! The servers take turns writing to the same disk. With `always`, the result reflects how many clients share an fsync.
 
@@ -130,7 +130,7 @@ fn name(row: &Row) -> String {
     format!("{policy}, {pipeline}{apart}")
 }
 
-/// Measures one round. Uses a fresh server, so that no rewrite of an earlier round's AOF affects the result.
+/// Measures one round. Uses a fresh server, so that an AOF rewrite from an earlier round cannot affect the result.
 fn once(role: Role, row: &Row, effort: Effort) -> Result<f64> {
     let options = Options::new()
         .directive("save", "")

@@ -26,11 +26,11 @@ pub struct Figures {
 pub struct Measured {
     /// The row.
     pub row: Row,
-    /// Results for the server under test, or the reason it cannot run the row.
+    /// Results for the server under test, or the server's error if it rejects this row's command.
     pub subject: Result<Figures, String>,
     /// Results for `redis-server`.
     pub oracle: Figures,
-    /// Per-round ratio of Holdfast's CPU time per command to Redis's.
+    /// Holdfast's CPU time per command divided by that of Redis, computed for each round.
     pub ratio: Option<Spread>,
 }
 
@@ -114,7 +114,8 @@ fn one_round(row: &Row, server: &Server, effort: Effort, core: Option<usize>) ->
     Ok((cpu_us, load))
 }
 
-/// Returns the user plus system CPU time of all threads of a process in nanoseconds, from the scheduler statistics.
+/// Returns the CPU time (user plus system) of a process in nanoseconds. Sums the scheduler statistics of all its
+/// threads.
 ///
 /// # Errors
 /// Fails if the process has exited or the kernel does not keep these statistics.

@@ -1,8 +1,8 @@
 //! Measures the cost of encryption at rest. Two Holdfast servers take turns running the same writes, and only one has
 //! an encryption key.
 //!
-//! Both log every write with `appendfsync everysec`. The performance target is a throughput ratio. CPU time per command
-//! is also compared, because that ratio stays reliable on a busy machine.
+//! Both servers use an AOF with `appendfsync everysec`. The performance target is the ratio of their throughputs. CPU
+//! time per command is also compared, because it stays reliable on a busy machine.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -48,7 +48,7 @@ pub const ROWS: &[Row] = &[
     },
 ];
 
-/// One metric for both servers, with the per-round ratio of encrypted to plain.
+/// One metric, measured with and without encryption, and the ratio of the two results in each round.
 #[derive(Debug, Clone)]
 pub struct Line {
     /// Name and unit of the metric.

@@ -1,4 +1,4 @@
-//! Measures resident set growth per item, for each data shape in the table of performance targets.
+//! Measures how much resident memory each stored item adds. Covers each data shape in the table of performance targets.
 
 use anyhow::Result;
 

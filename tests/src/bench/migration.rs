@@ -1,5 +1,6 @@
-//! Measures migrating a gigabyte of slot data under write load, both atomically (`CLUSTER MIGRATESLOTS`) and key by key
-//! (`redis-cli --cluster reshard`). The key-by-key method is also measured on `redis-server`.
+//! Measures the migration of a gigabyte of slot data under write load. Compares atomic migration (`CLUSTER
+//! MIGRATESLOTS`) with key-by-key migration (`redis-cli --cluster reshard`). The key-by-key method is also measured on
+//! `redis-server`.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};

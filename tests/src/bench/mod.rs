@@ -37,7 +37,7 @@ pub enum Effort {
     Full,
     /// One round with a tenth of the commands and items, for a quick check during development.
     Quick,
-    /// A hundredth of the full run or less, only to show that everything works.
+    /// At most 1% of the full workload. Only checks that the benchmarks run.
     Smoke,
 }
 

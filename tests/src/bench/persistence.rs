@@ -36,7 +36,8 @@ pub const THREADS: usize = 2;
 
 /// Number of digits in a key name.
 const DIGITS: usize = 12;
-/// Memory sampling interval. It is short enough for a one-second save, and long enough not to slow the save down.
+/// Interval between memory samples. It is short enough to observe a one-second save, and long enough that sampling does
+/// not slow the save down.
 const MEMORY_SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
 /// Timeout for one save.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(300);
@@ -254,7 +255,7 @@ fn fill(server: &Server, keys: u64) -> Result<()> {
     let (mut stream, mut rng) = (connect(server.address())?, SmallRng::seed_from_u64(1));
     let mut replies = Vec::new();
     let mut next = 0;
-    // Values repeat across some keys. That is fine, because they only need to be incompressible.
+    // Some keys get the same value. That is fine, because the values only need to be incompressible.
     let mut batches: Vec<Batch> = (0..50)
         .map(|_| Batch::new(FILL_BATCH_KEYS as usize, &mut rng))
         .collect();
@@ -269,7 +270,7 @@ fn fill(server: &Server, keys: u64) -> Result<()> {
     Ok(())
 }
 
-/// Runs `work` under write load and passes it the writers' command counter.
+/// Runs `work` while background clients write. `work` receives a counter of the commands that those clients have sent.
 fn with_writers(server: &Server, keys: u64, work: impl FnOnce(&AtomicU64) -> Result<()>) -> Result<()> {
     let (stop, written) = (AtomicBool::new(false), AtomicU64::new(0));
     std::thread::scope(|scope| {
@@ -298,7 +299,7 @@ fn with_writers(server: &Server, keys: u64, work: impl FnOnce(&AtomicU64) -> Res
     })
 }
 
-/// Runs `work` and also returns the maximum SET latency of a probe client during that time, in ms.
+/// Runs `work` while a probe client sends SETs. Returns the result of `work` and the probe's maximum latency in ms.
 fn probed<T>(server: &Server, keys: u64, work: impl FnOnce() -> T) -> Result<(T, f64)> {
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {

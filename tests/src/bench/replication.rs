@@ -47,7 +47,7 @@ pub struct Figures {
     pub followed_us: Spread,
     /// Thousands of SETs per second without replicas.
     pub alone_rate: Spread,
-    /// Thousands of SETs per second with two replicas on the same cores.
+    /// Throughput in thousands of SETs per second while two replicas share the primary's CPU cores.
     pub followed_rate: Spread,
     /// Time from the end of the load until both replicas acknowledged all writes, in ms.
     pub lag_ms: Spread,
@@ -91,7 +91,7 @@ fn figures(role: Role, rounds: usize, effort: Effort) -> Result<Figures> {
     let options = Options::new()
         .threads(2)
         .directive("repl-diskless-sync-delay", "0")
-        // Otherwise Redis would drop its replica under load and restart the sync.
+        // Raise the limits, because Redis would otherwise drop its replica under load and restart the sync.
         .directive("client-output-buffer-limit", "replica 4gb 4gb 60")
         .directive("repl-timeout", "600");
     let primary = Server::start(role, &options)?;
@@ -156,7 +156,7 @@ fn run(primary: &Server, commands: u64) -> Result<(f64, f64)> {
     Ok((used as f64 / 1000.0 / commands as f64, load.per_second / 1000.0))
 }
 
-/// Starts a replica. Also returns the seconds from REPLICAOF until it is synced.
+/// Starts a replica of `primary`. Returns the replica and the time in seconds from REPLICAOF until the sync finished.
 fn follow(primary: &Server) -> Result<(Server, f64)> {
     let replica = Server::start(Role::Oracle, &Options::new())?;
     let mut client = replica.connect()?;

@@ -328,8 +328,8 @@ fn replication_table(measured: &replication::Measured, rounds: usize) -> String 
     text
 }
 
-/// Returns `document` with its section `title` replaced by the same section of `new`. If `document` has no such
-/// section, the section is appended. Hand-written text under separate headings below the tables is preserved.
+/// Copies the section `title` from `new` into `document` and returns the result. Replaces the section if it exists, and
+/// appends it otherwise. Hand-written subsections below the tables are preserved.
 ///
 /// # Panics
 /// Panics if `new` has no such section.

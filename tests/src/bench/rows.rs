@@ -16,7 +16,7 @@ pub enum Ground {
     Empty,
     /// [`KEYS`] strings.
     Strings,
-    /// One list with an element for each command to be sent.
+    /// A single list with as many elements as the benchmark sends commands.
     LongList,
     /// One list of 1,000 elements.
     List,
@@ -37,7 +37,7 @@ pub struct Row {
     pub commands: u64,
     /// The initial data.
     pub ground: Ground,
-    /// Target ratio of Holdfast's CPU time per command to Redis's.
+    /// The target for Holdfast's CPU time per command, as a ratio to that of Redis.
     pub target: f64,
 }
 

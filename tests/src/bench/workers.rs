@@ -1,7 +1,7 @@
-//! Compares one worker with two, using all cores.
+//! Compares throughput with one worker thread and with two, using all cores.
 //!
-//! The load generator needs cores too. On a small machine, a second worker only helps with commands that cost the
-//! server much more than the generator.
+//! The load generator competes with the server for cores. On a small machine, a second worker therefore helps only if a
+//! command takes much more CPU time in the server than in the generator.
 
 use anyhow::Result;
 

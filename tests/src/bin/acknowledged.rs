@@ -14,7 +14,7 @@ struct AcknowledgedArguments {
     /// Number of half-second rounds per table row.
     #[arg(long, default_value_t = 9)]
     rounds: usize,
-    /// Number of planned failovers for each of Holdfast and Redis.
+    /// Number of planned failovers to run on each server (Holdfast and Redis).
     #[arg(long, default_value_t = 20)]
     failovers: usize,
 }

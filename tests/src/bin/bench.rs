@@ -25,7 +25,7 @@ struct Arguments {
     /// Measure only this part and replace its section in docs/benchmarks.md.
     #[arg(long, value_enum)]
     only: Option<Part>,
-    /// Measure only rows and shapes whose name contains one of these words.
+    /// Run only the benchmarks whose name contains one of these words.
     #[arg(long, value_delimiter = ',')]
     rows: Vec<String>,
     /// Rounds per row.

@@ -17,8 +17,8 @@ struct Options {
     /// Number of primary kills in the Holdfast cluster.
     #[arg(long, default_value_t = 20)]
     rounds: usize,
-    /// Number of primary kills in each of the two redis-server clusters. One cluster uses the default node timeout, the
-    /// other 1000 ms.
+    /// How many times to kill a primary in each of the two redis-server clusters. One cluster uses the default node
+    /// timeout, and the other uses 1000 ms.
     #[arg(long, default_value_t = 5)]
     redis_rounds: usize,
     /// Test partitions, slow links and frozen processes instead of kills. Requires root.
@@ -31,7 +31,7 @@ struct Options {
     /// The seed of the first round of `--moved`.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// With `--moved`, run each node on its own host, and do not configure the node's own address. Requires root.
+    /// With `--moved`, run each node on a separate host, without telling the node its own address. Requires root.
     #[arg(long)]
     hosts: bool,
     /// Skip redis-server.
@@ -81,7 +81,7 @@ fn main() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Time within which every slot must be served after all nodes are back.
+/// Maximum time until every slot is served again, measured from when the last node has restarted.
 const MAX_RECOVERY_TIME: Duration = Duration::from_secs(15);
 
 fn all_moved(options: &Options, rounds: u64) -> anyhow::Result<()> {

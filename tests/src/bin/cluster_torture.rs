@@ -40,7 +40,7 @@ struct TortureArguments {
     /// Calls per second in each cluster.
     #[arg(long, default_value_t = 150, value_parser = value_parser!(u32).range(1..))]
     rate: u32,
-    /// The folder for each seed's faults, logs and anomalies.
+    /// Output directory for the fault journal, logs and anomalies of each seed.
     #[arg(long, default_value = "target/torture")]
     output: PathBuf,
 }

@@ -8,7 +8,7 @@ use holdfast_tests::server::Role;
 /// Repeatedly swaps the roles of two servers with FAILOVER, under write load.
 #[derive(Parser)]
 struct Options {
-    /// Number of failovers for each of Holdfast and Redis.
+    /// Number of failovers to run on each server (Holdfast and Redis).
     #[arg(long, default_value_t = 20)]
     failovers: usize,
     /// Number of writing clients. Each sends one write at a time.
@@ -17,7 +17,7 @@ struct Options {
     /// Number of preloaded keys.
     #[arg(long, default_value_t = 100_000)]
     keys: usize,
-    /// Number of blocks to split the failovers into. Holdfast and Redis alternate by block.
+    /// Split the failovers into this many batches. Holdfast and Redis take turns running one batch each.
     #[arg(long, default_value_t = 4)]
     blocks: usize,
     /// Skip redis-server.

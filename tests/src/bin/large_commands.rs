@@ -1,7 +1,8 @@
 //! Runs every command with up to 100,000 arguments and compares the cost with redis-server: `cargo run --release -p
 //! holdfast-tests --bin large_commands [-- --only BITOP]`.
 //!
-//! Fails if the delay for other clients or the memory growth is more than three times that of redis-server.
+//! Measures how long each command delays other clients and how much memory use grows. Fails if either figure is more
+//! than three times that of redis-server.
 
 use clap::Parser;
 use holdfast_tests::large_commands::{Cost, Plan, Row, Selection, run};

@@ -9,7 +9,7 @@ use holdfast_tests::server::Role;
 /// Repeatedly disconnects a replica under load.
 #[derive(Parser)]
 struct Options {
-    /// Number of keys in the data set, which covers all types.
+    /// Number of keys in the data set. The keys cover all data types.
     #[arg(long, default_value_t = 2_000_000)]
     keys: u64,
     /// Number of disconnects.

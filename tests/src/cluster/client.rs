@@ -1,6 +1,6 @@
 //! A cluster-aware client. It fetches the slot map from any node, keeps a connection per node and follows redirections.
 //!
-//! Must not know: what is written.
+//! Must not know: the data that callers write.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;

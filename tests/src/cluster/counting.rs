@@ -1,7 +1,7 @@
-//! A client that runs next to one node, increments a counter on it as fast as possible, and records the highest
-//! acknowledged value. Whatever happens to the node, the final counter must not be lower than that.
+//! A client that increments a counter on one node as fast as possible, from that node's host. It records the highest
+//! acknowledged value. Whatever happens to the node, the counter must not end up below that value.
 //!
-//! Must not know: what happens to the cluster meanwhile.
+//! Must not know: the faults that the test injects.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -25,8 +25,8 @@ const BACK_OFF: Duration = Duration::from_millis(2);
 pub enum Told {
     /// Once INCR has answered.
     ByIncr,
-    /// Once WAIT 1 has confirmed the value. The connection is configured so that INCR itself does not wait for
-    /// replicas.
+    /// A value counts as acknowledged once WAIT 1 has confirmed it. The connection is configured so that INCR does not
+    /// wait for replicas.
     ByWait,
 }
 

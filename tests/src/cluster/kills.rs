@@ -1,4 +1,4 @@
-//! Repeatedly kills a primary under write load, and measures the write outage and lost writes.
+//! Repeatedly kills a primary under write load. Measures how long writes are unavailable and how many are lost.
 
 use std::time::{Duration, Instant};
 

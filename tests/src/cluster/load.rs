@@ -1,6 +1,6 @@
-//! Writers of numbered keys, and a final check that every write acknowledged with WAIT 1 still exists.
+//! Clients that write numbered keys. A final check verifies that every write confirmed by WAIT 1 still exists.
 //!
-//! Must not know: what happens to the cluster meanwhile.
+//! Must not know: the faults that the test injects.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -17,11 +17,11 @@ use crate::wait::wait_until;
 
 /// How long a writer waits for a reply. A dead or frozen primary never replies.
 const TIMEOUT: Duration = Duration::from_millis(1000);
-/// Reply timeout of the probe that measures when a slot is writable again. The probe retries after a timeout.
+/// Reply timeout for probe writes, which detect when a slot is writable again. A probe that times out is retried.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
 /// Delay before retrying after a failed write.
 const BACK_OFF: Duration = Duration::from_millis(2);
-/// Number of keys per read in the final check.
+/// Number of keys that the final check reads with each MGET.
 const READ_BATCH_KEYS: usize = 500;
 
 /// A write that was acknowledged.
@@ -234,14 +234,14 @@ fn client_within(cluster: &Cluster, wait: Duration) -> Routed {
     Routed::new(connect, cluster.addresses(), wait)
 }
 
-/// Starts a writer on the second client host. It does not use WAIT, and fetches the slot map only from `node`.
+/// Starts a writer on the second client host. The writer does not use WAIT, and fetches the slot map only from `node`.
 pub fn stubborn_writer(cluster: &Cluster, slot: u16, node: usize) -> Writer {
     let connect = cluster.connect_from(cluster.clients() + 1, TIMEOUT);
     let client = Routed::new(connect, vec![cluster.addresses()[node]], TIMEOUT);
     Writer::start(&tags()[usize::from(slot)], client, false)
 }
 
-/// Starts three writers, each on one slot in a different third of the slot range.
+/// Starts three writers, one for each third of the slot range. Each writer uses a single slot.
 pub fn writers(cluster: &Cluster) -> Vec<Writer> {
     let slots = [100, 8000, 16000];
     slots
@@ -255,7 +255,7 @@ pub fn writers(cluster: &Cluster) -> Vec<Writer> {
 /// # Errors
 /// Fails on timeout.
 pub fn wait_until_writable(cluster: &Cluster, slots: &[u16], begin: Instant) -> Result<Duration> {
-    // Build the tag table in advance, because that is slow.
+    // Build the table of hash tags before probing, because building it is slow.
     tags();
     let mut client = client_within(cluster, PROBE_TIMEOUT);
     let mut last = String::new();
@@ -309,8 +309,8 @@ pub fn write_to_every_slot(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Stops the writers and checks their acknowledged writes against the stored data. Returns the number of
-/// replica-confirmed writes and the keys of any that were lost.
+/// Stops the writers and checks their acknowledged writes against the stored data. Considers only writes that a replica
+/// confirmed. Returns the number of those writes and the keys of the lost ones.
 ///
 /// # Errors
 /// Fails if the cluster does not reply.

@@ -1,5 +1,5 @@
-//! Clusters of real Holdfast or Redis processes, either on loopback or with one host per node. Campaigns kill, freeze
-//! and partition nodes under write load, then check for lost acknowledged writes.
+//! Runs clusters of real Holdfast or Redis processes, either on loopback or with one host per node. The tests kill,
+//! freeze and partition nodes under write load, then check whether any acknowledged write was lost.
 //!
 //! ```text
 //! mod.rs        forms the cluster; kills nodes and restarts them at the same or a new address
@@ -235,8 +235,8 @@ impl Cluster {
         self.disk.as_ref().context("the node has no disk of its own")
     }
 
-    /// Returns a function that connects from `host` with the timeout `wait`. The two client hosts are numbered after
-    /// the nodes' hosts.
+    /// Returns a function that opens connections from host number `host`, with the timeout `wait`. The nodes' hosts are
+    /// numbered first, followed by the two client hosts.
     pub fn connect_from(&self, host: usize, wait: Duration) -> Connect {
         match &self.network {
             Some(network) => {
@@ -251,8 +251,8 @@ impl Cluster {
         }
     }
 
-    /// Returns the index of the client host on the majority side of a partition. The client host on the isolated node's
-    /// side has this index plus one.
+    /// Returns the index of the first client host, which stays on the majority side of a partition. The second client
+    /// host has the next index and stays on the isolated node's side.
     pub fn clients(&self) -> usize {
         self.count()
     }
@@ -287,7 +287,8 @@ impl Cluster {
         Ok(value.unwrap_or_default().trim().to_owned())
     }
 
-    /// Returns the indices of the responsive nodes that report being a primary with slots.
+    /// Returns the indices of the nodes that report themselves as primaries with slots. Skips nodes that do not
+    /// respond.
     pub fn primaries(&self) -> Vec<usize> {
         (0..self.count())
             .filter(|node| self.is_primary(*node).unwrap_or(false))
@@ -307,7 +308,7 @@ impl Cluster {
         Ok(words.len() > 8 && words[2].contains("master"))
     }
 
-    /// Returns the primary that `node` reports replicating from.
+    /// Asks `node` which primary it replicates from, and returns that primary's index.
     ///
     /// # Errors
     /// Fails if the node does not reply.
@@ -399,7 +400,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Waits for all nodes to exit after a shutdown request. Later restarts use the server implementation `role`.
+    /// Switches the cluster to the server implementation `role` for later restarts. First waits for all nodes to exit,
+    /// so the caller must already have asked them to shut down.
     ///
     /// # Errors
     /// Fails if a node does not exit.
@@ -441,8 +443,8 @@ impl Cluster {
                 }
             }
             if self.setup.role == Role::Subject {
-                // Require the full number of voters, because with fewer, losing one could stop the cluster. Initially,
-                // only the node that created the cluster is a voter.
+                // Initially, only the node that created the cluster is a Raft voter. Wait until all voters have been
+                // added, because until then the loss of one voter could stop the cluster.
                 let voters = self.cluster_info(node, "cluster_raft_voters")?;
                 let wanted = (self.count().min(MAX_VOTERS) - 1) / 2 * 2 + 1;
                 if voters != wanted.to_string() {

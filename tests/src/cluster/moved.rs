@@ -28,8 +28,8 @@ pub struct Report {
     pub lost: Vec<String>,
 }
 
-/// Runs one round per seed on a new cluster. Late nodes restart once the others have marked them as failed and `late`
-/// has elapsed.
+/// Runs one round per seed on a new cluster. Some nodes restart late: they stay down for at least `late`, and until the
+/// other nodes have marked them as failed.
 ///
 /// # Errors
 /// Fails if the cluster does not form or does not fully recover after a round.
@@ -98,7 +98,8 @@ impl Round {
         wait_until_writable(cluster, &super::load::PROBES, Instant::now())
     }
 
-    /// Waits at least `late`, and until the restarted nodes have found each other and marked the late nodes as failed.
+    /// Waits until the restarted nodes have found each other and have marked the missing nodes as failed. Always waits
+    /// for at least the duration `late`.
     fn wait_until_missed(&self, cluster: &Cluster, late: Duration) -> Result<()> {
         let begin = Instant::now();
         let (back, missing) = self.order.split_at(self.order.len() - self.late);

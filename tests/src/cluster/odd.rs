@@ -1,5 +1,5 @@
-//! Cluster tests with machine faults: wall clocks that differ by a minute and jump by hours, and a full disk under the
-//! Raft log. Clients write with WAIT 1 throughout.
+//! Tests a cluster under machine faults. Wall clocks differ by a minute and jump by hours, or the disk that holds the
+//! Raft log fills up. Clients write with WAIT 1 throughout.
 
 use anyhow::{Context, Result, ensure};
 
@@ -10,16 +10,16 @@ use crate::client::Client;
 use crate::clocks::ahead;
 use crate::wait::wait_until;
 
-/// Wall clock offsets of the six nodes from this machine's clock, in seconds.
+/// How far each of the six nodes' wall clocks is ahead of the real clock, in seconds.
 pub const CLOCKS: [i64; 6] = [0, 7, -7, 60, -60, 1];
 /// An hour, in seconds.
 const HOUR_SECONDS: i64 = 3600;
-/// Size of the disk for a node's log, in kilobytes. A new log uses a fifth of it.
+/// Size of the disk that holds a node's Raft log, in kilobytes. A new log takes up a fifth of this space.
 const SMALL_DISK_KB: u32 = 4096;
-/// Size in bytes of the function library that is committed to fill the Raft log.
+/// Size in bytes of a function library. The test loads the library repeatedly to fill the Raft log.
 const LIBRARY_BYTES: usize = 100_000;
 
-/// The number of writes acknowledged with WAIT 1, and the keys of any that were lost.
+/// The number of writes confirmed by WAIT 1, and the keys of the confirmed writes that were lost.
 pub type Kept = (usize, Vec<String>);
 
 /// Moves each node's wall clock in turn, an hour ahead and then an hour back. No node may change role, and a key with a

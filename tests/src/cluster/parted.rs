@@ -14,9 +14,9 @@ use super::{Cluster, Setup, tags};
 
 /// A slot owned by the affected primary.
 const SLOT: u16 = 8000;
-/// Another slot of the affected primary, written by a client on its side of the partition.
+/// A second slot owned by the affected primary. A client on that primary's side of the partition writes to this slot.
 const MINORITY_CLIENT_SLOT: u16 = 8001;
-/// Number of writes queued for a frozen process to read when it resumes.
+/// Number of writes sent to a process while it is frozen. The process reads them when it resumes.
 const QUEUED_WRITES: u64 = 100;
 
 /// The results of a scenario.
@@ -31,7 +31,7 @@ pub struct Outcome {
     /// Number of writes that the old primary acknowledged although they were sent after the failover. Must be 0,
     /// because such writes are lost.
     pub late: usize,
-    /// Send time of the last write acknowledged by the old primary, measured from the start of the fault.
+    /// Time from the start of the fault until the client sent the last write that the old primary acknowledged.
     pub last_ack: Option<Duration>,
 }
 
@@ -125,7 +125,7 @@ pub fn stand_still(setup: Setup) -> Result<Outcome> {
     cluster.resume(old)?;
     let mut late = 0;
     for _ in 0..QUEUED_WRITES {
-        // The node may also close the connection, because that acknowledges no write.
+        // A closed connection is acceptable too, because the node then acknowledges no more writes.
         let Ok(reply) = beside.receive() else { break };
         late += usize::from(reply.text() == Some("OK"));
     }

@@ -17,7 +17,7 @@ pub struct Setup {
     pub directives: Vec<(String, String)>,
     /// Run each node on its own host, and add two client hosts, one for each side of a partition.
     pub hosts: bool,
-    /// Each node's wall clock offset from this machine's, in seconds. If empty, the nodes use the real clock.
+    /// How far each node's wall clock is ahead of the real clock, in seconds. If empty, the nodes use the real clock.
     pub clocks: Vec<i64>,
     /// Size in kilobytes of a dedicated file system for the first node's directory.
     pub small_disk: Option<u32>,

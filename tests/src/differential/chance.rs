@@ -7,7 +7,7 @@ use crate::reply::Reply;
 
 use super::pool::{Args, cmd};
 
-/// The oracle queries that validate a reply from the subject.
+/// Queries to send to the oracle in order to validate a random reply from the subject.
 #[derive(Debug)]
 pub struct Check {
     /// The commands to send to the oracle in place of the original.
@@ -19,7 +19,8 @@ pub struct Check {
 enum CheckKind {
     /// SCARD, then SREM of the popped members.
     Popped { members: usize, wanted: Option<i64> },
-    /// The original command, then a command that checks that the picked elements exist.
+    /// The oracle runs the original command. A second command then verifies that the elements picked by the subject
+    /// exist.
     Picked {
         picked: Vec<Reply>,
         values: Option<Vec<Reply>>,
@@ -120,8 +121,8 @@ fn picked_check(args: &[Vec<u8>], subject: &Reply, ask: impl Fn(Vec<u8>, Args) -
     })
 }
 
-/// Splits a reply into names and, with WITHVALUES or WITHSCORES, their values. Handles flat RESP2 replies and RESP3
-/// pairs.
+/// Splits a reply into a list of names and a list of values. Values are present only with WITHVALUES or WITHSCORES.
+/// Handles both flat RESP2 replies and RESP3 pairs.
 fn split_pairs(args: &[Vec<u8>], subject: &Reply) -> Option<(Vec<Reply>, Option<Vec<Reply>>)> {
     if subject.bytes().is_some() {
         return Some((vec![subject.clone()], None));

@@ -25,7 +25,8 @@ const SCAN_PAGES: usize = 20_000;
 /// An unexplained difference between the servers.
 #[derive(Debug, Clone)]
 pub struct Difference {
-    /// The kind of difference, used to group differences. A minimised command stream must still cause the same kind.
+    /// A label for grouping similar differences. A minimised command stream must still produce a difference with this
+    /// label.
     pub kind: String,
     /// The full description.
     pub text: String,
@@ -258,7 +259,7 @@ impl<'a> Driver<'a> {
         })
     }
 
-    /// Compares one reply. Each element of an EXEC reply is compared using its own command's rule.
+    /// Compares one reply. For EXEC, compares each element using the rule for the queued command that produced it.
     fn compare_one(
         &mut self,
         connection: usize,

@@ -1,7 +1,7 @@
-//! The table of intentional differences.
+//! The table of intentional differences between Holdfast and Redis.
 //!
-//! Each is also listed in docs/compatibility.md. A run prints how often each was used. An entry that is never used
-//! should be removed.
+//! Each entry is also listed in docs/compatibility.md. A test run prints how often each entry matched. An entry that
+//! never matches should be removed.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ pub enum Reason {
     RankWithScore,
     /// COMMAND GETKEYS of a command with an invalid key count.
     KeyCount,
-    /// Rules about commands in ACL LIST and ACL GETUSER.
+    /// The way that ACL LIST and ACL GETUSER display command permissions.
     AclRules,
     /// ACL DRYRUN of a command whose keys cannot all be determined from its arguments.
     AclKeys,
@@ -89,7 +89,8 @@ pub const EXPLAINED: &[(Reason, &str)] = &[
 ];
 
 impl Reason {
-    /// Returns the reason why the replies to `args` differ, for cases that the comparison rules do not cover.
+    /// Returns the known reason, if any, why the two servers reply differently to `args`. Used for differences that the
+    /// comparison rules do not cover.
     pub fn for_replies(args: &[Vec<u8>], subject: &Reply, oracle: &Reply) -> Option<Reason> {
         let name = args.first()?.to_ascii_uppercase();
         if name == b"ACL" && args.len() > 4 && oracle.is_error() && !subject.is_error() {
@@ -137,8 +138,8 @@ impl Reason {
     }
 }
 
-/// Returns `true` if the command's keys cannot all be determined, because its source keys are missing or its key count
-/// is invalid.
+/// Returns `true` if some of the command's keys cannot be determined from its arguments. This happens if no source keys
+/// are given or the key count is invalid.
 fn has_untold_keys(args: &[Vec<u8>]) -> bool {
     let name = args
         .first()

@@ -1,4 +1,5 @@
-//! Delta debugging: reduces a stream to the fewest units that still cause the same kind of difference.
+//! Shortens a failing command stream by delta debugging. The result is the smallest sequence that still causes the same
+//! kind of difference.
 
 use std::time::{Duration, Instant};
 
@@ -22,8 +23,8 @@ pub fn replay(units: &[Unit], subject: &Server, oracle: &Server) -> Result<Optio
     Ok(driver.compare_state()?.err())
 }
 
-/// Removes units as long as the difference persists, spending at most `patience`. The difference must have appeared at
-/// the last of `units`.
+/// Removes units from the stream for as long as the difference can still be reproduced. Stops after the time limit
+/// `patience`. `units` must end with the unit at which the difference appeared.
 ///
 /// # Errors
 /// Fails if a connection breaks.

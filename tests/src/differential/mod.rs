@@ -35,9 +35,9 @@ pub struct Config {
     pub commands: u64,
     /// The families to draw from; empty means all.
     pub families: Vec<Family>,
-    /// The state is compared after this many commands, and at the end.
+    /// Number of commands between comparisons of the two servers' data. The data is also compared at the end.
     pub state_every: u64,
-    /// How long to spend on shortening the commands that lead to a difference.
+    /// Time limit for shortening a command sequence that causes a difference.
     pub minimise: Duration,
     /// How many kinds of differences to collect before stopping.
     pub differences: usize,
@@ -45,8 +45,8 @@ pub struct Config {
     pub threads: usize,
     /// Leave out commands that the subject does not have yet. For work on a half-finished server.
     pub known_only: bool,
-    /// A directive that deliberately causes a difference, to check that the test detects it. If set, a server started
-    /// with this directive replaces the server under test.
+    /// A directive that deliberately causes a difference, to verify that the test detects differences. If set, the
+    /// server under test is replaced by a `redis-server` with this directive.
     pub planted: Option<(String, String)>,
 }
 
@@ -72,7 +72,7 @@ impl Config {
 pub struct Report {
     /// Commands compared.
     pub commands: u64,
-    /// A formatted table of the explained differences and their counts.
+    /// A formatted table of the intentional differences and how often each occurred.
     pub explained: String,
     /// For each command: how often it was compared, and how many of the replies were errors.
     pub coverage: BTreeMap<String, (u64, u64)>,
@@ -80,9 +80,10 @@ pub struct Report {
     pub differences: BTreeMap<String, (String, u64)>,
 }
 
-/// Runs a seed's stream against both servers.
+/// Generates the command stream for the configured seed and runs it against both servers.
 ///
-/// After a difference, both servers are flushed and the stream continues until enough kinds are found.
+/// After each difference, both servers are flushed and the stream continues. The run stops early once
+/// `config.differences` kinds of difference have been found.
 ///
 /// # Errors
 /// Fails if a server does not start or a connection breaks.

@@ -29,13 +29,14 @@ pub enum Kind {
     Log,
     /// Sorted sets whose scores are all equal. Kept separate because lexicographical ranges are defined only for these.
     Lexical,
-    /// Sorted sets of positions. Kept separate because other scores decode to undefined positions.
+    /// Sorted sets of geo positions. They use separate keys, because ordinary scores do not decode to well-defined
+    /// positions.
     Geo,
     /// HyperLogLogs, whose bytes other commands must not change.
     Sketch,
 }
 
-/// The kinds of key that may be passed to each other's commands.
+/// The key types that are deliberately mixed up. A command for one of these types sometimes gets a key of another.
 const MIXING: [Kind; 7] = [
     Kind::Text,
     Kind::List,
@@ -225,7 +226,8 @@ impl Pool {
         vec![letter; length]
     }
 
-    /// Returns a set or sorted set member, hash field or list element. The pool is small enough to cause collisions.
+    /// Returns a value to use as a set member, sorted set member, hash field or list element. There are few possible
+    /// values, so commands often pick the same one.
     pub fn member(&mut self) -> Vec<u8> {
         match self.below(16) {
             0..=6 => self.between(-5, 30).to_string().into_bytes(),
@@ -288,7 +290,7 @@ impl Pool {
         }
     }
 
-    /// Returns a float whose sums are exact in every floating-point format.
+    /// Returns a float that can be added to the others without rounding errors, in any floating-point format.
     pub fn float(&mut self) -> Vec<u8> {
         match self.below(12) {
             0 => self.nasty(),

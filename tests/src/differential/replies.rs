@@ -17,7 +17,7 @@ enum Rule {
     AnyOrder,
     /// Equal pairs, in any order.
     PairsInAnyOrder,
-    /// Equal, or positive integers at most this far apart.
+    /// The replies must be equal, or be positive integers that differ by at most this amount.
     Near(i64),
     /// Both of the same type.
     SameType,
@@ -33,7 +33,7 @@ enum Rule {
     Page,
 }
 
-/// The outcome of a comparison that found no unexplained difference.
+/// The result of a successful comparison: the replies either match or differ intentionally.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Same {
     /// The replies match.
@@ -90,7 +90,8 @@ fn rule(args: &[Vec<u8>]) -> Rule {
     }
 }
 
-/// Returns the elements in groups of `size`, sorted by text. Returns `None` if the reply is not a collection.
+/// Splits the reply's elements into groups of `size`, formats each group as text, and sorts the groups. Returns `None`
+/// if the reply is not a collection.
 fn sorted(reply: &Reply, size: usize) -> Option<Vec<String>> {
     let elements = reply.elements()?;
     let size = if matches!(reply, Reply::Map(_)) { 2 } else { size };
@@ -190,7 +191,7 @@ fn same_users(subject: &Reply, oracle: &Reply) -> bool {
         let word = word.trim_matches(['"', '(', ')']);
         word.starts_with(['+', '-']) && !word.ends_with("@all")
     };
-    // Keep the punctuation, because a selector may close right after an ignored rule.
+    // Keep parentheses and quotes, because the closing parenthesis of a selector may be attached to an ignored rule.
     let rest = |line: String| -> String {
         let words = line.split(' ').map(|word| {
             let end = word.chars().filter(|c| matches!(c, '(' | ')' | '"'));

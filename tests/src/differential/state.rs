@@ -152,8 +152,8 @@ fn compare_keys(
     compare_orders(database, &in_order, subject, oracle)
 }
 
-/// Checks that a listpack is within Redis's default size limits. Only then is a listpack acceptable where the oracle
-/// uses a hashtable or quicklist.
+/// Checks that the subject's listpack is within Redis's default size limits. The subject may use a listpack where the
+/// oracle uses a hashtable or quicklist, but only within those limits.
 fn too_big_for_listpack(key: &[u8], reason: Reason, subject: &mut Side<'_>) -> Result<Option<String>> {
     const SET_ENTRIES: usize = 128;
     const SET_VALUE_BYTES: usize = 64;
@@ -188,7 +188,8 @@ fn too_big_for_listpack(key: &[u8], reason: Reason, subject: &mut Side<'_>) -> R
         .map(<[u8]>::len)
         .collect();
     let longest = lengths.iter().copied().max().unwrap_or_default();
-    // Integers take less space in a listpack than as text.
+    // Skip elements that are short enough to be integers, because a listpack stores integers in fewer bytes than their
+    // text.
     let total: usize = lengths.iter().filter(|length| **length > 20).sum();
     let fits = lengths.len() <= entries && longest <= value_bytes && total <= bytes;
     Ok((!fits).then(|| {

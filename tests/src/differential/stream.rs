@@ -1,5 +1,5 @@
-//! Generates a seed's command stream: commands of the chosen families on a few connections, some corrupted and some in
-//! transactions.
+//! Generates a command stream from a seed. The commands come from the chosen families and are spread over a few
+//! connections. Some are deliberately invalid, and some run in transactions.
 //!
 //! A [`Unit`] is the smallest piece that the minimiser may remove, so a transaction or a scan is removed as a whole.
 
@@ -8,7 +8,8 @@ use super::pool::{Args, Command, Kind, Pool, cmd};
 
 /// Number of connections that a stream uses. The last one uses RESP3.
 pub const CONNECTIONS: usize = 3;
-/// Approximate number of units sent on one connection before switching to another. Longer runs allow larger batches.
+/// Approximate number of units sent on one connection before switching to another. A higher value allows larger
+/// batches.
 const UNITS_PER_TURN: u64 = 24;
 
 /// Commands that belong together.
@@ -283,7 +284,8 @@ fn damage(args: &mut Args, pool: &mut Pool) {
     if !pool.chance(1, 12) {
         return;
     }
-    // A blocking command must keep its timeout, and `lex:` keys must keep their equal scores.
+    // Some arguments must not be corrupted. For example, a blocking command needs its timeout, and all scores in a
+    // `lex:` key must stay equal.
     let name = args[0].to_ascii_uppercase();
     let careful = (name.starts_with(b"B") && !name.starts_with(b"BIT"))
         || name == b"COMMAND"

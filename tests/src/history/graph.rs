@@ -1,6 +1,6 @@
 //! Finds cycles in a directed graph with Kosaraju's algorithm. Uses no recursion, because a path can have a million nodes.
 
-/// Returns the lowest node of each strongly connected component that has more than one node.
+/// Finds the strongly connected components with more than one node. Returns the lowest node index in each.
 pub(super) fn cycles(nodes: usize, edges: impl Iterator<Item = (usize, usize)>) -> Vec<usize> {
     let (mut forward, mut backward) = (vec![Vec::new(); nodes], vec![Vec::new(); nodes]);
     for (from, to) in edges {

@@ -1,8 +1,8 @@
 //! Checks transactions on append-only lists for strict serializability, like Jepsen's Elle checker.
 //!
-//! The final read of a list shows the order of its appends. Every other read must return a prefix of that final list.
-//! The dependencies between transactions are derived from this order. The graph of these dependencies and of the calls'
-//! real-time order must have no cycle.
+//! The final read of a list reveals the order in which values were appended. Every other read must return a prefix of
+//! that final list. The checker derives the dependencies between transactions from the append order. It then builds a
+//! graph from these dependencies and the real-time order of the calls. A cycle in that graph is an anomaly.
 
 use std::collections::{HashMap, HashSet};
 
@@ -25,11 +25,13 @@ struct ListChecker<'h> {
     history: &'h [RecordedCall],
     /// Index of the call that appended each value. Failed calls are excluded.
     writers: HashMap<(ObjectId, u64), usize>,
-    /// The call index and result of each list's final read, which is the read that started last.
+    /// The final read of each list, as a call index and the values returned. The final read is the one that started
+    /// last.
     final_reads: HashMap<ObjectId, (usize, &'h [u64])>,
     /// The position of each value in the final read.
     positions: HashMap<(ObjectId, u64), usize>,
-    /// Edges from each append to the next append, and to every read whose last element is the appended value.
+    /// Dependency edges between calls. Each append has an edge to the next append. It also has an edge to every read
+    /// that returned the appended value as its last element.
     dependencies: Vec<(usize, usize)>,
     /// Edges from a read to the first append that it did not see.
     anti_dependencies: Vec<(usize, usize)>,
@@ -115,7 +117,7 @@ impl<'h> ListChecker<'h> {
             let ListStep::Read(list, values) = step else {
                 continue;
             };
-            // A transaction sees its earlier appends and none of its later ones.
+            // A read inside a transaction must see that transaction's earlier appends, but not its later appends.
             let contradicts = |(other_at, other): (usize, &ListStep)| matches!(other, ListStep::Append(to, value) if to == list && values.contains(value) != (other_at < at));
             if steps(call).iter().enumerate().any(contradicts) {
                 self.found.push(Torn.at(index));
@@ -152,8 +154,7 @@ impl<'h> ListChecker<'h> {
         self.found.push(kind.at(reader));
     }
 
-    /// Reports each dependency cycle as an anomaly. The kinds of edges that form the cycle determine the kind of
-    /// anomaly.
+    /// Reports each dependency cycle as an anomaly. The anomaly is classified by the types of edge in the cycle.
     fn check_cycles(&mut self) {
         let real_time = real_time_edges(self.history);
         let mut reported = HashSet::new();
@@ -189,7 +190,7 @@ fn real_time_edges(history: &[RecordedCall]) -> Vec<(usize, usize)> {
     edges
 }
 
-/// Returns the steps on lists that a call may have run.
+/// Returns the list operations in a call. Returns an empty slice if the call definitely failed.
 fn steps(call: &RecordedCall) -> &[ListStep] {
     if let ClientOperation::Lists(steps) = &call.operation
         && call.outcome != CallOutcome::Failed

@@ -1,4 +1,5 @@
-//! Checks a history of concurrent calls for results that a single server without faults could not have given.
+//! Checks a history of concurrent calls for anomalies. An anomaly is a result that a single, fault-free server could
+//! not have returned.
 //!
 //! | object | file | algorithm |
 //! |---|---|---|
@@ -7,8 +8,8 @@
 //! | counters | `counters.rs` | lower and upper bounds, as in Jepsen's counter checker |
 //! | queues | `queues.rs` | four violations: Henzinger, Sezgin and Vafeiadis, "Aspect-Oriented Linearizability Proofs", CONCUR 2013 |
 //!
-//! Every written value must be unique. A history should end with a read of each object and with pops that empty each queue,
-//! because a loss is only found by a later call.
+//! Every written value must be unique. A lost write can only be detected by a later call. A history should therefore
+//! end by reading each object and popping each queue until it is empty.
 //!
 //! Must not know: servers, commands, faults.
 
@@ -52,7 +53,7 @@ pub enum CallOutcome {
     Answered,
     /// The call was refused and never takes effect.
     Failed,
-    /// The call takes effect at most once, at any time after its start.
+    /// The outcome is unknown. The call may take effect once, at any time after it started, or not at all.
     Unknown,
 }
 
@@ -100,7 +101,7 @@ pub enum AnomalyKind {
     Lost,
     /// A call took effect more than once.
     Repeated,
-    /// Calls took effect in an order that contradicts their times or an earlier read.
+    /// Calls took effect in an order that contradicts either their real-time order or the result of an earlier read.
     Reordered,
     /// A read missed a write that was complete before the read started.
     Stale,
@@ -108,7 +109,7 @@ pub enum AnomalyKind {
     Torn,
     /// A read returned a value that is missing later.
     Vanished,
-    /// A read returned a value whose write was refused or had not started.
+    /// A read returned a value that should not exist: the write of that value was rejected or had not started yet.
     Phantom,
 }
 

@@ -58,7 +58,8 @@ fn check_queue(calls: &[IndexedCall<'_>]) -> Vec<Anomaly> {
         }
         found.extend((filled_until_us > empty.end_us).then(|| Stale.at(*index)));
     }
-    // A value must have left the queue if a later pop found the queue empty or returned a value that was pushed later.
+    // Find the values that are known to have left the queue. A value has left if a later pop either found the queue
+    // empty or returned a newer value.
     let gone = remaining.values().filter_map(|(index, push)| {
         let by_empty = empty_pops
             .iter()
@@ -75,7 +76,7 @@ fn check_queue(calls: &[IndexedCall<'_>]) -> Vec<Anomaly> {
 }
 
 /// Reports missing values as lost, unless a pop with an unknown outcome may have removed them. Each such pop can
-/// explain one value, and must have started before that value was known to be gone.
+/// account for only one value. The pop must have started before the value was found to be missing.
 fn unexplained(mut gone: Vec<(u64, usize)>, mut pop_starts_us: Vec<u64>) -> Vec<Anomaly> {
     gone.sort_unstable();
     pop_starts_us.sort_unstable();

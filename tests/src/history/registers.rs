@@ -1,8 +1,8 @@
 //! Checks registers for linearizability, using the zone algorithm of Gibbons and Korach.
 //!
-//! A zone covers one write and all reads of its value. These calls are adjacent in any valid order. Zone A must precede
-//! zone B if any call in A ends before any call in B starts. The history is linearizable unless two zones must each
-//! precede the other.
+//! A zone consists of one write and all reads that returned its value. In any valid order, the calls of a zone are
+//! adjacent. Zone A must therefore precede zone B if some call in A ends before some call in B starts. The history is
+//! linearizable unless this rule requires both A before B and B before A.
 
 use std::collections::BTreeMap;
 
@@ -10,12 +10,12 @@ use super::AnomalyKind::{Phantom, Stale};
 use super::ClientOperation::{Read, Write};
 use super::{Anomaly, IndexedCall, RecordedCall, by_object};
 
-/// The times of a write and of the reads of its value.
+/// The timestamps of a zone, which consists of one write and all reads that returned its value.
 #[derive(Default)]
 struct ValueZone {
     written_us: u64,
     first_end_us: u64,
-    /// Start time in µs and history index of the call that started last.
+    /// The call that started last, as a pair of its start time in µs and its index in the history.
     last_start: (u64, usize),
 }
 

@@ -141,8 +141,8 @@ pub(super) const BLOCKING: &[&str] = &[
     "BZMPOP 0.01 {n} [new:{i}] MIN",
 ];
 
-/// Commands that are skipped because they shut the server down, make it a replica, never reply, or take as long as the
-/// caller asks.
+/// Commands that are skipped. Each one shuts the server down, makes it a replica, never replies, or waits for a time
+/// that the caller chooses.
 pub(super) const LEFT_OUT: &[&str] = &[
     "BGREWRITEAOF",
     "BGSAVE",

@@ -14,7 +14,7 @@ use crate::words;
 
 /// Timeout for one command. After a timeout, a fresh server is started.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(20);
-/// Argument of the PING that follows the command and marks the end of its replies.
+/// A marker for the end of a command's replies. The test sends PING with this argument right after the command.
 const END_MARK: &str = "end-of-replies";
 
 /// The size of a command and of the values that it accesses.
@@ -51,14 +51,14 @@ pub struct Cost {
     pub failed: bool,
     /// Maximum latency of a concurrent read of one of the command's keys, in ms.
     pub held_ms: f64,
-    /// Time from the command's last byte to the end of its reply, in milliseconds.
+    /// Time in ms from sending the last byte of the command until the whole reply has arrived.
     pub took_ms: f64,
     /// Peak growth of the resident set, in MB.
     pub peak_mb: f64,
 }
 
 impl Cost {
-    /// Returns `true` if the command was not answered in time, so that its real cost is unknown.
+    /// Returns `true` if the command timed out. Its real cost is then unknown.
     pub fn timed_out(&self) -> bool {
         self.took_ms >= COMMAND_TIMEOUT.as_secs_f64() * 1000.0
     }
@@ -69,7 +69,8 @@ pub(super) fn start(role: Role) -> Result<Server> {
     Server::start(role, &Options::new().threads(2))
 }
 
-/// Fills a server, and measures one command on it. A server that does not answer in time is replaced.
+/// Loads the test data into a server and measures one command. If the command times out, replaces the server with a
+/// fresh one.
 pub(super) fn run(server: &mut Server, role: Role, line: &str, plan: Plan) -> Result<Cost> {
     let command = expand(line, plan.repetitions)?;
     let mut client = server.connect()?;
@@ -109,8 +110,8 @@ pub(super) fn run(server: &mut Server, role: Role, line: &str, plan: Plan) -> Re
     })
 }
 
-/// Sends the request and discards the replies up to [`END_MARK`]. Returns their first byte. They are not parsed, because that
-/// takes far longer than the server needs to produce them.
+/// Sends the request and discards the replies up to [`END_MARK`]. Returns the first byte received. The replies are not
+/// parsed, because parsing would take far longer than the server takes to produce them.
 fn exchange(stream: &mut TcpStream, request: &[u8]) -> Result<u8> {
     stream.set_read_timeout(Some(COMMAND_TIMEOUT))?;
     stream.write_all(request)?;
@@ -209,7 +210,7 @@ fn fill(client: &mut Client, line: &str, bytes: usize) -> Result<()> {
     Ok(())
 }
 
-/// Creates the keys whose number or size grows with the repetitions.
+/// Creates the test data that scales with `repetitions`: either one key or one element per repetition.
 fn fill_per_repetition(client: &mut Client, line: &str, repetitions: usize) -> Result<()> {
     for words in [
         ["SADD", "each:set:{i}", "other{i}"],
@@ -230,7 +231,7 @@ fn fill_per_repetition(client: &mut Client, line: &str, repetitions: usize) -> R
     Ok(())
 }
 
-/// Resets the peak of the resident set, and returns its size in bytes.
+/// Resets the kernel's record of the peak resident set size. Returns the current size in bytes.
 fn reset_peak(pid: u32) -> Result<u64> {
     std::fs::write(format!("/proc/{pid}/clear_refs"), "5").context("resetting the peak of memory")?;
     peak_bytes(pid)

@@ -41,7 +41,7 @@ impl Log {
         });
     }
 
-    /// Waits until a retained line contains `text`. Returns `false` on timeout.
+    /// Waits until one of the captured log lines contains `text`. Returns `false` on timeout.
     pub(super) fn wait_for(&self, text: &str, wait: Duration) -> bool {
         self.wait(wait, |state| state.lines.iter().any(|line| line.contains(text)))
     }

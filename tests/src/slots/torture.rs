@@ -18,20 +18,20 @@ pub enum Victim {
     Source,
     /// The node that receives.
     Target,
-    /// Neither node. The migration is cancelled, as an operator would do, unless it has already ended.
+    /// No node is killed. Instead, the test cancels the migration if it is still running, as an operator would.
     Nobody,
 }
 
 /// The results of a run.
 #[derive(Debug)]
 pub struct Report {
-    /// The victim and the final migration state of each round.
+    /// For each round, the node that was killed and the final state of the migration.
     pub rounds: Vec<(Victim, String)>,
     /// The writers' statistics.
     pub seen: Seen,
 }
 
-/// Directives that persist every write before it is acknowledged, so a kill loses none.
+/// Directives that persist every write before it is acknowledged, so that killing a node loses no acknowledged write.
 const DURABLE_DIRECTIVES: &[(&str, &str)] = &[
     ("appendonly", "yes"),
     ("appendfsync", "always"),
@@ -54,7 +54,8 @@ pub fn run(rounds: usize, seed: u64) -> Result<Report> {
         let other = 1 - owner;
         let victim = [Victim::Source, Victim::Target, Victim::Nobody][(round + rng.random_range(0..2)) % 3];
         let name = nodes.migrate(owner, other, 0, SLOTS / 2)?;
-        // Pick any moment from the first connection to just after the migration ends.
+        // Pick a random moment for the kill. It can fall anywhere from the migration's first connection to just after
+        // its end.
         let wait = Duration::from_millis(rng.random_range(0..1500));
         let mut client = nodes.nodes[owner].connect()?;
         look_for(wait, || Ok(migration(&mut client, &name)?.filter(has_ended)))?;

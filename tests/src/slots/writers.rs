@@ -135,7 +135,7 @@ fn write(
     Ok(seen)
 }
 
-/// Increments both keys in one transaction. Every third turn verifies them first.
+/// Increments both keys in one transaction. On every third call, verifies their values first.
 fn step(client: &mut ClusterClient, pair: &mut Pair, turn: usize, seen: &mut Seen) -> Result<()> {
     if turn.is_multiple_of(3) {
         check(client, pair)?;
@@ -185,7 +185,7 @@ fn check(client: &mut ClusterClient, pair: &mut Pair) -> Result<()> {
     Ok(())
 }
 
-/// Returns the common value of two keys. A missing key counts as 0.
+/// Checks that the reply holds the same number for both keys, and returns that number. A missing key counts as 0.
 fn both(reply: &Reply) -> Result<i64> {
     let number = |reply: &Reply| match reply {
         Reply::Integer(n) => Ok(*n),

@@ -1,5 +1,5 @@
-//! A queue of sequentially numbered jobs. One client pushes them to a list, and another blocks on that list and moves
-//! each job to a second one. Together, the lists always hold a sequence without gaps or duplicates.
+//! A queue of sequentially numbered jobs. One client pushes the jobs to a list. Another client blocks on that list and
+//! moves each job to a second list. Together, the two lists must always hold a sequence without gaps or duplicates.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,7 +18,7 @@ const MAX_KEPT_JOBS: u64 = 500;
 pub struct Courier {
     /// Number of the last job that must exist.
     added: u64,
-    /// Number of the last job that must have been moved.
+    /// Sequence number of the last job that is known to have reached the second list.
     moved: u64,
     /// Number of the last job that was sent.
     sent: u64,
@@ -43,8 +43,9 @@ impl Courier {
         })
     }
 
-    /// Updates the expected state after a round. `told` is the state that the server acknowledged. If `all` is set,
-    /// that state must survive the restart. Otherwise only the state from before the round must survive.
+    /// Updates the expected state after a round. `told` is the state that the server acknowledged. If `all` is true,
+    /// the server must still have that state after a restart. Otherwise it only needs to have the state from before the
+    /// round.
     pub fn expect(&mut self, told: Courier, all: bool) {
         if all {
             *self = told;

@@ -1,12 +1,12 @@
-//! Repeatedly kills a server under load and restarts it on the same data. Acknowledged writes must survive,
-//! unacknowledged writes may survive, and no write may be partially applied.
+//! Repeatedly kills a server under load and restarts it on the same data. Acknowledged writes must survive, and
+//! unacknowledged writes may survive. No write may be partially applied.
 //!
-//! Each writer has its own keys and runs steps derived from the seed ([`model`]). After a restart, its keys must match
-//! the model's state after some step ([`verify`]). That step must lie between the last durable step and the last step
-//! sent.
+//! Each writer has its own keys and runs a sequence of steps derived from the seed ([`model`]). After a restart, the
+//! writer's keys must match the result of its first `n` steps ([`verify`]). `n` must be at least the number of durable
+//! steps, and at most the number of steps sent.
 //!
 //! Transactions also transfer amounts between shared accounts. One client moves jobs between two lists while another
-//! adds jobs ([`courier`]). Meanwhile, a further client triggers saves and rewrites.
+//! adds jobs ([`courier`]). Meanwhile, a further client triggers RDB saves and AOF rewrites.
 
 pub mod courier;
 pub mod model;
@@ -35,9 +35,10 @@ use writer::{End, Writer};
 pub enum Policy {
     /// `appendfsync always`: nothing acknowledged is lost.
     Always,
-    /// `appendfsync everysec`: as safe as `always` here, because the machine does not crash.
+    /// `appendfsync everysec`. In this test it is as safe as `always`, because only the process crashes, not the
+    /// machine.
     Everysec,
-    /// `appendfsync no`: as safe as `always` here, because the machine does not crash.
+    /// `appendfsync no`. In this test it is as safe as `always`, because only the process crashes, not the machine.
     No,
     /// Snapshots only. Writes after the last successful snapshot are lost, and the snapshot must reflect a single point
     /// in time.
@@ -98,9 +99,9 @@ pub struct Report {
     pub snapshots: u32,
     /// Steps acknowledged.
     pub acknowledged: u64,
-    /// Number of steps that survived although their replies never arrived.
+    /// Number of steps that survived a restart even though the client never received their replies.
     pub beyond: u64,
-    /// Number of acknowledged steps that were lost, which the snapshot policy allows.
+    /// Number of acknowledged steps that were lost. Such losses are allowed when the server uses only snapshots.
     pub lost: u64,
     /// Jobs that the couriers moved.
     pub jobs: u64,
@@ -127,7 +128,7 @@ struct Bounds {
 struct Safe {
     /// Steps of each writer that are on disk.
     steps: Vec<u64>,
-    /// True if the AOF is on, so acknowledged writes are as durable as the policy guarantees.
+    /// True if the AOF is enabled. The fsync policy then determines the durability of acknowledged writes.
     logged: bool,
 }
 
@@ -249,7 +250,8 @@ impl Campaign {
         let keeps_all = match (self.config.policy, ending) {
             (Policy::Always | Policy::Everysec | Policy::No, Ending::Kill) => safe.logged,
             (Policy::Snapshots, Ending::Kill) => false,
-            // The snapshot policy has a save point, so shutdown saves.
+            // A clean shutdown loses nothing. Even without an AOF, the server saves a snapshot because a save point is
+            // configured.
             (_, Ending::Terminate | Ending::Shutdown) => true,
         };
         for (writer, end) in writers.iter().zip(&ends) {
@@ -269,7 +271,7 @@ impl Campaign {
         Ok(())
     }
 
-    /// Starts the server and verifies its data. Sometimes kills it during loading first.
+    /// Starts the server and verifies its data. Beforehand, may start the server and kill it while it is still loading.
     fn start(&mut self) -> Result<Server> {
         for _ in 0..self.rng.random_range(0..3) {
             let server = Server::launch(self.config.role, &self.options())?;

@@ -215,8 +215,8 @@ impl Maker<'_> {
             16 => {
                 let (key, text) = (self.key("stream", 3), self.text());
                 let (id, kept) = (format!("{}-1", self.number), MAX_KEPT_ELEMENTS.to_string());
-                // A second XADD in this step reuses the ID. On the same key, it fails in both the server and the model
-                // (see `Model`).
+                // All XADDs in one step use the same ID. A second XADD to the same key therefore fails, both on the
+                // server and in `Model`.
                 words(&[
                     b"XADD",
                     &key,

@@ -1,4 +1,4 @@
-//! Checks a server's data after a kill against the allowed states.
+//! Checks that a server's data is in one of the allowed states after a kill and restart.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,8 +8,8 @@ use super::model::{ACCOUNTS, Keys, Model, Value, database, step};
 use crate::client::Client;
 use crate::reply::Reply;
 
-/// Advances `model` until it matches the writer's keys on the server. The match must occur at a step count from `least`
-/// to `most`.
+/// Applies steps to `model` until it matches the writer's keys on the server. The total number of steps must be between
+/// `least` and `most`.
 ///
 /// # Errors
 /// Fails if no state in that range matches. The error lists the differences.

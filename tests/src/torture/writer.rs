@@ -1,5 +1,5 @@
-//! A client that runs the steps of a [`Model`](super::model::Model) in order, pipelining some, and tracks their
-//! acknowledgements.
+//! A client that sends the steps of a [`Model`](super::model::Model) in order, sometimes in a pipeline. It tracks which
+//! steps the server has acknowledged.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -49,7 +49,8 @@ impl Writer {
     /// Runs steps until the server dies, the server rejects a step, or `stop` is set.
     pub fn run(&self, seed: u64, address: SocketAddr, stop: &AtomicBool) -> End {
         let mut end = End::default();
-        // A failure means that the server is gone. Error replies are recorded in `end`.
+        // Ignore an `Err`, which only means that the server has exited. Error replies from the server are recorded in
+        // `end`.
         let _gone = self.work(seed, address, stop, &mut end);
         end
     }

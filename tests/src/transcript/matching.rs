@@ -7,7 +7,8 @@ pub(super) fn is_reply_head(line: &str) -> bool {
     !line.starts_with(' ') && ![ANY_ORDER, CLOSED, NO_REPLY, UNTIL, WAITS].contains(&line)
 }
 
-/// Compares expected with actual lines. Modifiers apply to the reply that follows them.
+/// Returns `true` if the actual lines match the expected lines. A modifier such as `(any order)` applies to the next
+/// reply.
 pub(super) fn matches(expected: &[String], actual: &[String]) -> bool {
     let (mut wanted, mut got) = (expected, actual);
     let mut any_order = false;
@@ -69,7 +70,7 @@ fn unordered(wanted: &[String], got: &[String], pairs: bool) -> bool {
     sorted(wanted) == sorted(got)
 }
 
-/// Groups lines by array element or by map pair.
+/// Splits the lines into groups, with one group for each array element or map entry.
 fn groups(mut lines: &[String], pairs: bool) -> Vec<Vec<String>> {
     let mut groups = Vec::new();
     while !lines.is_empty() {

@@ -6,7 +6,7 @@ use crate::lexer::{SourceToken, text_at, tokenize};
 use crate::modules::ProductCrate;
 use crate::workspace;
 
-/// Directives that take effect inside the configuration code: in the file parser or in CONFIG SET.
+/// Directives that only the configuration code reads, either in the file parser or in CONFIG SET.
 const READ_BY_CONFIG: [&str; 3] = ["EnableProtectedConfigs", "Include", "Loadmodule"];
 
 #[test]
@@ -34,8 +34,8 @@ fn every_effective_directive_is_read() {
     );
 }
 
-/// Returns the directives in `table` that `code` never reads, except those declared as ignored. A read is a use of
-/// `Param::Name` or a call to one of the `accessors`.
+/// Returns the directives in `table` that are unused and are not declared as ignored. A directive counts as used if
+/// `code` mentions its `Param::Name` or calls its method in `accessors`.
 fn unread<'a>(table: &'a [SourceToken], accessors: &[SourceToken], code: &[SourceToken]) -> Vec<&'a str> {
     let (mut read, mut methods) = (BTreeSet::new(), BTreeSet::new());
     for triple in triples(code) {

@@ -20,7 +20,8 @@ const OTHER_AREAS: &[&str] = &[
     "CHANGELOG.md",
 ];
 
-/// Phrases separated by `|`, and their replacement. A leading `^` matches only at the start of a comment or paragraph.
+/// Banned phrases, separated by `|`, paired with a suggested replacement. A phrase that starts with `^` matches only at
+/// the start of a comment or paragraph.
 const PHRASES: &[(&str, &str)] = &[
     (
         "who|whoever|somebody|nobody|anybody|everybody|he|his|him",
@@ -63,7 +64,7 @@ fn unidiomatic_phrases_only_decrease() {
     }));
 }
 
-/// Returns the location of each phrase in one file.
+/// Returns the location of each banned phrase in one file.
 fn findings(path: &str, text: &str) -> Vec<String> {
     let words = words(&prose_lines(path, text));
     let mut found = Vec::new();

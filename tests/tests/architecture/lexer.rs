@@ -97,7 +97,8 @@ pub fn product_code(source: &str) -> (Vec<SourceToken>, usize) {
     (tokens, lines)
 }
 
-/// Returns the index after the item, statement or field that starts at `start`.
+/// Finds the end of the item, statement or field that begins at token index `start`. Returns the index of the next
+/// token.
 pub fn item_end(tokens: &[SourceToken], start: usize) -> usize {
     let (mut depth, mut is_field) = (0, true);
     for (at, token) in tokens.iter().enumerate().skip(start) {

@@ -13,7 +13,8 @@ const MAX_IMPORT_DEPTH: usize = 8;
 
 type Segments = Vec<String>;
 
-/// A map from each file to the files that it depends on, with the item names used from each.
+/// The dependencies between files. Maps each file to the files that it uses, and each of those to the names of the
+/// items used.
 pub type ImportGraph<'a> = BTreeMap<&'a str, BTreeMap<&'a str, BTreeSet<&'a str>>>;
 
 /// The non-test code of one crate.
@@ -46,7 +47,7 @@ impl ProductCrate {
         Self::parse(paths.map(|path| (path, workspace::read(path))))
     }
 
-    /// Builds a crate from pairs of a file's path and text.
+    /// Builds a crate from source files, given as `(path, text)` pairs.
     pub fn parse(sources: impl IntoIterator<Item = (impl Into<String>, impl Into<String>)>) -> Self {
         let sources: BTreeMap<String, String> = sources
             .into_iter()
@@ -95,7 +96,8 @@ impl ProductCrate {
         id
     }
 
-    /// Adds a module and its descendants, whose files are in `directory`, and returns its index.
+    /// Adds a module and its submodules, and returns the module's index. The files of the submodules are in
+    /// `directory`.
     fn add_module(
         &mut self,
         sources: &BTreeMap<String, String>,
@@ -215,7 +217,8 @@ impl SourceModule {
                         path.push(tokens[at + 1].text.clone());
                         at += 2;
                     }
-                    // Any other lowercase word is most likely a variable, a field or a method.
+                    // Count only paths, function calls and capitalized names as references. Any other word is most
+                    // likely a variable, a field or a method.
                     let is_call = previous != "." && text_at(tokens, at) == "(";
                     if path.len() > 1 || is_call || token.text.starts_with(char::is_uppercase) {
                         self.references.insert(path);

@@ -1,4 +1,4 @@
-//! Limits the size of a crate. Comments and empty lines count; tests do not.
+//! Limits the number of lines in a crate. The count includes comments and empty lines, but excludes tests.
 
 use crate::modules::ProductCrate;
 use crate::workspace;

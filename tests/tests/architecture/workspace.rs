@@ -8,7 +8,7 @@ fn absolute(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)
 }
 
-/// Returns the sorted paths of all files at or below `path`, without build output.
+/// Returns the sorted paths of all files at or below `path`. Skips `target` directories.
 pub fn files(path: &str) -> Vec<String> {
     if !absolute(path).is_dir() {
         return vec![path.to_owned()];
@@ -42,8 +42,8 @@ pub fn read(path: &str) -> String {
     std::fs::read_to_string(absolute(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
 }
 
-/// Returns a failure report unless there are exactly `recorded` findings. A lower count also fails, to force an update
-/// of `recorded`. Otherwise new findings could later replace the fixed ones unnoticed.
+/// Returns a failure report unless the number of findings equals `recorded`. Fewer findings are also a failure, which
+/// forces the author to lower `recorded`. Otherwise the count could later rise again without failing the test.
 pub fn ratchet(subject: &str, recorded: usize, findings: &[String]) -> Option<String> {
     let count = findings.len();
     let advice = match count.cmp(&recorded) {

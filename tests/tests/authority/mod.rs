@@ -8,7 +8,8 @@ use anyhow::Result;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use tempfile::TempDir;
 
-/// A certificate authority and a directory of the certificates it has signed. Its own certificate is `ca.crt`.
+/// A certificate authority, with a directory for the certificates that it signs. The authority's own certificate is
+/// `ca.crt`.
 pub struct Authority {
     dir: TempDir,
     issuer: CertifiedIssuer<'static, KeyPair>,
@@ -31,7 +32,7 @@ impl Authority {
         self.dir.path().join(name)
     }
 
-    /// Issues a certificate for `hosts`, and writes it and its key to `NAME.crt` and `NAME.key`.
+    /// Issues a certificate for `hosts`. Writes the certificate to `NAME.crt` and its private key to `NAME.key`.
     pub fn sign(&self, name: &str, hosts: &[&str]) -> Result<KeyPair> {
         let key = KeyPair::generate()?;
         let mut params = CertificateParams::new(hosts.iter().map(ToString::to_string).collect::<Vec<_>>())?;

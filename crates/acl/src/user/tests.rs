@@ -3,7 +3,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::testing::{defaults, text, user};
 
-/// Returns the error of the last rule. All earlier rules must be valid.
+/// Applies the rules in order and returns the error caused by the last rule, if any. All earlier rules must be valid.
 fn error(rules: &[&str]) -> Option<RuleError> {
     let (last, before) = rules.split_last().expect("a rule");
     let mut user = User::new(&defaults());

@@ -1,9 +1,11 @@
-//! Converts a Redis Cluster node that restarts as Holdfast with Redis's `cluster-config-file`. The node keeps its id,
-//! contacts the other nodes at the addresses in the file, and reports its former role to the Raft group. Once all nodes
-//! have reported, the roles and slots are restored.
+//! Converts a Redis Cluster node to Holdfast. The conversion begins when Holdfast starts with a `cluster-config-file`
+//! that Redis wrote. The node keeps its id, contacts the other nodes at the addresses in the file, and reports its
+//! former role to the Raft group. Once all nodes have reported, the roles and slots are restored.
 //!
 //! Redis's file is renamed to `nodes.conf.converting` during the conversion and to `nodes.conf.redis` afterwards. See
-//! docs/adr/0023-conversion.md for the rationale. Must not know: how nodes agree.
+//! docs/adr/0023-conversion.md for the rationale.
+//!
+//! Must not know: how nodes agree.
 
 mod nodes_conf;
 
@@ -27,12 +29,12 @@ use super::{claim, slots};
 use crate::Cluster;
 use nodes_conf::{Named, NodesConf};
 
-/// Interval between log reminders about missing nodes, in ms.
+/// Interval between the log messages that report missing nodes, in ms.
 const REMINDER_INTERVAL_MS: i64 = 10_000;
 /// Maximum number of nodes listed in one reminder.
 const MAX_NODES_PER_REMINDER: usize = 5;
 
-/// A node's former Redis Cluster configuration, kept until it has been restored.
+/// The configuration that this node had in Redis Cluster. Kept until the node's role and slots are restored.
 #[derive(Debug)]
 pub struct Conversion {
     conf: NodesConf,
@@ -42,7 +44,8 @@ pub struct Conversion {
     /// True if the file was renamed during this startup.
     is_new: bool,
     reminded_ms: AtomicI64,
-    /// Nodes that the conversion no longer waits for. An operator gave up on them while this node was still alone.
+    /// Nodes that the conversion no longer waits for, because an operator gave up on them before this node joined any
+    /// other node.
     gone: Mutex<BTreeSet<NodeId>>,
 }
 
@@ -146,9 +149,11 @@ impl Conversion {
         }
     }
 
-    /// Returns the seed addresses from `cluster-seeds`, or else from Redis's file, excluding the nodes in `gone`. The
-    /// order is the same on every node, because the first seed creates the cluster. An unrelated node at one of these
-    /// addresses is ignored.
+    /// Returns the seed addresses. They come from `cluster-seeds` if that is set. Otherwise they are the addresses of
+    /// the nodes in Redis's file, except for the nodes in `gone`.
+    ///
+    /// The order must be identical on every node, because the first seed creates the cluster. If a node that is not in
+    /// Redis's file answers at a seed address, that node is ignored.
     ///
     /// # Errors
     /// Returns a message for the operator.
@@ -192,8 +197,8 @@ impl Conversion {
         nodes.filter(|(id, node)| **id == self.me() || !(node.host.is_empty() || gone.contains(id)))
     }
 
-    /// Returns the nodes that the conversion is waiting for. While this node is alone, it skips nodes that an operator
-    /// has given up on.
+    /// Returns the nodes that the conversion is waiting for. Until this node has joined another node, the result
+    /// excludes nodes that an operator has given up on.
     fn missing(&self, cluster: &Cluster, view: &View) -> Missing<'_> {
         if view.state.nodes.len() > 1 {
             return Missing::Some;
@@ -264,7 +269,7 @@ impl Conversion {
 
 /// The nodes that the conversion is waiting for.
 enum Missing<'a> {
-    /// The founding node, through which the others discover each other.
+    /// The node that creates the cluster. The other nodes discover each other through this node.
     Founder(NodeId, &'a Named),
     /// The founding node, identified by its address in `cluster-seeds`.
     Seed(String),
@@ -337,8 +342,8 @@ pub fn look(cluster: &Arc<Cluster>) {
     }
 }
 
-/// Returns `true` if this node has reported its former role and the report is still valid. The report says whether the
-/// node has data, which a restart may have changed.
+/// Returns `true` if this node has reported its former role and the report is still accurate. The report says whether
+/// the node has any keys, so it can be out of date after a restart.
 fn is_told(cluster: &Cluster, view: &View) -> bool {
     let told = view.state.former.told.get(&view.me);
     told.is_some_and(|told| (told.keys > 0) == (slots::total(&cluster.engine.keyspace) > 0))

@@ -1,18 +1,20 @@
-//! Delays Pub/Sub messages to other nodes. A message may announce a write, so it must wait for that write to be
-//! replicated, just like a reply that reveals the write. Must not know: which replicas are in sync.
+//! Delays Pub/Sub messages that are sent to other nodes. A message may tell subscribers about a write. Like a reply, it
+//! must therefore wait until that write is replicated.
+//!
+//! Must not know: which replicas are in sync.
 
 use std::collections::VecDeque;
 
 use holdfast_engine::routing::OutgoingMessage;
 
-/// Total size of the queued messages at which publishers are throttled, in bytes.
+/// Publishers are throttled once the queued messages total this many bytes.
 const THROTTLE_BYTES: usize = 1 << 20;
-/// Total size of the queued messages at which new messages are dropped, in bytes. This limit is needed because scripts
-/// cannot be throttled.
+/// New messages are dropped once the queued messages total this many bytes. This limit is needed because scripts cannot
+/// be throttled.
 const MAX_BYTES: usize = 256 << 20;
 
-/// A queue of messages in publication order. Each is stored with the log offset that must be replicated before it is
-/// sent.
+/// A queue of messages in the order they were published. Each message has a log offset, and is sent only after the log
+/// is replicated up to that offset.
 #[derive(Debug, Default)]
 pub(super) struct HeldMessages {
     queue: VecDeque<(u64, OutgoingMessage)>,

@@ -16,10 +16,11 @@ use std::collections::{BTreeMap, VecDeque};
 
 use holdfast_consensus::NodeId;
 
-/// Maximum time counted between two steps, in ms. Time during which this process was suspended must not count as
-/// replica lag.
+/// Upper limit on the elapsed time that one step counts, in ms. Without the limit, a suspension of this process would
+/// count as replica lag.
 const MAX_STEP_MS: u64 = 100;
-/// Cooldown before a replica that failed to keep up can be a candidate again, as a multiple of `replica-lag-max`.
+/// Length of the cooldown, as a multiple of `replica-lag-max`. A replica that failed to keep up must wait this long
+/// before it can be a candidate again.
 const COOLDOWN_FACTOR: u64 = 4;
 /// Divisor for the candidate lag limit. A replica can become a candidate if its lag is at most `replica-lag-max`
 /// divided by this value.
@@ -57,8 +58,8 @@ impl Due {
 #[derive(Debug)]
 struct Candidate {
     since_ms: u64,
-    /// The log offset up to which writes may have been acknowledged to clients without waiting for this replica. `None`
-    /// until the offset is known.
+    /// The log offset that the replica must reach to become a member. Writes up to this offset may have been
+    /// acknowledged to clients without waiting for the replica. `None` until the offset is known.
     answered_to: Option<u64>,
     /// True once the candidate has been proposed, so it may already be in the committed set.
     is_proposed: bool,
@@ -67,7 +68,8 @@ struct Candidate {
 /// The state machine that decides membership of the in-sync set.
 #[derive(Debug, Default)]
 pub struct Rule {
-    /// The caller's clock at the last step, and the time counted since the first step, in ms.
+    /// `clock_ms` is the caller's clock at the last step. `now_ms` is the time counted since the first step. Both are
+    /// in ms.
     clock_ms: Option<u64>,
     now_ms: u64,
     /// Samples of (time, log end offset), oldest first.
@@ -88,7 +90,8 @@ impl Rule {
         while self.past.get(1).is_some_and(|(at, _)| at + max_lag_ms <= now) {
             self.past.pop_front();
         }
-        // The offset that a replica must have reached by now, and the offset at which it counts as nearly caught up.
+        // `owed` is the offset that a replica must have reached by now. A replica that has reached `close` counts as
+        // nearly caught up.
         let owed = self.end_before(max_lag_ms).unwrap_or(0);
         let close = self.end_before(max_lag_ms / CANDIDATE_LAG_DIVISOR);
         // Keep tracking a proposed candidate even after it becomes a member. A proposal that timed out may still be
@@ -138,13 +141,15 @@ impl Rule {
         due
     }
 
-    /// Returns the replicas that replies wait for even if they are not in the committed set.
+    /// Returns the candidates. Client replies wait for these replicas even if they are not in the committed in-sync
+    /// set.
     pub fn candidates(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.candidates.keys().copied()
     }
 
-    /// Records that replies now wait for all candidates. Earlier replies did not wait for the new candidates.
-    /// `answered_to` is the highest log offset that those replies can depend on.
+    /// Records that client replies wait for all candidates from now on. `answered_to` is the highest log offset that
+    /// any earlier reply can depend on. New candidates must still reach this offset, because the earlier replies did
+    /// not wait for them.
     pub fn note_answered(&mut self, answered_to: u64) {
         for candidate in self.candidates.values_mut() {
             candidate.answered_to.get_or_insert(answered_to);

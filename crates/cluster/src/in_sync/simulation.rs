@@ -1,12 +1,14 @@
 //! A deterministic simulation of one node group under the rules of ADR 0026.
 //!
-//! The simulation uses the real [`Rule`] and [`ClusterState`]. It models logs, disks, links, and the way that
-//! `watch.rs` and the reply gate delay replies. Proposals can be delayed, be reordered or time out. Nodes learn of
-//! committed entries late, and a failover can happen at any moment. There are no leases, so a deposed primary keeps
-//! accepting writes.
+//! The simulation uses the real [`Rule`] and [`ClusterState`]. It models logs, disks and links, and it delays replies
+//! as `watch.rs` and the reply gate do. Proposals can be delayed or reordered, and can time out. Nodes learn of
+//! committed entries late, and a failover can happen at any moment. There are no leases, so a primary that has been
+//! replaced keeps accepting writes.
 //!
-//! The invariant: every value that a client has seen is on disk on the primary and on all in-sync replicas, as listed
-//! in the committed state. Set `SIMULATION_SEEDS=10000` for a long run.
+//! The invariant is that every value seen by a client is on the disks of the primary and of all in-sync replicas. The
+//! committed state determines which nodes have these roles.
+//!
+//! Set `SIMULATION_SEEDS=10000` for a long run.
 
 use std::collections::BTreeSet;
 
@@ -89,7 +91,7 @@ struct NodeGroupSimulation {
     /// proposal number are stored too.
     agreed: Vec<(NodeGroup, Option<(usize, u64)>)>,
     in_flight: Vec<ModelProposal>,
-    /// The longest log prefix that replies have revealed to clients.
+    /// The longest prefix of the log that clients have observed through replies.
     told: Vec<u64>,
 }
 
@@ -251,7 +253,8 @@ impl NodeGroupSimulation {
             .try_for_each(|offset| self.tell(me, offset))
     }
 
-    /// Copies log entries from the primary in this replica's view, and acknowledges them.
+    /// Copies log entries to replica `me` and acknowledges them. The source is the node that the replica believes to be
+    /// its primary.
     fn replicate(&mut self, me: usize) {
         let (node_group, _) = &self.agreed[self.nodes[me].applied];
         let source = (0..NODES).find(|node| id(*node) == node_group.primary).unwrap();
@@ -376,7 +379,7 @@ impl NodeGroupSimulation {
         released.map_or(Ok(()), |offset| self.tell(me, offset))
     }
 
-    /// Simulates a reply that reveals the node's log up to `offset` to a client.
+    /// Simulates a reply that lets a client observe the node's log up to `offset`.
     fn tell(&mut self, node: usize, offset: usize) -> Result<(), String> {
         let log = &self.nodes[node].log[..offset];
         if let Some(new) = log.strip_prefix(self.told.as_slice()) {

@@ -1,12 +1,13 @@
-//! Tracks the replicas that a primary's replies wait for (`replication-acks`). Records their acknowledgements, advances
-//! the reply gate to the offset that all of them have reached, and proposes changes to the in-sync set.
+//! Tracks the replicas that must acknowledge a write before the primary replies to the client (`replication-acks`).
+//! Records their acknowledgements, and advances the reply gate to the offset that all of them have reached. Also
+//! proposes changes to the in-sync set.
 //!
 //! ```text
 //! REPLCONF ACK -> acknowledged -> gate: replies are sent       new view -> refresh: updates the members
 //! 20 times a second: look -> rule: which replicas keep up -> a committed entry
 //! ```
 //!
-//! Must not know: how replicas are fed, which replies wait.
+//! Must not know: how data is sent to replicas, which replies are waiting.
 
 use std::sync::Arc;
 
@@ -25,13 +26,13 @@ use super::messages::HeldMessages;
 use super::rule::{Due, Replica, Rule};
 use crate::Cluster;
 
-/// The acknowledgement state of the replicas that replies wait for.
+/// Tracks the replicas that must acknowledge a write before the client gets its reply.
 #[derive(Debug, Default)]
 pub struct Watch(Mutex<Inner>);
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// The node group epoch in which this node is the primary, or 0 if it is not a primary.
+    /// The node group's epoch while this node is the primary, and 0 otherwise.
     epoch: u64,
     /// The members of the committed set, plus the candidates.
     awaited: Vec<Awaited>,
@@ -48,8 +49,8 @@ struct Inner {
 }
 
 impl Watch {
-    /// Queues a Pub/Sub message for the other nodes. It is sent once the awaited replicas have all writes logged before
-    /// this call.
+    /// Queues a Pub/Sub message for the other nodes. The message is sent once the in-sync replicas and the candidates
+    /// have received all earlier writes.
     pub fn send_message(&self, cluster: &Cluster, message: OutgoingMessage) {
         let mut inner = self.0.lock();
         inner.messages.push(cluster.engine.log.changed_to(), message);
@@ -101,8 +102,8 @@ pub fn refresh(cluster: &Cluster) {
     inner.publish(cluster);
 }
 
-/// Stops tracking because this node is about to become a replica. Replies still waiting for replicas are never sent.
-/// The caller must hold every shard lock.
+/// Stops tracking replicas, because this node is about to become a replica itself. Client replies that are still
+/// waiting for acknowledgements are never sent. The caller must hold every shard lock.
 pub fn end(cluster: &Cluster) {
     let mut inner = cluster.in_sync.0.lock();
     if inner.is_on {
@@ -151,15 +152,17 @@ pub fn look(cluster: &Arc<Cluster>) {
         return;
     };
     let due = inner.judge(cluster, node_group);
-    // From here on, replies wait for the new candidates. A reply that has already passed the reply gate cannot depend
-    // on anything after the end offset read below. The log's lock guarantees this ordering.
+    // Make client replies wait for the new candidates first, and only then read the end offset of the log. Any reply
+    // that did not wait for the candidates then depends only on writes before that offset. The log's lock guarantees
+    // this ordering.
     inner.follow(cluster, &view);
     inner.publish(cluster);
     inner.rule.note_answered(cluster.engine.log.extent().end);
     if inner.awaited.len() < inner.least {
         cluster.engine.gate.end_waiting();
     }
-    // During shutdown the replicas disconnect, but they must stay in the set so that one can take over.
+    // Propose no changes during shutdown. The replicas disconnect then, but they must stay in the in-sync set so that
+    // one of them can take over.
     if due.is_empty() || inner.is_proposing || cluster.engine.shutdown.is_cancelled() {
         return;
     }
@@ -295,8 +298,8 @@ impl Inner {
         } else {
             if !std::mem::replace(&mut self.is_on, true) {
                 let end = cluster.engine.log.changed_to();
-                // The replicas may still lack earlier writes, so replies must wait until they reach at least this
-                // offset.
+                // The replicas may still lack earlier writes. Delay all replies until the replicas have reached at
+                // least this offset.
                 gate.set_floor(end);
                 gate.turn_on(
                     GateSource::InSyncReplicas,
@@ -307,8 +310,8 @@ impl Inner {
                     },
                 );
             }
-            // Even with too few replicas, one of them may be promoted. Allow reads only once the remaining replicas
-            // have every write that a read could see.
+            // A replica may be promoted even while too few replicas are in sync. A client must not read a value that
+            // such a failover would lose, so allow reads only once the remaining replicas have every write.
             let may_read = self.awaited.is_empty() || in_sync.received >= cluster.engine.log.changed_to();
             gate.set_stuck_source(GateSource::InSyncReplicas, has_too_few && may_read);
             if !has_too_few {

@@ -47,12 +47,12 @@ const SNAPSHOT_CHUNK_BYTES: usize = 64 << 10;
 const LOG_CHUNK_BYTES: usize = 256 << 10;
 /// Timeout for the target to clear the slots.
 const CLEAR_SLOTS_TIMEOUT: Duration = Duration::from_secs(120);
-/// Maximum wait for a stalled target, which may be causing writers to be throttled.
+/// Maximum time to wait for a stalled target. Writers may be throttled during this wait.
 const STALLED_TARGET_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum wait for the target's replicas before the handoff.
+/// Maximum time to wait for the target's replicas to catch up before slot ownership is transferred.
 const REPLICAS: Duration = Duration::from_millis(1000);
-/// Divisor for the handoff time limit, which is the time since the snapshot divided by this value. If the handoff is
-/// expected to finish within that limit, it may start regardless of how many bytes remain.
+/// Lets the handoff start when it is expected to be short, no matter how many bytes remain. The handoff counts as short
+/// if its estimated duration is at most the time since the snapshot divided by this value.
 const HANDOFF_TIME_DIVISOR: u32 = 10;
 
 /// The reason a migration attempt failed.
@@ -74,7 +74,7 @@ enum ExportError {
     Plane(String),
 }
 
-/// Starts the export thread if there is something to send and it is not already running.
+/// Starts the export thread if there is a migration to send, unless the thread is already running.
 pub fn follow(cluster: &Arc<Cluster>) {
     if cluster.engine.is_loading()
         || next_of(&cluster.view()).next().is_none()
@@ -337,7 +337,8 @@ impl<'a> ExportAttempt<'a> {
             rest.sender.send(&rest.part, true)?;
             rest.part.clear();
         }
-        // The log that was sent can be released, because a retry starts from a new snapshot.
+        // Release the part of the log that was sent. A retry will not need it, because each retry starts from a new
+        // snapshot.
         rest.reader.advance_to(rest.read_to);
         self.migrations().set_place(Some(rest.read_to));
         Ok(true)
@@ -381,7 +382,7 @@ impl<'a> ExportAttempt<'a> {
         }
     }
 
-    /// Returns `true` if the target's promotable replicas have everything sent so far.
+    /// Returns `true` if all data sent so far has reached every replica that could replace the target in a failover.
     fn replicas_have(&self, rest: &mut CatchUp<'_>, time_limit: Duration) -> Result<bool, ExportError> {
         let ms = time_limit.as_millis().to_string();
         let words: [&[u8]; 4] = [b"CLUSTER", b"SYNCSLOTS", b"REPLICAS", ms.as_bytes()];

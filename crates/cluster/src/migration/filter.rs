@@ -28,12 +28,12 @@ pub enum NoPart {
     Malformed(String),
 }
 
-/// The commands of an open transaction that have passed the filter.
+/// An open transaction, reduced to the commands that passed the filter.
 #[derive(Debug, Default)]
 struct FilteredTransaction {
     bytes: Vec<u8>,
     commands: usize,
-    /// The database that the receiver will have selected if the transaction is sent.
+    /// The database that will be selected on the receiver after this transaction, if the transaction is sent.
     selected: Option<u32>,
 }
 
@@ -54,7 +54,7 @@ pub struct SlotFilter {
 impl SlotFilter {
     /// Creates a filter for `slots`. `db` is the database selected at the starting offset.
     pub fn new(slots: SlotSet, db: u32) -> Self {
-        // Logged commands have already passed the size limits, so only memory limits them here.
+        // Disable the size limits, because the commands were already checked against them before they were logged.
         let limits = DecodeLimits {
             max_bulk_len: usize::MAX,
             max_query_buffer: usize::MAX,

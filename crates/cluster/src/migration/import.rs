@@ -26,7 +26,8 @@ pub enum NotHere {
 /// # Errors
 /// See [`NotHere`].
 pub fn begin(cluster: &Arc<Cluster>, id: MigrationId) -> Result<Importing, NotHere> {
-    // Apply the latest view first, because expiry and key removal depend on the last applied view.
+    // Apply the latest view first. Key expiry and the removal of stray keys both use the last applied view, so that
+    // view must include this migration.
     react::to_view(cluster);
     let migrations = &cluster.migrations;
     let view = cluster.view();

@@ -1,6 +1,8 @@
-//! Atomic slot migration. The source sends a snapshot of the slots and their part of the log to the target, which does
-//! not serve them yet. It then briefly pauses writes to the slots and sends the remaining changes. One committed entry
-//! transfers ownership ([ADR 0020](../../../../docs/adr/0020-atomic-slot-migration.md)).
+//! Atomic slot migration.
+//!
+//! The source sends the target a snapshot of the slots, followed by the logged writes to those slots. The target does
+//! not serve the slots yet. The source then briefly pauses writes to the slots and sends the remaining changes.
+//! Finally, a single Raft entry transfers ownership ([ADR 0020](../../../../docs/adr/0020-atomic-slot-migration.md)).
 //!
 //! ```text
 //! entry Begin  -> export   the source's thread: connects, snapshot, log, handoff, entry Commit
@@ -9,7 +11,7 @@
 //! table        status for CLUSTER GETSLOTMIGRATIONS and CLUSTER MIGRATION STATUS
 //! ```
 //!
-//! The write pause is in the engine's `routing::slot_pause`.
+//! The write pause is implemented in the engine's `routing::slot_pause`.
 //!
 //! Must not know: how nodes agree.
 
@@ -44,9 +46,9 @@ pub struct Migrations {
     pub table: MigrationTable,
     /// True while the export thread is running.
     exporting: AtomicBool,
-    /// The offset from which the log is retained for the target, or [`u64::MAX`] if it is not retained.
+    /// The oldest log offset that the migration target still needs, or [`u64::MAX`] if no target needs the log.
     place: AtomicU64,
-    /// One flag per incoming migration, set when its session must end.
+    /// A stop flag for each incoming migration. Setting the flag tells the import session to end.
     sessions: Mutex<BTreeMap<MigrationId, Arc<AtomicBool>>>,
     /// Number of times the dataset was flushed or swapped.
     flushes: AtomicU64,
@@ -65,7 +67,7 @@ impl Default for Migrations {
 }
 
 impl Migrations {
-    /// Returns the offset from which the log is retained for a target, if any.
+    /// Returns the oldest log offset that a migration target still needs, if any.
     pub fn place(&self) -> Option<u64> {
         Some(self.place.load(Ordering::Acquire)).filter(|place| *place != u64::MAX)
     }
@@ -96,9 +98,10 @@ pub fn comes_here(view: &View, migration: &Migration) -> bool {
         .is_some_and(|node_group| node_group.id == migration.to)
 }
 
-/// Applies a new view and signals obsolete import sessions to end. A command of such a session may still be running,
-/// and holding its locks, when this function returns. Returns the slots of abandoned imports, whose keys are now
-/// orphaned.
+/// Applies a new view and tells obsolete import sessions to end. Does not wait for these sessions, so one of them may
+/// still be running a command and holding locks afterwards.
+///
+/// Returns the slots whose import was abandoned. The keys already imported into these slots are now orphaned.
 pub fn to_view(
     engine: &Engine,
     routing: &SlotRouting,
@@ -124,8 +127,8 @@ pub fn to_view(
         }
         left = left.iter().filter(|slot| !coming.contains(*slot)).collect();
     }
-    // Hide imported keys until this node serves their slots. Hidden keys are not expired or evicted, because the source
-    // is still responsible for both.
+    // Hide imported keys until this node serves their slots. This node does not expire or evict hidden keys, because
+    // that is still the source's job.
     engine.keyspace.hidden.set(coming.iter());
     routing.set_coming(coming);
     migrations.table.to_view(view, engine.now_ms());

@@ -1,6 +1,8 @@
-//! The source's connection to the target of a migration. For flow control, the source inserts marks (acknowledgement
-//! requests) between the commands. The target acknowledges a mark once it has executed all preceding commands. Limiting
-//! the unacknowledged marks bounds the data that a stalled target has to buffer.
+//! The source's connection to the target of a migration.
+//!
+//! For flow control, the source inserts marks (acknowledgement requests) between the commands. The target acknowledges
+//! a mark once it has executed all preceding commands. The source waits when too many marks are unacknowledged, so a
+//! stalled target has to buffer only a limited amount of data.
 //!
 //! Must not know: what the commands contain.
 
@@ -15,7 +17,7 @@ use holdfast_wire::outbound::{self, PeerStream, PeerTimeouts};
 
 /// Timeout for connecting to the target.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum time a read blocks before checking for cancellation.
+/// Interval between checks for cancellation while waiting to read from the socket.
 const READ_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Number of bytes sent between marks.
 const MARK_INTERVAL_BYTES: usize = 256 << 10;
@@ -154,8 +156,8 @@ impl<'a> SlotSender<'a> {
         self.line(time_limit)
     }
 
-    /// Sends complete or partial commands, blocking while too many bytes are in flight. `whole` means that `bytes` ends
-    /// on a command boundary, so a mark may follow.
+    /// Sends `bytes`, which may end in the middle of a command. Blocks while too many bytes are in flight. `whole` is
+    /// `true` if `bytes` ends on a command boundary, where an acknowledgement request can be inserted.
     ///
     /// # Errors
     /// See [`SendError`].

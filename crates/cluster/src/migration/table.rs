@@ -59,7 +59,7 @@ pub struct MigrationStatus {
     pub last_error: String,
     /// Duration of the write pause in the last handoff, in ms.
     pub pause_ms: u64,
-    /// Peak size of the pre-images kept for the snapshot, in bytes.
+    /// Peak size of the old values kept for the snapshot, in bytes.
     pub images: u64,
 }
 
@@ -67,7 +67,8 @@ pub struct MigrationStatus {
 #[derive(Debug, Default)]
 pub struct MigrationTable(Mutex<BTreeMap<MigrationId, MigrationStatus>>);
 
-/// Returns the name of a migration's final state and the reason, or `None` if it is still running.
+/// Returns the name of a migration's final state and the reason for that state. Returns `None` if the migration is
+/// still running.
 pub fn ended(migration: &Migration) -> Option<(&'static str, &str)> {
     match &migration.phase {
         MigrationPhase::Running => None,

@@ -1,9 +1,11 @@
-//! Keeps a node's function libraries in sync with the cluster state. Until the cluster commits its first function
+//! Keeps a node's function libraries in sync with the cluster state. Until the cluster commits its first library
 //! change, a node keeps the libraries from its own files and proposes them to the cluster.
 //!
-//! A primary appends each change to the replication log, so that the change reaches its own files and any replicas
-//! outside the cluster. Replicas inside the cluster ignore function changes from their primary. Must not know: what a
-//! library does.
+//! A primary also appends each change to the replication log. From there the change reaches the primary's files and any
+//! replicas outside the cluster. Replicas inside the cluster ignore these log entries, because they get their libraries
+//! from the cluster state.
+//!
+//! Must not know: what a library does.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,31 +31,36 @@ const MAX_DELETED: usize = 1000;
 /// The state of syncing the libraries with the cluster.
 #[derive(Debug, Default)]
 pub struct LibrarySync {
-    /// The cluster id and function index last applied, and the resulting version of the local library set.
+    /// A record of the last sync: the cluster id, the cluster state's `functions_index`, and the version of the local
+    /// library set after the sync.
     seen: Mutex<Option<(ClusterId, u64, u64)>>,
     /// True while this node's own libraries are being proposed to the cluster.
     adopting: AtomicBool,
     remote: Mutex<RemoteChanges>,
 }
 
-/// Library changes made through other nodes. A client that does not know that functions are cluster-wide repeats each
-/// load or delete on every node. Each node must therefore accept the command once, even though the change is already
-/// applied.
+/// Library changes that clients made through other nodes.
+///
+/// A client may not know that functions are cluster-wide, and may send the same FUNCTION LOAD or FUNCTION DELETE to
+/// every node. Each node must therefore accept the command once, even though the change is already applied.
 #[derive(Debug, Default)]
 struct RemoteChanges {
-    /// Names of the libraries that were loaded only through other nodes.
+    /// Names of the libraries that clients have loaded through another node, but not yet through this node.
     loaded: BTreeMap<Vec<u8>, ()>,
-    /// Libraries deleted only through other nodes, with the time of deletion.
+    /// Libraries that clients have deleted through another node, but not yet through this node. The value is the time
+    /// of the deletion.
     deleted: BTreeMap<Vec<u8>, Instant>,
 }
 
 impl LibrarySync {
-    /// Returns `true` once per library loaded through another node, so that a local client may repeat the load.
+    /// Returns `true` if the library was loaded through another node, and clears that record. This lets a client repeat
+    /// the FUNCTION LOAD once on this node.
     pub fn take_loaded(&self, name: &[u8]) -> bool {
         self.remote.lock().loaded.remove(name).is_some()
     }
 
-    /// Returns `true` once per library deleted through another node, so that a local client may repeat the delete.
+    /// Returns `true` if the library was recently deleted through another node, and clears that record. This lets a
+    /// client repeat the FUNCTION DELETE once on this node.
     pub fn take_deleted(&self, name: &[u8]) -> bool {
         let at = self.remote.lock().deleted.remove(name);
         at.is_some_and(|at| at.elapsed() < REPEAT_DELETE_WINDOW)
@@ -170,7 +177,7 @@ pub(super) fn follow(engine: &Engine, memory: &LibrarySync, view: &View) {
     *seen = Some((made_of.0, made_of.1, engine.scripts.libraries.version()));
 }
 
-/// Compiles the wanted libraries that are missing locally or whose code differs.
+/// Compiles each library in `wanted`, unless this node already has that library with identical code.
 fn read(engine: &Engine, wanted: &BTreeMap<Bytes, Bytes>, now: &LibrarySet) -> Vec<Library> {
     wanted
         .iter()
@@ -186,8 +193,9 @@ fn read(engine: &Engine, wanted: &BTreeMap<Bytes, Bytes>, now: &LibrarySet) -> V
         .collect()
 }
 
-/// Returns the name and code of each local library to propose to the cluster. The list is empty unless this node is a
-/// primary, has loaded its files, and the cluster has not committed any function change yet.
+/// Returns the name and code of each local library that should be proposed to the cluster. Only a primary that has
+/// finished loading its files proposes libraries. Once the cluster has committed any library change, the list is always
+/// empty.
 pub(super) fn to_adopt(engine: &Engine, view: &View) -> Vec<(Bytes, Bytes)> {
     if view.state.functions_index > 0 || engine.is_loading() || !view.is_primary() {
         return Vec::new();

@@ -1,13 +1,14 @@
-//! Cluster-wide state other than slots and roles: users, function libraries and some directives. The server's
-//! `commands::agreed` first commits a client's change through Raft. This module then applies the committed state to
-//! this node, including changes made through other nodes or while this node was offline. See
-//! docs/adr/0021-cluster-wide.md for the rationale.
+//! Cluster-wide state other than slots and roles: users, function libraries and some directives.
+//!
+//! When a client changes this state, `commands::agreed` in the `server` crate first commits the change through Raft.
+//! This module then applies the committed state to this node. It also applies changes that were made through other
+//! nodes or while this node was offline. See docs/adr/0021-cluster-wide.md for the rationale.
 //!
 //! ```text
 //! users      accounts, their connections      functions   the set of libraries      settings   directives
 //! ```
 //!
-//! Must not know: how nodes agree, replies.
+//! Must not know: how nodes agree, client replies.
 
 pub mod functions;
 pub mod settings;
@@ -21,7 +22,8 @@ pub use sync::{adopt, announce, to_view};
 /// A node's local bookkeeping for cluster-wide state.
 #[derive(Debug, Default)]
 pub struct Wide {
-    /// Held while a local client's change is being committed, so that the next client sees its effect.
+    /// Serializes the changes of this node's clients. The lock is held until a change is committed, so the next client
+    /// sees the result.
     pub turn: tokio::sync::Mutex<()>,
     /// The id of the client holding `turn`, or 0 if there is none. `ends_asker` is set if the change requires
     /// disconnecting that client. The client gets its reply before the disconnect.
@@ -38,7 +40,7 @@ impl Wide {
         self.asker.store(client, Ordering::Release);
     }
 
-    /// Ends the client's change. Returns `true` if its connection must be closed.
+    /// Marks the current client's change as finished. Returns `true` if the client's connection must be closed.
     pub fn end(&self) -> bool {
         self.asker.store(0, Ordering::Release);
         self.ends_asker.load(Ordering::Acquire)

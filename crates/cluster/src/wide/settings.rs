@@ -1,9 +1,10 @@
-//! Cluster-wide directives. These are the settings that clients should see identically on every node, and those that a
-//! failover must not change. The following stay per node:
+//! Cluster-wide directives. A setting is cluster-wide if clients should see the same value on every node, or if a
+//! failover must not change it. The following are configured separately on each node:
 //!
 //! - machine resources (memory, files, addresses, threads) and passwords
 //! - diagnostics (slow log, latency)
-//! - whether to serve while the cluster is down, because nothing can be committed then
+//! - whether to serve while the cluster is down, because a cluster that is down could not commit a change to this
+//!   setting
 //!
 //! Must not know: what the directives do.
 

@@ -1,5 +1,5 @@
-//! Applies the cluster's users, functions and settings to this node. Also proposes the function libraries that this
-//! node loaded at startup to the cluster.
+//! Applies the cluster's users, functions and settings to this node. If this node loaded function libraries at startup,
+//! this module also proposes them to the cluster.
 
 use std::sync::Arc;
 
@@ -9,8 +9,8 @@ use holdfast_engine::routing::plane::PlaneError;
 use super::{functions, settings, users};
 use crate::Cluster;
 
-/// Applies the cluster-wide state in a view. `before` is the last view applied. Calls must not overlap, and no shard
-/// may be locked.
+/// Applies the users, functions and settings of the view `now`. `before` is the previously applied view. Calls must not
+/// overlap, and the caller must hold no shard locks.
 pub fn to_view(cluster: &Arc<Cluster>, before: Option<&Arc<View>>, now: &Arc<View>) {
     if before.is_none_or(|before| !Arc::ptr_eq(before, now)) {
         settings::follow(

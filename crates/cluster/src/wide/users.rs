@@ -1,5 +1,7 @@
-//! Applies cluster-wide users, which override users of the same name from a node's own files. Must not know: what rules
-//! mean.
+//! Applies the cluster-wide ACL users to this node. A cluster-wide user overrides a user of the same name in the node's
+//! own files.
+//!
+//! Must not know: what ACL rules mean.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -47,7 +49,8 @@ fn set(engine: &Arc<Engine>, wide: &Wide, name: &[u8], rules: &[u8]) {
         return;
     }
     let user = acl::user_of_rules(name, rules, &defaults(&engine.config)).unwrap_or_else(|error| {
-        // The rules may come from a newer version. Deny everything rather than risk granting too much.
+        // The rules could not be parsed, perhaps because a newer server version wrote them. Deny everything rather than
+        // risk granting too much.
         let name = String::from_utf8_lossy(name);
         tracing::error!("Cluster user {name} has no permissions on this node: {error}");
         acl::nobody(&engine.config)

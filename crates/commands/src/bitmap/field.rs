@@ -207,7 +207,8 @@ fn operation(
     })
 }
 
-/// Returns the string length in bytes that the writes need, or `None` if there are no writes.
+/// Returns how long the string must be to hold all written fields, in bytes. Returns `None` if all operations are
+/// reads.
 fn needed_len(operations: &[BitfieldOperation]) -> Option<u64> {
     writes(operations).map(|op| op.field.needed_len(op.offset)).max()
 }

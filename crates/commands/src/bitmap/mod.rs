@@ -9,7 +9,7 @@ use holdfast_storage::effects::{Class, Event};
 
 use crate::ctx::Command;
 
-/// The keyspace event of all commands that change bits in place.
+/// The keyspace event emitted by every command that modifies bits in place.
 const EVENT: Event = Event(Class::String, "setbit");
 
 /// All bitmap commands.

@@ -1,5 +1,5 @@
-//! DEL, UNLINK: <https://redis.io/commands/del>. They behave identically, because both free large values outside the
-//! locks.
+//! DEL, UNLINK: <https://redis.io/commands/del>. The two commands behave identically: both free large values after
+//! releasing the shard locks.
 
 use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx};

@@ -155,7 +155,8 @@ fn pexpireat(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     set_expiry(ctx, args, "pexpireat", 1, 0)
 }
 
-/// The condition for setting an expiry. It is checked against the key's current expiry (`None` for a persistent key).
+/// The NX, XX, GT and LT options, which decide whether a new expiry is set. They are checked against the key's current
+/// expiry, which is `None` for a persistent key.
 #[derive(Clone, Copy, Debug, Default)]
 struct ExpireCondition {
     nx: bool,
@@ -202,7 +203,7 @@ impl ExpireCondition {
     }
 }
 
-/// Sets the key's expiry to `base_ms` plus the time argument multiplied by `unit_ms`.
+/// Sets the key's expiry to `base_ms + time * unit_ms`, where `time` is the command's time argument.
 fn set_expiry(
     ctx: &mut Ctx<'_, '_>,
     args: Args<'_>,
@@ -223,8 +224,8 @@ fn set_expiry(
     if !condition.holds(current, at) {
         return ctx.done_int(0);
     }
-    // An expiry time in the past deletes the key. The key is kept while loading or replicating from a primary, because
-    // the server does not expire keys then.
+    // An expiry time in the past normally deletes the key. However, a server does not expire keys while it is loading
+    // or replicating from a primary. In that case, only set the expiry.
     if at <= ctx.data.now_ms && ctx.data.on_expired == OnExpired::Remove {
         ctx.data.delete(key);
         ctx.log.rewrite(&[b"DEL", key]);

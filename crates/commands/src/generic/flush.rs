@@ -1,5 +1,5 @@
-//! FLUSHDB, FLUSHALL, SWAPDB: <https://redis.io/commands/flushall>. They briefly lock every shard. The tables are freed
-//! outside the locks, with or without ASYNC.
+//! FLUSHDB, FLUSHALL, SWAPDB: <https://redis.io/commands/flushall>. These commands briefly lock every shard. Flushed
+//! tables are freed after the locks are released, even without ASYNC.
 
 use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx};

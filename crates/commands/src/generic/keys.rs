@@ -1,4 +1,4 @@
-//! KEYS, RANDOMKEY, DBSIZE: the keys of a database as a whole. <https://redis.io/commands/keys>
+//! KEYS, RANDOMKEY and DBSIZE, which query a whole database. <https://redis.io/commands/keys>
 
 use holdfast_storage::data::OnExpired;
 use holdfast_storage::encoding::entry::Entry;
@@ -88,8 +88,8 @@ fn keys(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 /// Number of random shards to try before scanning the shards in order.
 const MAX_RANDOM_SHARD_ATTEMPTS: usize = 128;
 
-/// Replies with a key from a random shard, locking one shard at a time. If random attempts find no key, uses the next
-/// shard that has one.
+/// Replies with a key from a random shard, locking one shard at a time. If repeated random picks find no key, falls
+/// back to scanning the shards in order.
 fn randomkey(ctx: &mut Ctx<'_, '_>, _: Args<'_>) -> CmdResult {
     let keyspace = ctx.data.keyspace();
     let shards = keyspace.shard_count();
@@ -129,17 +129,17 @@ fn dbsize(ctx: &mut Ctx<'_, '_>, _: Args<'_>) -> CmdResult {
     ctx.done_int(size as i64)
 }
 
-/// Switches from the currently locked shard to `shard`, and returns its table for the selected database.
+/// Unlocks the current shard and locks `shard`. Returns the new shard's key table for the selected database.
 fn table<'a>(ctx: &'a mut Ctx<'_, '_>, shard: usize) -> &'a KeyTable {
     let db = ctx.data.db as usize;
     ctx.data.roam(shard as u16);
     &ctx.data.locked().shard(shard as u16).dbs[db].table
 }
 
-/// Returns the expiry cutoff for a scan. Keys that expire at or before this time count as missing.
+/// Returns the expiry cutoff for a scan. Keys that expire at or before this time are treated as missing.
 ///
-/// A scan skips expired keys but does not remove them. A removal must be logged while its shard is locked, and a scan
-/// releases its locks before anything is logged.
+/// A scan skips expired keys instead of removing them. A removal would have to be logged while the key's shard is still
+/// locked, but a scan releases its locks before anything is logged.
 pub(super) fn live_at(ctx: &Ctx<'_, '_>) -> i64 {
     match ctx.data.on_expired {
         OnExpired::Remove | OnExpired::Hide => ctx.data.now_ms,

@@ -177,8 +177,8 @@ fn idletime(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 /// The reference count that Redis reports for its shared small integers.
 const SHARED_INTEGER_REFCOUNT: i64 = i32::MAX as i64;
 
-/// Replies with a simulated reference count. Holdfast does not share values, but reports small integers as shared
-/// because programs that compare it with Redis expect that.
+/// Replies with a simulated reference count. Holdfast does not share values. It still reports small integers as shared,
+/// because programs that compare Holdfast with Redis expect the same reply from both.
 fn refcount(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let shared = match entry(ctx, args).map(Entry::value) {
         None => return ctx.done_null(),

@@ -90,8 +90,8 @@ impl RestoreOptions {
         Ok(options)
     }
 
-    /// Returns the access clock for the restored key. It is derived from FREQ under an LFU policy, and from IDLETIME
-    /// otherwise. Returns `None` if that option was not given.
+    /// Returns the LRU or LFU access clock for the restored key. An LFU policy uses the FREQ option, and other policies
+    /// use IDLETIME. Returns `None` if the relevant option was not given.
     fn clock(&self, ctx: &Ctx<'_, '_>) -> Option<u32> {
         let now_ms = ctx.data.access.time_ms(ctx.data.now_ms);
         if ctx.limits.lfu {

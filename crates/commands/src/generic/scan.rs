@@ -142,7 +142,7 @@ fn scan(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 }
 
 /// Scans buckets until COUNT keys are found or `10 * COUNT` buckets have been visited. Empty shards do not count toward
-/// the bucket limit. Returns the next cursor and the number of keys written.
+/// the bucket limit. Writes the matching keys to `keys`, and returns the next cursor and the number of matches.
 fn walk(ctx: &mut Ctx<'_, '_>, cursor: u64, options: &ScanOptions<'_>, keys: &mut Reply) -> (u64, usize) {
     let keyspace = ctx.data.keyspace();
     let shards = keyspace.shard_count() as u64;

@@ -109,8 +109,8 @@ fn a_time_that_is_over_deletes() {
 
 #[test]
 fn expiries_may_depend_on_the_one_before() {
-    // Check whether each condition allows the new expiry, first on a persistent key and then on one with a 100-second
-    // TTL.
+    // Each case lists a condition, a new TTL in seconds, and two expected results. The first result is for a persistent
+    // key, and the second is for a key with a 100-second TTL.
     let cases = [
         ("NX", 100, true, false),
         ("XX", 100, false, true),

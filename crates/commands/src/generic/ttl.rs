@@ -117,14 +117,14 @@ fn pexpiretime(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     answer(ctx, args, |at| at)
 }
 
-/// Converts ms to seconds, rounding halves up as Redis does. The remainder is rounded separately, because `ms + 500`
-/// could overflow.
+/// Converts ms to the nearest second. As in Redis, 500 ms rounds up. The usual `(ms + 500) / 1000` could overflow, so
+/// the remainder is rounded separately.
 fn round_to_seconds(ms: i64) -> i64 {
     ms / 1000 + i64::from(ms % 1000 >= 500)
 }
 
-/// Replies with the key's expiry time, converted by the function `text`. Replies -2 if the key is missing, or -1 if it
-/// has no expiry.
+/// Passes the key's expiry time to the conversion function `text` and replies with the result. Replies -2 if the key is
+/// missing, or -1 if the key has no expiry.
 fn answer(ctx: &mut Ctx<'_, '_>, args: Args<'_>, text: impl FnOnce(i64) -> i64) -> CmdResult {
     let key = args.get(1);
     let answer = match ctx.data.peek_counted(key) {

@@ -92,7 +92,7 @@ pub(crate) const GEOSEARCH: Command = Command {
     run: geosearch,
 };
 
-/// The BYPOLYGON argument from Valkey 9.0, which replaces the centre and shape arguments.
+/// The BYPOLYGON argument, added in Valkey 9.0. It is given instead of the centre and shape arguments.
 const POLYGON: Arg = Arg::block(
     "polygon",
     &[
@@ -467,7 +467,7 @@ fn search(ctx: &mut Ctx<'_, '_>, args: Args<'_>, asker: GeoCommand) -> CmdResult
         (hit.member.to_cow(), score)
     });
     let result = Zset::from_unsorted(scored, &limits);
-    // Each stored member counts as a change. Subtract one, because `store` also records a change.
+    // Count one change per stored member. Subtract 1 here, because `store` adds 1 to the count.
     ctx.data.effects.dirty += result.len().saturating_sub(1) as u64;
     let event = match asker {
         GeoCommand::Search | GeoCommand::SearchStore => "geosearchstore",

@@ -78,7 +78,7 @@ enum SearchArea {
 }
 
 impl SearchArea {
-    /// Returns score ranges that cover the area. They may also include points outside it.
+    /// Returns geohash score ranges that cover the search area. The ranges may also include points outside the area.
     fn ranges(&self, centre: Point) -> Vec<geosearch::GeohashRange> {
         match self {
             Self::Around(shape) => geosearch::ranges(*shape, centre),
@@ -89,7 +89,7 @@ impl SearchArea {
         }
     }
 
-    /// Returns the distance of `point` from the centre in metres, or `None` if it is outside the area.
+    /// Returns the distance from the centre to `point` in metres, or `None` if the point is outside the area.
     fn distance_within(&self, centre: Point, point: Point) -> Option<f64> {
         match self {
             Self::Around(shape) => shape.distance_within(centre, point),
@@ -273,7 +273,8 @@ impl<'a> GeoQuery<'a> {
         if self.any && self.count.is_none() {
             return Err(CmdError::msg("ERR the ANY argument requires COUNT argument"));
         }
-        // COUNT needs sorting, because the first members found may not be the nearest.
+        // COUNT without ANY must return the nearest members. The search does not find members in order of distance, so
+        // sort them.
         if self.count.is_some() && self.sort == Sort::None && !self.any {
             self.sort = Sort::Nearest;
         }

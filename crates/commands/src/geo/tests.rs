@@ -146,7 +146,7 @@ fn effects() {
     }
 }
 
-/// Checks the example from Valkey's documentation and invalid option combinations.
+/// Tests the BYPOLYGON example from Valkey's documentation. Also tests invalid combinations of options.
 #[test]
 fn polygons() {
     let mut f = Fixture::new();

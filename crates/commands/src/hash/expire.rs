@@ -13,7 +13,7 @@ use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
 /// The event for setting an expiry on fields.
 pub(super) const HEXPIRE_EVENT: Event = Event(Class::Hash, "hexpire");
-/// The event for deleting fields, used here when the expiry time is in the past.
+/// The `hdel` keyspace event. It is emitted when fields are deleted because their new expiry time is in the past.
 pub(super) const HDEL_EVENT: Event = Event(Class::Hash, "hdel");
 
 /// `HEXPIRE key seconds [NX|XX|GT|LT] FIELDS numfields field [field ...]`
@@ -139,8 +139,8 @@ fn hpexpireat(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     set_expiry(ctx, args, "hpexpireat", 1, 0)
 }
 
-/// The condition for changing a field's expiry. It is checked against the current expiry (`None` for a persistent
-/// field).
+/// The NX, XX, GT or LT option, which decides whether a field's expiry is changed. It is checked against the field's
+/// current expiry, which is `None` for a persistent field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum FieldExpireCondition {
     Always,
@@ -153,14 +153,14 @@ enum FieldExpireCondition {
 /// The arguments after the time.
 struct FieldExpireOptions {
     condition: FieldExpireCondition,
-    /// Argument index of the first field, and the number of fields.
+    /// Argument index of the first field. `count` is the number of fields.
     first: usize,
     count: usize,
 }
 
 impl FieldExpireOptions {
-    /// Parses the condition and FIELDS, in any order. A condition may be repeated, but not combined with a different
-    /// one.
+    /// Parses the condition (NX, XX, GT or LT) and the FIELDS clause, in any order. Repeating the same condition is
+    /// allowed, but giving two different conditions is an error.
     fn parse(args: Args<'_>) -> Result<Self, CmdError> {
         let (mut condition, mut fields) = (FieldExpireCondition::Always, None);
         let mut rest = args.cursor(3);
@@ -218,7 +218,7 @@ impl FieldExpireCondition {
     }
 }
 
-/// Sets the fields' expiry to `base_ms` plus the time argument multiplied by `unit_ms`.
+/// Sets each field's expiry to `base_ms + time * unit_ms`, where `time` is the command's time argument.
 fn set_expiry(
     ctx: &mut Ctx<'_, '_>,
     args: Args<'_>,
@@ -231,8 +231,8 @@ fn set_expiry(
     let at_ms = expiry_ms(args.int(2)?, (unit_ms, base_ms), command, ctx.obeys())?;
     let options = FieldExpireOptions::parse(args)?;
     let (condition, fields) = (options.condition, args.from(options.first).take(options.count));
-    // An expiry time in the past deletes the fields. The fields are kept while loading or replicating from a primary,
-    // because the server does not expire fields then.
+    // An expiry time in the past normally deletes the fields. However, a server does not expire fields while it is
+    // loading or replicating from a primary. In that case, only set the expiry.
     let over = at_ms <= ctx.data.now_ms && ctx.data.on_expired == OnExpired::Remove;
     ctx.reply.array(fields.len());
     let Some(mut hash) = ctx.data.edit::<Hash>(key)? else {

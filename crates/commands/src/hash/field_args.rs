@@ -1,4 +1,5 @@
-//! Helpers for the field expiry commands: parsing of `FIELDS numfields field ...`, expiry times, and logging.
+//! Helpers for the field expiry commands. They parse `FIELDS numfields field ...`, compute expiry times, and log the
+//! changes.
 
 use holdfast_storage::types::hash::FIELD_EXPIRY_MAX_MS;
 use holdfast_storage::value::Kind;
@@ -7,7 +8,8 @@ use crate::args::{self, Args};
 use crate::ctx::Ctx;
 use crate::error::CmdError;
 
-/// Returns the fields of the `FIELDS numfields` clause, which starts at argument `at` and must end the command.
+/// Parses the `FIELDS numfields` clause at argument `at` and returns the fields. No other arguments may follow the
+/// fields.
 pub(super) fn fields<'a>(
     args: Args<'a>,
     at: usize,
@@ -30,7 +32,7 @@ pub(super) fn fields<'a>(
     Ok(fields)
 }
 
-/// Returns an error if the key holds a type other than a hash. As for any write, the lookup does not count as a
+/// Returns an error if the key holds a type other than a hash. This is a lookup for a write, so it does not count as a
 /// keyspace hit or miss.
 pub(super) fn check_type(ctx: &mut Ctx<'_, '_>, key: &[u8]) -> Result<(), CmdError> {
     match ctx.data.get_for_write(key) {
@@ -39,9 +41,10 @@ pub(super) fn check_type(ctx: &mut Ctx<'_, '_>, key: &[u8]) -> Result<(), CmdErr
     }
 }
 
-/// Returns `base_ms + value * unit_ms` as a Unix time in ms. A time above the maximum is normally an error. If the
-/// command is replayed from a log (`obeys`), the time is clamped instead, because the log may come from Valkey, which
-/// has no such limit.
+/// Returns `base_ms + value * unit_ms` as a Unix time in ms. A time above `FIELD_EXPIRY_MAX_MS` is normally an error.
+///
+/// Set `obeys` if the command is replayed from a log. The time is then clamped to the maximum instead. Valkey has no
+/// such limit, so its logs may contain later times.
 pub(super) fn expiry_ms(
     value: i64,
     (unit_ms, base_ms): (i64, i64),

@@ -1,5 +1,5 @@
-//! HINCRBY and HINCRBYFLOAT: <https://redis.io/commands/hincrby>. A float result is logged as text, so every reader of
-//! the log stores the same bytes.
+//! HINCRBY and HINCRBYFLOAT: <https://redis.io/commands/hincrby>. HINCRBYFLOAT logs its result as text, so that
+//! replaying the log always stores exactly the same bytes.
 
 use holdfast_storage::effects::{Class, Event};
 use holdfast_storage::encoding::listpack::Item;

@@ -79,7 +79,8 @@ fn line() -> impl Strategy<Value = String> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(if cfg!(debug_assertions) { 300 } else { 2_000 }))]
 
-    /// Replies and contents match the model, and a replica that applies the log ends up with the same hash.
+    /// Checks that the replies and the stored hash match the model. Also checks that replaying the log on a replica
+    /// produces the same hash.
     #[test]
     fn a_hash_of_a_model(
         lines in prop::collection::vec(line(), 1..80),

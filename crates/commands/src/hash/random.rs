@@ -38,7 +38,8 @@ pub(crate) const HRANDFIELD: Command = Command {
     run: hrandfield,
 };
 
-/// Maximum count with WITHVALUES, which doubles the number of strings in the reply.
+/// Maximum count argument when WITHVALUES is given. The limit is halved because each field then adds two strings to the
+/// reply.
 const MAX_PAIRS: usize = (i64::MAX / 2) as usize;
 
 fn hrandfield(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
@@ -91,7 +92,8 @@ fn one(ctx: &mut Ctx<'_, '_>, key: &[u8]) -> CmdResult {
     Ok(Outcome::Done)
 }
 
-/// Starts an array of `len` fields. If `values` is set, it holds field-value pairs: nested in RESP3, flat in RESP2.
+/// Writes the array header for `len` fields. If `values` is true, the array holds field-value pairs. The pairs are
+/// nested arrays in RESP3 and are flattened in RESP2.
 fn begin(reply: &mut Reply, len: usize, values: bool) {
     match (values, reply.proto()) {
         (true, Proto::Resp2) => reply.array(len.saturating_mul(2)),

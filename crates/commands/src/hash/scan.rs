@@ -43,7 +43,8 @@ fn hscan(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         return Ok(Outcome::Done);
     };
     let options = ScanOptions::parse(args.cursor(3), false)?;
-    // Buffer the fields, because the next cursor comes before them in the reply.
+    // Collect the fields in a temporary buffer. The reply starts with the next cursor, which is known only after the
+    // scan.
     let (mut pairs, mut found) = (Reply::new(Vec::new(), ctx.reply.proto()), 0);
     let next = hash.scan(cursor, options.count, |field, value| {
         if field.with_bytes(|field| options.matches(field)) {

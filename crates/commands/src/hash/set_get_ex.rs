@@ -126,9 +126,9 @@ enum Times {
 #[derive(Clone, Copy, Debug)]
 struct Syntax {
     command: &'static str,
-    /// The keyword accepted instead of a time, and its meaning.
+    /// The expiry option that takes no time argument (KEEPTTL or PERSIST), and its effect.
     word: (&'static str, Times),
-    /// The error message for more than one expiry option.
+    /// The error message to send if more than one expiry option is given.
     only_one: &'static str,
     /// Number of arguments per field.
     width: usize,
@@ -157,7 +157,7 @@ struct HashExArgs {
     times: Times,
     /// `Some(true)` for FNX, `Some(false)` for FXX, and `None` if neither was given.
     must_be_new: Option<bool>,
-    /// Argument index of the first field, and the number of fields.
+    /// Argument index of the first field. `count` is the number of fields.
     first: usize,
     count: usize,
 }
@@ -229,8 +229,8 @@ impl HashExArgs {
         })
     }
 
-    /// Returns `true` if the expiry time has passed, so the fields must be removed. Always returns `false` while
-    /// loading or replicating, because the primary decides when fields expire.
+    /// Returns `true` if the fields must be removed because their new expiry time has already passed. Always returns
+    /// `false` while loading or replicating, because the primary decides when fields expire.
     fn is_over(&self, ctx: &Ctx<'_, '_>) -> bool {
         matches!(self.times, Times::At(at_ms) if at_ms <= ctx.data.now_ms)
             && ctx.data.on_expired == OnExpired::Remove

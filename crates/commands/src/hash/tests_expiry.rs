@@ -460,8 +460,10 @@ fn expected(model: &mut Model, line: &str, now: i64) -> String {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(if cfg!(debug_assertions) { 300 } else { 3_000 }))]
 
-    /// Replies match the model. A replica that applies the log and never expires fields ends up with the same hash. The
-    /// keyspace tracks the hash as long as it has fields with an expiry.
+    /// Checks three properties of field expiry:
+    /// - The replies match the model.
+    /// - Replaying the log on a replica produces the same hash, although the replica never expires fields.
+    /// - The keyspace tracks the hash for as long as any field has an expiry.
     #[test]
     fn fields_expire_as_in_a_model(
         steps in prop::collection::vec(step(), 1..80),

@@ -112,8 +112,9 @@ fn pfcount(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
             None => hll::count(text).map(|count| (false, count)),
         }
     })?;
-    // Cache the estimate in the value. This changes the value's bytes, so log the command to keep replicas identical. A
-    // replica skips this for its own clients, because its value would then differ from the primary's.
+    // Cache the estimate inside the HyperLogLog string. Caching modifies the string, so log the command to keep
+    // replicas identical. When a replica serves a client, it must not cache the estimate, because its string would then
+    // differ from the primary's.
     if !cached && ctx.data.on_expired != OnExpired::Hide {
         raw::change_quietly(&mut ctx.data, key, |text| {
             hll::store_count(text, count);
@@ -126,7 +127,7 @@ fn pfcount(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 
 fn pfmerge(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let key = args.get(1);
-    // The destination is also a source, so its lookup counts as a keyspace hit or miss too.
+    // The destination is also read as a source. Like the other sources, it therefore counts as a keyspace hit or miss.
     let sources = union(&mut ctx.data, args.from(1))?;
     let max = ctx.limits.hll_sparse_max_bytes;
     raw::change_if(&mut ctx.data, key, EVENT, raw::ANYWHERE, |text| {
@@ -147,7 +148,8 @@ pub(crate) fn check(data: &mut Data<'_, '_>, key: &[u8]) -> Result<(), CmdError>
     }
 }
 
-/// Returns the union of the HyperLogLogs at `keys`, skipping missing keys. A repeated key costs only a lookup.
+/// Returns the union of the HyperLogLogs at `keys`, skipping missing keys. A repeated key is looked up again but merged
+/// only once.
 fn union<'k>(data: &mut Data<'_, '_>, keys: impl Iterator<Item = &'k [u8]>) -> Result<hll::Union, CmdError> {
     let (mut union, mut seen) = (hll::Union::default(), HashSet::new());
     for key in keys {

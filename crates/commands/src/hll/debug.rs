@@ -44,7 +44,7 @@ pub(crate) const PFSELFTEST: Command = Command {
     run: pfselftest,
 };
 
-/// Number of elements that PFSELFTEST adds, which takes about 10 ms.
+/// Number of elements that PFSELFTEST adds. Adding this many takes about 10 ms.
 const SELF_TEST_ELEMENTS: u64 = 100_000;
 
 fn pfdebug(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {

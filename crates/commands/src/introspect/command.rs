@@ -1,4 +1,5 @@
-//! Implements COMMAND and its subcommands over a list of commands. Command lookup for dispatch is done elsewhere.
+//! Implements COMMAND and its subcommands, using a list of commands supplied by the caller. The server does not use
+//! this module to dispatch commands.
 //!
 //! Must not know: which commands exist, sessions.
 

@@ -1,4 +1,4 @@
-//! Tests of key positions. The comparison with Redis, command by command, is an end-to-end test.
+//! Tests of key positions. A separate end-to-end test compares each command's keys with Redis.
 
 use proptest::prelude::*;
 
@@ -66,7 +66,7 @@ const XREAD: Spec = spec(
         },
     }],
 );
-/// A command described only by its key specs, as a module command might be.
+/// A test command whose keys are found only through key specs, like the keys of a module command.
 const BY_KEYWORD: Spec = spec("by-keyword", &[KEYWORD]);
 const FROM_END: Spec = spec(
     "from-end",

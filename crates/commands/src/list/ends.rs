@@ -21,7 +21,7 @@ pub(super) fn take_end(rest: &mut ArgCursor<'_>) -> Result<ListEnd, CmdError> {
     }
 }
 
-/// Returns the keyword for `end`, for the replication log.
+/// Returns LEFT or RIGHT, depending on `end`. Used when writing to the replication log.
 pub(super) const fn end_word(end: ListEnd) -> &'static [u8] {
     match end {
         ListEnd::Front => b"LEFT",
@@ -29,7 +29,7 @@ pub(super) const fn end_word(end: ListEnd) -> &'static [u8] {
     }
 }
 
-/// Returns the name of the command that pops from `end`, for the replication log.
+/// Returns LPOP or RPOP, depending on `end`. Used when writing to the replication log.
 pub(super) const fn pop_word(end: ListEnd) -> &'static [u8] {
     match end {
         ListEnd::Front => b"LPOP",

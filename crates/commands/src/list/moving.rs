@@ -180,8 +180,10 @@ fn wait_for_source(ctx: &mut Ctx<'_, '_>, timeout_ms: Option<u64>) -> CmdResult 
     ctx.done_null()
 }
 
-/// Moves an element from the list at argument 1 to the list at argument 2 and replies with it. If there is no element,
-/// returns `false` without replying or checking the destination's type.
+/// Moves one element from the source list (argument 1) to the destination list (argument 2), and replies with the
+/// element.
+///
+/// Returns `false` if the source is empty. In that case, no reply is written and the destination's type is not checked.
 fn move_element(ctx: &mut Ctx<'_, '_>, args: Args<'_>, from: ListEnd, to: ListEnd) -> Result<bool, CmdError> {
     let (source, destination) = (args.get(1), args.get(2));
     let limits = &ctx.limits.list;
@@ -189,7 +191,7 @@ fn move_element(ctx: &mut Ctx<'_, '_>, args: Args<'_>, from: ListEnd, to: ListEn
         return Ok(false);
     };
     if source == destination {
-        // Rotate within one edit, so the list is never seen as empty.
+        // Pop and push in a single edit, so that a one-element list is not treated as empty between the two steps.
         let element = list.pop(from, limits, |item| item.to_vec()).unwrap_or_default();
         list.push(to, &element, limits);
         list.finish2(pushed(to), popped(from), 1);

@@ -90,9 +90,9 @@ struct Move {
     from: ListEnd,
     to: ListEnd,
     count: usize,
-    /// Whether to move nothing if the source has fewer than `count` elements (EXACTLY).
+    /// True if EXACTLY was given. Nothing is then moved unless the source has at least `count` elements.
     exactly: bool,
-    /// Preserve the order of the elements instead of moving them one by one.
+    /// True if BULK was given. The elements then keep their order instead of being moved one by one.
     bulk: bool,
 }
 
@@ -157,8 +157,11 @@ fn blmovem(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     Ok(Outcome::Done)
 }
 
-/// Moves elements from the list at argument 1 to the list at argument 2 and replies with them in their new order. If
-/// there are too few, returns `false` without replying or checking the destination's type.
+/// Moves elements from the source list (argument 1) to the destination list (argument 2). Replies with the moved
+/// elements in their new order.
+///
+/// Returns `false` if the source has too few elements. In that case, no reply is written and the destination's type is
+/// not checked.
 fn move_elements(ctx: &mut Ctx<'_, '_>, args: Args<'_>, what: Move) -> Result<bool, CmdError> {
     let (source, destination) = (args.get(1), args.get(2));
     let limits = &ctx.limits.list;
@@ -170,16 +173,16 @@ fn move_elements(ctx: &mut Ctx<'_, '_>, args: Args<'_>, what: Move) -> Result<bo
         return Ok(false);
     }
     let count = what.count.min(list.len());
-    // Moving a whole list onto itself needs special logging. If the pop were replayed first, the list would become
-    // empty and lose its expiry.
+    // A move is logged as a separate pop and push. If a whole list is moved onto itself, the push must be logged first.
+    // Otherwise the replayed pop would empty the list, and the key would lose its expiry.
     let is_whole = source == destination && count == list.len();
     let mut elements: Vec<Vec<u8>> = list
         .iter_end(what.from)
         .take(count)
         .map(|item| item.to_vec())
         .collect();
-    // Convert from pop order to destination order. Elements pushed to the front one by one end up reversed. A bulk move
-    // keeps the order of the source.
+    // `elements` is in the order of popping. Rearrange it into the order that the destination will have. Pushing to the
+    // front one by one reverses the elements, whereas a BULK move keeps the order of the source list.
     let reversed = match what.bulk {
         true => what.from == ListEnd::Back,
         false => what.to == ListEnd::Front,
@@ -207,8 +210,8 @@ fn move_elements(ctx: &mut Ctx<'_, '_>, args: Args<'_>, what: Move) -> Result<bo
     elements.iter().for_each(|element| ctx.reply.bulk(element));
     let pop_first = source == destination && what.from == what.to && !is_whole;
     let to = match (is_whole, what.from) {
-        // Log the push at the opposite end from the pop. On replay, the list briefly holds every element twice, and the
-        // pop then removes the originals.
+        // When a whole list is moved onto itself, the logged push and pop must use opposite ends. On replay, the push
+        // adds a copy of every element, and the pop then removes the originals.
         (true, ListEnd::Front) => ListEnd::Back,
         (true, ListEnd::Back) => ListEnd::Front,
         (false, _) => what.to,
@@ -223,7 +226,7 @@ fn move_elements(ctx: &mut Ctx<'_, '_>, args: Args<'_>, what: Move) -> Result<bo
     Ok(true)
 }
 
-/// Logs an LPUSH or RPUSH that leaves `elements` at `end` in the given order. LMOVEM itself is not logged, because
+/// Logs an LPUSH or RPUSH that adds `elements` at `end` and preserves their order. LMOVEM itself is not logged, because
 /// servers older than Redis 8.10 do not support it.
 fn log_push(log: &mut Propagation, key: &[u8], end: ListEnd, elements: &[Vec<u8>]) {
     let elements = elements.iter().map(Vec::as_slice);

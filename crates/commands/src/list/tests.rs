@@ -13,7 +13,7 @@ const NO_OPPOSITE: &str =
 const NOT_INTEGER: &str = "-ERR value is not an integer or out of range";
 const SYNTAX: &str = "-ERR syntax error";
 
-/// Creates a fixture with a list `l` holding a to e, a string `s` and an empty log.
+/// Creates a fixture with an empty log and two keys: the list `l` (elements `a` to `e`) and the string `s`.
 fn fixture() -> Fixture {
     let mut f = Fixture::new();
     f.check(&[("RPUSH l a b c d e", ":5"), ("SET s v", "+OK")]);
@@ -447,7 +447,8 @@ fn apply(step: &Step, model: &mut VecDeque<u8>) -> String {
 }
 
 proptest! {
-    /// For any node size, a list behaves like a deque, and replaying its log rebuilds the same list.
+    /// Checks that a list behaves like a deque for any listpack size limit. Also checks that replaying the log rebuilds
+    /// the same list.
     #[test]
     fn a_list_is_a_deque(steps in steps(), max_listpack_size in prop_oneof![Just(-2), 1..6i32]) {
         let mut f = Fixture::new();

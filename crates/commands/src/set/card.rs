@@ -129,8 +129,8 @@ fn sunioncard(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 
 /// Counts the members of the union, up to `limit`.
 fn count(sets: &[&Set], limit: usize) -> usize {
-    // Start from the size of the largest set, and collect only the members that it lacks. This avoids copying the
-    // largest set.
+    // The result is the size of the largest set plus the number of members found only in other sets. Counting this way
+    // avoids copying the largest set.
     let Some((largest, others)) = largest_first(sets) else {
         return 0;
     };

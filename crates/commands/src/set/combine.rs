@@ -1,4 +1,5 @@
-//! Helpers for SINTER, SUNION, SDIFF and their STORE forms: borrowing several sets together, and storing the result.
+//! Helpers for SINTER, SUNION, SDIFF and their STORE variants. The helpers borrow several sets at the same time and
+//! store the result.
 //!
 //! Must not know: how sets are combined.
 
@@ -25,7 +26,7 @@ pub(super) fn lend<'d, 'q>(
     data.get_all(keys).into_iter().map(of).collect()
 }
 
-/// Removes duplicate references, so that a key repeated in the arguments is scanned only once.
+/// Removes duplicates from `sets`, so that a set is scanned only once even if its key was given several times.
 pub(super) fn distinct(sets: &mut Vec<&Set>) {
     if sets.len() > 2 {
         let mut seen = HashSet::with_capacity(sets.len());

@@ -73,19 +73,19 @@ fn sdiffstore(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     combine::store(ctx, args.get(1), result, "sdiffstore")
 }
 
-/// Number of subtracted sets that are always checked by lookup, regardless of their size. Any additional small sets are
-/// scanned instead.
+/// Minimum number of sets that SDIFF subtracts by looking up each member of the first set. Lookups are used for this
+/// many sets even if they are small. Any further small sets are scanned instead.
 const ALWAYS_PROBED_SETS: usize = 4;
 
-/// The first set and the sets to subtract from it, which are ordered largest first.
+/// The inputs of a set difference. The sets in `others` are subtracted from `first`, and are sorted by descending size.
 pub(super) struct Operands<'d> {
     first: &'d Set,
     others: Vec<&'d Set>,
 }
 
 impl<'d> Operands<'d> {
-    /// Collects the operands. Returns `None` if the difference must be empty, because the first set is missing or is
-    /// subtracted from itself.
+    /// Collects the operands. Returns `None` if the first set is missing or is subtracted from itself, because the
+    /// difference is then always empty.
     pub(super) fn of(sets: Vec<Option<&'d Set>>) -> Option<Self> {
         let mut sets = sets.into_iter();
         let first = sets.next().flatten()?;
@@ -120,9 +120,10 @@ impl<'d> Operands<'d> {
 
     /// Builds the difference with the encoding that Redis would use.
     ///
-    /// Chooses the cheaper of two methods. One looks up each member of the first set in the other sets. The other
-    /// copies the first set and removes the other sets' members, which is faster for a large first set. The copy keeps
-    /// its encoding as it shrinks.
+    /// Uses the cheaper of two methods:
+    /// - Look up each member of the first set in the other sets.
+    /// - Copy the first set, then remove the other sets' members from the copy. This is faster if the first set is
+    ///   large. The copy keeps its encoding as it shrinks.
     fn gather(&self, limits: &SetLimits) -> Set {
         let sets = 1 + self.others.len();
         let asking = self.first.len() * sets / 2;

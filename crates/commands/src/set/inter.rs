@@ -114,8 +114,8 @@ fn members<'d>(sets: Vec<Option<&'d Set>>) -> impl Iterator<Item = Item<'d>> {
 }
 
 /// Builds the intersection with the encoding that Redis 7.2 would use. The result starts as a listpack, unless the
-/// smallest input is an intset. At the end, a result that contains only integers is converted to an intset if it is
-/// small enough.
+/// smallest input is an intset. If the finished result contains only integers and is small enough, it is converted to
+/// an intset.
 fn gather(sets: Vec<Option<&Set>>, limits: &SetLimits) -> Set {
     let smallest = sets.iter().flatten().min_by_key(|set| set.len());
     let mut result = Set::new();

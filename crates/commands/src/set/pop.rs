@@ -39,9 +39,10 @@ pub(crate) const SPOP: Command = Command {
 const POPPED: Event = Event(Class::Set, "spop");
 /// Maximum number of members per logged SREM, as in Redis.
 const MAX_MEMBERS_PER_SREM: usize = 1024;
-/// Threshold for the ratio of popped to remaining members, as in Redis. At this ratio, SPOP switches from picking the
-/// members to remove to picking the members to keep. Clients can see the difference, because the kept members form a
-/// new set that may have a different encoding.
+/// Ratio of popped to remaining members that makes SPOP switch strategy, as in Redis.
+///
+/// Below this ratio, SPOP picks the members to remove. Otherwise it picks the members to keep and builds a new set from
+/// them. The choice is visible to clients, because the new set may have a different encoding.
 const POPPED_TO_KEPT_RATIO: usize = 5;
 
 fn spop(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
@@ -115,7 +116,7 @@ fn pop_several(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 fn draw_staying(set: &mut Set, count: usize, limits: &SetLimits, rng: &mut SmallRng) -> Set {
     let mut staying = Set::new();
     if set.as_intset().is_none() {
-        // A non-integer hint makes the new set start as a listpack.
+        // Tell the new set to expect a non-integer member, so that it starts as a listpack.
         staying.expect(b"", 1, limits);
     }
     for _ in 0..count {
@@ -126,11 +127,11 @@ fn draw_staying(set: &mut Set, count: usize, limits: &SetLimits, rng: &mut Small
     staying
 }
 
-/// A collector that writes popped members to the reply and, in batches, to the log.
+/// A collector for popped members. It writes each member to the reply, and logs the members in batches.
 struct Removed<'a> {
     key: &'a [u8],
     log: &'a mut Propagation,
-    /// The concatenated members of the current batch, and the end offset of each.
+    /// The members of the current batch, concatenated. `ends` holds the end offset of each member.
     bytes: Vec<u8>,
     ends: Vec<usize>,
 }

@@ -28,7 +28,7 @@ fn words(range: std::ops::Range<usize>) -> impl Iterator<Item = String> {
     range.map(|i| format!("w{i}"))
 }
 
-/// Applies a command to the model and returns the expected reply, or `None` for a random command.
+/// Applies a command to the model and returns the expected reply. Returns `None` if the command's result is random.
 fn expected(model: &mut Model, words: &[String]) -> Option<Vec<String>> {
     let get = |model: &Model, key: &String| model.get(key).cloned().unwrap_or_default();
     let put = |model: &mut Model, key: &String, set: BTreeSet<String>| {
@@ -137,7 +137,8 @@ fn contents(f: &mut Fixture) -> Model {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(if cfg!(debug_assertions) { 300 } else { 2_000 }))]
 
-    /// Replies and contents match the model, and a replica that applies the log ends up with the same sets.
+    /// Checks that the replies and the stored sets match the model. Also checks that replaying the log on a replica
+    /// produces the same sets.
     #[test]
     fn sets_of_a_model(lines in prop::collection::vec(line(), 1..60), limits in limits()) {
         let (mut f, mut replica, mut model) = (Fixture::new(), Fixture::new(), Model::new());

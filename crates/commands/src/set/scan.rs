@@ -43,7 +43,8 @@ fn sscan(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         return Ok(Outcome::Done);
     };
     let options = ScanOptions::parse(args.cursor(3), false)?;
-    // Buffer the members, because the next cursor comes before them in the reply.
+    // Collect the members in a temporary buffer. The reply starts with the next cursor, which is known only after the
+    // scan.
     let (mut members, mut found) = (Reply::new(Vec::new(), ctx.reply.proto()), 0);
     let next = set.scan(cursor, options.count, |member| {
         if member.with_bytes(|member| options.matches(member)) {

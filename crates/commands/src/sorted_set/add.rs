@@ -75,7 +75,8 @@ pub(crate) struct ZaddOptions {
 }
 
 impl ZaddOptions {
-    /// Returns the member's new score, or `None` if the options prevent the update. `old` is its current score.
+    /// Returns the member's new score, or `None` if the options prevent the update. `old` is the member's current
+    /// score.
     fn decide(self, old: Option<f64>, given: f64) -> Result<Option<f64>, CmdError> {
         let Some(old) = old else {
             return Ok((!self.xx).then_some(given));
@@ -96,7 +97,7 @@ fn zadd(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     add(ctx, args, ZaddOptions::default())
 }
 
-/// Handles ZINCRBY. As in Redis, it also parses the ZADD options, although this is undocumented.
+/// Handles ZINCRBY. The command also parses the ZADD options, which matches undocumented behavior in Redis.
 fn zincrby(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let options = ZaddOptions {
         incr: true,
@@ -181,7 +182,8 @@ pub(crate) fn apply(
         let decided = match options.decide(old, given) {
             Ok(decided) => decided,
             Err(error) => {
-                // Only INCR can fail, and it takes a single pair, so nothing has changed yet.
+                // The set has not been modified yet. This error occurs only with INCR, which takes a single
+                // score-member pair.
                 set.unchanged();
                 return Err(error);
             }
@@ -211,7 +213,7 @@ pub(crate) fn apply(
     Ok(Outcome::Done)
 }
 
-/// Opens the set for editing. Creates a missing set unless `only_existing` is set.
+/// Opens the sorted set for editing. If the key is missing, it is created unless `only_existing` is true.
 fn open<'d>(
     data: &'d mut Data<'_, '_>,
     key: &'d [u8],

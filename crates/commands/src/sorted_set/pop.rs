@@ -316,8 +316,8 @@ impl ZmpopRequest {
     }
 }
 
-/// Pops up to `count` members from one key and replies with them. Returns 0 without replying if there are no members or
-/// `count` is 0.
+/// Pops up to `count` members from one key, replies with them, and returns how many were popped. If the set is empty or
+/// `count` is 0, returns 0 and writes no reply.
 fn pop_from(
     ctx: &mut Ctx<'_, '_>,
     key: &[u8],

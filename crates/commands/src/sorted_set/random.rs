@@ -37,7 +37,7 @@ pub(crate) const ZRANDMEMBER: Command = Command {
     run: zrandmember,
 };
 
-/// Maximum number of members sampled with repetition. A larger reply would not fit in memory.
+/// Maximum number of members that ZRANDMEMBER returns when repeats are allowed. A larger reply would not fit in memory.
 const MAX_DRAWS: u64 = 1 << 26;
 
 fn zrandmember(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {

@@ -283,7 +283,8 @@ fn zrangestore(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
             };
             let members = range.map(|(member, score)| (member.to_cow(), score));
             match query.bounds {
-                // The size is known in advance, so choose the encoding up front, as Redis does.
+                // For a range of ranks, the size of the result is known in advance. Choose the final encoding before
+                // inserting, as Redis does.
                 Bounds::Rank(..) => Zset::from_unsorted(members, &limits),
                 Bounds::Score(_) | Bounds::Lex(..) => {
                     members.fold(Zset::new(), |mut result, (member, score)| {
@@ -324,8 +325,10 @@ struct Query<'a> {
 }
 
 impl<'a> Query<'a> {
-    /// Parses the bounds starting at argument `min`, and the options that follow. If the caller sets `order`, BYSCORE
-    /// and BYLEX are rejected. If the caller sets `rev`, REV is rejected. WITHSCORES is accepted only if `show` is set.
+    /// Parses the range bounds, which start at argument `min`, and the options after them.
+    ///
+    /// The other parameters select the allowed options. BYSCORE and BYLEX are allowed only if `order` is `None`, REV
+    /// only if `rev` is `None`, and WITHSCORES only if `show` is true.
     fn parse(
         args: Args<'a>,
         min: usize,
@@ -382,7 +385,7 @@ impl<'a> Query<'a> {
         })
     }
 
-    /// Returns the range of ranks that the query selects. Ranks count from the lowest score, even with REV.
+    /// Returns the range of ranks that the query selects. Rank 0 is always the lowest score, even with REV.
     fn ranks(&self, set: &Zset) -> Range<usize> {
         match self.bounds {
             Bounds::Rank(start, stop) => {

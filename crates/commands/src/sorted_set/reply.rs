@@ -14,8 +14,8 @@ pub(crate) fn member(reply: &mut Reply, member: Item<'_>) {
     }
 }
 
-/// Starts an array of `len` members. If `scores` is set, the array holds member-score pairs: nested in RESP3, flat in
-/// RESP2.
+/// Writes the array header for `len` members. If `scores` is true, the array holds member-score pairs. The pairs are
+/// nested arrays in RESP3 and are flattened in RESP2.
 pub(super) fn begin(reply: &mut Reply, len: usize, scores: bool) {
     if scores && reply.proto() == Proto::Resp2 {
         reply.array(len * 2);
@@ -35,8 +35,8 @@ pub(super) fn element(reply: &mut Reply, name: Item<'_>, score: f64, scores: boo
     }
 }
 
-/// Writes a score for ZSCAN, which uses text in both protocols. A listpack stores whole scores as integers, so they are
-/// written without exponent notation.
+/// Writes a score for ZSCAN, which returns scores as strings in both RESP2 and RESP3. A whole-number score from a
+/// listpack is written without an exponent, because the listpack stores it as an integer.
 pub(super) fn score_text(reply: &mut Reply, score: f64, in_listpack: bool) {
     const MAX_INTEGER_SCORE: f64 = (i64::MAX / 2) as f64;
     if in_listpack && score.fract() == 0.0 && score.abs() <= MAX_INTEGER_SCORE {

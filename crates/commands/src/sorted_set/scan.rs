@@ -42,7 +42,8 @@ fn zscan(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         return Ok(Outcome::Done);
     };
     let options = ScanOptions::parse(args.cursor(3), false)?;
-    // Buffer the members, because the next cursor comes before them in the reply.
+    // Collect the members in a temporary buffer. The reply starts with the next cursor, which is known only after the
+    // scan.
     let mut found = Vec::new();
     let mut seen = 0;
     loop {

@@ -34,7 +34,7 @@ impl Aggregate {
     }
 }
 
-/// Maps NaN to 0. NaN results from infinity times 0, or from adding opposite infinities.
+/// Replaces NaN with 0. A score becomes NaN when infinity is multiplied by 0, or when `+inf` and `-inf` are added.
 fn number(score: f64) -> f64 {
     if score.is_nan() { 0.0 } else { score }
 }
@@ -105,8 +105,8 @@ impl<'a> CombineInput<'a> {
         self.counted(score) * self.weight
     }
 
-    /// Keeps the members for which `decide` returns `true`. `decide` receives the member's weighted score in this
-    /// input, if any.
+    /// Filters `members`, keeping a member if `decide` returns `true`. The second argument of `decide` is the member's
+    /// weighted score in this input, or `None` if this input lacks the member.
     fn retain(
         &self,
         data: &mut Data<'_, '_>,
@@ -180,8 +180,8 @@ pub(super) fn inter(
     let Some((smallest, others)) = sources.split_first().filter(|(smallest, _)| smallest.len > 0) else {
         return Members::new();
     };
-    // The key of the smallest input may be given more than once. The repeats have the same scores, so they need no
-    // lookups.
+    // The smallest input's key may appear several times in the command. Handle these duplicates without lookups,
+    // because their members and scores are already known.
     let (same, others): (Vec<&CombineInput<'_>>, Vec<&CombineInput<'_>>) =
         others.iter().partition(|source| source.key == smallest.key);
     let plain = CombineInput {

@@ -1,4 +1,5 @@
-//! Tests of sorted set propagation, events, blocking, randomness, and sets too large for a listpack.
+//! Tests of sorted set commands: propagation, events, blocking and random sampling. Also covers sets that are too large
+//! for a listpack.
 
 use crate::testing::Fixture;
 

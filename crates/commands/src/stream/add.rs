@@ -101,7 +101,8 @@ enum RequestedId {
 }
 
 impl RequestedId {
-    /// Resolves the ID, given the stream's `last` ID. Returns `None` if no later ID can be generated.
+    /// Returns the ID for the new entry. `last` is the stream's last ID. Returns `None` if an ID must be generated but
+    /// no greater ID is available.
     fn after(self, last: StreamId, now_ms: i64) -> Option<StreamId> {
         match self {
             Self::Any => {
@@ -141,8 +142,9 @@ impl<'a> XaddArgs<'a> {
         let mut rest = args.cursor(2);
         loop {
             parsed.at = rest.at();
-            // Skip option matching for an argument that looks like an ID. `*` cannot be an option, because options are
-            // at least four bytes long. In practice, every other ID starts with a digit.
+            // If the argument looks like an entry ID, do not compare it with the option names. In practice, an ID is
+            // either `*` or starts with a digit. `*` cannot be an option, because option names have at least four
+            // bytes.
             match rest.peek() {
                 None => break,
                 Some(b"*") => break,
@@ -265,11 +267,11 @@ fn append<'f>(
     }
 }
 
-/// The producer ID and message name that identify a message for deduplication (IDMP).
+/// A producer ID and a message name. Together they identify a message for deduplication (IDMP).
 type MessageName<'a> = (&'a [u8], &'a [u8]);
 
-/// Logs XADD in a deterministic form. The logged command has the actual entry ID and message name, and an exact trim
-/// threshold.
+/// Logs XADD in a deterministic form. Any generated entry ID or IDMP message name is written out explicitly. An
+/// approximate trim is replaced with an exact trim.
 fn log(
     log: &mut Propagation,
     args: Args<'_>,

@@ -93,7 +93,8 @@ struct EntryClaim<'a> {
     now_ms: i64,
     min_idle_ms: i64,
     delivered_ms: i64,
-    /// The delivery count to set. If `None`, the count is incremented, except with JUSTID.
+    /// The new delivery count for claimed entries. If this is `None`, the existing count is incremented, or left
+    /// unchanged with JUSTID.
     deliveries: Option<u64>,
     just_id: bool,
     claimed: Vec<StreamId>,
@@ -200,8 +201,9 @@ impl<'a> EntryClaim<'a> {
     }
 }
 
-/// Finishes the edit. Logs a new consumer or a new last-delivered ID separately if no logged XCLAIM already implies
-/// that change.
+/// Finishes editing the stream. The claim may have created a consumer or changed the group's last-delivered ID.
+/// Replaying the logged XCLAIM commands normally reproduces these changes. If no logged XCLAIM covers a change, this
+/// function logs the change separately.
 fn finish(
     log: &mut crate::ctx::Propagation,
     mut stream: holdfast_storage::data::Edit<'_, Stream>,
@@ -297,8 +299,8 @@ fn xclaim(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     claim.just_id = options.just_id;
     claim.deliveries = options.deliveries;
     claim.delivered_ms = match options.delivered_ms {
-        // Accept a future time from a log, because the clock of the server that wrote the log may be ahead of the local
-        // clock.
+        // When replaying a log, accept a delivery time in the future. The original server's clock may be ahead of the
+        // local clock.
         Some(time) if obeys || (0..=now_ms).contains(&time) => time,
         Some(_) | None => now_ms,
     };
@@ -326,7 +328,7 @@ fn xclaim(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     Ok(Outcome::Done)
 }
 
-/// The default COUNT of XAUTOCLAIM. The command scans up to `ATTEMPTS_PER_ENTRY` entries for each requested entry.
+/// The default COUNT of XAUTOCLAIM. The command scans at most `COUNT * ATTEMPTS_PER_ENTRY` pending entries.
 const DEFAULT_COUNT: i64 = 100;
 const ATTEMPTS_PER_ENTRY: i64 = 10;
 /// Maximum COUNT, matching Redis's size limit for an array of IDs.

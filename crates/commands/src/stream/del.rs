@@ -107,7 +107,7 @@ pub(super) fn counted_ids(rest: &mut ArgCursor<'_>) -> Result<Ids, CmdError> {
     ids(rest.by_ref().take(count))
 }
 
-/// Returns the reply code for the result of deleting an entry.
+/// Converts the result of deleting an entry to the integer that is sent in the reply.
 pub(super) fn outcome(deleted: Deleted) -> i64 {
     match deleted {
         Deleted::Missing => -1,

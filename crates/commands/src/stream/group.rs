@@ -263,7 +263,7 @@ fn create(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         return Err(CmdError::msg("BUSYGROUP Consumer Group name already exists"));
     }
     if stream.is_new() {
-        // The event for the new key comes before the event for the group.
+        // Emit the keyspace event for creating the key before the event for creating the group.
         stream.finish(events::GROUP_CREATE, 1);
     } else {
         stream.note(events::GROUP_CREATE);
@@ -303,7 +303,7 @@ fn destroy(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         stream.unchanged();
         return ctx.done_int(0);
     }
-    // Wake the clients blocked on the group so that they see it is gone.
+    // Wake the clients that are blocked on this group, so that they notice that the group was destroyed.
     stream.wake();
     stream.note(events::GROUP_DESTROY);
     stream.finish_quietly(1);

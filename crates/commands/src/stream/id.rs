@@ -1,4 +1,5 @@
-//! Parses and formats stream IDs. As in Redis, numbers may use the forms that C's `strtoull` accepts (`+7`, ` 08`).
+//! Parses and formats stream IDs. As in Redis, the numbers in an ID are parsed like C's `strtoull`, so `+7` and ` 08`
+//! are valid.
 //!
 //! Must not know: streams.
 
@@ -63,7 +64,7 @@ fn parse(argument: &[u8], missing_seq: u64) -> Result<Given, CmdError> {
     if argument.len() > MAX_ID_BYTES {
         return Err(invalid());
     }
-    // Stop at a zero byte, as a C string does.
+    // Ignore everything after a NUL byte, as in a C string.
     let argument = argument.split(|byte| *byte == 0).next().unwrap_or(argument);
     let mut halves = argument.splitn(2, |byte| *byte == b'-');
     let ms = halves.next().and_then(number).ok_or_else(invalid)?;
@@ -124,7 +125,8 @@ pub(super) fn interval(argument: &[u8], end: IntervalEnd) -> Result<StreamId, Cm
     }
 }
 
-/// Builds an error that quotes arguments. Each part is truncated at a zero byte, like a C string.
+/// Builds an error message by concatenating `parts`, which may include client arguments. Each part is truncated at its
+/// first NUL byte, like a C string.
 pub(super) fn quoting(parts: &[&[u8]]) -> CmdError {
     let mut text = Vec::new();
     for part in parts {

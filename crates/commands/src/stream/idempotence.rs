@@ -1,5 +1,5 @@
-//! Deduplication of messages that producers resend: XADD's IDMP and IDMPAUTO options, XCFGSET and XIDMPRECORD.
-//! <https://redis.io/docs/latest/develop/data-types/streams/idempotency>
+//! Detects duplicates when a producer resends a message. Implements XCFGSET, XIDMPRECORD, and the IDMP and IDMPAUTO
+//! options of XADD. <https://redis.io/docs/latest/develop/data-types/streams/idempotency>
 
 use std::borrow::Cow;
 
@@ -62,7 +62,8 @@ pub(crate) const XIDMPRECORD: Command = Command {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct IdempotencyKey<'a> {
     producer: &'a [u8],
-    /// The message name, or `None` to derive it from the fields (IDMPAUTO).
+    /// The name that identifies the message for deduplication. It is `None` with IDMPAUTO, which derives the name from
+    /// the entry's fields.
     name: Option<&'a [u8]>,
     /// Argument index of the IDMP or IDMPAUTO keyword.
     at: usize,
@@ -95,10 +96,11 @@ impl<'a> IdempotencyKey<'a> {
         self.at == at
     }
 
-    /// Returns the producer and the message name.
+    /// Returns the producer ID and the message name.
     ///
-    /// `any_id` is true if the server generates the entry ID or the command is replayed from a log. If it is false,
-    /// returns an error, because a resent message could not be distinguished from a new one.
+    /// Pass `true` for `any_id` if the server generates the entry ID, or if the command is replayed from a log.
+    /// Otherwise the client chose the entry ID. That is an error, because the server could not tell a resent message
+    /// from a new message.
     pub(super) fn identify<'f>(
         &self,
         any_id: bool,
@@ -115,7 +117,8 @@ impl<'a> IdempotencyKey<'a> {
     }
 }
 
-/// Derives a message name from the content. Identical fields and values in the same order give the same name.
+/// Derives a message name by hashing the entry. Two entries get the same name if they have the same fields and values
+/// in the same order.
 fn fingerprint<'f>(fields: impl Iterator<Item = (&'f [u8], &'f [u8])>) -> Vec<u8> {
     let mut hash = Sha1::new();
     for part in fields.flat_map(|(field, value)| [field, value]) {

@@ -1,5 +1,5 @@
-//! Logs the effects of XREADGROUP and of claims. The logged commands include each pending entry's consumer and delivery
-//! time. Replay therefore does not depend on the clock or state of the replaying server.
+//! Logs the effects of XREADGROUP, XCLAIM and XAUTOCLAIM. The logged commands specify each pending entry's consumer and
+//! delivery time. Replaying them therefore gives the same result regardless of the server's clock or state.
 //!
 //! Must not know: arguments, replies.
 
@@ -29,8 +29,8 @@ pub(super) struct LoggedDelivery<'a> {
     pub(super) last_id: StreamId,
 }
 
-/// The changes made to a stream and its groups by deleting entries. They are logged as XACK and XDEL, because servers
-/// older than Redis 8.2 support neither XDELEX nor XACKDEL.
+/// The entries that an XDELEX or XACKDEL command has acknowledged or deleted. These changes are logged as XACK and
+/// XDEL, because servers older than Redis 8.2 do not support the original commands.
 #[derive(Debug, Default)]
 pub(super) struct Removals {
     acknowledged: BTreeMap<Box<[u8]>, Ids>,
@@ -82,8 +82,8 @@ fn log_ids(log: &mut Propagation, words: &[&[u8]], ids: &[StreamId]) {
 }
 
 impl StreamGroupName<'_> {
-    /// Logs that the entry is pending for the consumer. On replay, the pending entry is dropped if the stream does not
-    /// contain it.
+    /// Logs an XCLAIM that makes the entry pending for the consumer. If the entry is no longer in the stream, replaying
+    /// the XCLAIM removes the entry from the pending list instead.
     pub(super) fn log_delivery(self, log: &mut Propagation, delivery: LoggedDelivery<'_>) {
         let (mut time, mut count) = (itoa::Buffer::new(), itoa::Buffer::new());
         log.rewrite(&[

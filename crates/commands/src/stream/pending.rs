@@ -150,7 +150,7 @@ fn list(reply: &mut holdfast_resp::Reply, group: &ConsumerGroup, filter: &Pendin
                     reply.bulk(group.consumer(owner).name());
                     reply.int(idle);
                 }
-                // The entry has no owner because XNACK released it. It can be claimed immediately.
+                // XNACK has released this entry, so the entry has no owner and can be claimed immediately.
                 None => {
                     reply.bulk(b"");
                     reply.int(-1);

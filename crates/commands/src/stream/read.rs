@@ -86,7 +86,8 @@ fn xread(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let mut resolved = Vec::new();
     for key in parsed.keys.clone() {
         let argument = args.get(parsed.id_of(key));
-        // Look up the key even if the ID is not `$`, because a key of the wrong type must cause an error.
+        // Only the `$` ID needs the stream here. Look up the key for other IDs too, because a key of the wrong type
+        // must cause an error.
         let stream = ctx.data.read::<Stream>(args.get(key))?;
         places.push(match argument {
             b"$" => {
@@ -135,7 +136,8 @@ fn xread(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     Ok(Outcome::Done)
 }
 
-/// Writes up to `count` entries of one stream (0 means all), within the budget. The first entry is always written.
+/// Writes up to `count` entries of one stream. A `count` of 0 means no limit. Stops early if `budget` runs out, but
+/// always writes the first entry.
 fn write_entries<'a>(
     out: &mut holdfast_resp::Reply,
     entries: impl Iterator<Item = StreamEntry<'a>>,
@@ -177,7 +179,8 @@ pub(super) fn finish_streams(
     }
 }
 
-/// Blocks or replies with a null array when there is nothing to read.
+/// Handles a read that found no entries. Blocks the client if BLOCK was given and blocking is allowed. Otherwise
+/// replies with a null array.
 pub(super) fn nothing(
     ctx: &mut Ctx<'_, '_>,
     parsed: &ReadArgs<'_>,

@@ -25,12 +25,13 @@ pub(super) struct ReadArgs<'a> {
     pub(super) count: usize,
     /// Maximum number of entries across all streams.
     pub(super) max_count: Option<usize>,
-    /// Reply size in bytes at which no more entries are added.
+    /// The MAXSIZE limit, in bytes. Once the reply reaches this size, no more entries are added.
     pub(super) max_size: Option<usize>,
-    /// The BLOCK timeout in ms. `Some(None)` waits forever, and `None` does not block.
+    /// The BLOCK timeout in ms. `None` means that BLOCK was not given, and `Some(None)` means wait forever.
     pub(super) block: Option<Option<u64>>,
     pub(super) no_ack: bool,
-    /// Idle time in ms after which other consumers' pending entries are claimed.
+    /// The minimum idle time of the CLAIM option, in ms. Entries pending for other consumers are claimed once they have
+    /// been idle this long.
     pub(super) claim_ms: Option<i64>,
     /// Indices of the keys; the ids follow.
     pub(super) keys: Range<usize>,
@@ -106,7 +107,7 @@ impl<'a> ReadArgs<'a> {
         Ok(parsed)
     }
 
-    /// Returns the argument index of the ID for the key at index `key`.
+    /// Takes the argument index of a key, and returns the argument index of the corresponding ID.
     pub(super) fn id_of(&self, key: usize) -> usize {
         key + self.keys.len()
     }
@@ -119,7 +120,7 @@ fn positive(number: i64) -> Result<usize, CmdError> {
         .ok_or(CmdError::NotPositive)
 }
 
-/// The remaining entry and byte allowance of a reply. At least one entry is always allowed.
+/// The number of entries and bytes that may still be added to a reply. The first entry is always allowed.
 #[derive(Debug)]
 pub(super) struct StreamReplyBudget {
     left: usize,

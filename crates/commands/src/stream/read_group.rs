@@ -76,8 +76,8 @@ fn xreadgroup(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let header = ctx.reply.defer();
     let mut budget = StreamReplyBudget::new(&parsed, ctx.reply);
     let mut served = 0;
-    // If the client blocks, retry within the CLAIM idle time. That is the earliest point at which a newly delivered
-    // entry can become claimable.
+    // With CLAIM, a blocked client must retry on a timer, because entries become claimable as time passes. An entry
+    // delivered right now becomes claimable after `claim_ms`, so wait no longer than that.
     let mut retry_ms = parsed.claim_ms.map(i64::unsigned_abs);
     for (key, from) in parsed.keys.clone().zip(places) {
         let place = StreamGroupName {
@@ -175,8 +175,8 @@ struct GroupReader<'a, 'd> {
 }
 
 impl<'a, 'd> GroupReader<'a, 'd> {
-    /// Finds or creates the consumer, even if there is nothing to read. Returns the stream as `Err` if the group does
-    /// not exist.
+    /// Finds or creates the consumer. The consumer is created even if there is nothing to read. If the group does not
+    /// exist, returns `Err(stream)` to hand the stream back to the caller.
     fn begin(
         mut stream: Edit<'d, Stream>,
         place: StreamGroupName<'a>,
@@ -218,8 +218,8 @@ impl<'a, 'd> GroupReader<'a, 'd> {
         }
     }
 
-    /// Writes the consumer's pending entries and increments their delivery counts. The new counts are not propagated
-    /// now. Each count is logged with the next change to its entry.
+    /// Writes the consumer's pending entries to the reply and increments their delivery counts. This command does not
+    /// log the new counts. An entry's count reaches the log only when that entry is next changed.
     fn history(&mut self, out: &mut Reply, after: StreamId, count: usize, budget: &mut StreamReplyBudget) {
         let most = if count == 0 { usize::MAX } else { count };
         let ids: Vec<StreamId> = match (self.stream.group(self.place.group), after.next()) {
@@ -253,7 +253,8 @@ impl<'a, 'd> GroupReader<'a, 'd> {
         out.finish_array(header, written);
     }
 
-    /// Writes claimable and new entries. Returns `false` without writing if there are none.
+    /// Writes claimable pending entries to the reply, followed by new entries. If there are no such entries, writes
+    /// nothing and returns `false`.
     fn serve(
         &mut self,
         out: &mut Reply,
@@ -296,8 +297,8 @@ impl<'a, 'd> GroupReader<'a, 'd> {
         is_there.then(|| group.last_id.next()).flatten()
     }
 
-    /// Writes new entries. If `with_delivery` is set, they use the format of claimed entries, with an idle time and
-    /// delivery count of 0.
+    /// Writes new entries to the reply. If `with_delivery` is true, each entry includes an idle time and a delivery
+    /// count, like a claimed entry. Both values are 0.
     fn write_new(
         &self,
         out: &mut Reply,
@@ -365,8 +366,10 @@ impl<'a, 'd> GroupReader<'a, 'd> {
         self.changes += ids.len() as u64;
     }
 
-    /// Returns the pending entries that have been idle for at least `claim_ms`, longest idle first. Entries released by
-    /// XNACK come before all others, in order of release. Also records when the next entry becomes claimable.
+    /// Returns the pending entries that can be claimed. Entries released by XNACK come first, in order of release. They
+    /// are followed by the entries that have been idle for at least `claim_ms`, in descending order of idle time.
+    ///
+    /// Also sets `claimable_after_ms` to the time until the next entry becomes claimable.
     fn claimable(&mut self, claim_ms: i64, most: usize) -> Vec<StreamId> {
         let Some(group) = self.stream.group(self.place.group) else {
             return Vec::new();

@@ -1,5 +1,5 @@
-//! Stream tests for behavior that recorded Redis transcripts cannot cover: side effects, and features newer than the
-//! reference Redis version.
+//! Tests of the side effects of stream commands, and of features that the reference Redis version lacks. Neither can be
+//! tested with transcripts recorded from Redis.
 
 use crate::testing::Fixture;
 

@@ -1,6 +1,6 @@
 //! The trimming options of XADD and XTRIM.
 //!
-//! Must not know: the data that they trim.
+//! Must not know: the data being trimmed.
 
 use holdfast_storage::types::stream::{Bound, References, Stream, StreamLimits, Trim};
 
@@ -8,8 +8,8 @@ use super::id;
 use crate::args::ArgCursor;
 use crate::error::CmdError;
 
-/// Upper bound on the default LIMIT of an approximate trim, in entries. If `stream-node-max-entries` is 0,
-/// `DEFAULT_LIMIT` is used instead.
+/// Cap on the default LIMIT of an approximate trim, in entries. The default LIMIT is 100 times
+/// `stream-node-max-entries`, or `DEFAULT_LIMIT` if that setting is 0.
 const MAX_DEFAULT_LIMIT: u64 = 1_000_000;
 const DEFAULT_LIMIT: u64 = 10_000;
 
@@ -30,12 +30,12 @@ struct TrimArgPositions {
     references: Option<usize>,
     operator: Option<usize>,
     threshold: usize,
-    /// Argument index of LIMIT, which is followed by its count.
+    /// Argument index of the LIMIT keyword. The count is the next argument.
     limit: Option<usize>,
 }
 
 impl TrimArgs {
-    /// Consumes a trimming option. Returns `false` if the next argument is not one.
+    /// Consumes the next argument if it is a trimming option. Returns `false` otherwise.
     pub(super) fn take(&mut self, rest: &mut ArgCursor<'_>) -> Result<bool, CmdError> {
         let has_more = rest.left() > 1;
         for (word, references) in [
@@ -45,7 +45,7 @@ impl TrimArgs {
         ] {
             if rest.accept(word) {
                 self.places.references = Some(rest.at() - 1);
-                // Only one of these options is allowed, and only once.
+                // A command may contain only one KEEPREF, DELREF or ACKED option.
                 return match self.references.replace(references) {
                     None => Ok(true),
                     Some(_) => Err(CmdError::Syntax),
@@ -76,7 +76,7 @@ impl TrimArgs {
         Ok(true)
     }
 
-    /// Consumes the optional `=` or `~` between MAXLEN or MINID and its threshold.
+    /// Consumes the optional `=` or `~` that precedes the MAXLEN or MINID threshold.
     fn threshold(&mut self, rest: &mut ArgCursor<'_>) -> Result<(), CmdError> {
         if self.bound.is_some() {
             return Err(CmdError::msg(
@@ -102,8 +102,10 @@ impl TrimArgs {
         Ok(())
     }
 
-    /// Checks that the options are compatible. If `must_trim` is set, MAXLEN or MINID is required. If the command is
-    /// replayed from a log (`obeys`), LIMIT is allowed without `~`, because logs record exact trims.
+    /// Checks that the options are compatible. If `must_trim` is true, MAXLEN or MINID is required.
+    ///
+    /// LIMIT normally requires `~`. This rule is skipped if the command is replayed from a log (`obeys` is true),
+    /// because approximate trims are logged without `~`.
     pub(super) fn check(&self, must_trim: bool, obeys: bool) -> Result<(), CmdError> {
         if self.limit.is_some_and(|limit| limit > 0) && self.bound.is_none() {
             return Err(CmdError::msg(
@@ -143,10 +145,11 @@ impl TrimArgs {
         })
     }
 
-    /// Returns the argument as it should be logged. An approximate trim is logged as the equivalent exact trim.
+    /// Returns the text to log for the argument at index `at`. An approximate trim is logged as the equivalent exact
+    /// trim.
     ///
-    /// Returns `None` if the argument has no effect and should be omitted. Servers older than Redis 8.2 may not support
-    /// such arguments.
+    /// Returns `None` if the argument has no effect. Such an argument is left out of the log, because servers older
+    /// than Redis 8.2 may not support it.
     pub(super) fn logged<'a>(&self, at: usize, argument: &'a [u8], exact: &'a [u8]) -> Option<&'a [u8]> {
         if self.has_idle_reference() && self.places.references == Some(at) {
             return None;
@@ -171,7 +174,8 @@ impl TrimArgs {
         }
     }
 
-    /// Returns the MAXLEN or MINID threshold with which an exact trim would leave the stream's current entries.
+    /// Returns the MAXLEN or MINID threshold to log after `stream` has been trimmed. An exact trim with this threshold
+    /// keeps the same entries.
     pub(super) fn exact_threshold(&self, stream: &Stream) -> id::IdText {
         match self.bound {
             Some(Bound::MinId(_)) if stream.is_empty() => {
@@ -187,8 +191,8 @@ impl TrimArgs {
         (self.bound.is_some() && self.approximate) || self.has_idle_reference()
     }
 
-    /// Returns `true` if KEEPREF, DELREF or ACKED was given but has no effect. This applies to KEEPREF, which is the
-    /// default, and to all three if no trim was requested.
+    /// Returns `true` if KEEPREF, DELREF or ACKED was given but has no effect. KEEPREF never has an effect, because it
+    /// is the default. DELREF and ACKED have no effect unless the command trims the stream.
     fn has_idle_reference(&self) -> bool {
         self.references
             .is_some_and(|references| references == References::Keep || self.bound.is_none())

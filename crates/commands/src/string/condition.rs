@@ -1,5 +1,5 @@
-//! The value conditions of SET and DELEX: IFEQ, IFNE, IFDEQ and IFDNE. The last two compare the 64-bit XXH3 digest that
-//! DIGEST returns.
+//! The value conditions of SET and DELEX: IFEQ, IFNE, IFDEQ and IFDNE. IFDEQ and IFDNE compare the value's 64-bit XXH3
+//! hash, as returned by the DIGEST command.
 
 use holdfast_storage::data::StrRef;
 use twox_hash::XxHash3_64;

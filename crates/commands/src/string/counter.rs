@@ -144,7 +144,7 @@ fn incrbyfloat(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         IncrByFloatError::NotAFloat => CmdError::NotFloat,
         IncrByFloatError::NanOrInfinity => CmdError::NanOrInfinity,
     })?;
-    // Store even a whole-number result as text. Only INCR and SET produce the integer encoding.
+    // Store the result as text, even if it is a whole number. Only INCR and SET produce the integer encoding.
     let value = Value::Str(sum.clone().into());
     ctx.data
         .set(key, value, Expiry::Keep, Event(Class::String, "incrbyfloat"));

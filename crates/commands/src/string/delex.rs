@@ -93,7 +93,7 @@ fn delifeq(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 fn delete_if(ctx: &mut Ctx<'_, '_>, key: &[u8], condition: Option<ValueCondition<'_>>) -> CmdResult {
     let met = match condition {
         None => ctx.data.exists(key),
-        // A missing key is never deleted, regardless of the condition.
+        // If the key is missing, there is nothing to delete, so treat every condition as not met.
         Some(condition) => match ctx.data.string_for_write(key)? {
             None => false,
             stored => condition.holds(stored),

@@ -24,7 +24,7 @@ impl ExpiryUnit {
         ("PXAT", Self::UnixMilliseconds),
     ];
 
-    /// Converts `value` to a Unix time in ms. Returns an error if it is not positive or overflows.
+    /// Converts `value` to a Unix time in ms. Returns an error if `value` is not positive or the conversion overflows.
     pub(crate) fn resolve(self, value: i64, now_ms: i64, command: &'static str) -> Result<i64, CmdError> {
         let (scale, base_ms) = match self {
             Self::Seconds => (1000, now_ms),
@@ -40,7 +40,8 @@ impl ExpiryUnit {
     }
 }
 
-/// An unparsed expiry option. Its number is validated last, so any other error takes precedence.
+/// An expiry option whose time argument has not been parsed yet. The time is validated last, so that errors in other
+/// arguments are reported first.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ExpiryArg<'a>(Option<(ExpiryUnit, &'a [u8])>);
 
@@ -50,8 +51,8 @@ impl<'a> ExpiryArg<'a> {
         self.0.is_none()
     }
 
-    /// Consumes an expiry option and its number, if they come next. An option may be repeated, but not combined with a
-    /// different one.
+    /// Consumes an expiry option and its time argument, if they come next. An option may be repeated, but different
+    /// options such as EX and PX cannot be combined.
     pub(crate) fn take(&mut self, rest: &mut ArgCursor<'a>) -> bool {
         let mut probe = rest.clone();
         let Some((_, unit)) = ExpiryUnit::WORDS.into_iter().find(|(word, _)| probe.accept(word)) else {

@@ -119,7 +119,7 @@ fn getex(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     }
     let now_ms = ctx.data.now_ms;
     match expiry.resolve(now_ms, "getex")? {
-        // Only an absolute time can be in the past.
+        // The expiry time has already passed. This can happen only with EXAT or PXAT.
         Some(at) if at <= now_ms && ctx.data.on_expired == OnExpired::Remove => {
             ctx.data.delete(key);
             ctx.log.rewrite(&[b"DEL", key]);

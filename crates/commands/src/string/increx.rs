@@ -186,7 +186,7 @@ fn integers(ctx: &mut Ctx<'_, '_>, key: &[u8], options: &IncrexOptions<'_>) -> R
         return Ok(Step::Refused(old));
     }
     let delta = i64::try_from(within - i128::from(old)).map_err(|_| CmdError::Overflow)?;
-    // The bounds fit in 64 bits, so any value between them does too.
+    // This conversion cannot fail, because the value lies between two 64-bit bounds.
     let new = i64::try_from(within).map_err(|_| CmdError::Overflow)?;
     Ok(Step::To(new, delta))
 }
@@ -228,7 +228,7 @@ fn floats(
     }
 }
 
-/// Stores the new value with the requested expiry. Logs the result rather than the request.
+/// Stores the new value with the requested expiry. Logs the resulting value instead of the INCREX command.
 fn write(
     ctx: &mut Ctx<'_, '_>,
     key: &[u8],

@@ -4,10 +4,13 @@
 //! common[i][j] = length of the longest common subsequence of the first i bytes of `a` and the first j bytes of `b`
 //!
 //!              b: 0  1  2 .. m
-//!          a:  0  0  0  0    0        walked back from the corner n, m: equal bytes step diagonally,
-//!              1  0                   others to the larger neighbour (left if equal)
+//!          a:  0  0  0  0    0
+//!              1  0
 //!              n  0
 //! ```
+//!
+//! The subsequence is found by backtracking from cell (n, m). If the two bytes are equal, move diagonally. Otherwise
+//! move up or left, whichever cell is larger. On a tie, move left.
 
 use std::borrow::Cow;
 
@@ -112,8 +115,8 @@ struct Match {
     len: usize,
 }
 
-/// The part of the LCS table needed for backtracking. It has one bit per cell, which is set if the cell is larger than
-/// its left neighbour.
+/// A compact LCS table that stores only the information needed for backtracking. Each cell is reduced to one bit. The
+/// bit is 1 if the cell's value is larger than that of its left neighbour.
 struct LcsTable<'t> {
     a: &'t [u8],
     b: &'t [u8],
@@ -122,8 +125,10 @@ struct LcsTable<'t> {
 }
 
 impl<'t> LcsTable<'t> {
-    /// Computes the rows, 64 cells at a time, and stores them if `keep` is set. Rejects inputs for which Redis would
-    /// need more than `max_bytes` of memory. This implementation needs 1/32 as much.
+    /// Computes the table row by row, 64 cells at a time. The rows are stored only if `keep` is true.
+    ///
+    /// Returns an error if Redis would need more than `max_bytes` of memory for these strings, even though this
+    /// implementation needs only 1/32 as much.
     ///
     /// Source: H. Hyyrö, "Bit-parallel LCS-length computation revisited" (2004).
     fn fill(a: &'t [u8], b: &'t [u8], keep: bool, max_bytes: usize) -> Result<Self, CmdError> {
@@ -135,8 +140,8 @@ impl<'t> LcsTable<'t> {
         }
         let places = places(a, b);
         let mut grows = Bits::with_capacity(if keep { a.len() * b.len() } else { 0 });
-        // A clear bit marks a cell that is larger than its left neighbour. The first row of the table is all zeros, so
-        // all bits are initially set.
+        // In `flat`, a bit is 1 if the cell equals its left neighbour, and 0 if the cell is larger. All cells in the
+        // first row are equal (zero), so every bit starts as 1.
         let mut flat = vec![u64::MAX; b.len().div_ceil(64)];
         let last_bits = b.len() - b.len().saturating_sub(1) / 64 * 64;
         let last = flat.len().saturating_sub(1);
@@ -159,8 +164,9 @@ impl<'t> LcsTable<'t> {
         Ok(Self { a, b, grows, total })
     }
 
-    /// Returns `true` if backtracking should move up at a mismatch, skipping a byte of `a`. This is the case if the
-    /// cell is larger than its left neighbour, because its value must then come from the cell above.
+    /// Returns `true` if backtracking should move up when the bytes differ, which skips a byte of `a`. Backtracking
+    /// moves up if the cell is larger than its left neighbour. The cell's value must then have come from the cell
+    /// above.
     fn is_up(&self, i: usize, j: usize) -> bool {
         self.grows.get(i * self.b.len() + j)
     }
@@ -196,7 +202,8 @@ impl<'t> LcsTable<'t> {
     }
 }
 
-/// Returns, for each byte value in `a`, a bitmap of its positions in `b`. Other byte values get an empty bitmap.
+/// Returns one bitmap per byte value, marking the positions where that byte occurs in `b`. The bitmap is left empty if
+/// the byte does not occur in `a`.
 fn places(a: &[u8], b: &[u8]) -> Vec<Vec<u64>> {
     let mut places = vec![Vec::new(); 256];
     for x in a {

@@ -96,7 +96,8 @@ fn msetex(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     ctx.done_int(1)
 }
 
-/// Logs the key-value pairs in arguments 2 to `end`, using commands that servers older than Redis 8.4 support.
+/// Logs the key-value pairs in arguments `2..end` as MSET or SET commands, because servers older than Redis 8.4 do not
+/// support MSETEX.
 fn log(ctx: &mut Ctx<'_, '_>, args: Args<'_>, end: usize, how: Expiry) {
     let mut at = itoa::Buffer::new();
     let words: &[&[u8]] = match how {

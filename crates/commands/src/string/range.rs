@@ -86,7 +86,8 @@ fn part(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 
 /// Returns the bytes from `start` to `end` inclusive. Negative indices count from the end.
 fn slice(text: &[u8], start: i64, end: i64) -> &[u8] {
-    // Two negative indices in reverse order select nothing, even if both are before the start of the string.
+    // If both indices are negative and `start > end`, the result is empty. This holds even if both point before the
+    // start of the string.
     if start < 0 && end < 0 && start > end {
         return b"";
     }

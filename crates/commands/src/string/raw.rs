@@ -1,4 +1,6 @@
-//! Strings as arrays of bytes that commands change in place. Must not know: any command in particular.
+//! Helpers for commands that modify the bytes of a string in place.
+//!
+//! Must not know: individual commands.
 
 use std::ops::Range;
 
@@ -15,8 +17,8 @@ pub(crate) fn check_len(limits: &Limits, a: usize, b: usize) -> Result<usize, Cm
         .ok_or(CmdError::StringTooLong)
 }
 
-/// Modifies the string at `key`, creating it if needed, and records the change. Existing bytes outside `touches` must
-/// not change.
+/// Modifies the string at `key`, creating it if needed, and records the change. The callback may overwrite existing
+/// bytes only within the range `touches`.
 pub(crate) fn change<R>(
     data: &mut Data<'_, '_>,
     key: &[u8],
@@ -27,10 +29,11 @@ pub(crate) fn change<R>(
     change_if(data, key, event, touches, |text| (true, change(text)))
 }
 
-/// The `touches` range of a change that may affect any byte.
+/// The value to pass as `touches` if any byte of the string may be modified.
 pub(crate) const ANYWHERE: Range<usize> = 0..usize::MAX;
 
-/// Modifies the string at `key`. The change is recorded, and a missing key is created, only if `change` returns `true`.
+/// Calls `change` on the string at `key`. The callback returns `true` if it modified the string. Only in that case does
+/// this function record the modification, and create the key if it was missing.
 pub(crate) fn change_if<R>(
     data: &mut Data<'_, '_>,
     key: &[u8],
@@ -49,8 +52,8 @@ pub(crate) fn change_if<R>(
     Ok(result)
 }
 
-/// Modifies the string at `key`, if it exists, without a keyspace event. The change is recorded only if `change`
-/// returns `true`.
+/// Calls `change` on the string at `key`, if the key exists. The modification is recorded only if the callback returns
+/// `true`. No keyspace event is emitted.
 pub(crate) fn change_quietly<R>(
     data: &mut Data<'_, '_>,
     key: &[u8],
@@ -64,8 +67,8 @@ pub(crate) fn change_quietly<R>(
 pub(crate) fn grow(text: &mut Vec<u8>, len: usize) -> bool {
     let shorter = text.len() < len;
     if shorter && len / 2 > text.len() {
-        // Most of the string is padding, so allocate zeroed memory instead of writing zeros. Such memory costs nothing
-        // until it is written, so the shard is locked for less time.
+        // Most of the new string is padding, so allocate zeroed memory instead of writing zeros. Zeroed pages cost
+        // nothing until they are first written. This shortens the time that the shard stays locked.
         let mut longer = vec![0; len];
         longer[..text.len()].copy_from_slice(text);
         *text = longer;

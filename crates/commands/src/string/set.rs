@@ -71,7 +71,8 @@ fn set(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     ctx.done_ok()
 }
 
-/// Stores argument `i` as a string. A long argument with its own allocation is stored by reference.
+/// Stores argument `i` as a string. If the argument is large and has its own allocation, it is shared instead of
+/// copied.
 #[inline]
 pub(crate) fn store(ctx: &mut Ctx<'_, '_>, key: &[u8], args: Args<'_>, i: usize, how: Expiry, event: Event) {
     if args.is_shared(i) {
@@ -201,7 +202,7 @@ mod tests {
         );
     }
 
-    /// These options were added in Redis 8.4. Valkey 8.1 also has IFEQ.
+    /// Tests IFEQ, IFNE, IFDEQ and IFDNE, which were added in Redis 8.4. Valkey 8.1 also has IFEQ.
     #[test]
     fn conditions_on_the_value() {
         let mut f = Fixture::new();

@@ -1,6 +1,7 @@
 //! Converts entries, cluster state and node metadata to and from protobuf. All input from the network or disk is
-//! validated here, so other modules see only valid identifiers and ranges. Must not know: where the bytes come from or
-//! go.
+//! validated here, so other modules see only valid identifiers and ranges.
+//!
+//! Must not know: the source or destination of the bytes.
 
 mod entry;
 mod state;

@@ -1,4 +1,6 @@
-//! Handles messages to and from other nodes. Must not know: the transport.
+//! Handles messages to and from other nodes.
+//!
+//! Must not know: the transport.
 
 use raft::eraftpb::{Message, MessageType};
 
@@ -12,7 +14,7 @@ use crate::state::{Endpoint, MAX_NODES};
 
 /// Maximum number of messages waiting for a disk write. Beyond this, incoming messages that need a write are dropped.
 const MAX_AWAITING: usize = 4096;
-/// Maximum number of voter addresses that other nodes have reported and that this node has not tried yet.
+/// Maximum number of untried voter addresses to remember. Other nodes report these addresses.
 const MAX_VOTER_HINTS: usize = 16;
 
 impl ConsensusEngine {
@@ -66,9 +68,9 @@ impl ConsensusEngine {
             }
         }
         if envelope.to != self.meta.raft_id && envelope.to != 0 {
-            // The sender thinks that another member is still at this address. Correct it with the next periodic status
-            // message. An immediate reply could start an endless message loop between nodes that announce wrong
-            // addresses.
+            // The sender thinks that another member is still at this address. Let the next periodic status message
+            // correct the sender. Do not reply immediately, because nodes that announce wrong addresses could then
+            // reply to each other forever.
             if room {
                 self.mistaken.insert(from);
             }
@@ -208,8 +210,8 @@ impl ConsensusEngine {
         );
         match kind {
             MessageType::MsgHeartbeat if message.commit > self.raft.raft.raft_log.last_index() => {
-                // The leader believes that this node has stored entries that the node has in fact lost. Reject the
-                // message, because Raft would abort the process on it.
+                // This node has lost entries, but the leader believes that the node still has them. Reject the message,
+                // because it would make Raft abort the process.
                 return Err(Malformed("a commit index beyond the log"));
             }
             MessageType::MsgAppendResponse
@@ -217,7 +219,8 @@ impl ConsensusEngine {
             {
                 return Err(Malformed("an answer beyond the log"));
             }
-            // Drop the message to bound the queue waiting for the disk. It will be resent.
+            // Drop the message, because too many messages are already waiting for disk writes. The leader will resend
+            // it.
             MessageType::MsgAppend | MessageType::MsgSnapshot if self.awaiting.len() >= MAX_AWAITING => {
                 return Ok(());
             }
@@ -331,8 +334,8 @@ impl ConsensusEngine {
         if to == self.meta.raft_id {
             return;
         }
-        // Learners need few heartbeats, because status replies keep them in contact with the leader. A lagging learner
-        // does need them, because a heartbeat triggers the sending of its missing entries.
+        // Skip most heartbeats to learners, because the replies to their status messages keep them in contact with the
+        // leader. A lagging learner gets every heartbeat, because heartbeats make Raft send the missing entries.
         if message.get_msg_type() == MessageType::MsgHeartbeat && self.leadership.is_some() {
             let round = self.ticks / timing::HEARTBEAT_TICKS as u64;
             let learner = self.raft.raft.prs().conf().learners().contains(&to);
@@ -358,8 +361,8 @@ impl ConsensusEngine {
             applied: self.state.index,
             node_group_epoch,
             offset: self.report.offset,
-            // A node with a stuck disk is not ready, because anything it accepts would be lost. A node is also not
-            // ready until its start count is on disk, because the next start must not reuse that number.
+            // A node with a stuck disk is not ready, because anything it accepts would be lost. A node also has to
+            // persist its start count before it is ready. Otherwise it could reuse the same count after a restart.
             ready: self.report.ready
                 && self.persisted_number > 0
                 && !self.stuck(self.timing.replace_voter_ms),
@@ -381,7 +384,7 @@ impl ConsensusEngine {
             let turn = self.turn(self.state.nodes.len());
             let voters = self.state.voters().map(|node| node.raft_id);
             let mut others: Vec<RaftId> = voters.chain(self.hint.take()).collect();
-            // Every voter this node knows may have left, so also try one other member, round-robin.
+            // All known voters may have left the cluster, so also try one other member, chosen round-robin.
             let next = self.state.nodes.values().nth(turn);
             others.extend(next.map(|node| node.raft_id));
             // Members may have swapped addresses on restart. Also try the addresses in the cluster state, including
@@ -415,11 +418,11 @@ impl ConsensusEngine {
         self.ticks as usize / timing::HEARTBEAT_TICKS % count.max(1)
     }
 
-    /// Tells the sender of a status message where to find the leader. Called when this node is not the leader. The
-    /// sender may no longer be a member.
+    /// Replies to a status message with the leader's address. Called when this node is not the leader. The sender may
+    /// no longer be a member.
     ///
-    /// If no leader is known, replies with another voter's address instead, because the sender and that voter may not
-    /// know each other's new addresses.
+    /// If no leader is known, replies with another voter's address instead. This helps the sender and that voter find
+    /// each other after their addresses have changed.
     fn point_to_leader(&mut self, to: RaftId) {
         if !self.in_contact() {
             let heard: Vec<RaftId> = self
@@ -488,8 +491,8 @@ impl ConsensusEngine {
                 nodes.collect()
             };
             let (down, readable) = (known(&grant.down), known(&grant.readable));
-            // Record the version of the two lists only if this node knows every member in them, which a new node may
-            // not. Until then, the leader keeps resending the lists.
+            // Record the version of the `down` and `readable` lists only if this node knows every member in them. A new
+            // node may not know all members yet. The leader keeps resending the lists until the version is recorded.
             if down.len() == grant.down.len() && readable.len() == grant.readable.len() {
                 self.health = grant.health;
             }

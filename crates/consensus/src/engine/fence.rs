@@ -15,8 +15,8 @@ pub(super) struct LeaseFence {
     /// Sequence number of the disk write that last raised the fence time. This node does not reply to any leader until
     /// that write completes.
     written: u64,
-    /// Time on the `patient` clock since which `longest_ms` has tracked the longest announced fence time. Earlier
-    /// announcements are covered by the fence time on disk.
+    /// Start of the period that `longest_ms` covers, on the `patient` clock. `longest_ms` is the longest fence time
+    /// announced in this period. The fence time on disk covers earlier announcements.
     since: u64,
     longest_ms: u64,
 }
@@ -31,10 +31,10 @@ impl ConsensusEngine {
         }
     }
 
-    /// Records the fence time from a leader's message: how long that leader's leases may remain valid after the
-    /// message. Older versions send 0.
+    /// Records the fence time from a leader's message. The fence time is how long that leader's leases may remain valid
+    /// after the message. Older versions send 0.
     ///
-    /// Returns `true` if this node may reply. It may do so only once the fence time is on disk, because the value must
+    /// Returns `true` if the fence time is on disk. This node must not reply before then, because the value must
     /// survive a restart.
     pub(super) fn note_fence(&mut self, told_ms: u64) -> bool {
         let told_ms = told_ms.max(self.timing.fence_ms);

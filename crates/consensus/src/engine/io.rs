@@ -1,4 +1,6 @@
-//! The engine's inputs and outputs. Must not know: which component performs the I/O.
+//! The engine's inputs and outputs.
+//!
+//! Must not know: which component performs the I/O.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +22,7 @@ pub struct ConsensusConfig {
     pub seeds: Seeds,
     /// Seed of this node's random choices.
     pub random: u64,
-    /// Number of log entries after which a snapshot is taken and the log is compacted.
+    /// Interval between snapshots, in log entries. The log is compacted after each snapshot.
     pub snapshot_every: u64,
 }
 
@@ -71,8 +73,8 @@ pub struct DataPlaneReport {
     /// True if the data set is complete: loaded, and not in the middle of a full synchronization. A primary must be
     /// ready to get a lease, and a replica must be ready to be promoted.
     pub ready: bool,
-    /// The value of `replica-priority`. 0 means that this node is never promoted, as does
-    /// `cluster-replica-no-failover`.
+    /// The value of `replica-priority`. A node with priority 0 is never promoted. `cluster-replica-no-failover` has the
+    /// same effect as priority 0.
     pub priority: u32,
 }
 
@@ -99,7 +101,7 @@ pub enum ConsensusInput {
     Report(DataPlaneReport),
     /// The data files have been loaded.
     Loaded {
-        /// True if the files held the data from this node's previous run, so the restart did not leave it empty.
+        /// True if the node restored the data of its previous run from its files.
         kept: bool,
     },
     /// CLUSTER MEET.
@@ -163,7 +165,7 @@ pub struct Persist {
     pub clear_log: bool,
     /// Entries before this index may be dropped.
     pub compact_to: u64,
-    /// Contiguous entries. They replace any existing entries from the first one's index onward.
+    /// Consecutive log entries to write. Existing entries at or after the first new index are replaced.
     pub entries: Vec<proto::LogEntry>,
 }
 
@@ -173,7 +175,7 @@ pub enum ProposeError {
     /// The proposal is invalid. Nothing changed.
     #[error(transparent)]
     Rejected(#[from] Rejected),
-    /// Too many proposals are pending. This one was not sent.
+    /// The proposal was not sent, because too many proposals are pending.
     #[error("too many proposals are waiting")]
     Busy,
     /// No majority answered in time. The proposal may still take effect.
@@ -202,7 +204,7 @@ pub enum ConsensusEvent {
     },
     /// The leader changed. `None` means that no leader is known.
     Leader(Option<NodeId>),
-    /// The node to meet is in this node's cluster, or is this node itself.
+    /// The target of a meet attempt is in this node's cluster, or the target is this node itself.
     Met {
         /// The requested address.
         with: BusAddress,
@@ -214,8 +216,8 @@ pub enum ConsensusEvent {
         /// The reason for the refusal.
         reason: String,
     },
-    /// The cluster that this node is joining replied once and then went silent. It may already have admitted this node,
-    /// so this node keeps retrying unless it is reset.
+    /// This node is joining a cluster that replied once and then went silent. The cluster may already have admitted
+    /// this node, so the node keeps retrying unless it is reset.
     JoinUnanswered {
         /// The address tried last.
         with: BusAddress,
@@ -228,7 +230,7 @@ pub enum ConsensusEvent {
     Down(Vec<NodeId>),
     /// The replicas that hold their node group's data, according to the leader. Other replicas have no data yet.
     Readable(Vec<NodeId>),
-    /// This replica's primary is shutting down and asks it to take over.
+    /// The primary is shutting down and asks this replica to take over.
     Offer {
         /// The node group's current epoch.
         epoch: u64,
@@ -255,8 +257,8 @@ pub struct ConsensusOutput {
     pub events: Vec<ConsensusEvent>,
     /// A new view.
     pub view: Option<View>,
-    /// The new expiry time of this primary's lease, if it changed, in milliseconds on the caller's clock. 0 means no
-    /// lease.
+    /// The new expiry time of this primary's lease, in milliseconds on the caller's clock. `None` means that the lease
+    /// is unchanged, and 0 means that there is no lease.
     pub lease_until_ms: Option<u64>,
 }
 

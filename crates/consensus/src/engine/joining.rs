@@ -1,6 +1,6 @@
-//! Handles two nodes meeting and forming one cluster.
+//! Merges two nodes into one cluster when they meet.
 //!
-//! The nodes exchange greeting messages. Both rank the two greetings by the same total order, so they agree on which
+//! The nodes exchange greeting messages. Both nodes compare the greetings by the same rules, so they agree on which
 //! node joins the other. A multi-node cluster never joins another cluster. The joining node's state must not change
 //! while its request is in flight, so the node freezes the state until it gets a reply.
 //!
@@ -28,7 +28,7 @@ const UNKNOWN_NODE_REASON: &str = "the node at that address is not listed in nod
 const RETRY_TICKS: u64 = 16;
 /// Maximum number of greetings sent before a meet attempt is abandoned.
 const MAX_GREETINGS: u64 = 20;
-/// Number of unanswered join requests to one node before trying the next.
+/// Number of join requests to send to an unresponsive node before trying the next node.
 const JOIN_ATTEMPTS_PER_NODE: u64 = 3;
 /// Maximum number of endpoints remembered for the cluster being joined.
 const MAX_JOIN_ENDPOINTS: usize = 8;
@@ -45,11 +45,11 @@ pub(super) struct JoinTarget {
     pub(super) cluster: Option<ClusterId>,
     /// Endpoints of the cluster's nodes. The first is tried next. Never empty.
     pub(super) doors: Vec<Endpoint>,
-    /// The target cluster's only node, if it was a single-node cluster when the join was requested. If that node later
-    /// appears in another cluster, the target cluster no longer exists.
+    /// The only node of the target cluster, or `None` if the cluster had several nodes when the join was requested. If
+    /// this founder later appears in another cluster, the target cluster no longer exists.
     pub(super) founder: Option<NodeId>,
-    /// True once the target cluster has replied. From then on, it may have admitted this node. Before that, this node
-    /// can safely abandon the join.
+    /// True once the target cluster has replied. This node can safely abandon the join only before the first reply,
+    /// because afterwards the cluster may have admitted it.
     pub(super) has_answered: bool,
 }
 
@@ -59,8 +59,8 @@ impl JoinTarget {
         self.cluster.is_none_or(|wanted| wanted == cluster)
     }
 
-    /// Replaces the fallback endpoints, which are tried when the first one does not reply. Returns `true` if they
-    /// changed.
+    /// Replaces the fallback endpoints, which are tried when the first endpoint does not reply. Returns `true` if the
+    /// list changed.
     fn note_all(&mut self, doors: impl Iterator<Item = Endpoint>) -> bool {
         let before = self.doors.split_off(self.doors.len().min(1));
         for door in doors {
@@ -80,8 +80,8 @@ pub(super) struct Joining {
     persist: u64,
     /// True if the request should be sent as soon as the `persist` write completes.
     is_due: bool,
-    /// A value from the target cluster, or 0 if none has arrived yet. The join request echoes it to prove that the
-    /// cluster can reach this node.
+    /// The challenge number sent by the target cluster, or 0 if it has not arrived yet. The join request echoes this
+    /// number to prove that the cluster can reach this node.
     challenge: u64,
     /// Requests since the last answer.
     unanswered: u64,
@@ -126,8 +126,8 @@ impl ConsensusEngine {
         for address in going {
             self.greet(address, false, true);
         }
-        // Contact the seeds if this cluster has no slots, because they may belong to a cluster that does. Also contact
-        // the seeds after losing contact with the leader, because addresses may have changed.
+        // Contact the seeds if this cluster has no slots, because the seeds may belong to a cluster that has slots.
+        // Also contact the seeds after losing contact with the leader, because addresses may have changed.
         if self.is_empty() || self.joining.is_some() || !self.in_contact() {
             for seed in self.config.seeds.at.clone() {
                 self.greet(seed, true, true);
@@ -135,8 +135,8 @@ impl ConsensusEngine {
         }
     }
 
-    /// Returns `true` if no other node is about to join this node's cluster. The newcomer would be stranded if this
-    /// node left for another cluster.
+    /// Returns `true` if no other node is about to join this node's cluster. Only then may this node leave for another
+    /// cluster, because leaving would strand the joining node.
     fn is_settled(&self) -> bool {
         self.proposals.len() == 0 && self.raft.raft.raft_log.last_index() == self.state.index
     }
@@ -235,21 +235,21 @@ impl ConsensusEngine {
                 return Ok(());
             }
             let formed = theirs.nodes > 1 || theirs.slots > 0;
-            // Two nodes that could not see each other may each have created a cluster. A total order decides which
-            // cluster dissolves.
+            // Two nodes may each have created a cluster while they could not reach each other. Both sides use the same
+            // rule to decide which cluster dissolves.
             let is_first =
                 theirs.slots > 0 || (theirs.nodes > 1 && theirs.led && cluster > self.meta.cluster);
             if mine.nodes > 1 && mine.slots == 0 && is_first {
-                // This case also covers nodes that lost their files and formed a new cluster before they found their
-                // original one.
+                // This case also covers nodes that lost their files and formed a new cluster before finding their
+                // original cluster.
                 self.forgotten(self.state.index);
                 self.founder = false;
                 self.start_joining(cluster, founder, endpoint.clone());
                 return Ok(());
             }
             let alone = mine.nodes == 1 && mine.slots == 0;
-            // The first seed normally creates the cluster. If it finds that a cluster already exists, it must have lost
-            // its files, so it joins that cluster instead.
+            // The first seed normally creates the cluster. If a cluster already exists, the first seed must have lost
+            // its files, so it joins the existing cluster instead.
             let free = !self.founder || formed;
             if alone && free && self.is_settled() && (formed || theirs.founder) {
                 self.founder = false;
@@ -276,9 +276,10 @@ impl ConsensusEngine {
         Ok(())
     }
 
-    /// Learns this node's own IP address from a peer's greeting, unless the IP is already configured or known. Uses
-    /// `given`, the host that the peer connected to, if that is an IP address. Otherwise uses `at`, the local address
-    /// on which the message arrived.
+    /// Learns this node's own IP address from a peer's greeting. Does nothing if the IP is already configured or known.
+    ///
+    /// `given` is the host that the peer connected to. `at` is the local address on which the message arrived, and is
+    /// used if `given` is not an IP address.
     fn reached_at(&mut self, given: &str, at: &str) {
         let Some(known) = self.state.nodes.get(&self.meta.node) else {
             return;
@@ -323,14 +324,14 @@ impl ConsensusEngine {
             return;
         };
         if wanted.is(cluster) {
-            // Make the sender the first fallback endpoint, because it is the only one known to be reachable.
+            // Make the sender the first fallback endpoint, because no other endpoint is known to be reachable.
             let known = std::mem::take(&mut wanted.doors);
             let (first, others) = known.split_at(known.len().min(1));
             let doors = [first, std::slice::from_ref(endpoint), others].concat();
             wanted.note_all(doors.into_iter());
         } else if wanted.founder == Some(node) {
             // The target cluster's only node has moved to another cluster. Abandon the join, so that this node can join
-            // that cluster instead.
+            // the other cluster instead.
             (self.joining, self.meta.joining) = (None, None);
             self.persist_meta(false);
         }
@@ -352,7 +353,7 @@ impl ConsensusEngine {
         self.persist_joining();
     }
 
-    /// Persists the join target. No request is sent until it is on disk.
+    /// Persists the join target. No join request is sent until the target is on disk.
     fn persist_joining(&mut self) {
         self.persist_meta(false);
         if let Some(joining) = &mut self.joining {
@@ -418,11 +419,11 @@ impl ConsensusEngine {
         self.send_to(0, &at, Payload::Join(request));
     }
 
-    /// Corrects a member's recorded address when its messages arrive from a different address. A node can restart with
-    /// a new address, which it cannot know without `cluster-announce-ip`.
+    /// Corrects a member's recorded address when its messages arrive from a different address. This is needed because a
+    /// node can restart with a new address. Without `cluster-announce-ip`, the node does not know its own address.
     ///
-    /// The leader corrects the addresses of the other members. Only one member corrects the leader's address. Members
-    /// may see the leader at different addresses, and would otherwise keep overwriting each other's corrections.
+    /// The leader corrects the addresses of the other members. Only one member corrects the leader's address, because
+    /// members that see the leader at different addresses would keep overwriting each other's corrections.
     pub(super) fn correct_address(&mut self, from: RaftId, endpoint: &Endpoint) {
         let Some(node) = self.members.get(&from).and_then(|id| self.state.nodes.get(id)) else {
             return;
@@ -547,16 +548,16 @@ impl ConsensusEngine {
         };
         joining.unanswered = 0;
         if reply.challenge != 0 {
-            // Only the first challenge triggers an immediate request. Later ones wait for the next retry, to avoid a
-            // tight message loop.
+            // Only the first challenge triggers an immediate request. Later challenges are answered at the next retry,
+            // to avoid a tight message loop.
             joining.is_due |= joining.challenge == 0;
             joining.challenge = reply.challenge;
             let peers = reply.peers.iter().map(|peer| peer.endpoint.as_ref());
             let peers = peers.filter_map(|peer| codec::decode_endpoint(peer).ok());
             let is_news = wanted.note_all(std::iter::once(from.clone()).chain(peers));
             if is_news || !wanted.has_answered {
-                // Record that the cluster has answered. The next request may get this node admitted even if the reply
-                // is lost.
+                // Record that the cluster has answered. The cluster may admit this node on the next request, and this
+                // node will not know that if the reply is lost.
                 wanted.has_answered = true;
                 self.persist_joining();
             }
@@ -591,7 +592,8 @@ impl ConsensusEngine {
         self.refused_by(at, reason);
     }
 
-    /// Makes this node a member of another cluster, with an empty log for that cluster's leader to fill.
+    /// Makes this node a member of another cluster. The node starts with an empty log and receives the entries from its
+    /// new leader.
     pub(super) fn join_cluster(
         &mut self,
         cluster: ClusterId,

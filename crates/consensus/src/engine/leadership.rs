@@ -1,16 +1,16 @@
-//! The leader's decisions: which nodes are alive, which may serve, and which replica replaces a dead primary. They are
-//! based on information that the leader has gathered during the current term. This information is not replicated. Must
-//! not know: messages, Raft's log.
+//! Decides, on the leader, which nodes are alive, which may serve, and which replica replaces a dead primary. The
+//! decisions use information that the leader has gathered during the current term. This information is not replicated.
 //!
 //! A primary may restart and lose its data without any leader noticing the outage. The leader therefore tracks each
-//! node's incarnation (`life`), a number that increases with every start. A primary's data is authoritative in only two
-//! cases:
+//! node's start count (`life`), which increases with every start. A primary's data is authoritative in only two cases:
 //!
-//! - The cluster state shows that the primary was promoted in its current incarnation.
-//! - The primary's status shows that it has held a lease in its current incarnation.
+//! - The cluster state shows that the primary has not restarted since it was promoted.
+//! - The primary's status shows that it has held a lease since it last started.
 //!
-//! Otherwise an in-sync replica takes over. The restarted primary resumes only if no in-sync replica can have more
-//! data.
+//! Otherwise an in-sync replica takes over. The restarted primary resumes serving only if it is certain that no in-sync
+//! replica has more data.
+//!
+//! Must not know: messages, Raft's log.
 
 use std::collections::BTreeMap;
 
@@ -36,7 +36,7 @@ pub(crate) struct Evidence {
     offset: u64,
     ready: bool,
     priority: u32,
-    /// The epoch for which the node has held a lease as primary since it last started.
+    /// The epoch in which the node held a lease as primary. Leases from before the node's last restart are ignored.
     admitted: u64,
     kept: bool,
     loaded: bool,
@@ -45,14 +45,15 @@ pub(crate) struct Evidence {
 }
 
 impl Evidence {
-    /// Returns `true` if the node had received nothing from this leader for a full lease period when it sent its latest
-    /// status. Such a node is not granted a lease, because the grant would not reach it.
+    /// Returns `true` if this leader's messages are not reaching the node. This means that the node had received
+    /// nothing for a full lease period when it sent its latest status. Such a node is not granted a lease, because the
+    /// grant would not arrive either.
     fn is_deaf(&self, timing: &Timing) -> bool {
         self.heard.saturating_sub(self.reached) >= timing.lease_ms
     }
 
-    /// Returns `true` if this primary's data is authoritative for the node group: it has not restarted since its
-    /// promotion, or it has held a lease since restarting.
+    /// Returns `true` if this primary's data is authoritative for the node group. This requires that the primary has
+    /// not restarted since its promotion, or has held a lease since restarting.
     fn has_data_of(&self, node_group: &NodeGroup) -> bool {
         self.admitted == node_group.epoch || (node_group.life != 0 && node_group.life == self.boot)
     }
@@ -62,22 +63,26 @@ impl Evidence {
 #[derive(Debug)]
 pub(crate) struct Leadership {
     pub term: u64,
-    /// Index of the first entry of this term. Once it is applied, all earlier entries are known.
+    /// Index of the first entry of this term. Once the leader has applied this entry, it knows all entries from earlier
+    /// terms.
     pub start_index: u64,
     since: u64,
     /// Time by which all leases from previous leaders have expired, on the `patient` clock.
     fence_until: u64,
     evidence: BTreeMap<RaftId, Evidence>,
-    /// For each voter, the send time of the latest leader message that it has acknowledged, on the `eager` clock.
+    /// The latest leader message that each voter has acknowledged. A message is identified by its send time on the
+    /// `eager` clock.
     acked: BTreeMap<RaftId, u64>,
-    /// Node groups with a proposed failover, and their epoch at that time. Their primaries get no further leases.
+    /// Node groups for which a failover has been proposed, each with its epoch at the time of the proposal. The
+    /// primaries of these groups get no further leases.
     failing: BTreeMap<NodeGroupId, u64>,
     /// Version number, incremented whenever `down` or `readable` changes.
     pub health: u64,
     pub down: Vec<RaftId>,
     /// Replicas that hold their node group's data, which may be stale.
     pub readable: Vec<RaftId>,
-    /// For each member that was sent a snapshot: the snapshot's index, and the time the transfer was first noticed.
+    /// Snapshots in flight, by recipient. Each value holds the snapshot's index and the time when the leader first
+    /// noticed the transfer.
     snapshots: BTreeMap<RaftId, (u64, u64)>,
     /// The highest safe index announced so far. If an entry up to this index took slots from a node, that node has
     /// stopped serving them.
@@ -85,10 +90,11 @@ pub(crate) struct Leadership {
 }
 
 impl Leadership {
-    /// Starts a term. `fence_ms` is the longest remaining lease time reported by the voters that elected this leader.
+    /// Starts a term. Each voter that elected this leader reported how long earlier leases may remain valid. `fence_ms`
+    /// is the maximum of these times.
     ///
-    /// No earlier lease lasts longer. A previous leader needed replies from a majority to grant a lease, and every
-    /// majority includes at least one of those voters.
+    /// No earlier lease can outlast `fence_ms`. A previous leader needed replies from a majority to grant a lease, and
+    /// every majority includes at least one of those voters.
     pub(crate) fn new(term: u64, start_index: u64, now: u64, fence_ms: u64) -> Self {
         Self {
             term,
@@ -98,7 +104,8 @@ impl Leadership {
             evidence: BTreeMap::new(),
             acked: BTreeMap::new(),
             failing: BTreeMap::new(),
-            // Never reuse a version from an earlier term, because a member with a matching version gets no update.
+            // Include the term in the health version, so that versions from earlier terms are never reused. A member
+            // that already had the same version number would get no update.
             health: (term << 32) + 1,
             down: Vec::new(),
             readable: Vec::new(),
@@ -120,14 +127,14 @@ impl Leadership {
         }
     }
 
-    /// Returns `true` if the voter acknowledged this leader so recently that it cannot yet vote for another. `now` is
-    /// on the `eager` clock.
+    /// Returns `true` if the voter acknowledged this leader so recently that it cannot vote for another candidate yet.
+    /// `now` is on the `eager` clock.
     pub(crate) fn is_held_by(&self, voter: RaftId, now: u64, timing: &Timing) -> bool {
         let stamp = self.acked.get(&voter).copied().unwrap_or(0);
         stamp > 0 && stamp + timing.leader_lease_ms > now
     }
 
-    /// Records a status. Returns `false` if it is older than the previous one.
+    /// Records a node's status message. Returns `false` if a newer status from that node is already recorded.
     pub(crate) fn heard(&mut self, from: RaftId, now: u64, status: &proto::Status, timing: &Timing) -> bool {
         let evidence = self.evidence.entry(from).or_default();
         if (status.boot, status.sent) < (evidence.boot, evidence.sent) {
@@ -185,7 +192,7 @@ impl Leadership {
             return false; // its last lease runs out, and another node can take over
         }
         // A restarted primary must first apply the whole log, to learn which replicas it added to the in-sync set
-        // before the restart. Otherwise it could acknowledge writes without waiting for one of them.
+        // before the restart. Otherwise it could acknowledge a write that an in-sync replica has not received.
         if !evidence.has_data_of(node_group) && !node_group.in_sync.is_empty() && status.applied < state.index
         {
             return false;
@@ -201,9 +208,12 @@ impl Leadership {
         true
     }
 
-    /// Returns `true` if a restarted primary may resume serving. This requires that no in-sync replica can take over
-    /// now, and that no in-sync replica can come back later with more data. If the primary `kept` its data, it does not
-    /// wait for unresponsive replicas.
+    /// Returns `true` if a restarted primary may resume serving. Both conditions must hold:
+    ///
+    /// - No in-sync replica can take over now.
+    /// - No in-sync replica can come back later with more data.
+    ///
+    /// `kept` is true if the primary still has its data. Such a primary does not wait for unresponsive replicas.
     fn may_start_afresh(
         &self,
         state: &ClusterState,
@@ -264,8 +274,8 @@ impl Leadership {
             }
     }
 
-    /// Returns the safe index: the highest log index up to which all previous slot owners have stopped serving the
-    /// slots that they lost.
+    /// Returns the highest log index that is safe. An index is safe if every node that lost slots at or before that
+    /// index has stopped serving them.
     pub(crate) fn safe_index<'a>(
         &self,
         state: &ClusterState,
@@ -286,8 +296,9 @@ impl Leadership {
         open.map_or(state.index, |index| index.saturating_sub(1))
     }
 
-    /// Returns the nodes that gained slots in entries up to `safe_index` and have yet to be notified. These nodes may
-    /// still be waiting for the previous owners to stop serving. Each node is paired with its last known start count.
+    /// Returns the nodes to notify that they may serve their new slots, each with its last known start count. These
+    /// nodes gained slots in entries up to `safe_index`, and may still be waiting for the previous owners to stop
+    /// serving. Skips gains that were already announced.
     pub(crate) fn gainers_up_to<'a>(
         &mut self,
         safe_index: u64,
@@ -314,8 +325,8 @@ impl Leadership {
         now.saturating_sub(heard.max(self.since))
     }
 
-    /// Returns `true` if the node has sent a status recently enough. Returns `false` for a node that has sent no status
-    /// in this term. That does not mean that the node is dead: see [`Leadership::presumed_dead`].
+    /// Returns `true` if the node has sent a status recently enough. A node that has sent no status in this term does
+    /// not count as alive, but is not necessarily dead: see [`Leadership::presumed_dead`].
     pub(crate) fn alive(&self, raft_id: RaftId, now: u64, timing: &Timing) -> bool {
         let evidence = self.evidence.get(&raft_id);
         evidence.is_some_and(|e| !e.is_deaf(timing)) && self.silent(raft_id, now) < timing.lease_over_ms
@@ -323,8 +334,9 @@ impl Leadership {
 
     /// Returns `true` if this leader considers the node dead, which happens in two cases:
     ///
-    /// - The node has reported in this term, but messages from it or to it have not arrived for a lease period.
-    /// - The node has not reported in this term, and all leases from previous leaders have expired.
+    /// - The node has sent a status in this term, but communication has since failed in at least one direction for a
+    ///   full lease period.
+    /// - The node has sent no status in this term, and all leases from previous leaders have expired.
     pub(crate) fn presumed_dead(&self, raft_id: RaftId, now: u64, timing: &Timing) -> bool {
         match self.evidence.get(&raft_id) {
             Some(evidence) => evidence.is_deaf(timing) || self.silent(raft_id, now) >= timing.lease_over_ms,
@@ -354,9 +366,11 @@ impl Leadership {
         changed
     }
 
-    /// Returns the replicas that hold their node group's data. A replica qualifies if it has synchronized with its
-    /// primary, or if it is in the in-sync set and has reloaded the data from its files. A replica that has not
-    /// reported in this term qualifies if it is in the in-sync set.
+    /// Returns the replicas that hold their node group's data. A replica qualifies in any of these cases:
+    ///
+    /// - It has synchronized with its primary.
+    /// - It is in the in-sync set and has reloaded the data from its files.
+    /// - It is in the in-sync set and has sent no status in this term.
     fn readable(&self, state: &ClusterState) -> Vec<RaftId> {
         let node_groups = state.node_groups.values();
         let replicas =

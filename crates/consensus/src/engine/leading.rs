@@ -1,5 +1,7 @@
 //! The leader's duties: answering status messages, replacing dead primaries and lost voters, and appending proposals to
-//! the log. Must not know: how the nodes' reports are evaluated (see `leadership`).
+//! the log.
+//!
+//! Must not know: how the nodes' reports are evaluated (see `leadership`).
 
 use std::collections::BTreeSet;
 
@@ -17,7 +19,7 @@ use crate::state::{ClusterEntry, Node};
 
 /// Maximum number of queued membership changes.
 const MAX_WAITING: usize = 256;
-/// Maximum number of entries by which a node may lag and still be fit to vote.
+/// Maximum lag of a node that is fit to be a voter, in log entries.
 const MAX_VOTER_LAG_ENTRIES: u64 = 200;
 
 impl ConsensusEngine {
@@ -52,8 +54,8 @@ impl ConsensusEngine {
         self.transfer_leadership();
     }
 
-    /// Transfers leadership before shutdown. If another node is taking over this node's slots, first waits until that
-    /// node has been told it may serve them.
+    /// Transfers leadership before shutdown. If a new primary is taking over this node's slots, the transfer is delayed
+    /// until the new primary has been granted a lease.
     pub(super) fn step_down(&mut self) {
         let node_group = self.state.node_group_of(self.meta.node);
         let primary = node_group.and_then(|node_group| self.state.nodes.get(&node_group.primary));
@@ -77,8 +79,8 @@ impl ConsensusEngine {
         }
     }
 
-    /// Resends snapshots that appear to be lost. After sending a snapshot, Raft sends that member nothing more until it
-    /// learns the outcome.
+    /// Resends snapshots that appear to be lost. This is needed because Raft sends nothing more to a snapshot's
+    /// recipient until it learns whether the snapshot arrived.
     fn send_lost_snapshots_again(&mut self) {
         let Some(leadership) = &mut self.leadership else {
             return;
@@ -123,8 +125,8 @@ impl ConsensusEngine {
                 self.given_up(&entry);
             }
         }
-        // Check more often while voters are missing, because fault tolerance is reduced. In a new cluster the founder
-        // may be the only voter.
+        // Check more often while there are too few voters, because the cluster then tolerates fewer failures. A new
+        // cluster may have only one voter: the node that created it.
         let complete =
             self.state.voters().count() >= voters::wanted(&self.state, self.config.max_voters, None);
         if self.ticks.is_multiple_of(if complete { 20 } else { 2 }) {
@@ -190,8 +192,8 @@ impl ConsensusEngine {
         let mut gainers = leadership.gainers_up_to(safe_index, losses);
         gainers.remove(&from);
         for (gainer, boot) in gainers {
-            // Tell the new owner now that it may serve the slots. Otherwise it would find out only from the reply to
-            // its next status message.
+            // Tell the new owner immediately that it may serve the slots. Otherwise it would have to wait for the reply
+            // to its next status message.
             self.tell_safe(gainer, boot, &grant);
         }
         if from == self.meta.raft_id {
@@ -201,7 +203,7 @@ impl ConsensusEngine {
         }
     }
 
-    /// Tells a node that gained slots that the previous owner has stopped serving them.
+    /// Tells the new owner of some slots that the previous owner has stopped serving them.
     fn tell_safe(&mut self, gainer: RaftId, boot: u64, grant: &proto::Grant) {
         if gainer == self.meta.raft_id {
             self.view_stale |= self.serving.safe_up_to(grant.safe_index);
@@ -283,8 +285,8 @@ impl ConsensusEngine {
         }
         let window = self.state.windows.get(&proposal.origin);
         if window.is_some_and(|window| window.has(proposal.number)) {
-            // The proposal was already applied. The proposer will learn the result from the log once it can write its
-            // own copy again.
+            // The proposal was already applied. The proposer will learn the result from the log, as soon as it can
+            // write its local log again.
             return;
         }
         let Some(Ok(mut entry)) = proposal.entry.as_ref().map(codec::decode_entry) else {

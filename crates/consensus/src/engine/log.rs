@@ -1,5 +1,7 @@
-//! The in-memory log that Raft reads: all entries since the last compaction. The on-disk log may lag it; the engine
-//! decides what to write. Must not know: what the entries mean.
+//! The in-memory log that Raft reads. It holds all entries since the last compaction. The log on disk may be less up to
+//! date, because the engine decides what to write.
+//!
+//! Must not know: what the entries mean.
 
 use std::collections::VecDeque;
 
@@ -51,8 +53,8 @@ impl Log {
         self.bytes
     }
 
-    /// Appends entries, replacing any existing ones from the first new index onward. Ignores entries before the start
-    /// of the log.
+    /// Appends entries. Existing entries at or after the first new index are replaced. New entries that precede the
+    /// start of the log are ignored.
     pub(crate) fn append(&mut self, entries: &[Entry]) {
         for entry in entries {
             if entry.index < self.first {
@@ -75,7 +77,8 @@ impl Log {
         self.hard_state.commit = self.hard_state.commit.max(self.first - 1);
     }
 
-    /// Stores a local snapshot and drops the entries before `keep_from`, which must not be past the snapshot.
+    /// Stores a local snapshot and drops the entries before index `keep_from`. The snapshot must cover all dropped
+    /// entries.
     pub(crate) fn compact(&mut self, snapshot: Snapshot, keep_from: u64) {
         self.snapshot = snapshot;
         while self.first < keep_from {

@@ -1,4 +1,6 @@
-//! Node metadata stored alongside the log, and its encoding. Must not know: when it is written.
+//! Node metadata stored alongside the log, and its encoding.
+//!
+//! Must not know: when the metadata is written.
 
 use super::io::Persist;
 use super::joining::JoinTarget;
@@ -22,7 +24,8 @@ pub(super) struct NodeMetadata {
     pub(super) joining: Option<JoinTarget>,
     /// The log index at which this node became a member.
     pub(super) floor: u64,
-    /// Time for which a leader's leases may remain valid after its last message, in milliseconds. See `fence`.
+    /// How long a leader's leases may remain valid after the leader's last message, in milliseconds. See the `fence`
+    /// module.
     pub(super) fence_ms: u64,
 }
 

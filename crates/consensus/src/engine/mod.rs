@@ -95,8 +95,8 @@ pub struct ConsensusEngine {
     ticks: u64,
     contact: Contact,
     fence: LeaseFence,
-    /// The votes that this node has received, by voter. Each value holds the vote's term and the time for which earlier
-    /// leases may remain valid, according to that voter.
+    /// The votes that this node has received, by voter. Each value holds the vote's term and the voter's fence time,
+    /// which is how long earlier leases may remain valid.
     fences: BTreeMap<RaftId, (u64, u64)>,
     /// The leader according to another node.
     hint: Option<RaftId>,
@@ -114,12 +114,12 @@ pub struct ConsensusEngine {
     founder: bool,
     /// The address from which each member's latest message came.
     learned: BTreeMap<RaftId, Endpoint>,
-    /// Members that mistook this node for the previous owner of its address.
+    /// Members that sent this node a message meant for another node, which used to have this node's address.
     mistaken: BTreeSet<RaftId>,
     /// Voter addresses reported by other nodes. Each is tried once.
     named: BTreeMap<RaftId, Endpoint>,
     awaiting: VecDeque<Awaiting>,
-    /// Membership changes waiting for the previous one to finish.
+    /// Queued membership changes. Only one change can be in progress at a time.
     waiting: VecDeque<(proto::Proposal, ClusterEntry)>,
     persist_number: u64,
     persisted_number: u64,
@@ -136,7 +136,7 @@ pub struct ConsensusEngine {
     gone: Option<u64>,
     health: u64,
     down: Vec<NodeId>,
-    /// Replicas that have data according to the leader, or `None` if no leader has reported this yet.
+    /// The replicas that have data, as reported by the leader. `None` until a leader has sent the list.
     readable: Option<Vec<NodeId>>,
     refused: u64,
     view_stale: bool,
@@ -148,7 +148,7 @@ pub struct ConsensusEngine {
 
 impl ConsensusEngine {
     /// Creates an engine from the state on disk. `founding` supplies the IDs on a node's first start. The caller must
-    /// handle the returned output like that of any step.
+    /// handle the returned output in the same way as the output of `step`.
     ///
     /// # Errors
     /// Returns an error if the stored state cannot be decoded.
@@ -249,8 +249,8 @@ impl ConsensusEngine {
         Ok((engine, out))
     }
 
-    /// Forgets the member addresses that this node learned before it restarted, because those in the cluster state are
-    /// newer. Keeps a learned address if the state has no address for that member.
+    /// Forgets the member addresses that this node learned before it restarted, because the cluster state has newer
+    /// addresses. Keeps a learned address if the state has no address for that member.
     fn forget_old_addresses(&mut self) {
         let (members, nodes) = (&self.members, &self.state.nodes);
         self.learned.retain(|raft_id, _| {
@@ -383,7 +383,8 @@ impl ConsensusEngine {
         self.meta.cluster
     }
 
-    /// Returns `true` if this node has asked to join another cluster. Its state is frozen until the request is decided.
+    /// Returns `true` if this node has asked to join another cluster. The node's state is frozen until the request is
+    /// accepted or refused.
     pub fn is_joining(&self) -> bool {
         self.joining.is_some()
     }

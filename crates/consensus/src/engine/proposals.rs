@@ -1,5 +1,7 @@
 //! This node's pending proposals. Each proposal gets a number and is resent to the leader until this node has applied
-//! it. The proposer then receives the result. Must not know: what the proposals change.
+//! it. The proposer then receives the result.
+//!
+//! Must not know: what the proposals change.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +13,8 @@ use crate::state::{Applied, ClusterEntry, ClusterState, FailoverKind, Rejected};
 
 /// Maximum number of pending proposals.
 const MAX_PENDING: usize = 4096;
-/// Maximum number of proposals in flight. This is well below the number that [`crate::state::Window`] remembers.
+/// Maximum number of proposals in flight. This is far fewer proposals than [`crate::state::Window`] remembers for
+/// detecting duplicates.
 const MAX_IN_FLIGHT: u64 = 32;
 /// Ticks after which a proposal is sent again.
 const RESEND_TICKS: u64 = 8;
@@ -63,7 +66,8 @@ impl Proposals {
         self.pending.len()
     }
 
-    /// Queues a proposal from the local node or from the engine itself. Returns `false` if the queue is full.
+    /// Queues a proposal. `token` identifies a proposal from the engine's caller, and is `None` for the engine's own
+    /// proposals. Returns `false` if the queue is full.
     pub(super) fn add(&mut self, token: Option<Token>, entry: ClusterEntry, tick: u64) -> bool {
         self.add_for(
             token.map_or(ProposalOrigin::Internal, ProposalOrigin::Local),
@@ -100,8 +104,8 @@ impl Proposals {
             .any(|pending| matches!(&pending.entry, ClusterEntry::NodeJoin(newcomer) if newcomer.raft_id == raft_id))
     }
 
-    /// Resolves the pending proposals covered by a newly installed snapshot. They were applied, but their results are
-    /// unknown.
+    /// Completes the pending proposals that a newly installed snapshot already includes. These proposals were applied,
+    /// but their results are unknown.
     pub(super) fn skipped(&mut self, state: &ClusterState, me: RaftId, out: &mut ConsensusOutput) {
         let Some(window) = state.windows.get(&me).copied() else {
             return;
@@ -258,7 +262,7 @@ impl ConsensusEngine {
         }
     }
 
-    /// Cleans up after a proposal from this node that will not take effect.
+    /// Cleans up when one of this node's proposals will not take effect.
     pub(super) fn given_up(&mut self, entry: &ClusterEntry) {
         if let (
             ClusterEntry::Failover {

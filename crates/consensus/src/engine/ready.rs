@@ -1,5 +1,6 @@
-//! Drains Raft's output: data to persist, messages to send and entries to apply. Must not know: what entries mean,
-//! beyond how to apply them.
+//! Drains Raft's output: data to persist, messages to send and entries to apply.
+//!
+//! Must not know: what the entries mean. This module only applies them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +23,7 @@ use crate::state::{Applied, ClusterChange, ClusterEntry, ClusterState, MemberCha
 /// Number of entries that compaction keeps before the snapshot index, so that slightly lagging members can catch up
 /// from the log.
 const RETAINED_ENTRIES: u64 = 256;
-/// Size of the in-memory log that triggers an early compaction, in bytes.
+/// Size limit of the in-memory log, in bytes. A larger log is compacted early.
 const MAX_LOG_BYTES: usize = 32 << 20;
 
 impl ConsensusEngine {
@@ -40,7 +41,8 @@ impl ConsensusEngine {
         self.tame_election();
     }
 
-    /// Sets the election timeout from the engine's own random seed, because `raft` would use the thread's RNG.
+    /// Derives the election timeout from the engine's own random seed, so that runs are reproducible. The `raft` crate
+    /// would otherwise use the thread's RNG.
     pub(super) fn tame_election(&mut self) {
         let raft = &mut self.raft.raft;
         self.elections = mix(raft.term, raft.state as u64);
@@ -124,8 +126,8 @@ impl ConsensusEngine {
         }
     }
 
-    /// Persists the commit index if no other write has included it. Writing it lazily is safe because a restarted node
-    /// learns it from the leader.
+    /// Persists the commit index, unless another write has already done so. Delaying this write is safe, because a
+    /// restarted node learns the commit index from the leader.
     pub(super) fn write_commit(&mut self) {
         if std::mem::take(&mut self.commit_unwritten) {
             let hard_state = Some(wire::encode_hard_state(&self.raft.store().hard_state));
@@ -322,7 +324,8 @@ impl ConsensusEngine {
     }
 
     fn change_members(&mut self, change: &ConfChangeV2) {
-        // This fails if the change does not fit the configuration, but such entries are rejected earlier.
+        // Ignore the error. The call fails only if the change is invalid for the Raft configuration, and such entries
+        // are rejected earlier.
         let _ = self.raft.apply_conf_change(change);
     }
 
@@ -370,8 +373,8 @@ pub(super) fn decode_proposal(data: &[u8]) -> Result<(u64, u64, ClusterEntry), M
     Ok((proposal.origin, proposal.number, codec::decode_entry(entry)?))
 }
 
-/// Returns the Raft membership change for an entry. It depends only on the state and the entry, so the proposer and
-/// every node that applies it get the same result.
+/// Returns the Raft membership change for an entry. The result depends only on the state and the entry, so it is
+/// identical on the proposer and on every node that applies the entry.
 pub(super) fn member_changes(state: &ClusterState, entry: &ClusterEntry) -> ConfChangeV2 {
     let mut wanted: BTreeMap<u64, ConfChangeType> = BTreeMap::new();
     match entry.member_change() {

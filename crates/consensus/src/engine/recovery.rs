@@ -1,5 +1,7 @@
-//! Recovery from the permanent loss of a majority of voters. One node becomes the only voter, and its log becomes
-//! authoritative. An operator runs this on the most up-to-date node. Entries held only by the lost voters are gone.
+//! Recovery from the permanent loss of a majority of voters. An operator runs the recovery on the most up-to-date node.
+//! That node becomes the only voter, and its log becomes authoritative. Entries that only the lost voters had cannot be
+//! recovered.
+//!
 //! Must not know: files.
 
 use prost::Message as _;
@@ -77,7 +79,7 @@ pub struct StoredStateSummary {
 /// Summarizes the stored state.
 ///
 /// # Errors
-/// Returns an error if the state cannot be decoded or no node has ever started from it.
+/// Returns an error if the state cannot be decoded, or if it has no metadata because the node has never started.
 pub fn describe(restored: &Restored) -> Result<StoredStateSummary, Malformed> {
     let (meta, log, state) = replayed(restored)?;
     let last_index = log.last();

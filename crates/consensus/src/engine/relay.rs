@@ -1,5 +1,5 @@
-//! Relays messages through a third member while the direct link between the leader and a member is down. A single
-//! broken link therefore neither costs a primary its lease nor cuts a member off from the log.
+//! Relays messages through a third member while the direct link between the leader and a member is down. If a single
+//! link breaks, primaries therefore keep their leases, and all members keep receiving the log.
 //!
 //! ```text
 //! member ---- status ---X   leader     no answer
@@ -8,11 +8,11 @@
 //! ```
 //!
 //! A member that gets no reply from the leader also sends each status to one of the other voters, round-robin. That
-//! voter forwards it, and the leader replies along the same route. For a while afterwards, the two send all their other
-//! messages to each other over both routes.
+//! voter forwards the status, and the leader replies along the same route. For a while afterwards, the member and the
+//! leader send each other all other messages twice: directly and through the voter.
 //!
 //! Correctness does not depend on the route, because direct messages can also be lost, delayed, duplicated or
-//! reordered. A lease is measured from the time its status was sent.
+//! reordered. A delay cannot extend a lease, because the lease starts when the primary sends its status.
 //!
 //! Must not know: what the messages mean.
 
@@ -23,9 +23,10 @@ use crate::codec::Malformed;
 use crate::ids::RaftId;
 use crate::proto::{self, envelope::Payload};
 
-/// Ticks without a direct reply from the leader before relaying starts. This corresponds to two unanswered statuses.
+/// How long a node waits for a direct reply from the leader before it uses a relay, in ticks. This corresponds to two
+/// unanswered status messages.
 const UNANSWERED_TICKS: u64 = 2 * timing::HEARTBEAT_TICKS as u64 + 1;
-/// Ticks for which a relay route stays in use after the last message received over it.
+/// Idle timeout of a relay route, in ticks. Each message received over the route restarts the timeout.
 const ROUTE_TTL_TICKS: u64 = 12;
 
 /// A node's relay routes.

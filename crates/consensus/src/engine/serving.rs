@@ -1,11 +1,14 @@
 //! Decides whether this node may serve its slots. The node must be its node group's primary and hold a lease from the
-//! leader. In addition, each slot's previous owner must have stopped serving the slot. Must not know: which node is the
-//! leader, or how that is decided.
+//! leader. In addition, each slot's previous owner must have stopped serving the slot.
 //!
-//! An entry that moves slots or the primary role is a *loss* for one node and a *gain* for another. Every status reply
-//! (grant) from the leader carries a log index called the *safe index*. For each loss up to that index, the previous
-//! owner has stopped serving, because it has applied the entry or its lease has expired. Slots gained after that index
-//! are *held*: their new owner does not serve them yet.
+//! An entry that moves slots or the primary role is a *loss* for one node and a *gain* for another. The previous owner
+//! stops serving when it applies the entry or when its lease expires.
+//!
+//! Every status reply (grant) from the leader carries a log index called the *safe index*. It confirms that the
+//! previous owners have stopped serving for all entries up to that index. Slots gained in later entries are *held*:
+//! their new owner does not serve them yet.
+//!
+//! Must not know: which node is the leader, how the leader is elected.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -30,10 +33,9 @@ pub(crate) struct Serving {
     lease_epoch: u64,
     pub safe_index: u64,
     gains: Vec<(u64, SlotSet)>,
-    /// Slot transfers for which this node has no confirmation yet that the previous owner has stopped serving.
+    /// Unconfirmed slot transfers. As far as this node knows, the previous owners may still be serving these slots.
     pub losses: VecDeque<Loss>,
-    /// For each node, the index of the latest entry that took slots from it. Entries before `base` are not tracked
-    /// individually.
+    /// The log index at which each node last lost slots. Entries before `base` are not tracked individually.
     lost_at: BTreeMap<NodeId, u64>,
     base: u64,
 }
@@ -57,9 +59,11 @@ impl Serving {
         serving
     }
 
-    /// Resets tracking after the whole state was replaced. The new state does not show which nodes lost slots or when,
-    /// so every node must have applied all of it before serving. This node does not serve its slots until the leader
-    /// has confirmed that their previous owners have stopped.
+    /// Resets the tracking of slot transfers after the whole state was replaced.
+    ///
+    /// The new state does not show which nodes lost slots or when. Every node must therefore apply the log up to the
+    /// state's index before serving. This node also waits for the leader to confirm that the previous owners of its
+    /// slots have stopped serving them.
     pub(crate) fn restored(&mut self, state: &ClusterState) {
         let index = state.index;
         self.base = index;
@@ -77,7 +81,7 @@ impl Serving {
     }
 
     /// Records which nodes lost or gained slots through an applied entry. `state` is the state after the entry. Returns
-    /// `true` if this changed the set of slots that this node must not serve yet.
+    /// `true` if this node gained slots that it must not serve yet.
     pub(crate) fn note(
         &mut self,
         me: NodeId,
@@ -157,13 +161,14 @@ impl Serving {
         }
     }
 
-    /// Returns the log index that a node must have applied to know about all the slots it has lost.
+    /// Returns the log index that `node` must apply before it may serve. At that index, the node knows about all the
+    /// slots it has lost.
     pub(crate) fn must_know(&self, node: NodeId) -> u64 {
         self.lost_at.get(&node).copied().unwrap_or(0).max(self.base)
     }
 
-    /// Records the leader's confirmation that slots moved by entries up to `index` are no longer served by their
-    /// previous owners. Returns `true` if this unblocks any of this node's slots.
+    /// Records a safe index from the leader: every node that lost slots at or before `index` has stopped serving them.
+    /// Returns `true` if this unblocks any of this node's slots.
     pub(crate) fn safe_up_to(&mut self, index: u64) -> bool {
         if index <= self.safe_index {
             return false;
@@ -175,7 +180,8 @@ impl Serving {
         before != self.gains.len()
     }
 
-    /// Records a lease from the leader to serve as the primary for `epoch`, expiring at `until`.
+    /// Records a lease from the leader. The lease lets this node serve as the primary for `epoch`, and expires at time
+    /// `until`.
     pub(crate) fn granted(&mut self, until: u64, epoch: u64) {
         if epoch != self.lease_epoch {
             self.lease_epoch = epoch;
@@ -201,8 +207,8 @@ impl Serving {
         self.gains.iter().any(|(_, slots)| slots.contains(slot))
     }
 
-    /// Returns the time until which this node may serve as its node group's primary in `state`, or 0 if it may not
-    /// serve.
+    /// Returns the expiry time of this node's lease. Returns 0 if the node is not a primary in `state`, or has no lease
+    /// for its node group's current epoch.
     pub(crate) fn lease_until(&self, me: NodeId, state: &ClusterState) -> u64 {
         match state.node_group_of(me) {
             Some(node_group) if node_group.primary == me && node_group.epoch == self.lease_epoch => {

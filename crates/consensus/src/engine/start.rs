@@ -1,4 +1,6 @@
-//! Node startup: from scratch, from disk, or as a member with an empty log. Must not know: what happens after startup.
+//! Starts a node from scratch, from disk, or as a member with an empty log.
+//!
+//! Must not know: what happens after startup.
 
 use std::collections::BTreeMap;
 
@@ -77,7 +79,8 @@ pub(super) fn restore(restored: &Restored, meta: &NodeMetadata) -> Result<(Log, 
         return Err(Malformed("a gap in the log"));
     }
     log.append(&entries);
-    // Unlike the log, the commit index is written without waiting for the disk. It must never be ahead of the log.
+    // Clamp the commit index, which must never be ahead of the log. Unlike log entries, the commit index is written
+    // without waiting for the disk.
     log.hard_state.commit = log.hard_state.commit.clamp(state.index, log.last());
     Ok((log, state))
 }

@@ -1,7 +1,10 @@
-//! The control plane's timing parameters. All derive from the failover time: how soon a dead primary's slots become
-//! writable again. Must not know: clocks.
+//! The control plane's timing parameters. They are all derived from the failover time, which is how soon a dead
+//! primary's slots become writable again.
+//!
+//! Must not know: clocks.
 
-/// Minimum configurable failover time, in milliseconds. Below this, ticks are too short to deliver on time.
+/// Minimum configurable failover time, in milliseconds. A lower value would make the tick interval so short that ticks
+/// would arrive late.
 pub const MIN_FAILOVER_MS: u64 = 200;
 
 /// Interval between leader heartbeats, and between a node's status messages, in ticks.
@@ -11,8 +14,8 @@ pub(crate) const HEARTBEAT_TICKS: usize = 2;
 pub(crate) const ELECTION_TICKS: usize = 10;
 /// Range of the random jitter added to the election timeout, in ticks.
 pub(crate) const ELECTION_JITTER_TICKS: usize = 8;
-/// Interval between heartbeats to a learner, in regular heartbeat intervals. Status replies keep the learner informed
-/// in between.
+/// Number of regular heartbeat intervals between two heartbeats to a learner. In between, the learner stays informed
+/// through the replies to its status messages.
 pub(crate) const LEARNER_HEARTBEATS: u64 = 10;
 
 /// Timing parameters, in milliseconds. The diagram shows how long a failover takes.
@@ -28,14 +31,16 @@ pub struct Timing {
     /// Length of a primary's lease. The leader grants a lease in reply to a status message, and the lease counts from
     /// the time the primary sent that message.
     pub lease_ms: u64,
-    /// Period for which a leader may grant leases after a majority of voters has acknowledged one of its messages. It
-    /// counts from the time that message was sent.
+    /// Length of the leader's own lease, during which it may grant leases to primaries. The leader's lease is renewed
+    /// when a majority of voters acknowledges a message, and counts from the time that message was sent.
     pub leader_lease_ms: u64,
-    /// Time the leader waits before treating a lease as expired. It includes a 10% margin, because the lease holder's
-    /// clock may run slower. It also includes one tick, because a forward jump of the leader's clock can shorten the
-    /// wait by that much.
+    /// How long the leader waits before treating a lease as expired. This is the lease length plus two margins:
+    ///
+    /// - 10%, because the lease holder's clock may run slower.
+    /// - One tick, because a forward jump of the leader's clock can shorten the wait by one tick.
     pub lease_over_ms: u64,
-    /// Maximum time for which a leader's leases remain valid after its last message to a majority of voters.
+    /// How long the leases granted by a leader can remain valid, counted from that leader's last message to a majority
+    /// of voters.
     pub fence_ms: u64,
     /// Timeout after which a silent voter is replaced.
     pub replace_voter_ms: u64,
@@ -73,8 +78,8 @@ impl Timing {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ConsensusClock {
     raw: u64,
-    /// A clock that never runs slower than real time, used to expire this node's own rights, such as leases. It
-    /// advances on every tick, even if the caller's clock stalls or jumps back.
+    /// A clock that never runs slower than real time. This node uses it to expire its own permissions, such as leases.
+    /// The clock advances on every tick, even if the caller's clock stalls or jumps back.
     pub eager: u64,
     /// A clock that never runs faster than real time, used for waiting periods. It advances by at most a few tick
     /// intervals per tick, even if the caller's clock jumps forward.

@@ -1,5 +1,5 @@
-//! Voter selection, as pure functions. Picks an odd number of live nodes, up to a limit, spread across node groups and
-//! always including the leader.
+//! Pure functions that select the voters. They pick an odd number of live nodes, up to a limit. The voters are spread
+//! across node groups and always include the leader.
 
 use std::collections::BTreeSet;
 
@@ -27,7 +27,7 @@ pub(crate) fn choose(
 ) -> Option<Vec<NodeId>> {
     let current: BTreeSet<NodeId> = state.voters().map(|node| node.id).collect();
     let target = wanted(state, max, leaving);
-    let wait_state = |id: NodeId| {
+    let effective_health = |id: NodeId| {
         if leaving == Some(id) {
             Health::Lost
         } else {
@@ -46,8 +46,8 @@ pub(crate) fn choose(
     // First pick current voters that are not `Lost`. Then pick `Fit` nodes, starting with the node groups that have the
     // fewest voters. Keep `Lost` voters only if they are needed to reach the target count.
     let ranks: [Box<dyn Fn(NodeId) -> bool>; 3] = [
-        Box::new(|id| current.contains(&id) && wait_state(id) != Health::Lost),
-        Box::new(|id| wait_state(id) == Health::Fit),
+        Box::new(|id| current.contains(&id) && effective_health(id) != Health::Lost),
+        Box::new(|id| effective_health(id) == Health::Fit),
         Box::new(|id| current.contains(&id) && leaving != Some(id)),
     ];
     for rank in &ranks {
@@ -66,7 +66,7 @@ pub(crate) fn choose(
         let least = chosen
             .iter()
             .filter(|id| **id != leader)
-            .max_by_key(|id| (wait_state(**id), !current.contains(id), **id))
+            .max_by_key(|id| (effective_health(**id), !current.contains(id), **id))
             .copied();
         match least {
             Some(id) => chosen.remove(&id),

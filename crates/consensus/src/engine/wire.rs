@@ -1,6 +1,8 @@
-//! Converts between the `raft` crate's messages and this crate's protobuf messages, field by field. This way the
-//! protobuf decoder of `raft` never parses input from the network or disk (ADR 0018). Input that would make `raft`
-//! abort the process is rejected here. Must not know: the sender.
+//! Converts between the `raft` crate's messages and this crate's protobuf messages, field by field. As a result, the
+//! protobuf decoder of `raft` never parses input from the network or disk (ADR 0018). This module rejects input that
+//! would make `raft` abort the process.
+//!
+//! Must not know: the sender.
 
 use raft::eraftpb::{
     ConfState, Entry, EntryType, HardState, Message, MessageType, Snapshot, SnapshotMetadata,
@@ -11,7 +13,8 @@ use crate::proto;
 
 /// Maximum number of entries in one message.
 const MAX_ENTRIES: usize = 100_000;
-/// Upper bound for terms and indexes. No cluster will ever reach it, and it keeps additions in `raft` from overflowing.
+/// Upper bound for terms and indexes, which prevents integer overflow in the `raft` crate. No real cluster will ever
+/// reach this bound.
 const MAX_NUMBER: u64 = 1 << 60;
 
 pub(crate) fn encode_message(message: Message) -> Option<proto::RaftMessage> {

@@ -1,5 +1,7 @@
-//! The accept loop of the bus. A connection whose first bytes do not match the bus protocol is logged and closed before
-//! it reaches gRPC. Must not know: how peers authenticate (see `auth`).
+//! The accept loop of the bus. If a connection's first bytes do not match the bus protocol, the loop logs and closes
+//! the connection instead of passing it to gRPC.
+//!
+//! Must not know: how peers authenticate (see `auth`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,7 +38,7 @@ pub(super) fn guard(
                 () = inside.closed() => return,
             };
             let Ok((stream, from)) = next else {
-                // Probably a temporary condition, such as running out of file descriptors.
+                // Retry after a delay. The error is probably temporary, such as running out of file descriptors.
                 tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             };

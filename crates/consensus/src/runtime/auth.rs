@@ -1,10 +1,14 @@
 //! Bus authentication. A peer must present a certificate from the cluster's CA or prove that it knows the shared
-//! secret. Must not know: the content of messages.
+//! secret.
 //!
 //! With a secret, each stream starts with a challenge from the receiver. The sender responds with the challenge's
-//! HMAC-SHA256, keyed with the secret. A response is valid only once, only on that node, and only for a few seconds on
-//! that node's clock. This keeps out unauthenticated peers, including eavesdroppers. Use TLS against an attacker that
-//! can modify packets or take over a node's address.
+//! HMAC-SHA256, keyed with the secret. A response is valid only once, and only on the node that issued the challenge.
+//! It expires after a few seconds on that node's clock.
+//!
+//! This keeps out peers that lack the secret, even if they can eavesdrop. Use TLS if an attacker can modify packets or
+//! take over a node's address.
+//!
+//! Must not know: the content of messages.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -93,8 +97,8 @@ const CHALLENGE_TIMEOUT_SECS: u64 = 10;
 /// Verifier of peers' challenge responses.
 pub(super) struct Guard {
     security: Security,
-    /// Private key for signing challenges. It lets the guard recognize its own challenges without storing anything for
-    /// unauthenticated peers.
+    /// Private key for signing challenges. The guard recognizes its own challenges by their signature, so it does not
+    /// have to store anything for unauthenticated peers.
     key: [u8; 32],
     /// Challenges that have been answered correctly, ordered by issue time.
     used: Mutex<BTreeSet<(u64, String)>>,
@@ -142,7 +146,7 @@ impl Guard {
     }
 }
 
-/// Adds the response to a peer's challenge to the metadata of an outbound stream.
+/// Computes the response to a peer's challenge and stores it in the metadata of an outbound stream.
 pub(super) fn answer(security: &Security, metadata: &mut MetadataMap, challenge: &str) {
     let Some(secret) = security.secret() else { return };
     if let Ok(value) = format!("{challenge}.{}", sign(secret, challenge)).parse() {

@@ -1,5 +1,7 @@
-//! The cluster bus: one outbound message stream per peer, plus inbound streams. Messages that a peer does not accept in
-//! time are dropped, and the engine resends those that matter. Must not know: what messages mean.
+//! The cluster bus: one outbound message stream per peer, plus inbound streams. A message is dropped if the peer does
+//! not accept it in time. The engine resends important messages.
+//!
+//! Must not know: what the messages mean.
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpListener};
@@ -172,8 +174,8 @@ impl PeerSender {
         format!("peer {}:{}", self.address.host, self.address.port)
     }
 
-    /// Logs a stream that ended with an error, which means that the peer refused the stream or died. The warning is
-    /// rate-limited, and reconnecting to the peer does not reset that limit.
+    /// Logs a warning if a stream ended with an error. An error means that the peer refused the stream or died. The
+    /// warning is rate-limited, even across reconnects.
     fn ended(&self, result: &Result<Response<SendEnd>, Status>) {
         let Err(status) = result else { return };
         let notice = self.notice();
@@ -371,15 +373,15 @@ impl Bus for Receiver {
     }
 }
 
-/// Returns `true` if a pub/sub message is addressed to this node. The message may instead be meant for a node that used
-/// to have this address and now receives its messages at another.
+/// Returns `true` if a pub/sub message is addressed to this node. The check is needed because this node may have taken
+/// over another node's address. The other node receives its messages at its new address.
 fn is_for(view: &View, cluster: &str, to: RaftId) -> bool {
     let is_me = |node: &Node| node.raft_id == to;
     codec::cluster_id(cluster).is_ok_and(|cluster| cluster == view.state.cluster)
         && view.state.nodes.get(&view.me).is_some_and(is_me)
 }
 
-/// Fills in the connection's source IP for a sender that does not know its own address.
+/// Sets the sender's IP in the message to the connection's source IP, if the sender does not know its own address.
 fn fill_address(envelope: &mut Envelope, ip: &str) {
     let fill = |endpoint: &mut Option<crate::proto::Endpoint>| {
         if let Some(endpoint) = endpoint

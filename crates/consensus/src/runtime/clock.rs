@@ -1,4 +1,6 @@
-//! The lease clock. It is monotonic and keeps counting while the machine is suspended. Must not know: time of day.
+//! The clock used for leases. It is monotonic and keeps counting while the machine is suspended.
+//!
+//! Must not know: the time of day.
 
 /// Returns the milliseconds since boot, including time spent suspended.
 pub fn monotonic_ms() -> u64 {

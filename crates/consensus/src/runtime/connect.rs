@@ -1,6 +1,7 @@
 //! Outbound TLS connections to peers. Any certificate from the CA is accepted regardless of its host name, because node
-//! addresses change. `tonic`'s built-in connector cannot be used, because it requires a host name. Must not know: the
-//! content of messages.
+//! addresses can change. `tonic`'s built-in connector cannot be used, because it requires a host name.
+//!
+//! Must not know: the content of messages.
 
 use std::future::Future;
 use std::io;

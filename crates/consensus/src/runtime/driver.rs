@@ -1,5 +1,6 @@
-//! The engine's thread. It feeds inputs to the engine one at a time and performs the resulting actions. Must not know:
-//! what they mean.
+//! The engine's thread. It feeds inputs to the engine one at a time and performs the resulting actions.
+//!
+//! Must not know: what the inputs and actions mean.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -157,12 +158,12 @@ impl Driver {
 
     fn perform(&mut self, bus: &mut bus::BusSender, output: ConsensusOutput) {
         for persist in output.persist {
-            // This fails only if the log thread has exited, which also stops this thread.
+            // Ignore the error. Sending fails only if the log thread has exited, and in that case the driver stops too.
             let _ = self.writer.send(persist);
         }
         if let Some(until) = output.lease_until_ms {
-            // On demotion, revoke the lease before publishing the view. On promotion, set the lease after publishing
-            // it.
+            // On demotion, revoke the lease first and then publish the view. On promotion, publish the view first and
+            // then set the lease.
             self.shared.lease_until.fetch_min(until, Ordering::SeqCst);
         }
         if let Some(view) = output.view {

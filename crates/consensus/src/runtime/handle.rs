@@ -1,4 +1,6 @@
-//! The server's handle to the control plane. Must not know: how the control plane works.
+//! The server's handle to the control plane.
+//!
+//! Must not know: how the control plane works.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -21,7 +23,7 @@ pub(super) struct DriverShared {
     pub lease_until: AtomicU64,
     /// Time of the last contact with a leader, on the lease clock.
     pub contact_at: AtomicU64,
-    /// True if the view may lag the committed state.
+    /// True if the view may be missing committed changes.
     pub is_behind: AtomicBool,
     pub status: Mutex<ConsensusStatus>,
     /// True if the last attempt to write the log failed.
@@ -102,8 +104,8 @@ impl ClusterHandle {
         &self.shared.view
     }
 
-    /// Returns `true` if this node holds a valid lease as a primary. The view determines which slots it covers
-    /// ([`crate::state::View::may_serve`]).
+    /// Returns `true` if this node holds a valid lease as a primary. Use [`crate::state::View::may_serve`] to check
+    /// which slots the lease covers.
     pub fn lease_holds(&self) -> bool {
         self.shared.lease_until.load(Ordering::SeqCst) > monotonic_ms()
     }
@@ -135,10 +137,11 @@ impl ClusterHandle {
         answered.await.unwrap_or(Err(ProposeError::Unknown))
     }
 
-    /// Meets the node at a bus address. Completes when both nodes are in the same cluster or one of them refuses.
+    /// Contacts the node at a bus address, as for CLUSTER MEET. Completes when both nodes are in the same cluster or
+    /// either node refuses.
     ///
     /// # Errors
-    /// Returns an error if the meet is refused or unanswered, or if the control plane cannot accept the request.
+    /// Returns an error if the attempt is refused or gets no reply, or if the control plane cannot accept the request.
     pub async fn meet(&self, address: BusAddress) -> Result<(), MeetError> {
         let (answer, answered) = oneshot::channel();
         self.inputs
@@ -169,13 +172,14 @@ impl ClusterHandle {
         let _ = self.inputs.try_send(DriverCommand::Report(report));
     }
 
-    /// Reports that the node has loaded its files. `kept` is true if they contained the data from its previous run.
-    /// This matters because a primary that restarts empty may serve only if no in-sync replica can have more data.
+    /// Reports that the node has loaded its files. `kept` is true if the files contained the data from the node's
+    /// previous run. The leader needs this information when a primary restarts empty: that primary must not serve while
+    /// an in-sync replica might have more data.
     ///
     /// Call this once, before the first report with `ready` set.
     pub fn loaded(&self, kept: bool) {
-        // The command is dropped if the queue is full. The leader then does not know whether this node kept its data.
-        // It does not rely on that data, but still waits for this node in case the data exists.
+        // The command is dropped if the queue is full. The leader then does not know whether this node kept its data,
+        // and allows for both cases. It does not rely on the data, but it still waits for this node.
         let _ = self.inputs.try_send(DriverCommand::Loaded(kept));
     }
 
@@ -184,8 +188,8 @@ impl ClusterHandle {
         let _ = self.inputs.try_send(DriverCommand::Endpoint(endpoint));
     }
 
-    /// Sends a pub/sub message to all other nodes, or only to this node group if `sharded`. As in Redis, the message
-    /// may be lost if a node is unreachable or too slow.
+    /// Sends a pub/sub message to all other nodes. If `sharded` is true, sends it only within this node's group. As in
+    /// Redis, the message may be lost if a node is unreachable or too slow.
     pub fn publish(&self, channel: &[u8], message: &[u8], sharded: bool) {
         self.publisher.publish(channel, message, sharded);
     }
@@ -201,7 +205,7 @@ impl ClusterHandle {
         let _ = self.inputs.try_send(DriverCommand::ManualFailover(epoch, offset));
     }
 
-    /// Sets the seeds used to find a cluster if this node has none. The request may be dropped.
+    /// Sets the seed addresses that this node contacts while it is looking for a cluster. The request may be dropped.
     pub fn seek(&self, seeds: Seeds) {
         let _ = self.inputs.try_send(DriverCommand::Seeds(seeds));
     }
@@ -249,7 +253,8 @@ impl ClusterHandle {
         self.shared.log_fails.load(Ordering::Relaxed)
     }
 
-    /// Returns the bus counters since startup: messages sent, received and dropped, and streams refused.
+    /// Returns the bus counters since startup, in this order: sent messages, received messages, dropped messages,
+    /// refused streams.
     pub fn traffic(&self) -> [u64; 4] {
         let peers = &self.shared.peers;
         [&peers.sent, &peers.received, &peers.dropped, &peers.refused].map(|c| c.load(Ordering::Relaxed))

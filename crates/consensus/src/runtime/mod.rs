@@ -1,5 +1,5 @@
-//! Carries out the engine's decisions, using a thread that ticks the engine, a thread that writes its log, and a gRPC
-//! bus. The server holds a [`ClusterHandle`].
+//! Runs the engine and carries out its decisions. One thread drives the engine, another thread writes the log, and a
+//! gRPC bus carries the messages. The server holds a [`ClusterHandle`].
 //!
 //! ```text
 //! mod.rs      options, startup               driver.rs  the engine thread
@@ -15,13 +15,15 @@
 //!   incomplete. A node that does not report `ready` gets no lease and is not promoted.
 //! - Run a command as a slot's primary only if both [`crate::state::View::may_serve`] and
 //!   [`ClusterHandle::lease_holds`] return `true`. Check both under the slot's lock, before producing the reply.
-//! - Maintain the in-sync set with [`crate::state::ClusterEntry::InSync`] when it is a primary. A lagging replica must be
-//!   removed before replies resume. Only in-sync replicas are promoted automatically.
-//! - Stop writes to the migrating slots on the source before [`crate::state::ClusterEntry::MigrationCommit`]. Resume them if
-//!   the entry is rejected, but not while the answer is `Unknown`.
-//! - Provide an observer that re-examines the whole view on [`ConsensusEvent::Replaced`] and [`ConsensusEvent::Changed`].
+//! - On a primary, maintain the in-sync set with [`crate::state::ClusterEntry::InSync`]. Replies must keep waiting for
+//!   a lagging replica until it has been removed from the set. Only in-sync replicas are promoted automatically.
+//! - On the source of a migration, pause writing to the slots before proposing
+//!   [`crate::state::ClusterEntry::MigrationCommit`]. Resume writing if the entry is rejected. Stay paused while the
+//!   outcome is `Unknown`.
+//! - Provide an observer that re-examines the whole view on [`ConsensusEvent::Replaced`] and
+//!   [`ConsensusEvent::Changed`].
 //!
-//! Must not know: what is decided, or why.
+//! Must not know: what the engine decides, or why.
 
 mod accept;
 mod auth;
@@ -88,8 +90,8 @@ pub enum RuntimeStartError {
     Tls(String),
 }
 
-/// Maximum wait for another process to release the log file. That process may have notified its clients of shutdown but
-/// not yet exited.
+/// How long to wait for another process to release the log file. A previous server process may still be exiting, even
+/// though its clients have already seen the shutdown.
 const FILE_LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 const FILE_LOCK_POLL_INTERVAL: Duration = Duration::from_millis(10);
 

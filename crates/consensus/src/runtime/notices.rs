@@ -1,5 +1,6 @@
-//! Rate limiting for log messages, because unauthenticated peers can trigger them at any rate. Must not know: the
-//! content of the messages.
+//! Limits the rate of log messages, because unauthenticated peers could otherwise flood the log.
+//!
+//! Must not know: the content of the messages.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -8,7 +9,8 @@ use parking_lot::Mutex;
 
 /// Minimum interval between repeats of the same notice.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
-/// Maximum number of tracked notices. New ones are suppressed while the table is full.
+/// Maximum number of distinct log messages that the rate limiter tracks. New messages are suppressed while the table is
+/// full.
 const MAX_TRACKED_NOTICES: usize = 256;
 
 /// The time at which each notice was last logged.

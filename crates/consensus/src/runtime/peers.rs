@@ -1,4 +1,6 @@
-//! Bus connection state, for CLUSTER LINKS and INFO. Must not know: the content of messages.
+//! Bus connection state, for CLUSTER LINKS and INFO.
+//!
+//! Must not know: the content of messages.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,7 +17,7 @@ pub(super) struct PeerActivity {
     pub heard_ms: u64,
     /// The replication offset that the peer last reported.
     pub offset: u64,
-    /// The address last used to send to the peer.
+    /// The address to which this node last sent a message for the peer.
     pub address: Option<BusAddress>,
     /// Start time of the peer's inbound stream, in Unix milliseconds.
     pub inbound: Option<u64>,
@@ -28,7 +30,7 @@ pub(super) struct Peers {
     pub seen: Mutex<BTreeMap<NodeId, PeerActivity>>,
     /// Nodes that the leader considers dead.
     pub down: Mutex<Vec<NodeId>>,
-    /// Replicas that have data according to the leader, or `None` if no leader has reported this yet.
+    /// The replicas that have data, as reported by the leader. `None` until a leader has sent the list.
     pub readable: Mutex<Option<Vec<NodeId>>>,
     /// Start time of each open connection, in Unix milliseconds, by address.
     pub open: Mutex<BTreeMap<BusAddress, u64>>,
@@ -42,7 +44,8 @@ pub(super) struct Peers {
     pub refused: AtomicU64,
 }
 
-/// Age after which a failure is ignored if the connection is open, in milliseconds.
+/// How long a connection failure counts as recent, in milliseconds. Older failures are ignored if the connection is
+/// open.
 const RECENT_MS: u64 = 2_000;
 /// Maximum number of tracked peers.
 const MAX_TRACKED_PEERS: usize = 4000;
@@ -73,8 +76,8 @@ impl Peers {
     /// Returns the likely reason why an address did not reply.
     pub(super) fn why_silent(&self, address: &BusAddress) -> Option<String> {
         let trouble = self.troubles.lock().get(address).cloned();
-        // Report a recent failure even if the connection is open. A rejected connection is retried continually, and is
-        // briefly open on each attempt.
+        // Report a recent failure even if the connection is open. This node keeps reconnecting to a peer that rejects
+        // it, and the connection is briefly open during each attempt.
         let is_old = |at: u64| unix_ms().saturating_sub(at) > RECENT_MS;
         match (trouble, self.open.lock().contains_key(address)) {
             (Some((at, text)), open) if !open || !is_old(at) => Some(text),

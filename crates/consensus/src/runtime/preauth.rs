@@ -5,8 +5,9 @@
 //!               └─────> closed: timed out, or evicted from a full pool
 //! ```
 //!
-//! A full pool never refuses a new connection. Instead, it finds the address with the most connections and evicts the
-//! oldest of them. Idle connections therefore cannot lock out a real peer, which authenticates within milliseconds.
+//! A full pool never refuses a new connection. Instead, it finds the address with the most connections and evicts that
+//! address's oldest connection. Idle connections therefore cannot lock out a real peer, which authenticates within
+//! milliseconds.
 //!
 //! Must not know: how authentication works.
 
@@ -30,8 +31,8 @@ use super::peers::Peers;
 const MAX_UNAUTHENTICATED: usize = 256;
 /// Time allowed for a connection to authenticate.
 const AUTH_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum bytes a connection may send before it authenticates. A TLS handshake with certificates plus the challenge
-/// and response need far less.
+/// Maximum number of bytes that a connection may send before it authenticates. This is far more than enough for a TLS
+/// handshake with certificates, followed by the challenge and response.
 const MAX_PRE_AUTH_BYTES: usize = 64 << 10;
 
 /// The pool of all connections that have not authenticated yet.
@@ -103,7 +104,7 @@ impl PreauthPool {
     }
 }
 
-/// Returns the index of the oldest connection from the address with the most connections.
+/// Finds the address with the most connections, and returns the index of its oldest connection.
 fn longest_of_busiest(places: &[Arc<PreauthPermit>]) -> usize {
     let mut counts = BTreeMap::<IpAddr, usize>::new();
     for place in places {

@@ -1,8 +1,8 @@
 //! Forwards pub/sub messages to and from other nodes. Each direction has its own thread, and outbound messages use
-//! separate connections, so a flood cannot delay the engine's traffic.
+//! separate connections. A flood of pub/sub messages therefore cannot delay the engine's traffic.
 //!
-//! Publishers should be throttled when they outpace the other nodes. However, a node that accepts no messages at all
-//! must not slow them down.
+//! Publishers should be throttled when the other nodes cannot keep up. However, a node that accepts no messages at all
+//! must not slow down the publishers.
 //!
 //! Must not know: the subscribers.
 
@@ -30,20 +30,21 @@ use crate::state::{Node, View};
 /// channel is sharded.
 pub type Published = Arc<dyn Fn(&[u8], &[u8], bool) + Send + Sync>;
 
-/// Maximum number of queued outbound messages. It is large because a transaction or script can publish many without
-/// being throttled.
+/// Maximum number of queued outbound messages. The limit is high because a transaction or script can publish many
+/// messages without being throttled.
 const MAX_WAITING: usize = 1 << 17;
 /// Maximum total size of queued outbound messages, in bytes.
 const MAX_WAITING_BYTES: usize = 256 << 20;
-/// Divisor applied to both queue limits to get the thresholds for throttling publishers.
+/// Publishers are throttled when the queue exceeds `1 / THROTTLE_DIVISOR` of its message limit or its byte limit.
 const THROTTLE_DIVISOR: usize = 4;
-/// Maximum bytes queued for one node, estimated as the queue length times the size of the next message.
+/// Maximum size of the queue for one node, in bytes. The current size is estimated by multiplying the queue length by
+/// the size of the next message.
 const MAX_PEER_BYTES: usize = 64 << 20;
 /// Maximum size of a forwarded message, in bytes. Larger messages reach only local subscribers. The bus would treat
 /// such a message as an attack and close the stream, losing everything queued on it. With the default output buffer
 /// limits, no subscriber could receive a message of that size anyway.
 const MAX_LEN: usize = MAX_MESSAGE_BYTES - (1 << 16);
-/// Maximum wait for a slow node that is not known to be dead.
+/// How long to wait for space in a slow node's queue. There is no wait if the node is known to be dead.
 const SLOW_PEER_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// Capacity of the inbound message queue. When it is full, further messages wait on the sending node.
@@ -57,7 +58,7 @@ pub(super) struct Publisher {
 }
 
 impl Publisher {
-    /// Sends a message to the other nodes, if any. Drops it if it is too large or the queue is full.
+    /// Sends a message to the other nodes, if any. The message is dropped if it is too large or the queue is full.
     pub(super) fn publish(&self, channel: &[u8], message: &[u8], sharded: bool) {
         if self.shared.view.get().state.nodes.len() < 2 {
             return;
@@ -171,7 +172,8 @@ impl PublishDelivery {
         }
     }
 
-    /// Waits for space for a `len`-byte message in a node's queue. Returns `false` if none becomes available in time.
+    /// Waits until a node's queue has space for a message of `len` bytes. Returns `false` if no space becomes available
+    /// in time.
     async fn has_room(
         &mut self,
         queue: &mpsc::Sender<Envelope>,
@@ -199,7 +201,7 @@ impl PublishDelivery {
     }
 }
 
-/// Returns all other nodes, or only those in this node group if `sharded`.
+/// Returns all other nodes. If `sharded` is true, returns only the other members of this node's group.
 fn receivers(view: &View, sharded: bool) -> impl Iterator<Item = &Node> {
     let mine = view.state.nodes.get(&view.me).map(|node| node.node_group);
     let others = view.state.nodes.values().filter(|node| node.id != view.me);

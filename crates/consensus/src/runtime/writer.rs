@@ -1,5 +1,7 @@
-//! The log writer thread. Writes that accumulate while the disk is busy are committed in one transaction. Must not
-//! know: what it writes.
+//! The log writer thread. Write requests accumulate while the disk is busy, and the thread then commits them in one
+//! transaction.
+//!
+//! Must not know: what the written data means.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, mpsc};
@@ -17,11 +19,11 @@ use crate::storage::Store;
 const MAX_BATCH: usize = 1024;
 /// Delay before retrying a failed write.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Number of retries between repeats of the error message.
+/// Interval at which a persistent write error is logged again, in retries.
 const RETRIES_PER_LOG_LINE: u32 = 60;
 
-/// Starts the thread, which exits when the sender is dropped. It sends the sequence numbers of completed writes to
-/// `written`, at most one per request.
+/// Starts the log writer thread, which exits when the returned sender is dropped. The thread reports completed writes
+/// by sending their sequence numbers to `written`. It sends at most one number per write request.
 pub(super) fn start(
     store: Box<dyn Store>,
     written: UnboundedSender<u64>,

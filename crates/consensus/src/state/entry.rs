@@ -1,5 +1,7 @@
-//! Log entries, which describe changes to the cluster state. An entry only requests a change; every node validates it
-//! identically when applying it. Must not know: the encoding (see `codec`), Raft.
+//! Log entries, which describe changes to the cluster state. An entry is only a request and may be rejected. Every node
+//! runs the same validation when it applies the entry.
+//!
+//! Must not know: the encoding (see `codec`), Raft.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +12,7 @@ use super::node::Endpoint;
 use crate::ids::{MigrationId, NodeGroupId, NodeId, RaftId};
 use crate::slots::SlotSet;
 
-/// A joining node and the slots that it brings.
+/// A joining node and the slots that it already owns.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Newcomer {
     /// The node's ID.
@@ -25,7 +27,7 @@ pub struct Newcomer {
     pub slots: SlotSet,
 }
 
-/// The trigger of a failover, which determines its preconditions.
+/// The cause of a failover. Each kind of failover has its own preconditions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FailoverKind {
     /// Started by the leader because the primary is dead. Requires an in-sync replica.
@@ -36,8 +38,8 @@ pub enum FailoverKind {
     Forced,
 }
 
-/// A fencing token: a node group and its epoch when a change was decided. The change is rejected if the group has
-/// failed over since.
+/// A fencing token. It records the epoch that a node group had when the proposer decided on a change. The change is
+/// rejected if the group has failed over since then.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fence {
     /// The node group.
@@ -49,7 +51,8 @@ pub struct Fence {
 /// A change of the cluster's state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClusterEntry {
-    /// A no-op. Once it is applied, the proposer knows that it has applied all earlier entries.
+    /// An entry that changes nothing. Once the proposer has applied this entry, it knows that it has also applied all
+    /// earlier entries.
     Barrier,
     /// Adds a node as the primary of a new node group (CLUSTER MEET). It joins the Raft group as a learner.
     NodeJoin(Newcomer),
@@ -67,7 +70,8 @@ pub enum ClusterEntry {
     },
     /// Sets the voters. All other nodes become learners.
     SetVoters {
-        /// At least one voter. The proposer is responsible for choosing an odd number.
+        /// The new voters. The list must not be empty. The proposer is responsible for choosing an odd number of
+        /// voters.
         voters: Vec<NodeId>,
     },
     /// Assigns unowned slots to a node (CLUSTER ADDSLOTS).
@@ -78,7 +82,8 @@ pub enum ClusterEntry {
         slots: SlotSet,
     },
     /// Reassigns slots regardless of their current owner, without moving keys (CLUSTER DELSLOTS and ADDSLOTS in one
-    /// transaction). A node group left with keys in a slot that it does not own is marked as importing.
+    /// transaction). If a node group other than the new owner still has keys in a slot, that group is marked as
+    /// importing the slot.
     TakeSlots {
         /// A primary.
         node: NodeId,
@@ -89,7 +94,8 @@ pub enum ClusterEntry {
     RemoveSlots {
         /// The slots; each must have an owner.
         slots: SlotSet,
-        /// If set, every slot must belong to this node's group. CLUSTER FLUSHSLOTS lists all of that group's slots.
+        /// The expected owner. If set, every listed slot must belong to the given node's group. CLUSTER FLUSHSLOTS
+        /// lists all of that group's slots.
         node: Option<NodeId>,
     },
     /// Reassigns slots immediately, regardless of their current owner, and clears their MIGRATING and IMPORTING marks
@@ -99,10 +105,11 @@ pub enum ClusterEntry {
         to: NodeId,
         /// The slots.
         slots: SlotSet,
-        /// Node groups that must not have failed over since this change was decided.
+        /// The expected epochs of node groups. The change is rejected if any of these groups has failed over in the
+        /// meantime.
         fences: Vec<Fence>,
     },
-    /// Sets or clears a slot's migrating mark on its owner (CLUSTER SETSLOT MIGRATING).
+    /// Marks a slot as migrating away from its owner, or clears that mark (CLUSTER SETSLOT MIGRATING).
     MarkMigrating {
         /// The slot.
         slot: u16,
@@ -137,7 +144,7 @@ pub enum ClusterEntry {
         /// A node that has not reported its former role.
         node: NodeId,
     },
-    /// Makes a node a replica (CLUSTER REPLICATE). Its own replicas move with it.
+    /// Makes a node a replica (CLUSTER REPLICATE). If the node has replicas, they also move to the new primary.
     SetReplica {
         /// A node without slots, or a replica.
         node: NodeId,
@@ -151,7 +158,8 @@ pub enum ClusterEntry {
         /// ID of the new node group.
         node_group: NodeGroupId,
     },
-    /// Updates the set of replicas that have every acknowledged write. Proposed by their primary.
+    /// Updates the in-sync set, which contains the replicas that have every acknowledged write. The primary proposes
+    /// this entry.
     InSync {
         /// The node group and its epoch, as seen by the primary.
         fence: Fence,
@@ -168,8 +176,8 @@ pub enum ClusterEntry {
         to: NodeId,
         /// The trigger of the failover.
         kind: FailoverKind,
-        /// The replica's start count at the time it was known to have the data, or 0 if unknown. The leader fills this
-        /// in when it appends the entry.
+        /// The replica's start count when the leader confirmed that the replica has the data, or 0 if unknown. The
+        /// leader sets this field when it appends the entry.
         life: u64,
     },
     /// Starts a slot migration (CLUSTER MIGRATESLOTS, CLUSTER MIGRATION IMPORT).
@@ -199,9 +207,10 @@ pub enum ClusterEntry {
     Acl {
         /// The user's name.
         user: Bytes,
-        /// The complete rules in ACL SAVE format, with hashed passwords. An empty value deletes the user on all nodes.
-        /// It is kept as a tombstone, because some nodes may still define the user in their files. `None` removes the
-        /// cluster's record of the user.
+        /// The complete rules in ACL SAVE format, with hashed passwords.
+        ///
+        /// An empty value deletes the user on all nodes. The cluster keeps the empty value as a tombstone, because some
+        /// nodes may still define the user in their files. `None` removes the cluster's record of the user.
         rules: Option<Bytes>,
     },
     /// Loads or deletes a function library (FUNCTION LOAD, DELETE).

@@ -1,4 +1,6 @@
-//! The roles and slots that nodes had in a Redis Cluster. A converted cluster starts from these. Must not know: files.
+//! The roles and slots that nodes had in a Redis Cluster. They become the initial state of the converted cluster.
+//!
+//! Must not know: files.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +12,7 @@ use crate::slots::SlotSet;
 pub struct Former {
     /// The config epoch of the slots. If two nodes claim a slot, the node with the higher epoch owned it more recently.
     pub epoch: u64,
-    /// The slots that the node served or, for a replica, its primary's last known slots.
+    /// The slots that the node served. For a replica, these are the last known slots of its primary.
     pub slots: SlotSet,
     /// The primary that the node replicated from.
     pub primary: Option<NodeId>,
@@ -22,12 +24,12 @@ pub struct Former {
     pub arriving: BTreeSet<u16>,
 }
 
-/// Reports collected about the former cluster. Cleared once its roles and slots are restored.
+/// The nodes' reports about the former Redis Cluster. They are discarded once the roles and slots have been restored.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct FormerCluster {
     /// The reports received so far, by node.
     pub told: BTreeMap<NodeId, Former>,
-    /// Nodes that are mentioned in a report but have not reported yet.
+    /// Nodes that appear in another node's report but have not sent their own report yet.
     pub awaited: BTreeSet<NodeId>,
     /// Nodes that the cluster no longer waits for (CLUSTER FORGET).
     pub given_up: BTreeSet<NodeId>,

@@ -1,5 +1,7 @@
-//! State of slot migrations between node groups: atomic migrations, where one entry changes the owner, and the legacy
-//! CLUSTER SETSLOT MIGRATING / IMPORTING marks. Must not know: how keys are transferred.
+//! The state of slot migrations between node groups. In an atomic migration, a single log entry changes the slots'
+//! owner. A legacy migration uses the marks set by CLUSTER SETSLOT MIGRATING and IMPORTING.
+//!
+//! Must not know: how keys are transferred.
 
 use crate::ids::{MigrationId, NodeGroupId};
 use crate::slots::SlotSet;
@@ -37,12 +39,13 @@ pub struct Migration {
     pub begun: u64,
 }
 
-/// The CLUSTER SETSLOT marks on one slot. They refer to node groups, so they survive a failover.
+/// The MIGRATING and IMPORTING marks that CLUSTER SETSLOT has set on one slot. The marks survive a failover because
+/// they refer to node groups rather than nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct OpenSlot {
-    /// The target node group of SETSLOT MIGRATING. If the owner no longer has a key, it redirects the client there with
-    /// ASK.
+    /// The target node group of SETSLOT MIGRATING. If the slot's owner no longer has a requested key, it redirects the
+    /// client to this group with ASK.
     pub migrating_to: Option<NodeGroupId>,
-    /// SETSLOT IMPORTING: the node group that serves the slot to clients that send ASKING.
+    /// The node group marked with SETSLOT IMPORTING. It accepts commands for the slot after ASKING.
     pub importing: Option<NodeGroupId>,
 }

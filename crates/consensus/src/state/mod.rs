@@ -7,8 +7,9 @@
 //! former.rs                       roles and slots from a former Redis Cluster
 //! ```
 //!
-//! Pure and deterministic: the same entries produce the same state on every node. Must not know: clocks, randomness,
-//! Raft, sockets, node liveness.
+//! This module is pure and deterministic: the same entries produce the same state on every node.
+//!
+//! Must not know: clocks, randomness, Raft, sockets, node liveness.
 
 mod apply;
 mod entry;
@@ -47,8 +48,10 @@ pub const MAX_BLOB: usize = 16 << 20;
 /// Maximum number of users, of libraries, and of settings. Each kind is counted separately.
 pub const MAX_BLOBS: usize = 10_000;
 
-/// A sliding window of one node's applied proposals: the highest proposal number, and a bitmap of the last 64 numbers.
-/// A proposal is resent if its answer is lost, and the window prevents it from being applied twice.
+/// A sliding window that records which of a node's proposals have been applied. It holds the highest proposal number
+/// and a bitmap of the last 64 numbers.
+///
+/// A node resends a proposal if the answer is lost. The window prevents such a proposal from being applied twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Window {
     /// The highest number.
@@ -85,7 +88,7 @@ pub struct ClusterState {
     pub functions_index: u64,
     /// Cluster-wide configuration directives.
     pub settings: BTreeMap<String, Bytes>,
-    /// The nodes' roles in a former Redis Cluster, kept until they are restored.
+    /// The nodes' roles in a former Redis Cluster. They are kept until the conversion is complete.
     pub former: FormerCluster,
     /// The window of applied proposals for each node.
     pub windows: BTreeMap<RaftId, Window>,
@@ -121,7 +124,8 @@ impl ClusterState {
         }
     }
 
-    /// Creates a cluster whose only node and voter is `founder`. Every node has this state until it meets another.
+    /// Creates a cluster in which `founder` is the only node and the only voter. Every node has such a cluster until it
+    /// meets another node.
     ///
     /// # Errors
     /// Returns an error if the founder's address or slots are invalid.

@@ -1,9 +1,10 @@
-//! Replicated information about a node. Must not know: whether the node is alive (the leader tracks that without
-//! replicating it).
+//! Replicated information about a node.
+//!
+//! Must not know: whether the node is alive. The leader tracks liveness and does not replicate it.
 
 use crate::ids::{NodeGroupId, NodeId, RaftId};
 
-/// A node's addresses. They track the node's configuration (cluster-announce-*).
+/// A node's addresses. They are updated when the node's `cluster-announce-*` settings change.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
 pub struct Endpoint {
     /// IPv4 or IPv6 address as text. Empty while the node does not know its own address.

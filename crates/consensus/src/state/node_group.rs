@@ -1,5 +1,7 @@
-//! A node group: one primary, its replicas, and the subset of replicas that have every acknowledged write (design D9).
-//! Must not know: offsets, which belong to the data plane.
+//! A node group: one primary and its replicas. The group also records which replicas have every acknowledged write
+//! (design D9).
+//!
+//! Must not know: replication offsets. They belong to the data plane.
 
 use std::collections::BTreeSet;
 
@@ -18,8 +20,9 @@ pub struct NodeGroup {
     pub replicas: BTreeSet<NodeId>,
     /// The replicas that have every acknowledged write and so may be promoted.
     pub in_sync: BTreeSet<NodeId>,
-    /// The config epoch, unique among node groups. Whenever its primary changes, the group gets a new epoch from the
-    /// cluster's counter. This invalidates all leases, in-sync updates and slot changes from the old epoch.
+    /// The config epoch, which is unique among node groups. Whenever its primary changes, the group gets a new epoch
+    /// from the cluster's counter. The new epoch invalidates any lease, in-sync update or slot change that carries the
+    /// old epoch.
     pub epoch: u64,
     /// The primary's start count at the time of its promotion, or 0 if unknown. A primary that has restarted since then
     /// may have lost its data.

@@ -1,5 +1,6 @@
-//! The result of applying an entry: its changes, or the reason it was rejected. Must not know: how results are reported
-//! to clients.
+//! The result of applying an entry: its changes, or the reason it was rejected.
+//!
+//! Must not know: how results are reported to clients.
 
 use bytes::Bytes;
 
@@ -110,7 +111,7 @@ pub enum Rejected {
     /// The node is a replica, but the entry requires a primary.
     #[error("Node {0} is a replica, not a primary")]
     NotPrimary(NodeId),
-    /// The node is not a replica in the node group, but the entry requires one.
+    /// The entry requires a replica of the node group, but the given node is not one of the group's replicas.
     #[error("Node {0} is not a replica of the shard")]
     NotReplica(NodeId),
     /// The node owns slots.

@@ -350,8 +350,8 @@ fn a_view_tells_where_a_slot_is() {
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(300))]
-    /// For any sequence of entries, the invariants hold, rejected entries change nothing, and all nodes reach the same
-    /// state.
+    /// Checks three properties for any sequence of entries: the invariants hold, a rejected entry changes nothing, and
+    /// all nodes reach the same state.
     #[test]
     fn any_entries_keep_the_invariants(entries in proptest::collection::vec(any_entry(), 1..60)) {
         let mut state = founded();

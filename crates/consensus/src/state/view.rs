@@ -1,5 +1,7 @@
-//! One node's view of the state. The data path uses it to find a slot's owner and to check whether this node may serve
-//! the slot. A view is immutable and is replaced as a whole. Must not know: how ownership is decided.
+//! One node's view of the cluster state. Command execution uses the view to find a slot's owner and to check whether
+//! this node may serve the slot. A view is immutable and is replaced as a whole.
+//!
+//! Must not know: how ownership is decided.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,19 +17,19 @@ use crate::slots::{SLOTS, SlotSet};
 pub enum Route<'a> {
     /// This node's group owns the slot.
     Mine {
-        /// The target of ASK redirects for missing keys, if the slot is migrating.
+        /// The migration target, if the slot is migrating. Requests for missing keys are redirected there with ASK.
         migrating_to: Option<&'a Node>,
     },
-    /// Another node group owns the slot (MOVED to its primary).
+    /// Another node group owns the slot. Clients get a MOVED redirect to that group's primary.
     Elsewhere {
         /// The owning group's primary.
         primary: &'a Node,
-        /// True if this node's group serves the slot to clients that sent ASKING.
+        /// True if this node's group is importing the slot, and therefore accepts commands for it after ASKING.
         importing: bool,
     },
     /// The slot is unassigned (CLUSTERDOWN).
     Unassigned {
-        /// True if this node's group serves the slot to clients that sent ASKING.
+        /// True if this node's group is importing the slot, and therefore accepts commands for it after ASKING.
         importing: bool,
     },
 }
@@ -37,7 +39,7 @@ pub enum Route<'a> {
 pub struct View {
     /// The local node's ID.
     pub me: NodeId,
-    /// The replicated state. It does not include a node that is still joining or has been removed.
+    /// The replicated state. This node is missing from the state if it is still joining or has been removed.
     pub state: Arc<ClusterState>,
     /// Slots that this node's group owns but must not serve yet, because the previous owner may still be serving them.
     pub held: SlotSet,
@@ -159,7 +161,8 @@ impl ViewCell {
     }
 }
 
-/// A per-thread reader of the current view. A read costs one load and one comparison unless the view has changed.
+/// A per-thread reader of the current view. While the view is unchanged, each access takes only one atomic load and one
+/// comparison.
 #[derive(Debug)]
 pub struct ViewReader {
     cell: Arc<ViewCell>,

@@ -1,4 +1,4 @@
-//! The on-disk store: a redb database with one transaction per batch and a CRC on each record. Must not know: Raft.
+//! The on-disk store, which is a redb database. Each batch is written in one transaction, and each record has a CRC.
 //!
 //! ```text
 //! table log    index            -> crc32c, proto::LogEntry
@@ -6,6 +6,8 @@
 //!              "hard state"     -> crc32c, proto::HardState
 //!              "snapshot"       -> crc32c, proto::Snapshot
 //! ```
+//!
+//! Must not know: Raft.
 
 use std::io::{ErrorKind, Read};
 use std::path::{Path, PathBuf};
@@ -171,7 +173,8 @@ impl Store for DiskStore {
 
 /// The kind of content in a file, judged by its first bytes.
 enum Contents {
-    /// No data, or only zeros: the file is missing, its creation was interrupted, or a machine crash emptied it.
+    /// The file has no data or only zeros. Either it does not exist, its creation was interrupted, or a machine crash
+    /// emptied it.
     Nothing,
     /// A redb database.
     Database,
@@ -197,7 +200,7 @@ fn contents(path: &Path) -> std::io::Result<Contents> {
     })
 }
 
-/// Renames a file of zeros, so that a new one can take its place.
+/// Renames a file that starts with zeros, so that a new file can be created at `path`.
 fn set_aside(path: &Path) -> std::io::Result<()> {
     if std::fs::metadata(path).map_or(0, |file| file.len()) == 0 {
         return Ok(());
@@ -398,8 +401,8 @@ mod tests {
         }
     }
 
-    /// Reading a corrupted file yields either an error or one of the last two states written. redb keeps both states,
-    /// and falls back to the older state if the header record of the newer state is corrupt.
+    /// Reading a corrupt file must either fail or return one of the two most recent states. redb keeps both states, and
+    /// falls back to the older state if the newer state's header record is corrupt.
     #[test]
     fn a_damaged_file_is_an_error() {
         use rand::rngs::SmallRng;

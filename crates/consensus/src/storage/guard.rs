@@ -1,12 +1,14 @@
 //! Catches panics while reading possibly corrupt files. redb validates parts of its format with assertions, and a
-//! failed assertion must not terminate the process. Must not know: what is read.
+//! failed assertion must not terminate the process.
+//!
+//! Must not know: the contents of the files.
 
 use std::cell::Cell;
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::Once;
 
 thread_local! {
-    /// True while panics on this thread are converted to errors for the caller to report.
+    /// True while this thread is inside `catch`, which converts a panic into an error for the caller to report.
     static IS_GUARDED: Cell<bool> = const { Cell::new(false) };
 }
 

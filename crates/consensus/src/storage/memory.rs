@@ -1,4 +1,6 @@
-//! An in-memory store for tests and simulation, in which unsynced writes can be lost. Must not know: files.
+//! An in-memory store for tests and simulation. It can simulate the loss of unsynced writes.
+//!
+//! Must not know: files.
 
 use super::{Store, StoreError};
 use crate::engine::{Persist, Restored};

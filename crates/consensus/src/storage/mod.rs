@@ -1,4 +1,6 @@
-//! Storage for a node's log. It performs the engine's writes in order. Must not know: what entries mean.
+//! Storage for a node's Raft log. It performs the engine's write requests in order.
+//!
+//! Must not know: what the entries mean.
 
 mod disk;
 mod guard;

@@ -1,4 +1,4 @@
-//! Fuzz target bodies, shared with the short CI version.
+//! The code of the fuzz targets. The short fuzz tests in CI run the same code.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::OnceLock;
@@ -13,7 +13,8 @@ use holdfast_consensus::storage::{MemoryStore, Store};
 use holdfast_consensus::{NodeGroupId, NodeId, SlotSet};
 use prost::Message;
 
-/// Maximum number of messages that a node may send in response to one message. A leader may send a few to each member.
+/// Maximum number of messages that a node may send in response to one message. The limit allows a leader to send a few
+/// messages to each member.
 const MAX_MESSAGES_PER_STEP: usize = 64;
 
 fn config(node: u8) -> ConsensusConfig {
@@ -106,7 +107,7 @@ impl Nodes {
     }
 }
 
-/// Builds a cluster that has formed, changed its slots and roles, and lost its leader.
+/// Builds a cluster with some history: it forms, changes its slots and roles, and then loses its leader.
 fn lived(count: u8) -> Nodes {
     let mut nodes = Nodes::new(count);
     nodes.run(4);
@@ -201,10 +202,10 @@ fn go_on(engine: &mut ConsensusEngine, output: ConsensusOutput, now_ms: &mut u64
 }
 
 /// Fuzzes bus messages. The input is one control byte followed by length-prefixed messages. The control byte selects
-/// the receiving node. It also decides whether the sender and receiver fields are corrected so that the messages pass
-/// the admission checks.
+/// the receiving node. If its top bit is set, each message gets a valid sender and receiver, so that it passes the
+/// admission checks.
 ///
-/// The node may reject or accept each message, but must keep a valid state and must not send excessive messages.
+/// The node may reject or accept each message, but must keep a valid state and must not send too many messages.
 pub fn bus(data: &[u8]) {
     let Some((choice, mut rest)) = data.split_first() else {
         return;
@@ -235,8 +236,8 @@ pub fn bus(data: &[u8]) {
     }
 }
 
-/// Fuzzes disk contents, given as consecutive records: node metadata, hard state, snapshot, entries. Startup,
-/// inspection and recovery must each either succeed or reject the input.
+/// Fuzzes the stored state. The input is a sequence of records: node metadata, hard state, snapshot, entries. The test
+/// runs startup, inspection and recovery on these records. Each operation must either succeed or return an error.
 pub fn log(data: &[u8]) {
     let mut rest = data;
     let restored = Restored {

@@ -1,4 +1,4 @@
-//! A short, deterministic version of the fuzz targets, which runs their bodies on a few thousand mutated inputs.
+//! Short, deterministic fuzz tests. They run each fuzz target on a few thousand mutated inputs.
 //!
 //! Set `HOLDFAST_WRITE_SEEDS=DIR` to write the seed inputs to DIR/TARGET for cargo-fuzz.
 

@@ -10,8 +10,8 @@ use crate::Engine;
 use crate::blocking::{self, Waiter};
 
 impl Acks {
-    /// Registers a waiter, which is answered as soon as its condition is met. No other code may end the wait until this
-    /// call returns.
+    /// Registers a waiter, which is answered as soon as its condition is met. The caller must ensure that no other code
+    /// unblocks the client before this call returns.
     pub fn enter(&self, engine: &Engine, need: &AckCondition, waiter: &Arc<Waiter>) {
         let place = (need.offset, waiter.client.id);
         self.waiters
@@ -19,7 +19,8 @@ impl Acks {
             .entry(need.kind())
             .or_default()
             .insert(place, Arc::clone(waiter));
-        // Check again, because an acknowledgement that arrived since the client's own check would otherwise be missed.
+        // The client checked the condition before it was registered. Check again, in case an acknowledgement arrived in
+        // between.
         self.serve_if_met(engine, need, waiter);
     }
 
@@ -42,7 +43,7 @@ impl Acks {
         self.serve(engine);
     }
 
-    /// Records that the append-only file was disabled, and sends an error to clients waiting for it.
+    /// Records that the append-only file was disabled. Clients that are waiting for a local sync get an error.
     pub fn no_local(&self, engine: &Engine) {
         self.local.store(0, Ordering::Release);
         let waiters = self.waiters.lock();

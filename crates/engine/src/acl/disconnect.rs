@@ -8,8 +8,8 @@ use holdfast_storage::keyspace::Locked;
 use crate::client::{Client, flag};
 use crate::{Engine, blocking};
 
-/// Closes the connections of a removed user. Returns `true` if they include the calling client, `me`. That client still
-/// gets its reply.
+/// Closes the connections of a removed user. Returns `true` if the calling client, `me`, is one of them. The calling
+/// client still gets its reply.
 pub fn end_connections_of(
     engine: &Engine,
     account: &Arc<Account>,
@@ -19,8 +19,8 @@ pub fn end_connections_of(
     end_where(engine, account, me, locked, |_| true)
 }
 
-/// Closes each of a user's connections that is subscribed to a channel that is now forbidden. Returns `true` if they
-/// include the calling client, `me`.
+/// Closes a user's connections if they are subscribed to a channel that the user may no longer access. Returns `true`
+/// if the calling client, `me`, is one of them.
 pub fn end_listeners_of(
     engine: &Engine,
     account: &Arc<Account>,

@@ -47,7 +47,7 @@ pub fn load_at_start(engine: &Engine) -> Result<(), String> {
 }
 
 /// Reloads the ACL file, replacing all users. Closes connections whose user was removed or whose subscriptions are no
-/// longer allowed. Returns `true` if they include the calling client, `me`.
+/// longer allowed. Returns `true` if the calling client, `me`, is one of those connections.
 ///
 /// # Errors
 /// Returns the error message without its error code. No user has changed in that case.

@@ -14,7 +14,7 @@ use crate::worker::Worker;
 pub enum Origin {
     /// Sent by a client, possibly inside MULTI.
     Client,
-    /// Run from the queue by EXEC. The rules may have changed since it was queued.
+    /// EXEC is running the queued command. The user's rules may have changed since the command was queued.
     Exec,
     /// Called by a script.
     Script,
@@ -34,7 +34,8 @@ pub fn permit(
     let user = session.login.user();
     let queued = origin == Origin::Client && session.multi.is_some();
     let Err(denied) = user.check(entry.id, entry.spec, frame, session.db) else {
-        // In a transaction, the SORT error below is reported in the EXEC reply instead.
+        // Skip the SORT check for a command that is only being queued. EXEC reports that error when it runs the
+        // command.
         if queued || !matches!(entry.spec.name, "sort" | "sort_ro") {
             return Ok(());
         }
@@ -61,7 +62,8 @@ pub fn permit(
     Err(text(denied, entry, origin))
 }
 
-/// Returns `true` if the session's user may run a command. Logs and counts nothing (for `redis.acl_check_cmd`).
+/// Returns `true` if the session's user may run a command. A denial is neither logged nor counted. Used by
+/// `redis.acl_check_cmd`.
 pub fn allows(session: &mut Session, entry: &CommandEntry, frame: &Frame<'_>) -> bool {
     let db = session.db;
     session.is_unrestricted()

@@ -20,8 +20,8 @@ type Checked = Result<(), Denial>;
 
 const OOM: &str = "OOM command not allowed when used memory > 'maxmemory'.";
 
-/// Grace period after a brief throttling delay, in ms. The client is not delayed again during this period, so the rest
-/// of its pipeline can run.
+/// Time for which a client is exempt from throttling after it was briefly delayed, in ms. This lets the rest of its
+/// pipeline run.
 const THROTTLE_GRACE_MS: i64 = 1;
 
 /// Checks the number of arguments.
@@ -33,7 +33,7 @@ pub(super) fn arity(entry: &CommandEntry, frame: &Frame<'_>) -> Checked {
     Err(format!("ERR wrong number of arguments for '{}' command", entry.spec.name).into())
 }
 
-/// Checks the number of arguments, and that scripts may call the command.
+/// Checks that the command has a valid number of arguments and may be called from a script.
 #[inline]
 pub(super) fn callable_from_script(entry: &CommandEntry, frame: &Frame<'_>) -> Checked {
     deny_if(
@@ -149,7 +149,8 @@ pub(super) fn memory(session: &Session, w: &mut Worker, entry: &CommandEntry) ->
     )
 }
 
-/// Refuses commands because of disk errors, too few replicas, the role, or loading.
+/// Refuses a command that the server's state does not allow. Possible reasons are a disk error, too few replicas, the
+/// server's role, and data that is still loading.
 #[inline]
 pub(super) fn server_state(session: &Session, entry: &CommandEntry) -> Checked {
     match session.engine.refusal(entry, session.multi.as_ref()) {
@@ -158,7 +159,7 @@ pub(super) fn server_state(session: &Session, entry: &CommandEntry) -> Checked {
     }
 }
 
-/// Refuses a script on a stale or read-only replica, unless its flags allow that.
+/// Refuses to run a script on a stale or read-only replica, unless the script's flags allow it.
 #[inline]
 pub(super) fn script_role(script: &ScriptState, w: &Worker) -> Checked {
     deny_if(
@@ -168,8 +169,8 @@ pub(super) fn script_role(script: &ScriptState, w: &Worker) -> Checked {
     deny_if(declares_writes(script) && w.engine.is_read_only(), READONLY)
 }
 
-/// Evicts keys if needed and sets `out_of_memory`. If the script is declared as writing, refuses it when memory is full
-/// or the server accepts no writes.
+/// Evicts keys if needed and sets `out_of_memory`. A script whose flags declare that it writes is refused if memory is
+/// full or the server is rejecting writes.
 #[inline]
 pub(super) fn script_memory_and_disk(script: &mut ScriptState, w: &mut Worker) -> Checked {
     let is_over = w.maxmemory > 0
@@ -259,7 +260,7 @@ pub(super) fn allowed_in_multi(session: &Session, entry: &CommandEntry) -> Check
     )
 }
 
-/// Routes the command again if the first result may be out of date.
+/// Routes the command again under the lock, if the earlier routing decision may be out of date.
 #[inline]
 pub(super) fn slot_again(
     session: &Session,

@@ -18,8 +18,8 @@ pub(super) struct Alarms(Mutex<BTreeMap<(i64, u64), Arc<Waiter>>>);
 impl Alarms {
     /// Schedules a retry in `after_ms`, unless the wait has ended.
     pub(super) fn set(&self, waiter: &Arc<Waiter>, steady_ms: i64, after_ms: u64) {
-        // Set the alarm only while `wait_state` is locked and open. The thread that ends the wait is then sure to see
-        // the alarm and clear it.
+        // Hold the `wait_state` lock, and set the alarm only if the client is still waiting. The thread that later
+        // unblocks the client is then sure to see the alarm and clear it.
         let wait_state = waiter.wait_state.lock();
         if *wait_state == WaitState::Open {
             let at_ms = steady_ms.saturating_add_unsigned(after_ms);

@@ -55,8 +55,8 @@ pub fn serve_ready(w: &mut Worker) {
     execute::after_unlock(w);
 }
 
-/// Serves the clients blocked on one key. Keys that their commands create are added to `ready`. Returns the delay in ms
-/// after which a retry may succeed even if the key does not change.
+/// Serves the clients blocked on one key. If their commands create keys, those keys are added to `ready`. Returns a
+/// retry delay in ms if a command may succeed later without any change to the key.
 pub(super) fn serve_key(w: &mut Worker, key: &Key, ready: &mut VecDeque<Key>) -> Option<u64> {
     let mut retry_ms = None;
     let engine = Arc::clone(&w.engine);
@@ -64,7 +64,7 @@ pub(super) fn serve_key(w: &mut Worker, key: &Key, ready: &mut VecDeque<Key>) ->
     let mut turns = first_turns(&engine.keyspace.lock_one(shard), key);
     while let Some((_, (place, waiter))) = turns.pop_first() {
         let mut locked = engine.keyspace.lock(&waiter.shards);
-        // The waiter's reply must reach its mailbox before the invalidations that its command causes.
+        // Defer change reports, so that the waiter receives its reply before any invalidations caused by its command.
         w.defers_changes = true;
         match serve(w, key, &waiter, &mut locked) {
             ServeOutcome::Over => {
@@ -182,9 +182,10 @@ fn serve(w: &mut Worker, key: &Key, waiter: &Arc<Waiter>, locked: &mut Locked<'_
 }
 
 impl Waiter {
-    /// Returns a copy of the command with every key replaced by `key`. A client blocked on several keys is thus served
-    /// from the key that was written first, even if its other keys have data by now. Returns `None` if the command has
-    /// only one key, or has an extra argument per key (XREAD).
+    /// Returns a copy of the command with every key replaced by `key`. This ensures that a client blocked on several
+    /// keys is served from the key that was written first, even if the others have data by now.
+    ///
+    /// Returns `None` if the command has only one key, or has an extra argument per key (XREAD).
     fn only(&self, key: &[u8]) -> Option<OwnedFrame> {
         if self.key_arguments.len() < 2 || self.entry.spec.group == CommandGroup::Stream {
             return None;
@@ -209,7 +210,7 @@ fn kind_at(locked: &mut Locked<'_>, (db, key): &Key) -> Option<Kind> {
     table.find(h.hash, key).map(|pos| table.get(pos).kind())
 }
 
-/// Retry delay when the command does not report when it may succeed, in ms.
+/// Default retry delay, in ms. Used if the blocked command does not specify a delay.
 const RETRY_MS: u64 = 1000;
 
 /// Retries the waiters that are due. No lock may be held.

@@ -1,6 +1,6 @@
-//! Checks `maxmemory` and evicts keys to stay within it.
+//! Checks `maxmemory` and evicts keys to stay within it. [`holdfast_storage::evict`] chooses the keys.
 //!
-//! Must not know: which key is evicted; see [`holdfast_storage::evict`].
+//! Must not know: how keys are chosen for eviction.
 
 use std::sync::atomic::Ordering;
 use std::time::Instant;
@@ -15,7 +15,7 @@ use crate::worker::Worker;
 use crate::{execute, memory};
 
 impl Engine {
-    /// Returns `true` if memory use exceeds `maxmemory`, excluding memory that does not count toward it.
+    /// Returns `true` if memory use exceeds `maxmemory`. The bytes reported by `not_counted` are excluded.
     #[inline]
     pub fn is_over(&self, maxmemory: u64) -> bool {
         memory::used() > maxmemory && self.is_over_without_transients(maxmemory)
@@ -31,7 +31,8 @@ impl Engine {
         used.saturating_sub(soon_free + excused(unsent, maxmemory)) > maxmemory
     }
 
-    /// Returns the bytes that the log retains for slow replicas, plus those waiting for the `reclaim` thread.
+    /// Returns the number of bytes that will soon be freed: log data kept for slow replicas, and values queued for the
+    /// `reclaim` thread.
     fn soon_free(&self) -> u64 {
         self.log.extent().held + self.reclaim.pending_bytes()
     }
@@ -66,8 +67,8 @@ impl Engine {
             return true;
         }
         if w.import_mode || self.is_frozen_at(w.steady_ms) {
-            // No keys may be evicted now, so do not refuse the command for lack of memory. It either waits for the
-            // pause to end or runs as usual.
+            // Eviction is suspended, so do not refuse the command for lack of memory. The command will either wait for
+            // the pause to end or run as usual.
             return true;
         }
         if w.policy == EvictionPolicy::NoEviction {
@@ -88,7 +89,8 @@ impl Engine {
             }
             if round.is_multiple_of(16) && limit_us.is_some_and(|us| began.elapsed().as_micros() as u64 > us)
             {
-                // Out of time. Let this command run; the next one will continue evicting.
+                // The time limit for eviction is reached. Let this command run, and continue evicting before the next
+                // command.
                 self.stats.note_exceeded(true, w.steady_ms);
                 done = true;
                 break;
@@ -127,7 +129,7 @@ fn excused(unsent: u64, maxmemory: u64) -> u64 {
     unsent.min(maxmemory).min(TOTAL_OUTPUT_HIGH_BYTES as u64)
 }
 
-/// Converts `maxmemory-eviction-tenacity` to a time limit in us. The limit rises linearly to 500 us at tenacity 10,
+/// Converts `maxmemory-eviction-tenacity` to a time limit in µs. The limit rises linearly to 500 µs at tenacity 10,
 /// then by 15% per step. Returns `None` (no limit) for tenacity 100.
 fn eviction_limit_us(tenacity: i64) -> Option<u64> {
     match tenacity {

@@ -1,6 +1,7 @@
-//! Keyspace events: `notify-keyspace-events`, <https://redis.io/docs/latest/develop/pubsub/keyspace-notifications>.
+//! Publishes keyspace events according to `notify-keyspace-events`. See
+//! <https://redis.io/docs/latest/develop/pubsub/keyspace-notifications>.
 //!
-//! Must not know: what commands do; which clients subscribe.
+//! Must not know: what commands do, which clients subscribe.
 
 use holdfast_config::Param;
 use holdfast_storage::effects::{Class, KeyEvent};

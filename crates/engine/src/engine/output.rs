@@ -26,14 +26,15 @@ impl Engine {
             ClientClass::Pubsub => config::OutputClass::Pubsub,
         });
         if class == ClientClass::Replica && limit.hard_bytes > 0 {
-            // The backlog is retained anyway, so a replica's limit is never less than the backlog size.
+            // Raise a replica's limit to at least the backlog size. A lower limit would save no memory, because the
+            // backlog is kept anyway.
             let kept = self.config.int(Param::ReplBacklogSize).unsigned_abs();
             limit.hard_bytes = limit.hard_bytes.max(kept);
         }
         limit
     }
 
-    /// Applies the hard limit of a client's class to its mailbox.
+    /// Sets a client's mailbox limit to the hard output limit of its client class.
     pub fn apply_output_limit(&self, client: &Client) {
         client.set_mail_limit(self.output_limit(client).hard_bytes as usize);
     }

@@ -33,7 +33,8 @@ pub enum WritePause {
 }
 
 impl Engine {
-    /// Pauses commands until a steady clock time, in ms. An active pause can only become longer or stricter.
+    /// Pauses commands until `until_ms` on the steady clock. If a pause is already active, this call can extend it or
+    /// make it stricter, but never shortens or relaxes it.
     pub fn pause(&self, until_ms: i64, mode: PauseMode) {
         if !self.is_paused_by_client() {
             self.pause_all.store(false, Ordering::Relaxed);
@@ -50,7 +51,7 @@ impl Engine {
         self.wake_all();
     }
 
-    /// Pauses or resumes writes for the given reason. CLIENT UNPAUSE does not affect this.
+    /// Pauses or resumes writes for the given reason. CLIENT UNPAUSE does not end such a pause.
     pub fn hold_writes(&self, why: WritePause, on: bool) {
         if on {
             self.holds.fetch_or(why as u8, Ordering::AcqRel);

@@ -1,6 +1,6 @@
 //! Refuses commands based on server state: while loading, when persistence fails, or on a replica.
 //!
-//! Must not know: reply encoding; what a user may do.
+//! Must not know: reply encoding, user permissions.
 
 use std::borrow::Cow;
 use std::sync::atomic::Ordering;
@@ -33,16 +33,16 @@ mod refuse {
     pub const DATA_LOST: u8 = 128;
 }
 
-/// The error reply of a primary that has lost its data. The code is not LOADING or MASTERDOWN, because Sentinel
-/// considers a server with those replies healthy.
+/// The error reply of a primary that has lost its data. It must make Sentinel start a failover. LOADING and MASTERDOWN
+/// would not do that, because Sentinel treats them as replies from a healthy server.
 const DATA_LOST: &str = "NODATA This primary restarted without its data and waits for Sentinel to promote a replica. \
     REPLICAOF NO ONE accepts the loss.";
-/// The reply to writes while there are fewer good replicas than `min-replicas-to-write`.
+/// The error reply for write commands while there are fewer good replicas than `min-replicas-to-write`.
 const TOO_FEW_REPLICAS: &str = "NOREPLICAS Not enough good replicas to write.";
-/// The reply to writes while there are fewer replicas in sync than `min-in-sync-replicas`.
+/// The error reply for write commands while there are fewer in-sync replicas than `min-in-sync-replicas`.
 const TOO_FEW_IN_SYNC: &str = "NOREPLICAS Not enough replicas in sync to write (min-in-sync-replicas).";
-/// The reply to writes on a replica, or on a primary that Sentinel has replaced. It makes clients look for the new
-/// primary.
+/// The error reply for write commands on a replica, or on a primary that Sentinel has replaced. Clients react to this
+/// error by looking for the new primary.
 pub const READONLY: &str = "READONLY You can't write against a read only replica.";
 /// The reply from a replica that has lost its primary and must not serve stale data.
 pub const STALE: &str = "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.";
@@ -78,7 +78,7 @@ impl Engine {
         self.refusals.load(Ordering::Relaxed) & refuse::LOADING != 0
     }
 
-    /// Sets the loading state, in which only commands flagged as allowed during loading are accepted.
+    /// Sets whether the server is loading data. While it is loading, it accepts only commands with the `LOADING` flag.
     pub fn set_loading(&self, on: bool) {
         if on {
             self.refusals.fetch_or(refuse::LOADING, Ordering::Relaxed);
@@ -143,8 +143,9 @@ impl Engine {
         }
     }
 
-    /// Records that a promotable replica has data from before this server started. If this server is waiting for a
-    /// failover, returns the error to send to the replica, so that the replica keeps its data.
+    /// Records that a replica eligible for promotion still has data from before this server started. Returns an error
+    /// reply for the replica if this server is waiting for a failover. The error prevents a full synchronization, which
+    /// would erase the replica's data.
     pub fn note_replica_with_older_history(&self) -> Option<&'static str> {
         let (start, now_ms) = (&self.role.empty_start, self.steady_ms());
         if start.confirm(now_ms) {
@@ -261,8 +262,8 @@ impl Engine {
         let queued = |wanted: &dyn Fn(&CommandEntry) -> bool| {
             entry.spec.name == "exec" && multi.is_some_and(|m| m.queue.iter().any(|(e, _)| wanted(e)))
         };
-        // In a cluster, a replica accepts FUNCTION changes too, because they are committed through Raft and shared by
-        // all nodes.
+        // In a cluster, even a read-only replica accepts FUNCTION commands that change libraries. These changes are
+        // committed through Raft and apply to all nodes.
         let agreed_on =
             |e: &CommandEntry| self.routing.get().is_some() && e.spec.name.starts_with("function|");
         let writes = |e: &CommandEntry| e.is(Flags::WRITE) && !agreed_on(e);

@@ -95,7 +95,7 @@ impl Engine {
         w.policy = self.policy();
         w.effects.event_mask = self.event_mask();
         if w.source != Source::Clients {
-            // Writes from a log have already been acknowledged, so they must not be refused.
+            // Disable the limits. The writes in a log have already been acknowledged, so they must not be refused.
             w.maxmemory = 0;
             w.limits.cluster = false;
             w.limits.max_string = usize::MAX >> 1;

@@ -9,12 +9,12 @@
 
 use std::time::{Duration, Instant};
 
-/// Minimum number of clients in a round. The sync is not delayed for fewer clients.
+/// The sync is delayed only if the last round released at least this many clients.
 const MIN_CLIENTS: u32 = 4;
-/// Divisor for the tolerated share of slow clients. The delay ends once at most `1 / STRAGGLER_DIVISOR` of the released
-/// clients have yet to write again.
+/// The delay does not wait for the slowest clients. It ends when all but `1 / STRAGGLER_DIVISOR` of the released
+/// clients have written again.
 const STRAGGLER_DIVISOR: u32 = 8;
-/// Number of consecutive unproductive waits after which waiting is suspended. A wait is unproductive if fewer than half
+/// The sync delay is suspended after this many unproductive waits in a row. A wait is unproductive if fewer than half
 /// of the released clients write again.
 const MAX_UNPRODUCTIVE_WAITS: u32 = 3;
 /// Number of rounds for which waiting is suspended.
@@ -33,7 +33,7 @@ pub(super) struct Round {
 }
 
 impl Round {
-    /// Records that a client is waiting again. It counts only if it was released in this round.
+    /// Records that a client is waiting again. The client is counted only if it was released in the current round.
     pub(super) fn came(&mut self, released_in: u32) {
         self.back += u32::from(released_in == self.number);
     }
@@ -54,8 +54,8 @@ impl Round {
         self.number
     }
 
-    /// Returns `true` if the thread should keep waiting for the released clients to write again. The wait ends at most
-    /// `longest` after their release.
+    /// Returns `true` if the thread should keep waiting for the released clients to write again. `longest` is the
+    /// maximum wait, measured from their release.
     pub(super) fn waits(&mut self, now: Instant, longest: Duration) -> bool {
         let missing = self.answered.saturating_sub(self.back);
         let waits = self.rest == 0

@@ -10,8 +10,8 @@ use parking_lot::Mutex;
 
 use super::redact::Secrets;
 
-/// Maximum number of arguments kept per command. For a longer command, the last kept argument is replaced by the number
-/// of omitted arguments.
+/// Maximum number of arguments stored per command. If a command has more, the last stored argument says how many were
+/// omitted.
 const MAX_ARGUMENTS: usize = 32;
 /// Maximum number of bytes kept per argument. A suffix says how many were omitted.
 const MAX_ARGUMENT_BYTES: usize = 128;
@@ -19,7 +19,7 @@ const MAX_ARGUMENT_BYTES: usize = 128;
 /// The kind of command log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogKind {
-    /// Slow commands. The value is the duration in us.
+    /// Slow commands. The value is the duration in microseconds.
     Slow,
     /// Large requests. The value is the request size in bytes.
     LargeRequest,
@@ -61,7 +61,7 @@ pub struct CommandLog {
 }
 
 impl CommandLog {
-    /// Adds a command, keeping only the newest `most` entries.
+    /// Adds a command to the log. If the log then has more than `most` entries, the oldest are dropped.
     pub fn push(
         &self,
         frame: &Frame<'_>,

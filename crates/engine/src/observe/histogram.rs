@@ -71,8 +71,8 @@ impl Distribution {
         self.total
     }
 
-    /// Returns the given percentile in ns. The result is the upper bound of its bucket, or the lower bound for
-    /// percentile 0.
+    /// Returns the duration at the given percentile, in ns. The result is rounded up to the end of its bucket, except
+    /// that percentile 0 is rounded down.
     pub fn percentile(&self, percent: f64) -> u64 {
         let rank = ((percent.clamp(0.0, 100.0) / 100.0 * self.total as f64).ceil() as u64).max(1);
         let mut seen = 0;
@@ -89,9 +89,9 @@ impl Distribution {
         0
     }
 
-    /// Returns pairs of an upper bound in us and the number of samples up to that bound. The bounds double at each
-    /// step, and steps that add no samples are omitted. As in Redis, a bound is reported as the highest value of its
-    /// bucket (33 for 32.768 us).
+    /// Returns the cumulative distribution as pairs of (upper bound in µs, number of samples up to that bound). The
+    /// bound doubles at each step, and steps that add no samples are omitted. As in Redis, each bound is rounded up to
+    /// the end of its bucket, so 32.768 µs is reported as 33.
     pub fn doubling(&self) -> Vec<(u64, u64)> {
         let mut pairs = Vec::new();
         let (mut seen, mut index) = (0, 0);

@@ -1,10 +1,11 @@
 //! HOTKEYS: on-demand tracking of the keys that cost the most time and bytes.
 //!
-//! Each metric has a table of keys and their costs. When a table grows too large, its cheapest keys are dropped,
-//! leaving [`TRACKED_PER_REQUESTED_KEY`] times the requested number of keys.
+//! Each metric has a table of keys and their costs. When a table grows too large, its cheapest keys are dropped. If the
+//! user asked for the top N keys, the table keeps N times [`TRACKED_PER_REQUESTED_KEY`].
 //!
-//! As in the space-saving sketch, a new key starts with the highest cost of any dropped key. A hot key is therefore not
-//! missed just because it appeared late, but the reported costs are upper bounds.
+//! A key that enters the table may have been dropped earlier. As in the space-saving sketch, it therefore starts with
+//! the highest cost of any dropped key. This ensures that a hot key is found even if it appears late, but it makes the
+//! reported costs upper bounds.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -100,7 +101,8 @@ struct HotKeysSession {
     began: Instant,
     began_ms: i64,
     ended: Option<Duration>,
-    /// User and system CPU time of the process at the start, in ms. `cpu_ended` holds the values at the end.
+    /// The process's user and system CPU time when tracking started, in ms. `cpu_ended` holds the values from when it
+    /// stopped.
     cpu_at: (u64, u64),
     cpu_ended: Option<(u64, u64)>,
     seen: u64,
@@ -148,7 +150,7 @@ pub struct Report {
     pub cpu_ms: (u64, u64),
     /// Keys and their time in ns, most expensive first.
     pub by_cpu: Vec<(Box<[u8]>, u64)>,
-    /// Keys and their request and reply bytes, most expensive first.
+    /// Keys with their network traffic in bytes (requests plus replies), highest first.
     pub by_net: Vec<(Box<[u8]>, u64)>,
 }
 

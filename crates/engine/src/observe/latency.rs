@@ -60,7 +60,7 @@ impl LatencyEvent {
     }
 }
 
-/// The highest latency of an event within one second.
+/// The highest latency recorded for an event during one particular second.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sample {
     /// Unix time in seconds.

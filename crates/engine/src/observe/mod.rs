@@ -1,5 +1,5 @@
-//! Records each command when it finishes: duration and outcome for INFO, and more if needed for SLOWLOG, COMMANDLOG,
-//! LATENCY, MONITOR, HOTKEYS or CLUSTER SLOT-STATS.
+//! Records each command when it finishes. The duration and outcome are always recorded, for INFO. Further details are
+//! recorded only if SLOWLOG, COMMANDLOG, LATENCY, MONITOR, HOTKEYS or CLUSTER SLOT-STATS needs them.
 //!
 //! ```text
 //! Meter::begin -> the command -> end ---- counters, histogram   every command
@@ -8,7 +8,7 @@
 //! ```
 //!
 //! A command's timing starts when the previous command ends, so one clock reading per command is enough.
-//! [`Meter::skip`] excludes time that belongs to no command (decoding, waiting for locks, eviction).
+//! [`Meter::skip`] excludes the time spent between commands on decoding, waiting for locks and eviction.
 
 pub mod clock;
 pub mod command_log;
@@ -113,7 +113,7 @@ pub struct Meter {
     clock: TickClock,
     /// Ticks at the end of the last command.
     mark: u64,
-    /// Ticks at the start of the batch, or 0 if nothing has run in it yet.
+    /// The clock reading at the start of the batch, or 0 if the batch has not run a command yet.
     batch: u64,
     /// Thresholds for calling `record::notice`: durations in ns, sizes in bytes.
     notice_ns: u64,
@@ -131,7 +131,7 @@ pub struct Meter {
     pub resumed: bool,
 }
 
-/// Command duration after which the worker's cached time is stale, in ns.
+/// If a command takes at least this long (in ns), the worker refreshes its cached time.
 const CLOCK_STALE_AFTER_NS: u64 = 1_000_000;
 
 /// State captured at the start of a command.

@@ -16,8 +16,8 @@ use super::{CLOCK_STALE_AFTER_NS, CommandEnd, CommandStart, cpu_ms};
 use crate::registry::CommandEntry;
 use crate::worker::Worker;
 
-/// Excludes the wait for locks from the command's duration, and rereads the clocks if the wait was long. Called once
-/// the worker holds its locks.
+/// Excludes the time spent waiting for locks from the command's duration. After a long wait, also refreshes the
+/// worker's cached time. Call this right after acquiring the locks.
 #[inline]
 pub fn locked(w: &mut Worker) {
     if w.meter.skip_long() {
@@ -59,15 +59,16 @@ pub fn suspend(w: &mut Worker, ended: &CommandEnd<'_>) {
     }
 }
 
-/// Shows EVAL and similar commands to monitors before they run, so that they precede the script's own commands. As in
-/// Redis, other commands are shown after they run.
+/// Sends EVAL and similar commands to monitors before execution, so that EVAL appears before the commands that its
+/// script calls. As in Redis, other commands are sent after execution.
 pub fn tell_before(w: &mut Worker, ended: &CommandEnd<'_>) {
     if w.meter.watched && runs_others(ended.entry) {
         show(w, ended);
     }
 }
 
-/// Returns `true` for EVAL and similar commands. EXEC is excluded, because it is shown after the commands it ran.
+/// Returns `true` for commands that run a script, such as EVAL. Returns `false` for EXEC, because MONITOR shows EXEC
+/// after the queued commands.
 pub fn runs_others(entry: &CommandEntry) -> bool {
     entry.is(Flags::SKIP_MONITOR) && entry.spec.name != "exec"
 }

@@ -15,7 +15,7 @@ pub enum Secrets {
     None,
     /// All arguments starting at this index.
     From(usize),
-    /// The arguments of a HELLO or MIGRATE option, as start and exclusive end.
+    /// The secret arguments of a HELLO or MIGRATE option, as a range of indexes. The end is exclusive.
     Span(usize, usize),
     /// The values of secret directives in CONFIG SET.
     Directives,

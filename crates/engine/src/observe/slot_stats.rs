@@ -71,7 +71,7 @@ impl SlotStats {
         sum
     }
 
-    /// Resets the counters of these slots, on CONFIG RESETSTAT or when they move to another node.
+    /// Resets the counters of these slots. Called on CONFIG RESETSTAT, and when the slots move to another node.
     pub fn reset(&self, slots: impl IntoIterator<Item = u16> + Clone) {
         for cells in self.rows.iter().filter_map(OnceLock::get) {
             for slot in slots.clone() {

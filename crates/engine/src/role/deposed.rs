@@ -3,12 +3,14 @@
 //! After a failover, Sentinel waits eight seconds before it reconfigures an old primary that is still running. Writes
 //! sent to the old primary during that time are lost.
 //!
-//! However, sentinels publish a hello message on every server every two seconds. It contains the primary's address and
-//! a configuration epoch that increases with each failover. This server uses those messages to learn that it has been
-//! replaced.
+//! This server can learn about the failover sooner, because sentinels publish a hello message on every server every two
+//! seconds. The message contains the primary's address and a configuration epoch that increases with each failover.
 //!
-//! A message is trusted only if its sender is allowed to run REPLICAOF, so forging a message grants no extra power. A
-//! sentinel must also have announced this server earlier under the same primary name.
+//! A message is trusted only if both conditions hold:
+//!
+//! - Its sender is allowed to run REPLICAOF. Such a client could demote this server anyway, so it gains nothing by
+//!   forging a message.
+//! - An earlier message with the same primary name announced this server as the primary.
 //!
 //! Must not know: commands, how writes are refused.
 
@@ -19,10 +21,12 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use holdfast_resp::parse_i64;
 use parking_lot::Mutex;
 
-/// How long writes are refused after a sentinel announces another primary, in ms (five Sentinel hello intervals). If
-/// the announcements stop, this server accepts writes again, because no sentinel is left to make it a replica.
+/// Writes are refused for this long (in ms) after a sentinel announces another primary. This is five Sentinel hello
+/// intervals. If the announcements stop, no sentinel is left to turn this server into a replica, so it accepts writes
+/// again.
 const WRITE_REFUSAL_MS: i64 = 10_000;
-/// Maximum number of primary names remembered. Sentinels run by different operators may monitor the same server.
+/// Maximum number of Sentinel primary names to remember. A server can have several names if different operators monitor
+/// it with their own sentinels.
 const MAX_NAMES: usize = 16;
 
 /// The primary's details from a Sentinel hello message.
@@ -56,9 +60,10 @@ impl<'m> Hello<'m> {
 /// This server's status according to Sentinel hello messages.
 #[derive(Debug, Default)]
 pub struct Deposed {
-    /// For each primary name, the latest configuration epoch in which this server was that primary.
+    /// For each Sentinel primary name, the latest configuration epoch in which this server was announced as the
+    /// primary.
     primary_in: Mutex<BTreeMap<Box<[u8]>, i64>>,
-    /// Steady clock time until which writes are refused, in ms.
+    /// Writes are refused until the steady clock reaches this time, in ms.
     until_ms: AtomicI64,
 }
 
@@ -142,7 +147,8 @@ mod tests {
             "it is known"
         );
         assert!(deposed.refuses(12_999) && !deposed.refuses(13_000));
-        // A sentinel that is unaware of the failover has no effect, but one that reports a newer failover does.
+        // A hello with an outdated epoch is ignored. A hello with a newer epoch that announces this server allows
+        // writes again.
         hear(&deposed, "m", OWN, 5, 3000);
         assert!(deposed.refuses(3000));
         hear(&deposed, "m", OWN, 7, 3000);

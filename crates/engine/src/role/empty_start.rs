@@ -9,8 +9,9 @@
 
 use parking_lot::Mutex;
 
-/// Period after startup during which a reconnecting replica counts as evidence of data loss, in ms. Replicas reconnect
-/// every second. The period is short, because a failover discards all writes accepted since startup.
+/// Length of the period after startup in which data loss is detected, in ms. Replicas try to reconnect every second,
+/// and a replica that reconnects after this period does not trigger a failover. The period is short, because a failover
+/// discards all writes accepted since startup.
 const DETECTION_MS: i64 = 15_000;
 /// Longest wait for the failover, in ms: three times Sentinel's default `down-after-milliseconds`.
 const FAILOVER_WAIT_MS: i64 = 90_000;
@@ -32,7 +33,7 @@ enum EmptyStartPhase {
 }
 
 impl EmptyStart {
-    /// Records that the server has started without keys although it is configured to persist them.
+    /// Records that the server started with no keys even though persistence is enabled.
     pub fn suspect(&self, now_ms: i64) {
         *self.0.lock() = EmptyStartPhase::Suspect {
             until_ms: now_ms + DETECTION_MS,
@@ -62,7 +63,7 @@ impl EmptyStart {
         matches!(*self.0.lock(), EmptyStartPhase::Lost { until_ms } if now_ms < until_ms)
     }
 
-    /// Ends the wait, because an operator or a sentinel has assigned a role.
+    /// Stops waiting for a failover. Called when an operator or a sentinel assigns this server a role.
     pub fn reset(&self) {
         *self.0.lock() = EmptyStartPhase::Trusted;
     }

@@ -1,8 +1,8 @@
-//! Routes a session's commands: collects their keys, checks whether the keys exist if that affects routing, and calls
-//! [`super::route`].
+//! Routes a session's commands. This module collects a command's keys and passes them to [`super::route`]. It looks up
+//! whether the keys exist only when routing depends on that.
 //!
-//! A command is first routed before its keys are locked. If that result may be out of date once they are locked, the
-//! command is routed again. The decision then cannot change before the command runs.
+//! A command is first routed before its keys are locked. If the decision may have become outdated while waiting for the
+//! locks, the command is routed again. With the locks held, the decision stays valid until the command runs.
 
 use std::sync::Arc;
 
@@ -30,16 +30,17 @@ enum RoutedFor {
     Script,
 }
 
-/// Error reply for a write if the lease expired while it ran. The write stays in effect unless another node takes over.
-/// So the reply uses an error code that clients do not retry automatically.
+/// Error reply for a write command during which the lease expired. The write stays in effect unless another node takes
+/// over, so a retry could apply it twice. The reply therefore uses an error code that clients do not retry
+/// automatically.
 pub const LATE: &str =
     "ERR The lease of this node expired while the command ran. The command may or may not have taken effect";
 
-/// Records whether a script may run to completion even if the cluster changes meanwhile. This avoids half-executed
-/// scripts. Called as soon as a script or transaction holds its locks.
+/// Records whether a script may run to completion even if the cluster state changes while it runs. This avoids
+/// half-executed scripts. Called as soon as a script or transaction holds its locks.
 ///
-/// Slot handoffs and new views take effect only after these locks are released. The lease is checked again at the end
-/// ([`late`]).
+/// Finishing the script is safe, because slot handoffs and new views take effect only after these locks are released.
+/// The lease is checked again when the script ends (see [`late`]).
 pub fn mark_admitted(w: &mut Worker) {
     let engine = &w.engine;
     if let (Some(router), Some(cluster)) = (&mut w.router, engine.routing.get()) {
@@ -63,8 +64,8 @@ pub fn late(w: &Worker, writes: bool) -> Option<&'static str> {
     (!reads).then_some("CLUSTERDOWN The cluster is down")
 }
 
-/// Returns `true` if this node's view shows the slot as migrating here from another node. The migration may already be
-/// complete, because the previous owner can learn that before this node does.
+/// Returns `true` if this node's view shows the slot as migrating to this node. The view may be out of date: the
+/// previous owner may already know that the migration is complete.
 pub fn is_coming(w: &mut Worker, slot: u16) -> bool {
     let engine = &w.engine;
     let (Some(router), Some(cluster)) = (&mut w.router, engine.routing.get()) else {
@@ -76,7 +77,7 @@ pub fn is_coming(w: &mut Worker, slot: u16) -> bool {
     view.is_primary() && (is_marked() || migrates())
 }
 
-/// Returns `true` if this node may not know a slot's owner yet, because its state lags the committed cluster state.
+/// Returns `true` if this node lags behind the committed cluster state. It may then not know a slot's current owner.
 pub fn is_behind(w: &Worker) -> bool {
     let cluster = w.engine.routing.get();
     cluster.is_some_and(|cluster| cluster.plane().is_behind())
@@ -91,9 +92,13 @@ struct KeyLookup<'l, 'k> {
 }
 
 impl KeyLookup<'_, '_> {
-    /// Returns `true` if the key exists or MIGRATE is sending it. During MIGRATE this node stays responsible for the
-    /// key even if it was deleted here, because the target may still have it. If a script holds the shard's lock, the
-    /// key is assumed to exist; the caller checks again once it has the lock.
+    /// Returns `true` if the key exists or is being sent by MIGRATE.
+    ///
+    /// During MIGRATE, this node stays responsible for the key even if the key is deleted here, because the target may
+    /// still have a copy.
+    ///
+    /// If a script holds the shard's lock, this function assumes that the key exists. The caller checks again after
+    /// acquiring the lock.
     fn exists(&self, key: &[u8], hash: KeyHash) -> bool {
         let shard = self.keyspace.shard_of(hash.slot);
         let live = |locked: &Locked<'_>| {
@@ -125,8 +130,8 @@ impl Session {
     }
 }
 
-/// Checks whether the command may run on this node. For a single-key command, the key's hash is computed and stored in
-/// `hash` if that is `None`. Called only in cluster mode.
+/// Checks whether the command may run on this node. If the command has a single key and `hash` is `None`, also stores
+/// the key's hash there. Called only in cluster mode.
 ///
 /// # Errors
 /// Returns the redirect for the client, or the reason no node can serve the command.
@@ -154,7 +159,7 @@ pub fn command(
     decide(session, w, None, commands, *hash, RoutedFor::Client).map(drop)
 }
 
-/// Delays keyless commands that modify all slots, such as FLUSHALL, during a slot handoff.
+/// Delays a keyless command during a slot handoff if it would modify all slots, as FLUSHALL does.
 fn unkeyed(w: &Worker, entry: &CommandEntry) -> Result<(), Redirect> {
     match &w.router {
         Some(router) if router.slot_pause.holds_unkeyed(entry) => Err(Redirect::Wait),
@@ -267,7 +272,7 @@ fn decide<'f>(
         is_admitted,
     } = router;
     if let Some(importing) = &session.importing {
-        // The import check is reliable only with the locks held.
+        // Request a second check under the locks, because only then is the import check reliable.
         *open = true;
         return import(engine, importing, commands).map(|()| None);
     }
@@ -292,8 +297,8 @@ fn decide<'f>(
     let mut rules = cluster.rules(&engine.config, &view);
     rules.down &= !goes_on;
     routing.decide(session.asker(), &rules)?;
-    // A write must wait during a role change. Either a manual failover paused writes after the command was admitted, or
-    // this node was promoted but is still running as a replica.
+    // A write must wait during a role change. There are two cases: a manual failover paused writes after the command
+    // was admitted, or this node has been promoted but has not switched roles yet.
     let is_changing =
         || (locked.is_some() && cluster.is_sealed()) || (view.is_primary() && engine.role.is_replica());
     if writes && is_changing() {
@@ -305,8 +310,8 @@ fn decide<'f>(
     }
 }
 
-/// Checks whether an import session may run these commands: the keys must be in its slots, and the import must still be
-/// active.
+/// Checks whether an import session may run these commands. All keys must belong to the slots being imported, and the
+/// import must still be active.
 fn import<'f>(
     engine: &Engine,
     importing: &Importing,

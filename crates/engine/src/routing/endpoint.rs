@@ -1,4 +1,6 @@
-//! Chooses which of a node's addresses and ports to advertise to clients. Must not know: slots.
+//! Chooses which of a node's addresses and ports to advertise to clients.
+//!
+//! Must not know: slots.
 
 use std::net::IpAddr;
 
@@ -51,8 +53,8 @@ pub fn preferred(config: &Config) -> EndpointType {
     EndpointType::from_code(config.int(Param::ClusterPreferredEndpointType))
 }
 
-/// Returns the TLS port if `tls` is true, otherwise the plaintext port. If that port is not configured, returns the
-/// other port.
+/// Returns the TLS port if `tls` is true, otherwise the plaintext port. If only one of the two is configured, returns
+/// it regardless of `tls`.
 pub fn port(endpoint: &Endpoint, tls: bool) -> u16 {
     let (first, second) = if tls {
         (endpoint.tls_port, endpoint.port)
@@ -62,8 +64,8 @@ pub fn port(endpoint: &Endpoint, tls: bool) -> u16 {
     if first == 0 { second } else { first }
 }
 
-/// Returns the host for MOVED and ASK. An empty host tells the client to reuse the address at which it reached this
-/// node.
+/// Returns the host for MOVED and ASK. An empty host tells the client to use the same host as for its current
+/// connection.
 pub fn host(endpoint: &Endpoint, preferred: EndpointType) -> &str {
     match preferred {
         EndpointType::Ip => &endpoint.ip,

@@ -1,8 +1,9 @@
-//! The target side of slot migration: a session that may modify only the slots being imported. It is otherwise an
-//! ordinary session, so its writes reach this node's log, replicas and files.
+//! The target side of slot migration. The source sends the data through an import session, which may modify only the
+//! slots being imported. In all other respects it is an ordinary session, so its writes reach this node's log, replicas
+//! and files.
 //!
-//! A session belongs to one attempt of one migration. It ends when the migration finishes, a newer attempt starts, one
-//! of its commands fails, or the data is flushed. The source then restarts an unfinished migration.
+//! Each migration attempt has its own session. The session ends when the migration finishes, a newer attempt starts, a
+//! command fails, or the data is flushed. If the migration is unfinished at that point, the source restarts it.
 //!
 //! Must not know: the sender, how the commands were produced.
 
@@ -22,7 +23,7 @@ pub struct Importing {
     over: Arc<AtomicBool>,
     /// The error that invalidated the imported data, if any.
     failed: Option<String>,
-    /// The number of flushes on this node when the session started.
+    /// How many times this node's data had been flushed when the session started.
     pub flushes: u64,
 }
 
@@ -43,8 +44,8 @@ impl Importing {
         self.failed.as_deref()
     }
 
-    /// Returns the decode limits for an import session, which allow commands of any size. The source node has already
-    /// accepted each command. Also, a key of the stream type is sent as a single command, however large it is.
+    /// Returns the decode limits for an import session. Commands may have any size, for two reasons: the source node
+    /// has already accepted them, and a whole stream is sent as one command, however large it is.
     pub fn decode_limits(of_clients: DecodeLimits) -> DecodeLimits {
         DecodeLimits {
             max_bulk_len: usize::MAX,

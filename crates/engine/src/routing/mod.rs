@@ -35,12 +35,12 @@ pub struct SlotRouting {
     covered: AtomicBool,
     /// True if a slot owner has been dead for `cluster-node-timeout` without being replaced.
     has_dead_owner: AtomicBool,
-    /// The time at which this primary noticed that it had no lease, in ms on the lease clock. The value is 0 if it has
-    /// a lease or has not noticed the loss yet.
+    /// The time when this primary noticed that it had no lease, in ms on the monotonic clock used for leases. The value
+    /// is 0 while the lease is valid or its loss has not been noticed.
     down_since_ms: AtomicI64,
     /// True if a blocked client was not served because writes were briefly paused.
     pub passed_over: AtomicBool,
-    /// The write pause on the source at the end of a migration.
+    /// The slots whose writes are paused because their migration to another node is about to finish.
     pub slot_pause: Arc<SlotPause>,
     /// Slots migrating to this node group.
     coming: RwLock<Arc<SlotSet>>,
@@ -87,8 +87,9 @@ impl SlotRouting {
         self.covered.load(Ordering::Relaxed) && !self.has_dead_owner.load(Ordering::Relaxed)
     }
 
-    /// Returns `true` if this node is not cut off from the cluster, given its role in `view`. A primary needs a valid
-    /// lease. A replica serves READONLY clients until there has been no leader for `cluster-node-timeout`.
+    /// Returns `true` if this node is still in contact with the cluster. The test depends on the node's role in `view`.
+    /// A primary needs a valid lease. A replica must have had a Raft leader within the last `cluster-node-timeout`;
+    /// otherwise it stops serving READONLY clients.
     #[inline]
     pub fn is_up(&self, config: &Config, view: &View) -> bool {
         if view.is_primary() {
@@ -110,9 +111,9 @@ impl SlotRouting {
         }
     }
 
-    /// Returns `true` if this primary has no lease and commands should wait for one instead of failing. The lease may
-    /// be missing only briefly, after a Raft leader change or right after a promotion. The wait is limited to the
-    /// failover time.
+    /// Returns `true` if this primary has no lease and commands should wait for one instead of failing. Waiting helps
+    /// because the lease can be missing briefly after a Raft leader change or a promotion. The wait is limited to
+    /// `failover_time`.
     fn note_lease(&self, config: &Config, view: &View, down: bool) -> bool {
         if !down || self.is_up(config, view) {
             if self.down_since_ms.load(Ordering::Relaxed) != 0 {
@@ -202,8 +203,8 @@ impl OutgoingMessage {
     }
 }
 
-/// Delays each published message until the replicas have all earlier writes, because the message may announce one of
-/// them. The `cluster` crate implements this trait.
+/// A queue of Pub/Sub messages for other nodes, implemented by the `cluster` crate. A message may announce an earlier
+/// write, so it is delayed until the replicas have received all earlier writes.
 pub trait MessageOutbox: Send + Sync {
     /// Sends `message` to the other nodes once the in-sync replicas have reached the current end of the log.
     fn send(&self, message: OutgoingMessage);

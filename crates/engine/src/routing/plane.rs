@@ -1,5 +1,7 @@
-//! The server's interface to the cluster control plane: the current view, proposals that complete when committed, and
-//! peer liveness. Must not know: clients, commands, replies.
+//! The server's interface to the cluster control plane. It is used to read the current view, to propose changes and
+//! wait for their commit, and to check which peers are alive.
+//!
+//! Must not know: clients, commands, replies.
 
 use std::fmt::Debug;
 use std::future::Future;
@@ -14,7 +16,7 @@ use holdfast_consensus::state::{Applied, ClusterEntry, Endpoint, Rejected, ViewC
 /// The future result of a proposed change.
 pub type Pending<T> = Pin<Box<dyn Future<Output = Result<T, PlaneError>> + Send>>;
 
-/// Why a change was not made, or may not have been.
+/// The reason why a cluster change failed or has an unknown outcome.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PlaneError {
     /// The cluster rejected the change.
@@ -41,7 +43,7 @@ pub struct PeerStatus {
     /// True if the peer is a Raft voter that may be down. It has been silent for longer than the failover time, but no
     /// leader is reachable to confirm the failure.
     pub suspected: bool,
-    /// True if the peer is a replica that does not have its node group's data yet and must not be read from.
+    /// True if the peer is a replica that has not received its node group's data yet. Clients must not read from it.
     pub lacks_data: bool,
     /// True if there is a connection to the peer.
     pub linked: bool,
@@ -73,8 +75,8 @@ pub struct GroupStatus {
     pub term: u64,
     /// Index of the last committed entry.
     pub committed: u64,
-    /// Term and index of the last entry in this node's Raft log. If the cluster loses its majority, the highest pair
-    /// identifies the most up-to-date node.
+    /// Term and index of the last entry in this node's Raft log. If the cluster loses its majority, compare this pair
+    /// across nodes: the node with the highest pair is the most up to date.
     pub last: (u64, u64),
     /// True if this node cannot write its Raft log because the disk is full or faulty.
     pub log_fails: bool,
@@ -92,8 +94,8 @@ pub trait ControlPlane: Send + Sync + Debug {
     /// Proposes a change. Completes when it has been committed and applied on this node.
     fn propose(&self, entry: ClusterEntry) -> Pending<Applied>;
 
-    /// Adds the node at this address to this cluster, or joins that node's cluster. A `bus_port` of 0 selects the
-    /// default.
+    /// Contacts the node at the given address. Either that node joins this cluster, or this node joins the other
+    /// cluster. A `bus_port` of 0 selects the default.
     fn meet(&self, ip: IpAddr, port: u16, bus_port: u16) -> Pending<()>;
 
     /// Sets the seed addresses that this node contacts if it has not joined a cluster yet. The request may be dropped.
@@ -120,8 +122,8 @@ pub trait ControlPlane: Send + Sync + Debug {
     /// Returns the status of the Raft group.
     fn group(&self) -> GroupStatus;
 
-    /// Reports the data status: the log offset, whether the dataset is complete, and the replica priority (0 means
-    /// never promote automatically).
+    /// Reports the state of this node's data: its log offset, whether its dataset is complete (`ready`), and its
+    /// replica priority. A node with priority 0 is never promoted automatically.
     fn report(&self, offset: u64, ready: bool, priority: u32);
 
     /// Reports that the data files are loaded. `kept` is true if they contained the data from this node's previous run.
@@ -141,8 +143,8 @@ pub trait ControlPlane: Send + Sync + Debug {
     /// Asks a replica to take over because this primary is shutting down. Must be called repeatedly.
     fn offer(&self, to: NodeId);
 
-    /// Transfers Raft leadership before shutdown, if this node is the leader. Must be called repeatedly until
-    /// [`ControlPlane::group`] shows the change.
+    /// Transfers Raft leadership before shutdown, if this node is the leader. Call this repeatedly until
+    /// [`ControlPlane::group`] shows that this node no longer leads.
     fn step_down(&self);
 
     /// Changes this node's address and announces it to all nodes.

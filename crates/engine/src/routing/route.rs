@@ -1,6 +1,6 @@
-//! Decides from the slots of a command's keys whether this node may run it, and if not, which node may. Follows the
-//! Redis Cluster specification (<https://redis.io/docs/latest/operate/oss_and_stack/reference/cluster-spec/>). The
-//! order of the checks and the error messages match 7.0.15.
+//! Decides which node may run a command, based on the slots of its keys. Follows the Redis Cluster specification
+//! (<https://redis.io/docs/latest/operate/oss_and_stack/reference/cluster-spec/>). The order of the checks and the
+//! error messages match Redis 7.0.15.
 //!
 //! ```text
 //! add(key)*   all keys in one slot, which has an owner    -> CROSSSLOT, CLUSTERDOWN Hash slot not served
@@ -9,7 +9,9 @@
 //!             own slot, or a read on the owner's replica  -> run here; otherwise MOVED
 //! ```
 //!
-//! Pure: its inputs are a view and which keys exist. Must not know: sessions, locks.
+//! Routing has no side effects. It works from a view and from the caller's information about which keys exist.
+//!
+//! Must not know: sessions, locks.
 
 use holdfast_commands::spec::Flags;
 use holdfast_config::EndpointType;
@@ -181,7 +183,8 @@ impl<'v, 'k> Routing<'v, 'k> {
         Ok(())
     }
 
-    /// Returns `true` if the decision depends on which keys exist, and so may change once they are locked.
+    /// Returns `true` if the routing decision depends on which keys exist. Such a decision must be checked again once
+    /// the keys are locked.
     pub fn depends_on_keys(&self) -> bool {
         self.slot.is_some_and(|(_, route)| is_open(route)) && !self.pubsub && !self.cursor
     }

@@ -1,8 +1,9 @@
-//! Slot handoff: pauses writes to the slots so that the new owner receives every change. Reads continue.
+//! Pauses writes to slots while they are handed off to a new owner, so that the new owner receives every change. Reads
+//! are not paused.
 //!
-//! A writer's first check happens before it takes its locks and may miss the start of a handoff, so it checks again
-//! with the locks held. The thread that starts a handoff briefly takes every shard lock. After that, nothing can write
-//! to the slots.
+//! A handoff may start between a writer's first check and the moment it gets its locks, so the writer checks again with
+//! the locks held. The thread that starts a handoff briefly takes every shard lock, to wait for running writes. After
+//! that, nothing can write to the slots.
 //!
 //! Must not know: the source and target of the handoff.
 
@@ -48,7 +49,7 @@ impl SlotPause {
         self.is_on() && entry.keys == KeyPlan::All && entry.is(Flags::WRITE)
     }
 
-    /// Pauses writes to the slots. No write to them is in progress when this returns. The caller must hold no locks.
+    /// Pauses writes to the slots, and waits for running writes to finish. The caller must hold no locks.
     pub fn hold(self: &Arc<Self>, keyspace: &Keyspace, slots: SlotSet) -> SlotPauseGuard {
         let mut all = self.slots.write();
         all.push(slots.clone());
@@ -67,7 +68,7 @@ impl SlotPause {
 }
 
 impl Drop for SlotPauseGuard {
-    /// Releases the paused writers, which then run here or are redirected.
+    /// Ends the pause. The waiting commands then either run on this node or are redirected.
     fn drop(&mut self) {
         let mut all = self.slot_pause.slots.write();
         if let Some(own) = all.iter().position(|slots| *slots == self.slots) {

@@ -11,8 +11,8 @@ use crate::Engine;
 use crate::blocking::Waiter;
 use crate::client::flag;
 
-/// Returns the error for a blocked client whose keys have moved or are no longer served, or `None` if it can be served
-/// here.
+/// Returns the error for a blocked client if its keys have moved or are no longer served. Returns `None` if this node
+/// can still serve the client.
 pub fn elsewhere(engine: &Engine, waiter: &Waiter) -> Option<String> {
     let cluster = engine.routing.get()?;
     let view = cluster.view();
@@ -35,7 +35,7 @@ pub fn must_wait(engine: &Engine, waiter: &Waiter) -> bool {
     waits
 }
 
-/// Returns the error for a blocked client that this node cannot serve according to `view`. `is_ok` is true if the
+/// Returns an error reply if `view` shows that this node cannot serve the blocked client. `is_ok` is true if the
 /// cluster is up.
 pub fn redirection(engine: &Engine, view: &View, is_ok: bool, waiter: &Waiter) -> Option<String> {
     let slot = key_slot(waiter.first_key()?);
@@ -63,7 +63,7 @@ pub fn redirection(engine: &Engine, view: &View, is_ok: bool, waiter: &Waiter) -
     }
 }
 
-/// Returns those of `channels` whose slots this node group does not own.
+/// Returns the channels that hash to slots not owned by this node group.
 pub fn foreign_channels<'c>(
     engine: &Engine,
     channels: impl Iterator<Item = &'c Box<[u8]>>,

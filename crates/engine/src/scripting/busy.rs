@@ -29,7 +29,7 @@ pub struct RunningScript {
     pub began: Instant,
     /// Index of the thread that runs the script.
     row: usize,
-    /// True once the script has written. Killing it then would leave its work half done.
+    /// True once the script has modified data. Killing the script after that would leave its work half done.
     pub wrote: AtomicBool,
     killed: AtomicBool,
     slow: AtomicBool,
@@ -64,14 +64,15 @@ pub struct Busy {
     running: Mutex<Vec<Arc<RunningScript>>>,
     slow_scripts: AtomicUsize,
     slow_functions: AtomicUsize,
-    /// Set while any script is over its time limit. This interrupts waits for locks.
+    /// True while any script is over its time limit. Threads that are waiting for a lock stop waiting when this is set.
     pub flag: AtomicBool,
     /// Per-thread flag, set while a long script or command keeps the thread from serving clients.
     stalled: Box<[AtomicBool]>,
-    /// Number of silent scripts. A script is silent if it is over its time limit but the Lua hook has not fired yet, so
-    /// it is not in `running`.
+    /// Number of *silent* scripts: scripts that exceeded the time limit before the Lua hook could add them to
+    /// `running`.
     silent: AtomicUsize,
-    /// For each thread, the [`ScriptKind`] of its silent script plus 1, or 0 if it has no such script. See `silent`.
+    /// One entry per thread: 0 if the thread is not running a silent script (see `silent`), otherwise the script's
+    /// [`ScriptKind`] plus 1.
     silent_on: Box<[AtomicU8]>,
     /// Set if SCRIPT KILL arrived before the Lua hook had registered the slow script. The next script to be registered
     /// is killed.
@@ -106,8 +107,8 @@ impl Busy {
         self.flag.load(Ordering::Relaxed).then(|| self.text_now())
     }
 
-    /// Returns the BUSY error unconditionally. Use it when a script is known to be, or to have just been, over its time
-    /// limit.
+    /// Returns the BUSY error without checking `flag`. Use it when the caller already knows that a script exceeded its
+    /// time limit.
     pub fn text_now(&self) -> &'static str {
         if self.slow_scripts.load(Ordering::Relaxed) > 0 {
             BUSY_SCRIPT
@@ -211,7 +212,7 @@ impl Busy {
         );
     }
 
-    /// Requests a kill of the oldest running script of this kind.
+    /// Asks the oldest running script of this kind to stop.
     ///
     /// # Errors
     /// See [`Unkillable`].

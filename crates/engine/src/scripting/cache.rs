@@ -14,7 +14,7 @@ use super::{Learned, key_use};
 /// A SHA1.
 pub type Sha = [u8; 20];
 
-/// Maximum number of cached scripts that were added only by EVAL.
+/// Maximum number of scripts cached by EVAL. Scripts loaded with SCRIPT LOAD do not count.
 const MAX_EVAL_SCRIPTS: usize = 500;
 
 /// One script.
@@ -68,7 +68,7 @@ impl Script {
         self.alive.load(Ordering::Acquire)
     }
 
-    /// Records a use at the given steady clock time, in ms.
+    /// Sets the script's last-used time, in ms on the steady clock.
     pub fn used(&self, steady_ms: i64) {
         self.used_ms.store(steady_ms, Ordering::Relaxed);
     }

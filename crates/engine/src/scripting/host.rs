@@ -1,5 +1,5 @@
-//! Handles the calls that a running script makes to the server. A script's commands pass script-specific checks, then
-//! take the same path as any other command.
+//! Handles the calls that a running script makes to the server. Each command first goes through the checks for scripts,
+//! and then runs like any other command.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
@@ -44,7 +44,7 @@ pub(super) struct ScriptRules<'a> {
     /// Shards of the script's declared keys.
     pub(super) declared: &'a ShardSet,
     pub(super) beyond: UndeclaredKeys<'a, 'a>,
-    /// Memory limit of the Lua state until the first write, in bytes.
+    /// Memory limit of the Lua state, in bytes. It applies until the script's first write.
     pub(super) memory_limit: usize,
 }
 
@@ -137,8 +137,8 @@ impl ScriptHost<'_, '_> {
         admit(Moment::Locked(self.locked), requester, self.w, entry, frame)
     }
 
-    /// Records a write before it happens. A script with a pending kill may not start writing, because it could then no
-    /// longer be killed.
+    /// Marks the script as having written, just before a write command runs. If a kill was requested before the first
+    /// write, stops the script instead, because it cannot be killed once it has written.
     fn note_write(&mut self, entry: &CommandEntry) -> Result<(), Refusal> {
         if !entry.is(Flags::WRITE) {
             return Ok(());
@@ -211,7 +211,8 @@ impl ScriptHost<'_, '_> {
         let UndeclaredKeys::StartOver(extender) = self.rules.beyond else {
             return Ok(());
         };
-        // A read-only script may restart even if that repeats its messages or log lines.
+        // Restart the script if it has had no effects yet. A read-only script is restarted even if it has published
+        // messages or written log lines, which are then repeated.
         if !self.state.wrote && (!self.seen.told || !self.state.may_write) {
             self.seen.starts_over = true;
             return Err(Refusal::Stop);
@@ -304,8 +305,8 @@ impl Host for ScriptHost<'_, '_> {
             }
             return Tick::Stop;
         }
-        // The save at shutdown cannot start while this script holds its locks. With an AOF, that save is not needed;
-        // see `watchdog`.
+        // The final save at shutdown cannot start while this script holds its locks. If the AOF is enabled, the server
+        // can exit without that save (see `watchdog`).
         let keeps_from_saving = !wrote || !engine.gate.counts(crate::gate::GateSource::AppendOnlyFile);
         if engine.shutdown_elapsed().is_some() && keeps_from_saving && has_had_time() {
             tracing::warn!("Stopping a script for shutdown. Its writes so far are kept.");
@@ -326,8 +327,8 @@ impl Drop for ScriptHost<'_, '_> {
 /// Grace period for a running script during shutdown.
 const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(5);
 
-/// Returns the Lua memory limit after a script's first write, in bytes: half of the available memory. Beyond that, the
-/// operating system would soon kill the server.
+/// Returns the Lua memory limit that applies after a script's first write, in bytes. The limit is half of the available
+/// memory. If a script used more, the operating system would soon kill the server.
 fn memory_after_write() -> usize {
     static HALF: OnceLock<usize> = OnceLock::new();
     *HALF.get_or_init(|| (memory::available_at_most() / 2) as usize)
@@ -343,8 +344,8 @@ fn log_line(level: LogLevel, text: &[u8]) {
     }
 }
 
-/// The host used while loading a function library. The library's log messages are written only on the thread that
-/// received the load command.
+/// The `Host` implementation used while loading a function library. The library's log messages are written only by the
+/// thread that received the load command, and suppressed on other threads.
 pub(super) struct LoadingHost {
     pub(super) quiet: bool,
 }

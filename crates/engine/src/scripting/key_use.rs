@@ -16,8 +16,8 @@ pub(super) fn learn(source: &[u8]) -> Learned {
     }
 }
 
-/// Returns a command's key positions, or `None` if the name alone does not determine them or the command needs all
-/// shards.
+/// Returns the positions of a command's key arguments. Returns `None` if the positions depend on the arguments, or if
+/// the command needs all shards.
 pub fn keys_of(name: &[u8]) -> Option<Vec<KeyArgs>> {
     let call = OwnedFrame::from_args([name]);
     let entry = Registry::get().resolve(&call.frame()?).ok()?;

@@ -103,7 +103,8 @@ impl LibrarySet {
         Ok(())
     }
 
-    /// Returns the name of a function in `library` that another library already defines.
+    /// Checks whether any function in `library` is already defined by another library. If so, returns that function's
+    /// name.
     pub fn collision(&self, library: &Library) -> Option<Vec<u8>> {
         let own = self.libraries.get(&library.name);
         let is_own = |function: &Arc<Function>| {
@@ -139,8 +140,8 @@ pub struct Libraries {
     version: AtomicU64,
 }
 
-/// The next version number. Versions are unique within the process, so that threads can tell apart the sets of
-/// different servers (in tests).
+/// The next version number for a library set. The counter is global because tests run several servers in one process,
+/// and their sets must not share a version.
 static NEXT_VERSION: AtomicU64 = AtomicU64::new(1);
 
 impl Libraries {
@@ -154,7 +155,7 @@ impl Libraries {
         self.version.load(Ordering::Acquire)
     }
 
-    /// Starts a change. Other changes are blocked until it ends.
+    /// Starts a change to the libraries. Other changes must wait until the returned `Change` is committed or dropped.
     pub fn change(&self) -> Change<'_> {
         let current = self.current.lock();
         Change {
@@ -175,7 +176,8 @@ pub struct Change<'l> {
 }
 
 impl Change<'_> {
-    /// Installs the new set. `log` writes the change to the replication log while other changes are still blocked.
+    /// Installs the new library set, then calls `log` to write the change to the replication log. The libraries stay
+    /// locked until `log` returns.
     pub fn commit(mut self, log: impl FnOnce()) {
         self.set.version = NEXT_VERSION.fetch_add(1, Ordering::Relaxed);
         let version = self.set.version;

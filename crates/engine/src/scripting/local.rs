@@ -1,4 +1,5 @@
-//! The per-thread Lua state and its compiled scripts. Sources are shared, but compiled code belongs to a single state.
+//! The per-thread Lua state and its compiled scripts. Script sources are shared by all threads, but each Lua state
+//! compiles its own copy.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -15,7 +16,7 @@ use crate::REDIS_VERSION;
 
 /// Maximum number of compiled scripts per thread. The cache is cleared when it is full.
 const MAX_COMPILED_SCRIPTS: usize = 1024;
-/// Size above which the reply buffer for script commands is freed after use, in bytes.
+/// The reply buffer for a script's commands is freed after use if it is larger than this, in bytes.
 const MAX_KEPT_REPLY_BYTES: usize = 256 << 10;
 
 /// A thread's Lua state and compiled scripts.
@@ -83,18 +84,18 @@ impl Local {
         LOCAL.with_borrow_mut(|l| *l = Some(self));
     }
 
-    /// Returns a fast hash of a script's source, for lookups without computing its SHA1 digest.
+    /// Returns a fast hash of a script's source. It lets the script be looked up without computing its SHA1 digest.
     pub fn hash(&self, source: &[u8]) -> u64 {
         self.hasher.hash_one(source)
     }
 
-    /// Looks up a script compiled on this thread by its source.
+    /// Finds the script with the given source among this thread's compiled scripts.
     pub fn by_source(&self, hash: u64, source: &[u8]) -> Option<&CompiledScript> {
         let loaded = self.by_source.get(&hash)?;
         (*loaded.script.source == *source && loaded.script.is_alive()).then_some(loaded)
     }
 
-    /// Looks up a script compiled on this thread by its digest.
+    /// Finds the script with the given digest among this thread's compiled scripts.
     pub fn by_sha(&self, sha: &Sha) -> Option<&CompiledScript> {
         self.by_sha.get(sha).filter(|l| l.script.is_alive())
     }

@@ -53,7 +53,8 @@ impl Scripts {
     }
 }
 
-/// A record of whether a script uses only its declared keys. If so, running it locks only the shards of those keys.
+/// The current knowledge of whether a script uses only its declared keys. Such a script needs to lock only the shards
+/// of those keys.
 #[derive(Debug, Default)]
 pub struct Learned(std::sync::atomic::AtomicU8);
 
@@ -63,12 +64,13 @@ const UNDECLARED: u8 = 2;
 const CERTAIN: u8 = 3;
 
 impl Learned {
-    /// Returns the state for a script whose source proves that it uses only its declared keys.
+    /// Returns the state for a script that is proven by source analysis to use only its declared keys.
     pub fn certain() -> Self {
         Self(CERTAIN.into())
     }
 
-    /// Returns `true` if the script uses only its declared keys, according to its source or to all runs so far.
+    /// Returns `true` if the script is expected to use only its declared keys. Either source analysis has proven this,
+    /// or it has been true of every run so far.
     pub fn is_declared(&self) -> bool {
         matches!(
             self.0.load(std::sync::atomic::Ordering::Relaxed),
@@ -76,7 +78,8 @@ impl Learned {
         )
     }
 
-    /// Returns `true` if the source proves that the declared shards are sufficient for any arguments.
+    /// Returns `true` if source analysis has proven that the script uses only its declared keys, whatever its arguments
+    /// are.
     pub fn is_certain(&self) -> bool {
         self.0.load(std::sync::atomic::Ordering::Relaxed) == CERTAIN
     }

@@ -1,17 +1,19 @@
 //! Runs a script or function: chooses the shards to lock, propagates its effects and writes its reply.
 //!
-//! The choice of shards depends on whether the script is known to use only its declared keys. The table shows the
-//! shards that are locked in each state.
+//! The choice of shards depends on whether the script is known to use only its declared keys. A script is in one of
+//! four states:
 //!
-//! ```text
-//! certain     the shards of its keys: the source proves that it uses no others (key_use)
-//! unknown     all shards; becomes declared if it used only its keys, otherwise undeclared
-//! declared    the shards of its keys; concurrent with commands and `certain` scripts,
-//!             but only one such script at a time (Extender). If it touches another shard:
-//!               before any write -> aborted, marked undeclared, rerun with all shards
-//!               after a write    -> locks all other shards (Locked::extend_to_all)
-//! undeclared  all shards
-//! ```
+//! - `certain`: source analysis (`key_use`) proves that the script uses only its declared keys. Only their shards are
+//!   locked.
+//! - `unknown`: all shards are locked. After the run, the state becomes `declared` if the script used only its declared
+//!   keys, and `undeclared` otherwise.
+//! - `declared`: only the shards of the declared keys are locked. The script runs concurrently with commands and
+//!   `certain` scripts. If it may write, it needs the `Extender`, which only one script can hold at a time.
+//! - `undeclared`: all shards are locked.
+//!
+//! A `declared` script may still touch another shard. If it has not written yet, it is aborted, marked `undeclared`,
+//! and rerun with all shards locked. If it has written, it locks the remaining shards (`Locked::extend_to_all`) and
+//! continues.
 //!
 //! A script that has written is never killed, except at shutdown.
 
@@ -76,7 +78,7 @@ impl<'j> ScriptJob<'j> {
     }
 }
 
-/// Runs a job and writes its reply. `invoke` runs it in the Lua state.
+/// Runs a script or function and writes its reply. `invoke` makes the actual call into Lua.
 ///
 /// # Errors
 /// Returns an error if the script fails or is not allowed to run.
@@ -150,8 +152,8 @@ pub fn run(
             let few = job.learned.is_declared();
             let set = if few { &declared } else { &ShardSet::All };
             let busy = &engine.scripts.busy;
-            // A script cannot be restarted after a write, so it may have to lock more shards while it runs. That
-            // requires the extender, which must be acquired before any shard.
+            // If a script uses an undeclared key after a write, it cannot be restarted and must lock more shards while
+            // running. This requires the extender, which must be acquired before any shard lock.
             let mut extender = None;
             if few && state.may_write && !job.learned.is_certain() {
                 extender = engine.keyspace.extender_unless(&busy.flag);

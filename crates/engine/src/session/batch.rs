@@ -1,4 +1,4 @@
-//! Executes pipelined commands, prefetching their keys before the first one runs.
+//! Executes pipelined commands. The keys of all commands in a batch are prefetched before the first command runs.
 //!
 //! Must not know: which commands are allowed to run.
 
@@ -9,12 +9,13 @@ use super::{Flow, Plan, Session};
 use crate::registry::{CommandEntry, KeyPlan, Registry};
 use crate::worker::Worker;
 
-/// Maximum number of commands examined before the first one runs.
+/// Maximum number of pipelined commands that are decoded and prefetched ahead of execution.
 pub(super) const LOOK_AHEAD: usize = 32;
 
 impl Session {
-    /// Executes the complete commands in `input`. All keys are hashed and prefetched first, so that their cache misses
-    /// overlap. Without this, lookups took 42% of the time of a SET with 100,000 keys and a pipeline depth of 64.
+    /// Executes all fully received commands in `input`. All keys are hashed and prefetched first, so that the CPU can
+    /// handle their cache misses in parallel. Without prefetching, key lookups took 42% of SET's time in a benchmark
+    /// with 100,000 keys and a pipeline depth of 64.
     pub(super) fn execute_batch(
         &mut self,
         input: &mut &[u8],
@@ -26,8 +27,8 @@ impl Session {
         let whole = *input;
         let keyspace = &self.engine.keyspace;
         let mut plans: SmallVec<[Plan; LOOK_AHEAD]> = SmallVec::new();
-        // Skip prefetching for a repeated key. Also skip it for a single command, because there is no other work to
-        // overlap with the cache miss.
+        // Do not prefetch the same key twice in a row. Do not prefetch for a batch of one command either, because there
+        // is no other work to do while the memory loads.
         let mut asked = None;
         for i in 0..count {
             let frame = scratch.frame(whole, i).0;
@@ -67,8 +68,8 @@ impl Session {
         Flow::Continue
     }
 
-    /// Prefetches the elements that consecutive commands look up in the same collection. A lookup in a large hash costs
-    /// two dependent cache misses.
+    /// Prefetches fields or members when consecutive commands access the same collection. Otherwise each lookup in a
+    /// large hash would wait for two cache misses, one after the other.
     fn prefetch_elements<'f>(&self, plans: &[Plan], frame: impl Fn(usize) -> Frame<'f> + Copy) {
         let mut at = 0;
         while let Some(plan) = plans.get(at) {

@@ -1,6 +1,7 @@
 //! The channels and patterns that a connection is subscribed to.
 //!
-//! Must not know: publishers; command replies, except for unsolicited messages to the client.
+//! Must not know: publishers, command replies. This module does build the unsolicited messages that tell a client it
+//! was unsubscribed.
 
 use std::sync::atomic::Ordering;
 

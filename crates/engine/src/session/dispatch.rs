@@ -11,11 +11,12 @@ use crate::registry::{CommandEntry, LookupError};
 use crate::routing::{check, route};
 use crate::worker::Worker;
 
-/// Maximum time that a MOVED reply is delayed when this node may be about to own the slot, in ms.
+/// Maximum delay of a MOVED reply for a slot that this node may be about to own, in ms.
 ///
 /// The delay applies while the slot is migrating here, or while this node has not yet applied all committed cluster
-/// changes. The former owner may already know that the slot has moved, so the two nodes would redirect the client to
-/// each other. Clients give up after a few redirections (go-redis after three, most others after five).
+/// changes. The former owner may already be redirecting clients to this node. Without the delay, the two nodes would
+/// send a client back and forth. Clients give up after a few redirections (go-redis after three, most others after
+/// five).
 const SLOT_ARRIVAL_TIMEOUT_MS: i64 = 250;
 
 /// Maximum length of client arguments echoed in an error, in bytes.
@@ -115,7 +116,7 @@ impl Session {
         }
         if matches!(redirect, route::Redirect::Ask(..)) {
             // ASK tells the client that the key is no longer on this node. Delay the reply until the replicas have
-            // deleted the key too, because a failover could otherwise bring it back.
+            // deleted the key too. Otherwise the key could reappear after a failover.
             w.saw(w.engine.log.changed_to());
         }
         w.engine.stats.command(w.id, entry.id).reject();
@@ -125,8 +126,8 @@ impl Session {
         self.reject(w, redirect.text())
     }
 
-    /// Returns `true` if a command should wait for its slot. Once one command has timed out, the rest of its pipeline
-    /// is redirected immediately.
+    /// Returns `true` if a command should wait for its slot to move to this node. Once one command has timed out, the
+    /// remaining commands in the pipeline are redirected immediately.
     fn awaits_arrival(&mut self, steady_ms: i64) -> bool {
         self.arrival = match self.arrival {
             Arrival::NotAwaited => Arrival::AwaitedSince(steady_ms),

@@ -1,6 +1,6 @@
 //! The user that a connection is logged in as.
 //!
-//! Must not know: passwords; what a user may do.
+//! Must not know: passwords, user permissions.
 
 use std::sync::Arc;
 
@@ -24,8 +24,9 @@ impl Session {
     /// Switches to this user. Returns `false` if the user has been removed in the meantime.
     pub fn log_in(&mut self, account: Arc<Account>) -> bool {
         self.client.set_account(Arc::clone(&account));
-        // Another thread may be deleting the user. That thread marks the user as gone before it scans for the user's
-        // clients. So either its scan finds this client, or this check sees the mark.
+        // Another thread may be deleting the user. That thread first marks the account as deleted and then disconnects
+        // its clients. This client's account was set above, so either that thread finds this client, or this check sees
+        // the mark.
         if account.is_gone() {
             self.client.set_account(Arc::clone(self.login.account()));
             return false;

@@ -15,7 +15,7 @@ use crate::worker::Worker;
 
 /// Runs the commands that need server state beyond the keyspace. The `server` crate implements this trait.
 pub trait ServerCommands: Send + Sync {
-    /// Runs the command that was registered as [`crate::registry::Run::Server`] with the number `handler`.
+    /// Runs a server command. `handler` is the number stored in the command's [`crate::registry::Run::Server`].
     ///
     /// # Errors
     /// Returns the text of the error reply.

@@ -119,11 +119,13 @@ impl Session {
         flow
     }
 
-    /// Records the log offset that covers the last command's writes or reads.
+    /// Updates `seen_to` after a command, so that a later WAIT covers everything that the command wrote or read.
+    ///
+    /// A blocked command is treated as having seen the whole log. Another thread runs it and logs its writes, so their
+    /// offset is not known here.
     ///
     /// The new offset may be lower than the previous one. This can happen if the server became a replica, had its log
-    /// reset, and was promoted again. A blocked command counts as having seen the whole log, because another thread
-    /// runs it and logs its writes.
+    /// reset, and was promoted again.
     fn note_seen(&mut self, w: &Worker) {
         self.seen_to = if w.written_to == 0 {
             WHOLE_LOG
@@ -132,9 +134,9 @@ impl Session {
         };
     }
 
-    /// Executes a command from a slot migration. Only CLUSTER SYNCSLOTS gets a reply, because the source waits for no
-    /// other command. After an error, the other commands are ignored, and the source learns of the error through
-    /// CLUSTER SYNCSLOTS.
+    /// Executes a command sent by the source of a slot migration. The source expects replies only to CLUSTER SYNCSLOTS,
+    /// so other replies are dropped. After an error, all commands except CLUSTER SYNCSLOTS are ignored, and its reply
+    /// reports the error.
     fn import(&mut self, frame: Frame<'_>, plan: &mut Plan, w: &mut Worker) -> Flow {
         let asks = plan
             .found
@@ -226,7 +228,8 @@ impl Session {
                 }
                 let mark = w.reply.mark();
                 let wait = execute::run_locked(w, &caller, entry, handler, args, &mut locked);
-                // A blocked client is answered later, and the lease is checked then.
+                // Check the lease unless the command blocked. For a blocked command, the lease is checked when the
+                // client is served.
                 if wait.is_none() && w.router.is_some() && !entry.spec.keys.is_empty() {
                     admission::confirm_reply(w, entry, &frame, mark, entry.is(Flags::WRITE));
                 }
@@ -264,7 +267,8 @@ impl Session {
         }
     }
 
-    /// Runs one of the server's own commands. Inside EXEC, `locked` holds all shards.
+    /// Runs one of the server's own commands. Inside EXEC or a script, `locked` holds the shards that are already
+    /// locked.
     pub fn run_server(
         &mut self,
         entry: &'static CommandEntry,

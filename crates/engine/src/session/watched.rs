@@ -17,7 +17,7 @@ impl Session {
     /// because a later removal would look like a change.
     ///
     /// # Errors
-    /// Returns an error reply if a script over its time limit holds a key's lock.
+    /// Returns the BUSY error if a key is locked by a script that has exceeded its time limit.
     pub fn watch(&mut self, w: &mut Worker, keys: &[&[u8]]) -> Result<(), &'static str> {
         let dirty = Arc::clone(
             self.watching

@@ -1,16 +1,15 @@
 //! Client-side caching: tracks which clients have read which keys, and sends invalidations. See
 //! <https://redis.io/docs/latest/develop/reference/client-side-caching/>.
 //!
-//! ```text
-//! read by a tracking client, its shards still locked  -> table: key -> ids of clients
-//! effects.touched, before unlocking                    -> table's ids, prefixes' clients -> mailboxes
-//! ```
+//! When a tracking client reads a key, its client id is added to that key's entry in the tracking table. When a command
+//! changes a key (`effects.touched`), an invalidation is put in the mailbox of each client in that entry, and of each
+//! client with a matching prefix.
 //!
-//! No invalidation is lost, because a read is recorded while the key's shard is locked. A write therefore either
-//! happens before the read, or finds the key in the tracking table.
+//! No invalidation is lost, because both steps happen while the key's shard is locked. A write therefore either happens
+//! before the read, or finds the key in the tracking table.
 //!
 //! An invalidation never overtakes the reply that it invalidates. The reply is in the connection's buffer before the
-//! shard is unlocked, and messages from the mailbox are appended after it.
+//! shard is unlocked, and messages from the mailbox are appended after the reply.
 //!
 //! As in Redis, keys are tracked by name, regardless of database.
 //!
@@ -38,11 +37,11 @@ const CHANNEL: &[u8] = b"__redis__:invalidate";
 /// The options of CLIENT TRACKING ON.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TrackingOptions {
-    /// Whether to track by prefix, regardless of the client's reads.
+    /// Whether the client gets invalidations for all keys that match its prefixes, even keys that it has not read.
     pub bcast: bool,
-    /// Whether to track only the command after CLIENT CACHING yes.
+    /// Whether a command's keys are tracked only if the command follows `CLIENT CACHING yes`.
     pub optin: bool,
-    /// Whether to track all commands except the one after CLIENT CACHING no.
+    /// Whether a command's keys are tracked unless the command follows `CLIENT CACHING no`.
     pub optout: bool,
     /// Whether to skip invalidations for the client's own changes.
     pub noloop: bool,
@@ -133,7 +132,8 @@ impl Tracking {
         }
     }
 
-    /// Disables tracking for a client. Its table entries are removed when their keys change.
+    /// Disables tracking for a client. The client's id stays in the tracking table, and is removed from each key when
+    /// that key next changes.
     pub fn disable(&self, client: &Client) {
         if !client.has_flag(flag::TRACKING) {
             return;
@@ -154,10 +154,11 @@ impl Tracking {
         self.prefixes.of(client)
     }
 
-    /// Checks that no prefix starts with another, because overlapping prefixes would cause duplicate invalidations.
+    /// Checks that no prefix starts with another, because overlapping prefixes would cause duplicate invalidations. The
+    /// `new` prefixes are compared with each other and with the client's existing prefixes.
     ///
     /// # Errors
-    /// Returns the two prefixes if one in `new` overlaps another in `new`, or overlaps one that the client already has.
+    /// Returns the two prefixes that overlap.
     pub fn check_prefixes(&self, client: &Client, new: &[&[u8]]) -> Result<(), Collision> {
         self.prefixes.check(client, new)
     }
@@ -192,8 +193,8 @@ impl Tracking {
         }
     }
 
-    /// Sends invalidations for these keys to their readers and to clients with a matching prefix. `by` is the id of the
-    /// client that changed them, or 0 for none.
+    /// Sends invalidations to the clients that have read these keys or registered a matching prefix. `by` is the id of
+    /// the client that changed the keys, or 0 if the server did.
     pub fn invalidate(&self, clients: &Clients, keys: &[(u32, Box<[u8]>)], by: u64) {
         for (_, key) in keys {
             self.table
@@ -229,8 +230,8 @@ impl Tracking {
     }
 }
 
-/// Sends an invalidation to a key's readers. `by` is the client that changed the key, or `None` if it was only evicted
-/// from the table.
+/// Sends an invalidation to the clients that have read a key. `by` is the client that changed the key. It is `None` if
+/// the key is unchanged and was only evicted from the tracking table.
 fn tell_readers(clients: &Clients, key: &[u8], ids: &[u64], by: Option<u64>) {
     for client in ids.iter().filter_map(|&id| clients.get(id)) {
         let own = client.has_flag(flag::TRACKING_NOLOOP) && by == Some(client.id);

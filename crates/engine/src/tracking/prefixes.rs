@@ -18,7 +18,7 @@ pub struct Collision {
     pub new: Box<[u8]>,
     /// The prefix that `new` overlaps.
     pub other: Box<[u8]>,
-    /// True if the client already has `other`, false if it is part of the same request.
+    /// True if `other` is one of the client's existing prefixes, false if both prefixes are in the same request.
     pub existing: bool,
 }
 
@@ -26,7 +26,7 @@ pub struct Collision {
 struct Index {
     clients: BTreeMap<Box<[u8]>, BTreeMap<u64, Arc<Client>>>,
     by_client: BTreeMap<u64, BTreeSet<Box<[u8]>>>,
-    /// Number of prefixes of each length. A key is looked up once per distinct length.
+    /// Number of prefixes of each length. Finding the prefixes that match a key takes one lookup per distinct length.
     lengths: BTreeMap<usize, usize>,
 }
 
@@ -97,8 +97,8 @@ impl Prefixes {
         self.count.load(Ordering::Relaxed)
     }
 
-    /// Implements [`super::Tracking::check_prefixes`]. Like Redis, reports the first prefix in `new` that collides. If
-    /// it collides with both an existing prefix and a later one in `new`, the existing prefix is reported.
+    /// Implements [`super::Tracking::check_prefixes`]. As in Redis, the error is about the first prefix in `new` that
+    /// has a collision. A collision with an existing prefix takes precedence over a collision within `new`.
     pub fn check(&self, client: &Client, new: &[&[u8]]) -> Result<(), Collision> {
         let own = self.of(client);
         let own: BTreeSet<&[u8]> = own.iter().map(|p| &**p).collect();

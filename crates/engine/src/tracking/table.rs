@@ -24,8 +24,9 @@ type Part = IndexMap<Box<[u8]>, Ids, foldhash::fast::RandomState>;
 const PARTS: usize = 128;
 /// Largest number of keys that [`TrackingTable::clear`] frees on the calling thread.
 const MAX_KEYS_FREED_INLINE: usize = 10_000;
-/// Length at which a key's list of client ids is first pruned of clients that no longer track. The list is pruned again
-/// at each higher power of two. Otherwise a key that never changes would accumulate ids forever.
+/// When a key's list of client ids reaches this length, the clients that have stopped tracking are removed from it.
+/// This is repeated whenever the length reaches a higher power of two. Otherwise a key that never changes would
+/// accumulate ids forever.
 const PRUNE_THRESHOLD_IDS: usize = 32;
 
 #[repr(align(128))]
@@ -98,7 +99,8 @@ impl TrackingTable {
         }
     }
 
-    /// Removes an arbitrary key and calls `notify` with it and its readers, under the lock (see [`Self::forget`]).
+    /// Removes an arbitrary key, and passes the key and its readers to `notify`. The partition stays locked during that
+    /// call (see [`Self::forget`]).
     pub fn forget_any(&self, notify: impl FnOnce(&[u8], &[u64])) {
         for _ in 0..PARTS {
             let next = self.next.fetch_add(1, Ordering::Relaxed);
@@ -116,8 +118,8 @@ impl TrackingTable {
         }
     }
 
-    /// Removes all keys and calls `notify` under the locks (see [`Self::forget`]).
-    /// A large table is freed by another thread, because the caller holds every shard.
+    /// Removes all keys, and calls `notify` while all partitions are locked (see [`Self::forget`]). A large table is
+    /// freed on another thread, because the caller holds every shard lock and would stall the server.
     pub fn clear(&self, notify: impl FnOnce()) {
         let mut parts: Vec<_> = self.parts.iter().map(|part| part.0.lock()).collect();
         notify();
@@ -135,7 +137,7 @@ impl TrackingTable {
         max_keys > 0 && self.keys.load(Ordering::Relaxed) > max_keys
     }
 
-    /// Returns the numbers of keys and of (key, client) pairs.
+    /// Returns the number of tracked keys and the number of (key, client) pairs.
     pub fn figures(&self) -> (usize, usize) {
         (
             self.keys.load(Ordering::Relaxed),

@@ -22,7 +22,7 @@ const ELEMENTS_PER_COMMAND: usize = 64;
 /// Number of bytes buffered before each write.
 const WRITE_BUFFER_BYTES: usize = 256 << 10;
 
-/// Writes commands that recreate the snapshot to a new file at `path`, in the same way as [`crate::rdb::save`].
+/// Saves the snapshot as a sequence of commands in a new file at `path`. Otherwise works like [`crate::rdb::save`].
 /// `libraries` holds the code of the function libraries.
 ///
 /// # Errors
@@ -71,7 +71,8 @@ pub fn write_commands(
     }
 }
 
-/// A [`SnapshotSink`] that buffers the commands to recreate keys, preceded by SELECT where needed.
+/// A [`SnapshotSink`] that converts each key into commands and buffers them. It inserts a SELECT whenever the database
+/// changes.
 #[derive(Debug, Default)]
 pub struct Commands {
     out: Vec<u8>,
@@ -80,7 +81,7 @@ pub struct Commands {
     keys: u64,
     /// The collection currently being written element by element.
     open: Option<OpenCollection>,
-    /// Arguments of the next command for the open collection.
+    /// Arguments of the next command for the collection that is being written.
     words: Vec<Vec<u8>>,
     /// Expiry times of the open collection's fields.
     times: Vec<(Vec<u8>, i64)>,

@@ -10,7 +10,7 @@ use super::manifest::{AofPart, Manifest, ManifestError, PartKind};
 use super::read::{AofError, AofItem, AofReader};
 use crate::fs::{Fs, WriteFile, replace_plain};
 
-/// Minimum number of incremental files for a merge at startup.
+/// Minimum number of incremental files needed to trigger a merge at startup.
 const MIN_MERGE_FILES: usize = 8;
 /// Maximum combined size of the incremental files to merge, in bytes.
 const MAX_MERGE_BYTES: u64 = 1 << 20;
@@ -30,7 +30,7 @@ pub struct AofDir {
     manifest: Manifest,
     /// True if [`AofDir::start_over`] has been called and the new base file is not complete yet.
     unsaved: bool,
-    /// True if this process started the last incremental file. A file from an earlier process is only loaded, never
+    /// True if this process created the last incremental file. A file from an earlier process is loaded but never
     /// truncated.
     begun: bool,
     /// True to keep obsolete files (`aof-disable-auto-gc`).
@@ -85,8 +85,8 @@ fn at(path: &Path) -> impl FnOnce(io::Error) -> AofDirError + '_ {
 }
 
 impl AofDir {
-    /// Opens the directory and checks that all files in the manifest exist. The only change it makes is to adopt a
-    /// legacy `dir/appendfilename` file as the base, as Redis 7 does.
+    /// Opens the directory and checks that all files in the manifest exist. A legacy `dir/appendfilename` file becomes
+    /// the base file, as in Redis 7. Nothing else on disk is changed.
     pub fn open(
         fs: Arc<dyn Fs>,
         dir: &Path,
@@ -145,8 +145,8 @@ impl AofDir {
                 continue;
             };
             let path = self.dir.join(&part.name);
-            // Ignore empty files. A crash between creating an incremental file and updating the manifest leaves such a
-            // file.
+            // Ignore empty files. An empty file is left over if the server crashes after creating an incremental file
+            // but before updating the manifest.
             if self.manifest.names(&part.name) || self.fs.is_blank(&path).unwrap_or(false) {
                 continue;
             }
@@ -165,7 +165,8 @@ impl AofDir {
         &self.unnamed
     }
 
-    /// Removes temporary files left by a killed server. No other server may be using the directory.
+    /// Removes temporary files left by a killed server. The caller must ensure that no other server is using the
+    /// directory.
     ///
     /// # Errors
     /// Returns an error if the directory cannot be read or a file cannot be removed.
@@ -182,8 +183,8 @@ impl AofDir {
         Ok(())
     }
 
-    /// Moves a single-file AOF from before Redis 7 out of the parent directory into this one, keeping its name. The
-    /// manifest is written first, so an interrupted move can be completed later.
+    /// Moves a legacy single-file AOF (before Redis 7) from the parent directory into the AOF directory. The file keeps
+    /// its name. The manifest is written first, so an interrupted move can be completed later.
     fn adopt_single_file(&mut self, has_manifest: bool) -> Result<(), AofDirError> {
         let (old, new) = (self.parent.join(&self.filename), self.dir.join(&self.filename));
         let cut_off = |base: &AofPart| base.name == self.filename && self.manifest.increments.is_empty();
@@ -255,8 +256,8 @@ impl AofDir {
         self.last_path().filter(|_| !self.begun)
     }
 
-    /// Returns the on-disk size of all files, in bytes, excluding the last incremental file, which is still being
-    /// written.
+    /// Returns the total on-disk size of the finished files, in bytes. The last incremental file is excluded because it
+    /// is still being written.
     pub fn finished_len(&self) -> Result<u64, AofDirError> {
         let last = self.last_path();
         let mut sum = 0;
@@ -277,13 +278,13 @@ impl AofDir {
         &self.fs
     }
 
-    /// Marks the existing files as obsolete. They stay unchanged on disk until [`AofDir::finish_rewrite`], and new
-    /// incremental files belong to the upcoming base.
+    /// Marks the existing files as obsolete. They stay unchanged on disk until [`AofDir::finish_rewrite`]. Incremental
+    /// files created from now on are valid only together with the next base file.
     pub fn start_over(&mut self) {
         self.unsaved = true;
     }
 
-    /// Returns `true` if the files on disk still predate [`AofDir::start_over`].
+    /// Returns `true` if [`AofDir::start_over`] has been called and the new base file is not installed yet.
     pub fn is_unsaved(&self) -> bool {
         self.unsaved
     }
@@ -293,15 +294,15 @@ impl AofDir {
         self.keep_history = keep;
     }
 
-    /// Starts a new incremental file, which later restarts will load. On error, the manifest is unchanged. An empty
-    /// last file is reused, so that frequent restarts do not pile up files.
+    /// Starts a new incremental file, which will be loaded on restart. If the last file is empty, it is reused instead,
+    /// so that frequent restarts do not pile up files. On error, the manifest is unchanged.
     pub fn begin_increment(&mut self) -> Result<Box<dyn WriteFile>, AofDirError> {
         if !self.begun
             && !self.unsaved
             && let Some((path, _)) = self.parts().last()
         {
-            // Sync the current last file, because the previous process may have been killed before syncing it. Once
-            // another file follows, a partial write at its end would no longer be tolerated.
+            // Sync the last file before adding another, because the previous process may have been killed before
+            // syncing it. The loader tolerates a partial write only at the end of the last file.
             self.fs.sync(&path).map_err(at(&path))?;
         }
         if let Some(path) = self.last_path()
@@ -314,8 +315,11 @@ impl AofDir {
         self.next_increment()
     }
 
-    /// Merges the newest incremental files if there are many small ones. They accumulate because each restart can add a
-    /// file. Call this only after all files have been loaded, because loading removes any partial write at the end.
+    /// Merges the newest incremental files if there are many small files. Small files accumulate because each restart
+    /// can add a file.
+    ///
+    /// Call this only after loading all files. Loading removes any partial write at the end, which must not be copied
+    /// into the merged file.
     pub fn join_increments(&mut self) -> Result<(), AofDirError> {
         if self.begun || self.unsaved {
             return Ok(());
@@ -369,8 +373,8 @@ impl AofDir {
         Ok(())
     }
 
-    /// Returns `true` if the file contains no commands. It may still contain the annotation that a clean shutdown
-    /// leaves for replication.
+    /// Returns `true` if the file contains no commands. It may still contain annotations, such as the replication
+    /// annotation written during a clean shutdown.
     fn has_only_notes(&self, path: &Path) -> Result<bool, AofError> {
         const MAX_ANNOTATION_BYTES: u64 = 4096;
         if self.fs.len(path)? > MAX_ANNOTATION_BYTES {
@@ -433,15 +437,16 @@ impl AofDir {
         self.begun
     }
 
-    /// Creates a new file after a disk error. This successor file replaces the tail of the last incremental file. A
-    /// restart ignores the successor until [`AofDir::finish_successor`] is called. A failed call can be retried.
+    /// Creates a successor file after a disk error. The successor will replace the tail of the last incremental file.
+    /// It is not loaded on restart unless [`AofDir::finish_successor`] has been called. This function can be retried if
+    /// it fails.
     pub fn begin_successor(&mut self) -> Result<Box<dyn WriteFile>, AofDirError> {
         let path = self.temporary_increment();
         self.fs.create(&path).map_err(at(&path))
     }
 
-    /// Truncates the last incremental file to `good` bytes, or removes it if `good` is 0, and adds the successor as the
-    /// next incremental file. The successor must already be synced.
+    /// Adds the successor file to the manifest as the next incremental file. The successor must already be synced. The
+    /// previous incremental file is truncated to `good` bytes, or removed if `good` is 0.
     pub fn finish_successor(&mut self, good: u64) -> Result<(), AofDirError> {
         let part = self.free_increment()?;
         let (temporary, path) = (self.temporary_increment(), self.dir.join(&part.name));
@@ -472,7 +477,7 @@ impl AofDir {
         self.dir.join(format!("{TEMP_PREFIX}{}.incr", self.filename))
     }
 
-    /// Truncates the last incremental file, which this process must have started, to `good` bytes.
+    /// Truncates the last incremental file to `good` bytes. The file must have been created by this process.
     pub fn cut_off(&self, good: u64) -> Result<(), AofDirError> {
         match self.last_path() {
             Some(path) => self.fs.truncate(&path, good).map_err(at(&path)),
@@ -480,7 +485,8 @@ impl AofDir {
         }
     }
 
-    /// Removes the files started since [`AofDir::start_over`], because their base was never completed.
+    /// Removes the files created since [`AofDir::start_over`]. They are useless because the new base file was never
+    /// completed.
     pub fn give_up(self) {
         if !self.unsaved {
             return;
@@ -488,8 +494,8 @@ impl AofDir {
         self.remove_unnamed(&self.manifest.increments);
     }
 
-    /// Removes any of `parts` that the manifest on disk does not list. A leftover file is overwritten when its number
-    /// is reused.
+    /// Removes each file in `parts` unless the manifest on disk lists it. A file that cannot be removed is overwritten
+    /// later, when its sequence number is reused.
     fn remove_unnamed(&self, parts: &[AofPart]) {
         let path = self.manifest_path();
         let mut text = Vec::new();
@@ -541,8 +547,8 @@ impl AofDir {
         Ok(())
     }
 
-    /// Picks an unused name and sequence number for the next base file. Numbers are never reused, because the manifest
-    /// on disk may list a base even if installing it failed.
+    /// Picks an unused name and sequence number for the next base file. Numbers are not reused even after a failed
+    /// rewrite, because the manifest on disk may list the base file despite the error.
     fn free_base(&mut self, suffix: &str) -> Result<AofPart, AofDirError> {
         loop {
             let base = self.manifest.next_base(&self.filename, suffix);
@@ -553,7 +559,8 @@ impl AofDir {
         }
     }
 
-    /// Removes the temporary prefix from the names of incremental files that were started before their base existed.
+    /// Gives incremental files their final names. A file has a temporary prefix if it was created before its base file
+    /// existed.
     fn name_increments(&mut self) -> Result<(), AofDirError> {
         for part in &mut self.manifest.increments {
             if let Some(name) = part.name.strip_prefix(TEMP_PREFIX) {

@@ -1,9 +1,9 @@
-//! Writes an incremental AOF file and finds its end after a crash.
+//! Writes an incremental AOF file, and finds the end of its valid data after a crash.
 //!
-//! Syncing a growing file is slow, because its new length must be made durable too. Writes that are synced immediately
-//! (`appendfsync always`) therefore overwrite preallocated space, called *room* in the code. This halves the sync time
-//! on ext4. The space is padded with annotations, which all readers skip, including Redis. Each write to this space is
-//! a *group*: a checksum line followed by commands.
+//! Syncing a growing file is slow, because its new length must be made durable too. With `appendfsync always`, commands
+//! are therefore written into preallocated space, called *room* in the code. This halves the sync time on ext4. The
+//! space is padded with annotation lines, which Redis and all other readers skip. Each write to this space is a
+//! *group*: a checksum line followed by commands.
 //!
 //! ```text
 //! #INCREMENT:<id> commands #SUM:<bytes>:<crc> commands #SUM:.. commands ##### ##### #ROOM:<start>:<end>:<id>
@@ -12,12 +12,16 @@
 //! ```
 //!
 //! A group is written only after the previous group is synced. A machine crash can therefore damage only the last
-//! group, though any part of it may be lost. The valid data ends after the last group whose checksum matches
+//! group, though any part of that group may be lost. The valid data ends after the last group whose checksum matches
 //! ([`ending`]).
 //!
-//! Plain appends are used for large writes, writes that no client waits for, and files that must be written
-//! sequentially (encrypted files). The file's `<id>` is random, so a client cannot forge a value that looks like
-//! preallocated space.
+//! Data is appended normally, without preallocation, in three cases:
+//!
+//! - The write is large.
+//! - No client is waiting for the write.
+//! - The file is encrypted and must therefore be written sequentially.
+//!
+//! The file's `<id>` is random, so a client cannot forge a value that looks like preallocated space.
 //!
 //! Must not know: when the file is synced, where the commands come from.
 
@@ -30,8 +34,8 @@ use crate::fs::{Fs, SyncFile, WriteFile};
 
 /// Number of bytes preallocated at a time.
 const ROOM: u64 = 1 << 20;
-/// Average write size above which preallocation is not used, in bytes. For larger writes, syncing the data costs more
-/// than syncing the file length.
+/// Space is preallocated only while the average write is at most this size, in bytes. Larger writes gain little,
+/// because syncing their data costs more than syncing the file length.
 const MAX_AVERAGE_GROUP_BYTES: u64 = 8 << 10;
 /// Maximum size of one write to preallocated space, in bytes.
 const MAX_GROUP_BYTES: u64 = 64 << 10;
@@ -39,7 +43,7 @@ const MAX_GROUP_BYTES: u64 = 64 << 10;
 const INITIAL_AVERAGE_BYTES: u64 = MAX_AVERAGE_GROUP_BYTES * 5 / 4;
 /// Smoothing divisor for the moving average of the write size. The latest write has a weight of 1/8.
 const SMOOTHING_DIVISOR: u64 = 8;
-/// Length of a padding line, in bytes. Lines end at file offsets that are multiples of this.
+/// Length of a padding line, in bytes. Each line ends at a file offset that is a multiple of this length.
 const PADDING_LINE_BYTES: u64 = 64;
 /// Alignment of the end of the preallocated space, in bytes.
 const BLOCK: u64 = 4096;
@@ -47,7 +51,8 @@ const BLOCK: u64 = 4096;
 const SECTOR: u64 = 512;
 /// Maximum length of the `#SUM:` line that precedes a group of commands, in bytes.
 const HEADER_MAX: u64 = 64;
-/// Maximum number of trailing zero bytes that can be explained by a write lost in a crash.
+/// Maximum number of zero bytes that a crash is assumed to leave at the end of a file. A longer run of zeros is not
+/// treated as a lost write.
 const ZEROS_MAX: u64 = 256 << 20;
 const NO_SPACE: [io::ErrorKind; 3] = [
     io::ErrorKind::StorageFull,
@@ -58,8 +63,10 @@ const GROUP: &[u8] = b"#SUM:";
 const FIRST_LINE: &str = "#INCREMENT:";
 const LAST_LINE: &str = "#ROOM:";
 
-/// State for checking that padding appears only at the end of a file. If a file is copied while being written, the copy
-/// can have padding in the middle. The commands that later overwrote that padding are then missing from the copy.
+/// State for checking that padding appears only at the end of a file.
+///
+/// Padding in the middle means that commands are missing. This can happen in a copy of a file that was still being
+/// written: the copy has the padding instead of the commands that later overwrote it.
 #[derive(Debug, Default)]
 pub(super) struct LineTracker {
     /// True if the file was written by Holdfast.
@@ -68,8 +75,8 @@ pub(super) struct LineTracker {
 }
 
 impl LineTracker {
-    /// Checks the next annotation or command line, given without its terminator. Returns `false` if data is missing
-    /// before it.
+    /// Checks the next line, which is an annotation or the start of a command. `line` excludes the terminator. Returns
+    /// `false` if data is missing before this line.
     pub fn follows(&mut self, line: &[u8], at: u64) -> bool {
         if at == 0 {
             self.is_ours = line.starts_with(FIRST_LINE.as_bytes());
@@ -106,7 +113,7 @@ pub struct Increment {
     /// The file's length, if it has preallocated space.
     room_to: Option<u64>,
     is_synced: bool,
-    /// True unless the file is known not to support preallocation.
+    /// True if the file may support preallocation. Set to false once an attempt fails as unsupported.
     has_places: bool,
     /// Moving average of the write size, in bytes.
     usual: u64,
@@ -151,8 +158,8 @@ impl Increment {
         Ok(())
     }
 
-    /// Writes complete commands, which may be split across `pieces`, and flushes them to the OS. `waits` means that
-    /// [`Self::sync`] follows and a client is waiting for it.
+    /// Writes complete commands and flushes them to the OS. A command may be split across `pieces`. Set `waits` if
+    /// [`Self::sync`] will be called next and a client is waiting for that sync.
     ///
     /// # Errors
     /// Returns an error if the disk fails. Everything written since the last sync is then unusable.
@@ -231,7 +238,7 @@ impl Increment {
         Ok(())
     }
 
-    /// Returns `true` if `bytes` bytes fit in the preallocated space, extending it first if necessary.
+    /// Extends the preallocated space if necessary. Returns `true` if a write of size `bytes` now fits.
     fn has_room(&mut self, bytes: u64) -> io::Result<bool> {
         let to = self.len + HEADER_MAX + bytes + PADDING_LINE_BYTES;
         if self.room_to.is_some_and(|end| to <= end) {
@@ -244,7 +251,8 @@ impl Increment {
         }
     }
 
-    /// Preallocates space and syncs it before it is used. All earlier data must already be synced.
+    /// Preallocates space and syncs the file, so that the space is ready for use. All earlier data must already be
+    /// synced.
     fn make_room(&mut self) -> io::Result<bool> {
         let end = (self.len + ROOM).next_multiple_of(BLOCK);
         let made = self.file.write_at(self.len, &room(self.len, end, self.id));
@@ -257,7 +265,7 @@ impl Increment {
                 self.has_places = false;
                 Ok(false)
             }
-            // The disk may still have enough space for the commands themselves.
+            // There is no space to preallocate, but the disk may still have enough space to append the commands.
             Err(error) if NO_SPACE.contains(&error.kind()) => {
                 // Inflate the average write size, which disables preallocation for the next few hundred writes.
                 self.usual = u64::MAX / SMOOTHING_DIVISOR;
@@ -303,8 +311,10 @@ fn sum(id: u64, at: u64, pieces: &[impl AsRef<[u8]>]) -> u64 {
     sum.get()
 }
 
-/// Returns how many bytes of a padding line remain at offset `at` if only its CRLF or LF is left, and 0 otherwise. Such
-/// a remainder has no leading `#`, so it would not be a valid annotation.
+/// Returns the number of bytes from offset `at` to the end of the padding line if that number is 1 or 2. Otherwise
+/// returns 0.
+///
+/// Such a short remainder is only an LF or CRLF. It has no leading `#`, so it is not a valid annotation.
 fn torn_line(at: u64) -> usize {
     match PADDING_LINE_BYTES - at % PADDING_LINE_BYTES {
         left @ 1..=2 => left as usize,
@@ -318,8 +328,8 @@ fn room(start: u64, end: u64, id: u64) -> Vec<u8> {
     let first = (PADDING_LINE_BYTES - start % PADDING_LINE_BYTES) as usize;
     for line_end in (first..=bytes.len()).step_by(PADDING_LINE_BYTES as usize) {
         if line_end > 2 {
-            // Do not terminate a line of two bytes or fewer. It would have no `#` and so would not be an annotation:
-            // see `torn_line`.
+            // Write the CRLF only if the line is longer than two bytes. A shorter line would have no `#` left, so it
+            // would not be a valid annotation: see `torn_line`.
             bytes[line_end - 2..line_end].copy_from_slice(b"\r\n");
         }
     }
@@ -340,7 +350,8 @@ pub enum IncrementTail {
     Damaged(u64),
 }
 
-/// Inspects the tail of a file. Returns `None` if the file ends normally or another program has since modified it.
+/// Checks how a file ends. Returns `None` if the file ends normally, or if another program modified the file after this
+/// server wrote it.
 ///
 /// # Errors
 /// Returns an error if the file cannot be read.
@@ -350,8 +361,8 @@ pub fn ending(fs: &dyn Fs, path: &Path) -> io::Result<Option<IncrementTail>> {
         return Ok(None);
     };
     let line = fs.read_at(path, last, PADDING_LINE_BYTES as usize)?;
-    // Trailing zeros indicate a lost write only in a plaintext command file, so check the first byte too. RDB files and
-    // encrypted files can legitimately end with a zero byte.
+    // Use the first byte to check that this is a plaintext file of commands. Trailing zeros indicate a lost write only
+    // in such a file. RDB files and encrypted files can legitimately end with a zero byte.
     if line.last() == Some(&0) && matches!(fs.read_at(path, 0, 1)?[..], [b'#' | b'*' | 0]) {
         return Ok(end_of_zeros(fs, path, len)?.map(IncrementTail::Torn));
     }
@@ -373,9 +384,9 @@ pub fn ending(fs: &dyn Fs, path: &Path) -> io::Result<Option<IncrementTail>> {
     if rest == empty {
         return Ok(Some(IncrementTail::Room(at)));
     }
-    // Distinguish a lost write from corruption. Disks write whole sectors and copy tools copy whole blocks, so a lost
-    // write leaves the padding intact up to a sector boundary. If only one byte remains before that boundary, compare
-    // the next sector too, because one byte could match by chance.
+    // Distinguish a lost write from corruption. After a lost write, the padding is intact up to the next sector
+    // boundary, because disks and copying programs transfer whole sectors or blocks. If only one byte remains before
+    // that boundary, compare the next sector too, because one byte could match by chance.
     let sector = match SECTOR - at % SECTOR {
         1 => 1 + SECTOR,
         left => left,
@@ -390,10 +401,11 @@ pub fn ending(fs: &dyn Fs, path: &Path) -> io::Result<Option<IncrementTail>> {
     }))
 }
 
-/// Returns the offset at which the trailing zeros start, or `None` if there are too many to be unsynced data.
+/// Returns the offset at which the trailing zeros start. Returns `None` if there are more zeros than a crash can
+/// explain.
 ///
-/// Such zeros appear after a crash, because some file systems persist the new file length without the appended bytes.
-/// They cannot be valid data, because commands end with a newline.
+/// A crash can leave zeros because some file systems persist the new file length without the appended bytes. Trailing
+/// zeros are never valid data, because commands end with a newline.
 fn end_of_zeros(fs: &dyn Fs, path: &Path, len: u64) -> io::Result<Option<u64>> {
     let mut end = len;
     while end > 0 {
@@ -422,8 +434,8 @@ fn last_line(line: &[u8], len: u64) -> Option<(u64, u64)> {
     (end == len && (PADDING_LINE_BYTES..=ROOM + BLOCK).contains(&size)).then_some((start, id))
 }
 
-/// Returns the length, including the header, of the group at the start of `bytes`. Returns `None` if there is no
-/// complete group.
+/// Returns the length of the checksummed group of commands at the start of `bytes`, including its header. Returns
+/// `None` if there is no complete group.
 fn group(bytes: &[u8], id: u64, at: u64) -> Option<usize> {
     let header = bytes.strip_prefix(GROUP)?;
     let line = header

@@ -1,4 +1,4 @@
-//! The manifest, which lists the files that make up the AOF, in order.
+//! The manifest: an ordered list of the AOF's files.
 //!
 //! ```text
 //! file appendonly.aof.2.base.rdb seq 2 type b
@@ -6,8 +6,8 @@
 //! file appendonly.aof.2.incr.aof seq 2 type i
 //! ```
 //!
-//! `b` is the base, `i` an incremental file, and `h` a file that a rewrite has replaced and that is about to be
-//! removed.
+//! Type `b` is the base file, and type `i` is an incremental file. Type `h` is an obsolete file: a rewrite has replaced
+//! it, and it is about to be removed.
 
 use std::fmt;
 
@@ -16,7 +16,7 @@ use std::fmt;
 pub enum PartKind {
     /// The initial snapshot.
     Base,
-    /// Commands that follow the base or the previous incremental file.
+    /// An incremental file. It holds the commands that follow the base file or the previous incremental file.
     Increment,
     /// An obsolete file.
     History,
@@ -152,8 +152,8 @@ impl Manifest {
         *highest = part.seq.max(*highest);
     }
 
-    /// Allocates the name of the next base. That base will replace the current one and all incremental files so far, so
-    /// the caller must add a new incremental file first.
+    /// Allocates the name of the next base file. The new base will replace the current base and all existing
+    /// incremental files. The caller must therefore add a new incremental file first, to receive further writes.
     pub fn next_base(&mut self, filename: &str, suffix: &str) -> AofPart {
         self.base_seq += 1;
         AofPart {
@@ -301,8 +301,8 @@ fn parse_line(line: &[u8], number: usize) -> Result<AofPart, ManifestError> {
     }
 }
 
-/// Splits a line into space-separated arguments, quoted as in the configuration file. Returns `None` on an unclosed
-/// quote.
+/// Splits a line into space-separated arguments, using the quoting rules of the configuration file. Returns `None` if a
+/// quote is not closed.
 fn split_words(line: &[u8]) -> Option<Vec<Vec<u8>>> {
     let mut words = Vec::new();
     let mut rest = line.trim_ascii();

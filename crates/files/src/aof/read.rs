@@ -44,8 +44,8 @@ const LINE_MAX: usize = 128;
 /// Maximum number of arguments per command. It matches the protocol limit, so every acknowledged command can be read
 /// back.
 const ARGS_MAX: u64 = i32::MAX as u64;
-/// Maximum argument length, in bytes. It is huge because Redis allows almost any `proto-max-bulk-len`. Memory is
-/// allocated as bytes are read, not from the declared length.
+/// Maximum argument length, in bytes. The limit is huge because Redis allows almost any `proto-max-bulk-len`. This is
+/// safe because memory is allocated only as bytes are read, regardless of the declared length.
 const ARG_MAX: u64 = 1 << 40;
 /// Maximum number of commands decoded per batch.
 const MAX_BATCH_COMMANDS: usize = 256;
@@ -95,12 +95,12 @@ impl<R: BufRead> AofReader<R> {
         }
     }
 
-    /// Returns the last annotation read, unless a command or timestamp has been read since.
+    /// Returns the most recent annotation. Returns `None` if a command or timestamp was read after it.
     pub fn last_note(&self) -> Option<&Note> {
         self.last_note.as_ref()
     }
 
-    /// Returns the length of the valid prefix read so far, in bytes.
+    /// Returns the offset up to which the file has been read and found valid.
     pub fn good_to(&self) -> u64 {
         self.good_to
     }
@@ -153,9 +153,11 @@ impl<R: BufRead> AofReader<R> {
         }
     }
 
-    /// Passes the next batch of commands to `apply` straight from the read buffer, which is several times faster than
-    /// reading them one by one. If `apply` returns `false`, the remaining commands are not consumed. Returns `false` at
-    /// the end of a complete file.
+    /// Calls `apply` for each command in the next batch. The commands come straight from the read buffer, which is
+    /// several times faster than reading them one by one. `apply` can return `false` to leave the remaining commands
+    /// unread.
+    ///
+    /// Returns `false` at the end of a complete file.
     pub fn next_commands(&mut self, mut apply: impl FnMut(Frame<'_>) -> bool) -> Result<bool, AofError> {
         if let Err(error) = self.file.fill_buf().map(<[u8]>::len)
             && error.kind() != io::ErrorKind::Interrupted

@@ -29,7 +29,7 @@ use crate::fs::{Fs, SyncFile, WriteFile, replace};
 pub struct EncryptedFs {
     inner: Arc<dyn Fs>,
     keys: RwLock<Option<Arc<KeyRing>>>,
-    /// The key of each existing encrypted file that this instance wrote.
+    /// The keys that this instance used to encrypt files, by path. An entry is kept as long as its file exists.
     written: Mutex<HashMap<PathBuf, KeyRing>>,
 }
 
@@ -55,11 +55,12 @@ impl EncryptedFs {
     }
 
     fn written(&self) -> MutexGuard<'_, HashMap<PathBuf, KeyRing>> {
-        // Poisoning is harmless, because every update is a single operation.
+        // Ignore lock poisoning. Every update is a single operation, so a panic cannot leave the map inconsistent.
         self.written.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the keys for reading a file: the current keys, plus the file's own key if this instance wrote it.
+    /// Returns the keys for reading a file. These are the currently configured keys. If this instance wrote the file,
+    /// the key used for writing is included too.
     fn keys_for(&self, path: &Path) -> Option<Arc<KeyRing>> {
         let keys = self.keys();
         match self.written().get(path) {
@@ -134,7 +135,8 @@ impl Read for CutOff {
 
 type Shared = Arc<Mutex<EncryptWriter<Box<dyn WriteFile>>>>;
 
-/// An encrypted file being written. Its sync handles share the writer, because a sync must also cover unflushed data.
+/// An encrypted file that is open for writing. The writer is shared with the handles used for syncing, because a sync
+/// must include data that the writer has not flushed yet.
 struct EncryptedFile(Shared);
 
 fn lock(file: &Shared) -> MutexGuard<'_, EncryptWriter<Box<dyn WriteFile>>> {
@@ -223,8 +225,10 @@ impl Fs for EncryptedFs {
         Ok(file)
     }
 
-    /// Opens a file for appending. A non-empty file is accepted only if it is plaintext and encryption is off. An
-    /// encrypted file may end in a partial block, and finding its valid end would require reading the whole file.
+    /// Opens a file for appending. A non-empty file is accepted only if it is plaintext and encryption is off.
+    ///
+    /// Appending to an encrypted file is not supported because the file may end in a partial block. Finding the end of
+    /// the valid data would require reading the whole file.
     fn append(&self, path: &Path) -> io::Result<Box<dyn WriteFile>> {
         let keys = self.keys();
         let encrypted = match self.inner.len(path) {
@@ -271,8 +275,9 @@ impl Fs for EncryptedFs {
         }
     }
 
-    /// Truncates a file. An encrypted file is truncated in place only if `len` falls on a block boundary. Otherwise it
-    /// is rewritten as a new file, because a block must never be encrypted twice with the same key and nonce.
+    /// Truncates a file. An encrypted file is truncated in place only if `len` falls on a block boundary. Otherwise the
+    /// data is copied to a new file. Shortening a block in place would mean encrypting it again with the same key and
+    /// nonce, which must never happen.
     fn truncate(&self, path: &Path, len: u64) -> io::Result<()> {
         let mut reader = match self.look(path, AllowedEnd::AnyBlock)? {
             Opened::Plain(_) => return self.inner.truncate(path, len),

@@ -61,7 +61,7 @@ impl KeyRing {
         Self::parse(&text)
     }
 
-    /// Reloads the key file to replace these keys. Existing IDs must still refer to the same keys.
+    /// Reads the key file again and returns the new keys. Fails if an existing ID now refers to a different key.
     pub fn reload(&self, path: &Path) -> Result<Self, KeyFileError> {
         let new = Self::load(path)?;
         let changed = |(id, key): &&(String, Zeroizing<[u8; 32]>)| {
@@ -135,14 +135,14 @@ impl KeyRing {
         Some((id, key))
     }
 
-    /// Returns a key ring that contains only the encryption key.
+    /// Returns a key ring with only the first key, which is the key used for encrypting.
     pub(super) fn only_first(&self) -> Self {
         Self {
             keys: vec![self.keys[0].clone()],
         }
     }
 
-    /// Returns these keys plus any keys from `others` with different IDs.
+    /// Returns the union of this key ring and `others`. If an ID is in both, the key from this ring is used.
     pub(super) fn with(&self, others: Option<&Self>) -> Self {
         let mut all = self.clone();
         let others = others.into_iter().flat_map(|others| &others.keys);
@@ -159,7 +159,7 @@ impl KeyRing {
         &self.keys[0].0
     }
 
-    /// Returns all key IDs, starting with the encryption key's.
+    /// Returns all key IDs. The first ID belongs to the key used for encrypting.
     pub fn ids(&self) -> impl Iterator<Item = &str> {
         self.keys.iter().map(|(id, _)| &**id)
     }

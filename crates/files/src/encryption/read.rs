@@ -15,7 +15,8 @@ use super::{
 pub enum AllowedEnd {
     /// The file must end with a block marked as last. Anything else counts as truncation.
     Marked,
-    /// The file may end after any complete block, like a log that is still being written or was interrupted by a crash.
+    /// The file may end after any complete block. This is normal for a log that is still being written or was
+    /// interrupted by a crash.
     AnyBlock,
 }
 
@@ -55,7 +56,7 @@ impl<R: Read> DecryptReader<R> {
         Self::with_segment(file, Some(keys), end, BLOCKS_PER_SEGMENT)
     }
 
-    /// Creates a reader with `segment` blocks per segment and an optional key ring.
+    /// Creates a reader with an optional key ring. `segment` is the number of blocks per segment.
     pub(super) fn with_segment(
         mut file: R,
         keys: Option<&KeyRing>,
@@ -103,7 +104,7 @@ impl<R: Read> DecryptReader<R> {
         })
     }
 
-    /// Returns the end offset of the last block read. Everything before it has been authenticated.
+    /// Returns the end offset of the most recently read block. All data before this offset has been authenticated.
     pub fn good_to(&self) -> u64 {
         self.at
     }
@@ -185,9 +186,10 @@ impl<R: Read> DecryptReader<R> {
         Ok(Ok(true))
     }
 
-    /// Returns `true` if a block only looks truncated because one byte of its length field is corrupt. `got` is the
-    /// number of bytes available. Without this check, a log would be truncated at this block and all later data would
-    /// be lost.
+    /// Checks a block that appears to be truncated. Returns `true` if the block is actually complete, but one byte of
+    /// its length field is corrupt. `got` is the number of bytes available.
+    ///
+    /// Without this check, recovery would truncate the log at this block and lose all later data.
     fn has_other_length(&self, word: u32, got: usize) -> bool {
         let own = word.to_le_bytes();
         let words = (0..own.len()).flat_map(|place| {
@@ -217,8 +219,8 @@ impl<R: Read> DecryptReader<R> {
 
     /// Decrypts the current block. Returns `false` if authentication fails.
     fn decrypt(&mut self, last: bool) -> bool {
-        // Switch to the next segment's key, unless this is the file's last block. The writer always encrypts that block
-        // with the current key.
+        // When a segment is full, switch to the next segment's key. The file's last block is an exception, because the
+        // writer never switches keys for that block.
         if self.blocks == self.segment && !last {
             self.cipher = Some(DecryptorBE32::from_aead(
                 self.segments.next(),

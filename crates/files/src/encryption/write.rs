@@ -12,10 +12,12 @@ use super::{
     Segments, TAG, VERSION,
 };
 
-/// An encrypting writer. `flush` writes the buffered data as a block and flushes the file, making everything so far
-/// readable. [`EncryptWriter::end`] writes the end marker, without which the file reads as truncated.
+/// An encrypting writer. `flush` writes the buffered data as a block and flushes the file, so that all data written so
+/// far is readable. [`EncryptWriter::end`] writes the end marker. Readers treat a file without this marker as
+/// truncated.
 ///
-/// The writer remains usable after an I/O error, and resumes a partly written block where it stopped.
+/// The writer remains usable after an I/O error. If a block was only partly written, the writer continues with the rest
+/// of that block.
 pub struct EncryptWriter<W> {
     file: W,
     header: Vec<u8>,
@@ -150,8 +152,8 @@ fn ended() -> io::Error {
     io::Error::other("the end of the encrypted file has been written")
 }
 
-/// Returns the error for a failed encryption. This cannot happen, because blocks are small and a segment ends before
-/// its nonces run out.
+/// Returns the error for a failed encryption. Encryption never fails in practice, because blocks are small and a
+/// segment ends before its nonces run out.
 fn unencrypted() -> io::Error {
     io::Error::other("a block could not be encrypted")
 }

@@ -14,7 +14,7 @@ pub enum InjectedFault {
     Error(io::ErrorKind),
     /// The disk becomes full. From then on, every operation that needs space fails.
     Full,
-    /// The machine crashes. A write stores half of its bytes, and all later operations fail.
+    /// The machine crashes. If the operation is a write, only half of its bytes are stored. All later operations fail.
     Stop,
 }
 
@@ -41,7 +41,8 @@ enum Takes {
 }
 
 impl FaultPlan {
-    /// Counts an operation. Returns an error if it must fail without effect, or `true` if it must stop halfway.
+    /// Counts an operation and decides its outcome. Returns `Ok(false)` if the operation runs normally, `Ok(true)` if
+    /// it must stop halfway, and an error if it must fail without effect.
     fn count(&self, takes: Takes) -> io::Result<bool> {
         let number = self.count.fetch_add(1, Ordering::Relaxed);
         let at = self.at.load(Ordering::Relaxed);

@@ -59,14 +59,15 @@ impl FileContent {
 /// The data that survives a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Survives {
-    /// All written data, because only the process died. A later power loss can still drop unsynced data.
+    /// All written data survives, because only the process died. A later power loss can still drop unsynced data.
     Everything,
     /// Only synced data.
     Synced,
-    /// Synced data plus the first half of the unsynced changes. All file creations, renames and removals survive.
+    /// Synced data and the first half of the unsynced changes survive. So do all directory changes (created, renamed
+    /// and removed files).
     HalfOfTheRest,
-    /// Synced data plus the second half of the unsynced overwrites, as when a disk reorders writes. All file creations,
-    /// renames and removals survive.
+    /// Synced data survives. Where data was overwritten without a sync, only the second half of the new data survives,
+    /// as when a disk reorders writes. All directory changes (created, renamed and removed files) survive.
     OtherHalf,
 }
 

@@ -1,4 +1,4 @@
-//! Fuzz target bodies, shared with the short CI version.
+//! The code of the fuzz targets. The short fuzz tests in CI run the same code.
 
 use std::io::{BufReader, Read, Write};
 use std::path::Path;
@@ -21,8 +21,8 @@ pub fn read_log(data: &[u8], buffer: usize) -> (Vec<AofItem>, Result<(), AofErro
     (items, end, reader.good_to())
 }
 
-/// Fuzzes an AOF file. The result must not depend on the read size. Truncating to the valid prefix, as `check-aof
-/// --fix` does, must yield a valid file with the same commands.
+/// Fuzzes the AOF reader. The result must not depend on the size of the read buffer. The test also truncates the input
+/// to its valid prefix, as `check-aof --fix` does. The truncated file must be valid and contain the same commands.
 pub fn log(data: &[u8]) {
     let (items, end, good_to) = read_log(data, 64 << 10);
     let (slow_items, slow_end, slow_good_to) = read_log(data, 3);
@@ -36,7 +36,8 @@ pub fn log(data: &[u8]) {
     assert!(items.starts_with(&kept));
 }
 
-/// Fuzzes tail detection on an unfinished incremental file. Any reported offset must lie within the file.
+/// Fuzzes the search for the end of the valid data in an unfinished incremental file. Any reported offset must lie
+/// within the file.
 pub fn log_end(data: &[u8]) {
     let (fs, path) = (MemoryFs::new(), Path::new("increment"));
     let written = fs.create(path).and_then(|mut file| file.write_all(data));
@@ -62,7 +63,8 @@ pub fn unfinished() -> Vec<u8> {
     fs.content(path).expect("it is there")
 }
 
-/// Fuzzes a manifest. A parsed manifest must round-trip, and no name may point outside the directory.
+/// Fuzzes the manifest parser. Formatting a parsed manifest and parsing it again must give the same result. File names
+/// must not point outside the directory.
 pub fn manifest(data: &[u8]) {
     let Ok(manifest) = Manifest::parse(data) else {
         return;
@@ -102,8 +104,8 @@ pub fn encrypted_file() -> Vec<u8> {
     writer.finish().expect("memory has room")
 }
 
-/// Fuzzes a tampered encrypted file. Decryption must yield only a prefix of the plaintext, and may complete only if the
-/// file is unchanged.
+/// Fuzzes decryption with a tampered file. Any output must be a prefix of the original plaintext. Decryption may reach
+/// the end without an error only if the file is unchanged.
 pub fn encrypted(data: &[u8]) {
     let (plain, file) = (plain(), encrypted_file());
     for end in [AllowedEnd::Marked, AllowedEnd::AnyBlock] {

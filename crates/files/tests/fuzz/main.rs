@@ -1,5 +1,5 @@
-//! A short, deterministic version of the fuzz targets, which runs their bodies on a few thousand mutated inputs. It
-//! also checks that allocation is proportional to input size.
+//! Short, deterministic fuzz tests. They run each fuzz target on a few thousand mutated inputs. They also check that
+//! memory allocation is proportional to input size.
 //!
 //! Set `HOLDFAST_WRITE_SEEDS=DIR` to write the seed inputs to DIR/TARGET for cargo-fuzz.
 
@@ -13,8 +13,8 @@ use tikv_jemalloc_ctl::thread;
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// Fails if `read` allocates more in total than a constant plus a multiple of the input size. The multiple allows for a
-/// one-byte argument taking 40 heap bytes, plus buffer growth.
+/// Runs `read` and asserts that it allocates at most 1 MiB plus 100 times the input size. The factor is large because a
+/// one-byte argument takes 40 bytes on the heap, and growing buffers allocate more.
 fn measured(input: &[u8], read: impl FnOnce()) {
     let allocated = || thread::allocatedp::read().expect("jemalloc counts").get();
     let before = allocated();

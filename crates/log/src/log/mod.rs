@@ -1,4 +1,4 @@
-//! The log buffer: the most recent bytes in blocks, the end offset, and the readers.
+//! The log buffer. It stores the most recent bytes in blocks, and tracks the end offset and the readers.
 //!
 //! ```text
 //!        first                            end
@@ -11,9 +11,9 @@
 //! Writers append while holding the shard locks of the changed keys, so the log order matches the order of changes to
 //! each key. The log's own lock is held only while the bytes are copied in. Large commands are copied outside the lock.
 //!
-//! All readers share the same blocks, so several slow readers cost no more than the slowest one. The newest `keep`
-//! bytes (`repl-backlog-size`) are retained even if no reader needs them. The log also retains everything that a reader
-//! has not read, so the reader's owner must limit how far it lags.
+//! All readers share the same blocks, so memory use depends only on the slowest reader. The newest `keep` bytes
+//! (`repl-backlog-size`) are retained even if no reader needs them. The log also retains all unread data, without any
+//! limit. The code that owns a reader must therefore limit that reader's lag.
 //!
 //! Appending does not wake readers. The writer calls [`ReplicationLog::notify`] after each batch of commands.
 
@@ -61,9 +61,10 @@ impl Extent {
     }
 }
 
-/// Block size, in bytes. It is small enough for a log without readers to stay in the CPU cache.
+/// Block size, in bytes. Blocks are small so that the log stays in the CPU cache when it has no readers.
 const BLOCK: usize = 16 << 10;
-/// Minimum size, in bytes, at which an append gets its own block and is copied before the log is locked.
+/// Size threshold for large appends, in bytes. Data of at least this size is copied into its own block before the log
+/// is locked.
 const MIN_OWN_BLOCK_BYTES: usize = 64 << 10;
 
 /// The in-memory replication log, shared by all writers and readers.
@@ -73,7 +74,7 @@ pub struct ReplicationLog {
     end: AtomicU64,
     /// Offset just past the last data change.
     changed: AtomicU64,
-    /// True if some blocks are retained only because of readers.
+    /// True if the log retains blocks beyond the backlog size because a reader still needs them.
     holding: AtomicBool,
     /// True if a reader is waiting to be woken.
     asleep: AtomicBool,
@@ -95,21 +96,22 @@ struct LogBlocks {
     tail_at: u64,
     keep: usize,
     selected: Option<u32>,
-    /// The database selected at the end of the log, while the log mirrors another server's stream.
+    /// The database selected at the end of the log. Set only while the log is a copy of another server's replication
+    /// stream.
     mirrored: Option<u32>,
-    /// The offsets at which the selected database changes, each with the new database or `None` if unknown.
+    /// Changes of the selected database, as (offset, new database). The database is `None` if it is unknown.
     selections: VecDeque<(u64, Option<u32>)>,
-    /// Ranges of the stream that do not change data: see [`ReplicationLog::append_aside`].
+    /// Offset ranges of control commands, such as PING, that change no data. See [`ReplicationLog::append_aside`].
     asides: VecDeque<Range<u64>>,
     /// Each reader's position.
     readers: Vec<Arc<AtomicU64>>,
-    /// Counter incremented when the log is reset, which invalidates existing readers.
+    /// Number of times the log has been reset. A reset invalidates all existing readers.
     generation: u64,
 }
 
 impl ReplicationLog {
-    /// Creates an empty log that retains the newest `keep` bytes, plus up to one block. The minimum is 16 KiB, as for
-    /// `repl-backlog-size`.
+    /// Creates an empty log that retains the newest `keep` bytes, plus up to one block. `keep` is raised to at least 16
+    /// KiB, the minimum of `repl-backlog-size`.
     pub fn new(keep: usize) -> Self {
         Self {
             inner: Mutex::new(LogBlocks {
@@ -137,8 +139,8 @@ impl ReplicationLog {
         self.write(|inner| inner.select(record.db), record.commands, |_| {})
     }
 
-    /// Appends commands that contain their own SELECTs. They start in `first_db` and leave `last_db` selected. Returns
-    /// the new end offset.
+    /// Appends a sequence of commands that contains its own SELECT commands. `first_db` is the database selected at the
+    /// start of the sequence, and `last_db` is the database selected at its end. Returns the new end offset.
     pub fn append_block(&self, first_db: u32, last_db: u32, commands: &[u8]) -> u64 {
         self.write(
             |inner| inner.select(first_db),
@@ -150,8 +152,8 @@ impl ReplicationLog {
         )
     }
 
-    /// Appends complete commands from another server's log verbatim. They leave `db` selected. Returns the new end
-    /// offset.
+    /// Appends complete commands from another server's log verbatim. `db` is the database selected after these
+    /// commands. Returns the new end offset.
     pub fn append_mirrored(&self, db: u32, bytes: &[u8]) -> u64 {
         self.write(
             |_| {},
@@ -181,8 +183,8 @@ impl ReplicationLog {
         )
     }
 
-    /// Forces a SELECT before the next record. Used when a new file or a replica's stream starts here. Returns the end
-    /// offset.
+    /// Forces a SELECT before the next record, and returns the end offset. Call this when a new file or a replica's
+    /// stream starts at the current end of the log.
     pub fn select_again(&self) -> u64 {
         let mut inner = self.inner.lock();
         inner.selected = None;
@@ -197,8 +199,8 @@ impl ReplicationLog {
         (inner.end(), inner.mirrored)
     }
 
-    /// Returns the database selected at `offset`, which must be the start of a retained record. Returns `None` if it is
-    /// unknown or the stream continues with a SELECT.
+    /// Returns the database selected at `offset`, which must be the start of a retained record. Returns `None` if the
+    /// database is unknown or the next command is a SELECT.
     pub fn selected_at(&self, offset: u64) -> Option<u32> {
         let inner = self.inner.lock();
         let behind = inner.selections.partition_point(|(at, _)| *at <= offset);
@@ -226,7 +228,8 @@ impl ReplicationLog {
         self.notify();
     }
 
-    /// Starts mirroring another server's stream, in which `db` is already selected.
+    /// Records that the log is a copy of another server's replication stream from now on. `db` is the database
+    /// currently selected in that stream.
     pub fn mirrors_from_here(&self, db: u32) {
         let mut inner = self.inner.lock();
         inner.selected = None;

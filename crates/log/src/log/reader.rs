@@ -1,4 +1,4 @@
-//! Log readers. Each has a position, and the log retains everything after it.
+//! Log readers. Each reader has a position, and the log retains all data after that position.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -9,7 +9,8 @@ use bytes::Bytes;
 
 use super::ReplicationLog;
 
-/// Error returned to a reader after the log was reset because a full synchronization replaced the data.
+/// The error that a reader gets after the log was reset. The log is reset when a full synchronization replaces the
+/// data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the replication log was reset")]
 pub struct OffsetGone;
@@ -17,14 +18,15 @@ pub struct OffsetGone;
 /// The result of a read: consecutive slices that share the log's memory.
 #[derive(Clone, Debug, Default)]
 pub struct LogChunk {
-    /// The bytes read. If control commands such as PING were skipped, the total length is less than the offset range.
+    /// The bytes that were read. They cover only part of the offset range if control commands such as PING were
+    /// skipped.
     pub pieces: Vec<Bytes>,
     /// Offset just past the chunk.
     pub end: u64,
 }
 
-/// A cursor into the log. Everything after its position is retained without limit, so the owner must monitor
-/// [`Self::behind`].
+/// A cursor into the log. The log retains all data after the cursor, without any limit. The code that owns the reader
+/// must therefore monitor its lag with [`Self::behind`].
 #[derive(Debug)]
 pub struct LogReader {
     log: Arc<ReplicationLog>,
@@ -51,8 +53,8 @@ impl LogReader {
         self.log.end_offset().saturating_sub(self.place())
     }
 
-    /// Returns up to `max` bytes from the current position, or an empty chunk at the end. Only [`Self::advance_to`]
-    /// moves the position.
+    /// Returns up to `max` bytes from the current position. The chunk is empty if the reader is at the end of the log.
+    /// Reading does not move the position: use [`Self::advance_to`] for that.
     ///
     /// # Errors
     /// Returns [`OffsetGone`] if the log was reset.
@@ -61,8 +63,8 @@ impl LogReader {
         self.read_from(place, max)
     }
 
-    /// Returns up to `max` bytes from `offset`, which may be ahead of the reader's position. The caller can thus read
-    /// ahead while the log still retains earlier data that is not safely stored yet.
+    /// Returns up to `max` bytes from `offset`, which may be ahead of the reader's position. This lets the caller keep
+    /// reading before it has safely stored the earlier data. The log retains that data until the position advances.
     ///
     /// # Errors
     /// Returns [`OffsetGone`] if the log was reset.
@@ -122,7 +124,8 @@ impl Drop for LogReader {
     }
 }
 
-/// Returns `pieces`, which start at `offset`, with the sorted offset ranges in `asides` removed.
+/// Returns the bytes of `pieces` without the offset ranges in `asides`. `offset` is the log offset of the first piece.
+/// `asides` must be sorted.
 fn without(pieces: &[Bytes], offset: u64, asides: &[Range<u64>]) -> Vec<Bytes> {
     let mut kept = Vec::new();
     let mut at = offset;

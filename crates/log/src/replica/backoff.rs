@@ -11,8 +11,9 @@ pub enum AttemptFailure {
     Sync,
 }
 
-/// Exponential backoff. The first delay is short, so a replica recovers quickly from a brief outage. Delays grow to one
-/// second, the retry interval of Redis. After a failed full synchronization, the first delay is longer.
+/// Exponential backoff for reconnecting. The first delay is short, so a replica recovers quickly from a brief outage.
+/// The delay then grows to at most one second, which is the retry interval of Redis. After a failed full
+/// synchronization, the first delay is longer.
 #[derive(Debug, Default)]
 pub struct ReconnectBackoff {
     failures: u32,

@@ -1,5 +1,5 @@
-//! The replica's handshake, from connecting until FULLRESYNC or CONTINUE: the commands it sends and how it interprets
-//! the replies.
+//! The replica's side of the handshake. This module builds the commands and interprets the primary's replies, up to
+//! FULLRESYNC or CONTINUE.
 //!
 //! ```text
 //! PING -> +PONG -> [AUTH] [REPLCONF set-cluster-node-id, cluster-primary-id] REPLCONF listening-port, ip-address, capa
@@ -40,7 +40,7 @@ pub enum ResumePoint {
 pub struct ClusterLink {
     /// The replica.
     pub replica: String,
-    /// The intended primary. Its address may now belong to another node.
+    /// Node ID of the intended primary. The ID is checked because the primary's address may now belong to another node.
     pub primary: String,
 }
 
@@ -57,9 +57,10 @@ pub struct Greeting {
     pub cluster: Option<ClusterLink>,
     /// The requested kind of synchronization.
     pub wanted: ResumePoint,
-    /// True if this server was the primary and is failing over to the peer, its former replica (FAILOVER).
+    /// True during FAILOVER, when this server is the old primary and is connecting to the replica that will replace it.
     pub fails_over: bool,
-    /// True if the replica has data from the primary at this address, and Sentinel can promote it.
+    /// True if Sentinel can promote this replica, and the replica's data came from the primary at the address it is
+    /// connecting to.
     pub promotable: bool,
 }
 
@@ -93,8 +94,8 @@ pub enum HandshakeRefusal {
     /// The password is wrong.
     #[error("Unable to AUTH to MASTER: {0}")]
     Auth(String),
-    /// The server at this address did not confirm that it is this replica's primary in the cluster. It may be a
-    /// different node.
+    /// The server did not confirm that it is this replica's primary in the cluster. A different node may now have the
+    /// primary's address.
     #[error("The server at this address is not node {wanted}, the primary of this replica: {reply}")]
     OtherNode {
         /// The node ID of the expected primary.
@@ -236,8 +237,8 @@ impl ReplicaHandshake {
         if self.greeting.promotable {
             conf(&[b"capa", b"promotable"]);
         }
-        // Valkey aborts the synchronization if it has expiring hash fields and the replica has not announced support
-        // for them.
+        // Announce a version that supports hash field expiry. Otherwise a Valkey primary with expiring hash fields
+        // aborts the synchronization.
         out.extend(command(&[b"REPLCONF", b"version", VALKEY_VERSION]));
         self.awaited.push(ExpectedReply::Version);
         out
@@ -393,7 +394,7 @@ mod tests {
             Ok(HandshakeStep::Wait)
         );
         assert_eq!(handshake.line(b"+OK"), Ok(HandshakeStep::Wait));
-        // Redis does not support the last option, and that error is not worth reporting.
+        // Redis does not support `REPLCONF version`, so this error is expected and is not reported.
         let unknown = b"-ERR Unrecognized REPLCONF option: version";
         assert!(matches!(handshake.line(unknown), Ok(HandshakeStep::Send(_))));
         assert_eq!(handshake.refused().len(), 1);

@@ -8,7 +8,7 @@ const MAX_LINE_BYTES: usize = 1024;
 #[error("a line of more than {MAX_LINE_BYTES} bytes")]
 pub struct TooLong;
 
-/// A buffer that reassembles a line from partial reads without consuming the bytes after it.
+/// A buffer that assembles a line from several partial reads. It never consumes input beyond the end of the line.
 #[derive(Debug, Default)]
 pub struct LineBuffer {
     begun: Vec<u8>,

@@ -1,10 +1,10 @@
-//! The replica side of the protocol: the handshake, the primary's replies, snapshot framing and reconnect backoff.
+//! The replica side of the protocol: the handshake, the primary's replies, snapshot framing and reconnect backoff. This
+//! module takes received bytes as input, and returns decisions and the bytes to send.
 //!
 //! Sources: <https://redis.io/docs/latest/operate/oss_and_stack/management/replication/> and the output of Redis
 //! 7.0.15.
 //!
-//! Must not know: sockets, clocks, the contents of the snapshot and the stream. It takes bytes, and returns bytes and
-//! decisions.
+//! Must not know: sockets, clocks, the contents of the snapshot and the stream.
 
 mod backoff;
 mod handshake;

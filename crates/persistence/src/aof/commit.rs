@@ -1,15 +1,16 @@
-//! Inline AOF writes: a worker writes the file instead of waiting for the writer thread.
+//! Inline AOF writes: a worker writes the file instead of waiting for the writer thread. This avoids a round trip to
+//! the writer thread, which costs more than a write to a fast disk.
 //!
-//! A worker does this when it is about to sleep and its clients' replies are waiting at the reply gate. It writes the
-//! pending log, and syncs the file if `appendfsync` is `always`. One write serves all waiting clients. If a second
-//! worker needs the file meanwhile, it waits briefly and usually finds that its data has been written too. This avoids
-//! a round trip to the writer thread, which costs more than a write to a fast disk.
+//! A worker writes inline when it is about to sleep and has replies waiting at the reply gate. It writes the pending
+//! log, and syncs the file if `appendfsync` is `always`. One write serves all waiting clients. If a second worker needs
+//! the file meanwhile, it waits briefly and usually finds that its data has been written too.
 //!
-//! A worker cannot serve clients while it waits for the disk. So the writer thread does the work in these cases:
+//! A worker cannot serve clients while it waits for the disk, so it leaves the work to the writer thread in these
+//! cases:
 //!
 //! - The disk is slow.
 //! - Another thread is syncing, which can stall writes to the same file.
-//! - More than a write and a sync is needed, such as a rotation.
+//! - Extra work is needed, such as switching to a new incremental file.
 //!
 //! Must not know: which clients are waiting, and for what.
 
@@ -24,12 +25,12 @@ use super::writer::Writer;
 use super::{Aof, AofState};
 use crate::Persistence;
 
-/// Average sync time above which syncs are left to the writer thread.
+/// If the average sync takes longer than this, workers leave syncing to the writer thread.
 ///
-/// Measured with 50 unpipelined clients on two cores. At 115 us per sync, inline syncing reached 61k writes/s and the
-/// writer thread 48k. At 415 us, inline syncing reached 34k and the writer thread 39k.
+/// Measured with 50 unpipelined clients on two cores. At 115 µs per sync, inline syncing reached 61k writes/s and the
+/// writer thread 48k. At 415 µs, inline syncing reached 34k and the writer thread 39k.
 const MAX_INLINE_SYNC_TIME: Duration = Duration::from_micros(300);
-/// Cap on a single timing sample, so that the average recovers within a few syncs after a disk stall.
+/// Measured durations are capped at this value, so that one disk stall distorts the average for only a few syncs.
 const MAX_SAMPLE_TIME: Duration = Duration::from_millis(8);
 /// Divisor of the moving average: the latest sample has a weight of one eighth.
 const AVERAGE_DIVISOR: u32 = 8;
@@ -37,9 +38,9 @@ const AVERAGE_DIVISOR: u32 = 8;
 const WRITER_LOCK_TIMEOUT: Duration = Duration::from_millis(1);
 /// Maximum size of an inline write, in bytes. Larger writes are left to the writer thread.
 pub const MAX_INLINE_WRITE_BYTES: u64 = 1 << 20;
-/// Average write time (excluding syncs) above which writes are left to the writer thread.
+/// If the average write (without its sync) takes longer than this, workers leave writing to the writer thread.
 const MAX_INLINE_WRITE_TIME: Duration = Duration::from_millis(1);
-/// Number of waiting clients at which a worker writes the log immediately instead of when it becomes idle.
+/// A worker normally writes the AOF when it becomes idle. Once this many clients are waiting, it writes immediately.
 pub const COMMIT_THRESHOLD_CLIENTS: u32 = 64;
 
 /// Moving average of the duration of a disk operation.
@@ -47,12 +48,12 @@ pub const COMMIT_THRESHOLD_CLIENTS: u32 = 64;
 pub struct DiskLatency(Duration);
 
 impl DiskLatency {
-    /// Returns the initial average for syncs. They count as slow until the writer thread has measured them.
+    /// Returns the initial average sync time. Syncing is assumed to be slow until the writer thread has measured it.
     pub fn of_syncs() -> Self {
         Self(MAX_INLINE_SYNC_TIME)
     }
 
-    /// Returns the initial average for writes. They count as fast until a slow one is measured.
+    /// Returns the initial average write time. Writing is assumed to be fast until a slow write is measured.
     pub fn of_writes() -> Self {
         Self(Duration::ZERO)
     }
@@ -89,7 +90,7 @@ pub struct Commits {
 }
 
 impl Commits {
-    /// Wakes the threads that wait for more of the log to reach the file.
+    /// Wakes the threads that are waiting for data to be written to the file.
     pub fn note_progress(&self) {
         let _guard = self.progress_lock.lock();
         self.progress.notify_all();
@@ -150,7 +151,8 @@ impl Aof {
     /// thread's clients are waiting for the reply gate to reach `offset`.
     pub fn commit(&self, persistence: &Persistence, offset: u64) {
         let in_place = match persistence.engine.config.appendfsync() {
-            // While syncs are slow, every batch of commands already wakes the writer thread.
+            // There is nothing to do while syncs are slow. The writer thread handles them, and every batch of commands
+            // already wakes it.
             Appendfsync::Always if !self.commits.quick.load(Ordering::Acquire) => return,
             Appendfsync::Always => true,
             Appendfsync::EverySecond | Appendfsync::No => {
@@ -194,8 +196,9 @@ impl Writer {
         let Ok(chunk) = self.reader.read_changes(self.written.offset, usize::MAX) else {
             return false;
         };
-        // Check for a rotation after reading, as the writer thread does. If the chunk contains changes past a
-        // rotation's offset, the rotation request is guaranteed to be visible by now.
+        // Check for a rotation request only after reading the log, as the writer thread does. The request is made
+        // before any change for the next file is logged. If the chunk contains such a change, this check therefore sees
+        // the request.
         if chunk.end - self.written.offset > MAX_INLINE_WRITE_BYTES || aof.rotates.load(Ordering::Acquire) {
             return false;
         }

@@ -5,16 +5,21 @@
 //! #HISTORY:<id>:<offset of the log>:<database selected there>:<bytes of the file before this line>
 //! ```
 //!
-//! Other AOF readers skip the line like any annotation. The line stays valid as long as it is the last in the file,
-//! because a restarted server begins a new replication history at that offset. The byte count reveals manual edits,
-//! such as a removed FLUSHALL, after which the data would differ from the replicas' data.
+//! The line is an annotation, so other AOF readers skip it.
+//!
+//! The line stays valid until something is appended after it. A restart alone does not invalidate it, because the
+//! restarted server begins a new replication history at the recorded offset.
+//!
+//! The byte count detects manual edits, such as removing a FLUSHALL. Replication must not resume after such an edit,
+//! because the data would differ from the replicas' data.
 
 use holdfast_files::aof::Note;
 use holdfast_log::{LogPosition, MAX_OFFSET, ReplId};
 
 const NAME: &str = "HISTORY:";
 
-/// Formats the line, including its line ending. `before` is the total size of all parts up to this line, in bytes.
+/// Formats the `#HISTORY` line, including its line ending. `before` is the number of bytes that precede the line,
+/// summed over all AOF files.
 pub fn write(place: LogPosition, before: u64) -> String {
     let LogPosition { id, offset, db } = place;
     format!("#{NAME}{id}:{offset}:{db}:{before}\r\n")

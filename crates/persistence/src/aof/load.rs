@@ -1,6 +1,7 @@
-//! Loads the append-only file at startup: replays its parts in order and determines where writing resumes.
+//! Loads the append-only file at startup: replays its base and incremental files in order, and determines where writing
+//! resumes. [`holdfast_engine::apply`] runs the commands.
 //!
-//! Must not know: how a command changes the data ([`holdfast_engine::apply`]).
+//! Must not know: how a command changes the data.
 
 use std::io::{self, BufReader, Cursor, Read};
 use std::path::{Path, PathBuf};
@@ -109,12 +110,12 @@ pub fn at_start(persistence: &Arc<Persistence>, history: &dyn HistoryKeeper) -> 
     if let Err(error) = dir.join_increments() {
         tracing::warn!("Failed to compact the small parts of the append only file: {error}");
     }
-    // The data is loaded, so a full disk does not prevent startup. The server serves reads, and refuses writes until
-    // space is available.
+    // Do not fail startup if the disk is too full for a new incremental file. The data is already loaded, so the server
+    // can answer read commands. It refuses writes until space is available.
     let file = dir.begin_increment();
     persistence.aof.note_finished(&dir);
-    // Measure AOF growth against the size of the base file alone, as Redis does. The size that the incremental file had
-    // at the end of the last rewrite is not recorded.
+    // Use the size of the base file as the baseline for automatic rewrites, as Redis does. The total AOF size after the
+    // last rewrite is not known, because the incremental file's size at that time was not recorded.
     persistence.aof.rewriting.note_base(dir.base_len().unwrap_or(0));
     let (end, selected) = persistence.engine.log.cut();
     let reader = persistence.engine.log.reader(end);
@@ -150,11 +151,13 @@ fn load_snapshot(persistence: &Arc<Persistence>, history: &dyn HistoryKeeper) ->
     Ok(loaded.is_some())
 }
 
-/// The caller's lock on all shards, and the effects to process after it is released.
+/// The caller's lock on all shards, and a buffer for effects that the caller processes after unlocking.
 pub type Held<'h, 'k> = (&'h mut Locked<'k>, &'h mut Effects);
 
-/// Loads the base and incremental files of an AOF directory. A caller that holds all shards passes them in `held`. If
-/// `held` is `None`, several threads share the work. Returns the replication position if the last line records one.
+/// Loads the base and incremental files of an AOF directory. Returns the replication position if the last line records
+/// one.
+///
+/// If the caller has locked all shards, it passes the lock in `held`. Otherwise loading uses several threads.
 ///
 /// # Errors
 /// See [`StartError`]. Data loaded before the error stays in the keyspace.
@@ -235,8 +238,8 @@ pub fn load_parts(
     Ok(last_line::read(&note, before))
 }
 
-/// Truncates the last incremental file after its last complete command, in case the process was killed or the machine
-/// crashed.
+/// Removes preallocated space or an incomplete command from the end of the last incremental file. Either can be left
+/// over if the process was killed or the machine crashed.
 fn cut_off_room(persistence: &Persistence, dir: &AofDir) -> Result<(), StartError> {
     let Some(path) = dir.found_path() else {
         return Ok(());
@@ -303,7 +306,7 @@ impl Loader<'_, '_> {
         let read = file.by_ref().take(MAGIC_MAX).read_to_end(&mut beginning);
         match read {
             Ok(_) => {}
-            // The file had just been created and contains nothing complete.
+            // The file was cut short right after it was created, and contains no complete command.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
                 return Err(part_error(path, AofError::Truncated { good_to: 0 }));
             }
@@ -323,7 +326,7 @@ impl Loader<'_, '_> {
         }
         let mut file = whole;
         let options = LoadOptions {
-            // The commands that follow determine when an expired key is deleted.
+            // Keep expired keys, because the commands that are replayed next will delete them at the right point.
             keep_expired: true,
             ..LoadOptions::new(&self.persistence.engine)
         };
@@ -403,8 +406,8 @@ impl Loader<'_, '_> {
     }
 }
 
-/// Replaces the hint of a truncation error in a file other than the last. Such a file cannot simply be truncated,
-/// because later files depend on the missing data.
+/// Adjusts the repair hint when a truncated file is not the last one in the AOF. Cutting off its incomplete end would
+/// not repair it, because later files depend on the missing data.
 fn not_last(error: StartError) -> StartError {
     match error {
         StartError::Part {

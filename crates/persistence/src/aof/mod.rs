@@ -9,8 +9,9 @@
 //! | one server per directory | [`lock`] |
 //! | the position where replicas resume after a clean shutdown | [`last_line`] |
 //!
-//! The states are *off*, *beginning* (incremental files are being written, but are unusable until their base is
-//! complete) and *on*. `appendonly` is the desired state, and [`rewrite::cron`] reconciles the actual state with it.
+//! The AOF is *off*, *beginning* or *on*. In the *beginning* state, incremental files are already being written, but
+//! they cannot be loaded until the base file is complete. `appendonly` sets the desired state, and [`rewrite::cron`]
+//! makes the actual state match.
 
 pub mod commit;
 mod last_line;
@@ -48,7 +49,7 @@ struct AofPosition {
     len: u64,
 }
 
-/// Maximum amount of log waiting for the disk, in bytes. Beyond this, client writes are throttled.
+/// Client writes are throttled when more than this many bytes of the log are waiting for the disk.
 const MAX_UNSYNCED_BYTES: u64 = 64 << 20;
 
 /// The state of the append-only file.
@@ -98,13 +99,15 @@ pub struct Aof {
     rotates: AtomicBool,
     /// True if a full sync has replaced the data, so the files are stale until a new base is written.
     is_owed: AtomicBool,
-    /// Offset up to which the log is safe: synced to disk, or only written under `appendfsync no`.
+    /// The log is considered safe up to this offset. "Safe" means synced to disk, except with `appendfsync no`, where
+    /// it means written.
     safe: AtomicU64,
-    /// Offset up to which the log has been handed to the operating system, and so survives a process crash.
+    /// The log has been written to the operating system up to this offset. That data survives a process crash.
     written: AtomicU64,
-    /// Offset up to which writes may have been acknowledged to clients without waiting for a sync.
+    /// Writes up to this offset may have been acknowledged to clients before they were synced.
     relied_on: AtomicU64,
-    /// Total size of the parts before the current incremental file, in bytes. `len` is the size of the current one.
+    /// Total size of the base file and the finished incremental files, in bytes. `len` is the size of the current
+    /// incremental file.
     finished: AtomicU64,
     len: AtomicU64,
     syncing: AtomicBool,
@@ -118,7 +121,7 @@ pub struct Aof {
     pub rewriting: rewrite::Rewriting,
     /// The lock on the AOF directory.
     lock: Mutex<Option<lock::DirLock>>,
-    /// Set at shutdown: the log position that the file's last line records.
+    /// The log position to record in the file's last line. It is set at shutdown.
     last_place: Mutex<Option<LogPosition>>,
 }
 
@@ -170,7 +173,8 @@ impl Aof {
         self.syncing.load(Ordering::Relaxed)
     }
 
-    /// Returns the number of log bytes that still have to be synced, or to be written under `appendfsync no`.
+    /// Returns the number of log bytes that have not been synced yet. With `appendfsync no`, counts the unwritten bytes
+    /// instead.
     pub fn behind(&self, persistence: &Persistence) -> u64 {
         match self.state() {
             AofState::Off => 0,
@@ -193,8 +197,9 @@ impl Aof {
             .map_or_else(Vec::new, |dir| dir.lock().parts().map(|(path, _)| path).collect())
     }
 
-    /// Starts writing the log from `reader` to the incremental file `file` in `dir`. If the file could not be created,
-    /// writing starts once the disk recovers. Stops immediately if the AOF has been turned off in the meantime.
+    /// Starts the writer thread, which copies the log from `reader` to the incremental file `file` in `dir`. If `file`
+    /// is an error, writing starts once the disk recovers. The thread is stopped immediately if the AOF has been turned
+    /// off in the meantime.
     fn start(
         &self,
         persistence: &Arc<Persistence>,
@@ -246,12 +251,13 @@ impl Aof {
         });
         self.set_state(state);
         self.apply_policy(persistence);
-        // Apply `appendonly` again. If it was turned off before the writer existed, nothing has stopped the writer.
+        // Check `appendonly` again. A client may have turned it off while the writer was starting, when there was no
+        // writer to stop yet.
         self.apply_wanted(persistence, false)
             .map_err(std::io::Error::other)
     }
 
-    /// Marks the base as complete. From now on, synced data is durable.
+    /// Records that the base file is complete. From now on, a restart can recover all synced data.
     fn begun(&self, persistence: &Persistence) {
         {
             // The AOF may have been turned off in the meantime.
@@ -326,7 +332,7 @@ impl Aof {
                 .engine
                 .gate
                 .turn_on(gate::GateSource::AppendOnlyFile, self.open_to(persistence));
-            // Progress reported before the gate was turned on was ignored, so report it again.
+            // The gate ignored any progress made before it was turned on, so report the current offset again.
             persistence
                 .engine
                 .gate
@@ -347,8 +353,11 @@ impl Aof {
         reached.load(Ordering::Acquire)
     }
 
-    /// Returns the log offset up to which the AOF is synced (`appendfsync always`) or written (other policies). Returns
-    /// 0 if a full synchronization has made the files outdated. Otherwise returns `None` if the AOF is not on.
+    /// Returns the log offset that the AOF has reached. This is the synced offset with `appendfsync always`, and the
+    /// written offset otherwise.
+    ///
+    /// Returns `Some(0)` in any state if a full synchronization has made the files outdated. Apart from that case,
+    /// returns `None` if the AOF is not on.
     pub fn stored_to(&self, persistence: &Persistence) -> Option<u64> {
         if self.is_outdated() {
             return Some(0);
@@ -486,8 +495,8 @@ impl Aof {
         }
     }
 
-    /// Records the offset up to which the log has been written. This function reads `appendfsync` after the write, so
-    /// it cannot miss a policy change that preceded any of the written commands.
+    /// Records that the log has been written up to `offset`. `appendfsync` is deliberately read after the write. If the
+    /// policy changed before one of the written commands ran, this function is then sure to see the new policy.
     fn note_written(&self, persistence: &Persistence, offset: u64) {
         self.written.fetch_max(offset, Ordering::AcqRel);
         if self.state() == AofState::On && persistence.engine.config.appendfsync() != Appendfsync::Always {
@@ -524,8 +533,8 @@ impl Aof {
         self.balance(persistence);
     }
 
-    /// Records that the AOF has no valid base, so a restart could not load the data. If the AOF had a base before,
-    /// clients expect their writes to be durable. In that case, writes are refused until a new base exists.
+    /// Records that the AOF has no valid base file, so a restart could not load the data. If the AOF was working
+    /// before, clients still expect durability, so writes are refused until a new base exists.
     fn no_base(&self, persistence: &Persistence, error: &str) {
         if self.is_owed.load(Ordering::Acquire) && persistence.engine.config.flag(Param::Appendonly) {
             self.tell_error(persistence, Some(error));
@@ -566,7 +575,7 @@ impl Aof {
         let fs: Arc<dyn Fs> = Arc::clone(&persistence.saving.fs);
         let name = |param| String::from_utf8_lossy(&persistence.engine.config.text(param)).into_owned();
         let (dirname, filename) = (name(Param::Appenddirname), name(Param::Appendfilename));
-        // `dir` may change while the server runs; the files stay where they are.
+        // Resolve `dir` once, here. If the setting changes later, the AOF stays in this directory.
         let parent = persistence.engine.config.dir();
         let mut lock = self.lock.lock();
 
@@ -603,7 +612,8 @@ pub fn end(persistence: &Persistence, history: &dyn HistoryKeeper) {
     }
     tracing::info!("Calling fsync() on the AOF file.");
     let began = Instant::now();
-    // Lock all shards to keep the last line accurate, because the primary's stream may still be arriving.
+    // A replica may still be receiving commands from its primary. Lock all shards, so that none is applied after the
+    // position for the last line is read.
     let all = persistence.engine.keyspace.lock(&ShardSet::All);
     if persistence.aof.state() == AofState::On {
         *persistence.aof.last_place.lock() = history.place(&all);

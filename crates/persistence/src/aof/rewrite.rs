@@ -1,11 +1,11 @@
-//! AOF rewrite: a snapshot becomes the new base and replaces everything before it. Runs on BGREWRITEAOF, automatically
-//! when the file has grown, and when the AOF is turned on.
+//! AOF rewrite: writes a snapshot as the new base file, which replaces all older AOF files. A rewrite runs on
+//! BGREWRITEAOF, when the AOF has grown enough, and when the AOF is turned on.
 //!
-//! ```text
-//! snapshot point (all shards locked briefly): the writer starts a new incremental file
-//! scan -> temporary base, synced
-//! manifest: the new base and the incremental files after it; the old files are removed
-//! ```
+//! It has three steps:
+//!
+//! - All shards are locked briefly to fix the snapshot point. The writer starts a new incremental file at that point.
+//! - The data is scanned into a temporary base file, which is then synced.
+//! - The manifest is updated to list the new base and the incremental files after it. The old files are removed.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ const BASE: HeaderOptions = HeaderOptions {
     content: SnapshotContent::All,
     place: None,
 };
-/// Number of consecutive failures after which automatic rewrites back off.
+/// After this many consecutive failures, further automatic rewrites are delayed.
 const FAILURES_BEFORE_BACKOFF: u64 = 3;
 /// Maximum backoff between automatic rewrites, in minutes.
 const MAX_BACKOFF_MINUTES: u64 = 60;
@@ -48,7 +48,7 @@ pub struct Rewriting {
     not_before_ms: AtomicI64,
     /// Size of the file after the last rewrite or at startup, in bytes.
     base_size: AtomicU64,
-    /// A rewrite started by CONFIG SET, kept here until that command waits for it.
+    /// The handle of a rewrite started by CONFIG SET. CONFIG SET later takes the handle to wait for the snapshot point.
     begun: Mutex<Option<Begun>>,
 }
 
@@ -176,10 +176,10 @@ impl Begun {
 }
 
 impl Aof {
-    /// Waits until an AOF enabled by CONFIG SET has started.
+    /// Waits for the AOF to start after CONFIG SET has enabled it.
     ///
-    /// The caller must hold no lock, or it could deadlock. Starting the AOF locks all shards, and a thread that holds a
-    /// shard could be waiting for the caller's lock.
+    /// Calling this function with any lock held can deadlock. The AOF needs all shard locks to start, and a thread that
+    /// holds one of them could be waiting for the caller's lock.
     ///
     /// # Errors
     /// Returns an error message for the client if the AOF did not start.
@@ -200,8 +200,8 @@ fn spawn(persistence: &Arc<Persistence>, claim: Claim) -> Result<Begun, String> 
         .scheduled
         .store(false, Ordering::Relaxed);
     let began = Instant::now();
-    // The order in the tuple matters. Dropping the `cut` sender signals a failure to the caller, and `claim` must be
-    // released by then so that no snapshot appears to be running.
+    // `claim` must precede `cut` in the tuple, so that it is dropped first. On failure, dropping `cut` wakes the
+    // caller, which must not find the snapshot still marked as running.
     crash::spawn_job(
         "aofrewrite",
         (Arc::clone(persistence), claim, cut),
@@ -222,7 +222,7 @@ fn spawn(persistence: &Arc<Persistence>, claim: Claim) -> Result<Begun, String> 
                 ),
                 Err(error) => tracing::warn!("Background AOF rewrite terminated with error: {error}"),
             }
-            // Retry sooner if client writes are waiting for a new base.
+            // Use a shorter backoff if clients cannot write until there is a new base.
             let is_owed = persistence.aof.is_owed.load(Ordering::Acquire);
             let most = if is_owed { 1 } else { MAX_BACKOFF_MINUTES };
             rewriting.note_end(persistence.engine.steady_ms(), began, result.is_err(), most);
@@ -242,7 +242,7 @@ fn run(persistence: &Arc<Persistence>, claim: &Claim, cut_made: impl FnOnce()) -
     }
 }
 
-/// Replaces everything written so far with a new base, while writing continues.
+/// Replaces the existing AOF files with a new base. New commands are still appended to the AOF during the rewrite.
 fn rewrite(persistence: &Arc<Persistence>, claim: &Claim, cut_made: impl FnOnce()) -> Result<(), String> {
     let dir = persistence
         .aof
@@ -325,8 +325,8 @@ fn begin(persistence: &Arc<Persistence>, claim: &Claim, cut_made: impl FnOnce())
     }
 }
 
-/// Handles BGREWRITEAOF while the AOF is off. Writes the current data to the directory for a later start with
-/// `appendonly yes`.
+/// Handles BGREWRITEAOF while the AOF is off. Writes the current data to the AOF directory, where the server will find
+/// it if restarted with `appendonly yes`.
 fn rewrite_unused(
     persistence: &Arc<Persistence>,
     claim: &Claim,

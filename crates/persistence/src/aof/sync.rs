@@ -35,7 +35,7 @@ pub struct Done {
 }
 
 impl Syncer {
-    /// Starts the thread. It reports to `outbox` and wakes `asker`.
+    /// Starts the sync thread. After each sync, the thread sends the result to `outbox` and wakes the thread `asker`.
     pub fn start(outbox: Sender<Message>, asker: Thread) -> io::Result<Self> {
         let (jobs, todo) = sync_channel::<SyncJob>(1);
         holdfast_threads::spawn("aof-sync", move || {

@@ -6,9 +6,9 @@
 //! reader                  holds from here
 //! ```
 //!
-//! Data that is not safe yet stays in the log. After any disk error, the incremental file is truncated at the safe
-//! position and the rest is written again. So there is never a torn record in the middle of the file, and the page
-//! cache is never trusted after a failed sync.
+//! The log keeps all data after the *safe* position, which is the end of the synced data. After any disk error, the
+//! incremental file is truncated at that position, and the later data is written again from the log. This ensures that
+//! no torn record is left in the middle of the file. It also avoids relying on the page cache after a failed sync.
 //!
 //! While the disk is fast, workers with waiting clients write the file inline ([`super::commit`]). This thread handles
 //! the rest: the once-a-second sync, rotations, errors, and changes that no client waits for.
@@ -39,8 +39,9 @@ use super::sync::{Done, Syncer};
 use super::{AofPosition, Rotation, last_line};
 use crate::Persistence;
 
-/// Time for which the writer thread collects changes before writing them. It applies under `everysec` and `no`, when no
-/// client is waiting. Waking the thread for every batch of commands would slow clients down more than the write itself.
+/// How long the writer thread collects changes before writing them. The delay applies with `appendfsync everysec` or
+/// `no`, when no client is waiting. It avoids waking the thread for every batch of commands, which would slow clients
+/// down more than the write does.
 pub(super) const BATCH_DELAY: Duration = Duration::from_millis(5);
 /// Maximum time that the thread sleeps.
 const MAX_IDLE_SLEEP: Duration = Duration::from_millis(500);
@@ -112,9 +113,9 @@ pub struct Writer {
     /// Average duration of a write that is not followed by a sync.
     write_pace: DiskLatency,
     pub(super) trouble: Option<RetryState>,
-    /// Unix second of the last timestamp in the file.
+    /// The last timestamp written to the file, as Unix time in seconds.
     stamped_s: i64,
-    /// The count of inline sync attempts at the last call to [`Self::others_are_at_work`].
+    /// The workers' number of inline sync attempts, as of the last call to [`Self::others_are_at_work`].
     seen_visits: u64,
     /// The written offset when the thread last slept.
     napped_at: u64,
@@ -268,13 +269,13 @@ impl Writer {
     /// Writes up to the end of the log, which is always a record boundary.
     fn write_new(&mut self) -> Result<(), WriteFailure> {
         let chunk = self.reader.read_changes(self.written.offset, usize::MAX)?;
-        // A rotation is requested before any change past its offset is appended. So if the read included such a change,
-        // the request is visible here.
+        // Check for a rotation request only after reading the log. The request is made before any change for the next
+        // file is logged. If the chunk contains such a change, this check therefore sees the request.
         let rotation = self.persistence.aof.take_rotation();
         if let Some(rotation) = rotation {
-            // Read again, up to the rotation offset, which may lie beyond the first read. The writer may also be past
-            // that offset already, because `append_aside` locks no shards and can append just before the rotation is
-            // requested.
+            // Read again, exactly up to the rotation offset, because the first read may have ended before it. The
+            // length is 0 if the writer is already past that offset. This can happen because `append_aside` locks no
+            // shards, so it can append between the snapshot point and the rotation request.
             let before = rotation.at.saturating_sub(self.written.offset) as usize;
             let chunk = self.reader.read_changes(self.written.offset, before)?;
             let written = self.write_chunk(&chunk.pieces, chunk.end);
@@ -295,7 +296,8 @@ impl Writer {
     pub(super) fn write_chunk(&mut self, pieces: &[Bytes], end: u64) -> Result<(), WriteFailure> {
         if !pieces.is_empty() {
             let waits = self.policy() == Appendfsync::Always;
-            // Do not time large writes. Their duration reflects their size more than the disk's speed.
+            // Measure only small writes. The duration of a large write depends more on its size than on the disk's
+            // speed.
             let is_small = end - self.written.offset <= MAX_INLINE_WRITE_BYTES;
             let began = (!waits && is_small).then(Instant::now);
             match self.stamp() {
@@ -321,7 +323,8 @@ impl Writer {
             .ok_or_else(|| io::Error::other("the incremental file is closed after an error"))
     }
 
-    /// Writes `pieces` to the current file. `waits` means that a sync follows and a client is waiting for it.
+    /// Writes `pieces` to the current file. Set `waits` if a client is waiting for this data to be synced right
+    /// afterwards.
     fn write(&mut self, pieces: &[impl AsRef<[u8]>], waits: bool) -> Result<(), WriteFailure> {
         let file = self.file()?;
         file.write(pieces, waits)?;
@@ -398,12 +401,12 @@ impl Writer {
             .set_write_error(&self.persistence, Some(&failure.to_string()));
     }
 
-    /// Recovers from a disk error. Writes all data after the safe position to a new incremental file, and truncates the
-    /// old file at that position.
+    /// Recovers from a disk error. Copies all log data after the safe position to a new incremental file, and truncates
+    /// the old file at that position.
     ///
-    /// With `everysec`, writes are acknowledged before they are synced. If the old file contains such writes, it is
-    /// truncated only after they are in the new file. Otherwise it is truncated first, because a full disk may not have
-    /// space for both copies.
+    /// The old file is normally truncated first, because a full disk may not have space for both copies. With
+    /// `everysec`, however, its unsynced part may contain writes that were already acknowledged. In that case, the new
+    /// file is written first, so that those writes are not lost.
     fn recover(&mut self) -> Result<(), WriteFailure> {
         self.wait_for_syncer();
         self.file = None;
@@ -419,7 +422,8 @@ impl Writer {
         let mut file = Increment::new(self.dir.lock().begin_successor()?);
         let from = self.safe.offset;
         let mut chunk = self.reader.read_changes(from, usize::MAX)?;
-        // As in `write_new`, a rotation is requested before any change past its offset is appended.
+        // Do not write past a pending rotation. Check for it after reading the log, for the reason given in
+        // `write_new`.
         if let Some(at) = self.persistence.aof.rotation_at() {
             chunk = self.reader.read_changes(from, at.saturating_sub(from) as usize)?;
         }
@@ -460,7 +464,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Records the replication position at shutdown, unless the log has grown since that position was taken.
+    /// Writes the replication position as the file's last line at shutdown. Does nothing if the position is outdated
+    /// because more data has been written.
     fn write_last_line(&mut self) {
         let place = self.persistence.aof.last_place.lock().take();
         let Some(place) = place.filter(|place| place.offset == self.written.offset) else {
@@ -496,8 +501,8 @@ impl Writer {
         came && self.policy() == Appendfsync::Always && self.pace.is_quick() && self.trouble.is_none()
     }
 
-    /// Returns how long the thread should sleep, up to `most`. An append to the log ends the sleep early, except during
-    /// a `BATCH_DELAY` sleep.
+    /// Returns how long the thread should sleep, up to `most`. Also arranges for new log data to wake the thread early,
+    /// unless the thread is sleeping for `BATCH_DELAY` to collect changes.
     fn nap(&mut self, most: Duration) -> Duration {
         if self.trouble.is_some() || most.is_zero() {
             return most;

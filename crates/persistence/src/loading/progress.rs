@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 
 /// Interval between progress lines in the log.
 const PROGRESS_LOG_INTERVAL: Duration = Duration::from_secs(1);
-/// Minimum sleep. Shorter delays are accumulated, because a short sleep always overshoots.
+/// Minimum sleep time. Shorter delays are added up until they reach this value, because a very short sleep always takes
+/// longer than requested.
 const MIN_SLEEP: Duration = Duration::from_micros(200);
 /// Interval at which a sleeping load rechecks `key-load-delay`.
 const DELAY_POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -41,8 +42,8 @@ impl LoadProgress {
         }
     }
 
-    /// Cancels the load, which fails with [`super::LoadError::Cancelled`] at its next batch. A reader blocked on a
-    /// socket must be woken separately.
+    /// Cancels loading. The loader returns [`super::LoadError::Cancelled`] when it reaches its next batch. If it is
+    /// blocked reading a socket, the caller must also wake it.
     pub fn cancel(&self) {
         self.cancelled.store(true, Ordering::Relaxed);
     }
@@ -67,7 +68,7 @@ impl LoadProgress {
         self.keys.load(Ordering::Relaxed)
     }
 
-    /// Returns the memory that the data used on the server that saved it, in bytes.
+    /// Returns the memory usage of the server that saved the file, in bytes.
     pub fn used_mem(&self) -> u64 {
         self.used_mem.load(Ordering::Relaxed)
     }

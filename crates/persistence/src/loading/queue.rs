@@ -1,4 +1,5 @@
-//! A bounded queue that passes batches from the reader thread to the decoder threads and recycles them.
+//! A bounded queue that passes batches from the reader thread to the decoder threads. Processed batches are returned
+//! for reuse.
 //!
 //! Must not know: what a batch is.
 

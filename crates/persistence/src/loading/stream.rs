@@ -1,11 +1,10 @@
 //! Loads an RDB from any byte stream into any keyspace, using several cores.
 //!
-//! ```text
-//! caller's thread: reads, checksums, finds value boundaries  -> batches of raw bytes ->  N threads: decode, insert
-//! ```
+//! The calling thread reads the stream, computes the checksum and finds the boundaries between values. It passes
+//! batches of raw bytes to decoder threads, which decode the values and insert them.
 //!
-//! Large values are decoded on the reading thread, so at most one is held at a time. The data in flight is bounded
-//! regardless of the stream's contents.
+//! Large values are decoded by the reading thread, so only one large value is buffered at a time. This keeps the amount
+//! of data in flight bounded, whatever the stream contains.
 //!
 //! Must not know: sessions, sockets, where the stream comes from.
 
@@ -28,13 +27,13 @@ use super::progress::{LoadDelay, LoadProgress, ProgressLogger};
 use super::queue::{BatchQueue, CloseOnPanic};
 use super::{Existing, LoadError};
 
-/// Size at which a batch is sent to the decoders, in bytes.
+/// A batch is sent to the decoders once it holds this many bytes.
 const BATCH_BYTES: usize = 256 << 10;
-/// Number of keys at which a batch is sent to the decoders.
+/// A batch is sent to the decoders once it holds this many keys.
 const BATCH_KEYS: usize = 4096;
 /// Number of queued batches per decoder thread.
 const QUEUED_BATCHES_PER_THREAD: usize = 2;
-/// Maximum number of decoder threads. More would not help, because a single thread reads for all of them.
+/// Maximum number of decoder threads. More would not help, because the single reader thread could not keep them busy.
 const MAX_THREADS: usize = 8;
 
 /// Options for a load.
@@ -50,9 +49,10 @@ pub struct LoadOptions {
     pub existing: Existing,
     /// Whether to load expired keys too. A replica does so, because its primary decides when they are deleted.
     pub keep_expired: bool,
-    /// The replication log, set when a primary loads its file at startup. If the file records a replication position,
-    /// the log resumes from there. A DEL is then logged for each key that the load skips, because replicas that resume
-    /// from that position still have the key.
+    /// The replication log. It is `Some` when a primary loads its file at startup.
+    ///
+    /// If the file records a replication position, the log resumes from there. Replicas at that position still have
+    /// every key in the file, so a DEL is logged for each key that is skipped during loading.
     pub log: Option<Arc<ReplicationLog>>,
     /// Unix time in milliseconds.
     pub now_ms: i64,
@@ -100,7 +100,7 @@ pub struct Loaded {
     pub repl_stream_db: Option<i32>,
     /// The `aof-base` aux field: true if this RDB is the base of an append-only file.
     pub aof_base: bool,
-    /// Bytes read from the stream past the end of the RDB.
+    /// Any bytes after the end of the RDB that were already read from the stream.
     pub rest: Vec<u8>,
 }
 
@@ -255,7 +255,7 @@ fn read_all<R: Read>(
                     break;
                 }
                 progress.add_keys(1);
-                // Update the progress after each large value. Small values are counted per batch.
+                // Update the progress after each large value. For small values, it is updated once per batch.
                 progress.note_bytes(file.offset());
                 teller.look(progress);
                 if progress.is_cancelled() {
@@ -302,8 +302,8 @@ impl Shared<'_> {
         }
     }
 
-    /// Resumes the replication log at the position that the file records. Only aux fields that precede the first key
-    /// are considered.
+    /// Resumes the replication log at the position stored in the file's aux fields. Aux fields that come after the
+    /// first key are ignored for this purpose.
     fn begin_log(&self, loaded: &mut Loaded) {
         if let (Some(log), Some((_, offset))) = (&self.options.log, loaded.place()) {
             log.start_at(offset);
@@ -344,7 +344,8 @@ impl Shared<'_> {
     }
 }
 
-/// Stores items other than keys, and logs the aux fields that describe the file's origin.
+/// Handles an RDB item that is not a key, such as an aux field or a function library. Aux fields that describe the
+/// file's origin are written to the server log.
 fn note(item: RdbItem, loaded: &mut Loaded, progress: &LoadProgress) {
     let (name, value) = match item {
         RdbItem::Aux(name, value) => (name, value),

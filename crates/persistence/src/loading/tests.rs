@@ -252,7 +252,7 @@ fn damage_is_found_and_nothing_hangs() {
     assert!(load_into(&Keyspace::new(4, 8), &bad[..], &lax).is_ok());
 }
 
-/// A reader that fails or cancels the load after `good` reads.
+/// A reader that succeeds `good` times, and then either returns an error or cancels loading.
 struct Faulty<'a> {
     bytes: &'a [u8],
     good: usize,

@@ -12,8 +12,8 @@ use crate::skim::{Chain, Tee, skim};
 use crate::types::Type;
 use crate::value::{EncodingLimits, read_value};
 
-/// Maximum combined size in bytes of a key and value that are copied into a batch. The reader decodes larger values
-/// directly, so that it holds only one large value at a time.
+/// Size limit in bytes for copying a key and its value into a batch. Above this combined size, the reader decodes the
+/// value directly, so that it holds only one large value at a time.
 const MAX_RAW_BYTES: usize = if cfg!(test) { 64 } else { 4 << 20 };
 
 /// The result of one call to [`FileReader::next_raw`].
@@ -23,7 +23,8 @@ pub enum Raw {
     End,
     /// A key was added to the batch.
     Kept,
-    /// An item that was decoded directly: either an item other than a key, or a key with a large value.
+    /// An item that was decoded directly instead of being added to the batch. This applies to keys with large values
+    /// and to all items that are not keys.
     Item(RdbItem),
 }
 

@@ -12,7 +12,7 @@ use crate::read;
 use crate::types::Type;
 use crate::value::{EncodingLimits, module_name, read_value};
 
-/// Why a file could not be read, and where.
+/// An error in reading an RDB file, with its cause and location.
 #[derive(Debug, thiserror::Error)]
 pub enum FileError {
     /// The file does not start with an RDB signature.
@@ -163,7 +163,7 @@ impl<R: Read> FileReader<R> {
         self.input.offset()
     }
 
-    /// Returns the next item, or `None` at the end of the file if the checksum is correct.
+    /// Returns the next item. At the end of the file, verifies the checksum and returns `None`.
     ///
     /// # Errors
     /// Returns the error with its file offset. The reader must not be used afterwards.
@@ -192,8 +192,8 @@ impl<R: Read> FileReader<R> {
         self.input.is_at_end()
     }
 
-    /// Reads the start of the next item. For a key, reads only the metadata before it. Any other item is read
-    /// completely.
+    /// Reads the start of the next item. If the item is a key, reads only the metadata that precedes the key name. Any
+    /// other item is read completely.
     pub(super) fn head(&mut self) -> Result<ItemHead, ItemFailure> {
         let input = &mut self.input;
         let (mut expire_at_ms, mut idle_s, mut freq) = (None, None, None);
@@ -262,7 +262,7 @@ impl<R: Read> FileReader<R> {
         }
     }
 
-    /// Returns the bytes buffered past the end of the RDB, and the underlying stream.
+    /// Returns the underlying stream, together with any bytes after the end of the RDB that were already buffered.
     pub fn into_rest(self) -> (Vec<u8>, R) {
         self.input.into_rest()
     }

@@ -1,5 +1,6 @@
-//! Staging buffer for values to be written to a file. Values are copied while their shard is locked and encoded
-//! afterwards, because copying a string costs a tenth as much as compressing it.
+//! Staging buffer for values to be written to a file. A value is only copied while its shard is locked, and is encoded
+//! after the lock is released. This shortens the time under the lock, because copying a string costs a tenth as much as
+//! compressing it.
 //!
 //! Must not know: the file.
 
@@ -7,7 +8,8 @@ use holdfast_storage::snapshot::KeyMeta;
 use holdfast_storage::types::list::NodeRef;
 use holdfast_storage::value::ValueRef;
 
-/// Staged keys whose value is written as a single string or number.
+/// A buffer of keys and values that are waiting to be encoded. It holds only values that RDB stores as a single string
+/// or number.
 #[derive(Debug, Default)]
 pub(super) struct StagedKeys {
     bytes: Vec<u8>,

@@ -17,7 +17,7 @@ use crate::write::RdbWriter;
 /// Settings for interpreting and writing a key's access clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Clocks {
-    /// Current value of the clock that timestamps accesses, in milliseconds.
+    /// Current time in milliseconds, from the clock used to record key accesses.
     pub now_ms: i64,
     /// True if the access clock counts accesses (an LFU policy).
     pub lfu: bool,
@@ -27,7 +27,7 @@ pub struct Clocks {
     pub lru: bool,
 }
 
-/// The RDB version written unless the data requires a newer one (docs/adr/0008).
+/// The default RDB version for writing. A newer version is used only if the data requires it (docs/adr/0008).
 const BASELINE_VERSION: u16 = 10;
 
 /// An RDB writer that buffers its output in memory.
@@ -36,19 +36,20 @@ pub struct FileWriter {
     w: RdbWriter<Vec<u8>>,
     crc: Option<Crc64>,
     clocks: Clocks,
-    /// The dialect used to store hashes with expiring fields, or `None` if there are no such hashes. It determines the
-    /// RDB version.
+    /// The format (Redis or Valkey) for hashes with expiring fields, or `None` if there are no such hashes. This choice
+    /// also determines the file's RDB version.
     timed: Option<Dialect>,
     db: Option<u32>,
     taken: usize,
     keys: u64,
-    /// Keys copied but not yet encoded. Empty while a collection is written element by element.
+    /// Keys that have been copied but not yet encoded. This buffer is empty while a collection is being written element
+    /// by element.
     stage: StagedKeys,
 }
 
 impl FileWriter {
-    /// Starts a file. If the data may contain hashes with expiring fields, `timed` gives the dialect to write them in.
-    /// If `checked` is set, the file ends with a checksum.
+    /// Starts a new RDB file. `timed` selects the format for hashes with expiring fields, and must be set if the data
+    /// may contain any. If `checked` is set, the file ends with a checksum.
     pub fn new(compress: bool, checked: bool, timed: Option<Dialect>, clocks: Clocks) -> Self {
         let magic = match timed {
             None => format!("REDIS{BASELINE_VERSION:04}"),
@@ -89,7 +90,7 @@ impl FileWriter {
         });
     }
 
-    /// Selects a database and writes its key count and expiring key count.
+    /// Selects a database, then writes how many keys it has and how many of them have an expiry.
     pub fn resize(&mut self, db: u32, keys: u64, expiring: u64) {
         self.select(db);
         self.put(|w| {
@@ -128,7 +129,7 @@ impl FileWriter {
         result
     }
 
-    /// Returns the number of bytes waiting for [`FileWriter::drain`]. Staged data counts at its uncompressed size.
+    /// Returns the number of bytes waiting for [`FileWriter::drain`]. For staged data, the uncompressed size is used.
     pub fn pending(&self) -> usize {
         self.w.get_ref().len() + self.stage.len()
     }
@@ -227,7 +228,8 @@ impl SnapshotSink for FileWriter {
         self.key(meta, ty);
         self.put(|w| {
             if ty == Type::HashMetadata {
-                // The earliest expiry is not known yet, so expiry times are written relative to this value.
+                // The format stores field expiry times relative to a base, normally the earliest expiry. That time is
+                // not known yet, so use 1 as the base.
                 w.millis(1)?;
             }
             w.len(len as u64)

@@ -50,7 +50,7 @@ fn restored(payload: &[u8]) -> Result<Entry, String> {
         })
 }
 
-/// Checks that skimming and decoding a value consume the same bytes, and that the copy can be decoded.
+/// Checks that `skim` and `read_value` consume the same bytes, and that the bytes copied by `skim` can be decoded.
 fn check_skim(body: &[u8], version: u16) {
     let (Some((&code, value)), limits) = (body.split_first(), EncodingLimits::default()) else {
         return;
@@ -68,7 +68,7 @@ fn check_skim(body: &[u8], version: u16) {
         assert_eq!(copy, value[..value.len() - read.len()], "{ty:?}");
     }
     assert_eq!(copy, value[..value.len() - skimmed.len()], "{ty:?}");
-    // No consumed bytes are lost, however small the limit.
+    // Even when the copy limit is reached, every byte consumed so far must be in the copy.
     for room in 0..copy.len().min(300) {
         let (mut skimmed, mut some) = (value, Vec::new());
         let mut tee = Tee::new(&mut skimmed, &mut some, room);
@@ -83,7 +83,7 @@ fn check_skim(body: &[u8], version: u16) {
     }
 }
 
-/// Reads a body (type byte first) that came without a footer.
+/// Decodes a DUMP body (a type byte and a value) after adding the missing footer.
 fn read_body(body: &[u8], version: u16) -> Result<Seen, String> {
     check_skim(body, version);
     let mut payload = body.to_vec();

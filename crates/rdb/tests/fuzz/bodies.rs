@@ -7,8 +7,10 @@ use holdfast_storage::digest::{DigestType, ValueDigest};
 use holdfast_storage::encoding::entry::Entry;
 use holdfast_storage::value::{Value, ValueRef};
 
-/// Fuzzes a payload body. The last byte selects the version. Checks that any decoded value can be inspected, written
-/// and decoded again, and that decoding from a stream and from memory agree.
+/// Fuzzes the decoding of a DUMP body. The last input byte selects the RDB version.
+///
+/// Checks that any decoded value can be inspected, written and decoded again. Also checks that the stream decoder and
+/// the in-memory decoder accept the same inputs.
 pub fn values(data: &[u8]) {
     let Some((choice, body)) = data.split_last() else {
         return;
@@ -38,8 +40,10 @@ pub fn values(data: &[u8]) {
     let _copy: Value = before.value().duplicate();
 }
 
-/// Fuzzes a whole file; the last byte selects whether the checksum is verified. Reading key by key and reading in raw
-/// batches must give the same result or both fail.
+/// Fuzzes the reading of a whole RDB file. The last input byte selects whether the checksum is verified.
+///
+/// The file is read twice: key by key, and in raw batches. Either both reads must fail, or both must give the same
+/// result.
 pub fn file(data: &[u8]) {
     let Some((choice, file)) = data.split_last() else {
         return;

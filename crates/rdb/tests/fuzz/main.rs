@@ -1,5 +1,5 @@
-//! Short fuzz runs: executes the fuzz target bodies on a few thousand deterministically mutated inputs. Also checks
-//! that no more memory is allocated than the input justifies.
+//! Runs each fuzz target briefly, on a few thousand deterministically mutated inputs. Also checks that memory
+//! allocation stays proportional to the input size.
 //!
 //! With `HOLDFAST_WRITE_SEEDS=DIR`, the seed inputs are written to DIR/TARGET for cargo-fuzz.
 
@@ -26,9 +26,9 @@ use rand::{Rng, SeedableRng, rngs::SmallRng};
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// Returns the allocation budget in bytes for decoding `input` bytes. Every copy and reallocation counts against it.
-/// The budget covers fixed buffers plus the worst-case expansion of the input: 88 times for LZF, plus structure
-/// overhead.
+/// Returns the number of bytes that the decoder may allocate for an input of `input` bytes, including all copies and
+/// reallocations. This budget covers fixed buffers, the worst-case LZF expansion (a factor of 88), and the overhead of
+/// data structures.
 fn may_allocate(input: usize) -> u64 {
     (1 << 20) + 1000 * input as u64
 }
@@ -146,7 +146,8 @@ fn mutate(data: &mut Vec<u8>, rng: &mut SmallRng) {
     }
 }
 
-/// Returns seed files that cover every current type and encoding in each dialect, plus the legacy ones.
+/// Returns seed files that cover all current types and encodings in each dialect, as well as the legacy types and
+/// encodings.
 fn file_seeds(bodies: &[Vec<u8>]) -> Vec<Vec<u8>> {
     let clocks = Clocks {
         now_ms: 1_000_000,

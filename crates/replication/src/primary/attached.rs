@@ -61,10 +61,11 @@ pub struct AttachedReplica {
     took_ms: AtomicI64,
     /// True once the whole snapshot has been written to the socket.
     has_snapshot: AtomicBool,
-    /// The log offset up to which everything has been written to the socket. Meaningless until log streaming starts.
+    /// The end offset of the log data that has been written to the socket. Meaningless until the primary starts
+    /// streaming the log.
     place: AtomicU64,
-    /// True from the start of a full sync until the replica has caught up. During that time its unsent data is retained
-    /// and writers may be throttled.
+    /// True from the start of a full sync until the replica has caught up. During that time, the primary keeps all data
+    /// that it has not yet sent to the replica, and may throttle writers.
     is_catching_up: AtomicBool,
 }
 
@@ -165,8 +166,8 @@ impl AttachedReplica {
     }
 
     /// Returns the time since the full sync last made progress, in ms. Progress means that the socket accepted data.
-    /// Keepalives count only after the whole snapshot is sent, so that they cannot hide a replica that has stopped
-    /// reading.
+    /// Once the whole snapshot is sent, the replica's keepalives count as progress too. They do not count earlier,
+    /// because a replica could send them even though it has stopped reading.
     pub(super) fn stuck_ms(&self, steady_ms: i64) -> i64 {
         let stuck_ms = (steady_ms - self.took_ms.load(Ordering::Relaxed)).max(0);
         match self.has_snapshot.load(Ordering::Relaxed) {

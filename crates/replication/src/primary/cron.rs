@@ -1,5 +1,5 @@
-//! Periodic replication work on the primary: starting due snapshots, pings, timeouts and lag limits. Also throttles
-//! writers during full syncs.
+//! Periodic replication work on the primary. Starts scheduled snapshots, pings the replicas, and enforces timeouts and
+//! lag limits. Also throttles writers during full syncs.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -161,15 +161,17 @@ impl Lagged {
 
 // ---- writer throttling ----
 
-/// Base memory budget for full syncs in bytes, to which 5% of used memory is added.
+/// Fixed part of the default memory budget for full syncs, in bytes. The budget is this value plus 5% of used memory.
 const BASE_BUDGET_BYTES: u64 = 64 << 20;
-/// Maximum time that writers are throttled for a stalled replica, in ms.
+/// How long a replica may stall while writers are throttled, in ms. After that, the replica is disconnected.
 const STALL_TIMEOUT_MS: i64 = 10_000;
-/// Minimum and maximum interval between throttle updates, in ms. The minimum applies while a lot of memory is retained.
+/// Minimum and maximum interval between updates of the throttle, in ms. The minimum applies while full syncs use more
+/// than a quarter of their memory budget.
 const MIN_PACING_INTERVAL_MS: u64 = 2;
 const MAX_PACING_INTERVAL_MS: u64 = 20;
-/// Assumed peak write rate, in bytes per ms. It determines the throttle update interval while little memory is
-/// retained: writes at this rate must fill less than a quarter of the budget between two updates.
+/// Assumed peak write rate, in bytes per ms. While full syncs use little memory, this rate determines how often the
+/// throttle is updated. The interval is chosen so that clients writing at this rate fill at most a quarter of the
+/// memory budget between two updates.
 const PEAK_WRITE_BYTES_PER_MS: u64 = 800_000;
 
 /// Starts a thread that throttles writers while replicas are catching up. The thread exits once no replica is catching
@@ -232,8 +234,8 @@ fn pace(replication: &Arc<Replication>) {
         if look.is_full() {
             drop_furthest(replication, &replicas, oldest, end.saturating_sub(oldest));
         }
-        // Writers may also be stopped because a replica reads too slowly and old values kept for the snapshot have
-        // piled up.
+        // Writers are also stopped when the snapshot has accumulated too many old values. A replica that reads too
+        // slowly can cause this, so check for stalled replicas.
         if replication.engine.throttle.stops() {
             drop_stopped(replication, &replicas);
         }
@@ -254,7 +256,8 @@ fn migration_place(replication: &Replication) -> Option<u64> {
     replication.hooks()?.migration_offset()
 }
 
-/// Disconnects the slowest of the replicas that are catching up: those still at log offset `place`.
+/// Disconnects the replicas that are catching up and are still at log offset `place`. These are the replicas with the
+/// largest lag.
 fn drop_furthest(replication: &Replication, replicas: &[Arc<AttachedReplica>], place: u64, lag: u64) {
     for replica in replicas {
         if replica.is_catching_up() && replica.place() == place && !replica.client.is_killed() {
@@ -263,7 +266,7 @@ fn drop_furthest(replication: &Replication, replicas: &[Arc<AttachedReplica>], p
     }
 }
 
-/// Disconnects catching-up replicas that have stalled while writers are throttled for them.
+/// Disconnects replicas that have stalled while catching up, so that they no longer keep writers throttled.
 fn drop_stopped(replication: &Replication, replicas: &[Arc<AttachedReplica>]) {
     let timeout_ms = STALL_TIMEOUT_MS.min(replication.engine.config.int(Param::ReplTimeout) * 1000);
     let steady_ms = replication.engine.steady_ms();

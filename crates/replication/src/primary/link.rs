@@ -1,8 +1,8 @@
-//! The task for a replica's connection. It sends the snapshot, then streams the log, and reads the replica's
+//! The task that serves one replica's connection. It sends the snapshot, then streams the log, and reads the replica's
 //! acknowledgements.
 //!
-//! Unsent data stays in the log's blocks and in snapshot chunks shared between replicas, so a slow replica needs no
-//! buffer of its own.
+//! A slow replica needs no buffer of its own. Its unsent data stays in the log or in snapshot chunks, both of which are
+//! shared between replicas.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -37,7 +37,7 @@ const YIELD_AFTER_BYTES: usize = 2 << 20;
 const MAX_READS_PER_POLL: usize = 16;
 /// Maximum number of slices in one vectored write.
 const MAX_WRITE_SLICES: usize = 32;
-/// Maximum lag in bytes at which a replica counts as caught up, provided that it has sent an acknowledgement.
+/// A replica counts as caught up once it has sent an acknowledgement and lags by at most this many bytes.
 const CAUGHT_UP_LAG_BYTES: u64 = 1 << 20;
 /// Interval between keepalives sent to a waiting replica.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
@@ -54,10 +54,10 @@ enum TransferPhase {
     Writing(Box<Start>),
     /// A part of the file is being read.
     Reading(Box<Start>, u64, JoinHandle<io::Result<(File, Vec<u8>)>>),
-    /// The snapshot is sent. The log must wait for the replica's first acknowledgement, because the replica detects the
-    /// snapshot's end only if nothing follows it.
+    /// The snapshot has been sent, and the task is waiting for the replica's first acknowledgement. The log cannot be
+    /// sent yet, because the replica detects the end of the snapshot only if no data follows it.
     Ack(LogReader),
-    /// Streaming the log. The number is the log offset up to which data has been sent or queued in `out`.
+    /// The task is streaming the log. All data before the given offset has been sent or is queued in `out`.
     Log(LogReader, u64),
     /// There is nothing more to send.
     Over,
@@ -323,8 +323,8 @@ impl<'a> ReplicaLink<'a> {
                     return Next::End("the replication log was reset");
                 };
                 if self.session.client.is_killed() {
-                    // Do not send the chunk. The replica may have been disconnected because the history changed, and
-                    // the chunk may belong to the new history.
+                    // Do not send the chunk to a replica that is being disconnected. The cause may be a change of
+                    // replication history, and the chunk may already belong to the new history.
                     return Next::End("");
                 }
                 if !chunk.pieces.is_empty() {
@@ -353,7 +353,7 @@ impl<'a> ReplicaLink<'a> {
         Next::Filled
     }
 
-    /// Waits for the next snapshot chunk, without counting the time as a stall of the replica.
+    /// Waits for the next snapshot chunk. The replica does not count as stalled during this wait.
     fn have_it_wait(&mut self, cx: &mut Context<'_>) -> Next {
         while self.alive.poll_tick(cx).is_ready() {
             self.replica.note_took(self.replication.engine.steady_ms());

@@ -61,14 +61,14 @@ pub struct Primary {
     lagged: Mutex<cron::Lagged>,
     /// The log offset just after the last GETACK.
     asked_at: AtomicU64,
-    /// The time at which this server was last left without replicas, in monotonic ms.
+    /// The time when the last replica disconnected, in monotonic ms.
     alone_since_ms: AtomicI64,
     /// Cached number of replicas that count toward `min-replicas-to-write`.
     good: AtomicU64,
     clock: Mutex<cron::CronTimes>,
     /// True while the writer throttling thread is running.
     pacing: AtomicBool,
-    /// Bytes retained for full syncs, as last measured by the throttling thread.
+    /// Memory that full syncs are using, in bytes, as last measured by the throttling thread.
     pub held: AtomicU64,
 }
 
@@ -156,9 +156,10 @@ impl Primary {
         if !replication.engine.role.has_backlog() || ttl_s <= 0 {
             return false;
         }
-        // Hold the lock throughout, so that a backlog that is needed again is not dropped. A thread that attaches a
-        // replica, or makes this server a replica, records that change before it checks the backlog. A thread that
-        // detaches a replica updates `alone_since_ms` under this lock.
+        // Hold the lock until the backlog is dropped, so that a backlog that has just become necessary again is kept.
+        // This relies on two rules. A thread that attaches a replica or makes this server a replica records that change
+        // first, and checks the backlog afterwards. A thread that detaches a replica holds this lock while it updates
+        // `alone_since_ms`.
         let replicas = self.replicas.write();
         if !replicas.is_empty() || replication.engine.role.is_replica() {
             return false;
@@ -171,7 +172,7 @@ impl Primary {
         is_over
     }
 
-    /// Registers a client as a replica after it has sent PSYNC or SYNC (`is_old`).
+    /// Registers a client as a replica after it has sent PSYNC or SYNC. `is_old` is `true` for SYNC.
     pub fn attach(
         &self,
         replication: &Arc<Replication>,
@@ -186,8 +187,8 @@ impl Primary {
         let name = replica.name();
         tracing::info!("Replica {name} asks for synchronization");
         session.is_replica = true;
-        // Set the flag before choosing between a full and a partial sync. If a role change then invalidates the choice,
-        // it sees the flag and disconnects this replica.
+        // Flag the client as a replica before choosing between a full and a partial sync. A concurrent role change can
+        // invalidate the choice, and the flag ensures that the replica is then disconnected.
         client.set_flag(flag::REPLICA, true);
         replication.engine.apply_output_limit(&client);
         replication.engine.client_memory.forget(&client);
@@ -255,7 +256,8 @@ impl Primary {
         if let Said::Received(offset) | Said::Synced(offset) = said
             && offset > replication.engine.log.end_offset()
         {
-            // The replica's data cannot belong to this history, so none of its acknowledgements can be trusted.
+            // The replica claims data that this server never logged. Its data must come from another replication
+            // history, so none of its acknowledgements can be trusted.
             tracing::warn!(
                 "Closing the connection of replica {}: it acknowledges offset {offset}, which is beyond the end of the log",
                 replica.name()
@@ -285,12 +287,12 @@ impl Primary {
         }
     }
 
-    /// Forgets the last GETACK, because the log that it was in has been reset.
+    /// Forgets the offset of the last GETACK. Called after the log has been reset, which invalidates that offset.
     pub fn forget_questions(&self) {
         self.asked_at.store(0, Ordering::Release);
     }
 
-    /// Requests acknowledgements from all replicas for a caller waiting on `offset`.
+    /// Asks all replicas for an acknowledgement. `offset` is the log offset that the caller is waiting for.
     pub fn ask_for_acks(&self, replication: &Replication, offset: u64) {
         // Skip the request if the log already has a GETACK after this offset.
         if self.count() == 0 || self.asked_at.load(Ordering::Acquire) > offset {
@@ -374,9 +376,11 @@ pub fn has_replicas_behind(replication: &Replication) -> bool {
         && behind(replication, replication.engine.log.end_offset()) > 0
 }
 
-/// Returns `true` if an in-sync replica requests writes that it has already acknowledged, which means that it restarted
-/// from an older file. Such a replica needs a full sync. After a partial resync, it could be promoted before it has
-/// received the lost writes again.
+/// Returns `true` if an in-sync replica requests writes that it has already acknowledged. This means that the replica
+/// restarted from an older file and lost those writes.
+///
+/// Such a replica needs a full sync. With a partial resync, it could be promoted before it has received the lost writes
+/// again.
 fn has_lost_writes(replication: &Replication, replica: &AttachedReplica, ask: PsyncRequest) -> bool {
     let (Some(cluster), Some(node), PsyncRequest::Rest { offset, .. }) =
         (replication.hooks(), replica.node, ask)

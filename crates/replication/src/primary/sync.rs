@@ -1,15 +1,16 @@
-//! Full syncs: queues the replicas that need a snapshot, groups the replicas that can share a snapshot, and produces
-//! that snapshot.
+//! The primary's side of full syncs. Replicas that need a snapshot wait in a queue, and are grouped so that they can
+//! share one snapshot.
 //!
 //! ```text
 //!   PSYNC -> wait (repl-diskless-sync-delay) -> snapshot point -> scan -> +----> replica's task -> socket
 //!                                                                         +----> another replica's task
 //! ```
 //!
-//! The snapshot is streamed to all replicas in a group at the pace of the slowest, without touching the disk. If a
-//! replica needs the length up front, or with `repl-diskless-sync no`, the snapshot is written to a file first.
+//! The snapshot is normally streamed to all replicas in a group without touching the disk. The slowest replica sets the
+//! pace. The snapshot is written to a file first if a replica needs the length up front, or if `repl-diskless-sync` is
+//! `no`.
 //!
-//! Writes during the sync use extra memory in two ways: the log is retained until each replica has read it, and the
+//! Writing during a sync costs extra memory in two ways. The log is retained until each replica has read it, and the
 //! snapshot keeps the old values of changed keys. [`super::cron`] throttles writers before this memory grows too large.
 
 use std::io::Read;
@@ -35,8 +36,8 @@ use crate::Replication;
 
 /// Size of a snapshot chunk sent to replicas, in bytes.
 const CHUNK_BYTES: usize = 256 << 10;
-/// Maximum number of chunks queued per replica. Its task takes the next chunk once the socket has accepted the previous
-/// one.
+/// Maximum number of chunks queued per replica. The replica's task takes a chunk from the queue only after the socket
+/// has accepted the previous chunk.
 const MAX_QUEUED_CHUNKS: usize = 8;
 /// Interval between cancellation checks while the snapshot scan waits for a replica.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -52,9 +53,11 @@ pub enum SnapshotChunk {
 
 /// How a snapshot is delivered to a replica.
 pub enum Payload {
-    /// Streamed as it is produced. If the channel closes without [`SnapshotChunk::End`], the snapshot is incomplete.
+    /// The snapshot is streamed as it is produced. It is incomplete if the channel closes without
+    /// [`SnapshotChunk::End`].
     Stream(mpsc::Receiver<SnapshotChunk>),
-    /// Read from a file. The channel delivers the file and its length once it is written.
+    /// The snapshot is written to a file first. Once the file is complete, the channel delivers the file and its
+    /// length.
     File(oneshot::Receiver<(Box<dyn Read + Send>, u64)>),
 }
 
@@ -92,7 +95,8 @@ struct WaitingReplica {
     replica: Arc<AttachedReplica>,
     kind: SyncKind,
     since: Instant,
-    /// The earliest start time, which is delayed if the replica was previously dropped for lagging.
+    /// The earliest time at which the sync may start. It includes a delay if the replica was previously disconnected
+    /// for lagging.
     not_before: Instant,
     start: oneshot::Sender<Start>,
 }
@@ -173,7 +177,8 @@ pub fn begin_due(replication: &Arc<Replication>) -> bool {
     true
 }
 
-/// Returns the snapshot kind of a group that has waited long enough or has enough replicas.
+/// Returns the kind of snapshot to start now, if any. A snapshot is due once its replicas have waited long enough, or
+/// once enough replicas are waiting for it.
 fn due(replication: &Replication, waiting: &[WaitingReplica]) -> Option<SyncKind> {
     let config = &replication.engine.config;
     let now = Instant::now();
@@ -195,8 +200,8 @@ fn make(
     group: Vec<WaitingReplica>,
 ) -> Result<(), String> {
     let began = Instant::now();
-    // Pin the log before taking the snapshot, so that the log from the snapshot's offset is retained until every
-    // replica has its own reader.
+    // Create a log reader before taking the snapshot. The reader prevents the entries after the snapshot from being
+    // freed until every replica has its own reader.
     let pin = replication.engine.log.reader(replication.engine.log.end_offset());
     let notes = HeaderOptions {
         content: kind.content,
@@ -370,7 +375,8 @@ async fn send(
             Err(SendTimeoutError::Closed(_)) => return false,
             Err(SendTimeoutError::Timeout(back)) => piece = back,
         }
-        // The periodic job disconnects stalled replicas, but a cancelled scan must not wait for that.
+        // Check for cancellation here. The periodic job would eventually disconnect a stalled replica, but a cancelled
+        // scan must not wait that long.
         if replica.client.is_killed()
             || !Progress(&replication.persistence).keys(replication.persistence.snapshots.keys().0)
         {

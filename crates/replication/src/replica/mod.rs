@@ -83,10 +83,10 @@ pub struct PrimaryLink {
     connecting: Mutex<Option<Thread>>,
     /// When data was last received, in monotonic ms, or 0 if never.
     last_io_ms: AtomicI64,
-    /// When streaming from this or an earlier primary stopped, in monotonic ms. 0 if the stream is up or has never been
-    /// up.
+    /// The time when the replication stream went down, in monotonic ms. The value carries over when the primary
+    /// changes. It is 0 if the stream is up or has never been up.
     down_since_ms: AtomicI64,
-    /// Total size (0 if unknown) and bytes read of the incoming snapshot.
+    /// Total size of the incoming snapshot (0 if unknown), and the amount received so far, in bytes.
     sync_total: AtomicU64,
     sync_read: AtomicU64,
     /// Bytes of the stream that were received and not applied yet.
@@ -134,14 +134,17 @@ impl PrimaryLink {
         (at > 0).then_some(at)
     }
 
-    /// Returns when streaming from this or an earlier primary stopped, in monotonic ms. Sentinel does not promote a
-    /// replica that has been disconnected for too long. Returns `None` if the stream is up or has never been up.
+    /// Returns the time when the replication stream went down, in monotonic ms. Returns `None` if the stream is up or
+    /// has never been up.
+    ///
+    /// The value carries over when the primary changes. Sentinel uses it to avoid promoting a replica that has been
+    /// disconnected for too long.
     pub fn down_since_ms(&self) -> Option<i64> {
         let at = self.down_since_ms.load(Ordering::Relaxed);
         (at > 0).then_some(at)
     }
 
-    /// Returns the total size (0 if unknown) and bytes read of the incoming snapshot.
+    /// Returns the total size of the incoming snapshot (0 if unknown) and the amount received so far, in bytes.
     pub fn transfer(&self) -> (u64, u64) {
         (
             self.sync_total.load(Ordering::Relaxed),
@@ -154,7 +157,7 @@ impl PrimaryLink {
         self.waiting.load(Ordering::Relaxed)
     }
 
-    /// Returns `true` if a full sync is pending because the primary's history does not continue from the local data.
+    /// Returns `true` if the primary has refused a partial resync and the full sync has not finished yet.
     pub fn lacks_everything(&self) -> bool {
         self.lacks_everything.load(Ordering::Acquire)
     }
@@ -184,7 +187,7 @@ impl PrimaryLink {
         }
     }
 
-    /// Stops the link, so that nothing more from it is applied. Every shard must be locked.
+    /// Stops the link, so that no more commands from this primary are applied. Every shard must be locked.
     fn stop(&self) {
         self.stop.store(true, Ordering::Release);
         if let Some(thread) = &*self.connecting.lock() {
@@ -205,7 +208,7 @@ pub struct Follower {
     has_thread: AtomicBool,
     /// True if the data is a complete copy of a primary's data at some log offset.
     is_whole: AtomicBool,
-    /// The database that the stream has selected at the log's end.
+    /// The database that is selected at the current end of the replication stream.
     stream_db: AtomicU32,
     /// True if this server shares a replication history with a primary or with former replicas. The log's end offset is
     /// then meaningful even if it is still 0.
@@ -224,14 +227,16 @@ impl Follower {
         self.link.lock().clone()
     }
 
-    /// Sets the database that the stream had selected at the end of the log, as recorded in a file.
+    /// Sets the database that is selected in the replication stream. The value comes from a loaded file.
     pub fn set_stream_db(&self, db: u32) {
         self.stream_db.store(db, Ordering::Relaxed);
     }
 
-    /// Returns `true` if this server has synced since startup, and so has a complete copy of a primary's data at some
-    /// offset. Losing the primary does not change the result. Neither does another full sync, because it loads into a
-    /// separate keyspace.
+    /// Returns `true` if this server has synced since startup. Its data is then a complete, though possibly outdated,
+    /// copy of a primary's data.
+    ///
+    /// The result stays `true` if the link goes down. It also stays `true` during a later full sync, because the new
+    /// snapshot is loaded into a separate keyspace.
     pub fn is_whole(&self) -> bool {
         self.is_whole.load(Ordering::Acquire)
     }
@@ -260,8 +265,8 @@ impl Follower {
         link.clone().filter(|link| !link.is_stopped())
     }
 
-    /// Stops replication at shutdown, so that the final file contains everything applied. Does nothing on a primary.
-    /// `_all` must hold every shard.
+    /// Stops replication at shutdown, so that no command is applied after the final save begins. Does nothing on a
+    /// primary. `_all` must hold every shard lock.
     pub fn halt(&self, _all: &mut Locked<'_>) {
         if let Some(link) = &*self.link.lock() {
             link.stop();
@@ -289,7 +294,7 @@ impl Follower {
         self.changed.notify_all();
     }
 
-    /// Waits for up to `wait` until the server has loaded its data or the link is replaced.
+    /// Blocks until the server has loaded its data, the link is replaced, or the timeout `wait` expires.
     fn wait_for_load(&self, replication: &Replication, link: &Arc<PrimaryLink>, wait: Duration) {
         let mut current = self.link.lock();
         if replication.engine.is_loading() && current.as_ref().is_some_and(|c| Arc::ptr_eq(c, link)) {
@@ -315,8 +320,10 @@ impl Follower {
     }
 }
 
-/// Starts replicating from another server. `all` must hold every shard. `_functions` blocks changes to function
-/// libraries, which are logged without a shard lock. `node` is the other server's id in cluster mode.
+/// Starts replicating from another server. `node` is that server's id in cluster mode.
+///
+/// `all` must hold every shard lock. The guard `_functions` is needed as well, because function libraries can be
+/// changed and logged without a shard lock.
 pub fn follow(
     replication: &Arc<Replication>,
     all: &mut Locked<'_>,
@@ -357,7 +364,7 @@ pub fn unfollow(replication: &Replication, all: &mut Locked<'_>, _functions: &Ch
     if !replication.become_primary(all) {
         return false;
     }
-    // The old primary's writes end at this log offset.
+    // Record the log offset of the old primary's last write in every shard.
     all.note_logged(replication.engine.log.changed_to());
     let history = replication.history();
     if let Some(second) = history.second() {

@@ -40,8 +40,8 @@ pub fn run(replication: &Arc<Replication>) {
     let follower = &replication.follower;
     let (mut pace, mut served): (ReconnectBackoff, Option<Arc<PrimaryLink>>) =
         (ReconnectBackoff::default(), None);
-    // Identifies the local history if its last entries may differ from what the primary sent. The replica then requests
-    // full syncs until one succeeds.
+    // Set to the current replication id when the end of the local log may differ from what the primary sent. A partial
+    // resync is then unsafe, so the replica requests full syncs until one succeeds.
     let mut spoiled = None;
     while !replication.engine.shutdown.is_cancelled() {
         let Some(link) = follower.next_link(POLL_INTERVAL) else {
@@ -78,10 +78,11 @@ pub fn run(replication: &Arc<Replication>) {
     }
 }
 
-/// Logs why a connection ended. The messages start like Redis's, because alerts match on them.
+/// Logs why a connection ended. The messages begin with the same text as in Redis, because monitoring alerts search for
+/// that text.
 fn say(link: &PrimaryLink, reached: LinkState, broken: &LinkError) {
     let line = match (reached, broken) {
-        // The standard library has no error kind for a failed name lookup.
+        // Match on the message text, because the standard library has no error kind for a failed DNS lookup.
         (LinkState::Connecting, LinkError::Io(error))
             if error.to_string().starts_with("failed to lookup address") =>
         {
@@ -224,8 +225,8 @@ fn shake_hands(
     }
 }
 
-/// Returns this node's cluster address, if it has one, for the primary to show in INFO. The connection may originate
-/// from a different local address.
+/// Returns the address that this node announces in the cluster, if any. The primary shows this address in INFO instead
+/// of the connection's source address, which may differ.
 fn place_in_cluster(replication: &Replication) -> Option<(Vec<u8>, u16)> {
     let view = replication.engine.routing.get()?.view();
     let at = &view.state.nodes.get(&view.me)?.endpoint;
@@ -277,7 +278,7 @@ fn greeting(replication: &Replication, link: &PrimaryLink, distrust: bool) -> Gr
     }
 }
 
-/// Completes a partial resync, in which the primary resumes at the end of our log.
+/// Completes a partial resync. The primary's stream continues from the end of this replica's log.
 fn resume(replication: &Replication, link: &PrimaryLink, id: Option<ReplId>) -> Result<(), LinkError> {
     tracing::info!("Successful partial resynchronization with master.");
     let _role_stays = replication.engine.keyspace.lock_one(0);
@@ -360,8 +361,8 @@ impl Mirror<'_> {
     fn acknowledgement(&mut self) -> Vec<u8> {
         let end = self.replication.offset_to_acknowledge();
         self.told_to = end;
-        // After a full sync, the AOF's synced offset may still refer to the old log. In that case nothing of the
-        // current log is synced yet.
+        // After a full sync, the offset of the last AOF fsync may still refer to the old log. Report 0 in that case,
+        // because no part of the current log has been fsynced yet.
         let synced = Some(self.replication.engine.acks.local_synced()).filter(|synced| *synced <= end);
         let (offset, synced) = (end.to_string(), synced.unwrap_or(0).to_string());
         let mut argv: Vec<&[u8]> = vec![b"REPLCONF", b"ACK", offset.as_bytes()];
@@ -391,8 +392,8 @@ impl Mirror<'_> {
         result?;
         let agrees = self.replication.engine.log.end_offset() == self.begin + self.taken;
         if taken > 0 && !agrees && !self.applier.in_transaction() {
-            // The offsets differ. Either the role has just changed and this server has logged its own writes, or this
-            // is a bug.
+            // The log does not end at the expected offset. This can happen if the server has just become a primary and
+            // logged its own writes. Otherwise it is a bug.
             return Err(if self.link.is_stopped() {
                 LinkError::Stopped
             } else {

@@ -37,7 +37,7 @@ pub enum StreamItem {
     Nothing(usize),
 }
 
-/// The scan progress within the first incomplete command, kept between reads.
+/// The scanner's position within an incomplete command. It is kept from one socket read to the next.
 #[derive(Debug, Default)]
 pub struct Scan {
     at: usize,
@@ -51,8 +51,8 @@ impl Scan {
         self.at > 0
     }
 
-    /// Returns the piece at the start of `input`, which must begin where the previous piece ended. Returns `None` if
-    /// the piece is incomplete; call again with the same bytes plus new data.
+    /// Returns the next item of the stream. `input` must begin where the previous item ended. Returns `None` if the
+    /// item is incomplete. In that case, call again with the same bytes followed by new data.
     ///
     /// # Errors
     /// See [`BadStream`].
@@ -106,7 +106,7 @@ impl Scan {
     }
 }
 
-/// Parses the integer on the line starting at `at`. Returns it with the offset just after the line.
+/// Parses the integer on the line that starts at `at`. Returns the integer and the offset just after the line.
 fn number(input: &[u8], at: usize) -> Result<Option<(i64, usize)>, BadStream> {
     let rest = &input[at.min(input.len())..];
     let line = &rest[..rest.len().min(MAX_LINE_BYTES)];

@@ -1,4 +1,5 @@
-//! The blocking connection to the primary, over plain TCP or TLS. Reads check regularly for a stop request.
+//! The blocking connection to the primary, over plain TCP or TLS. While waiting for data, it regularly checks whether
+//! the link has been stopped.
 
 use std::io;
 use std::net::{SocketAddr, TcpStream};
@@ -56,7 +57,7 @@ pub enum LinkError {
     /// A replicated command failed, and `propagation-error-behavior` does not allow ignoring it.
     #[error("a command from the master failed: requesting a full resync")]
     Failed,
-    /// The applied bytes do not match the log offsets.
+    /// The log's end offset does not match the number of bytes that were applied.
     #[error("the stream does not match the log: requesting a full resync")]
     Offsets,
 }
@@ -68,7 +69,7 @@ impl LinkError {
     }
 }
 
-/// Maximum time a read blocks before checking for a stop request.
+/// Interval between checks for a stop request while waiting to read from the socket.
 const READ_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Timeout for connecting to the primary.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -104,8 +105,8 @@ impl<'l> Socket<'l> {
         let waiting = std::thread::current();
         *link.connecting.lock() = Some(waiting.clone());
         let (host, port, on) = (link.host.clone(), link.port, Arc::clone(replication));
-        // DNS lookups and connects cannot be interrupted before they time out, so run them on a thread that can be
-        // abandoned.
+        // Resolving the host and connecting both block and cannot be interrupted. Use a separate thread, which can be
+        // abandoned if the link is stopped.
         holdfast_threads::spawn("replica-connect", move || {
             let within = CONNECT_TIMEOUT.min(timeout(&on));
             let connect = |address| outbound::connect(&on.engine.config, address, within);
@@ -167,8 +168,8 @@ impl<'l> Socket<'l> {
         self.stream.tcp().as_raw_fd()
     }
 
-    /// Sends bytes. A write error is deferred until there is nothing left to read, because data that a dead primary has
-    /// already sent must still be applied.
+    /// Sends bytes to the primary. A write error is reported only after all incoming data has been read. Even if the
+    /// primary has died, the replica must still apply the commands that were already sent.
     pub fn send(&mut self, bytes: &[u8]) {
         if self.deaf.is_some() {
             return;
@@ -254,7 +255,7 @@ impl<'l> Socket<'l> {
         }
     }
 
-    /// Returns the reason the link is down, once there is nothing left to read.
+    /// Returns the reason why the link is down. Called when there is nothing left to read.
     fn ended(&mut self, seen: LinkError) -> LinkError {
         let first = self.deaf.take().map(LinkError::Io);
         self.check().err().or(first).unwrap_or(seen)

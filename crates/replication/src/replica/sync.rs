@@ -1,6 +1,7 @@
-//! Full sync on the replica: loads the primary's snapshot separately and swaps it in once it is complete.
+//! The replica's side of a full sync. Loads the primary's snapshot into a separate keyspace, and swaps the keyspaces
+//! once loading is complete.
 //!
-//! Until then the old data is still served, and any failure leaves it untouched.
+//! Until the swap, clients are served from the old data. A failed sync leaves the old data untouched.
 
 use std::io::{self, Read};
 use std::sync::Arc;
@@ -80,8 +81,8 @@ pub fn full_sync(
     let read = |code: &Vec<u8>| read_library(&replication.engine, code).map_err(|e| LoadError::Library(e.0));
     let libraries = loaded.functions.iter().map(read).collect::<Result<Vec<_>, _>>()?;
 
-    // Cancel any running snapshot, because its data is about to be replaced. The final save at shutdown is not
-    // cancelled, because shutdown stops the link first.
+    // Cancel any running snapshot, because its data is about to be replaced. This never cancels the final save at
+    // shutdown: the link is stopped before that save, and a stopped link cancels nothing.
     let claim = replication
         .persistence
         .snapshots

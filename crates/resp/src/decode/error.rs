@@ -2,7 +2,7 @@
 
 use crate::encode::Reply;
 
-/// A violation of the protocol; the texts are those of Redis 7.0, without the `ERR` code.
+/// A protocol violation. The messages match Redis 7.0, but omit the `ERR` prefix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProtocolError {
     /// The number after `*` is not a canonical integer or does not fit in a C `int`.
@@ -17,7 +17,7 @@ pub enum ProtocolError {
     /// More than 10 arguments before AUTH.
     #[error("Protocol error: unauthenticated multibulk length")]
     UnauthenticatedMultibulkLength,
-    /// An argument of more than 16 KiB before AUTH.
+    /// An unauthenticated client sent an argument larger than 16 KiB.
     #[error("Protocol error: unauthenticated bulk length")]
     UnauthenticatedBulkLength,
     /// An inline command without a line end in its first 64 KiB.
@@ -38,8 +38,8 @@ pub enum ProtocolError {
 }
 
 impl ProtocolError {
-    /// Appends the `-ERR Protocol error: ...` reply to send before closing. Returns `false` if Redis sends no reply for
-    /// this error.
+    /// Appends the `-ERR Protocol error: ...` reply, which should be sent before closing the connection. If Redis sends
+    /// no reply for this error, appends nothing and returns `false`.
     pub fn write_reply(&self, reply: &mut Reply) -> bool {
         match self {
             Self::QueryBufferLimit => return false,

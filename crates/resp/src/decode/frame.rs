@@ -1,11 +1,13 @@
 //! A decoded command, with uniform access to its arguments wherever they are stored.
 //!
 //! ```text
-//! base    *2 $3 GET $5 hello        the read buffer, or the bytes gathered from several reads
+//! base    *2 $3 GET $5 hello        the read buffer, or the bytes collected from several reads
 //!               ^^^    ^^^^^
-//! slots        (8,3)  (17,5)        start and length; start = SHARED: length is an index into `shared`
-//! shared                            big arguments, each in memory of its own
+//! slots        (8,3)  (17,5)        the start and length of each argument
+//! shared                            big arguments, each in its own allocation
 //! ```
+//!
+//! If a slot's start is `SHARED`, its length field holds an index into `shared`.
 
 use bytes::Bytes;
 
@@ -19,7 +21,7 @@ pub(super) struct Slot {
 impl Slot {
     /// Sentinel `start` value for an argument stored in `shared`.
     const SHARED: u32 = u32::MAX;
-    /// One more than the largest offset that a slot can represent.
+    /// Exclusive upper bound on the offsets that a `Slot` can store.
     pub(super) const MAX_OFFSET: usize = u32::MAX as usize;
 
     /// Creates a slot for `base[start..start + len]`, which must end at or before [`Self::MAX_OFFSET`].
@@ -63,13 +65,13 @@ impl<'d> Frame<'d> {
         Self { base, slots, shared }
     }
 
-    /// Returns the command's original bytes, so that the caller can avoid re-encoding it. Returns `None` unless the
-    /// command arrived in one piece and in canonical form.
+    /// Returns the command's original bytes, so that the caller does not have to re-encode the command. The bytes are
+    /// available only if the command arrived in one piece as canonical RESP. Otherwise returns `None`.
     #[inline]
     pub fn raw(&self) -> Option<&'d [u8]> {
         let first = self.slots.first()?;
-        // If the frame was decoded in place, at least 8 bytes of RESP headers precede its first argument. Other frames
-        // have no headers, so their arguments start at offset 0.
+        // Check whether `base` holds the original RESP bytes. If so, at least 8 bytes of headers precede the first
+        // argument. A frame built from copied arguments has no headers, so its first argument is at offset 0.
         let in_place = self.shared.is_empty() && first.start >= 8 && first.start != Slot::SHARED;
         let ended = |at: usize| self.base.get(at..at + 2) == Some(b"\r\n");
         let canonical = in_place
@@ -81,7 +83,8 @@ impl<'d> Frame<'d> {
         canonical.then_some(self.base)
     }
 
-    /// Returns a cheap, fairly tight upper bound on the command's wire size, in bytes.
+    /// Returns an upper bound on the command's wire size, in bytes. The bound is cheap to compute and close to the real
+    /// size.
     #[inline]
     pub fn size_bound(&self) -> usize {
         /// Upper bound on the size of an argument's header and terminator, in bytes.
@@ -143,7 +146,8 @@ impl<'d> Frame<'d> {
         self.slots.iter().map(move |&slot| frame.at(slot))
     }
 
-    /// Returns a copy that outlives the read buffer, for the MULTI queue. Big arguments stay shared.
+    /// Returns a copy that can outlive the read buffer, as needed for the MULTI queue. Big arguments are shared instead
+    /// of copied.
     pub fn to_owned(&self) -> OwnedFrame {
         let own = self.slots.iter().filter(|slot| slot.start != Slot::SHARED);
         let bytes = own.map(|slot| slot.len as usize).sum();

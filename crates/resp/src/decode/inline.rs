@@ -1,14 +1,17 @@
-//! Splits a line into arguments. Inline commands and config files follow the same rules.
-//!
-//! Arguments are separated by whitespace. `"..."` supports the escapes `\n \r \t \b \a \xHH`, and any other `\c` yields
-//! `c`. `'...'` supports only `\'`. A quote may open in the middle of an argument, but a closing quote must end it. As
-//! in Redis, an unquoted argument ends at a space, tab, CR or LF; form feed and vertical tab count as whitespace only
-//! before an argument. NUL is an ordinary byte here, whereas Redis treats it as the end of the line.
+//! Splits a line into arguments. Inline commands and config files follow the same rules:
+//! - Arguments are separated by whitespace.
+//! - Double quotes support the escapes `\n \r \t \b \a \xHH`. Before any other character, the backslash is dropped.
+//! - Single quotes support only the escape `\'`.
+//! - An opening quote may appear in the middle of an argument, but the closing quote must be the argument's last
+//!   character.
+//! - As in Redis, an unquoted argument ends at a space, tab, CR or LF. Form feed and vertical tab are skipped before an
+//!   argument, but do not end an argument.
+//! - NUL is an ordinary byte. This differs from Redis, which treats NUL as the end of the line.
 
 use super::frame::Slot;
 
-/// Splits `line` into unquoted arguments. Returns `None` if a quote is unclosed or text directly follows a closing
-/// quote.
+/// Splits `line` into arguments and removes their quotes. Returns `None` if a quote is not closed, or if text directly
+/// follows a closing quote.
 ///
 /// ```
 /// let words = holdfast_resp::split_args(br#"save "a b" 'c\'d' "\x41""#).unwrap();
@@ -26,7 +29,7 @@ pub fn split_args(line: &[u8]) -> Option<Vec<Vec<u8>>> {
     }
 }
 
-/// Appends the arguments in `line` to `text`, and their positions to `slots`.
+/// Splits `line` into arguments. Appends each argument's bytes to `text` and its position to `slots`.
 pub(super) fn split_into(line: &[u8], text: &mut Vec<u8>, slots: &mut Vec<Slot>) -> Result<(), Unbalanced> {
     let mut rest = line;
     loop {

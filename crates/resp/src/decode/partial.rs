@@ -17,12 +17,13 @@ use super::inline::split_into;
 use super::{BigRead, DecodeLimits, MAX_ARGS, ProtocolError, UNAUTHENTICATED_ARGS, UNAUTHENTICATED_BULK_LEN};
 use crate::number::parse_i64;
 
-/// Minimum size, in bytes, at which an argument gets its own allocation so that it can be moved without copying.
+/// Size threshold for a big argument, in bytes. An argument of at least this size gets its own allocation, so that it
+/// can be moved without copying.
 pub(super) const BIG_ARG: usize = 32 << 10;
-/// Initial capacity for a big argument, in bytes. It then quadruples each time it fills.
+/// Initial buffer capacity for a big argument, in bytes. The capacity quadruples whenever the buffer is full.
 const BIG_ARG_INITIAL_BYTES: usize = 1 << 20;
-/// Minimum remaining bytes for reading directly into a big argument. Smaller remainders go through the shared read
-/// buffer.
+/// Threshold for direct reads, in bytes. If at least this much of a big argument is missing, data is read directly into
+/// the argument's buffer. Otherwise the shared read buffer is used.
 const BIG_READ_MIN: usize = 16 << 10;
 /// Maximum capacity that each buffer retains between commands, in bytes.
 const KEPT_BYTES: usize = 64 << 10;
@@ -46,9 +47,9 @@ enum DecodeStage {
     Count,
     /// In a `$` line.
     Length,
-    /// In an argument stored in `text`, or in its trailing CRLF.
+    /// The decoder is reading a small argument into `text`, or is reading the CRLF after that argument.
     Body,
-    /// In an argument stored in `big`, or in its trailing CRLF.
+    /// The decoder is reading a big argument into `big`, or is reading the CRLF after that argument.
     BigBody,
     /// In the line of an inline command.
     Inline,
@@ -74,7 +75,7 @@ pub(super) struct Partial {
     arg_len: usize,
     /// Number of bytes still to be received for the current small argument, including its CRLF.
     missing_bytes: usize,
-    /// Length of the command as sent, up to the end of the current argument.
+    /// Wire size of the command up to the end of the current argument, in bytes.
     wire_len: usize,
 }
 
@@ -218,7 +219,8 @@ impl Partial {
         len: usize,
         limits: &DecodeLimits,
     ) -> Result<(), ProtocolError> {
-        // Use saturating addition, because argument lengths are unlimited in a primary's stream.
+        // The sum could overflow, because a replication stream has no limit on argument length. Use saturating
+        // addition.
         self.wire_len = self
             .wire_len
             .saturating_add(header_len)
@@ -302,7 +304,8 @@ enum Taken<'a> {
     TooLong,
 }
 
-/// Reads a `*` or `$` line, which ends with CR followed by any byte. `line` holds the part received earlier.
+/// Reads a `*` or `$` header line. The line ends at a CR, and the byte after the CR is skipped unchecked. `line` holds
+/// the part of the line that arrived in earlier reads.
 fn take_line<'a, 'i: 'a>(line: &'a mut Vec<u8>, input: &mut &'i [u8], max_len: usize) -> Taken<'a> {
     if line.last() == Some(&b'\r') {
         let [_, rest @ ..] = *input else {

@@ -1,4 +1,5 @@
-//! Tests which input the decoder accepts, rejects and buffers, and that read boundaries never affect the result.
+//! Tests how the decoder accepts, rejects and buffers input. Also checks that the result never depends on how the input
+//! is split into reads.
 
 use bytes::BufMut;
 use proptest::prelude::*;
@@ -8,8 +9,9 @@ use crate::encode::{Proto, Reply, encode_command};
 
 type Commands = Vec<Vec<Vec<u8>>>;
 
-/// Feeds `reads` to a decoder in order. Returns the decoded commands and the error that ended the stream, if any. When
-/// the decoder offers a buffer for a big argument, writes directly into that buffer, as a socket read would.
+/// Feeds the chunks in `reads` to a decoder in order. Returns the decoded commands and the error that stopped decoding,
+/// if any. To mimic a real connection, big arguments are written directly into the decoder's `big_buf` when it is
+/// available.
 fn drive<'a>(
     reads: impl IntoIterator<Item = &'a [u8]>,
     limits: &DecodeLimits,
@@ -52,7 +54,8 @@ fn words(commands: &[&[&str]]) -> Commands {
         .collect()
 }
 
-/// Checks both decoder paths by feeding the stream in one piece and byte by byte.
+/// Tests both the fast path and the state machine. Feeds the stream to the decoder once in one piece, and once byte by
+/// byte.
 fn check(stream: &[u8], limits: &DecodeLimits, commands: &[&[&str]], error: Option<ProtocolError>) {
     let expected = (words(commands), error);
     assert_eq!(

@@ -1,4 +1,4 @@
-//! Tests number formatting against C's output, plus property tests.
+//! Tests that compare number formatting with C's output, and property tests for numbers.
 
 use proptest::prelude::*;
 
@@ -116,7 +116,7 @@ fn integers_are_canonical() {
     }
 }
 
-/// Formats 17 significant digits with core's formatter, then applies the layout rules of `%g`.
+/// Formats `value` to 17 significant digits with Rust's standard formatter, then applies the layout rules of C's `%g`.
 fn by_core(value: f64) -> String {
     let scientific = format!("{value:.16e}");
     let (mantissa, exponent) = scientific.split_once('e').unwrap();

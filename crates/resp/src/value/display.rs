@@ -1,7 +1,7 @@
 //! Formats values as `redis-cli` prints them on a terminal, without the final newline.
 //!
-//! Element numbers are padded to the widest number, and nested values are indented by that width plus two. A map value
-//! starts on a new line if it is an aggregate of more than one element.
+//! The elements of an aggregate are numbered, and all numbers are padded to the same width. Nested values are indented
+//! by that width plus two columns. In a map, a value starts on a new line if it has more than one element.
 
 use std::fmt::{self, Display, Formatter, Write};
 
@@ -83,7 +83,7 @@ fn write_pairs(
     Ok(())
 }
 
-/// Writes an element's number. The first element continues the current line.
+/// Writes the number that precedes an element, such as `1)`. Starts a new line for every element except the first.
 fn write_number(index: usize, width: usize, sign: char, indent: usize, f: &mut Formatter<'_>) -> fmt::Result {
     if index > 0 {
         write!(f, "\n{:indent$}", "")?;

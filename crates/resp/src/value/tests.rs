@@ -1,4 +1,4 @@
-//! Tests value round trips, and compares the display format with `redis-cli` 7.0.15.
+//! Tests that values survive encoding and decoding, and that they are displayed as in `redis-cli` 7.0.15.
 
 use proptest::prelude::*;
 

@@ -9,10 +9,13 @@ use holdfast_resp::{
 
 type Commands = Vec<Vec<Vec<u8>>>;
 
-/// Fuzzes a command stream. The first bytes choose the limits and how the rest is split into reads.
+/// Fuzzes the command decoder. The first bytes of `data` select the limits and the read boundaries. The remaining bytes
+/// are the command stream.
 ///
-/// Every split must yield the same commands and the same error. The decoder must not buffer more than it received, and
-/// decoded commands must round-trip through their canonical encoding.
+/// Checks these properties:
+/// - The decoded commands and any error do not depend on the read boundaries.
+/// - The decoder never buffers more bytes than it has received.
+/// - Encoding a decoded command and decoding it again gives the same command.
 pub fn commands(data: &[u8]) {
     let Some((&[flags, seed @ ..], stream)) = data.split_first_chunk::<5>() else {
         return;
@@ -42,7 +45,8 @@ pub fn commands(data: &[u8]) {
     assert_eq!(decode(&[&canonical], &DecodeLimits::default()), (whole.0, None));
 }
 
-/// Checks that a line yields the same arguments as an inline command and as a config file line.
+/// Parses a line both as an inline command and as a config file line, and checks that the resulting arguments are
+/// equal.
 pub fn lines(line: &[u8]) {
     let words = split_args(line);
     let starts_otherwise = matches!(line.first(), None | Some(b'*'));
@@ -76,8 +80,8 @@ pub fn values(data: &[u8]) {
     }
 }
 
-/// Decodes `reads`. Returns the commands and the error that stopped decoding, if any. When the decoder offers a buffer
-/// for a big argument, writes directly into that buffer.
+/// Decodes the chunks in `reads`. Returns the commands and the error that stopped decoding, if any. Big arguments are
+/// written directly into the decoder's `big_buf` when it is available.
 fn decode(reads: &[&[u8]], limits: &DecodeLimits) -> (Commands, Option<ProtocolError>) {
     let (mut decoder, mut scratch) = (CommandDecoder::new(), DecodeScratch::new());
     let (mut commands, mut received) = (Vec::new(), 0);
@@ -111,7 +115,8 @@ fn decode(reads: &[&[u8]], limits: &DecodeLimits) -> (Commands, Option<ProtocolE
     (commands, None)
 }
 
-/// Splits `stream` at positions derived from `seed`, into mostly short reads and occasional long ones.
+/// Splits `stream` into chunks that simulate socket reads. The chunk sizes are derived from `seed`. Most chunks are
+/// short, and a few are long.
 fn cut(stream: &[u8], seed: u32) -> Vec<&[u8]> {
     let (mut rest, mut reads, mut state) = (stream, Vec::new(), u64::from(seed));
     while !rest.is_empty() {

@@ -27,7 +27,7 @@ fn seeds() -> Vec<Vec<u8>> {
     seeds
 }
 
-/// Changes `data` in one place, preferring bytes that mean something to the protocol.
+/// Applies one random mutation to `data`. Favors bytes that have a special meaning in RESP.
 fn mutate(data: &mut Vec<u8>, seeds: &[Vec<u8>], rng: &mut SmallRng) {
     let at = rng.random_range(0..=data.len());
     let until = rng.random_range(at..=data.len().min(at + 40));
@@ -67,8 +67,9 @@ fn run(seed: u64, rounds: usize, body: fn(&[u8])) {
 #[test]
 fn commands() {
     run(1, 4000, |stream| {
-        // The first five bytes select the limits and the read boundaries, but random mutation would rarely change them.
-        // Try each set of limits explicitly, and derive the seed for the boundaries from the stream.
+        // `bodies::commands` takes its limits and read boundaries from a five-byte prefix. Random mutation would rarely
+        // change that prefix, so build it here. Try each set of limits, and use the stream length to seed the read
+        // boundaries.
         let seed = stream.len() as u8;
         for flags in [0, 1, 6, 14, 15] {
             bodies::commands(&[&[flags, seed, seed ^ 0x55, flags, 7], stream].concat());

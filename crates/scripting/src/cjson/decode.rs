@@ -1,5 +1,5 @@
-//! Decodes JSON into Lua values. Open arrays and objects are kept on an explicit stack, so malicious nesting cannot
-//! overflow the native stack.
+//! Decodes JSON into Lua values. The decoder tracks unfinished arrays and objects on its own stack instead of
+//! recursing. Maliciously deep nesting therefore cannot overflow the native stack.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -10,8 +10,8 @@ use super::token::{JsonToken, Tokens};
 use crate::args::LuaArgs;
 use crate::step_counter::{STEPS_PER_VALUE, StepCounter};
 
-/// Maximum nesting depth, regardless of the settings. Each level holds Lua references, and mlua supports only a limited
-/// number of them.
+/// Hard limit on the nesting depth, regardless of the `cjson` settings. Each nesting level needs references to Lua
+/// values, and mlua limits the total number of references.
 const MAX_NESTING: usize = 6000;
 
 /// Implements `cjson.decode`.
@@ -43,7 +43,7 @@ struct JsonDecodeFrame {
     place: JsonDestination,
 }
 
-/// The index or key under which the next decoded value is stored in its table.
+/// The array index or object key that will receive the next decoded value.
 enum JsonDestination {
     Index(usize),
     Key(Vec<u8>),
@@ -63,7 +63,7 @@ impl Decoder<'_> {
         loop {
             self.pace.spend(STEPS_PER_VALUE)?;
             let mut done = self.begin(token)?;
-            // Add each completed value to its parent, which may in turn complete the parent.
+            // Add the completed value to its parent table. If the parent is now complete too, repeat one level up.
             while let Some(value) = done.take() {
                 let Some(innermost) = self.open.last_mut() else {
                     return match self.tokens.next() {
@@ -78,8 +78,8 @@ impl Decoder<'_> {
         }
     }
 
-    /// Starts reading a value at its first token. Scalars and empty tables are returned complete; other tables are left
-    /// open.
+    /// Starts decoding the value that begins with `token`. A scalar or an empty table is returned immediately. A
+    /// non-empty table is pushed onto the `open` stack, to be filled with the values that follow.
     fn begin(&mut self, token: JsonToken) -> Result<Option<Value>> {
         let mut token = token;
         loop {

@@ -1,5 +1,5 @@
-//! Encodes Lua values as JSON. Nested tables are kept on an explicit stack, so deep nesting cannot overflow the native
-//! stack or exceed Lua's limit on nested C calls.
+//! Encodes Lua values as JSON. The encoder tracks nested tables on its own stack instead of recursing. Deep nesting
+//! therefore cannot overflow the native stack or exceed Lua's limit on nested C calls.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -13,16 +13,16 @@ use crate::args::{LuaArgs, as_double, type_name};
 use crate::limits::MAX_OUTPUT;
 use crate::step_counter::{STEPS_PER_VALUE, StepCounter};
 
-/// Maximum nesting depth, regardless of the settings. Each level holds Lua references, and mlua supports only a limited
-/// number of them.
+/// Hard limit on the nesting depth, regardless of the `cjson` settings. Each nesting level needs references to Lua
+/// values, and mlua limits the total number of references.
 const MAX_NESTING: usize = 3000;
-/// Size of the largest buffer that is kept for the next call, in bytes.
+/// Size limit for reusing the output buffer in the next call, in bytes. A larger buffer is freed.
 const MAX_KEPT_BUFFER_BYTES: usize = 64 * 1024;
 
 /// State of `cjson.encode` for one library instance.
 pub(super) struct Encoder {
     settings: Arc<CjsonSettings>,
-    /// Lua's `next`, which allows an iteration to be suspended and resumed.
+    /// Lua's `next` function. It lets the encoder pause a table iteration and resume it later.
     next: Function,
     buffer: RefCell<Vec<u8>>,
 }
@@ -74,9 +74,9 @@ struct JsonEncodeFrame {
 }
 
 enum JsonTableCursor {
-    /// The next and the last index of an array.
+    /// Position in an array: the next index to write, and the array's last index.
     Index(i64, i64),
-    /// The key that was written last, `nil` at first.
+    /// Position in an object: the most recently written key, or `nil` before the first key.
     Key(Value),
 }
 
@@ -86,8 +86,10 @@ enum JsonShape {
     Object { has_tables: bool },
 }
 
-/// State of one `encode` call. Its methods return errors without a script location, because the calling Lua function is
-/// not visible during an mlua table iteration. `encode` adds the location afterwards.
+/// State of one `encode` call.
+///
+/// Errors from these methods have no script location, and `encode` adds the location afterwards. The methods cannot
+/// determine it, because the calling Lua function is not visible while mlua iterates over a table.
 struct JsonEncoder<'a> {
     next: &'a Function,
     out: Vec<u8>,
@@ -190,7 +192,8 @@ impl JsonEncoder<'_> {
         Ok(())
     }
 
-    /// Writes an object without nested tables in one pass. This is several times faster than stepping from key to key.
+    /// Writes an object that contains no nested tables. Such an object can be written in a single pass, which is
+    /// several times faster than calling Lua's `next` for each key.
     fn flat_object(&mut self, table: &Table) -> Result<()> {
         self.out.push(b'{');
         let mut is_first = true;
@@ -235,11 +238,12 @@ impl JsonEncoder<'_> {
         Ok(())
     }
 
-    /// Decides whether a table is encoded as an array or an object. It is an array if all keys are positive integers
-    /// and it is not too sparse.
+    /// Decides whether to encode a table as an array or an object. The table becomes an array if all its keys are
+    /// positive integers and the array would not be too sparse.
     ///
-    /// As in lua-cjson, an index that overflows a C `int` is treated as negative. The table then becomes an object,
-    /// unless the iteration finds a smaller index later.
+    /// As in lua-cjson, an index that overflows a C `int` makes the computed array length negative. A smaller index
+    /// later in the iteration replaces that length. If the length is still negative at the end, the table becomes an
+    /// object.
     fn shape(&mut self, table: &Table) -> Result<JsonShape> {
         let (mut entries, mut last, mut only_indices, mut has_tables) = (0i32, 0i32, true, false);
         table.for_each(|key: Value, value: Value| {
@@ -280,7 +284,7 @@ fn too_long() -> Error {
     Error::runtime(format!("Cannot serialise, more than {MAX_OUTPUT} bytes"))
 }
 
-/// Appends a string in quotes. Bytes above 127 stay as they are.
+/// Appends a quoted JSON string. Bytes above 127 are not escaped.
 fn write_string(bytes: &[u8], out: &mut Vec<u8>) {
     out.push(b'"');
     let mut rest = bytes;

@@ -1,5 +1,5 @@
-//! `cjson`: JSON support, compatible with lua-cjson 2.1.0. The settings apply to all scripts, so they are stored
-//! outside the Lua state.
+//! `cjson`: JSON support, compatible with lua-cjson 2.1.0. The `cjson` settings must apply to the scripts on all
+//! threads, so they are stored outside the per-thread Lua states.
 
 mod decode;
 mod encode;
@@ -14,13 +14,13 @@ use mlua::{Function, Lua, Result, Table, Value};
 use crate::args::add;
 pub use settings::CjsonSettings;
 
-/// Builds the `cjson` table. Uses the settings in the application data of `lua` if present, and private settings
-/// otherwise.
+/// Builds the `cjson` table. If the app data of `lua` contains shared settings, the table uses them. Otherwise the
+/// table gets its own default settings.
 pub(crate) fn table(lua: &Lua) -> Result<Table> {
     let settings = lua
         .app_data_ref::<Arc<CjsonSettings>>()
         .map(|shared| Arc::clone(&shared));
-    // Capture `next` now, because it may be hidden or replaced later.
+    // Save Lua's `next` function now, because the global may be hidden or replaced later.
     let next = lua.globals().raw_get("next")?;
     table_with(lua, &next, settings.unwrap_or_default())
 }

@@ -79,7 +79,8 @@ fn hexadecimal(text: &[u8]) -> Option<(f64, usize)> {
             mantissa = mantissa << 4 | digit;
             exponent_of_mantissa -= if is_fraction { 4 } else { 0 };
         } else {
-            // This digit does not fit in the mantissa, but it may decide the rounding direction.
+            // The mantissa has no space for this digit. Record whether the digit is nonzero, because that can affect
+            // rounding.
             mantissa |= u64::from(digit != 0);
             exponent_of_mantissa += if is_fraction { 0 } else { 4 };
         }
@@ -95,7 +96,8 @@ fn hexadecimal(text: &[u8]) -> Option<(f64, usize)> {
     ))
 }
 
-/// Parses an exponent, including its letter. Returns the value and the length in bytes.
+/// Parses an exponent that starts with `letter` (`e` or `p`). Returns the exponent's value and the number of bytes
+/// consumed.
 fn exponent(text: &[u8], letter: u8) -> Option<(i64, usize)> {
     if !text.first()?.eq_ignore_ascii_case(&letter) {
         return None;
@@ -272,7 +274,8 @@ mod tests {
         assert_eq!(parse(b"0x1.8p-1075"), Some((5e-324, 11)));
         assert_eq!(parse(b"0x1p-9999999999999999999999"), Some((0.0, 27)));
         assert_eq!(parse(b"0x1p99999999999999999999999"), Some((f64::INFINITY, 27)));
-        // 2^53 + 1 is a tie: it rounds to even, or up if a nonzero digit follows.
+        // 2^53 + 1 lies exactly halfway between two doubles, so it is rounded to even. With a nonzero fraction, it is
+        // rounded up.
         assert_eq!(parse(b"0x20000000000001"), Some((9_007_199_254_740_992.0, 16)));
         assert_eq!(
             parse(b"0x20000000000001.0000000001"),

@@ -13,13 +13,14 @@ use crate::args::{LuaArgs, add};
 pub struct CjsonSettings {
     /// Whether an excessively sparse array is written as an object instead of raising an error.
     pub(super) sparse_convert: AtomicBool,
-    /// Ratio of length to element count above which an array is too sparse. 0 disables the check.
+    /// Sparseness limit. An array is too sparse if its length exceeds this ratio times its number of elements. 0
+    /// disables the check.
     pub(super) sparse_ratio: AtomicI32,
-    /// Maximum length of an array that is exempt from the sparseness check.
+    /// Length threshold for the sparseness check. Arrays up to this length are never considered too sparse.
     pub(super) sparse_safe: AtomicI32,
     pub(super) encode_max_depth: AtomicI32,
     pub(super) decode_max_depth: AtomicI32,
-    /// Encoding of infinities and NaN: 0 raises an error, 1 writes their names, 2 writes `null`.
+    /// How infinities and NaN are encoded: 0 = raise an error, 1 = write the value's name, 2 = write `null`.
     pub(super) encode_invalid: AtomicI32,
     /// Whether the decoder accepts infinities, NaN and hexadecimal numbers.
     pub(super) decode_invalid: AtomicBool,
@@ -44,7 +45,7 @@ impl Default for CjsonSettings {
     }
 }
 
-/// Adds the functions that get and set the settings.
+/// Adds the Lua functions for reading and changing the settings to `library`.
 pub(super) fn add_functions(lua: &Lua, library: &Table, settings: &Arc<CjsonSettings>) -> Result<()> {
     let add = |name, function: fn(&LuaArgs<'_>, &CjsonSettings) -> Result<Vec<Value>>| {
         let settings = Arc::clone(settings);
@@ -108,7 +109,7 @@ fn integer(args: &LuaArgs<'_>, number: usize, setting: &AtomicI32, min: i32, max
         // Keep the low 32 bits, like a cast to a C `int`.
         let value = args.integer(number)? as i32;
         if !(min..=max).contains(&value) {
-            // The error always refers to argument 1, as in lua-cjson.
+            // As in lua-cjson, the message always says argument 1, even if a different argument is out of range.
             return Err(args.error(1, &format!("expected integer between {min} and {max}")));
         }
         setting.store(value, Relaxed);
@@ -116,7 +117,8 @@ fn integer(args: &LuaArgs<'_>, number: usize, setting: &AtomicI32, min: i32, max
     Ok(Value::Number(f64::from(setting.load(Relaxed))))
 }
 
-/// Updates a boolean setting if a boolean, `on` or `off` is given, and returns the current value.
+/// Updates a boolean setting if an argument is given, and returns the current value. The argument may be a boolean or
+/// one of the strings `on` and `off`.
 fn switch(args: &LuaArgs<'_>, setting: &AtomicBool) -> Result<Value> {
     match args.value(1) {
         Value::Nil => {}

@@ -46,7 +46,7 @@ pub(super) struct Tokens<'a> {
     text: &'a [u8],
     /// Offset of the next token or whitespace.
     pub(super) position: usize,
-    /// Offset of the last token, or of the error in it.
+    /// Offset of the most recent token. If that token is invalid, this is the offset of the error.
     pub(super) start: usize,
     /// The content of the last string.
     pub(super) string: Vec<u8>,

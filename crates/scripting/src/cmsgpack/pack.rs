@@ -6,7 +6,8 @@ use crate::args::{LuaArgs, as_double};
 use crate::limits::MAX_OUTPUT;
 use crate::step_counter::{STEPS_PER_VALUE, StepCounter};
 
-/// Maximum nesting depth. Deeper tables are written as `nil`, because a table may contain itself.
+/// Maximum nesting depth. Tables nested more deeply are written as `nil`. Without a limit, a table that contains itself
+/// would cause endless recursion.
 const MAX_NESTING: usize = 16;
 /// Maximum number of arguments. Lua 5.1 gives a function 8000 stack slots, and Redis reserves two per argument.
 const MAX_ARGUMENTS: usize = 4000;
@@ -29,8 +30,10 @@ pub(super) fn pack(args: &LuaArgs<'_>) -> Result<Value> {
     args.lua().create_string(packer.out).map(Value::String)
 }
 
-/// State of one `pack` call. Its methods return errors without a script location, because the calling Lua function is
-/// not visible during an mlua table iteration. `pack` adds the location afterwards.
+/// State of one `pack` call.
+///
+/// Errors from these methods have no script location, and `pack` adds the location afterwards. The methods cannot
+/// determine it, because the calling Lua function is not visible while mlua iterates over a table.
 struct Packer<'a> {
     out: Vec<u8>,
     pace: StepCounter<'a>,
@@ -77,7 +80,8 @@ impl Packer<'_> {
         })
     }
 
-    /// Writes an array or map header: one byte for up to 15 entries, otherwise a `wide` tag and a 16- or 32-bit count.
+    /// Writes an array or map header. For up to 15 entries, the `narrow` tag and the count share one byte. Larger
+    /// counts use the tag `wide` with 16 bits, or the tag `wide + 1` with 32 bits.
     fn header(&mut self, entries: usize, narrow: u8, wide: u8) {
         match entries {
             0..=15 => self.out.push(narrow | entries as u8),
@@ -95,11 +99,12 @@ impl Packer<'_> {
         }
     }
 
-    /// Writes a number. Whole numbers use the shortest integer type. Others use a 32-bit float if that is exact.
+    /// Writes a number. A whole number uses the smallest integer type that fits. Any other number uses a 32-bit float
+    /// if no precision is lost, and a 64-bit float otherwise.
     fn number(&mut self, number: f64) {
         let integer = number as i64;
-        // Exclude `i64::MAX`. The number 2^63 saturates to that value and converts back to 2^63, so it would wrongly
-        // pass the round-trip check.
+        // 2^63 does not fit in an `i64`, but would pass the round-trip check: the cast saturates to `i64::MAX`, which
+        // rounds back to 2^63. Exclude that case explicitly.
         if integer as f64 == number && integer != i64::MAX {
             self.integer(integer);
         } else if f64::from(number as f32) == number {
@@ -129,7 +134,7 @@ impl Packer<'_> {
     }
 }
 
-/// Returns the number of entries, and whether the keys run exactly from 1 to that number.
+/// Returns the table's number of entries `n`, and a flag that is true if the keys are exactly 1 to `n`.
 fn count(table: &Table) -> Result<(usize, bool)> {
     let (mut entries, mut only_indices, mut max) = (0, true, 0.0);
     table.for_each(|key: Value, _: Value| {

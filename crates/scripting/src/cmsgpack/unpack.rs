@@ -1,12 +1,14 @@
-//! Decodes MessagePack into Lua values. Nested values are kept on an explicit stack, so malicious nesting cannot
-//! overflow the native stack. Tables grow with the actual input, not with the length that a header claims.
+//! Decodes MessagePack into Lua values. The decoder uses its own stack instead of recursing, so maliciously deep
+//! nesting cannot overflow the native stack. The lengths in headers are not trusted, so tables grow only as their
+//! elements are decoded.
 
 use mlua::{Lua, MultiValue, Result, Table, Value};
 
 use crate::args::{LuaArgs, MAX_RESULTS};
 use crate::step_counter::{STEPS_PER_VALUE, StepCounter};
 
-/// Maximum nesting depth. Each level holds Lua references, and mlua supports only a limited number of them.
+/// Maximum nesting depth. Each nesting level needs references to Lua values, and mlua limits the total number of
+/// references.
 const MAX_NESTING: usize = 3000;
 
 /// Unpacks all values in the input.
@@ -20,7 +22,8 @@ pub(super) fn unpack_one(args: &LuaArgs<'_>) -> Result<MultiValue> {
     unpack_some(args, 1, offset)
 }
 
-/// Unpacks up to the number of values given by the second argument. Returns the next offset, followed by the values.
+/// Implements `cmsgpack.unpack_limit`. The second argument is the maximum number of values to unpack. Returns the next
+/// offset, followed by the values.
 pub(super) fn unpack_limit(args: &LuaArgs<'_>) -> Result<MultiValue> {
     let limit = args.integer(2)?;
     let offset = args.integer_or(3, 0)?;
@@ -32,7 +35,7 @@ pub(super) fn unpack_limit(args: &LuaArgs<'_>) -> Result<MultiValue> {
 fn unpack_some(args: &LuaArgs<'_>, limit: i64, offset: i64) -> Result<MultiValue> {
     let input = args.string(1)?;
     let input = input.as_bytes();
-    // Error messages truncate each number to 32 bits, as in Redis.
+    // As in Redis, numbers shown in error messages are truncated to 32 bits.
     let length = input.len() as i32;
     let (Ok(wanted), Ok(start)) = (usize::try_from(limit), usize::try_from(offset)) else {
         let shown = offset as i32;
@@ -59,12 +62,13 @@ fn unpack_some(args: &LuaArgs<'_>, limit: i64, offset: i64) -> Result<MultiValue
         match reader.value() {
             Ok(value) => results.push(value),
             Err(UnpackError::Malformed(reason @ MalformedMsgpack::BadKey(_))) => {
-                // Omit the script location, because this error comes from the table assignment rather than from the
-                // library call.
+                // An invalid key is an error of the Lua table assignment, not of the library function. The message
+                // therefore has no script location.
                 return Err(mlua::Error::RuntimeError(reason.text().to_owned()));
             }
             Err(UnpackError::Malformed(reason)) => return Err(args.raise(reason.text())),
-            // Each table or string result needs an mlua reference, and these have the same limit as the Lua stack.
+            // mlua has run out of references. Each returned table or string needs a reference, and the number of
+            // references is limited by the size of the Lua stack.
             Err(UnpackError::Lua(mlua::Error::StackError)) => {
                 return Err(args.raise(MalformedMsgpack::TooManyResults.text()));
             }
@@ -164,7 +168,7 @@ impl MsgpackReader<'_> {
                     None
                 }
             };
-            // Add each completed value to its parent, which may in turn complete the parent.
+            // Add the completed value to its parent table. If the parent is now complete too, repeat one level up.
             loop {
                 let Some(innermost) = open.last_mut() else {
                     return Ok(done.expect("nothing is open, so a value was complete"));

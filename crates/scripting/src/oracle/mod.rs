@@ -1,6 +1,7 @@
-//! Compares the libraries with those of a real `redis-server`, using fixed and random expressions. Both sides format
-//! results with the same script. Ignored by default; run with `cargo test -p holdfast-scripting --lib oracle --
-//! --ignored`.
+//! Compares Holdfast's Lua libraries with a real `redis-server` by evaluating fixed and random expressions in both.
+//! Both sides format their results with the same script.
+//!
+//! Ignored by default; run with `cargo test -p holdfast-scripting --lib oracle -- --ignored`.
 
 mod random;
 mod server;

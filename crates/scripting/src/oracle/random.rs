@@ -54,8 +54,8 @@ fn value(rng: &mut SmallRng, depth: u32) -> String {
             let key = |rng: &mut SmallRng| match rng.random_range(0..4) {
                 0 => rng.random_range(-2..25).to_string(),
                 1 => pick(rng, &["1.5", "2^31", "2^31-1", "2^32", "1e300", "true", "-1e15"]).into(),
-                // Keep keys short, because long keys would give a different table order than in Redis. Redis's Lua
-                // hashes every byte of a long string, while Holdfast's Lua hashes every other byte.
+                // Keep table keys short. Redis's Lua hashes every byte of a long string, but Holdfast's Lua hashes only
+                // every second byte. Tables with long keys would therefore iterate in a different order.
                 _ => literal(text(rng).get(..8).unwrap_or_default()),
             };
             let pair = |rng: &mut SmallRng| format!("[{}] = {}", key(rng), value(rng, depth - 1));
@@ -188,7 +188,7 @@ fn number_text(rng: &mut SmallRng) -> Vec<u8> {
         .collect()
 }
 
-/// Returns generated text with a few bytes changed, removed or inserted.
+/// Generates text with `make`, then corrupts it by changing, removing or inserting a few bytes.
 fn broken(rng: &mut SmallRng, make: fn(&mut SmallRng, u32) -> Vec<u8>) -> Vec<u8> {
     let mut bytes = make(rng, 3);
     for _ in 0..rng.random_range(1..3) {

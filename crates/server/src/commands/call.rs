@@ -53,8 +53,8 @@ pub struct Call<'a, 'k> {
 pub type ServerHandler = fn(&mut Call<'_, '_>, Args<'_>) -> ServerResult;
 
 impl<'k> Call<'_, 'k> {
-    /// Blocks the client until a background job calls [`blocking::unblock`] with the returned waiter.
-    /// The handler must return the returned flow.
+    /// Blocks the client until a background job finishes. Returns a waiter and a `Flow`. The job must pass the waiter
+    /// to [`blocking::unblock`], and the command handler must return the `Flow`.
     pub fn wait_for_job(&self) -> (Arc<Waiter>, Flow) {
         let session = &*self.session;
         let muted = session.replies != Replies::On;

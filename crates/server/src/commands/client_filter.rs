@@ -1,7 +1,8 @@
 //! Connection filters for CLIENT LIST and CLIENT KILL: <https://valkey.io/commands/client-list/>. Redis supports TYPE,
-//! ID, USER, ADDR, LADDR, SKIPME and MAXAGE. The other filters come from Valkey, as does combining filters in LIST.
+//! ID, USER, ADDR, LADDR, SKIPME and MAXAGE. The other filters come from Valkey. Using several filters in one CLIENT
+//! LIST is also a Valkey extension.
 //!
-//! A connection must match every filter. A repeated filter replaces the earlier one.
+//! A connection must match every filter. If a filter is given twice, the last value is used.
 
 use std::sync::atomic::Ordering;
 
@@ -31,7 +32,8 @@ enum Field {
     Idle,
 }
 
-/// All filters except ID and SKIPME: the keyword, the attribute checked, and whether a `NOT-` form exists.
+/// All filters except ID and SKIPME. Each row has the keyword, the client attribute to check, and whether a `NOT-` form
+/// exists.
 const FIELDS: &[(&str, Field, bool)] = &[
     ("TYPE", Field::Type, true),
     ("USER", Field::User, true),

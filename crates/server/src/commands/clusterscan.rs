@@ -1,14 +1,18 @@
-//! CLUSTERSCAN: scans the keys of the whole cluster, even while slots move and nodes fail over:
-//! <https://valkey.io/commands/clusterscan/>. The cursor's hash tag routes the client to the right node.
+//! CLUSTERSCAN: <https://valkey.io/commands/clusterscan/>. Scans the keys of the whole cluster, even during slot
+//! migrations and failovers. The cursor contains a hash tag, which routes the client to the right node.
 //!
 //! ```text
 //! cursor:   fingerprint-{tag}-within.step.last      0-{tag}-0: start a new range at the tag's slot
 //! ```
 //!
-//! A scan covers a range of consecutive slots owned by one node, from the tag's slot to `last`. The keyspace shards
-//! that hold them are visited in order (`step`). If a slot moves away mid-scan, the range ends before it, and a new
-//! range starts at that slot on its new owner. If the fingerprint belongs to another process, the scan restarts at the
-//! tag's slot. Keys may therefore be returned twice, but no key that existed throughout the scan is missed.
+//! The scan proceeds in ranges of consecutive slots that belong to one node. A range starts at the tag's slot and ends
+//! at slot `last`. The shards that hold these slots are scanned in order, and `step` counts the finished shards.
+//!
+//! If a slot moves to another node during the scan, the current range ends just before that slot. The next range starts
+//! at that slot, on the new owner.
+//!
+//! The fingerprint identifies the process that issued the cursor. Any other process restarts the range at the tag's
+//! slot. A key may therefore be returned twice, but a key that exists throughout the scan is never missed.
 //!
 //! Must not know: how nodes agree.
 
@@ -58,9 +62,9 @@ const CLUSTERSCAN: ServerCommand = ServerCommand {
 /// The position of a scan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Cursor {
-    /// Identifies the process that issued the table cursor. 0 at the start of a range.
+    /// The fingerprint of the process that issued the cursor, or 0 at the start of a slot range.
     fingerprint: u64,
-    /// The hash tag's slot, which is the first of the range.
+    /// The first slot of the range. The cursor's hash tag maps to this slot.
     slot: u16,
     /// The cursor within the current shard's table.
     within: u64,
@@ -148,7 +152,8 @@ fn tags() -> &'static [String] {
     })
 }
 
-/// Returns this process's cursor fingerprint. It is needed because table scan order depends on per-process hashing.
+/// Returns the fingerprint that identifies this process in cursors. Each process hashes keys differently, so a table
+/// position is valid only in the process that issued it.
 fn fingerprint(keyspace: &Keyspace) -> u64 {
     (keyspace.table_hash(b"whose cursor is it?") & 0xff_ffff).max(1)
 }
@@ -258,7 +263,7 @@ impl Walk<'_> {
         keys: &mut Reply,
     ) -> Result<Visited, ServerError> {
         if !serves_whole(view, self.at.slot) {
-            // The scan would miss keys that have already migrated.
+            // Refuse to scan a migrating slot, because the scan would miss the keys that have already moved.
             return Err(ServerError::new(
                 "TRYAGAIN Keys of the slot are migrating to another node",
             ));

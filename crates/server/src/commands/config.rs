@@ -176,10 +176,10 @@ fn set(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         let wide = wide.into_iter().filter_map(named).collect();
         return agreed::settings::set(call, wide, own.iter().any(|(name, _)| password(name)));
     }
-    // Starting a snapshot needs locks that EXEC already holds.
+    // A snapshot cannot start inside EXEC, because it needs the shard locks that EXEC holds.
     let may_cut = call.locked.is_none();
     set_here(&server, &pairs, local, may_cut)?;
-    // The caller's own next command sees the change, even within one pipeline.
+    // Reload the worker's settings, so that the client's next command sees the change even within the same pipeline.
     call.w.refresh();
     call.ok()
 }
@@ -203,8 +203,8 @@ fn set_here(
         Ok(())
     };
     set(pairs)?;
-    // Wait for the AOF to start only now that the configuration lock is released. Do not wait inside EXEC, because the
-    // AOF's snapshot may need the locks that EXEC holds.
+    // Wait for the AOF to start. This must happen after the configuration lock has been released. Skip the wait inside
+    // EXEC, because the AOF's snapshot may need the locks that EXEC holds.
     if may_cut
         && !before.is_empty()
         && let Err(reason) = server.persistence.aof.wait_for_begin()
@@ -217,8 +217,8 @@ fn set_here(
     Ok(())
 }
 
-/// Returns the current values of the directives in a CONFIG SET, for a rollback. Only a change to `appendonly` can need
-/// this rollback, so the list is empty otherwise.
+/// Returns the current values of the directives in `pairs`, so that CONFIG SET can restore them if the AOF fails to
+/// start. Returns an empty list unless `pairs` includes `appendonly`.
 fn values_of<'n>(server: &Server, pairs: &[(&'n [u8], &[u8])]) -> Vec<(&'n [u8], Arc<[u8]>)> {
     let known = |(name, _): &(&'n [u8], &[u8])| Some((*name, Param::find(name)?));
     let params: Vec<_> = pairs.iter().filter_map(known).collect();
@@ -229,7 +229,7 @@ fn values_of<'n>(server: &Server, pairs: &[(&'n [u8], &[u8])]) -> Vec<(&'n [u8],
     params.into_iter().map(value).collect()
 }
 
-/// Applies the side effects that can fail. On failure, the configuration is left unchanged.
+/// Applies the changed directives whose side effects can fail. If one fails, the configuration is left unchanged.
 fn apply_fallible(server: &Arc<Server>, changed: &[Param], may_cut: bool) -> Result<(), (Param, String)> {
     for &param in changed {
         match param {
@@ -264,7 +264,8 @@ fn apply_fallible(server: &Arc<Server>, changed: &[Param], may_cut: bool) -> Res
     Ok(())
 }
 
-/// Changes the directory for new files. Refused while the AOF is enabled, because its files must stay together.
+/// Changes the working directory, where new files are created. Fails while the AOF is enabled, because all AOF files
+/// must stay in one directory.
 fn enter_dir(server: &Server) -> Result<(), String> {
     if server.engine.config.flag(Param::Appendonly) {
         return Err("the append only file is in the old directory: turn it off first".to_owned());
@@ -285,8 +286,8 @@ fn rebind(server: &Server, param: Param) -> Result<(), (Param, String)> {
     })
 }
 
-/// Applies the side effects that cannot fail. Workers reload sizes and limits automatically when the configuration
-/// version changes.
+/// Applies a changed directive to the running server. Handles only the side effects that cannot fail. Size settings and
+/// limits that workers cache need no action here, because workers reload them whenever the configuration changes.
 fn apply(server: &Server, param: Param) {
     match param {
         Param::Loglevel => logging::set_level(LogLevel::from_code(server.engine.config.int(param))),

@@ -351,7 +351,7 @@ mod tests {
         desk.run(&mut other, "MULTI\nSET hot x\nMSET a 1 b 2\nEXEC");
         let found = desk.run(&mut s, "HOTKEYS GET");
         assert!(found.contains("$15 tracking-active :1 "), "{found}");
-        // Request and reply sizes: 22 and 5 bytes for GET, 29 and 5 for SET.
+        // The GET request is 22 bytes and the SET request is 29 bytes. Each reply is 5 bytes.
         assert!(found.contains("by-net-bytes *4 $3 hot :61 $1 "), "{found}");
         assert_eq!(desk.run(&mut s, "HOTKEYS STOP\nGET hot"), "+OK $1 x ");
         let found = desk.run(&mut s, "HOTKEYS GET");

@@ -5,8 +5,8 @@ use std::fmt::Write;
 
 use holdfast_engine::observe::latency::{LatencyEvent, Sample, Series};
 
-/// Vertical resolution of a graph: the number of rows, and the characters for the levels within a row, from low to
-/// high.
+/// Vertical resolution of a graph. `ROWS` is the number of text rows. `MARKS` are the characters that show a low,
+/// middle or high value within a row.
 const ROWS: usize = 4;
 const MARKS: [char; 3] = ['_', '-', '`'];
 const LINE_WIDTH: usize = 80;

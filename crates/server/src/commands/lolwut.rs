@@ -1,4 +1,5 @@
-//! LOLWUT: prints a picture and the version. The picture shows kelp, which holds fast to a rock in the waves.
+//! LOLWUT: prints a picture and the server version. The picture shows kelp, whose root-like anchor is called a
+//! holdfast.
 
 use holdfast_commands::args::Args;
 use holdfast_commands::error::CmdError;

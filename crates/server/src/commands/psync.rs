@@ -86,8 +86,8 @@ fn psync(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         if server.replication.follower.is_up()
             && u64::try_from(offset).is_ok_and(|first| first > first_wanted(has))
         {
-            // Retry later, because the end of the old primary's stream is still in flight. The replication link closes
-            // once that data has arrived.
+            // Retry the command later, because the last part of the old primary's stream has not arrived yet. The
+            // replication link closes once all of the stream has arrived.
             return Ok(Flow::Paused(args.frame().to_owned()));
         }
         take_over(call, args.get(1))?;
@@ -126,8 +126,11 @@ fn sync(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     attach(call, args, PsyncRequest::Everything, true)
 }
 
-/// Returns `true` if this cluster node acts as a primary but has no lease or does not know its role yet. Syncing from
-/// such a node is unsafe. It may have restarted empty, and the requesting replica may be about to replace it.
+/// Returns `true` if this cluster node acts as a primary but cannot be sure that it is one. This is the case if the
+/// node has no lease or has not learned its role yet.
+///
+/// A replica must not sync from such a node. The node may have restarted without its data, and the replica may be about
+/// to be promoted in its place.
 fn is_doubtful(server: &Server) -> bool {
     if !server.engine.config.flag(Param::ClusterEnabled) || server.engine.role.is_replica() {
         return false;
@@ -136,8 +139,8 @@ fn is_doubtful(server: &Server) -> bool {
     !server.cluster.get().is_some_and(serves)
 }
 
-/// Checks that this node has the node id that the replica expects, if the replica sent an id. The address may
-/// previously have belonged to another node.
+/// If the replica sent the node id of its expected primary, checks that the id belongs to this node. The replica may be
+/// looking for another node that used to have this address.
 fn check_node(server: &Server, who: Option<&Introduction>) -> Result<(), ServerError> {
     let Some(wanted) = who.and_then(|who| who.primary.as_deref()) else {
         return Ok(());

@@ -260,7 +260,8 @@ fn confirm(reply: &mut Reply, what: &str, name: Option<&[u8]>, count: usize) {
     reply.int(count as i64);
 }
 
-/// Sends confirmations even if CLIENT REPLY has turned replies off, because they count as messages.
+/// Sends subscribe and unsubscribe confirmations even if CLIENT REPLY has turned replies off. Confirmations count as
+/// Pub/Sub messages, not as replies.
 fn send_if_muted(call: &mut Call<'_, '_>, from: usize) {
     if call.session.replies != Replies::On && call.locked.is_none() {
         call.session.client.send(&call.w.reply.as_bytes()[from..]);
@@ -281,8 +282,9 @@ pub(super) fn subscribe(call: &mut Call<'_, '_>, args: Args<'_>, kind: &Subscrip
     send_if_muted(call, from);
     call.session.note_subscriptions();
     if !call.session.is_unrestricted() {
-        // Check permissions again after subscribing. A concurrent ACL change first revokes the permission and then
-        // looks for subscribers. So either this check fails, or the ACL change finds this subscription.
+        // Check the permissions again after subscribing, in case an ACL change is running concurrently. Such a change
+        // first revokes the permission and then looks for subscribers. If it looked too early to find this
+        // subscription, this check sees the revoked permission.
         let user = call.session.login.user();
         let is_pattern = kind.subscribe == PATTERNS.subscribe;
         if !args.from(1).all(|name| user.may_listen(name, is_pattern)) {
@@ -324,9 +326,10 @@ pub(super) fn unsubscribe(call: &mut Call<'_, '_>, args: Args<'_>, kind: &Subscr
     Ok(Flow::Continue)
 }
 
-/// The Sentinel discovery channel. Its messages are not replicated, because sentinels publish to each server directly.
-/// During a failover, replicating them could move other replicas past the promoted replica's offset and force a full
-/// sync.
+/// The Sentinel discovery channel. Its messages need no replication, because sentinels publish to each server directly.
+///
+/// Replicating them would also be harmful during a failover. The messages could advance the other replicas' offsets
+/// past the offset of the promoted replica, which would force full syncs.
 const SENTINELS: &[u8] = b"__sentinel__:hello";
 
 fn publish(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {

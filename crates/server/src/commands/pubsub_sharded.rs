@@ -45,8 +45,8 @@ const SSUBSCRIBE: ServerCommand = ServerCommand {
             ));
         }
         let flow = subscribe(call, args, &SHARD_CHANNELS);
-        // A view change unsubscribes clients from the channels of moved slots. If the view changed during this command,
-        // the new subscription may have been missed.
+        // When a slot moves, clients are unsubscribed from its channels. If the cluster view changed during this
+        // command, that cleanup may have missed the new subscription, so repeat it for this client.
         if call.w.router.as_ref().is_some_and(|router| !router.is_current()) {
             react::send_away(&call.session.client);
         }

@@ -125,7 +125,8 @@ fn refuse_during_failover(server: &Server) -> Result<(), ServerError> {
     }
 }
 
-/// Logs the transaction's earlier writes now, because they belong to the replication history before the role change.
+/// Logs the writes that the current transaction has made so far. This must happen before the role changes, because the
+/// writes belong to the old replication history.
 fn log_what_was_done(call: &mut Call<'_, '_>) {
     if call.w.transaction.is_some() {
         call.with_all(|all, w| execute::end_transaction(w, all));

@@ -1,7 +1,7 @@
 //! SAVE, BGSAVE, LASTSAVE, BGREWRITEAOF: <https://redis.io/commands/bgsave>.
 //!
-//! None of them blocks other clients: they write a snapshot taken at the time of the command. SAVE replies once the
-//! file is complete.
+//! These commands do not block other clients. A file is written from a snapshot of the data at the time of the command.
+//! SAVE replies once the file is complete.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

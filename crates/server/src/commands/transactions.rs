@@ -130,7 +130,7 @@ fn watch(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
 }
 
 fn unwatch(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
-    // Inside EXEC the locks are already held, and EXEC unwatches the keys anyway.
+    // Do nothing inside EXEC. Unwatching needs locks that EXEC already holds, and EXEC unwatches the keys anyway.
     if call.locked.is_none() {
         call.session.unwatch();
     }
@@ -222,7 +222,8 @@ fn exec(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             }
             execute::end_transaction(call.w, &mut locked);
             if call.w.router.is_some() && multi.queue.iter().any(|(entry, _)| !entry.spec.keys.is_empty()) {
-                // Treat every command that is not read-only as a write, because a script may have written.
+                // Treat every command without the READONLY flag as a write. This includes scripts, which may have
+                // modified data.
                 let writes = multi.queue.iter().any(|(entry, _)| !entry.is(Flags::READONLY));
                 admission::confirm_reply(call.w, call.entry, &args.frame(), mark, writes);
             }
@@ -235,7 +236,8 @@ fn exec(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         )
     };
     if multi.queue.iter().any(|(entry, _)| ends_subscription(entry)) {
-        // A client-side caching invalidation must not arrive before the values that EXEC read.
+        // Deliver pending messages before the EXEC reply, unless the client uses tracking. With tracking, the messages
+        // may include an invalidation, which must not arrive before the values that EXEC read.
         if !call.session.tracks {
             call.deliver_mail(begin);
         }

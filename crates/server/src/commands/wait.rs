@@ -134,8 +134,8 @@ fn wait_for(
         muted: session.replies != Replies::On,
     };
     let waiter = engine.blocking.enter_for_acks(&engine, &session.client, &blocked);
-    // Check the role and the AOF setting again. A change to either cancels all waits, but would have missed this waiter
-    // if it happened before the waiter was registered.
+    // Check the role and the AOF setting again now that the waiter is registered. Changing either of them cancels only
+    // the waiters that are already registered, so a change just before the registration would have missed this waiter.
     let gone = if engine.role.is_replica() {
         Some(ON_A_REPLICA)
     } else if local.is_some_and(|n| n > 0) && !engine.config.flag(Param::Appendonly) {

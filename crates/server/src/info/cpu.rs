@@ -1,5 +1,5 @@
-//! The `# CPU` section of INFO. No worker is the main thread, so the "main thread" fields describe the worker that runs
-//! INFO.
+//! The `# CPU` section of INFO. Commands run on several workers and not on the main thread, so the "main thread" fields
+//! describe the worker that runs INFO.
 
 use nix::sys::resource::{Usage, UsageWho};
 use nix::sys::time::{TimeVal, TimeValLike};

@@ -13,7 +13,7 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
             gauge("avg_ttl", Milliseconds, sum.checked_div(count).unwrap_or(0))
                 .help("Mean time to live of a sample of keys."),
         ];
-        // Add Redis 7.4's `subexpiry` only if it is non-zero. Otherwise the line matches Redis 7.2.
+        // Omit Redis 7.4's `subexpiry` field when it is 0, so that the line matches Redis 7.2.
         if db.subexpiry > 0 {
             rows.push(gauge("subexpiry", Number, db.subexpiry).help("Hashes with fields that expire."));
         }

@@ -102,7 +102,7 @@ impl InfoLines {
     }
 }
 
-/// A row that still lacks its help text. The separate type makes a missing help text a compile error.
+/// A row that has no help text yet. It is a separate type, so that forgetting the help text causes a compile error.
 pub(super) struct UndescribedRow(InfoRow);
 
 impl UndescribedRow {

@@ -76,8 +76,8 @@ pub struct Snapshot<'a> {
 const TTL_SAMPLES: i64 = 32;
 
 impl<'a> Snapshot<'a> {
-    /// Collects all statistics. `locked` holds all shards if the caller has already locked them; otherwise they are
-    /// locked one at a time.
+    /// Collects all statistics. A caller that already holds all shard locks passes them in `locked`. Otherwise this
+    /// function locks the shards one at a time.
     pub fn take(server: &'a Server, w: &mut Worker, locked: Option<&mut Locked<'_>>) -> Self {
         w.end_batch();
         let mut databases = vec![Database::default(); server.engine.keyspace.databases() as usize];

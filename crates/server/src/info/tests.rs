@@ -41,7 +41,8 @@ const REDIS: &[(&str, &str)] = &[
     ("Cluster", "cluster_enabled"),
 ];
 
-/// Returns the names of the single fields in `section` on a new server.
+/// Returns the field names that a new server reports in an INFO section. Skips grouped lines such as
+/// `db0:keys=1,expires=0`.
 fn field_names(section: &str) -> Vec<String> {
     let Ok(Invocation::Run { config }) = crate::parse_command_line(&[], &mut std::io::empty()) else {
         panic!("the command line starts no server");

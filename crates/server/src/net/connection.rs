@@ -1,8 +1,9 @@
-//! The per-connection task. It reads, executes everything it has read, and writes once. It also waits for keys, for a
-//! pause to end, and for messages from other threads.
+//! The task that serves one client connection. It reads from the socket, executes all received commands, and sends
+//! their replies in one write. It also handles blocked commands, client pauses and messages from other threads.
 //!
-//! An idle connection owns no buffer: reading, executing and writing happen within one poll, using the worker's
-//! buffers. The connection keeps only unsent output and input that cannot be executed yet, both within limits.
+//! An idle connection owns no buffer. It borrows the worker's buffers, which is possible because reading, executing and
+//! writing happen within one poll. The connection itself stores only unsent output and input that cannot be executed
+//! yet. Both are limited in size.
 
 mod sending;
 mod waiting;
@@ -31,13 +32,13 @@ use crate::net::output::Output;
 use crate::server::Server;
 use waiting::Waiting;
 
-/// Reply bytes that may accumulate within a batch before they are sent.
+/// Replies are sent in the middle of a batch once they total this many bytes.
 const BATCH_REPLY_BYTES: usize = 1 << 20;
 /// Bytes of buffered input to execute before yielding to other connections.
 const BACKLOG_STEP: usize = 256 << 10;
 /// Maximum buffered input for a client that has yet to authenticate, in bytes.
 const UNAUTHENTICATED_INPUT: usize = 2 * READ_BUFFER;
-/// Size above which a buffer is freed after use, in bytes.
+/// A buffer larger than this many bytes is freed after use.
 const MAX_KEPT_BUFFER_BYTES: usize = 256 << 10;
 
 /// A client connection, driven as a future by its worker.
@@ -48,9 +49,11 @@ pub struct Connection {
     session: Session,
     /// Output not yet written to the socket.
     out: Output,
-    /// `Some` if the worker's reply buffer contains mailbox messages; `Some(true)` if they may reflect a write.
+    /// `None` if the worker's reply buffer contains no messages from the client's mailbox. Otherwise, whether those
+    /// messages may depend on a write.
     mail: Option<bool>,
-    /// The reply gate's era when the waiting replies were produced. Each role change starts a new era.
+    /// The era in which the waiting replies were produced. The era is a counter in the reply gate that increases with
+    /// each role change.
     era: u64,
     /// Input that has not been executed yet, starting at `taken`.
     backlog: Vec<u8>,
@@ -120,7 +123,8 @@ impl Connection {
                 if self.session.client.overflowed() {
                     self.note_overflow(self.session.client.mail_len());
                 } else if self.session.client.has_mail() {
-                    // Still deliver messages queued before the kill, as far as the socket accepts them.
+                    // Try to deliver the messages that were queued before the client was killed. Send only as much as
+                    // the socket accepts immediately.
                     self.take_mail();
                 }
                 let _last_words = self.poll_flush(cx);
@@ -167,7 +171,8 @@ impl Connection {
                 if self.poll_read_ahead(cx).is_ready() {
                     return Poll::Ready(());
                 }
-                // Any mailbox message that arrived in the meantime has already woken this task.
+                // There is no need to check the mailbox again, because a message that arrived in the meantime has
+                // already woken this task.
                 return Poll::Pending;
             }
             if self.pending() > self.output_high() {
@@ -256,12 +261,13 @@ impl Connection {
         });
     }
 
-    /// Executes commands until the input is used up or something else has to happen first.
+    /// Executes commands until the input is used up or the connection has to stop, for example because a command
+    /// blocks.
     fn run(&mut self, input: &mut &[u8], w: &mut Worker, cx: &mut Context<'_>) {
         let client = Arc::clone(&self.session.client);
         client.last_active_ms.store(w.steady_ms, Ordering::Relaxed);
         if client.has_mail() {
-            // Messages queued before these commands arrived must precede their replies.
+            // Send the queued messages first, because they were queued before these commands arrived.
             let mut mail = w.reply.take();
             self.note_mail(client.take_mail(&mut mail));
             w.reply.raw(&mail);
@@ -293,8 +299,8 @@ impl Connection {
         self.session.client.set_flag(flag::CLOSE_AFTER_REPLY, true);
     }
 
-    /// Keeps reading while commands cannot be executed, to detect a disconnect and avoid stalling the sender. Returns
-    /// `Ready` when the connection is finished.
+    /// Reads and buffers input while commands cannot be executed. This detects a disconnect, and keeps the client from
+    /// stalling as it sends. Returns `Ready` when the connection is finished.
     fn poll_read_ahead(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if self.eof {
             return if self.pending() == 0 {
@@ -340,7 +346,8 @@ impl Connection {
         }
     }
 
-    /// Publishes a closing connection's counters directly, because an otherwise idle worker would not publish them.
+    /// Adds a closing connection's counters directly to the server's statistics. Adding them to the worker's counters
+    /// is not enough, because an idle worker does not publish its counters.
     fn count(&self, mut counters: Counters) {
         let engine = &self.session.engine;
         engine.stats.add(engine.threads, &mut counters);

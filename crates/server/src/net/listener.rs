@@ -20,8 +20,8 @@ use crate::net::connection::{self, Connection};
 use crate::panic_report::AbortOnPanic;
 use crate::server::Server;
 
-/// Stack size of a worker, in bytes. Lua lets a script nest 200 C function calls, some of which have buffers on the
-/// stack.
+/// Stack size of a worker thread, in bytes. The stack must be large because a Lua script can nest 200 C function calls,
+/// and some of those functions keep buffers on the stack.
 const WORKER_STACK: usize = 8 << 20;
 
 /// An accepted connection being handed to a worker.
@@ -84,8 +84,8 @@ fn start_worker(
             });
             work(server, receiver, count).await;
         });
-        // Keep connections open until the process exits, as Redis does. By the time a client that sent SHUTDOWN sees
-        // its connection close, the port and files are free.
+        // Leak the runtime, so that connections stay open until the process exits, as in Redis. When the connection
+        // closes after SHUTDOWN, the client can then be sure that the port and the files are free.
         std::mem::forget(runtime);
     })?;
     let handle = WorkerHandle {
@@ -141,7 +141,7 @@ impl Drop for ConnectionCount {
     }
 }
 
-/// Performs the TLS handshake with a timeout. The connection counts as a client from the start.
+/// Performs the TLS handshake with a timeout. The connection already counts as a client during the handshake.
 async fn shake_hands(
     server: &Arc<Server>,
     stream: std::net::TcpStream,
@@ -242,8 +242,8 @@ pub async fn accept_unix(server: Arc<Server>, listener: UnixListener, workers: V
     }
 }
 
-/// Backs off after a failed accept. The usual cause is a lack of file descriptors, and some may be closed by the next
-/// attempt.
+/// Waits briefly after `accept` has failed. The usual cause is a lack of file descriptors, and the wait gives other
+/// connections time to close.
 async fn accept_failed(error: &io::Error) {
     tracing::warn!(%error, "cannot accept a connection");
     tokio::time::sleep(Duration::from_millis(100)).await;

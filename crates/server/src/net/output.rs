@@ -5,9 +5,10 @@
 //!              ^ sent        ^ free                ^ marks[0]            ^ marks[1]
 //! ```
 //!
-//! Replies are sent in order, so a reply with no dependency still waits for earlier replies. The reply gate can be
-//! stuck, which means that the AOF or the replicas cannot confirm writes. Replies to reads are then still sent, unless
-//! a reply to a write is waiting before them.
+//! Replies are sent in order. Even a reply that depends on no write must therefore wait for the replies before it.
+//!
+//! The reply gate is *stuck* when the AOF or the replicas cannot confirm writes. In that state, the reply to a read
+//! command is still sent, unless it is queued after the reply to a write command.
 //!
 //! Must not know: sockets, the meaning of the bytes.
 
@@ -16,7 +17,8 @@ use std::collections::VecDeque;
 use holdfast_engine::gate::Open;
 use holdfast_engine::memory;
 
-/// Size above which a connection's output buffer is freed after use, in bytes. Every connection has its own buffer.
+/// An output buffer larger than this many bytes is freed after use. The limit is small because every connection has its
+/// own buffer.
 const MAX_KEPT_BUFFER_BYTES: usize = 16 << 10;
 
 /// A connection's buffer of unsent output.
@@ -27,7 +29,8 @@ pub struct Output {
     /// The position in `bytes` up to which output may be sent.
     free: usize,
     marks: VecDeque<Mark>,
-    /// The log offset at which the reply gate will wake this connection, if it is registered.
+    /// The log offset that this connection has registered with the reply gate, if any. The gate wakes the connection on
+    /// reaching that offset.
     asked: Option<u64>,
     /// Buffer size last reported to [`memory::note_unsent`], in bytes.
     noted: usize,
@@ -50,8 +53,8 @@ impl Output {
         self.bytes.len() - self.sent
     }
 
-    /// Takes over a buffer without copying. Its first `sent` bytes have already been sent. There must be no other
-    /// output.
+    /// Uses `bytes` as the output buffer, without copying it. The first `sent` bytes have already been sent. The
+    /// current buffer must be empty.
     pub fn adopt(&mut self, bytes: Vec<u8>, sent: usize) {
         debug_assert!(self.bytes.is_empty(), "replies leave in order");
         self.bytes = bytes;
@@ -64,8 +67,8 @@ impl Output {
         &mut self.bytes
     }
 
-    /// Makes the bytes appended since the last mark wait for a log offset. If `wrote` is set, they wait even when the
-    /// gate is stuck.
+    /// Delays the bytes appended since the last mark until the reply gate reaches the log offset `offset`. If `wrote`
+    /// is `false`, the bytes are also released when the gate is stuck.
     pub fn mark(&mut self, offset: u64, wrote: bool) {
         let end = self.bytes.len();
         match self.marks.back_mut() {
@@ -75,7 +78,8 @@ impl Output {
         self.note_size();
     }
 
-    /// Marks the appended bytes as having no dependency. They wait only for earlier output.
+    /// Records that the newly appended bytes do not depend on any write. They can be sent as soon as all earlier output
+    /// is sent.
     pub fn settle(&mut self) {
         if self.marks.is_empty() {
             self.free = self.bytes.len();
@@ -83,7 +87,7 @@ impl Output {
         self.note_size();
     }
 
-    /// Reports the buffer size to the memory accounting, which excludes unsent replies from `maxmemory`.
+    /// Reports the buffer's size to the memory accounting, so that unsent replies do not count toward `maxmemory`.
     fn note_size(&mut self) {
         let size = self.bytes.capacity();
         if size != self.noted {
@@ -115,7 +119,7 @@ impl Output {
         old.bytes.split_off(old.sent)
     }
 
-    /// Forgets the offset registered with the gate, so that it is registered again.
+    /// Forgets which offset is registered with the reply gate, so that `to_ask` returns the offset again.
     pub fn ask_again(&mut self) {
         self.asked = None;
     }

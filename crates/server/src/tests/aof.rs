@@ -54,7 +54,7 @@ impl Run {
         words.filter_map(|word| word.parse().ok()).collect()
     }
 
-    /// Waits until all writes may be acknowledged. Returns `false` on a disk error.
+    /// Waits until the reply gate allows all writes so far to be acknowledged. Returns `false` on a disk error.
     fn synced(&self) -> bool {
         let server = &self.desk.server;
         let end = server.engine.log.end_offset();
@@ -66,14 +66,15 @@ impl Run {
                 return false;
             }
             if server.engine.config.appendfsync() != Appendfsync::Always {
-                // Commit inline, as a worker does before it sleeps.
+                // Commit the AOF on this thread, as a worker does before it sleeps.
                 server.persistence.aof.commit(&server.persistence, end);
             }
             std::thread::yield_now();
         }
     }
 
-    /// Writes consecutive numbers, each to two keys in one transaction. Returns `false` on a disk error.
+    /// Writes `count` consecutive numbers. Each number is written to two keys in one transaction. Returns `false` on a
+    /// disk error.
     fn write(&mut self, count: u32) -> bool {
         (0..count).all(|_| {
             let n = self.next;
@@ -93,7 +94,8 @@ impl Run {
         })
     }
 
-    /// Simulates a full sync replacing the data. The file then belongs to an old history and is abandoned.
+    /// Simulates a full sync that replaces the data. The server abandons the current AOF, because it belongs to the old
+    /// replication history.
     fn replace_log(&self) {
         let server = &self.desk.server;
         server.engine.log.start_at(10_000_000);
@@ -144,8 +146,8 @@ const COMMANDS: &[&str] = &[
     "no",
 ];
 
-/// Starts, writes, rewrites, writes and restarts, stopping if the disk fails. Returns the counts of acknowledged and
-/// written numbers.
+/// Starts a server, writes some numbers, rewrites the AOF and writes more numbers. Then restarts the server and repeats
+/// these steps. Stops early if the disk fails. Returns how many numbers were acknowledged and how many were written.
 fn campaign(fs: &Arc<dyn Fs>, words: &[&str]) -> (u32, u32) {
     let mut counts = (0, 0);
     for _ in 0..2 {
@@ -197,7 +199,8 @@ fn nothing_acknowledged_is_lost_wherever_the_machine_stops() {
     }
 }
 
-/// Simulates killing the process, but not the machine, before, during and after a disk failure.
+/// Simulates killing the process before, during and after a disk failure. The machine keeps running, so unsynced file
+/// data survives.
 #[test]
 fn without_syncs_nothing_acknowledged_is_lost_with_the_process() {
     for policy in ["everysec", "no"] {
@@ -346,8 +349,8 @@ fn a_log_that_begins_anew_is_followed_by_a_new_base() {
     assert_eq!(again.run("EXISTS other"), ":1 ");
 }
 
-/// A replica does a full sync, but its disk has no space for the new base. If promoted, it must not accept writes that
-/// a restart would lose.
+/// After a full sync, a replica has no disk space for the new AOF base file. If the replica is promoted, it must refuse
+/// writes, because a restart would lose them.
 #[test]
 fn without_a_base_for_new_data_writes_are_refused() {
     let disk = MemoryFs::new();
@@ -383,7 +386,8 @@ fn who_turns_a_file_off_that_has_no_base_may_write() {
     assert_eq!(run.run("CONFIG SET appendonly no\nSET a 1"), "+OK +OK ");
 }
 
-/// Guards against a deadlock with a role change, which writes the configuration while holding all shard locks.
+/// A role change updates the configuration while it holds all shard locks. To avoid a deadlock, turning on the AOF must
+/// not hold the configuration lock while it waits for the shards.
 #[test]
 fn a_file_that_is_turned_on_does_not_hold_the_configuration_while_it_waits_for_shards() {
     let run = Run::start(Arc::new(MemoryFs::new()), &[]).expect("it starts");
@@ -417,8 +421,8 @@ fn a_file_that_is_turned_on_does_not_hold_the_configuration_while_it_waits_for_s
     assert!(server.persistence.aof.state() != AofState::Off);
 }
 
-/// Guards against a deadlock: CONFIG SET may run inside EXEC, holding shard locks that another client needs to start
-/// the AOF's snapshot.
+/// CONFIG SET must not wait for an AOF that another client is turning on. Inside EXEC this would deadlock, because EXEC
+/// holds the shard locks that the AOF's snapshot needs.
 #[test]
 fn who_sets_something_else_does_not_wait_for_a_file_that_another_turns_on() {
     let mut run = Run::start(Arc::new(MemoryFs::new()), &[]).expect("it starts");
@@ -435,8 +439,8 @@ fn who_sets_something_else_does_not_wait_for_a_file_that_another_turns_on() {
     server.persistence.aof.wait_for_begin().expect("it begins");
 }
 
-/// Writes to a server that has a replica, then shuts it down cleanly. Returns the counts of acknowledged and written
-/// numbers, and the final log offset.
+/// Writes numbers to a server that keeps a replication backlog, then shuts the server down cleanly. Returns how many
+/// numbers were acknowledged, how many were written, and the final log offset.
 fn to_the_end(fs: Arc<dyn Fs>) -> (u32, u32, u64) {
     let Ok(mut run) = Run::start(fs, ALWAYS) else {
         return (0, 0, 0);

@@ -1,4 +1,4 @@
-//! Tests of the time that commands see, and of durations across wall clock adjustments.
+//! Tests which time commands see, and how durations behave when the wall clock is adjusted.
 
 use std::sync::Barrier;
 

@@ -25,7 +25,7 @@ struct Node {
     other: NodeId,
     /// Number of remaining lease checks that will succeed.
     lease: Arc<AtomicU64>,
-    /// Number of remaining checks that will report that this node may be lagging.
+    /// Number of upcoming checks that will report this node's view as possibly outdated.
     behind: Arc<AtomicU64>,
 }
 
@@ -229,7 +229,7 @@ fn a_slot_that_leaves_is_asked_for_where_its_keys_are() {
             ("GET a", ASK_A),
         ],
     );
-    // The key is gone locally while MIGRATE is sending it, but the target may still have it.
+    // Simulate a key that was deleted locally while MIGRATE was sending it. The target may still have a copy.
     let server = Arc::clone(&node.desk.server);
     let shard = server.engine.keyspace.shard_of(A);
     server
@@ -575,8 +575,9 @@ fn the_operator_is_told_what_cannot_be() {
 
 const LATE: &str = "-ERR The lease of this node expired while the command ran. The command may or may not have taken effect ";
 
-/// Expires the lease after 0, 1, 2, ... lease checks, until the command completes with the lease still valid. A write
-/// may be acknowledged only if it ran under the lease. If a write did not run, the reply must say so.
+/// Runs each command repeatedly, letting the lease expire after 0, 1, 2, ... lease checks. Stops once the command
+/// completes before the lease expires. A write may be acknowledged only if it ran while the lease was valid. If the
+/// write did not run, the reply must say so.
 #[test]
 fn nothing_is_acknowledged_when_the_lease_is_over() {
     let commands = [

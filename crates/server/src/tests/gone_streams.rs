@@ -19,7 +19,8 @@ enum Member {
     Waits,
 }
 
-/// Test cases: another client's commands, the outcome for XREADGROUP, and whether XREAD gets an entry.
+/// The test cases. Each row has the commands that another client runs, the expected result of the blocked XREADGROUP,
+/// and whether the blocked XREAD receives an entry.
 const WAYS: &[(&str, Member, bool)] = &[
     ("DEL k", NoGroup, false),
     ("UNLINK k", NoGroup, false),

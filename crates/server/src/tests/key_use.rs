@@ -1,4 +1,5 @@
-//! Tests the key positions that script analysis derives from the command declarations.
+//! Tests which arguments the script analysis treats as keys. The analysis derives these positions from the command
+//! declarations.
 
 use holdfast_engine::scripting::key_use::keys_of;
 use holdfast_scripting::KeyArgs;

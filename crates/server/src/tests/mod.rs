@@ -220,7 +220,7 @@ fn a_key_without_expiry_is_not_evicted_under_a_volatile_policy() {
     let mut s = desk.session();
     desk.run(&mut s, "SET stays v\nSET goes v EX 100");
     desk.w.policy = EvictionPolicy::VolatileLru;
-    // The candidate was sampled while it still had an expiry.
+    // Simulate a key that was chosen for eviction while it still had an expiry time.
     assert!(!execute::evict(&mut desk.w, 0, b"stays"));
     assert!(execute::evict(&mut desk.w, 0, b"goes"));
     desk.w.policy = EvictionPolicy::AllKeysLru;
@@ -302,7 +302,7 @@ fn nothing_goes_away_by_itself_while_clients_are_paused() {
     desk.run(&mut s, "CLIENT UNPAUSE");
     assert_eq!(desk.run(&mut s, "GET k\nDBSIZE"), "$-1 :0 ");
     assert!(desk.log().ends_with("$3 DEL $1 k "), "{}", desk.log());
-    // An admitted transaction keeps writing even after it has paused other clients.
+    // Once a transaction has started, it can still write after running CLIENT PAUSE WRITE.
     desk.run(&mut s, "SET k v PX 10");
     desk.ahead_ms = 2_000;
     let reply = desk.run(&mut s, "MULTI\nCLIENT PAUSE 100000 WRITE\nSET k w\nDBSIZE\nEXEC");
@@ -351,7 +351,7 @@ fn a_client_that_is_being_ended_is_given_nothing() {
     let (mut slow, mut patient, mut pusher) = (desk.session(), desk.session(), desk.session());
     assert_eq!(desk.run(&mut slow, "BLPOP k 0"), "");
     assert_eq!(desk.run(&mut patient, "BLPOP k 0"), "");
-    // Simulate an exceeded output limit that the client's own thread has not noticed yet.
+    // Simulate a client that was killed for exceeding its output limit. Its own thread has not noticed the kill yet.
     slow.client.kill();
     desk.run(&mut pusher, "RPUSH k v");
     let mut mail = Vec::new();
@@ -509,8 +509,8 @@ fn reply_count(mut bytes: &[u8]) -> usize {
     n
 }
 
-/// Fuzzes every command with nonsensical and nearly valid arguments. Each must produce exactly one reply and must not
-/// panic (undeclared key, bad index, overflow).
+/// Fuzzes every command with nonsensical and nearly valid arguments. Each command must produce exactly one reply. It
+/// must not panic, for example because of an undeclared key, a bad index or an overflow.
 #[test]
 fn no_arguments_panic_and_every_command_has_one_reply() {
     use rand::{Rng, SeedableRng};

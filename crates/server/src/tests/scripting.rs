@@ -54,7 +54,7 @@ fn a_script_is_declared_by_its_first_run_until_it_strays() {
         "local n = redis.call('get', KEYS[1]) if ARGV[1] then redis.call('set', ARGV[1], 'x') end return n";
     assert_eq!(eval(&mut desk, &mut s, script, &["1", "k"]), "$-1 ");
     assert!(is_declared(&desk, script));
-    // The script touches an undeclared key before writing, so it restarts.
+    // The script accesses an undeclared key before its first write, so the server restarts the script.
     assert_eq!(eval(&mut desk, &mut s, script, &["1", "k", "other"]), "$-1 ");
     assert!(!is_declared(&desk, script));
     assert_eq!(eval(&mut desk, &mut s, script, &["1", "k"]), "$-1 ");
@@ -157,8 +157,8 @@ fn many_scripts_on_many_threads_count_right() {
         let reply = eval(desk, s, &script, &["0"]);
         reply.trim().trim_start_matches(':').parse().unwrap()
     };
-    // Each script has already written when it touches the undeclared key, so it runs to completion. No increment is
-    // lost or repeated.
+    // Each script accesses the undeclared key only after a write, so it runs to completion instead of being restarted.
+    // No INCR is lost or repeated.
     assert_eq!(failed, 0);
     assert_eq!(sum(&mut desk, &mut s, "own*"), THREADS * RUNS);
     assert_eq!(sum(&mut desk, &mut s, "o[0-9]"), THREADS * (RUNS - 50));

@@ -81,7 +81,8 @@ fn keys_that_go_away_by_themselves_are_told() {
     desk.w.policy = EvictionPolicy::AllKeysLru;
     assert!(execute::evict(&mut desk.w, 0, b"k"));
     assert_eq!(desk.run(&mut reader, ""), K);
-    // The client's own read expires the key. The invalidation arrives after the reply, and the key is tracked again.
+    // The client's own GET finds the key expired and removes it. The invalidation arrives after the reply, and the key
+    // is tracked again.
     desk.run(&mut reader, "SET k v PX 10\nGET k");
     desk.ahead_ms = 2_000;
     assert_eq!(desk.run(&mut reader, "GET k"), format!("_ {K}"));

@@ -74,7 +74,7 @@ impl Collection for Stream {
     fn empty() -> Self {
         Self::new()
     }
-    /// Always returns `false`, because an empty stream keeps its key.
+    /// Always returns `false`, because a stream's key is not deleted when the stream becomes empty.
     fn is_empty(&self) -> bool {
         false
     }

@@ -60,8 +60,8 @@ impl Data<'_, '_> {
         removed
     }
 
-    /// Removes the collections that a snapshot has partly scanned, and returns their number. The snapshot takes
-    /// ownership of them so that it can finish the scan.
+    /// Removes the collections that a running snapshot has only partly scanned, and returns how many were removed. The
+    /// snapshot takes ownership of these collections so that it can finish scanning them.
     fn remove_walked(&mut self, databases: std::ops::Range<u32>) -> u64 {
         let (keyspace, mut removed) = (self.keyspace(), 0);
         let Some(cut) = keyspace.running_cut() else {
@@ -83,11 +83,11 @@ impl Data<'_, '_> {
 
     /// Swaps two databases. All shards must be locked.
     ///
-    /// A key's watchers are notified if the key exists in either database. The exception is a key that was missing
-    /// before the swap and is already expired after it.
+    /// Clients that watch a key are notified if the key exists in either database. They are not notified if the swap
+    /// only replaces a missing key with an expired key.
     ///
-    /// A key with blocked clients is marked ready if it exists after the swap, or if it was a stream and no longer
-    /// exists.
+    /// Clients that are blocked on a key are woken if the key exists after the swap. They are also woken if the key was
+    /// a stream and no longer exists.
     pub fn swap_databases(&mut self, a: u32, b: u32) {
         debug_assert!(self.locked.holds_all(), "a swap takes every shard");
         self.effects.dirty += 1;

@@ -12,8 +12,8 @@ use crate::keyspace::{Keyspace, Shard};
 use crate::snapshot::SnapshotCut;
 use crate::value::{Kind, ValueMut};
 
-/// A guard for modifying a collection. Release it with [`Edit::finish`] or [`Edit::unchanged`], which remove the key if
-/// the collection is empty.
+/// A guard for modifying a collection. Release the guard with [`Edit::finish`] or [`Edit::unchanged`]. Both methods
+/// remove the key if the collection is empty.
 #[derive(Debug)]
 pub struct Edit<'d, T: Collection> {
     keyspace: &'d Keyspace,
@@ -100,9 +100,11 @@ impl<T: Collection> Edit<'_, T> {
         self.record(Some(second), changes.max(1));
     }
 
-    /// Records a change that affects only the value's metadata, such as a stream's groups, and adds `changes` to the
-    /// dirty counter. The change is logged, but clients that watch or cache the key are not notified. Record any events
-    /// first with [`Edit::note`].
+    /// Records a change that affects only the value's metadata, such as a stream's consumer groups. Adds `changes` to
+    /// the dirty counter.
+    ///
+    /// The change is written to the replication log, but clients that watch or cache the key are not notified. To emit
+    /// keyspace events, call [`Edit::note`] first.
     pub fn finish_quietly(mut self, changes: u64) {
         if self.new {
             return self.record(None, changes.max(1));
@@ -117,7 +119,8 @@ impl<T: Collection> Edit<'_, T> {
         self.effects.event(self.db, event, self.key);
     }
 
-    /// Makes clients blocked on the key retry, even though the key is not new.
+    /// Wakes the clients that are blocked on this existing key, so that they retry. Normally they are woken only when
+    /// the key is created.
     pub fn wake(&mut self) {
         if !self.new && self.shard.is_awaited(self.db, self.key) {
             self.effects.ready.push((self.db, self.key.into()));

@@ -1,7 +1,7 @@
 //! Lazy expiry of hash fields.
 //!
-//! A lookup removes up to [`MAX_FIELDS_PER_LOOKUP`] expired fields and hides the rest, so that many fields expiring together do not
-//! stall clients. A write to the hash removes all of them.
+//! A lookup removes up to [`MAX_FIELDS_PER_LOOKUP`] expired fields and hides the rest. The limit keeps clients from
+//! stalling when many fields expire together. A write to the hash removes all its expired fields.
 
 use super::{Data, OnExpired, note_touched};
 use crate::effects::{Class, Event, FieldRemoval, RemovalCause};
@@ -19,7 +19,8 @@ impl Data<'_, '_> {
         self.find(key).is_some_and(|(s, pos)| self.hides_fields(s, pos))
     }
 
-    /// Finds a key like [`Data::find`], but for writing: all expired hash fields are removed, so none is hidden.
+    /// Finds a key for writing. Unlike [`Data::find`], which may only hide some expired hash fields, this function
+    /// removes them all.
     #[inline]
     pub(super) fn find_whole(&mut self, key: &[u8]) -> Option<(u16, Pos)> {
         let (mut s, mut pos) = self.find(key)?;
@@ -33,8 +34,8 @@ impl Data<'_, '_> {
     fn hides_fields(&mut self, s: u16, pos: Pos) -> bool {
         let (db, now_ms) = (self.db as usize, self.now_ms);
         let d = &self.locked.shard(s).dbs[db];
-        // Only `OnExpired::Remove` matters here. If fields are hidden in another mode, the caller is not going to
-        // write.
+        // Report hidden fields only in `OnExpired::Remove` mode. Another mode may hide fields too, but then the caller
+        // does not write to the hash.
         d.fields.is_due(now_ms)
             && self.on_expired == OnExpired::Remove
             && matches!(d.table.get(pos).value(), ValueRef::Hash(hash) if hash.hides_some())

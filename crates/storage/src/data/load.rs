@@ -16,8 +16,8 @@ pub enum NewValue<'a> {
 }
 
 impl Data<'_, '_> {
-    /// Inserts a key into the selected database. `access` is its access clock, if known. Returns `false` if the key
-    /// already exists, expired or not, and `replace` is not set.
+    /// Inserts a key into the selected database. `access` is the key's LRU/LFU clock value, if known. Returns `false`
+    /// if the key already exists and `replace` is not set. An expired key counts as existing.
     pub fn load(
         &mut self,
         key: &[u8],

@@ -21,8 +21,8 @@ impl Data<'_, '_> {
         self.lend(s, pos)
     }
 
-    /// Returns the values of several keys, counting each lookup as [`Data::get`] does. A key given twice is returned
-    /// twice.
+    /// Returns the values of several keys, counting hits and misses as [`Data::get`] does. If a key is listed twice,
+    /// its value is returned twice.
     pub fn get_all<'q>(&mut self, keys: impl Iterator<Item = &'q [u8]> + Clone) -> Vec<Option<ValueRef<'_>>> {
         for key in keys.clone() {
             self.get(key);
@@ -40,7 +40,8 @@ impl Data<'_, '_> {
         (!over || self.on_expired == OnExpired::Ignore).then(|| entry.value())
     }
 
-    /// Returns the value of a key for a write command. Unlike [`Data::get`], counts no hit or miss.
+    /// Returns the value of a key for a write command. Unlike [`Data::get`], does not update the keyspace hit and miss
+    /// counters.
     #[inline]
     pub fn get_for_write(&mut self, key: &[u8]) -> Option<ValueRef<'_>> {
         let (s, pos) = self.find(key)?;
@@ -65,7 +66,8 @@ impl Data<'_, '_> {
         Some(self.entry(s, pos).value())
     }
 
-    /// Returns the value of a key without recording an access, but counts a hit or miss (EXISTS, TYPE, TTL).
+    /// Returns the value of a key without updating its LRU/LFU clock. The lookup still counts as a keyspace hit or
+    /// miss. Used by EXISTS, TYPE and TTL.
     pub fn peek_counted(&mut self, key: &[u8]) -> Option<ValueRef<'_>> {
         match self.find(key) {
             Some((s, pos)) => {

@@ -103,7 +103,7 @@ impl Data<'_, '_> {
         as_string(self.get_for_write(key))
     }
 
-    /// Sets a string, as `SET` does: text that is an integer is stored as one.
+    /// Sets a string value, as `SET` does. If the text represents an integer, it is stored in the integer encoding.
     pub fn set_string(&mut self, key: &[u8], value: &[u8], expiry: Expiry, event: Event) {
         if value.len() <= 20
             && let Some(i) = numeric::parse_i64(value)
@@ -195,8 +195,8 @@ impl Data<'_, '_> {
 }
 
 impl EditStr<'_> {
-    /// Declares that no existing bytes outside this range will change, although the string may grow. A snapshot then
-    /// saves only this range.
+    /// Declares that the edit will overwrite only bytes in this range. The string may still grow. A running snapshot
+    /// then needs to save the old contents of only this range.
     pub fn within(mut self, bytes: Range<usize>) -> Self {
         self.touches = bytes;
         self
@@ -215,8 +215,8 @@ impl EditStr<'_> {
         self.finish_if(Some(event), |text| (true, change(text)))
     }
 
-    /// Applies `change` and records the modification only if its first return value is `true`. No keyspace event is
-    /// emitted if `event` is `None`.
+    /// Calls `change` on the string. `change` returns a pair, and the modification is recorded only if the first
+    /// element is `true`. No keyspace event is emitted if `event` is `None`.
     pub fn finish_if<R>(self, event: Option<Event>, change: impl FnOnce(&mut Vec<u8>) -> (bool, R)) -> R {
         keep_state(self.shard, self.db, self.pos);
         let entry = self.shard.dbs[self.db as usize].table.get_mut(self.pos);

@@ -8,9 +8,9 @@ use std::cell::Cell;
 use crate::encoding::entry::Entry;
 use crate::value::{HeapStr, Value, ValueRef};
 
-/// Maximum length in bytes of a string that stays inline when modified. Each change copies it, which takes tens of
-/// nanoseconds. A separate buffer would cost roughly a hundred extra bytes (header, spare capacity, allocator size
-/// classes).
+/// Modified strings up to this length (in bytes) stay inline in their entry. Each change copies the string, which takes
+/// tens of nanoseconds. In return, the key needs no separate buffer, which would cost roughly a hundred extra bytes
+/// (header, spare capacity, allocator size classes).
 const MAX_INLINE_EDIT_BYTES: usize = 256;
 thread_local! {
     /// Reusable buffer that holds a short string while it is modified.
@@ -41,7 +41,7 @@ pub(super) fn edit_text<R>(entry: &mut Entry, change: impl FnOnce(&mut Vec<u8>) 
     };
     let result = change(&mut text);
     let at = entry.expire_at_ms();
-    // The old string was inline, so the replacement returns nothing that needs freeing.
+    // The return values can be ignored: the old string was inline, so it has no allocation to free.
     if text.len() <= MAX_INLINE_EDIT_BYTES {
         entry.replace_str(&text, at, true);
         SCRATCH.set(text);

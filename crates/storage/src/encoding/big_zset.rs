@@ -1,4 +1,5 @@
-//! The large sorted set encoding. Members are stored in a slab, and their ids are indexed both by hash and by order.
+//! The encoding for large sorted sets. Members are stored in a slab and identified by ids. A hash index finds a
+//! member's id, and a tree keeps the ids in sorted order.
 //!
 //! A 17-byte member takes about 26 (slab) + 8 (index) + 18 (tree) bytes. Measured with jemalloc at a million members,
 //! each member uses 56 to 60 bytes of resident memory.
@@ -71,14 +72,14 @@ impl BigZset {
         Some(self.slab.get(id).0)
     }
 
-    /// Prefetches the memory that a lookup of the member reads.
+    /// Prefetches the memory needed to look up `member`.
     #[inline]
     pub(crate) fn prefetch(&self, member: &[u8], stage: PrefetchStage) {
         let hash = self.hash(member);
         match stage {
             PrefetchStage::Slot => self.index.prefetch(hash),
             PrefetchStage::Element => {
-                // The first id with a matching tag is most likely the right one.
+                // Prefetch only the first member whose hash bits match, because it is most likely the requested member.
                 self.index.find(hash, |id| {
                     self.slab.prefetch(id);
                     true
@@ -158,7 +159,8 @@ impl BigZset {
         Some(self.rank_of(ScoreEntry { score, id }, member))
     }
 
-    /// Returns the number of members with a lower score, or also an equal score if `or_equal` is set.
+    /// Returns the number of members whose score is less than `score`. If `or_equal` is set, members with exactly that
+    /// score are counted too.
     pub fn count_below(&self, score: f64, or_equal: bool) -> usize {
         self.tree.rank(ByScore {
             score,
@@ -230,8 +232,8 @@ impl BigZset {
         }
     }
 
-    /// Continues the snapshot scan: calls `each` for the next batch of members, as they were when the scan began.
-    /// `most` is the approximate batch size. Returns `true` when the scan is complete.
+    /// Continues the snapshot scan by calling `each` for the next batch of about `most` members. The callback sees the
+    /// members and scores as they were when the scan began. Returns `true` when the scan is complete.
     pub(crate) fn walk(&mut self, most: usize, mut each: impl FnMut(&[u8], f64)) -> bool {
         let Some(undo) = self.undo.get() else { return true };
         let old = undo.take_old();
@@ -270,7 +272,7 @@ impl BigZset {
         done
     }
 
-    /// Updates a member's score, in place if its rank does not change.
+    /// Updates a member's score. If the member's rank does not change, its tree entry is updated in place.
     fn move_to(&mut self, old: ScoreEntry, score: f64, member: &[u8]) {
         let rank = self.rank_of(old, member);
         let stays = if score > old.score {

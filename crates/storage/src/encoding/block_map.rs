@@ -46,7 +46,7 @@ impl<K: Ord + Copy, V: Clone, const N: usize> BlockMap<K, V, N> {
 
     /// Returns the heap usage in bytes, excluding memory owned by the values.
     pub fn memory_usage(&self) -> usize {
-        /// Per-block overhead in bytes: its slot in the tree, and counters.
+        /// Overhead of each block in bytes, for its entry in the tree and its counters.
         const BLOCK_OVERHEAD_BYTES: usize = 64;
         self.blocks.len() * BLOCK_OVERHEAD_BYTES + self.len * size_of::<(K, V)>() * 9 / 8
     }
@@ -127,7 +127,7 @@ impl<K: Ord + Copy, V: Clone, const N: usize> BlockMap<K, V, N> {
         if !is_range(from, to) {
             return BlockMapIter::default();
         }
-        // The block that begins before the range may reach into it.
+        // A block that starts before the range may still contain keys inside the range.
         let first = match from {
             Bound::Included(key) | Bound::Excluded(key) => {
                 self.blocks.range(..=key).next_back().map(|(first, _)| *first)

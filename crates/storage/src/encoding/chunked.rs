@@ -1,6 +1,6 @@
 //! A vector that grows and shrinks one chunk at a time, so that a push never moves all elements.
 //!
-//! Only the chunk directory is ever reallocated as a whole. It takes 24 bytes per [`CHUNK`] elements, so with 100
+//! Only the list of chunks is ever reallocated as a whole. That list takes 24 bytes per [`CHUNK`] elements, so with 100
 //! million members a reallocation copies about a megabyte.
 //!
 //! Must not know: what the elements are.
@@ -50,7 +50,7 @@ impl<T> Chunked<T> {
         }
     }
 
-    /// Removes and returns the last element, freeing its chunk if that becomes empty.
+    /// Removes and returns the last element. Frees the last chunk if it is now empty.
     pub(crate) fn pop(&mut self) -> Option<T> {
         let last = self.chunks.last_mut()?;
         let value = last.pop();

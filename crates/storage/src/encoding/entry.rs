@@ -34,8 +34,8 @@ use crate::value::{HeapStr, Kind, Value, ValueMut, ValueRef};
 pub const INLINE_MAX: usize = 2048;
 /// Longest string that OBJECT ENCODING calls `embstr`.
 pub const EMBSTR_MAX: usize = 44;
-/// Maximum key length in bytes, set by the width of the length field. The protocol limit (`proto-max-bulk-len`) applies
-/// first.
+/// Maximum key length in bytes: the largest value that the length field can hold. In practice, keys reach the protocol
+/// limit (`proto-max-bulk-len`) first.
 pub const KEY_MAX: usize = u32::MAX as usize;
 
 const HEADER: usize = 8;
@@ -45,8 +45,8 @@ const TTL: u8 = 1;
 const LONG: u8 = 2;
 const RAW: u8 = 4;
 
-// Payload kinds, which say how the value is stored. They are private to this module. Any match with the discriminants
-// of `Kind` is a coincidence.
+// Payload kinds, which specify how the value is stored. These numbers are private to this module and are unrelated to
+// the discriminants of `Kind`.
 const P_INT: u8 = 0;
 const P_INLINE: u8 = 1;
 const P_HEAP: u8 = 2;
@@ -69,7 +69,7 @@ const _: () = {
 /// An owning pointer to an entry.
 pub struct Entry(NonNull<u8>);
 
-// SAFETY: an entry owns all that it points to, and every owned type is Send (checked below).
+// SAFETY: an entry owns all the data that it points to, and every owned type is `Send` (checked below).
 unsafe impl Send for Entry {}
 const _: () = {
     const fn send<T: Send>() {}
@@ -119,8 +119,9 @@ impl EntryHeader {
     }
 }
 
-/// Rounds `size` up to the allocator's size class. The classes are multiples of 16 up to 128 bytes, then four per
-/// doubling. A value can be updated in place as long as its entry stays in the same class.
+/// Rounds `size` up to the allocator's size class. Up to 128 bytes, the classes are multiples of 16. Above that, there
+/// are four classes for each power of two. A value can be updated in place as long as its entry stays in the same
+/// class.
 fn size_class(size: usize) -> usize {
     if size <= 128 {
         return size.next_multiple_of(16);
@@ -147,8 +148,8 @@ impl Entry {
         }
     }
 
-    /// Creates an entry whose payload is one 8-byte word. The payload kind `payload` must match the type `T`. To ensure
-    /// that, this function is private and only `new` calls it.
+    /// Creates an entry whose payload is one 8-byte word. `payload` must be the payload kind for the type `T`. This is
+    /// guaranteed because the function is private and only `new` calls it.
     fn new_word<T>(key: &[u8], payload: u8, value: T, expire_at_ms: Option<i64>) -> Self {
         const { assert!(size_of::<T>() == 8 && align_of::<T>() <= ALIGN) };
         let shape = EntryHeader::new(payload, key.len(), 0, expire_at_ms.is_some(), false);
@@ -159,7 +160,8 @@ impl Entry {
         entry
     }
 
-    /// Creates a string entry, inline if short and separately allocated otherwise. Does not detect integers.
+    /// Creates a string entry. A short string is stored inline, and a long string gets a separate allocation. Numeric
+    /// strings are not converted to integers.
     pub fn new_str(key: &[u8], value: &[u8], expire_at_ms: Option<i64>, raw: bool) -> Self {
         if value.len() > INLINE_MAX {
             let heap = Value::Heap(Box::new(HeapStr::from(Bytes::copy_from_slice(value))));
@@ -175,8 +177,8 @@ impl Entry {
     #[inline]
     pub fn key(&self) -> &[u8] {
         let s = self.shape();
-        // SAFETY: `key_at..key_at + klen` is initialized and lies inside the allocation that `alloc` made for this
-        // shape.
+        // SAFETY: `key_at..key_at + klen` is initialized. The range lies inside the allocation, because `alloc` sized
+        // the allocation for this layout.
         unsafe { std::slice::from_raw_parts(self.0.as_ptr().add(s.key_at()), s.klen) }
     }
 
@@ -205,8 +207,9 @@ impl Entry {
         new.flags ^= TTL;
         let body = old.value_at() + old.vlen - old.lens_at();
         self.reshape(old, new, at, |from, to| {
-            // SAFETY: the part after the expiry (lengths, word, key, value) is `body` bytes long in both shapes. The
-            // caller passes the old and new base pointers, and both allocations contain these ranges.
+            // SAFETY: the part after the expiry (lengths, word, key, value) is `body` bytes long in both the old and
+            // the new layout. `reshape` passes the old and new base pointers, and the source and destination ranges
+            // both lie inside the allocation.
             unsafe { std::ptr::copy(from.add(old.lens_at()), to.add(new.lens_at()), body) }
         });
     }
@@ -258,7 +261,7 @@ impl Entry {
         unsafe { self.0.as_ptr().add(4).cast::<u32>().write(v) };
     }
 
-    /// Returns the snapshot epoch in which the entry was created or last captured. See [`crate::snapshot`].
+    /// Returns the snapshot epoch in which the entry was created or last saved for a snapshot. See [`crate::snapshot`].
     #[inline]
     pub fn epoch(&self) -> u8 {
         (self.word4() >> 24) as u8
@@ -358,7 +361,7 @@ impl Entry {
         old.take_owned()
     }
 
-    /// Replaces the value with an integer, in place if it was already an integer.
+    /// Replaces the value with an integer. If the old value was also an integer, the entry is updated in place.
     pub fn replace_int(&mut self, value: i64, expire_at_ms: Option<i64>) -> Option<Value> {
         let same_shape = self.expire_at_ms().is_some() == expire_at_ms.is_some();
         if let (ValueMut::Int(v), true) = (self.value_mut(), same_shape) {
@@ -456,13 +459,13 @@ impl Entry {
     }
 
     fn inline_mut(&mut self, s: EntryHeader) -> &mut [u8] {
-        // SAFETY: the caller passes the entry's own shape, so the range lies inside the allocation. The bytes are
-        // initialized even in a new entry, because `alloc` zeroes the value range.
+        // SAFETY: `s` describes this entry's layout, so the range lies inside the allocation. The bytes are initialized
+        // even in a new entry, because `alloc` zeroes the value range.
         unsafe { std::slice::from_raw_parts_mut(self.0.as_ptr().add(s.value_at()), s.vlen) }
     }
 
-    /// Allocates an entry and writes its header, lengths and key. An inline value is zeroed. The word is left
-    /// uninitialized, and the caller must write it immediately.
+    /// Allocates an entry and writes its header, lengths and key. The space for an inline value is zeroed. The 8-byte
+    /// payload word is left uninitialized, and the caller must write it immediately.
     fn alloc(shape: EntryHeader, key: &[u8], expire_at_ms: Option<i64>) -> Self {
         assert!(key.len() <= KEY_MAX, "key longer than the protocol allows");
         let layout = shape.layout();
@@ -471,7 +474,7 @@ impl Entry {
         let Some(p) = NonNull::new(p) else {
             handle_alloc_error(layout)
         };
-        // SAFETY: fresh allocation of at least value_at + vlen bytes.
+        // SAFETY: `p` points to a new allocation of at least `value_at + vlen` bytes.
         unsafe {
             p.as_ptr().cast::<u64>().write(0);
             p.as_ptr()
@@ -487,7 +490,8 @@ impl Entry {
     fn write_header(&mut self, s: EntryHeader, expire_at_ms: Option<i64>) {
         debug_assert_eq!(s.flags & TTL != 0, expire_at_ms.is_some());
         let p = self.0.as_ptr();
-        // SAFETY: header, expiry and lengths lie inside the allocation made for this shape (or one of equal layout).
+        // SAFETY: the header, expiry and lengths lie inside the allocation, because it has the layout that `s`
+        // requires.
         unsafe {
             p.write(s.payload);
             p.add(1).write(s.flags);
@@ -533,7 +537,8 @@ impl Entry {
         self.write_header(new, at);
     }
 
-    /// Moves an owned value out and leaves the integer 0, so that drop frees only the entry.
+    /// Moves a separately allocated value out of the entry and replaces it with the integer 0. Dropping the entry then
+    /// frees only the entry itself.
     fn take_owned(&mut self) -> Option<Value> {
         let s = self.shape();
         if matches!(s.payload, P_INT | P_INLINE) {
@@ -563,7 +568,7 @@ impl Drop for Entry {
     fn drop(&mut self) {
         drop(self.take_owned());
         let layout = self.shape().layout();
-        // SAFETY: allocated by `alloc` or `realloc` with exactly the layout of the present shape.
+        // SAFETY: the pointer came from `alloc` or `realloc`, called with exactly the entry's current layout.
         unsafe { dealloc(self.0.as_ptr(), layout) };
     }
 }

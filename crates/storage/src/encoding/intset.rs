@@ -27,7 +27,7 @@ pub enum IntsetError {
     /// The width is not 2, 4 or 8.
     #[error("intset width is not 2, 4 or 8")]
     Width,
-    /// Too short, or the length in the header does not match the bytes.
+    /// The input is too short, or its length differs from the size given by the header.
     #[error("intset size does not match its bytes")]
     Size,
     /// Members are not strictly ascending.
@@ -195,8 +195,8 @@ impl Intset {
         let new = old.max(Width::of(value));
         let grown = u32::try_from(len + 1).expect("an intset is converted long before 4 billion members");
         if new != old {
-            // Set the wider header first. Then widen the members back to front, so that none is overwritten before it
-            // is read.
+            // Write the header with the new member width first. Then widen the members from back to front, so that no
+            // member is overwritten before it is read.
             self.0.set_lead(&lead(new, grown));
             let members = self.0.body_mut();
             for k in (0..len).rev() {

@@ -9,9 +9,13 @@
 //!   0                4             6
 //! ```
 //!
-//! An entry count of 65535 means "65535 or more", and the entries must then be counted. The allocation is sized
-//! exactly. Every change reallocates, which the allocator's size classes make cheap. Every entry uses the canonical
-//! encoding of its value (see [`entry`]), so a search compares bytes without decoding.
+//! An entry count of 65535 means "65535 or more". The real count must then be found by scanning.
+//!
+//! The allocation has no spare capacity, so every change reallocates. This is cheap because the allocator rounds sizes
+//! up to size classes.
+//!
+//! Every entry uses the canonical encoding of its value (see [`entry`]), so a search can compare bytes without decoding
+//! them.
 
 mod entry;
 mod reverse;
@@ -44,7 +48,8 @@ pub enum ListpackError {
     /// The input is too short, or its length differs from the size in the header.
     #[error("listpack size does not match its bytes")]
     Size,
-    /// An entry extends past the end, or has an unknown head or a wrong backlen.
+    /// An entry extends past the end of the listpack, has an unknown encoding, or has a wrong trailing length
+    /// (`backlen`).
     #[error("listpack entry at byte {0} is damaged")]
     Entry(usize),
     /// The header's number of entries is wrong.
@@ -66,8 +71,8 @@ unsafe impl ThinFormat for ListpackFormat {
     }
 }
 
-/// The byte offset of an entry. Any change to the listpack at or before this offset invalidates it. Using a stale
-/// position returns a wrong entry or panics, but is never undefined behavior.
+/// The byte offset of an entry. A position becomes stale when the listpack changes at or before that offset. Using a
+/// stale position returns a wrong entry or panics, but is never undefined behavior.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Position(u32);
 
@@ -99,8 +104,8 @@ impl Listpack {
         Self(buf)
     }
 
-    /// Reads a listpack from untrusted bytes, validating every entry. Non-canonical entries (an integer as text, a
-    /// needlessly long head) are accepted and rewritten.
+    /// Reads a listpack from untrusted bytes, validating every entry. Non-canonical entries are accepted and
+    /// re-encoded. Examples are an integer stored as text, or an entry header that is longer than necessary.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, ListpackError> {
         if bytes.len() < EMPTY_BYTES
             || bytes[bytes.len() - 1] != END
@@ -135,8 +140,8 @@ impl Listpack {
 
     /// Builds a listpack with every value in canonical encoding. The caller must set the entry count.
     ///
-    /// Each value is encoded twice: once to measure it and once to write it. Keeping the encoded entries between the
-    /// two passes would take many times more memory than short values do.
+    /// Each value is encoded twice: once to measure it and once to write it. The results of the first pass are not
+    /// cached, because for short values the cache would be many times larger than the data.
     fn reencoded(items: &ListpackIter<'_>) -> Self {
         let entries = || items.clone().map(Encoded::of_item);
         let mut pack = Self::new();
@@ -158,8 +163,8 @@ impl Listpack {
         self.0.size()
     }
 
-    /// Returns `true` if `extra` more bytes fit within [`MAX_BYTES`]. An entry takes its value's length plus at most 14
-    /// bytes.
+    /// Returns `true` if the listpack can grow by `extra` bytes without exceeding [`MAX_BYTES`]. An entry needs at most
+    /// 14 bytes in addition to its value.
     pub fn has_room(&self, extra: usize) -> bool {
         self.total_bytes().saturating_add(extra) <= MAX_BYTES
     }
@@ -174,7 +179,7 @@ impl Listpack {
         }
     }
 
-    /// Returns the number of entries. Counts them if there are 65535 or more.
+    /// Returns the number of entries. With 65535 or more entries, this requires a full scan.
     pub fn len(&self) -> usize {
         match self.count_field() {
             UNKNOWN_COUNT => self.iter().count(),
@@ -273,7 +278,7 @@ impl Listpack {
         self.walk(index)
     }
 
-    /// Returns the position of entry `index`, scanning from the back if it is negative and from the front otherwise.
+    /// Returns the position of entry `index`. Scans from the back if `index` is negative, and from the front otherwise.
     fn walk(&self, index: i64) -> Option<Position> {
         let (bytes, end) = (self.as_bytes(), self.end());
         if index < 0 {
@@ -305,8 +310,8 @@ impl Listpack {
     /// Finds the first entry at or after `start` that equals `value`, skipping `skip` entries after each comparison. To
     /// search only the fields of field/value pairs, start at a field and set `skip` to 1.
     pub fn find(&self, value: &[u8], start: Position, skip: usize) -> Option<Position> {
-        // A string longer than the listpack cannot be in it, and may not even be encodable. Integers are an exception
-        // because they shrink when encoded.
+        // A string that is longer than the whole listpack cannot match, and may even be too long to encode. Do not
+        // reject strings that could be integers, because an encoded integer can be shorter than its text.
         if value.len() > self.total_bytes().max(MAX_INTEGER_TEXT) {
             return None;
         }
@@ -368,13 +373,14 @@ impl Listpack {
         self.splice(HEADER, 0, 0, &[Encoded::of(value)]);
     }
 
-    /// Inserts a value before the entry at `pos` and returns its position, which equals `pos`.
+    /// Inserts a value before the entry at `pos`. Returns the new entry's position, which equals `pos`.
     pub fn insert_before(&mut self, pos: Position, value: &[u8]) -> Position {
         self.splice(pos.offset(), 0, 0, &[Encoded::of(value)]);
         pos
     }
 
-    /// Inserts two values before the entry at `pos`, moving the tail only once. Returns the position of the first.
+    /// Inserts two values before the entry at `pos`, shifting the later entries only once. Returns the position of the
+    /// first new entry.
     pub fn insert_pair_before(&mut self, pos: Position, first: &[u8], second: &[u8]) -> Position {
         self.splice(pos.offset(), 0, 0, &[Encoded::of(first), Encoded::of(second)]);
         pos
@@ -420,7 +426,8 @@ impl Listpack {
     pub fn remove_many(&mut self, positions: &[Position]) {
         let Some(first) = positions.first() else { return };
         let (end, count) = (self.end(), self.count_field());
-        // Compact the remaining entries run by run. `to` is the destination of the next run.
+        // Close the gaps by moving each group of consecutive remaining entries toward the front. `to` is the
+        // destination of the next group.
         let mut to = first.offset();
         for (k, pos) in positions.iter().enumerate() {
             let from = pos.offset() + span_at(self.as_bytes(), pos.offset());
@@ -481,7 +488,8 @@ impl Listpack {
         }
     }
 
-    /// Resizes the region at `at` from `old` to `new` bytes, moving the tail. Returns the bytes from `at` onward.
+    /// Changes the size of the region at offset `at` from `old` to `new` bytes, and shifts the bytes that follow it.
+    /// Returns the slice from offset `at` to the end.
     fn resize(&mut self, at: usize, old: usize, new: usize) -> &mut [u8] {
         let total = self.total_bytes();
         let resized = u32::try_from(total - old + new).expect("callers keep a listpack below MAX_BYTES");
@@ -503,12 +511,12 @@ impl Listpack {
 /// A cached entry length that speeds up stepping over similar entries.
 ///
 /// If an entry starts with the same byte as the previous entry, the cached length is reused from a register. The CPU
-/// predicts that branch, so it can start loading the next entry before the current load completes. This cut a search of
-/// 64 uniformly sized pairs from 320 ns to 190 ns.
+/// predicts this branch, so it can start loading the next entry before the current load completes. This reduced the
+/// time to search 64 equally sized pairs from 320 ns to 190 ns.
 #[derive(Default)]
 struct Stride {
     first: u8,
-    /// Length of entries that begin with `first`; 0 if that is not known.
+    /// Length in bytes of any entry whose first byte is `first`, or 0 if the length is unknown.
     span: usize,
 }
 
@@ -592,7 +600,7 @@ impl ListpackIter<'_> {
     }
 
     /// Skips `count` entries from the back and returns an iterator over the skipped entries. Returns `None` if fewer
-    /// remain.
+    /// than `count` entries remain.
     pub fn rewind(&mut self, count: usize) -> Option<Self> {
         let behind = self.back;
         for _ in 0..count {

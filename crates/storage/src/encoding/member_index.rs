@@ -1,18 +1,21 @@
-//! Maps a member's hash to its id, using linear hashing (W. Litwin, 1980) with cache-line buckets. Buckets are split
-//! and merged one at a time, so the whole table is never rehashed.
+//! Maps a member's hash to its id, using linear hashing (W. Litwin, 1980). Each bucket is one cache line. Buckets are
+//! split and merged one at a time, so the whole table is never rehashed.
 //!
-//! Must not know: the members. Callers pass in hashes, and closures that compare or hash the member with a given id.
+//! Callers pass in the hashes. They also supply closures that look up a member by id and compare or hash it.
+//!
+//! Must not know: the members.
 
 use super::chunked::Chunked;
 use super::member_slab::MemberId;
 use super::prefetch::prefetch;
 
-/// Entries per bucket: 12 tags, 12 ids and a link fill 64 bytes.
+/// Number of entries per bucket. With 12 tags, 12 ids and an overflow link, a bucket takes exactly 64 bytes.
 const SLOTS: usize = 12;
-/// Average entries per bucket above which a bucket is split. Buckets not yet split hold up to twice the average.
+/// A bucket is split when the average number of entries per bucket exceeds this value. Buckets that have not been split
+/// yet hold up to twice the average.
 const SPLIT_ABOVE: usize = 9;
-/// Average entries per bucket below which the table shrinks. The last bucket is then merged into the bucket it was
-/// split from.
+/// The table shrinks when the average number of entries per bucket falls below this value. The last bucket is then
+/// merged back into the bucket it was split from.
 const MERGE_BELOW: usize = 4;
 /// Link value meaning "no overflow bucket".
 const NONE: u32 = u32::MAX;
@@ -57,7 +60,8 @@ impl IndexBucket {
     }
 }
 
-/// A position in a chain: `None` is the home bucket, `Some` is one of its overflow buckets.
+/// Identifies a bucket in a chain. `None` is the chain's first (home) bucket, and `Some` holds the index of an overflow
+/// bucket.
 type Link = Option<u32>;
 
 impl MemberIndex {
@@ -97,7 +101,8 @@ impl MemberIndex {
         prefetch((&raw const self.buckets[self.bucket_of(hash)]).cast());
     }
 
-    /// Adds an id that is not in the index. `hash_of` gives the hash of ids already in it.
+    /// Adds an id, which must not be in the index yet. `hash_of` returns the hash for an existing id, and is used when
+    /// a bucket is split.
     pub(crate) fn insert(&mut self, hash: u64, id: MemberId, hash_of: impl Fn(MemberId) -> u64) {
         self.append(self.bucket_of(hash), tag_of(hash), id);
         self.len += 1;
@@ -196,7 +201,7 @@ impl MemberIndex {
         Some(self.bucket(home, link).overflow).filter(|&number| number != NONE)
     }
 
-    /// Returns the last bucket of a chain and the one before it.
+    /// Returns the second-to-last and the last bucket of a chain.
     fn chain_end(&self, home: usize) -> (Link, Link) {
         let (mut before, mut last) = (None, None);
         while let Some(number) = self.next(home, last) {
@@ -306,7 +311,8 @@ impl MemberIndex {
     }
 }
 
-/// Returns eight hash bits that the bucket index does not use. Never returns 0, which means vacant.
+/// Returns the tag for a hash: eight bits that are not used to select the bucket. Never returns 0, because tag 0 marks
+/// a vacant slot.
 #[inline]
 fn tag_of(hash: u64) -> u8 {
     ((hash >> 56) as u8).max(1)

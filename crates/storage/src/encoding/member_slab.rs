@@ -9,16 +9,17 @@
 use super::chunked::Chunked;
 use super::prefetch::prefetch;
 
-/// Maximum number of pages that 32-bit ids can address. Enough for a billion members or more, over 100 GB in one key.
+/// Maximum number of pages that 32-bit ids can address. This is enough for at least a billion members, which would be
+/// over 100 GB in one key.
 const MAX_PAGES: u32 = 1 << (u32::BITS - SLOT_BITS);
 
 /// Number of id bits that select the slot within a page. With this page size, the page directory for a million members
 /// fits in the L2 cache.
 const SLOT_BITS: u32 = 10;
-/// Maximum slots per page. A page of small members may use fewer, to fit [`MAX_PAGE_BYTES`] and an allocator size
-/// class.
+/// Maximum number of slots per page. A page of small members may have fewer slots, so that its buffer stays within
+/// [`MAX_PAGE_BYTES`] and fits an allocator size class.
 const PAGE_SLOTS: usize = 1 << SLOT_BITS;
-/// Maximum size of a page's buffer, which bounds the bytes copied when a page doubles.
+/// Maximum size of a page's buffer in bytes. This limits how much is copied when the buffer doubles in size.
 const MAX_PAGE_BYTES: usize = 32 << 10;
 /// Initial number of slots in a page. The page grows by doubling.
 const FIRST_SLOTS: usize = 8;
@@ -36,7 +37,7 @@ const NO_SLOT: u16 = u16::MAX;
 /// A member's location: the page number in the high bits and the slot in the low bits.
 pub(crate) type MemberId = u32;
 
-/// Storage for (score, member) with stable ids.
+/// Storage for (score, member) pairs with stable ids.
 ///
 /// ```text
 /// id = page (22 bits) | slot (10 bits)
@@ -45,8 +46,8 @@ pub(crate) type MemberId = u32;
 /// page of class "large":     [ Held { score, Box<[u8]> } ][ Vacant { next } ]..
 /// ```
 ///
-/// In each class, the pages with a vacant slot form a doubly linked list, whose head is filled first. An empty page
-/// frees its buffer immediately, and its number is reused.
+/// Each size class has a doubly linked list of its pages that have a vacant slot. New members go into the first page of
+/// that list. When a page becomes empty, its buffer is freed immediately and its page number can be reused.
 #[derive(Debug)]
 pub(crate) struct MemberSlab {
     pages: Chunked<Page>,
@@ -337,8 +338,8 @@ impl Page {
         }
     }
 
-    /// Frees a slot. Returns the page's class and the size in bytes of the member's separate allocation, or 0 if it had
-    /// none.
+    /// Frees a slot. Returns the page's size class and the size in bytes of the member's separate allocation. That size
+    /// is 0 if the member was stored in the page itself.
     fn take(&mut self, slot: usize) -> (usize, usize) {
         self.used -= 1;
         let next = std::mem::replace(&mut self.vacant, slot as u16);
@@ -375,7 +376,7 @@ fn class_of(member_len: usize) -> usize {
 }
 
 /// Returns the number of slots per page, chosen so that the buffer fills an allocator size class. The allocator has
-/// four classes per doubling, and the buffer size is rounded down to the nearest class.
+/// four classes for each power of two, and the buffer size is rounded down to the nearest class.
 fn page_slots(slot_len: usize) -> usize {
     let bytes = (PAGE_SLOTS * slot_len).min(MAX_PAGE_BYTES);
     let quarter = (1 << bytes.ilog2()) / 4;

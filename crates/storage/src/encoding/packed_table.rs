@@ -1,8 +1,9 @@
-//! The hash table for big sets and hashes: linear hashing over packed buckets. Knows only bytes, not types, limits or
-//! the protocol.
+//! The hash table for big sets and hashes. It stores plain bytes and knows nothing about data types, limits or the
+//! protocol.
 //!
-//! Linear hashing (Litwin, "Linear hashing: a new tool for file and table addressing", 1980) splits one bucket at a
-//! time, so the table grows and shrinks in steps of about ten entries and is never fully rehashed:
+//! The table uses linear hashing (Litwin, "Linear hashing: a new tool for file and table addressing", 1980), which
+//! splits one bucket at a time. It therefore grows and shrinks in steps of about ten entries and is never fully
+//! rehashed:
 //!
 //! ```text
 //! buckets = 2^level + split      hash -> low level+1 bits, or low level bits if that bucket does not exist yet
@@ -10,13 +11,13 @@
 //! chunks  | 1024 buckets | 1024 buckets | .. |     a bucket: 16 bytes, a pointer to one packed blob
 //! ```
 //!
-//! Several entries share one allocation (see [`bucket`]), so a 17-byte set member costs about 24 bytes. A table of
-//! pointers would need an allocation and a pointer per entry. A bucket holds [`ENTRIES_PER_BUCKET`] entries on average,
-//! or fewer if they are long, so an insertion moves at most a few hundred bytes.
+//! The entries of a bucket share one allocation (see [`bucket`]), so a 17-byte set member costs about 24 bytes. A table
+//! of pointers would need an allocation and a pointer per entry. A bucket holds [`ENTRIES_PER_BUCKET`] entries on
+//! average, or fewer if they are long, so an insertion moves at most a few hundred bytes.
 //!
-//! A `scan` cursor is a position in the space of bit-reversed hashes. Each bucket covers one interval of that space.
-//! Splits and merges only divide and join intervals, and an entry's position never changes. An entry that is present
-//! for the whole scan is therefore returned at least once.
+//! `scan` orders entries by their bit-reversed hash, and the cursor is a position in that order. Each bucket covers one
+//! contiguous range of positions. Splitting or merging buckets changes the range boundaries, but never an entry's
+//! position. An entry that is present for the whole scan is therefore returned at least once.
 
 pub(crate) mod bucket;
 pub mod hash;
@@ -40,25 +41,26 @@ pub type SetTable = PackedTable<false>;
 /// A table of fields and values.
 pub type HashTable = PackedTable<true>;
 
-/// Average entries per bucket above which a bucket is split.
+/// A bucket is split when the average number of entries per bucket exceeds this value.
 const ENTRIES_PER_BUCKET: usize = 8;
-/// Average packed bytes per bucket above which a bucket is split, provided there are more entries than buckets.
+/// A bucket is split when the average bucket size exceeds this many packed bytes. This applies only if the table has
+/// more entries than buckets.
 const BYTES_PER_BUCKET: usize = 208;
-/// Average entries and bytes per bucket below which two buckets are merged. Both are well below the split thresholds,
-/// so that small fluctuations in size cause no resizing.
+/// Two buckets are merged when the average entry count and byte size per bucket fall below these values. Both values
+/// are well below the split thresholds, so that small fluctuations in size cause no resizing.
 const ENTRIES_PER_BUCKET_MIN: usize = 3;
 const BYTES_PER_BUCKET_MIN: usize = 96;
 
 const CHUNK_BITS: u32 = 10;
 const CHUNK: usize = 1 << CHUNK_BITS;
 
-/// Maximum number of attempts to pick a random entry by rejection sampling. After that, the table falls back to a
-/// linear search, so that a stuck random number generator cannot hang a command. A working generator reaches this limit
-/// with probability below 10^-40.
+/// Maximum number of attempts to pick a random entry by rejection sampling. If all attempts fail, a linear search is
+/// used instead, so that a broken random number generator cannot hang a command. With a working generator, the
+/// probability of reaching this limit is below 10^-40.
 const RANDOM_TRIES: usize = 1000;
 
-/// A table of fields and values if `VALUES` is true. Otherwise a table of members, whose values are empty and take no
-/// space.
+/// A hash table that maps fields to values if `VALUES` is true. If `VALUES` is false, it stores only set members and
+/// uses no space for values.
 #[derive(Clone)]
 pub struct PackedTable<const VALUES: bool> {
     chunks: Vec<Vec<PackedBucket>>,
@@ -67,8 +69,7 @@ pub struct PackedTable<const VALUES: bool> {
     sizes: Sizes,
     /// The largest number of entries in any bucket since the table was last empty.
     max_in_bucket: usize,
-    /// Undo state for a snapshot that has partly scanned the table. Its cursor is a position in the space of
-    /// bit-reversed hashes.
+    /// Undo state for a snapshot that has partly scanned the table. The scan cursor is a bit-reversed hash.
     pub(crate) undo: UndoSlot<u64, OldEntry>,
 }
 
@@ -129,8 +130,8 @@ impl<const VALUES: bool> PackedTable<VALUES> {
         if found.is_none() {
             self.len += 1;
         }
-        // A long entry may require more than one split. Two splits per insertion are enough for any sequence of
-        // insertions.
+        // Inserting a long entry may require more than one split. Two splits per insertion always keep up with the
+        // table's growth.
         for _ in 0..2 {
             if !self.wants_split() {
                 break;
@@ -153,7 +154,7 @@ impl<const VALUES: bool> PackedTable<VALUES> {
         }
     }
 
-    /// Prefetches the cache lines that a lookup of the field reads.
+    /// Prefetches the cache lines needed to look up `field`.
     #[inline]
     pub(crate) fn prefetch(&self, field: &[u8], stage: PrefetchStage) {
         let index = self.index_of(hash::hash(field));
@@ -213,8 +214,8 @@ impl<const VALUES: bool> PackedTable<VALUES> {
         view.nth(nth).map(|place| view.entry(&place))
     }
 
-    /// Returns a uniform sample of `count` distinct entries, or all entries if there are fewer. Their order is not
-    /// necessarily random.
+    /// Returns `count` distinct entries chosen uniformly at random, or all entries if the table has fewer. The order of
+    /// the result is not necessarily random.
     pub fn sample<R: Rng + ?Sized>(&self, count: usize, rng: &mut R) -> Vec<Entry<'_>> {
         let count = count.min(self.len);
         if count * 3 <= self.len
@@ -332,9 +333,11 @@ impl<const VALUES: bool> PackedTable<VALUES> {
         }
     }
 
-    /// Continues the snapshot scan: calls `each` for the next batch of entries, as they were when the scan began.
-    /// `most` is the approximate batch size. If an entry has changed since then, the callback also receives its
-    /// original expiry. Returns `true` when the scan is complete.
+    /// Continues the snapshot scan by calling `each` for the next batch of about `most` entries. Returns `true` when
+    /// the scan is complete.
+    ///
+    /// The callback sees the entries as they were when the scan began. For an entry that has changed since then, the
+    /// third argument holds the entry's original expiry.
     pub(crate) fn walk(
         &mut self,
         most: usize,
@@ -388,7 +391,7 @@ impl<const VALUES: bool> PackedTable<VALUES> {
                 ..Self::new()
             };
         }
-        // Two merges per removal are enough for any sequence of removals.
+        // Two merges per removal always keep up as the table shrinks.
         for _ in 0..2 {
             if !self.wants_join() {
                 break;
@@ -433,7 +436,7 @@ impl<const VALUES: bool> PackedTable<VALUES> {
         self.edit(new, |bucket| *bucket = moved);
     }
 
-    /// Joins the last bucket with the one it was split from.
+    /// Merges the last bucket back into the bucket it was split from.
     fn join_one(&mut self) {
         let last = self.buckets - 1;
         let buddy = last ^ top_bit(last);

@@ -2,7 +2,8 @@
 
 #![allow(unsafe_code)]
 
-/// The part of an element lookup to prefetch. `Slot` comes first, because the slot is needed to locate the element.
+/// Selects which step of an element lookup is prefetched. Prefetch `Slot` first, because the slot is needed to locate
+/// the element.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PrefetchStage {
     /// The table slot for the element's hash.

@@ -7,12 +7,15 @@
 //!                     listpack      listpack     one element above the limit
 //! ```
 //!
-//! A head node created by a front push stores its elements in reverse, so that the next push is an append. Moving up to
-//! 8 KiB per push used to be half the cost of LPUSH. The node is converted to normal order once it is full.
+//! When a push to the front creates a new head node, that node stores its elements in reverse order. Further pushes to
+//! the front can then append to its listpack. Without this, each push moved up to 8 KiB, which was half the cost of
+//! LPUSH. The node is converted to normal order once it is full.
 //!
-//! Each node's entry count is stored next to its pointer, so finding element `k` reads a contiguous array and touches
-//! one listpack. A million short elements take 2,500 nodes. A change moves bytes within one node and may move node
-//! pointers, but never the elements of other nodes. Small neighbors are merged after a change in the middle.
+//! Each node's entry count is stored next to its pointer. Finding element `k` therefore reads only the contiguous node
+//! array and one listpack. A million short elements take 2,500 nodes.
+//!
+//! A change moves bytes within one node and may shift node pointers. It never moves the elements of other nodes. After
+//! a change in the middle of the list, small neighboring nodes are merged.
 
 mod iter;
 mod node;
@@ -96,7 +99,7 @@ impl Quicklist {
         all as usize + self.nodes.capacity() * size_of::<ListNode>()
     }
 
-    /// Takes the listpack out of a single-node list if its size is at most half the limit.
+    /// Extracts the listpack from a single-node list, if the node is at most half as large as the limit allows.
     pub fn take_if_small(&mut self, limits: ListLimits) -> Option<Listpack> {
         if self.nodes.is_empty() {
             return Some(Listpack::new());
@@ -213,7 +216,8 @@ impl Quicklist {
             return;
         };
         let mut left = count;
-        // Whole nodes are removed in one drain. Only the first and last may need trimming.
+        // Remove all nodes that lie entirely within the range with a single `drain` call. Only the first and last node
+        // of the range may need trimming.
         let mut whole = first..first;
         let mut n = first;
         while left > 0 {
@@ -306,7 +310,7 @@ impl Quicklist {
         self.join(n, limits);
     }
 
-    /// Joins node `n` with a neighbour if they are small enough.
+    /// Merges node `n` with a neighbor if their combined size is small enough.
     fn join(&mut self, n: usize, limits: ListLimits) {
         for left in [n.checked_sub(1), Some(n)].into_iter().flatten() {
             if left + 1 >= self.nodes.len() {
@@ -399,11 +403,12 @@ impl Quicklist {
     }
 }
 
-/// Number of nodes per group when seeking an index. The search skips whole groups by their total element count, then
-/// checks individual nodes.
+/// Number of nodes per group when searching for an element by index. The search first skips whole groups, using each
+/// group's total element count. It then checks the individual nodes of one group.
 const STRIDE: usize = 16;
 
-/// Locates element `index` in `nodes`. Returns `Err` with the remaining distance if it lies past their end.
+/// Locates element `index` in `nodes`. If the index is past the last node, returns `Err` with `index` minus the number
+/// of elements in `nodes`.
 fn seek_forward(nodes: &[ListNode], mut index: usize) -> Result<Place, usize> {
     let mut base = 0;
     for chunk in nodes.chunks(STRIDE) {
@@ -423,8 +428,8 @@ fn seek_forward(nodes: &[ListNode], mut index: usize) -> Result<Place, usize> {
     Err(index)
 }
 
-/// Locates the element `from_end` positions from the end of `nodes` (1 is the last). Returns `Err` with the remaining
-/// distance if it lies before their start.
+/// Locates an element in `nodes`, counting backward (`from_end` is 1 for the last element). If the position is before
+/// the first node, returns `Err` with `from_end` minus the number of elements in `nodes`.
 fn seek_backward(nodes: &[ListNode], mut from_end: usize) -> Result<Place, usize> {
     let mut end = nodes.len();
     for chunk in nodes.rchunks(STRIDE) {

@@ -4,8 +4,8 @@ use rand::Rng;
 
 /// Returns a uniform sample of up to `count` items, in their original order. `len` is the number of items in `all`.
 ///
-/// Uses selection sampling (Knuth, TAOCP 2, algorithm 3.4.2 S), which needs at most `len` random numbers regardless of
-/// their values.
+/// Uses selection sampling (Knuth, TAOCP 2, algorithm 3.4.2 S). It draws at most `len` random numbers, no matter which
+/// numbers the generator returns.
 pub fn select<T, R: Rng + ?Sized>(
     all: impl Iterator<Item = T>,
     len: usize,

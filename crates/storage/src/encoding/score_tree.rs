@@ -15,7 +15,7 @@ use node::{Edge, Leaf, NodeCounts, TreeNode};
 pub(crate) use search::{ById, ByScore, TreeSearch};
 use std::ops::Range;
 
-/// A member's score and id, as the tree keeps them.
+/// A tree entry, consisting of a member's score and id.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct ScoreEntry {
     /// Never NaN.
@@ -92,8 +92,8 @@ impl ScoreTree {
         }
     }
 
-    /// Removes up to `most` entries from a single leaf, starting at `rank`, and passes them to `each` in order. Returns
-    /// the number removed, which is 0 only if the rank is out of range or `most` is 0.
+    /// Removes up to `most` entries starting at `rank`, but stops at the end of the leaf. Passes the entries to `each`
+    /// in order. Returns the number removed, which is 0 only if `rank` is out of range or `most` is 0.
     pub(crate) fn remove_run(&mut self, rank: usize, most: usize, mut each: impl FnMut(ScoreEntry)) -> usize {
         if rank >= self.len || most == 0 {
             return 0;
@@ -162,7 +162,7 @@ impl ScoreTree {
 pub(crate) struct TreeIter<'a> {
     tree: &'a ScoreTree,
     ranks: Range<usize>,
-    /// The leaf containing `ranks.start`, and that entry's index in it.
+    /// The leaf that holds the entry at rank `ranks.start`, and the entry's index in that leaf.
     front: Option<(&'a Leaf, usize)>,
     /// The leaf containing `ranks.end - 1`, and the index just past that entry.
     back: Option<(&'a Leaf, usize)>,

@@ -19,11 +19,12 @@ use super::entry::Entry;
 const SLOTS: usize = 7;
 const CHUNK: usize = 64;
 const CHUNK_BITS: u32 = CHUNK.trailing_zeros();
-/// Average entries per bucket above which the table grows, as a fraction (11/2). At this load, about a tenth of the
-/// entries overflow into a stash. Buckets and stashes together then take 13.7 bytes per entry. A higher load would save
-/// one byte per entry but double the size of the stashes.
+/// Maximum load factor, as a fraction (11/2). The table grows when the average number of entries per bucket exceeds it.
+///
+/// At this load, about a tenth of the entries overflow into a stash. Buckets and stashes together then take 13.7 bytes
+/// per entry. A higher load would save one byte per entry but double the size of the stashes.
 const MAX_LOAD_FACTOR: (usize, usize) = (11, 2);
-/// Average entries per bucket below which the table shrinks.
+/// Minimum load factor. The table shrinks when the average number of entries per bucket falls below it.
 const MIN_LOAD_FACTOR: usize = 2;
 /// Buckets by which a chunk's allocation grows.
 const GROWTH_STEP_BUCKETS: usize = 8;
@@ -34,7 +35,8 @@ const STASHED: u8 = 0x80;
 struct Bucket {
     /// Hash tag of each slot; 0 means empty.
     tags: [u8; SLOTS],
-    /// Bit i: slot i has an expiry. Bit 7: more entries of this bucket are in the chunk's stash.
+    /// Flag bits. Bit i (0 to 6) is set if the entry in slot i has an expiry. Bit 7 is set if the bucket has overflow
+    /// entries in the chunk's stash.
     marks: u8,
     slots: [Option<Entry>; SLOTS],
 }
@@ -167,7 +169,8 @@ impl KeyTable {
         }
     }
 
-    /// Prefetches the entry that most likely matches this hash. Its bucket should already be cached.
+    /// Prefetches the entry that most likely matches this hash. This reads the bucket, so the bucket should already be
+    /// in the CPU cache.
     #[inline]
     pub fn prefetch_entry(&self, hash: u64) {
         if self.buckets > 0 {
@@ -207,7 +210,7 @@ impl KeyTable {
         }
     }
 
-    /// Updates the expiry marks to match the entry's expiry.
+    /// Updates the table's expiry bookkeeping after the expiry of the entry at `pos` has changed.
     pub fn note_expiry(&mut self, pos: Pos) {
         let at = self.get(pos).expire_at_ms();
         let chunk = &mut self.chunks[pos.chunk as usize];
@@ -257,8 +260,8 @@ impl KeyTable {
     /// Performs one scan step and returns the next cursor. A scan starts at cursor 0 and ends when 0 is returned.
     ///
     /// An entry that is present for the whole scan is visited at least once, even if the table grows or shrinks between
-    /// calls. Buckets are visited in bit-reversed index order, so both halves of a split bucket are always on the same
-    /// side of the cursor (as in Redis's dictScan).
+    /// calls. This works because buckets are visited in bit-reversed index order, as in Redis's `dictScan`. When a
+    /// bucket is split, its two halves are either both before the cursor or both after it.
     pub fn scan(&self, cursor: u64, mut visit: impl FnMut(&Entry)) -> u64 {
         if self.buckets == 0 {
             return 0;
@@ -307,7 +310,8 @@ impl KeyTable {
         let chunk = &mut self.chunks[index >> CHUNK_BITS];
         let b = index & (CHUNK - 1);
         let bucket = &mut chunk.buckets[b];
-        // Prefetch all entries together, because waiting for each in turn takes several times as long.
+        // Prefetch all entries of the bucket first. Waiting for one cache miss after another takes several times as
+        // long.
         bucket.slots.iter().flatten().for_each(Entry::prefetch);
         bucket.slots.iter_mut().flatten().for_each(&mut *visit);
         if bucket.marks & STASHED != 0 {
@@ -326,15 +330,15 @@ impl KeyTable {
         })
     }
 
-    /// Returns a random entry, or a random entry with an expiry if `volatile` is set. Nearly uniform: entries are drawn
-    /// from a random group of neighboring buckets.
+    /// Returns a random entry. If `volatile` is set, only entries with an expiry are considered. The choice is nearly
+    /// uniform.
     pub fn random(&self, rng: &mut impl Rng, volatile: bool) -> Option<&Entry> {
         if self.len == 0 || (volatile && self.volatile == 0) {
             return None;
         }
-        // Use rejection sampling, so that all entries are equally likely. A bucket is accepted with a probability
-        // proportional to its size; buckets larger than `FULL_BUCKET_ENTRIES` are rare. After many rejections, fall
-        // back to scanning from a random bucket.
+        // Use rejection sampling, so that all entries are equally likely: pick a random bucket and accept it with a
+        // probability proportional to its size. This is inexact for buckets with more than `FULL_BUCKET_ENTRIES`
+        // entries, but those are rare. After many rejections, fall back to scanning from a random bucket.
         const FULL_BUCKET_ENTRIES: usize = 16;
         for _ in 0..64 {
             let index = rng.random_range(0..self.buckets);
@@ -382,8 +386,8 @@ impl KeyTable {
         self.chunks.len()
     }
 
-    /// Collects up to `max` keys in chunk `index` that are expired at `now_ms`. Returns `false` if there may be more.
-    /// Returns immediately if the chunk's earliest expiry is in the future.
+    /// Appends to `out` up to `max` keys from chunk `index` that have expired by `now_ms`. Returns `false` if the chunk
+    /// may have more expired keys. Skips the search if the chunk's earliest expiry is in the future.
     pub fn expired_in_chunk(
         &mut self,
         index: usize,
@@ -418,14 +422,14 @@ impl KeyTable {
                 out.push(entry.key().into());
             }
         }
-        // The collected keys stay in the table until the caller removes them, so the lower bound still includes them.
-        // The next call for this chunk makes it exact.
+        // `min` includes the expiry times of the collected keys, because those keys stay in the table until the caller
+        // removes them. The next call for this chunk recomputes the exact minimum.
         chunk.min_expire_ms = min;
         true
     }
 
-    /// Returns an expired entry in the bucket that `hash` belongs to. Costs one comparison if no entry of the chunk is
-    /// due.
+    /// Returns the position of an expired entry in the bucket for `hash`. If the chunk has no expired entries, this
+    /// costs only one comparison.
     #[inline]
     pub fn expired_beside(&self, hash: u64, now_ms: i64) -> Option<Pos> {
         if self.volatile == 0 {
@@ -461,8 +465,8 @@ impl KeyTable {
         }
         let chunk = self.chunks.last_mut().expect("pushed above or partly filled");
         if chunk.buckets.len() == chunk.buckets.capacity() {
-            // Grow in small steps. Half a chunk of unused buckets would waste one byte per key in a shard with 2,000
-            // keys.
+            // Grow the capacity in small steps to avoid unused buckets. In a shard with 2,000 keys, half a chunk of
+            // unused buckets would waste one byte per key.
             chunk
                 .buckets
                 .reserve_exact(if chunk.buckets.len() < GROWTH_STEP_BUCKETS {
@@ -475,7 +479,7 @@ impl KeyTable {
         self.buckets += 1;
     }
 
-    /// Adds a bucket and redistributes the entries of the bucket it splits from.
+    /// Splits one bucket: appends a new bucket and redistributes the old bucket's entries between the two.
     fn split(&mut self, rehash: &impl Fn(&[u8]) -> u64) {
         let new = self.buckets;
         self.push_bucket();
@@ -606,7 +610,7 @@ impl KeyTable {
     }
 }
 
-/// Sets the bits above the mask, then increments in reversed bit order.
+/// Returns the next scan cursor. Sets the cursor's bits above `mask`, then increments the cursor in reversed bit order.
 pub(crate) fn next_cursor(cursor: u64, mask: u64) -> u64 {
     ((cursor | !mask).reverse_bits().wrapping_add(1)).reverse_bits()
 }

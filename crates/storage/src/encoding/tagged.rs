@@ -1,5 +1,5 @@
-//! Owning tagged pointers with two or three variants. In just 8 bytes, they hold either a small packed encoding or a
-//! big structure.
+//! Tagged pointers that own a value of one of two or three types. A single 8-byte word can own either a small packed
+//! encoding or a big structure.
 //!
 //! ```text
 //!   Tagged3<Intset, Listpack, Box<SetTable>>
@@ -36,7 +36,7 @@ const TAG_MASK: usize = 3;
 /// The type must have the size, alignment and validity of `NonNull<u8>`, that is, be `repr(transparent)` over a
 /// pointer. The two low bits of every value must always be one of `TAGS`.
 pub unsafe trait ThinOwner: Sized {
-    /// The allowed tags as a bit set: bit n is set if the two low bits may equal n.
+    /// Bitmask of the allowed tags. Bit n is set if n is a valid tag for this type.
     const TAGS: u8;
 }
 
@@ -144,7 +144,8 @@ impl<T> std::ops::DerefMut for MarkedBox<T> {
 
 impl<T> Drop for MarkedBox<T> {
     fn drop(&mut self) {
-        // SAFETY: the pointer came from a Box and is owned (invariant); it is not used any more.
+        // SAFETY: by the type's invariant, the pointer came from a `Box` and `self` owns it. The pointer is never used
+        // again.
         drop(unsafe { Box::from_raw(self.target()) });
     }
 }
@@ -181,20 +182,20 @@ pub enum OneOf3<A, B, C> {
     C(C),
 }
 
-/// Converts an owner to its raw word without dropping it. Ownership passes to the word.
+/// Converts an owning pointer to a raw word without dropping it. The returned word takes over ownership of the value.
 fn word_of<O: ThinOwner>(owner: O) -> NonNull<u8> {
     const { assert!(size_of::<O>() == size_of::<NonNull<u8>>() && O::TAGS < 1 << (TAG_MASK + 1)) };
     let owner = ManuallyDrop::new(owner);
-    // SAFETY: a ThinOwner has the size and validity of NonNull<u8> (its contract); ManuallyDrop keeps it from being
-    // dropped, so ownership moves into the word.
+    // SAFETY: `ThinOwner` guarantees the same size and validity as `NonNull<u8>`. `ManuallyDrop` prevents `owner` from
+    // being dropped, so ownership moves to the returned word.
     unsafe { transmute_copy(&owner) }
 }
 
 macro_rules! tagged {
     ($(#[$doc:meta])* $name:ident, $one_of:ident, $($variant:ident $from:ident),+; $($distinct:expr),+) => {
         $(#[$doc])*
-        ///
-        /// Invariant: `word` holds the bits of a live owner of the variant whose tag it carries, and owns it.
+        /// Invariant: `word` holds a valid value of the variant that its tag indicates, and this struct owns that
+        /// value.
         #[repr(transparent)]
         pub struct $name<$($variant: ThinOwner),+> {
             word: NonNull<u8>,
@@ -239,8 +240,8 @@ macro_rules! tagged {
                 unreachable!("a tagged word holds one of its variants")
             }
 
-            /// Mutably borrows the current variant. The reference points at the word itself, so the word stays current
-            /// if the variant reallocates.
+            /// Mutably borrows the current variant. The reference points at the tagged word itself. If the variant
+            /// reallocates, its new address is therefore written directly to the word.
             pub fn as_mut(&mut self) -> $one_of<$(&mut $variant),+> {
                 let tag = self.tag();
                 $(
@@ -260,8 +261,8 @@ macro_rules! tagged {
                 let tag = this.tag();
                 $(
                     if carries($variant::TAGS, tag) {
-                        // SAFETY: the word holds the bits of an owned value of this variant (invariant); `this` is
-                        // never dropped, so the value has one owner.
+                        // SAFETY: by the type's invariant, the word holds an owned value of this variant. `this` is
+                        // never dropped, so the returned copy is the only owner.
                         return $one_of::$variant(unsafe { transmute_copy(&this.word) });
                     }
                 )+
@@ -274,8 +275,8 @@ macro_rules! tagged {
                 let tag = self.tag();
                 $(
                     if carries($variant::TAGS, tag) {
-                        // SAFETY: the word holds the bits of an owned value of this variant (invariant), and is not
-                        // used after its drop.
+                        // SAFETY: by the type's invariant, the word holds an owned value of this variant. The word is
+                        // never used after this drop.
                         unsafe { (&raw mut self.word).cast::<$variant>().drop_in_place() };
                         return;
                     }

@@ -1,4 +1,5 @@
-//! A thin-pointer byte buffer whose size is encoded in its leading bytes, called the lead.
+//! A byte buffer that is referenced by a thin pointer. The buffer's size is encoded in its first few bytes, which are
+//! called the "lead".
 //!
 //! The buffer does not interpret its bytes. A [`ThinFormat`] computes the size from the lead.
 //!
@@ -10,8 +11,8 @@
 //! ```
 //!
 //! The two low bits of the pointer always hold the format's tag. One word can therefore hold any of several pointer
-//! types and be borrowed directly as that type (see [`super::tagged`]). Removing the tag costs nothing, because the
-//! compiler folds the constant into the offset of every access.
+//! types, and the tag shows which type the word can be borrowed as (see [`super::tagged`]). Removing the tag costs
+//! nothing, because the compiler folds the constant into the offset of every access.
 #![allow(unsafe_code)]
 
 use std::alloc::{Layout, alloc_zeroed, dealloc, handle_alloc_error, realloc};
@@ -39,11 +40,15 @@ pub(super) unsafe trait ThinFormat {
     fn size(lead: &[u8]) -> usize;
 }
 
-/// An owned byte buffer, represented by one tagged, non-null pointer.
+/// An owned byte buffer, represented by one tagged, non-null pointer. Its first `F::LEAD` bytes are a header, called
+/// the lead.
 ///
-/// Invariant: `ptr` is the start of the buffer's live allocation plus `F::TAG`. The allocation has alignment [`ALIGN`]
-/// and is fully initialized. Its size is `F::size(lead)`, where the lead is its first `F::LEAD` bytes, and is at least
-/// `F::LEAD`. Only [`ThinBuf::set_lead`] writes the lead, and it resizes the allocation to match.
+/// Invariants:
+///
+/// - `ptr` is the start address of a live allocation plus `F::TAG`.
+/// - The allocation has alignment [`ALIGN`] and is fully initialized.
+/// - The allocation's size is `F::size(lead)`, which is at least `F::LEAD`.
+/// - Only [`ThinBuf::set_lead`] writes the lead, and it resizes the allocation to match.
 #[repr(transparent)]
 pub(super) struct ThinBuf<F: ThinFormat> {
     ptr: NonNull<u8>,
@@ -56,7 +61,7 @@ unsafe impl<F: ThinFormat> Send for ThinBuf<F> {}
 unsafe impl<F: ThinFormat> Sync for ThinBuf<F> {}
 
 impl<F: ThinFormat> ThinBuf<F> {
-    /// Creates a buffer with the given lead and a zeroed body.
+    /// Creates a buffer that starts with the header `lead`. The remaining bytes are zeroed.
     pub(super) fn zeroed(lead: &[u8]) -> Self {
         const { assert!(F::TAG < ALIGN) };
         assert_eq!(lead.len(), F::LEAD);
@@ -66,9 +71,10 @@ impl<F: ThinFormat> ThinBuf<F> {
         let Some(base) = NonNull::new(base) else {
             handle_alloc_error(layout)
         };
-        // SAFETY: the allocation holds at least LEAD bytes and `lead` is a different object of that length.
+        // SAFETY: the allocation holds at least `LEAD` bytes. `lead` is exactly `LEAD` bytes long and does not overlap
+        // the new allocation.
         unsafe { base.copy_from_nonoverlapping(NonNull::from(lead).cast(), F::LEAD) };
-        // SAFETY: TAG < ALIGN = 4 <= LEAD: the sum stays inside the allocation.
+        // SAFETY: `base + TAG` lies inside the allocation, because `TAG < ALIGN = 4 <= LEAD`.
         let ptr = unsafe { base.byte_add(F::TAG) };
         Self {
             ptr,
@@ -90,7 +96,8 @@ impl<F: ThinFormat> ThinBuf<F> {
 
     /// Returns the start of the allocation.
     fn base(&self) -> NonNull<u8> {
-        // SAFETY: `ptr` is the allocation's start plus TAG (invariant), so this stays inside it.
+        // SAFETY: by the type's invariant, `ptr` is the allocation's start plus `TAG`. Subtracting `TAG` therefore
+        // stays inside the allocation.
         unsafe { self.ptr.byte_sub(F::TAG) }
     }
 
@@ -108,15 +115,16 @@ impl<F: ThinFormat> ThinBuf<F> {
         unsafe { slice::from_raw_parts(self.base().as_ptr(), self.size()) }
     }
 
-    /// Returns the bytes after the lead as a mutable slice.
+    /// Returns the bytes after the header (the lead) as a mutable slice.
     pub(super) fn body_mut(&mut self) -> &mut [u8] {
         let len = self.size() - F::LEAD;
-        // SAFETY: the allocation has LEAD + len initialised bytes (invariant), borrowed through `&mut self`. The lead
-        // is not part of the slice, so the size cannot change through it.
+        // SAFETY: by the type's invariant, the allocation has `LEAD + len` initialized bytes. `&mut self` makes the
+        // borrow exclusive. The slice excludes the header, so the caller cannot change the stored size.
         unsafe { slice::from_raw_parts_mut(self.base().as_ptr().add(F::LEAD), len) }
     }
 
-    /// Writes a new lead and resizes the buffer to the size it declares, zero-extending or truncating the body.
+    /// Replaces the header with `lead` and resizes the buffer to the size that the new header specifies. The body is
+    /// padded with zeros or truncated as needed.
     pub(super) fn set_lead(&mut self, lead: &[u8]) {
         assert_eq!(lead.len(), F::LEAD);
         let old = self.size();
@@ -136,9 +144,10 @@ impl<F: ThinFormat> ThinBuf<F> {
                 unsafe { base.add(old).write_bytes(0, new - old) };
             }
         }
-        // SAFETY: the allocation holds at least LEAD bytes and `lead` cannot overlap memory borrowed mutably.
+        // SAFETY: the allocation holds at least `LEAD` bytes. `lead` cannot overlap the allocation, because `self` is
+        // borrowed mutably.
         unsafe { base.copy_from_nonoverlapping(NonNull::from(lead).cast(), F::LEAD) };
-        // SAFETY: TAG < ALIGN = 4 <= LEAD: the sum stays inside the allocation.
+        // SAFETY: `base + TAG` lies inside the allocation, because `TAG < ALIGN = 4 <= LEAD`.
         self.ptr = unsafe { base.byte_add(F::TAG) };
     }
 }

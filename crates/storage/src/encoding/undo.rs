@@ -1,5 +1,5 @@
-//! Undo state that lets a snapshot read a big collection while it is being modified. The state holds the scan position
-//! and the pre-images (old values) of elements that changed before the scan reached them.
+//! Undo state that lets a snapshot read a big collection while commands modify the collection. The state holds the scan
+//! position and the pre-images (old values) of elements that changed before the scan reached them.
 //!
 //! Must not know: keys, files, how a collection is stored.
 
@@ -12,27 +12,27 @@ use super::packed_table::SetTable;
 use crate::snapshot::{Element, KeyMeta, SnapshotError};
 use crate::value::Kind;
 
-/// Element count at which a snapshot scans a collection incrementally instead of copying it.
+/// If a collection has at least this many elements, a snapshot scans it incrementally instead of copying it.
 pub(crate) const BIG_ELEMENTS: usize = if cfg!(test) { 64 } else { 1024 };
-/// Size in bytes at which a snapshot scans a collection incrementally, even if it has few elements.
+/// If a collection takes at least this many bytes, a snapshot scans it incrementally, even if it has few elements.
 const BIG_BYTES: usize = if cfg!(test) { 16 << 10 } else { 256 << 10 };
-/// Number of bytes that add 1 to an element's weight. Weighting by size makes a scan step process fewer elements when
+/// Number of bytes per unit of element weight. Each scan step has a weight budget, so it processes fewer elements when
 /// they are large.
 const BYTES_PER_WEIGHT_UNIT: usize = 128;
 
-/// Returns the weight of an element of this size: the amount that it counts against the budget of one scan step.
+/// Returns the weight of an element of the given size. The weight is how much of a scan step's budget the element uses.
 pub(crate) fn weight(bytes: usize) -> usize {
     1 + bytes / BYTES_PER_WEIGHT_UNIT
 }
 
-/// The interface that a collection uses to access a running snapshot. It is a trait because the snapshot type holds
-/// whole values and tables, and encodings must not depend on those types.
+/// The interface that a collection uses to access a running snapshot. The concrete snapshot type holds whole values and
+/// tables, which encodings must not depend on. This trait avoids that dependency.
 pub(crate) trait UndoLedger: Any + Send + Sync + std::fmt::Debug {
     /// Returns `true` once the snapshot needs no more old values.
     fn is_over(&self) -> bool;
-    /// Adds to the memory that is kept for the snapshot.
+    /// Adds `bytes` to the counter of memory retained for the snapshot.
     fn add_bytes(&self, bytes: usize);
-    /// Subtracts from the memory that is kept for the snapshot.
+    /// Subtracts `bytes` from the counter of memory retained for the snapshot.
     fn sub_bytes(&self, bytes: usize);
     /// Queues `spent` to be freed when the snapshot's thread holds no lock.
     fn dispose(&self, spent: Box<dyn Send>);
@@ -63,30 +63,31 @@ impl UndoOrigin {
     }
 }
 
-/// A collection that can be scanned in slices while it changes.
+/// A collection that a snapshot can scan incrementally while commands modify it.
 pub(crate) trait Undoable {
     /// Returns the collection's type.
     fn kind(&self) -> Kind;
-    /// Returns the current number of elements, if the collection can be scanned in slices.
+    /// Returns the current number of elements, if the collection supports incremental scanning.
     fn elements(&self) -> usize;
     /// Returns the approximate size in bytes.
     fn bytes(&self) -> usize;
-    /// Returns `true` if the collection is scanned in slices rather than copied.
+    /// Returns `true` if a snapshot should scan the collection incrementally instead of copying it.
     fn is_big(&self) -> bool {
         let elements = self.elements();
         elements >= BIG_ELEMENTS || (elements > 1 && self.bytes() >= BIG_BYTES)
     }
     /// Starts keeping pre-images.
     fn open(&mut self, origin: Arc<UndoOrigin>);
-    /// Returns the collection's metadata from the snapshot point. Returns `None` unless a running snapshot has yet to
-    /// finish scanning the collection.
+    /// Returns the collection's metadata as of the snapshot point, if a running snapshot is still scanning the
+    /// collection. Otherwise returns `None`.
     fn origin(&self) -> Option<&Arc<UndoOrigin>>;
     /// Calls `each` for the next batch of elements, as they were at the snapshot point. Stops when their total
     /// [`weight`] reaches about `most`. Returns `true` when the scan is complete.
     fn walk(&mut self, most: usize, each: &mut dyn FnMut(Element<'_>)) -> bool;
 }
 
-/// An optional [`Undo`], present only while a snapshot is partway through the collection. Always empty in a clone.
+/// An optional [`Undo`], present only while a snapshot is partway through the collection. Cloning the slot gives an
+/// empty slot.
 pub(crate) struct UndoSlot<C, V: UndoPayload>(Option<Box<Undo<C, V>>>);
 
 impl<C, V: UndoPayload> Default for UndoSlot<C, V> {
@@ -148,13 +149,13 @@ impl<C: Default + Send + 'static, V: UndoPayload> UndoSlot<C, V> {
         }
     }
 
-    /// Moves the state out, so that it can be transferred to the collection's replacement.
+    /// Takes the undo state out of this slot, so that it can be moved to a collection that replaces this one.
     pub(crate) fn take(&mut self) -> Self {
         Self(self.0.take())
     }
 }
 
-/// Total [`weight`] of the pre-images in one batch. Each scan slice takes one batch.
+/// Total [`weight`] of the pre-images (old values) in one batch. Each scan step processes one batch.
 const BATCH_WEIGHT: usize = 256;
 
 /// The data that belongs to a field or member, such as its value or score.
@@ -187,8 +188,8 @@ pub(crate) struct Undo<C, V: UndoPayload> {
     origin: Arc<UndoOrigin>,
     /// Scan position. Elements before it have been visited.
     pub(crate) cursor: C,
-    /// Elements that the scan must skip. Since the snapshot point, each has either changed in the unscanned part of the
-    /// collection or moved into that part.
+    /// Elements that the scan must skip, because they were modified after the snapshot point. They either changed
+    /// before the scan reached them, or moved into the unscanned part of the collection.
     changed: BTreeSet<Box<[u8]>>,
     /// Pre-images of elements that existed at the snapshot point and changed before the scan reached them. They are
     /// stored in batches to avoid one large reallocation.
@@ -200,9 +201,9 @@ pub(crate) struct Undo<C, V: UndoPayload> {
 }
 
 impl<C, V: UndoPayload> Undo<C, V> {
-    /// Records that an element is about to change. `old` is its current payload, or `None` if the element does not
-    /// exist or has already been scanned. `ahead` is true if the element will be in the unscanned part after the
-    /// change.
+    /// Records that an element is about to change. `old` is its value or score before the change, or `None` if the
+    /// element does not exist or has already been scanned. `ahead` is true if the element will be ahead of the scan
+    /// cursor after the change.
     pub(crate) fn note(&mut self, name: &[u8], old: Option<V>, ahead: bool) {
         if (old.is_none() && !ahead) || self.changed.contains(name) {
             return;

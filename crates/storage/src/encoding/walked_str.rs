@@ -1,5 +1,5 @@
-//! A long string that a snapshot is scanning in fixed-size pieces. Writes modify the string in place. Before a write
-//! changes an unscanned piece, the piece's pre-image (old content) is saved.
+//! A long string that a snapshot is scanning in fixed-size pieces. Commands still modify the string in place. Before a
+//! command changes an unscanned piece, the piece's pre-image (old content) is saved.
 //!
 //! ```text
 //!   | seen | seen | not seen | changed | not seen | added since the snapshot point
@@ -16,7 +16,8 @@ use super::undo::UndoOrigin;
 use crate::snapshot::SnapshotError;
 use crate::value::HeapStr;
 
-/// Size of a piece in bytes. Writes save old content in whole pieces, and each scan step reads one piece.
+/// Size in bytes of the pieces that a long string is divided into. Old content is always saved in whole pieces, and
+/// each scan step reads one piece.
 pub(crate) const PIECE_BYTES: usize = if cfg!(test) { 1 << 10 } else { 64 << 10 };
 
 /// A long string being scanned by a snapshot, with pre-images of its changed pieces.
@@ -81,7 +82,7 @@ impl WalkedStr {
         } else if let Some(text) = self.text.as_slice().get(self.bytes_of(piece)) {
             each(text);
         } else {
-            // The string was shortened without its pre-image being saved.
+            // The string was truncated before this piece's old content was saved, so the snapshot cannot complete.
             self.origin.cut.fail(SnapshotError::Lost);
             self.cursor = usize::MAX / PIECE_BYTES;
         }

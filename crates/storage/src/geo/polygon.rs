@@ -82,7 +82,7 @@ mod tests {
 
     #[test]
     fn a_concave_polygon() {
-        // An L: the square of side 2 without its upper right quarter.
+        // An L shape: a 2x2 square without its upper right quarter.
         let l = polygon(&[
             (0.0, 0.0),
             (2.0, 0.0),

@@ -10,7 +10,7 @@ use crate::snapshot::SnapshotError;
 use crate::value::Kind;
 
 impl Keyspace {
-    /// Creates an empty keyspace whose data can later replace this one's. See [`Locked::exchange`].
+    /// Creates an empty staging keyspace. Once filled, it can replace the data of `self` through [`Locked::exchange`].
     pub fn twin(&self) -> Self {
         Self {
             // Use the same hasher, so that keys are still found after the exchange.
@@ -22,10 +22,10 @@ impl Keyspace {
 
 impl Locked<'_> {
     /// Replaces this keyspace's data with the data in `twin`, and queues the old data to be freed. All shards must be
-    /// locked. No snapshot should be running. If one is, the snapshot fails but the exchange still succeeds.
+    /// locked. No snapshot should be running: a running snapshot fails, although the exchange still succeeds.
     ///
-    /// Watchers of keys in the old or new data are notified. Blocked clients become ready if their key now exists or
-    /// their stream is gone. Client tracking is told to invalidate everything.
+    /// Clients that watch a key are notified if the key exists in the old or new data. Blocked clients are woken if
+    /// their key now exists or their stream is gone. Client tracking invalidates all keys.
     ///
     /// # Panics
     /// Panics if any shard is not locked, or if `twin` was not created by this keyspace's `twin` method.

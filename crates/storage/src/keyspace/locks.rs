@@ -19,7 +19,7 @@ const GIVE_UP_CHECK_INTERVAL: Duration = Duration::from_millis(1);
 enum GaveUp {
     /// The caller set its `give_up` flag.
     Asked,
-    /// Another thread is extending its lock set, so all held shards must be released temporarily.
+    /// Another thread is locking additional shards, so this thread must temporarily release all its shard locks.
     Extension,
 }
 
@@ -51,9 +51,10 @@ impl ShardSet {
     }
 }
 
-/// The exclusive right to lock more shards while already holding some. A thread must acquire this right before it locks
-/// any shard. No thread can therefore hold a shard while waiting for the right, so [`Locked::extend_to_all`] always
-/// succeeds.
+/// An exclusive permit to lock more shards while already holding shard locks.
+///
+/// A thread must acquire the permit before it locks any shard. Threads that are waiting for the permit therefore hold
+/// no shard locks and cannot block its holder. This ensures that [`Locked::extend_to_all`] always succeeds.
 #[derive(Debug)]
 pub struct Extender<'k>(#[allow(dead_code, reason = "held, not read")] MutexGuard<'k, ()>);
 
@@ -114,8 +115,8 @@ impl Keyspace {
         })
     }
 
-    /// Waits for the right to lock more shards later. The caller must not hold any shard. Returns `None` if `give_up`
-    /// is set while waiting.
+    /// Acquires the permit that allows locking additional shards later, waiting if necessary. The caller must not hold
+    /// any shard lock. Returns `None` if `give_up` is set while waiting.
     pub fn extender_unless(&self, give_up: &AtomicBool) -> Option<Extender<'_>> {
         loop {
             if let Some(right) = self.extender.try_lock_for(GIVE_UP_CHECK_INTERVAL) {
@@ -156,7 +157,8 @@ impl Keyspace {
                     });
                 }
                 Err(GaveUp::Asked) => return None,
-                // The released shards had not been used yet, so it is safe to start over.
+                // Wait until the other thread has locked its additional shards, then start over. This is safe because
+                // this thread had not yet used the shards that it released.
                 Err(GaveUp::Extension) => drop(self.extension.lock()),
             }
         }
@@ -269,8 +271,8 @@ impl<'k> Locked<'k> {
         }
     }
 
-    /// Releases the single held shard and locks `shard` instead. Does nothing if `shard` is already held or several
-    /// shards are held.
+    /// If exactly one shard is locked, releases it and locks `shard` instead. Does nothing if this lock set already
+    /// includes `shard` or contains several shards.
     pub fn roam(&mut self, shard: u16) {
         if self.holds(shard) {
             return;
@@ -281,11 +283,11 @@ impl<'k> Locked<'k> {
         }
     }
 
-    /// Locks all remaining shards while keeping those already held. Used when a script accesses an undeclared key.
+    /// Locks all remaining shards without releasing the current locks. Used when a script accesses an undeclared key.
     ///
-    /// This cannot deadlock, because every other thread eventually releases its shards. A thread that is still waiting
-    /// for a shard releases those it holds, and retries after this call. A thread that already has all its shards, or
-    /// needs only one, never waits while holding a shard.
+    /// This cannot deadlock, because every other thread eventually releases its locks. A thread that has only some of
+    /// the locks it needs releases them, and retries after this call. A thread that already has all its locks, or needs
+    /// only one lock, never waits while holding a lock.
     pub fn extend_to_all(&mut self, _right: &Extender<'_>) {
         if self.holds_all() {
             return;

@@ -1,5 +1,5 @@
-//! The data protected by one shard lock: the keys of some slots, with their watchers, blocked clients and migration
-//! state.
+//! The data protected by one shard lock: the keys in a subset of the hash slots, with their watchers, blocked clients
+//! and migration state.
 //!
 //! Must not know: the other shards, commands, time.
 
@@ -69,9 +69,9 @@ pub struct Shard {
     pub(super) logged_to: u64,
     /// Keys that are being watched for changes.
     watched: KeyMap<KeyWatchers>,
-    /// Queues of blocked clients, by database and key. No queue is empty.
+    /// Queues of blocked clients, indexed by database and key. A queue is removed when it becomes empty.
     awaited: BTreeMap<u32, Queues>,
-    /// The snapshot that has not yet finished scanning this shard.
+    /// The running snapshot, if it has not yet finished scanning this shard.
     pub(crate) snapshot: Option<Arc<SnapshotCut>>,
     /// Current snapshot epoch. The snapshot has not yet visited entries with an older epoch.
     pub(crate) epoch: u8,
@@ -108,14 +108,14 @@ impl Shard {
         }
     }
 
-    /// Marks the key as migrating to another server. Until [`Shard::arrive`], its changes are tracked and this server
-    /// remains responsible for it, even if it is deleted here.
+    /// Marks the key as migrating to another server. Changes to the key are tracked until [`Shard::arrive`] is called.
+    /// During that time, this server remains responsible for the key, even if the key is deleted locally.
     pub fn depart(&mut self, db: u32, key: &[u8]) {
         self.watched.entry((db, key.into())).or_default().travels = Some(AtomicBool::new(false));
     }
 
-    /// Clears the key's migrating mark when its transfer ends or restarts. Returns `true` if the key changed in flight,
-    /// including changes that WATCH ignores.
+    /// Marks the key as no longer migrating, when its transfer ends or restarts. Returns `true` if the key changed
+    /// during the transfer. Changes that do not trigger WATCH count too.
     pub fn arrive(&mut self, db: u32, key: &[u8]) -> bool {
         let id = (db, Box::from(key));
         let Some(watched) = self.watched.get_mut(&id) else {

@@ -11,7 +11,8 @@ fn set(shards: &[u16]) -> ShardSet {
     set
 }
 
-/// Simulates a script's write by adding a waiter to one key of the shard.
+/// Simulates a write by a script. It adds a blocked client to a key in the shard, so that the test can count the writes
+/// later.
 fn count(locked: &mut Locked<'_>, shard: u16) {
     static CLASSES: AtomicU64 = AtomicU64::new(0);
     let place = WaitTicket {
@@ -45,7 +46,8 @@ fn extending_among_many_never_stands_still_and_loses_nothing() {
                             1 => keyspace.lock(&set(&[a, b, (a + b) % SHARDS])),
                             _ => keyspace.lock(&set(&[a])),
                         };
-                        // Write to the declared shard first, so that the script could not simply be restarted.
+                        // Write to the declared shard first. This models a script that has already made changes and can
+                        // no longer be restarted.
                         count(&mut locked, a);
                         done[0] += 1;
                         if !locked.holds(b) {

@@ -1,6 +1,6 @@
-//! The clients blocked on a key, in the order in which they blocked.
+//! The queue of clients that are blocked on a key, oldest first.
 //!
-//! Must not know: what a client is, what serves it.
+//! Must not know: what a client is, how a client is served.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -12,10 +12,10 @@ pub type Waiting = Arc<dyn Any + Send + Sync>;
 /// A client's position in the wait queues of its keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WaitTicket {
-    /// The class of the blocked command. Clients in the same class wait for the same condition: if a key cannot serve
-    /// one of them, it cannot serve any.
+    /// The class of the blocked command. Clients in the same class wait for the same condition. If a key cannot satisfy
+    /// one client, it cannot satisfy any other client in that class.
     pub class: u64,
-    /// Sequence number of the wait. The lowest is served first.
+    /// Sequence number assigned when the client blocked. The client with the lowest number is served first.
     pub ticket: u64,
 }
 
@@ -35,7 +35,7 @@ impl WaitQueue {
         self.0.is_empty()
     }
 
-    /// Returns the first client of `from.class` whose ticket is not below `from.ticket`.
+    /// Returns the first client in class `from.class` whose ticket number is at least `from.ticket`.
     pub fn next(&self, from: WaitTicket) -> Option<(WaitTicket, &Waiting)> {
         let last = WaitTicket {
             ticket: u64::MAX,

@@ -21,8 +21,8 @@ impl LongDouble {
         }
     }
 
-    /// Returns a sort key for the value. The exponent is compared first, because mantissas are normalized except at the
-    /// lowest exponent.
+    /// Returns a sort key for the value. Comparing exponents before mantissas is correct because mantissas are
+    /// normalized, except at the lowest exponent.
     fn rank(self) -> (i8, i64, i128) {
         match self {
             LongDouble::Infinite { negative: true } => (-2, 0, 0),

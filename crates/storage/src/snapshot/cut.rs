@@ -17,7 +17,7 @@ use crate::encoding::table::KeyTable;
 use crate::encoding::undo::{UndoLedger, UndoOrigin};
 use crate::value::{HeapStr, Value, ValueMut};
 
-/// A pre-image: a value as it was at the snapshot point, queued for the walker.
+/// A pre-image: a value as it was at the snapshot point. It is queued until the snapshot scan writes it out.
 #[derive(Debug)]
 pub(super) struct Image {
     pub(super) db: u32,
@@ -84,18 +84,19 @@ impl ImageQueue {
 /// The current database and key of a collection.
 pub(super) type Place = (u32, Box<[u8]>);
 
-/// The state shared between a snapshot's walker and the writers.
+/// The state shared between a snapshot's scanner (`Walker`) and the threads that modify the data.
 #[derive(Debug, Default)]
 pub struct SnapshotCut {
     pub(super) images: ImageQueue,
     pub(super) pressure: Gauge,
-    /// Collections removed from the keyspace while being scanned, by origin id.
+    /// Collections that were removed from the keyspace while being scanned, indexed by `UndoOrigin::id`.
     pub(super) removed: Mutex<HashMap<u64, Image>>,
-    /// Tables of databases flushed before they were fully scanned, with their database numbers at the snapshot point.
+    /// Key tables that were flushed before the snapshot finished scanning them. Each is paired with the database number
+    /// that it had at the snapshot point.
     pub(super) tables: Mutex<Vec<(u32, KeyTable)>>,
-    /// Current locations of the big collections still to be scanned, by origin id.
+    /// The current database and key of each big collection that still has to be scanned, indexed by `UndoOrigin::id`.
     pub(super) bigs: Mutex<HashMap<u64, Place>>,
-    /// Undo state of finished collections, which the walker frees while it holds no lock.
+    /// Undo state left over from fully scanned collections. The `Walker` frees it later, while holding no lock.
     spent: Mutex<Vec<Spent>>,
     next_id: AtomicU64,
     pub(super) over: AtomicBool,
@@ -142,8 +143,8 @@ impl SnapshotCut {
         self.pressure.peak()
     }
 
-    /// Registers `watcher` to be notified when pre-images fill their budget of `limit` bytes, and when usage drops
-    /// again.
+    /// Registers `watcher` and sets the memory budget for pre-images to `limit` bytes. The watcher is notified when the
+    /// budget fills up and when usage drops again.
     pub fn watch(&self, limit: usize, watcher: Arc<dyn PressureWatcher>) {
         self.pressure.watch(limit, watcher);
     }
@@ -201,11 +202,13 @@ impl SnapshotCut {
         image.bytes = image.cost();
         self.add_bytes(image.bytes);
         self.removed.lock().insert(origin.id, image);
-        // Remove the location last, so that the walker always finds either the location or the pre-image.
+        // Remove the collection from `bigs` only after adding it to `removed`, so that the walker always finds it in at
+        // least one of the two maps.
         self.bigs.lock().remove(&origin.id);
     }
 
-    /// Takes ownership of a flushed database's table. `db` is its number at the snapshot point.
+    /// Takes ownership of a flushed database's key table. `db` is the number that the database had at the snapshot
+    /// point.
     pub(crate) fn emptied(&self, db: u32, table: KeyTable) {
         self.tables.lock().push((db, table));
     }
@@ -229,8 +232,8 @@ impl SnapshotCut {
     }
 }
 
-/// Saves the pre-image of an entry that is about to change and that the snapshot has not visited yet. `db` is the
-/// current database number, and `cut_db` is the number at the snapshot point.
+/// Saves an entry's pre-image (old value). Called before a change to an entry that the snapshot has not visited yet.
+/// `db` is the current database number, and `cut_db` is that database's number at the snapshot point.
 #[cold]
 pub(crate) fn keep(cut: &Arc<SnapshotCut>, entry: &mut Entry, epoch: u8, db: u32, cut_db: u32) {
     entry.set_epoch(epoch);
@@ -248,7 +251,7 @@ pub(crate) fn keep(cut: &Arc<SnapshotCut>, entry: &mut Entry, epoch: u8, db: u32
     });
 }
 
-/// Prepares a big collection to be scanned in slices. Returns `false` if the value is not a big collection.
+/// Prepares a big collection for incremental scanning. Returns `false` if the value is not a big collection.
 fn open_big(cut: &Arc<SnapshotCut>, entry: &mut Entry, db: u32, cut_db: u32) -> bool {
     let (key, expire_at_ms, access): (Box<[u8]>, _, _) =
         (entry.key().into(), entry.expire_at_ms(), entry.access());

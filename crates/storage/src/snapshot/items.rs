@@ -1,4 +1,6 @@
-//! The types that encodings report to a snapshot. Must not know: values, shards.
+//! The types used to pass data from the encodings to a snapshot.
+//!
+//! Must not know: values, shards.
 
 /// A key and its metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]

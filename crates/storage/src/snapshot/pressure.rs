@@ -27,14 +27,15 @@ pub enum Pressure {
     Full,
 }
 
-/// A receiver of pressure changes. It is called with shards locked, so it must not block or lock shards.
+/// A listener for changes in the snapshot's memory pressure. It is called while shards are locked, so it must neither
+/// block nor lock any shard.
 pub trait PressureWatcher: Send + Sync + Debug {
     /// Reports the new pressure level.
     fn set(&self, pressure: Pressure);
 }
 
-/// Hysteresis in bytes: usage must fall this far below a threshold for the level to drop. Small enough that throttled
-/// writers do not wait long.
+/// Hysteresis in bytes. The pressure level drops only when usage falls this far below the threshold. The margin is
+/// small, so that throttled writers do not wait long.
 const HYSTERESIS_BYTES: usize = if cfg!(test) { 64 } else { 256 << 10 };
 
 #[derive(Debug, Default)]

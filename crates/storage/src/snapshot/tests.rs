@@ -1,4 +1,5 @@
-//! Runs random commands between the slices of a snapshot scan. The result must equal the data at the snapshot point.
+//! Runs random commands between the steps of a snapshot scan. The snapshot must still match the data as it was at the
+//! snapshot point.
 
 use std::collections::BTreeMap;
 
@@ -292,7 +293,7 @@ fn command(keyspace: &Keyspace, rng: &mut SmallRng, now: i64) {
     }
 }
 
-/// Creates collections large enough to be scanned in slices.
+/// Creates collections that are large enough to be scanned incrementally.
 fn fill(keyspace: &Keyspace, rng: &mut SmallRng) {
     let mut locked = keyspace.lock(&ShardSet::All);
     let mut effects = Effects::default();

@@ -1,4 +1,4 @@
-//! Scans the data as it was at the snapshot point, one slice at a time.
+//! Scans the data as it was at the snapshot point. The scan runs in short steps, called slices.
 //!
 //! Must not know: what the sink does with the data.
 
@@ -14,24 +14,24 @@ use crate::encoding::undo::Undoable;
 use crate::keyspace::{Keyspace, Locked, Shard};
 use crate::value::{ValueMut, ValueRef};
 
-/// Length in bytes at which a string is too long to write under a shard lock. The walker takes a shared reference
+/// Strings of at least this many bytes are not written while a shard is locked. The walker takes a shared reference
 /// instead, and writes the string after unlocking.
 const LONG_STRING_BYTES: usize = 32 << 10;
-/// Maximum number of entries, or elements of a big collection, per slice.
+/// Maximum number of keys processed in one scan step. Within a big collection, the limit applies to elements instead.
 const SLICE_ENTRIES: usize = if cfg!(test) { 16 } else { 256 };
-/// Number of bytes written to the sink after which a slice ends.
+/// A scan step ends once it has written this many bytes to the sink.
 const SLICE_BYTES: usize = 32 << 10;
 
-/// A scanner over the data as it was when the walker was created.
+/// A scanner that reads the data as it was when the scanner was created.
 ///
-/// Dropping a walker early cleans up completely, so the next snapshot can start immediately. Dropping locks the shards,
-/// so the caller must not hold any.
+/// If a `Walker` is dropped before it finishes, all snapshot state is cleaned up and the next snapshot can start
+/// immediately. The cleanup locks the shards, so the thread that drops the `Walker` must not hold any shard lock.
 #[derive(Debug)]
 pub struct Walker<'k> {
     keyspace: &'k Keyspace,
     cut: Arc<SnapshotCut>,
     next_shard: u16,
-    /// Origin id of the big collection currently being written to the sink.
+    /// The `UndoOrigin::id` of the big collection that is currently being written to the sink.
     open: Option<u64>,
 }
 
@@ -74,7 +74,7 @@ impl<'k> Walker<'k> {
         (self.next_shard as usize, self.keyspace.shard_count())
     }
 
-    /// Scans one slice. Locks at most one shard, and only during the call.
+    /// Performs one short scan step. Locks at most one shard, and releases it before returning.
     pub fn step(&mut self, sink: &mut impl SnapshotSink) -> Result<WalkProgress, SnapshotError> {
         self.cut.pressure.look();
         if let Some(error) = self.cut.failed.get() {
@@ -99,7 +99,7 @@ impl<'k> Walker<'k> {
             self.emit_table(db, table, sink);
             return Ok(WalkProgress::More);
         }
-        // Start with removed collections, which are kept in memory only for the snapshot.
+        // Scan removed collections first, because only the snapshot is keeping them in memory.
         let removed = self.cut.removed.lock().keys().next().copied();
         let next_big = removed.or_else(|| self.cut.bigs.lock().keys().next().copied());
         if let Some(id) = next_big {
@@ -242,7 +242,8 @@ impl Drop for Walker<'_> {
     }
 }
 
-/// Writes an entry from an older epoch to the sink, or queues it for later if it is large.
+/// Writes a not yet visited entry (one with an older epoch) to the sink. A large entry is queued to be written later
+/// instead.
 fn take(
     cut: &Arc<SnapshotCut>,
     entry: &mut Entry,

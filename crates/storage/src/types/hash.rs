@@ -1,5 +1,5 @@
-//! The hash type: fields and values ([`HashFields`]), plus field expiry times once any are set. Knows limits and encodings,
-//! but not keys, clients, replies or the clock.
+//! The hash type. It stores fields and values in [`HashFields`], and adds expiry times only once a field has an expiry.
+//! This module handles limits and encodings. It does not deal with keys, clients, replies or the clock.
 //!
 //! ```text
 //!   Hash, one word
@@ -7,9 +7,9 @@
 //!   | MarkedBox of  fields | times: a sorted set of fields by time | which fields are hidden
 //! ```
 //!
-//! Encodings follow Redis (`hash-max-listpack-entries`, `hash-max-listpack-value`; OBJECT ENCODING): conversion is
-//! one-way, and a removal never converts. A listpack keeps fields in insertion order, and an updated field keeps its
-//! position.
+//! Encodings follow Redis (see `hash-max-listpack-entries`, `hash-max-listpack-value` and OBJECT ENCODING). A table
+//! never converts back to a listpack, and removing fields never changes the encoding. A listpack keeps fields in
+//! insertion order, and an updated field keeps its position.
 //!
 //! An expired field remains stored until it is removed ([`Hash::take_due`]). Until then, the keyspace's access methods
 //! hide it from all reads ([`Hash::hide_until`]).
@@ -154,8 +154,8 @@ impl Hash {
         HashFields::new().into()
     }
 
-    /// Creates a hash from a listpack of alternating fields and values, converting it if it exceeds the limit. Returns
-    /// `None` if a field is duplicated or has no value.
+    /// Creates a hash from a listpack of alternating fields and values. Uses a table instead if the listpack exceeds
+    /// the entry limit. Returns `None` if a field is duplicated or has no value.
     pub fn from_listpack(pack: Listpack, limits: &HashLimits) -> Option<Self> {
         HashFields::from_listpack(pack, limits).map(Self::from)
     }
@@ -302,7 +302,7 @@ impl Hash {
         times + self.fields().memory_usage(samples)
     }
 
-    /// Prefetches the memory that a lookup of the field reads.
+    /// Prefetches the memory needed to look up `field`.
     #[inline]
     pub(crate) fn prefetch(&self, field: &[u8], stage: PrefetchStage) {
         self.fields().prefetch(field, stage);
@@ -317,7 +317,8 @@ impl Hash {
         times + self.fields().free_effort()
     }
 
-    /// Returns the listpack if that is the encoding and no field has an expiry. RDB stores its bytes verbatim.
+    /// Returns the underlying listpack, or `None` if the hash uses a table or has expiring fields. RDB stores the
+    /// listpack's bytes verbatim.
     pub fn as_listpack(&self) -> Option<&Listpack> {
         match self.0.as_ref() {
             OneOf2::A(fields) => fields.as_listpack(),
@@ -413,7 +414,8 @@ impl Hash {
         due
     }
 
-    /// Hides fields that are expired at `now_ms` from subsequent reads. `i64::MIN` hides nothing.
+    /// Makes subsequent reads ignore the fields that have expired by `now_ms`. Pass `i64::MIN` to make all fields
+    /// visible.
     pub fn hide_until(&mut self, now_ms: i64) {
         if let OneOf2::B(timed) = self.0.as_mut() {
             timed.times.hide_until(now_ms);
@@ -425,8 +427,9 @@ impl Hash {
         self.hiding().is_some()
     }
 
-    /// Iterates over every field, including hidden ones, with its value and expiry (Unix ms). Used for dumps and
-    /// digests. [`Hash::set`] and [`Hash::set_expiry_ms`] can rebuild the hash from the output.
+    /// Iterates over all fields, including expired fields that are hidden from reads. Yields each field with its value
+    /// and expiry (Unix ms). Used for dumps and digests. The hash can be rebuilt from the output with [`Hash::set`] and
+    /// [`Hash::set_expiry_ms`].
     pub fn iter_all(&self) -> impl Iterator<Item = (Item<'_>, Item<'_>, Option<i64>)> {
         let times = match self.0.as_ref() {
             OneOf2::A(_) => None,
@@ -452,7 +455,7 @@ impl Hash {
         }
     }
 
-    /// Returns the expiry times if any field is hidden.
+    /// Returns the field expiry times if some expired fields are currently hidden from reads. Otherwise returns `None`.
     fn hiding(&self) -> Option<&FieldTimes> {
         match self.0.as_ref() {
             OneOf2::B(timed) if timed.times.hidden() > 0 => Some(&timed.times),

@@ -110,7 +110,8 @@ impl List {
         pack.into_iter().chain(list.into_iter().flatten())
     }
 
-    /// Returns a copy of the list that shares its nodes copy-on-write. Costs one step per node.
+    /// Returns a copy-on-write copy that shares its nodes with this list. The cost is proportional to the number of
+    /// nodes.
     pub fn fork(&mut self) -> Self {
         match self.0.as_mut() {
             OneOf2::A(pack) => Self(Tagged2::from_a(pack.clone())),
@@ -244,8 +245,8 @@ impl List {
         Some(taken)
     }
 
-    /// Passes up to `count` elements from `end` to `take`, outermost first, then removes them. Returns the number
-    /// removed.
+    /// Pops up to `count` elements from the given end of the list. Passes them to `take` in pop order before removing
+    /// them. Returns the number removed.
     pub fn pop_many(
         &mut self,
         end: ListEnd,
@@ -300,7 +301,8 @@ impl List {
         self.shrink(limits);
     }
 
-    /// Replaces the element at `index`, counted from the end if negative. Returns `false` if it does not exist.
+    /// Replaces the element at `index`. Negative indexes count from the end. Returns `false` if the index is out of
+    /// range.
     pub fn set(&mut self, index: i64, value: &[u8], limits: &ListLimits) -> bool {
         let Some(index) = self.resolve(index) else {
             return false;

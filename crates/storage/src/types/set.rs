@@ -1,9 +1,9 @@
-//! The set type: an intset while all members are integers, a listpack while small, and a packed table otherwise. Knows
-//! limits and encodings, but not keys, clients or replies.
+//! The set type. A set is stored as an intset if all members are integers, as a listpack if it is small, and as a
+//! packed table otherwise. This module handles limits and encodings. It does not deal with keys, clients or replies.
 //!
-//! Encodings follow Redis 7.2 (`set-max-intset-entries`, `set-max-listpack-entries`, `set-max-listpack-value`; OBJECT
-//! ENCODING). Conversion only goes from intset to listpack to hashtable. An intset that outgrows its limit converts
-//! directly to hashtable, and a removal never converts.
+//! Encodings follow Redis 7.2 (see `set-max-intset-entries`, `set-max-listpack-entries`, `set-max-listpack-value` and
+//! OBJECT ENCODING). A set converts in only one direction: from intset to listpack to hashtable. An intset that
+//! outgrows its limit converts directly to a hashtable. Removing members never changes the encoding.
 
 use rand::Rng;
 
@@ -76,14 +76,15 @@ impl Set {
         Set::of_intset(Intset::new())
     }
 
-    /// Creates a set from an intset, converting it if it exceeds the limit.
+    /// Creates a set from an intset. Uses a table instead if the intset exceeds the entry limit.
     pub fn from_intset(ints: Intset, limits: &SetLimits) -> Self {
         let mut set = Set::of_intset(ints);
         set.leave_long_intset(limits);
         set
     }
 
-    /// Creates a set from a listpack, converting it if it exceeds the limit. Returns `None` if it contains duplicates.
+    /// Creates a set from a listpack. Uses a table instead if the listpack exceeds the entry limit. Returns `None` if
+    /// the listpack contains duplicates.
     pub fn from_listpack(pack: Listpack, limits: &SetLimits) -> Option<Self> {
         let mut table = SetTable::new();
         for item in pack.iter() {
@@ -99,8 +100,8 @@ impl Set {
         })
     }
 
-    /// Prepares for adding up to `additions` members by switching to an encoding that can hold that many. `first` is
-    /// the first new member. As in Redis 7.2, the switch happens even if some members turn out to be duplicates.
+    /// Prepares for adding up to `additions` members, by switching to a large enough encoding. `first` is the first
+    /// member to be added. As in Redis 7.2, the encoding changes even if some members turn out to be duplicates.
     pub fn expect(&mut self, first: &[u8], additions: usize, limits: &SetLimits) {
         match self.0.as_ref() {
             OneOf3::A(ints) if ints.is_empty() => {
@@ -185,7 +186,8 @@ impl Set {
         }
     }
 
-    /// Returns `true` if the set contains an item taken from another set.
+    /// Returns `true` if the set contains `member`. Takes an `Item`, so that members of another set can be checked
+    /// directly.
     pub fn contains_item(&self, member: &Item<'_>) -> bool {
         match (self.0.as_ref(), member) {
             (OneOf3::A(ints), Item::Int(int)) => ints.contains(*int),
@@ -299,7 +301,7 @@ impl Set {
         }
     }
 
-    /// Prefetches the memory that a lookup of the element reads.
+    /// Prefetches the memory needed to look up `element`.
     #[inline]
     pub(crate) fn prefetch(&self, element: &[u8], stage: PrefetchStage) {
         match self.0.as_ref() {
@@ -316,7 +318,8 @@ impl Set {
         }
     }
 
-    /// Returns the intset if that is the encoding. RDB stores its bytes verbatim.
+    /// Returns the underlying intset, or `None` if the set uses another encoding. RDB stores the intset's bytes
+    /// verbatim.
     pub fn as_intset(&self) -> Option<&Intset> {
         match self.0.as_ref() {
             OneOf3::A(ints) => Some(ints),
@@ -324,7 +327,8 @@ impl Set {
         }
     }
 
-    /// Returns the listpack if that is the encoding. RDB stores its bytes verbatim.
+    /// Returns the underlying listpack, or `None` if the set uses another encoding. RDB stores the listpack's bytes
+    /// verbatim.
     pub fn as_listpack(&self) -> Option<&Listpack> {
         match self.0.as_ref() {
             OneOf3::B(pack) => Some(pack),
@@ -332,7 +336,8 @@ impl Set {
         }
     }
 
-    /// Returns the table that a snapshot can scan in slices, if the set uses that encoding.
+    /// Returns the underlying table, or `None` if the set uses another encoding. A snapshot uses the table to scan the
+    /// set incrementally.
     pub(crate) fn undoable(&mut self) -> Option<&mut SetTable> {
         match self.0.as_mut() {
             OneOf3::C(table) => Some(table),

@@ -72,12 +72,13 @@ pub enum AppendError {
     TooLarge,
 }
 
-/// A stream. The handle is 8 bytes. A clone shares nodes and pending entries copy-on-write.
+/// A stream, represented by an 8-byte handle. Cloning is copy-on-write: the clone shares the original's nodes and
+/// pending entries.
 #[derive(Clone)]
 pub struct Stream(Box<StreamData>);
 
-/// Macro nodes, indexed by their first id. Clones share the nodes in blocks of about 100 KiB. A shared block is copied
-/// when it is first modified.
+/// A stream's macro nodes, indexed by the id of each node's first entry. The nodes are grouped into blocks of about 100
+/// KiB, which clones of the stream share. A shared block is copied when it is first modified.
 type Nodes = BlockMap<StreamId, Listpack, 32>;
 
 #[derive(Clone, Default)]
@@ -89,7 +90,7 @@ struct StreamData {
     first_id: StreamId,
     /// The greatest id ever used.
     last_id: StreamId,
-    /// The greatest id deleted explicitly, as opposed to trimmed.
+    /// The greatest id of any explicitly deleted entry. Entries removed by trimming do not count.
     max_deleted_id: StreamId,
     /// Number of entries ever added, at most [`MAX_ENTRIES_ADDED`].
     entries_added: u64,
@@ -142,7 +143,7 @@ impl Stream {
         self.0.last_id
     }
 
-    /// Returns the greatest id deleted explicitly. Trimming does not count.
+    /// Returns the greatest id of any explicitly deleted entry. Entries removed by trimming do not count.
     pub fn max_deleted_id(&self) -> StreamId {
         self.0.max_deleted_id
     }
@@ -172,7 +173,8 @@ impl Stream {
     /// Appends an entry.
     ///
     /// # Errors
-    /// Returns an error and changes nothing if the id is not greater than the last id or the entry is too large.
+    /// Returns an error if the entry is too large, or if `id` is not greater than the stream's last id. The stream is
+    /// then unchanged.
     pub fn append<'f>(
         &mut self,
         id: StreamId,
@@ -266,8 +268,9 @@ impl Stream {
             return false;
         };
         let found = node::StreamNodeIter::new(first, pack)
-            // Skip deleted entries first, because their ids may be out of order. XSETID can lower the last id below a
-            // deleted entry, and later entries then have smaller ids.
+            // Filter out deleted entries before comparing ids, because their ids may be out of order. XSETID can set
+            // the last id below the id of a deleted entry. Entries added afterwards can then have smaller ids than that
+            // deleted entry.
             .filter(|raw| !raw.deleted)
             .take_while(|raw| raw.entry.id <= id)
             .find(|raw| raw.entry.id == id)
@@ -396,7 +399,8 @@ impl Stream {
     }
 }
 
-/// Counts the radix tree nodes below a common prefix of `depth` bytes. The keys must be sorted and distinct.
+/// Counts the nodes of the radix subtree for `keys`, which all share their first `depth` bytes. The keys must be sorted
+/// and distinct.
 fn radix_nodes(keys: &[[u8; 16]], depth: usize) -> usize {
     let (Some(first), Some(last)) = (keys.first(), keys.last()) else {
         return 0;

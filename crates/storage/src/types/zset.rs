@@ -1,7 +1,7 @@
 //! The sorted set: members with scores, ordered by score and then by bytes.
 //!
-//! Knows nothing of commands: the caller handles flags such as NX or GT, NaN, and replies. Score and member ranges are
-//! first converted to rank ranges, which are then used for counting, iteration and removal.
+//! This module knows nothing of commands. The caller handles replies, NaN scores, and flags such as NX or GT. A range
+//! of scores or members is first converted to a range of ranks. Counting, iteration and removal then work on the ranks.
 
 mod packed;
 mod range;
@@ -113,8 +113,8 @@ impl Zset {
         zset
     }
 
-    /// Creates a sorted set from an RDB listpack. Sorts it if it is out of order, and converts it if it has too many
-    /// members.
+    /// Creates a sorted set from an RDB listpack. Sorts the members if they are out of order, and uses the large
+    /// encoding if there are too many for a listpack.
     pub fn from_listpack(pack: Listpack, limits: &ZsetLimits) -> Result<Self, ZsetError> {
         let items = pack.len();
         if !items.is_multiple_of(2) {
@@ -155,7 +155,8 @@ impl Zset {
         Ok(Self::from_unsorted(members, &limits))
     }
 
-    /// Returns the listpack if that is the encoding. RDB stores its bytes verbatim.
+    /// Returns the underlying listpack, or `None` if the set uses the large encoding. RDB stores the listpack's bytes
+    /// verbatim.
     pub fn as_listpack(&self) -> Option<&Listpack> {
         match self.0.as_ref() {
             OneOf2::A(pack) => Some(pack),
@@ -353,7 +354,8 @@ impl Zset {
         (len > 0).then(|| self.get(rng.random_range(0..len))).flatten()
     }
 
-    /// Passes `count` distinct random members to `each` in no particular order, or all members if there are fewer.
+    /// Passes `count` distinct random members to `each`, in no particular order. If the set has fewer members, passes
+    /// them all.
     pub fn random_distinct<R: Rng + ?Sized>(
         &self,
         count: usize,
@@ -401,7 +403,7 @@ impl Zset {
         }
     }
 
-    /// Prefetches the memory that a lookup of the element reads.
+    /// Prefetches the memory needed to look up `element`.
     #[inline]
     pub(crate) fn prefetch(&self, element: &[u8], stage: PrefetchStage) {
         match self.0.as_ref() {
@@ -419,7 +421,8 @@ impl Zset {
     }
 }
 
-/// Maximum bytes that a listpack pair takes in addition to the member itself.
+/// Maximum overhead in bytes of a (member, score) pair in a listpack. It covers everything except the member's own
+/// bytes.
 const PAIR_OVERHEAD: usize = 64;
 
 /// An ordered iterator over members and scores, returned by [`Zset::range`].

@@ -1,4 +1,6 @@
-//! The names of the value types. Must not know: how a value is stored.
+//! The names of the value types.
+//!
+//! Must not know: how a value is stored.
 
 /// The type of a value, as reported by TYPE.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -1,4 +1,5 @@
-//! Compares glob matching with Redis's SSCAN (case-sensitive), and FUNCTION LIST and CONFIG GET (case-insensitive).
+//! Compares glob matching with Redis. SSCAN is used to test case-sensitive matching. FUNCTION LIST and CONFIG GET are
+//! used to test case-insensitive matching.
 
 use crate::{
     cmd,

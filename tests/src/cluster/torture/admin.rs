@@ -70,8 +70,8 @@ impl Machines {
         Ok(true)
     }
 
-    /// Kills a node and replaces it with an empty node. If no other node in its group is serving as primary, keeps the
-    /// killed node's disk and returns `false`.
+    /// Kills a node and replaces it with an empty node. The replacement requires another node of the same group to be
+    /// primary. Otherwise, this function leaves the killed node's disk intact and returns `false`.
     pub fn replace_node(&mut self, node: usize) -> Result<bool> {
         let shard = self
             .shards

@@ -145,7 +145,8 @@ impl Machines {
         let ballast = self.disks[node].path().join(faults::BALLAST);
         if ballast.exists() {
             std::fs::remove_file(ballast)?;
-            // The file system reuses the blocks only after it has committed the removal.
+            // Sync the directory, because the file system reuses the freed blocks only after it has committed the
+            // removal.
             File::open(self.disks[node].path())?.sync_all()?;
         }
         Ok(())
@@ -186,8 +187,8 @@ impl Machines {
             return Ok(false);
         };
         let bytes = std::fs::read(dir.join(name))?;
-        // Holdfast preallocates the AOF with lines of `#`, so its next write would go where those lines start (ADR
-        // 0024).
+        // Holdfast preallocates space in the AOF by filling it with lines of `#` (ADR 0024). The server's next write
+        // would go to the start of that padding.
         let preallocated = bytes
             .windows(WRITE.len())
             .position(|part| part.iter().all(|byte| b"#\r\n".contains(byte)) && part[0] == b'#');
@@ -253,7 +254,8 @@ impl Machines {
         self.slow_disks.remove(&node);
     }
 
-    /// Appends the new lines of a node's log to its file, because a server handle keeps only the last lines.
+    /// Appends a node's new log lines to its log file. This is needed because `Server` keeps only the most recent
+    /// lines.
     fn save_log(&mut self, node: usize) {
         let Ok(server) = self.cluster.server(node) else {
             return;

@@ -1,11 +1,12 @@
-//! The torture run: clients record a history while faults hit a cluster, and [`crate::history`] checks it (`docs/torture.md`).
-//! Each node is a process with its own address, file system and wall clock. The run needs root.
+//! The cluster torture test (`docs/torture.md`). Clients record a history of their calls while faults are injected.
+//! [`crate::history`] then checks that history. Each node is a process with its own address, file system and wall
+//! clock. The test needs root.
 //!
 //! ```text
-//! plan.rs      which faults, from the seed       workload.rs   the clients' threads and their choice of calls
-//! nemesis.rs   injects and heals them            caller.rs     a call as commands, and its outcome
-//! machines.rs  processes, disks and logs         report.rs     the counts
-//! admin.rs     failovers, migrations, membership
+//! plan.rs      derives the faults from the seed    workload.rs   runs the clients and chooses their calls
+//! nemesis.rs   injects and heals the faults        caller.rs     sends a call and records its outcome
+//! machines.rs  manages processes, disks and logs   report.rs     counts the results
+//! admin.rs     runs failovers, migrations and membership changes
 //! ```
 
 mod admin;
@@ -33,7 +34,8 @@ use self::workload::TortureClients;
 /// The settings of one run.
 #[derive(Clone, Debug)]
 pub struct TortureSettings {
-    /// Determines the faults, their targets and their durations. The timing of the processes differs between runs.
+    /// The random seed, which determines the faults, their targets and their durations. Process timing still varies
+    /// between runs with the same seed.
     pub seed: u64,
     /// No episode of faults starts after this time.
     pub duration: Duration,
@@ -52,7 +54,7 @@ pub struct TortureSettings {
     pub directives: Vec<(String, String)>,
     /// If true, a write counts as acknowledged only if WAIT confirms that all replicas have it.
     pub uses_wait: bool,
-    /// Calls per second of all clients together, apart from a short burst at each fault.
+    /// Combined rate limit for all clients, in calls per second. The limit is lifted briefly around each fault.
     pub calls_per_second: u32,
     /// Output directory for the fault journal and the nodes' logs. The history is also saved there if it has an
     /// anomaly.

@@ -1,4 +1,6 @@
-//! Injects the faults of an episode, heals them, and writes both to a journal. Must not know: what the clients do.
+//! Injects and heals the faults of an episode (a group of overlapping faults). Records each step in a journal.
+//!
+//! Must not know: the clients' workload.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -150,8 +152,8 @@ impl<'r> Nemesis<'r> {
             ClusterFault::RandomLinks => pairs.filter(|_| rng.random_ratio(1, 3)).for_each(cut),
             ClusterFault::SlowLinks => network.slow(target, Duration::from_millis(400).mul_f64(fraction)),
             ClusterFault::ClockStep => match machines.cluster.clock(target) {
-                // Keep this clock offset until the next `ClockStep`, because a server reads the offset file only once
-                // per second.
+                // Leave this clock offset in place until the next `ClockStep`. A server reads the offset file only once
+                // per second, so it could miss a brief change.
                 Ok(clock) => clock.set(3600 * (fraction * 48.0 - 24.0) as i64)?,
                 Err(_) => return Ok(false),
             },
@@ -200,8 +202,8 @@ impl<'r> Nemesis<'r> {
         Ok(())
     }
 
-    /// Writes a journal line with two timestamps: the elapsed time, as used in the history, and the wall-clock minutes
-    /// and seconds, as used in the nodes' logs.
+    /// Writes a journal line with two timestamps. The elapsed time matches the timestamps in the history. The
+    /// wall-clock time (minutes and seconds) matches the nodes' logs.
     fn note(&mut self, text: &str) -> Result<()> {
         let wall = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs_f64();
         let (minutes, seconds) = (wall as u64 / 60 % 60, wall % 60.0);

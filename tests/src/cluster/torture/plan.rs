@@ -1,4 +1,6 @@
-//! Derives episodes of overlapping faults from a seed. Must not know: the state of the cluster.
+//! Derives episodes from a seed. An episode is a group of overlapping faults.
+//!
+//! Must not know: the state of the cluster.
 
 use std::time::Duration;
 
@@ -18,7 +20,7 @@ pub enum ClusterFault {
     KillSeveral,
     /// SIGKILL for all nodes.
     KillAll,
-    /// SIGKILL for one node, which restarts before its failure is detected.
+    /// One node is killed with SIGKILL and restarts before its failure is detected.
     Restart,
     /// SIGSTOP for one node.
     Stop,
@@ -42,7 +44,7 @@ pub enum ClusterFault {
     ClockStep,
     /// The disk of one node has no free space.
     FullDisk,
-    /// Each sync of one node takes up to 1.5 s.
+    /// On one node, every fsync is delayed by up to 1.5 s.
     SlowDisk,
     /// One node is killed, and its append-only file ends in the middle of a command.
     TornFile,
@@ -53,7 +55,7 @@ pub enum ClusterFault {
     ReplaceNode,
     /// A slot in use moves with CLUSTER MIGRATESLOTS.
     MigrateSlot,
-    /// A slot in use moves with CLUSTER SETSLOT and MIGRATE.
+    /// A slot that clients are using is migrated with CLUSTER SETSLOT and MIGRATE.
     MigrateKeys,
     /// A replica gets CLUSTER FAILOVER.
     PlannedFailover,
@@ -62,7 +64,7 @@ pub enum ClusterFault {
 /// Faults that start one after the other and are healed together.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Episode {
-    /// Each fault, and the time until the next step.
+    /// The faults in order, each with the time to wait after injecting it.
     pub faults: Vec<(ClusterFault, Duration)>,
     /// True if the cluster must fully recover before the first fault. Otherwise the faults start while it is still
     /// recovering from the previous episode.
@@ -71,7 +73,7 @@ pub(super) struct Episode {
     pub seed: u64,
 }
 
-/// Deals faults from a shuffled deck, so that even a short run has most kinds.
+/// A generator of faults. It draws them from a shuffled list, so that even a short run covers most kinds of fault.
 pub(super) struct FaultPlan<'s> {
     settings: &'s TortureSettings,
     rng: SmallRng,
@@ -124,8 +126,9 @@ impl<'s> FaultPlan<'s> {
         self.deck.pop().expect("the deck was refilled")
     }
 
-    /// Returns `true` if the fault must not overlap with another fault. Such a fault destroys one copy of acknowledged
-    /// writes or is not atomic, so no configuration is guaranteed to survive a second fault.
+    /// Returns `true` if the fault must not overlap with another fault. This applies to faults that destroy one copy of
+    /// acknowledged writes, and to operations that are not atomic. During these, no configuration is guaranteed to
+    /// survive a second fault.
     fn runs_alone(&self, fault: ClusterFault) -> bool {
         matches!(fault, ClusterFault::ReplaceNode | ClusterFault::MigrateKeys)
             || (fault == ClusterFault::PowerLoss && !self.settings.syncs_always)

@@ -32,7 +32,8 @@ pub struct TortureReport {
     pub unknown: usize,
     /// Number of anomalies of each kind.
     pub anomalies: BTreeMap<AnomalyKind, usize>,
-    /// The duration of each series of lost appends to a slot, from the first acknowledgement to the last.
+    /// The duration of each window of data loss. A window is a series of appends to one slot that were acknowledged but
+    /// lost. It lasts from the first acknowledgement to the last.
     pub loss_windows: Vec<Duration>,
 }
 

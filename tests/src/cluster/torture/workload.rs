@@ -1,7 +1,7 @@
 //! The clients of a torture run. Half of them run on the nodes' hosts, so network partitions affect them too. The
 //! others can reach every node, so they can see an old and a new primary at the same time.
 //!
-//! Must not know: commands, which faults there are.
+//! Must not know: commands, the kinds of fault.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -187,7 +187,7 @@ impl ClientControl {
     }
 }
 
-/// Returns the two lists of a group and generation.
+/// Returns the IDs of the two lists that belong to the key group and generation in `id`.
 fn lists(id: ObjectId) -> [ObjectId; 2] {
     [0, 1].map(|nth| ObjectId {
         number: 2 * id.number + nth,

@@ -3,7 +3,7 @@
 use super::{FAMILIES, Family, Maker};
 use crate::differential::pool::{Args, Command, Pool, cmd};
 
-/// The test users, which are deleted before a stream starts.
+/// The ACL users that the test creates. They are deleted before each command stream starts.
 pub(crate) const USERS: [&str; 3] = ["u:0", "u:1", "u:2"];
 
 pub(super) const MAKERS: &[Maker] = &[

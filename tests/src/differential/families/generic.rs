@@ -155,7 +155,8 @@ fn flush(name: &str, p: &mut Pool) -> Command {
     }
 }
 
-/// Builds a command with two keys, usually of the same kind. Otherwise key types would soon stop matching key names.
+/// Builds a command with two keys, usually of the same type. A key's name indicates its type, so frequent mixing would
+/// soon leave keys with the wrong type for their names.
 fn from_to(name: &str, p: &mut Pool) -> Command {
     if p.chance(1, 5) {
         return cmd(name).arg(p.any_key()).arg(p.any_key());

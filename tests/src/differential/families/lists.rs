@@ -94,7 +94,7 @@ fn timeout(p: &mut Pool) -> &'static str {
 }
 
 fn lrem(p: &mut Pool) -> Command {
-    // Avoid `i64::MIN`, which newer servers reject while the oracle removes elements.
+    // Avoid a count of `i64::MIN`. Newer servers reject it, but the oracle accepts it and removes elements.
     let count = match p.index() {
         least if least == i64::MIN.to_string().as_bytes() => b"0".to_vec(),
         count => count,

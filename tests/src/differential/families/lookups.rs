@@ -1,4 +1,4 @@
-//! Random commands that query the keys of other commands.
+//! Random commands that ask the server which arguments of another command are keys.
 
 use crate::differential::pool::{Command, Pool, cmd};
 

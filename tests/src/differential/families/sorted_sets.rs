@@ -1,4 +1,5 @@
-//! Random commands on sorted sets. Lexicographical ranges use keys in which all scores are equal.
+//! Random commands on sorted sets. Commands with lexicographical ranges use separate keys, in which all members have
+//! the same score.
 
 use super::Maker;
 use crate::differential::pool::Kind::{Lexical, Scored, Set};
@@ -210,7 +211,8 @@ fn range_options(command: Command, scores: bool, p: &mut Pool) -> Command {
     }
 }
 
-/// Returns keys of sorted sets and occasionally of plain sets, whose members have the score 1.
+/// Returns source keys for commands such as ZUNION. Most are sorted sets. A few are plain sets, whose members count as
+/// having a score of 1.
 fn operands(p: &mut Pool) -> Vec<Vec<u8>> {
     (0..1 + p.below(3))
         .map(|_| {

@@ -1,4 +1,5 @@
-//! Random commands on streams. IDs are never `*`, because the two servers would read different times.
+//! Random commands on streams. They never use the automatic ID `*`, because it depends on the current time and would
+//! differ between the two servers.
 
 use super::Maker;
 use crate::differential::pool::Kind::Log;
@@ -246,7 +247,8 @@ fn pending(p: &mut Pool) -> Command {
     }
 }
 
-/// Returns a minimum idle time that matches either all entries or only backdated ones.
+/// Returns a minimum idle time for claiming entries. It matches either all entries, or only those whose delivery time
+/// was explicitly set far in the past.
 fn idle(p: &mut Pool) -> &'static str {
     p.one_of(&["0", "0", "0", "1000000000", "-1", "x"])
 }

@@ -21,7 +21,7 @@ pub(super) struct Pause<'a> {
 }
 
 impl<'a> Pause<'a> {
-    /// Pauses writes to the slots. No write to them is in progress when this returns.
+    /// Pauses writes to the slots. Returns only after all running writes to these slots have finished.
     pub(super) fn begin(
         engine: &'a Engine,
         slot_pause: &Arc<SlotPause>,

@@ -1,6 +1,7 @@
 //! SORT, SORT_RO: <https://redis.io/commands/sort>.
 //!
-//! The elements are copied first, because BY and GET look up other keys, which may expire during the lookup.
+//! The elements are copied out of the collection before sorting. BY and GET look up other keys, and such a lookup can
+//! modify the keyspace by removing an expired key.
 
 mod options;
 mod order;
@@ -194,8 +195,9 @@ fn load(ctx: &mut Ctx<'_, '_>, key: &[u8], options: &mut SortOptions<'_>) -> Res
             SortBy::Element | SortBy::Pattern(_) => whole(list.iter().map(text).collect()),
         },
         Some(ValueRef::Set(set)) => {
-            // The iteration order of a set is arbitrary, so force a sort where the result must be deterministic. A
-            // STORE result must be identical on replicas, and a script may base its writes on the result.
+            // A set has no defined order, so sort it anyway if the result must be deterministic. This applies to STORE,
+            // because replicas must store the same list. It also applies to scripts, because their writes may depend on
+            // the result.
             if matches!(options.by, SortBy::Nothing) && (options.store.is_some() || in_script) {
                 (options.by, options.alpha) = (SortBy::Element, true);
             }

@@ -1,7 +1,8 @@
 //! The comparison rules of SORT.
 //!
-//! Numeric ties are broken by the elements' bytes, so the result does not depend on the algorithm. With ALPHA and BY,
-//! elements of equal weight keep their order, and a missing weight sorts first.
+//! Elements that are numerically equal are compared byte by byte, so the result does not depend on the sorting
+//! algorithm. When ALPHA is combined with BY, elements of equal weight keep their original order, and elements without
+//! a weight come first.
 
 use std::cmp::Ordering;
 use std::collections::HashMap;
@@ -17,8 +18,8 @@ use crate::error::CmdError;
 
 type Element = Vec<u8>;
 
-/// Minimum length of a BY weight that is shared between duplicate elements, in bytes. Without sharing, each duplicate
-/// would need its own copy of a long weight.
+/// Length threshold for sharing a BY weight, in bytes. If a weight is at least this long, duplicate elements share one
+/// copy of it to save memory.
 const SHARED_WEIGHT_BYTES: usize = 128;
 
 /// Sorts by element value. Only the positions in `range` are guaranteed to be sorted.
@@ -88,7 +89,8 @@ fn by_number(
     weighted.into_iter().map(|(_, e)| e).collect()
 }
 
-/// Sorts enough of `items` to make the positions in `range` correct. With a small LIMIT, only a prefix is sorted.
+/// Sorts `items`, but guarantees the correct order only for the positions in `range`. With a small LIMIT, only the
+/// first items need to be sorted.
 fn arrange<T>(
     items: &mut [T],
     range: &Range<usize>,

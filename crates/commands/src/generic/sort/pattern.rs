@@ -1,5 +1,5 @@
-//! The BY and GET patterns of SORT. Replacing the `*` in a pattern with an element gives the key or hash field to look
-//! up.
+//! The BY and GET patterns of SORT. For each element, SORT substitutes the element for the `*` in the pattern. It then
+//! looks up the resulting key or hash field.
 
 use holdfast_storage::data::Data;
 use holdfast_storage::value::ValueRef;
@@ -47,7 +47,7 @@ impl<'a> Pattern<'a> {
         }
     }
 
-    /// Returns `true` if the pattern contains `*`. Otherwise BY does not sort.
+    /// Returns `true` if the pattern contains `*`. A BY pattern without `*` disables sorting.
     pub(super) fn depends_on_element(&self) -> bool {
         matches!(self, Self::Key { .. })
     }

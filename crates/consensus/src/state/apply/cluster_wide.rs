@@ -25,7 +25,7 @@ impl ClusterState {
     }
 
     /// Sets or deletes a function library. Afterwards the cluster's set of libraries is authoritative, even if this
-    /// entry changed nothing. Nodes then drop any other libraries that they loaded from their files.
+    /// entry changed nothing. If a node has loaded additional libraries from its own files, it drops them.
     pub(super) fn set_function(&mut self, index: u64, library: &Bytes, code: Option<&Bytes>) -> Outcome {
         set(&mut self.functions, library, code)?;
         self.functions_index = index;

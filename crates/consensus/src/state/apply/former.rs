@@ -1,6 +1,8 @@
-//! Conversion from a Redis Cluster. Each node reports its former role and slots. These are restored once all nodes have
-//! reported, and no node serves before then. A single report cannot be trusted: a node that was down for a long time
-//! may claim slots that another node has since taken over.
+//! Conversion from a Redis Cluster. Each node reports its former role and slots. The roles and slots are restored once
+//! all nodes have reported, and no node serves before then.
+//!
+//! All reports are needed because a single report can be outdated. A node that was down for a long time may claim slots
+//! that now belong to another node.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -10,7 +12,7 @@ use crate::slots::SlotSet;
 use crate::state::{Former, FormerCluster, MAX_NODES};
 
 impl ClusterState {
-    /// Records a node's former role and slots. `others` lists all the nodes it knew.
+    /// Records a node's former role and slots. `others` lists all the nodes that `node` knew in the Redis Cluster.
     pub(super) fn tell_former(&mut self, node: NodeId, former: &Former, others: &[NodeId]) -> Outcome {
         if self.assigned() > 0 {
             return Err(Rejected::LaidOut);
@@ -55,7 +57,8 @@ impl ClusterState {
             changes.extend(self.assign_slots(*id, slots)?);
         }
         for (id, former) in told.iter().filter(|(id, _)| !owners.contains_key(id)) {
-            // A node that lost all its slots becomes a replica of their new owner. Its former replicas move with it.
+            // A node that lost all its slots becomes a replica of the slots' new owner. So do the node's former
+            // replicas.
             let before = former.primary.unwrap_or(*id);
             let primary = match owners.contains_key(&before) {
                 true => Some(before),
@@ -64,8 +67,8 @@ impl ClusterState {
                     .flatten()
                     .find_map(|former| self.main_owner(&former.slots))
                     .or_else(|| {
-                        // The former primary had no slots. Do not reattach the replica if that would wipe keys that
-                        // only the replica has.
+                        // The former primary had no slots. Do not reattach a replica with keys to an empty primary,
+                        // because that would wipe the only copy of those keys.
                         let known = told.get(&before)?;
                         let is_whole = known.keys > 0 || former.keys == 0;
                         (before != *id && is_whole && self.is_primary(before)).then_some(before)
@@ -138,7 +141,7 @@ impl ClusterState {
     }
 
     /// Returns the node that holds a former primary's data. This is normally the primary itself. If the primary is gone
-    /// or came back empty, returns its replica with the most keys.
+    /// or came back empty, returns whichever of its replicas has the most keys.
     fn heir(&self, primary: NodeId) -> Option<NodeId> {
         let told = &self.former.told;
         let itself = told.get(&primary);
@@ -250,8 +253,8 @@ mod tests {
 
     #[test]
     fn who_was_replaced_while_it_was_away_follows_who_has_its_slots() {
-        // Node 2 replaced node 1 as primary while node 1 and its replica, node 3, were down. Node 1 does not know about
-        // the failover. Node 4 took one of node 1's slots.
+        // Node 1 and its replica, node 3, were down. In the meantime, node 2 replaced node 1 as primary, and node 4
+        // took one of node 1's slots. Node 1 does not know about the failover.
         let mut s = Story::of(4);
         s.tells(1, 3, &[(0, 100)], None).unwrap();
         s.tells(3, 0, &[], Some(1)).unwrap();

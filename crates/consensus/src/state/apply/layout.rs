@@ -1,5 +1,5 @@
-//! The initial layout of a cluster: its primaries, their slots and their replicas. It is a single entry, so it is
-//! applied atomically and only once, however many nodes propose it.
+//! The initial layout of a cluster: the primaries with their slots and replicas. The layout is a single log entry, so
+//! it is applied atomically. It is applied only once, even if several nodes propose it.
 
 use std::collections::BTreeSet;
 

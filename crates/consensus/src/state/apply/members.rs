@@ -6,8 +6,8 @@ use super::{ClusterChange, ClusterState, NodeId, Outcome, Rejected};
 use crate::state::{Endpoint, MAX_NODES, Newcomer, Node, NodeGroup};
 
 impl ClusterState {
-    /// Adds a node. A repeated join by the same Raft member is a no-op. An existing node ID with a different Raft ID is
-    /// rejected as taken.
+    /// Adds a node. Does nothing if the node has already joined with the same Raft ID. Rejects the join if the node ID
+    /// is already in use with a different Raft ID.
     pub(super) fn join(&mut self, newcomer: &Newcomer) -> Outcome {
         if let Some(known) = self.nodes.get(&newcomer.id) {
             return if known.raft_id == newcomer.raft_id {
@@ -113,7 +113,7 @@ impl ClusterState {
 
     /// Adds a node group with the smallest free number. The caller must have checked that the ID is unused.
     pub(super) fn add_node_group(&mut self, id: crate::ids::NodeGroupId, primary: NodeId) {
-        // Usually the numbers in use have no gaps, so the search can start after the last one.
+        // The group numbers in use usually have no gaps. In that case, start searching after the highest number.
         let dense = self.numbers.len() as u16;
         let is_dense = self
             .numbers
@@ -158,7 +158,8 @@ impl ClusterState {
         }
     }
 
-    /// Clears the SETSLOT marks and cancels the migrations that refer to a removed node group.
+    /// Cleans up after a node group is removed. Clears all SETSLOT marks that refer to the group, and cancels its
+    /// migrations.
     fn forget_marks(&mut self, gone: crate::ids::NodeGroupId) {
         let running: Vec<_> = self
             .migrations

@@ -1,5 +1,5 @@
-//! Atomic slot migrations. A failover on either side cancels the migration (see `node_groups`), so a commit never involves
-//! two different primaries of one node group.
+//! Atomic slot migrations. A failover in the source or target group cancels the migration (see `node_groups`). A
+//! migration therefore commits only if both groups still have the primaries that they had at its start.
 
 use super::{ClusterChange, ClusterState, Fence, Outcome, Rejected};
 use crate::ids::MigrationId;

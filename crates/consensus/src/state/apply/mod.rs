@@ -1,5 +1,7 @@
-//! Validates and applies entries, with one function per entry kind, grouped by topic. An entry is fully validated
-//! first, so a rejected entry leaves the state unchanged. Must not know: which node proposed it, or why.
+//! Validates and applies entries. There is one function per entry kind, and the functions are grouped by topic. An
+//! entry is fully validated first, so a rejected entry leaves the state unchanged.
+//!
+//! Must not know: which node proposed an entry, or why.
 
 mod cluster_wide;
 mod former;
@@ -15,10 +17,11 @@ use crate::ids::{NodeGroupId, NodeId, RaftId};
 type Outcome = Result<Vec<ClusterChange>, Rejected>;
 
 impl ClusterState {
-    /// Applies the entry at log index `index`. The index advances even if the entry is rejected.
+    /// Applies the entry at log index `index`.
     ///
     /// # Errors
-    /// Returns the reason if the entry is invalid. The state is otherwise unchanged.
+    /// Returns the reason if the entry is rejected. The state's index still advances in that case, but nothing else
+    /// changes.
     pub fn apply(&mut self, index: u64, entry: &ClusterEntry) -> Result<Applied, Rejected> {
         self.index = self.index.max(index);
         let changes = match entry {
@@ -58,11 +61,11 @@ impl ClusterState {
         Ok(Applied { index, changes })
     }
 
-    /// Applies a proposal unless it was already applied. `origin` is the proposing node, and `number` is the sequence
-    /// number that it gave the proposal.
+    /// Applies a proposal unless it was already applied. `origin` is the proposing node, and `number` is the proposal's
+    /// sequence number on that node.
     ///
     /// # Errors
-    /// Returns any error from [`ClusterState::apply`], [`Rejected::Duplicate`] or [`Rejected::Overtaken`].
+    /// Returns [`Rejected::Duplicate`], [`Rejected::Overtaken`], or any error from [`ClusterState::apply`].
     pub fn apply_proposal(
         &mut self,
         index: u64,
@@ -75,8 +78,8 @@ impl ClusterState {
         if !window.note(number) {
             return Err(Rejected::Duplicate);
         }
-        // Reject in-sync changes that arrive out of order. A delayed entry could otherwise re-add a replica that the
-        // primary has since removed and no longer waits for.
+        // Reject changes to the in-sync set that arrive out of order. A delayed entry could otherwise add a removed
+        // replica back to the set, although the primary no longer waits for that replica.
         if number < window.last && matches!(entry, ClusterEntry::InSync { .. }) {
             return Err(Rejected::Overtaken);
         }

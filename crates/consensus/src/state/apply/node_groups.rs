@@ -1,4 +1,4 @@
-//! Applies changes to primary and replica roles and to in-sync sets.
+//! Applies entries that change a node's role (primary or replica) or an in-sync set.
 
 use super::{ClusterChange, ClusterState, Fence, NodeGroupId, NodeId, Outcome, Rejected};
 use crate::state::{FailoverKind, MigrationPhase};
@@ -106,7 +106,8 @@ impl ClusterState {
         node_group.in_sync.remove(&to);
         node_group.replicas.insert(from);
         if kind == FailoverKind::Forced {
-            // The new primary may lack writes that the other replicas have, so they are not in sync with it.
+            // The other replicas are not in sync with the new primary, because they may have writes that the new
+            // primary lacks.
             node_group.in_sync.clear();
         }
         let mut changes = vec![ClusterChange::Promoted {

@@ -133,8 +133,8 @@ impl ClusterState {
         vec![ClusterChange::Marks]
     }
 
-    /// Sets the owner of these slots, clears their SETSLOT marks, and appends the ownership changes to `changes`. Slots
-    /// that the node group already owned are not reported.
+    /// Sets the owner of these slots, clears their SETSLOT marks, and appends the ownership changes to `changes`. No
+    /// change is appended for a slot whose owner stays the same.
     pub(super) fn give(
         &mut self,
         slots: &SlotSet,

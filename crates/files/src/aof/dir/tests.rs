@@ -1,4 +1,4 @@
-//! Tests that inject a crash or an error at every file operation of each directory change.
+//! Tests of changes to the AOF directory. They inject a crash or an error at each file operation in turn.
 
 use std::io::{BufReader, Write};
 
@@ -29,7 +29,7 @@ fn command(n: u32) -> Vec<u8> {
     format!("*2\r\n$1\r\nN\r\n${}\r\n{digits}\r\n", digits.len()).into_bytes()
 }
 
-/// Returns the command numbers that a restart would load.
+/// Returns the numbers of the test commands that would be loaded on restart.
 fn found(fs: &MemoryFs) -> Vec<u32> {
     let dir = open(fs).expect("what is there can be loaded");
     let mut numbers = Vec::new();
@@ -322,7 +322,7 @@ fn increments_of_many_starts_are_joined_and_lose_nothing_at_any_point() {
     }
 }
 
-/// Incremental files started before their base exists are useless without it.
+/// An incremental file is useless if its base file was never completed, so the next start must remove it.
 #[test]
 fn what_was_begun_without_a_base_is_removed_by_the_next_start() {
     let fs = disk();
@@ -369,7 +369,7 @@ fn an_error_leaves_what_there_was_and_the_next_attempt_works() {
     }
 }
 
-/// A leftover base would waste as much space as the data set.
+/// A base file that cannot be installed must be removed, because it is as large as the data set.
 #[test]
 fn a_base_that_cannot_be_named_does_not_stay() {
     for fault in [InjectedFault::Full, InjectedFault::Error(io::ErrorKind::Other)] {

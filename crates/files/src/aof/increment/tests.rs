@@ -20,7 +20,8 @@ fn command(n: u32, size: usize) -> Vec<u8> {
     format!("*3\r\n$1\r\nN\r\n${len}\r\n{digits}\r\n${size}\r\n{filler}\r\n").into_bytes()
 }
 
-/// Returns the command numbers that a restart would load after truncating a torn tail.
+/// Truncates any incomplete write at the end of the file, as a restart would. Returns the numbers of the remaining
+/// commands.
 fn found(fs: &MemoryFs) -> Vec<u32> {
     match ending(fs, path()).unwrap() {
         Some(IncrementTail::Room(at) | IncrementTail::Torn(at)) => fs.truncate(path(), at).unwrap(),
@@ -35,15 +36,14 @@ fn found(fs: &MemoryFs) -> Vec<u32> {
                 numbers.push(std::str::from_utf8(&args[1]).unwrap().parse().unwrap())
             }
             Ok(Some(AofItem::Time(_))) => {}
-            // Appended data may be torn, as in any AOF.
+            // A normal append may be incomplete after a crash, as in any AOF.
             Ok(None) | Err(crate::aof::AofError::Truncated { .. }) => return numbers,
             Err(error) => panic!("{error}"),
         }
     }
 }
 
-/// Writes small and large groups, with and without a waiting client. Counts how many were synced and how many were
-/// written.
+/// Writes small and large commands, with and without a waiting client. Counts the commands in `written` and `synced`.
 fn campaign(fs: &dyn Fs, synced: &mut u32, written: &mut u32) -> io::Result<()> {
     let mut increment = Increment::new(fs.create(path())?);
     fs.sync_dir(Path::new("."))?;
@@ -96,7 +96,7 @@ fn what_was_synced_is_found_wherever_the_machine_stops_and_nothing_half() {
     }
 }
 
-/// Creates a file and makes `groups` writes to its preallocated space.
+/// Creates a file and writes `groups` commands to its preallocated space, one at a time.
 fn with_room(groups: u32) -> (MemoryFs, Increment) {
     let fs = MemoryFs::new();
     let mut increment = Increment::new(fs.create(path()).unwrap());
@@ -155,7 +155,7 @@ fn what_had_been_synced_is_not_cut_off_if_it_has_changed() {
             "{found:?}"
         );
     }
-    // A concurrent copy misses part of a block but includes the data after it.
+    // Simulate a copy made during writing. It lacks part of one block but includes the data after that block.
     let mut bytes = good.clone();
     let from = good[..place]
         .windows(GROUP.len())
@@ -224,8 +224,8 @@ fn at_every_place_the_rest_of_the_room_is_passed_over() {
     }
 }
 
-/// Copies a file from front to back while commands are being written. The copy contains padding that was later
-/// overwritten, followed by newer data.
+/// Copies a file from front to back while commands are being written. The copy ends up with a gap: stale padding,
+/// followed by newer commands.
 #[test]
 fn a_copy_that_was_made_meanwhile_ends_where_it_has_a_hole() {
     let (fs, mut increment) = with_room(20);

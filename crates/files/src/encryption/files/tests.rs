@@ -102,7 +102,7 @@ fn a_file_that_was_written_here_keeps_its_key_until_it_is_replaced_or_gone() {
         assert!(!fs.is_blank(path()).unwrap());
         fs.truncate(path(), 2).unwrap();
         assert_eq!(read(&fs).unwrap(), b"te");
-        // Truncating inside a block rewrote the file with the current keys.
+        // The truncation point was inside a block, so the file was rewritten with the current keys.
         assert_eq!(
             read(&restarted(&disk, fs.keys().as_deref().cloned())).unwrap(),
             b"te"
@@ -285,7 +285,8 @@ fn a_full_disk_loses_nothing_that_was_taken() {
     assert_eq!(read_whole(&fs).unwrap(), b"firstsecondthird");
 }
 
-/// Writes AOF commands through the layer and reads them back, with the last file truncated at every offset.
+/// Writes AOF commands through the encryption layer. Then truncates the last file at each possible offset and reads the
+/// commands back.
 #[test]
 fn an_append_only_file_ends_where_its_last_whole_block_does() {
     const COMMAND: &[u8] = b"*1\r\n$4\r\nPING\r\n";
@@ -349,7 +350,8 @@ fn open_dir(fs: &Arc<dyn Fs>) -> AofDir {
     AofDir::open(Arc::clone(fs), Path::new("/data"), "aof", "appendonly.aof").expect("what is there is whole")
 }
 
-/// Returns the command numbers that a restart would load. Only the last file may have a torn tail.
+/// Returns the numbers of the test commands that would be loaded on restart. Only the last file may end in an
+/// incomplete write.
 fn numbers(fs: &Arc<dyn Fs>) -> Vec<u32> {
     let dir = open_dir(fs);
     let parts: Vec<_> = dir.parts().collect();
@@ -370,7 +372,8 @@ fn numbers(fs: &Arc<dyn Fs>) -> Vec<u32> {
     numbers
 }
 
-/// Starts up like a server, repairs the last file if it is torn, and writes two commands to a new file.
+/// Simulates a server start. Removes any incomplete write from the last file, and then writes two commands to a new
+/// file.
 fn run_and_write(fs: &Arc<dyn Fs>, acknowledged: &mut u32) -> io::Result<()> {
     let mut dir = AofDir::open(Arc::clone(fs), Path::new("/data"), "aof", "appendonly.aof")
         .map_err(io::Error::other)?;
@@ -398,7 +401,8 @@ fn run_and_write(fs: &Arc<dyn Fs>, acknowledged: &mut u32) -> io::Result<()> {
     Ok(())
 }
 
-/// Crashes the machine at every operation, then again at every operation of the restart.
+/// Simulates a machine crash at each file operation in turn. For each of these crashes, also simulates a second crash
+/// at each operation of the restart.
 #[test]
 fn an_encrypted_log_survives_stops_at_any_operation() {
     let layered =

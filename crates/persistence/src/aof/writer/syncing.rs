@@ -15,7 +15,7 @@ use crate::aof::sync::Done;
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 /// Amount of unsynced data that triggers an early sync under `everysec`, in bytes.
 const EARLY_SYNC_BYTES: u64 = 16 << 20;
-/// Duration after which a running sync counts as late. Client writes are then delayed, as in Redis.
+/// A sync that runs longer than this counts as late. Writing clients are then delayed, as in Redis.
 const LATE_SYNC_THRESHOLD: Duration = Duration::from_secs(2);
 
 impl Writer {

@@ -1,6 +1,9 @@
-//! FUNCTION LOAD, DELETE, FLUSH and RESTORE in a cluster. Clients repeat loads and deletes on every node. So if the
-//! change was already made through another node, the first identical load or delete on this node still succeeds. Must
-//! not know: what a library does.
+//! FUNCTION LOAD, DELETE, FLUSH and RESTORE in a cluster.
+//!
+//! Cluster clients send the same FUNCTION LOAD or FUNCTION DELETE to every node, but the first command already changes
+//! the whole cluster. To avoid errors, each of the other nodes accepts the repeated command once.
+//!
+//! Must not know: what a library does.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,6 +1,8 @@
-//! Commands with cluster-wide effect. The change is committed first, and the reply is sent once it has been applied on
-//! this node. The client blocks, but its thread does not. None of this applies outside cluster mode or to commands
-//! replayed from a log.
+//! Commands that affect the whole cluster.
+//!
+//! The change is first committed through Raft. The client gets its reply after this node has applied the change.
+//! Meanwhile the client is blocked, but its worker thread keeps serving other clients. This module is not used outside
+//! cluster mode, or for commands that are replayed from a log.
 //!
 //! ```text
 //! users   ACL SETUSER, DELUSER, LOAD      functions   FUNCTION LOAD, DELETE, FLUSH, RESTORE      settings   CONFIG SET
@@ -42,7 +44,7 @@ type Work = Pin<Box<dyn Future<Output = Outcome> + Send>>;
 /// Returns `true` if the command must be committed cluster-wide.
 ///
 /// # Errors
-/// Returns an error inside a transaction, which cannot wait.
+/// Returns an error inside a transaction, because a transaction cannot block until the commit completes.
 pub(super) fn applies(call: &Call<'_, '_>) -> Result<bool, ServerError> {
     if call.server.cluster.get().is_none() || call.w.source != Source::Clients {
         return Ok(false);
@@ -62,7 +64,8 @@ pub(super) fn is_told_otherwise(call: &Call<'_, '_>) -> bool {
     call.server.cluster.get().is_some() && call.w.source == Source::Mirror
 }
 
-/// Runs `work` after earlier cluster-wide changes by this node's clients have finished, and replies with the result.
+/// Runs `work` and replies with its result. This node's clients make cluster-wide changes one at a time, so `work`
+/// starts only after the earlier changes have finished.
 pub(super) fn later<F>(call: &mut Call<'_, '_>, work: F) -> ServerResult
 where
     F: Future<Output = Outcome> + Send + 'static,

@@ -1,4 +1,6 @@
-//! CONFIG SET for cluster-wide directives. Must not know: what they do.
+//! CONFIG SET for cluster-wide directives.
+//!
+//! Must not know: what the directives do.
 
 use std::sync::Arc;
 
@@ -7,8 +9,8 @@ use holdfast_consensus::state::ClusterEntry;
 use super::{Answer, later, propose, users};
 use crate::commands::{Call, ServerResult};
 
-/// Sets already validated directives on all nodes. `default_changed` is true if the password of the `default` user has
-/// also changed.
+/// Sets directives on all nodes. The caller must have validated the values. `default_changed` is `true` if the password
+/// of the `default` user has also changed.
 pub(in super::super) fn set(
     call: &mut Call<'_, '_>,
     wide: Vec<(String, Vec<u8>)>,

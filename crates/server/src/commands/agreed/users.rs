@@ -40,7 +40,7 @@ pub(in super::super) fn delete(call: &mut Call<'_, '_>, names: Vec<Vec<u8>>) -> 
     })
 }
 
-/// Applies the users in this node's ACL file to all nodes.
+/// Loads the users from this node's ACL file and applies them on all nodes.
 pub(in super::super) fn load(call: &mut Call<'_, '_>) -> ServerResult {
     let server = Arc::clone(call.server);
     later(call, async move { load_file(&server).await })

@@ -1,5 +1,5 @@
-//! The subcommands that change the cluster. Each validates against the local view first, so that errors match those of
-//! Redis. The control plane makes the final decision.
+//! The CLUSTER subcommands that change the cluster. Each subcommand first checks the request against this node's view,
+//! so that it returns the same errors as Redis. The control plane makes the final decision.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -100,8 +100,8 @@ fn slot(word: &[u8]) -> Result<u16, ServerError> {
         .ok_or_else(|| ServerError::new("ERR Invalid or out of range slot"))
 }
 
-/// Collects a command's slots and rejects duplicates. If `taken` is set, each slot must be assigned (`true`) or
-/// unassigned (`false`).
+/// Collects a command's slots and rejects duplicates. If `taken` is `Some(true)`, every slot must be assigned. If it is
+/// `Some(false)`, every slot must be unassigned.
 fn named(
     ask: &ClusterCall<'_, '_>,
     slots: impl Iterator<Item = Result<u16, ServerError>>,
@@ -143,7 +143,8 @@ fn in_ranges(ask: &ClusterCall<'_, '_>, taken: Option<bool>) -> Result<SlotSet, 
                 "start slot number {first} is greater than end slot number {last}"
             )));
         }
-        // A list this long contains a duplicate and is rejected below, so stop expanding it.
+        // Stop expanding ranges once the list has more entries than there are slots. It must then contain a duplicate,
+        // which is rejected below.
         if all.len() > usize::from(SLOTS) {
             break;
         }
@@ -167,8 +168,9 @@ fn unassign(ask: &ClusterCall<'_, '_>, slots: SlotSet) -> Outcome {
         // just assigned the slot to another node.
         cluster.plane().propose(ClusterEntry::Barrier).await?;
         let view = cluster.view();
-        // Skip slots that another node owns and that are marked as importing here. Their local keys are about to be
-        // moved to the owner. For these slots, the command only confirms that this node is not the owner.
+        // Do not unassign a slot that another node owns if it is marked as importing here. The local keys of such a
+        // slot are about to be moved to the owner. The caller only wants this node not to own the slot, which is
+        // already the case.
         let is_elsewhere = |slot: &u16| matches!(view.route(*slot), Route::Elsewhere { importing: true, .. });
         let slots: SlotSet = slots.iter().filter(|slot| !is_elsewhere(slot)).collect();
         if !slots.is_empty() {
@@ -252,7 +254,7 @@ pub fn set_slot(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     }
 }
 
-/// Resolves the primary that a slot is migrating to or being imported from.
+/// Looks up the other node of a slot migration, which is either the source or the target. That node must be a primary.
 fn partner(ask: &ClusterCall<'_, '_>, name: &[u8]) -> Result<NodeId, ServerError> {
     let node = ask
         .node(name)
@@ -282,7 +284,8 @@ fn importing(ask: &ClusterCall<'_, '_>, slot: u16, name: &[u8]) -> Outcome {
     }
     partner(ask, name)?;
     let importer = Some(ask.view.me);
-    // Apply the latest view first, in case this node has just lost the slot and not recorded that yet.
+    // Apply the latest view first. If this node has just lost the slot, the loss must be recorded before `clear_lost`
+    // can remove the old keys.
     react::to_view(ask.cluster);
     let cluster = Arc::clone(ask.cluster);
     Ok(ClusterReply::Later(Box::pin(async move {
@@ -357,7 +360,8 @@ pub fn bump_epoch(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     Ok(ClusterReply::Answered)
 }
 
-/// CLUSTER SET-CONFIG-EPOCH epoch: validated and then ignored, because only the Raft group assigns epochs.
+/// Handles `CLUSTER SET-CONFIG-EPOCH epoch`. Validates the epoch and then ignores it, because only the Raft group
+/// assigns epochs.
 pub fn set_config_epoch(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     let epoch = ask.args.int(2)?;
     if epoch < 0 {
@@ -414,7 +418,8 @@ pub fn forget(ask: &mut ClusterCall<'_, '_>) -> Outcome {
             return Ok(later_ok());
         }
         if id.is_some() && ask.locked.is_none() {
-            // The node may have just left the view, with its departure not recorded yet.
+            // Apply the latest view first, because the node may have just left the cluster and not be recorded as
+            // departed yet.
             react::to_view(ask.cluster);
         }
         if id.is_some_and(has_departed) {
@@ -450,8 +455,8 @@ pub fn forget(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     })))
 }
 
-/// Returns the entry, if any, that must be committed before a dead primary can be removed. It promotes a replica, or
-/// unassigns the slots if the primary is the last member of its node group.
+/// Returns the Raft entry that must be committed before a dead primary can be removed, or `None` if no entry is needed.
+/// The entry promotes a replica. If the primary has no replicas, the entry unassigns its slots instead.
 fn release_node_group(ask: &ClusterCall<'_, '_>, node: NodeId) -> Result<Option<ClusterEntry>, ServerError> {
     let is_dead = |id: &NodeId| *id != ask.view.me && ask.cluster.plane().peer(*id).failed;
     let node_group = ask.view.state.node_group_of(node);
@@ -464,7 +469,7 @@ fn release_node_group(ask: &ClusterCall<'_, '_>, node: NodeId) -> Result<Option<
             "Node {node} has the replica {alive}, which can take its place: send CLUSTER FAILOVER TAKEOVER to that replica first"
         )));
     }
-    // All replicas are dead. Promote one anyway, because it has the data if it ever returns.
+    // All replicas are dead too. Promote one anyway, so that its data is served if it ever comes back.
     if let Some(heir) = node_group.in_sync.first().or(node_group.replicas.first()) {
         return Ok(Some(ClusterEntry::Failover {
             fence: Fence {
@@ -568,8 +573,8 @@ pub fn reset(ask: &mut ClusterCall<'_, '_>) -> Outcome {
         Some(word) if &word[..] == b"hard" => true,
         Some(_) => return Err(ServerError::new("ERR syntax error")),
     };
-    // Having keys is not an error yet, because they may be about to be flushed. redis-cli removes a replica from its
-    // cluster just before resetting it, and the removal triggers a flush.
+    // Do not reject a node with keys yet, because a flush may be pending. redis-cli removes a replica from its cluster
+    // just before it sends CLUSTER RESET, and that removal triggers a flush.
     let has_keys = ask.view.is_primary() && ask.has_keys();
     let cluster = Arc::clone(ask.cluster);
     Ok(ClusterReply::Later(Box::pin(async move {
@@ -591,7 +596,7 @@ pub fn reset(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     })))
 }
 
-/// Waits until a replica that has left its cluster has flushed that cluster's data.
+/// Waits for the pending flush, if any. A replica flushes its data after it has left its cluster.
 async fn data_left_behind(cluster: &Arc<Cluster>) -> Result<(), PlaneError> {
     let following = Arc::clone(cluster);
     let followed = holdfast_threads::blocking(move || react::to_view(&following)).await;

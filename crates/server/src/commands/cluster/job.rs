@@ -1,6 +1,9 @@
-//! Runs CLUSTER subcommands. A handler either replies immediately or returns a change that must be committed first. A
-//! background job then waits for the commit, which blocks the client but not its thread. redis-cli also sends
-//! transactions that contain only CLUSTER subcommands. Such a transaction runs as a single job.
+//! Runs CLUSTER subcommands.
+//!
+//! A handler either replies immediately or returns a change that must be committed first. In the second case, a
+//! background job waits for the commit. The client is blocked meanwhile, but its worker thread is not.
+//!
+//! redis-cli also sends transactions that contain only CLUSTER subcommands. Such a transaction runs as a single job.
 
 use std::sync::Arc;
 
@@ -49,7 +52,7 @@ pub enum ClusterReply {
     Answered,
     /// The reply is the simple string that this future returns.
     Later(Pending<String>),
-    /// The reply is the raw bytes that this future returns, which must be valid in both RESP2 and RESP3.
+    /// A future that produces the encoded reply. The bytes must be valid in both RESP2 and RESP3.
     LaterReply(Pending<Vec<u8>>),
 }
 
@@ -231,7 +234,8 @@ pub fn run_queue(call: &mut Call<'_, '_>, queue: Vec<(&'static CommandEntry, Own
     })
 }
 
-/// Returns `true` if the queue starts with DELSLOTS followed by ADDSLOTS of the same slots, which count as one change.
+/// Returns `true` if the queue starts with DELSLOTS followed by ADDSLOTS for the same slots. Such a pair is committed
+/// as one change.
 fn is_taken_next(queue: &[(&'static CommandEntry, OwnedFrame)]) -> bool {
     let [(first, these), (second, those), ..] = queue else {
         return false;

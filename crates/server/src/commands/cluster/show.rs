@@ -49,8 +49,8 @@ pub fn my_shard_id(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     Ok(ClusterReply::Answered)
 }
 
-/// CLUSTER COUNT-FAILURE-REPORTS node-id. There are no failure reports, because the Raft leader detects failures
-/// directly.
+/// Handles `CLUSTER COUNT-FAILURE-REPORTS node-id`. Replies with 1 if the node has failed, and 0 otherwise. Nodes send
+/// no failure reports, because the Raft leader detects failures directly.
 pub fn count_failure_reports(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     let node = ask.known_node(ask.args.get(2))?.id;
     let failed = ask.peer(node).failed;
@@ -245,7 +245,7 @@ pub fn replicas(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     Ok(ClusterReply::Answered)
 }
 
-/// CLUSTER SLOTS: each range with its primary and the replicas that can be read from.
+/// Handles CLUSTER SLOTS. Lists each slot range with its primary and the replicas that can serve reads.
 pub fn slots(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     let preferred: EndpointType = endpoint::preferred(&ask.server.engine.config);
     let state = std::sync::Arc::clone(&ask.view.state);

@@ -1,5 +1,5 @@
-//! DEBUG: subcommands for testing and inspecting internals. The first argument selects a row of [`ROWS`], and HELP is
-//! generated from the rows. Gated by `enable-debug-command` in [`holdfast_engine::Engine::is_protected`].
+//! DEBUG subcommands for testing and for inspecting internals. [`ROWS`] has one row per subcommand, and DEBUG HELP is
+//! generated from it. [`holdfast_engine::Engine::is_protected`] enforces `enable-debug-command`.
 
 mod digest;
 mod object;
@@ -305,7 +305,7 @@ fn help(call: &mut Call<'_, '_>) -> ServerResult {
     super::help(call, "DEBUG", &lines)
 }
 
-/// Accepts and ignores a switch for a feature that Holdfast does not have.
+/// Replies OK and does nothing. Used for subcommands that control a Redis feature that Holdfast does not have.
 fn accept(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     call.ok()
 }

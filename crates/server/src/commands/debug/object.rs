@@ -13,7 +13,7 @@ use holdfast_storage::value::ValueRef;
 use super::DONE;
 use crate::commands::{Call, ServerError, ServerResult};
 
-/// Calls `f` with the entry for the key in argument 2 and the access clock in ms.
+/// Looks up the key in argument 2. Calls `f` with the key's entry and the current time of the key access clock, in ms.
 fn with_entry<R>(
     call: &mut Call<'_, '_>,
     args: Args<'_>,
@@ -164,7 +164,8 @@ fn serialized_length(value: ValueRef<'_>) -> usize {
 /// Returns a stream's serialized size: each node with its first id, the metadata, and the consumer groups with their
 /// pending entries.
 fn stream_length(stream: &Stream) -> usize {
-    /// Size of a raw stream id, in bytes. A pending entry adds its delivery time and count.
+    /// Size of a raw stream id, in bytes. A pending entry is stored as such an id, a delivery time and a delivery
+    /// count.
     const ID: usize = 16;
     let number = |n: u64| prefix(usize::try_from(n).unwrap_or(usize::MAX));
     let id = |id: StreamId| number(id.ms) + number(id.seq);

@@ -1,4 +1,5 @@
-//! DEBUG PROTOCOL: one reply of each type, with the values that Redis gives, so that clients can be tested.
+//! DEBUG PROTOCOL, which sends a sample reply of the requested type for testing clients. The sample values match those
+//! of Redis.
 
 use holdfast_commands::args::Args;
 use holdfast_resp::{Proto, Reply};

@@ -1,5 +1,7 @@
-//! DEBUG RELOAD saves, flushes and reloads the data. It holds all shards, so it is atomic for other clients. DEBUG
-//! LOADAOF reloads from the append-only file, and other clients get a LOADING error meanwhile.
+//! DEBUG RELOAD and DEBUG LOADAOF.
+//!
+//! RELOAD saves, flushes and reloads the data. It holds all shard locks throughout, so other clients see it as atomic.
+//! LOADAOF reloads the data from the append-only file. Other clients get a LOADING error meanwhile.
 
 use std::sync::Arc;
 

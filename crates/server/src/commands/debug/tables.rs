@@ -45,8 +45,8 @@ pub(super) fn populate(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult 
     call.ok()
 }
 
-/// Replies with a database's bucket and entry counts, summed over all shards. Expiry times are stored in the entries,
-/// so the expires table has no size of its own.
+/// Replies with a database's bucket and entry counts, summed over all shards. No table size is reported for the expires
+/// table, because this server stores expiry times in the key entries instead.
 pub(super) fn of_database(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let db = args.int(2)?;
     if !(0..i64::from(call.server.engine.keyspace.databases())).contains(&db) {

@@ -9,7 +9,8 @@ pub(super) struct MemoryState {
     pub peak: u64,
     /// Resident set size, as reported by the kernel.
     pub rss: u64,
-    /// Allocator statistics: bytes in allocations, in pages that contain allocations, and in physical pages.
+    /// Allocator statistics, in bytes. `allocated` counts the allocations, `active` the pages that contain them, and
+    /// `resident` the pages in physical memory.
     pub allocated: u64,
     pub active: u64,
     pub resident: u64,
@@ -19,7 +20,7 @@ pub(super) struct MemoryState {
 
 /// Minimum memory usage needed for a diagnosis, in bytes.
 const MIN_USED_BYTES: u64 = 5 << 20;
-/// Minimum difference worth reporting, in bytes. A smaller difference is ignored even if the ratio is high.
+/// Memory overhead is reported only if it exceeds this many bytes, no matter how high the ratio is.
 const MIN_DIFFERENCE_BYTES: u64 = 10 << 20;
 /// Threshold for high memory usage per client, in bytes.
 const BIG_CLIENT_BYTES: u64 = 200 << 10;

@@ -1,5 +1,5 @@
-//! A per-thread cache of MIGRATE connections, which stay open for a while as in Redis. Resharding calls MIGRATE
-//! repeatedly, and connecting takes longer than sending ten small keys.
+//! A per-thread cache of MIGRATE connections. As in Redis, a connection stays open for a while after use. This speeds
+//! up resharding, which calls MIGRATE many times: connecting takes longer than sending ten small keys.
 //!
 //! Must not know: keys.
 

@@ -1,11 +1,11 @@
 //! MIGRATE: moves keys to another server. <https://redis.io/commands/migrate>
 //!
-//! Redis blocks the whole server until the target replies. Here only the calling client blocks, except inside EXEC,
-//! where the whole server blocks as in Redis.
+//! Redis blocks the whole server until the target replies. Holdfast normally blocks only the calling client. Inside
+//! EXEC, it blocks the whole server as Redis does.
 //!
-//! The keys are serialized under their shard locks. This server keeps serving them while they are in flight, even in a
-//! migrating slot, and tracks any changes. A key that is modified in flight is sent again. A key that is deleted in
-//! flight is also deleted on the target. No acknowledged write is lost.
+//! The keys are serialized while their shards are locked. Clients can still use the keys on this server during the
+//! transfer, even if the slot is migrating. If a key is modified during the transfer, it is sent again. If a key is
+//! deleted during the transfer, it is also deleted on the target. No acknowledged write is lost.
 
 mod kept;
 mod target;
@@ -99,7 +99,7 @@ const MIGRATE: ServerCommand = ServerCommand {
 
 /// Timeout used if the client does not specify one.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(1);
-/// Maximum number of rounds for sending keys that change while in flight.
+/// Maximum number of times that a key is sent. A key is sent again whenever it changed during the previous transfer.
 const MAX_SEND_ROUNDS: usize = 16;
 
 /// The parsed MIGRATE request.
@@ -183,8 +183,8 @@ impl MigrateRequest {
 
     /// Checks that this server is still responsible for the keys. Their shards must be locked.
     ///
-    /// While the shards were unlocked, this server may have become a replica or lost the slot. Clients may then have
-    /// modified the keys on the target.
+    /// While the shards were unlocked, this server may have become a replica or lost the slot. The migration must not
+    /// continue then, because clients may already have modified the keys on the target.
     fn permit(&self, engine: &Engine) -> Result<(), MigrateError> {
         if engine.is_read_only() {
             return Err(MigrateError::Replica);
@@ -207,8 +207,8 @@ fn shard_of(keyspace: &Keyspace, key: &[u8]) -> u16 {
     keyspace.shard_of(keyspace.hash(key).slot)
 }
 
-/// Returns the TLS configuration for connecting to the target, if any. As in Redis, `tls-cluster` controls this even
-/// outside cluster mode.
+/// Returns the TLS configuration for the connection to the target, or `None` for plain TCP. As in Redis, `tls-cluster`
+/// decides whether TLS is used, even outside cluster mode.
 fn tls(server: &Server) -> Result<Option<Arc<ClientConfig>>, TargetError> {
     if !server.engine.config.flag(Param::TlsCluster) {
         return Ok(None);
@@ -259,8 +259,8 @@ fn pack_first(
 ) -> Result<Vec<DumpedKey>, MigrateError> {
     plan.permit(&w.engine)?;
     let shard = |key| locked.look(shard_of(locked.keyspace(), key));
-    // Refuse keys that another MIGRATE is already sending. If this command moved such a key, the other MIGRATE would
-    // see it as deleted and delete it on the target.
+    // Refuse keys that another MIGRATE is already sending. Moving such a key would remove it locally. The other MIGRATE
+    // would then assume that a client had deleted the key, and would delete it on the target too.
     if !plan.copy && plan.keys.iter().any(|key| shard(key).travels(plan.from_db, key)) {
         return Err(MigrateError::Travels);
     }
@@ -340,8 +340,8 @@ fn standing_still(plan: &MigrateRequest, locked: &mut Locked<'_>, w: &mut Worker
     }
 }
 
-/// Sends the serialized keys, blocking the calling thread with all locks held. The I/O runs on a helper thread, because
-/// the calling thread is already inside an event loop.
+/// Sends the serialized keys. The calling thread blocks and keeps all its locks. The I/O runs on a helper thread,
+/// because the calling thread is already inside an event loop and cannot run a second one.
 fn send_standing_still(plan: &MigrateRequest, dumps: &[DumpedKey]) -> Result<Sent, ServerError> {
     let failed = |_| ServerError::new("ERR no thread could be started");
     std::thread::scope(|scope| {
@@ -369,8 +369,8 @@ fn send_standing_still(plan: &MigrateRequest, dumps: &[DumpedKey]) -> Result<Sen
 struct BackgroundMigrate {
     server: Arc<Server>,
     plan: MigrateRequest,
-    /// Serialized keys that are not sent yet, or whose result has not been processed yet. Unless COPY was given, these
-    /// keys are marked as in flight in their shards.
+    /// Serialized keys whose transfer is unfinished: they are either unsent, or the target's reply has not been
+    /// processed yet. Unless COPY was given, their shards mark these keys as in flight.
     dumps: Vec<DumpedKey>,
 }
 
@@ -435,10 +435,11 @@ impl BackgroundMigrate {
                     .or(sent.ended.err())
                     .map_or(Ok(()), |error| Err(error.into()));
             }
-            // The keys now on the target came from this command, so it is safe to overwrite them.
+            // Use REPLACE from now on. The next round only overwrites the copies that this command has already sent.
             replace = true;
         }
-        // The keys stay here, so delete their stale copies on the target.
+        // Give up, because the keys keep changing. They stay on this server, so delete their stale copies on the
+        // target.
         self.dumps.iter_mut().for_each(|dump| dump.payload = None);
         let sent = send(target, &self.dumps, replace).await;
         let failed = refused.or(sent.refused).or(sent.ended.err());

@@ -106,7 +106,8 @@ impl MigrateTarget {
             Ok(Ok(places)) => places.collect(),
             Ok(Err(_)) | Err(_) => return Err(TargetError::Connect),
         };
-        // Redis uses a non-blocking connect, so it reports a failed connect as a write error.
+        // Report a failed connection attempt as a write error, to match Redis. Redis connects without blocking, so it
+        // notices the failure only when it writes.
         let stream = timeout(time_limit, TcpStream::connect(&places[..]));
         let stream = stream.await.map_err(|_| TargetError::Write)?;
         let stream = stream.map_err(|_| TargetError::Write)?;
@@ -133,15 +134,16 @@ impl MigrateTarget {
         }
         encode_command(&mut greeting, &[b"SELECT", address.db.to_string().as_bytes()]);
         target.write(&greeting).await?;
-        // Wait for the AUTH and SELECT replies before sending keys, or they might end up in the wrong database.
+        // Wait for AUTH and SELECT to succeed before sending keys. Otherwise the keys might end up in the wrong
+        // database.
         for _ in 0..1 + usize::from(!address.auth.is_empty()) {
             target.reply().await?.map_err(TargetError::Refused)?;
         }
         Ok(target)
     }
 
-    /// Prepares the connection for reuse. Returns `None` if replies are outstanding, or if the target has closed it or
-    /// sent unexpected data.
+    /// Prepares the connection for reuse. Returns `None` if replies are still outstanding, or if the target has closed
+    /// the connection or sent unexpected data.
     pub fn again(mut self, time_limit: Duration) -> Option<Self> {
         let silent = self.tcp().peek(&mut [0]).now_or_never().is_none();
         (self.time_limit, self.is_old) = (time_limit, true);
@@ -162,13 +164,14 @@ impl MigrateTarget {
         }
     }
 
-    /// Returns `true` if the connection was reused, so the target may have closed it before this command started.
+    /// Returns `true` if the connection came from the cache. The target may have closed such a connection before this
+    /// command started.
     pub fn is_old(&self) -> bool {
         self.is_old
     }
 
-    /// Sends the keys and passes each reply to `each`, in order. After an error, the outcome is unknown for keys that
-    /// `each` has not seen.
+    /// Sends the keys, and calls `each` with the target's reply for every key, in order. If this function fails, the
+    /// remaining keys may or may not have reached the target.
     pub async fn deliver(
         &mut self,
         dumps: &[DumpedKey],

@@ -319,8 +319,8 @@ fn load(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     Ok(Flow::Continue)
 }
 
-/// Begins a change to the libraries. The server's role is fixed until the change ends. The role is checked again here,
-/// because it may have changed since the command was admitted.
+/// Locks the function libraries for a change. The server's role cannot change while the returned guard exists. The role
+/// may have changed since the command passed the admission checks, so it is checked again here.
 ///
 /// # Errors
 /// Returns an error if this server has become a replica in the meantime.
@@ -334,7 +334,7 @@ pub(super) fn begin_change<'s>(call: &Call<'_, '_>, server: &'s Server) -> Resul
 
 fn stats(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     let scripts = &call.server.engine.scripts;
-    // A busy EVAL script is not a function, so FUNCTION STATS cannot report on it.
+    // Reply BUSY if the busy script was started by EVAL, because FUNCTION STATS can report only on functions.
     if scripts.busy.flag.load(Ordering::Relaxed) && scripts.busy.oldest(ScriptKind::Function).is_none() {
         return Err(ServerError::new(BUSY_SCRIPT));
     }

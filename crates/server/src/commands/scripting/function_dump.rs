@@ -20,7 +20,8 @@ pub const COMMANDS: &[&ServerCommand] = &[&DUMP, &RESTORE];
 
 /// The RDB opcode that precedes each library.
 const OPCODE_FUNCTION: u8 = 245;
-/// The library opcode of the Redis 7.0 release candidates, whose format had different fields.
+/// The RDB opcode that the Redis 7.0 release candidates used for a function library. Their library format had different
+/// fields.
 const OPCODE_FUNCTION_PRE_GA: u8 = 246;
 /// The RDB version that Redis 7.0 writes and reads.
 const VERSION: u16 = 10;

@@ -1,5 +1,5 @@
-//! Sends replies and mailbox messages. Buffers output that waits for the reply gate or the socket, and enforces output
-//! limits.
+//! Sends replies and mailbox messages, and enforces the output limits. Output is buffered until the reply gate releases
+//! it and the socket accepts it.
 //!
 //! Must not know: which commands produced the replies.
 
@@ -16,8 +16,9 @@ use holdfast_persistence::aof::commit::COMMIT_THRESHOLD_CLIENTS;
 use super::{Connection, MAX_KEPT_BUFFER_BYTES};
 use crate::server::Server;
 
-/// Pending output, in bytes, above which a connection stops executing commands until the client reads: 64 MiB, or 1 MiB
-/// when many connections have pending output. Further input is buffered up to `client-query-buffer-limit`.
+/// A connection stops executing commands while its unsent output exceeds this many bytes. The limit is normally 64 MiB,
+/// and drops to 1 MiB when many connections have unsent output. Until the client reads its replies, further input is
+/// buffered up to `client-query-buffer-limit`.
 const OUTPUT_HIGH: usize = 64 << 20;
 const OUTPUT_HIGH_CROWDED: usize = 1 << 20;
 /// Maximum pending output for a client that has yet to authenticate, in bytes. Excludes the kernel's socket buffer.
@@ -27,18 +28,20 @@ const UNAUTHENTICATED_OUTPUT: usize = 4 << 10;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Awaits {
     Nothing,
-    /// The reply waits for a log offset. `wrote` is set if it reflects a write.
+    /// The reply must wait until the reply gate reaches the log offset `offset`. `wrote` is `true` if the reply reports
+    /// a write.
     Offset {
         offset: u64,
         wrote: bool,
     },
-    /// The reply must never be sent, because the server's role has changed and the data it reflects may be lost.
+    /// The reply must never be sent. The server's role has changed, so the writes that the reply depends on may be
+    /// lost.
     Void,
 }
 
 impl Awaits {
-    /// Determines when a reply may be sent. `open` gives the offsets up to which the reply gate releases this client's
-    /// replies.
+    /// Determines when a reply that depends on the log offset `offset` may be sent. `open` is the current state of the
+    /// reply gate for this client.
     fn new(open: Open, offset: u64, wrote: bool) -> Self {
         match open.lets_through(offset, wrote) {
             true => Self::Nothing,
@@ -103,8 +106,9 @@ impl Connection {
             .store(self.pending(), Ordering::Relaxed);
     }
 
-    /// Returns the condition for sending the worker's reply. The reply waits for this client's own writes. It also
-    /// waits for other clients' writes to any data that this client has read (`saw`, see [`Worker::saw`]).
+    /// Determines when the replies in the worker's buffer may be sent. They must wait until this client's own writes
+    /// are confirmed. If the client has read data that other clients wrote, those writes must be confirmed too. `saw`
+    /// is the log offset of such writes (see [`Worker::saw`]).
     #[inline]
     fn awaits(&mut self, w: &Worker, saw: Option<u64>) -> Awaits {
         let mail = self.mail.take();
@@ -113,8 +117,9 @@ impl Connection {
             return Awaits::Nothing;
         }
         let offset = match saw {
-            // Wait for the latest write in the log, because no precise offset is known. Mailbox messages may reflect
-            // any write, and a replica does not track write offsets per shard.
+            // The exact offset that this reply depends on is unknown, so wait for the latest write in the log. There
+            // are two such cases: a mailbox message may depend on any write, and a replica does not track write offsets
+            // per shard.
             _ if mail.is_some() || engine.role.is_replica() => engine.log.changed_to(),
             Some(logged_to) => engine.gate.depends_on(logged_to),
             None => return Awaits::Nothing,
@@ -137,7 +142,7 @@ impl Connection {
         }
     }
 
-    /// Closes the connection instead of replying, because the writes that the reply reflects may have been lost.
+    /// Closes the connection instead of replying, because the reply depends on writes that may have been lost.
     fn end_void(&self) {
         self.session.client.set_flag(flag::MAIL_IS_VOID, true);
         self.session.client.kill();
@@ -154,8 +159,8 @@ impl Connection {
         self.hold(tells_of_writes);
     }
 
-    /// Makes output from other threads wait at the reply gate. That output may reflect data that those threads have
-    /// just written or read.
+    /// Delays output that came from other threads until the reply gate releases it. Such output may reveal data that
+    /// those threads have just written or read.
     pub(super) fn hold(&mut self, tells_of_writes: bool) {
         let engine = &self.session.engine;
         let era = engine.gate.era();
@@ -192,7 +197,7 @@ impl Connection {
                 return Poll::Ready(Ok(()));
             }
             if open.is_over {
-                // The remaining output reflects writes that may be lost.
+                // Close the connection, because the remaining output depends on writes that may be lost.
                 return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
             }
             if self.session.client.released_in.load(Ordering::Relaxed) != 0 {
@@ -200,8 +205,8 @@ impl Connection {
                 self.out.ask_again();
             }
             match self.out.to_ask() {
-                // Check for a role change (a new era) after registering, because a role change wakes only the clients
-                // that were already registered.
+                // Register first, and then check whether the era has changed, which indicates a role change. The order
+                // matters because a role change wakes only the clients that are already registered.
                 Some(offset) if self.wait_at_gate(offset) && self.session.engine.gate.era() == self.era => {
                     return Poll::Pending;
                 }
@@ -211,14 +216,15 @@ impl Connection {
         }
     }
 
-    /// Registers the connection to be woken when the gate reaches `offset`. Returns `false` if it already has.
+    /// Asks the reply gate to wake this connection when it reaches `offset`. Returns `false` if the gate has already
+    /// reached that offset.
     fn wait_at_gate(&self, offset: u64) -> bool {
         let engine = &self.session.engine;
         let lane = Worker::with(|w, _| w.id);
         let waits = engine.gate.wait(lane, offset, &self.session.client);
         if engine.gate.times_asked(lane) >= COMMIT_THRESHOLD_CLIENTS {
-            // The AOF is normally committed when this thread goes idle. The thread is too busy for that, so commit now
-            // instead of keeping its clients waiting.
+            // Commit the AOF now, because many clients are waiting for it. Normally the commit happens when this thread
+            // goes idle, but a busy thread may not go idle soon.
             commit_asked(&self.server, lane);
         }
         waits
@@ -273,11 +279,11 @@ impl Connection {
     }
 }
 
-/// Commits the AOF up to the offset that this worker's clients are waiting for, unless another thread is responsible
-/// for that. Called when the worker is idle.
+/// Commits the AOF up to the offset that this worker's clients are waiting for. Does nothing if another thread performs
+/// the commits. Called when the worker is idle.
 pub fn before_sleep(server: &Server, lane: usize) {
-    // Delay the commit so that more clients can join it. Allow up to twice the usual sync time, because clients that
-    // share a CPU core with this thread take longer to send their next command.
+    // Delay the AOF commit, so that it can include the writes of more clients. The delay can be as long as two typical
+    // fsyncs, because a client that shares this thread's CPU core needs extra time to send its next command.
     if server
         .engine
         .gate

@@ -26,8 +26,7 @@ pub(super) enum Waiting {
     Pause {
         frame: OwnedFrame,
         timer: Pin<Box<Sleep>>,
-        /// True if the client waits for a pause or throttling to end. If false, the command is retried when the timer
-        /// fires.
+        /// True if the client is paused or throttled. If false, the command is simply retried when the timer fires.
         held: bool,
     },
 }
@@ -60,7 +59,8 @@ impl Connection {
             Waiting::Nothing => true,
             Waiting::Keys { waiter, timer } => {
                 if waiter.is_done() {
-                    // The client was served. Its reply was already put in the mailbox, under the same locks.
+                    // The blocked command has been served. Its reply is already in the mailbox, because the serving
+                    // thread stored the reply before releasing its locks.
                     self.take_mail();
                     self.waiting = Waiting::Nothing;
                     cx.waker().wake_by_ref();

@@ -82,7 +82,7 @@ fn mail(s: &Session) -> String {
     String::from_utf8_lossy(&mail).replace("\r\n", " ")
 }
 
-/// Expires the lease after 0, 1, 2, ... checks.
+/// Runs the script repeatedly, letting the lease expire after 0, 1, 2, ... lease checks.
 #[test]
 fn a_script_writes_all_or_nothing_whenever_the_lease_ends() {
     const SCRIPT: &str = "EVAL redis.call('set',KEYS[1],1);return(redis.call('set',KEYS[2],1)) 2 a {a}x";
@@ -148,7 +148,7 @@ fn who_waits_for_a_key_takes_nothing_of_a_slot_that_is_handed_over() {
     let mut node = Node::new();
     let (mut waits, mut s) = (node.desk.session(), node.desk.session());
     node.check(&mut waits, &[("BLPOP a 0", "")]);
-    // Complete a push, but stop just before its thread serves the blocked clients.
+    // Run RPUSH, but stop just before the step that serves the blocked clients.
     let entry = Registry::get().find(b"rpush").expect("it is there");
     let Run::Data(handler) = entry.run else {
         panic!("a command about data")

@@ -33,7 +33,7 @@ const HEAD_INT64: u8 = 0xF4;
 /// A value in a packed encoding: strings that are canonical integers are kept as integers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Item<'a> {
-    /// The value is the decimal text of this integer.
+    /// A string stored as an integer. Clients see its decimal representation.
     Int(i64),
     /// The value is these bytes.
     Bytes(&'a [u8]),
@@ -88,7 +88,7 @@ impl<'a> Item<'a> {
     }
 }
 
-/// A search value for comparison with many items. It is parsed as an integer only once.
+/// A value to search for. It is parsed as an integer once, up front, instead of in every comparison.
 #[derive(Clone, Copy, Debug)]
 pub struct Needle<'a> {
     bytes: &'a [u8],
@@ -123,7 +123,7 @@ pub(super) struct Encoded<'a> {
 }
 
 impl<'a> Encoded<'a> {
-    /// Encodes `value`, as an integer if it is a canonical integer string.
+    /// Encodes `value`. A canonical integer string gets an integer encoding.
     pub(super) fn of(value: &'a [u8]) -> Self {
         match parse_i64(value) {
             Some(int) => Self::of_int(int),
@@ -198,8 +198,8 @@ impl<'a> Encoded<'a> {
         self.head[0]
     }
 
-    /// Returns `true` if `entry`, which must start with [`Encoded::first`], holds this value. Comparing bytes is
-    /// enough, because each value has only one encoding.
+    /// Returns `true` if `entry` holds this value. The caller must have checked that its first byte equals
+    /// [`Encoded::first`]. Comparing bytes is enough, because each value has only one encoding.
     #[inline]
     pub(super) fn matches(&self, entry: &[u8]) -> bool {
         let head_len = usize::from(self.head_len);
@@ -207,7 +207,8 @@ impl<'a> Encoded<'a> {
         let Some(data) = entry.get(..data_len) else {
             return false;
         };
-        // Names of equal length usually differ in the last byte, and checking it is cheaper than calling memcmp.
+        // Compare the last byte first, which is cheaper than calling memcmp. Different strings of equal length usually
+        // differ in that byte.
         match self.body.last() {
             Some(last) if data[data_len - 1] != *last => false,
             _ => data[1..head_len] == self.head[1..head_len] && data[head_len..] == *self.body,
@@ -215,7 +216,8 @@ impl<'a> Encoded<'a> {
     }
 }
 
-/// Total entry length, indexed by the first byte. 0 if the first byte does not determine it.
+/// Lookup table from an entry's first byte to its total length in bytes. The value is 0 if the first byte alone does
+/// not determine the length.
 const SPANS: [u8; 256] = {
     let mut spans = [0; 256];
     let mut first = 0;
@@ -235,7 +237,7 @@ const SPANS: [u8; 256] = {
     spans
 };
 
-/// Returns the length of an entry that starts with `first`, if that byte determines it.
+/// Returns an entry's length given its first byte, or `None` if that byte alone does not determine the length.
 #[inline]
 pub(super) fn span_of_first(first: u8) -> Option<usize> {
     match SPANS[usize::from(first)] {
@@ -323,8 +325,8 @@ pub(super) fn start_before(buf: &[u8], end: usize) -> usize {
     }
 }
 
-/// Validates the entry at `pos` in untrusted bytes: it must lie entirely before `end`, and its backlen must match its
-/// length. Returns the length and whether the encoding is canonical.
+/// Validates the entry at `pos` in untrusted input. The entry must lie entirely before `end`, and its `backlen` field
+/// must match its length. Returns the entry's length and whether its encoding is canonical.
 pub(super) fn check_at(buf: &[u8], pos: usize, end: usize) -> Option<(usize, bool)> {
     let buf = buf.get(..end)?;
     let first = *buf.get(pos)?;
@@ -337,7 +339,8 @@ pub(super) fn check_at(buf: &[u8], pos: usize, end: usize) -> Option<(usize, boo
     };
     let entry = buf.get(pos..pos.checked_add(span)?)?;
     let mut backlen = [0; 5];
-    // The backlen's size depends on the data length, but only the total is known here, so try all five sizes.
+    // The size of the `backlen` field depends on the length of the head and body. Only the total entry length is known
+    // here, so try all five possible sizes.
     let backlen_len = (1..=5).find(|&n| n < span && backlen_size(span - n) == n)?;
     write_backlen(span - backlen_len, &mut backlen);
     if entry[span - backlen_len..] != backlen[..backlen_len] {
@@ -347,8 +350,9 @@ pub(super) fn check_at(buf: &[u8], pos: usize, end: usize) -> Option<(usize, boo
     Some((span, canonical.span() == span && canonical.first() == first))
 }
 
-/// Returns the backlen size for `data_len` bytes of head and body. To match the files that Redis writes, every
-/// threshold except the first is one lower than the encoding would allow.
+/// Returns the size of the `backlen` field for an entry whose head and body take `data_len` bytes. Except at the first
+/// threshold, the field grows one length earlier than necessary (for example, at 16383 instead of 16384). This matches
+/// the files that Redis writes.
 const fn backlen_size(data_len: usize) -> usize {
     match data_len {
         0..=0x7F => 1,

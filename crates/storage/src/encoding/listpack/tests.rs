@@ -1,4 +1,5 @@
-//! Tests the listpack against a vector model, against Redis's bytes and on corrupt input.
+//! Listpack tests. They compare its behavior with a `Vec`, compare its bytes with those that Redis writes, and check
+//! the handling of corrupt input.
 
 use proptest::prelude::*;
 
@@ -116,7 +117,8 @@ fn a_count_of_65535_or_more_is_counted() {
 
 #[test]
 fn other_encodings_of_a_value_are_rewritten() {
-    // The string "7", the 16-bit integer 7, and "ab" with a 12-bit length: valid, but not what Redis writes.
+    // These three entries are valid, but Redis would encode them differently: "7" as a string, 7 as a 16-bit integer,
+    // and "ab" with a 12-bit length.
     let bytes = b"\x14\0\0\0\x03\0\x817\x02\xf1\x07\0\x03\xe0\x02ab\x04\xff".to_vec();
     let mut bytes = bytes;
     bytes[0] = bytes.len() as u8;

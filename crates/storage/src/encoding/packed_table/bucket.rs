@@ -1,4 +1,5 @@
-//! A bucket of the packed table: a few entries in one exactly sized allocation, called the blob.
+//! A bucket of the packed table. It stores a few entries in one allocation, called the blob, which has no spare
+//! capacity.
 //!
 //! ```text
 //! blob   | count u16 | tag 0 .. tag n-1 | record 0 .. record n-1 | data n-1 .. data 0 |
@@ -6,11 +7,12 @@
 //! data   | field | value |
 //! ```
 //!
-//! Tags and lengths are stored together in the first cache line. The data is stored backwards from the end of the blob.
-//! To locate an entry's data, sum the lengths up to that entry.
+//! Tags and lengths are stored together in the first cache line. The entries' data is stored in reverse order at the
+//! end of the blob. To locate an entry's data, sum the lengths up to that entry and count back from the end.
 //!
-//! An entry of [`LARGE_ENTRY_BYTES`] bytes or more keeps its data in a separate allocation (see `Mixed`), so changes to
-//! other entries never move that data. Flag bit 1 is reserved for a field expiry (8 bytes before the field).
+//! An entry of [`LARGE_ENTRY_BYTES`] bytes or more keeps its data in a separate allocation (see `Mixed`). That data
+//! therefore never moves when other entries change. Bit 1 of `flags` is reserved to indicate an expiry time, stored in
+//! 8 bytes before the field.
 //!
 //! Must not know: the hash function, the bucket directory, the bucket's own index.
 
@@ -20,7 +22,7 @@ use super::super::prefetch::prefetch;
 
 use smallvec::SmallVec;
 
-/// Size in bytes (field plus value) at which an entry is stored outside the blob.
+/// Entries of at least this many bytes (field plus value) are stored outside the blob.
 pub(super) const LARGE_ENTRY_BYTES: usize = 1024;
 
 const COUNT_BYTES: usize = 2;
@@ -29,7 +31,8 @@ const FLAG_LARGE: u8 = 1;
 /// An entry of the table: its field (or member) and its value (empty in sets).
 pub type Entry<'a> = (&'a [u8], &'a [u8]);
 
-/// A 16-byte bucket: a fat pointer to the blob, or a thin pointer to a blob plus its large entries.
+/// A bucket, 16 bytes in size. It is normally a fat pointer to the blob. If the bucket has large entries, it is a thin
+/// pointer to a `Mixed`, which holds both the blob and those entries.
 #[derive(Clone)]
 pub(super) enum PackedBucket {
     Packed(Box<[u8]>),
@@ -68,7 +71,7 @@ impl Lengths {
     }
 }
 
-/// A borrowed bucket; `VALUES` says whether records carry a value's length.
+/// A borrowed view of a bucket. If `VALUES` is true, each record also stores the length of the entry's value.
 #[derive(Clone, Copy)]
 pub(super) struct BucketView<'a, const VALUES: bool> {
     blob: &'a [u8],
@@ -224,7 +227,7 @@ impl PackedBucket {
         PackedBucket::from_parts(blobs.1, large_leave)
     }
 
-    /// Moves all entries of `other` into this bucket. The two must have no fields in common.
+    /// Moves all entries of `other` into this bucket. The two buckets must have no fields in common.
     pub(super) fn absorb<const VALUES: bool>(&mut self, mut other: PackedBucket) {
         let (ours, theirs) = (self.view::<VALUES>(), other.view::<VALUES>());
         if ours.len() == 0 {
@@ -245,7 +248,7 @@ impl PackedBucket {
         *self = PackedBucket::from_parts(blob, large);
     }
 
-    /// Returns the blob's size, and the total size and number of the large entries. Sizes are in bytes.
+    /// Returns the blob's size in bytes, the total size of the large entries in bytes, and the number of large entries.
     pub(super) fn sizes(&self) -> Sizes {
         match self {
             PackedBucket::Packed(blob) => Sizes {
@@ -310,7 +313,8 @@ impl<'a, const VALUES: bool> BucketView<'a, VALUES> {
 
     /// Finds the entry with this field. Compares tags eight at a time, then lengths, then bytes.
     pub(super) fn find(&self, tag: u8, field: &[u8]) -> Option<BucketPosition> {
-        // Start loading the cache line that probably holds the data while the first line is still in flight.
+        // Start loading the cache line that probably holds the entry's data. This overlaps with loading the blob's
+        // first cache line.
         black_box(self.blob.get(self.blob.len() / 2 + 32).copied());
         let count = self.len();
         let mut places = self.places();
@@ -461,11 +465,11 @@ fn count_bytes(count: usize) -> [u8; COUNT_BYTES] {
         .to_le_bytes()
 }
 
-/// Compares up to eight bytes at `start` with `tag`, but no more than `limit` bytes. Returns a word with the top bit
-/// set in each matching byte.
+/// Compares `tag` with each of the `min(8, limit)` bytes at offset `start`. Returns a mask in which the top bit of each
+/// matching byte is set.
 ///
-/// A byte after a real match can be a false positive, because the subtraction borrows across bytes. This is harmless
-/// because the caller also compares the fields.
+/// A byte that follows a real match can be a false positive, because the subtraction borrows across bytes. This is
+/// harmless because the caller also compares the fields.
 #[inline]
 fn matches_in_word(blob: &[u8], start: usize, limit: usize, tag: u8) -> u64 {
     const LOW: u64 = 0x0101_0101_0101_0101;

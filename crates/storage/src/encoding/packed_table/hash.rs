@@ -1,6 +1,7 @@
-//! The seeded hash of fields and members. Must not know: the meaning of the bytes.
+//! The hash function for fields and members. The process picks one random seed on first use, so that an attacker cannot
+//! choose inputs that all land in the same bucket.
 //!
-//! The process picks one random seed on first use, so that an attacker cannot target a bucket.
+//! Must not know: the meaning of the bytes.
 
 use std::hash::{BuildHasher, Hasher};
 use std::sync::OnceLock;

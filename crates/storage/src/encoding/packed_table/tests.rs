@@ -23,7 +23,8 @@ fn steps(fields: u16, count: usize) -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(step, 0..count)
 }
 
-/// Generates fields with lengths near the boundaries of one-byte records, two-byte records and large entries.
+/// Generates a test field. Some lengths are near the points where the encoding changes: from a one-byte to a two-byte
+/// record, and from an inline to a large entry.
 fn field(number: u16) -> Vec<u8> {
     let text = format!("field-{number}");
     let length = match number % 32 {
@@ -121,7 +122,8 @@ proptest! {
         prop_assert_eq!(table.iter().map(|entry| entry.0.to_vec()).collect::<BTreeSet<_>>(), model);
     }
 
-    /// The SCAN guarantee: an entry that is present throughout is visited, regardless of other changes between calls.
+    /// Checks the SCAN guarantee: an entry that exists for the whole scan is visited, even if other entries change
+    /// between calls.
     #[test]
     fn scan_sees_all_that_stays(
         stay in 0..300u16,

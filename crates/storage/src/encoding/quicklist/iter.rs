@@ -25,7 +25,8 @@ pub struct QuicklistIter<'a> {
 }
 
 impl<'a> QuicklistIter<'a> {
-    /// Creates an iterator over the next `left` values of a single listpack, starting from `end`.
+    /// Creates an iterator over a single listpack. `left` is the number of values to yield, and `end` selects whether
+    /// to start at the front or the back.
     pub(crate) fn of_pack(pack: listpack::ListpackIter<'a>, left: usize, end: ListEnd) -> Self {
         Self {
             nodes: vec_deque::Iter::default(),

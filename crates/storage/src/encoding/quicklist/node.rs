@@ -13,9 +13,9 @@ const SAFETY_BYTES: usize = 8 * 1024;
 /// Maximum entries per node, regardless of configuration.
 const MAX_NODE_ENTRIES: usize = (1 << 15) - 1;
 
-/// How large a node may get: `list-max-listpack-size`.
+/// The node size limit, set by `list-max-listpack-size`.
 ///
-/// `list-compress-depth` is accepted as an option and not used: nodes are never compressed.
+/// `list-compress-depth` is accepted but ignored: nodes are never compressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ListLimits {
     /// The node size limit. The values -1 to -5 mean 4, 8, 16, 32 and 64 KiB. A positive value is a maximum entry
@@ -69,7 +69,8 @@ pub struct ListNode {
 #[derive(Clone, Debug)]
 pub(super) enum ListNodeStorage {
     Packed(Listpack),
-    /// Elements stored in reverse, so that a front push is an append and moves nothing.
+    /// A listpack with its elements in reverse order. Pushing to the front of the list appends to the listpack, so no
+    /// existing elements move.
     Reversed(Listpack),
     Plain(Box<[u8]>),
     /// A listpack shared with a snapshot. It is copied on the first change.
@@ -133,7 +134,8 @@ impl ListNode {
         Self::packed(pack)
     }
 
-    /// Creates a head node with one element, prepared for further front pushes.
+    /// Creates a head node with one element. A packed node uses reverse order, so that further pushes to the front are
+    /// cheap.
     pub(super) fn of_first(value: &[u8], limits: ListLimits) -> Self {
         let mut node = Self::of_value(value, limits);
         if let ListNodeStorage::Packed(pack) = &mut node.inner {
@@ -227,8 +229,8 @@ impl ListNode {
         }
     }
 
-    /// Inserts `value` before index `entry`, or appends it if there is no such element. Returns `false` if it does not
-    /// fit.
+    /// Inserts `value` before the element at index `entry`, or appends it if the index is past the end. Returns `false`
+    /// if the value does not fit in this node.
     pub(super) fn try_insert(&mut self, entry: usize, value: &[u8], limits: ListLimits) -> bool {
         let count = self.count as usize;
         if entry > 0 {

@@ -8,11 +8,11 @@
 use super::search::SCORES_PER_LINE;
 use super::{ScoreEntry, TreeSearch};
 
-/// Maximum entries per leaf, chosen so that a leaf fills the allocator's 768-byte size class. A leaf holds 12 bytes per
-/// entry, one spare score and a length.
+/// Maximum number of entries per leaf, chosen so that a leaf fills the allocator's 768-byte size class. A leaf takes 12
+/// bytes per entry, plus one unused score slot and a length field.
 const LEAF_CAPACITY: usize = 63;
-/// Maximum children per inner node, chosen so that a node fills 1024 bytes. A node holds 32 bytes per child, one spare
-/// score and a length.
+/// Maximum number of children per inner node, chosen so that a node fills 1024 bytes. A node takes 32 bytes per child,
+/// plus one unused score slot and a length field.
 const INNER_CAPACITY: usize = 31;
 
 /// Length of the score arrays, rounded up to whole cache lines. The last slot is always vacant.
@@ -34,8 +34,9 @@ impl NodeCounts {
     }
 }
 
-/// Whether a node is the first or the last on its level. A split at either end of the tree leaves the old node full. As
-/// a result, sets that are filled in order (timestamps, counters) have full leaves.
+/// Whether a node is the first or the last on its level. If an insertion at either end of the tree splits a node, the
+/// existing entries stay together instead of being divided in half. This keeps leaves full when members are added in
+/// score order (timestamps, counters).
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Edge {
     pub(super) first: bool,
@@ -266,7 +267,7 @@ impl InnerNode {
     /// Returns the index of the child that the search descends into.
     #[inline]
     pub(super) fn child_towards<S: TreeSearch>(&self, search: &mut S) -> usize {
-        // A position before the first child's first entry also belongs to the first child.
+        // If the target precedes every entry, descend into the first child.
         search
             .place(&self.scores, &self.ids[..self.len()])
             .saturating_sub(1)
@@ -393,7 +394,8 @@ impl InnerNode {
         removed
     }
 
-    /// Merges the child `at` with the next one, or spreads their entries evenly if they do not fit in one.
+    /// Merges the child at index `at` with its right sibling. If their entries do not fit in one node, divides the
+    /// entries evenly between the two instead.
     fn even_out(&mut self, at: usize, totals: &mut NodeCounts) {
         let (left, right) = self.children.split_at_mut(at + 1);
         let merged = match (&mut left[at], &mut right[0]) {

@@ -8,7 +8,7 @@
 
 use super::MemberId;
 
-/// A search target: a position that divides the entries into those before it and the rest.
+/// The target position of a search, defined by which entries come before it.
 pub(crate) trait TreeSearch {
     /// Returns how many of these sorted entries precede the target position. `scores` is longer than `ids` and padded
     /// with NaN. This lets a search compare a fixed number of scores without checking the entry count.
@@ -41,7 +41,7 @@ impl<F: FnMut(MemberId) -> bool> TreeSearch for ByScore<F> {
     }
 }
 
-/// Scores per cache line. A node's score array is a multiple of this length.
+/// Number of scores per cache line. The length of a node's score array is a multiple of this number.
 pub(super) const SCORES_PER_LINE: usize = 8;
 
 /// Counts the scores that satisfy `holds`. All such scores must come before the others.

@@ -65,8 +65,8 @@ proptest! {
                 }
                 8 if !model.is_empty() => {
                     let rank = pick as usize % model.len();
-                    // The rank must not change, so keep the new score strictly below the next one. Equal scores would
-                    // be ordered by id.
+                    // The entry's rank must not change, so keep the new score strictly below the next entry's score.
+                    // With equal scores, the ids would decide the order and the two entries could swap.
                     let next = model.get(rank + 1).map_or(f64::INFINITY, |entry| entry.score);
                     let score = (model[rank].score + 0.25).min(next);
                     if score < next {

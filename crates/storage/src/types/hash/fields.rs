@@ -1,9 +1,9 @@
-//! Hash fields and values, stored in a listpack while small and in a packed table otherwise. Knows limits and
-//! encodings, but not field expiry.
+//! Hash fields and values. A small hash is stored in a listpack, and a larger hash in a packed table. This module
+//! handles limits and encodings, but not field expiry.
 //!
-//! Encodings follow Redis (`hash-max-listpack-entries`, `hash-max-listpack-value`; OBJECT ENCODING): conversion is
-//! one-way, and a removal never converts. A listpack keeps fields in insertion order, and an updated field keeps its
-//! position.
+//! Encodings follow Redis (see `hash-max-listpack-entries`, `hash-max-listpack-value` and OBJECT ENCODING). A table
+//! never converts back to a listpack, and removing fields never changes the encoding. A listpack keeps fields in
+//! insertion order, and an updated field keeps its position.
 
 use rand::Rng;
 
@@ -44,8 +44,8 @@ impl HashFields {
         HashFields::of_listpack(Listpack::new())
     }
 
-    /// Creates a hash from a listpack of alternating fields and values, converting it if it exceeds the limit. Returns
-    /// `None` if a field is duplicated or has no value.
+    /// Creates a hash from a listpack of alternating fields and values. Uses a table instead if the listpack exceeds
+    /// the entry limit. Returns `None` if a field is duplicated or has no value.
     pub fn from_listpack(pack: Listpack, limits: &HashLimits) -> Option<Self> {
         if !pack.len().is_multiple_of(2) {
             return None;
@@ -208,7 +208,7 @@ impl HashFields {
         }
     }
 
-    /// Prefetches the memory that a lookup of the field reads.
+    /// Prefetches the memory needed to look up `field`.
     #[inline]
     pub(crate) fn prefetch(&self, field: &[u8], stage: PrefetchStage) {
         match self.0.as_ref() {
@@ -225,7 +225,7 @@ impl HashFields {
         }
     }
 
-    /// Returns the listpack if that is the encoding. RDB stores its bytes verbatim.
+    /// Returns the underlying listpack, or `None` if the hash uses a table. RDB stores the listpack's bytes verbatim.
     pub fn as_listpack(&self) -> Option<&Listpack> {
         match self.0.as_ref() {
             OneOf2::A(pack) => Some(pack),
@@ -241,7 +241,7 @@ impl HashFields {
         }
     }
 
-    /// Returns a mutable reference to the table if that is the encoding.
+    /// Returns a mutable reference to the underlying table, or `None` if the hash uses a listpack.
     pub(super) fn as_table_mut(&mut self) -> Option<&mut HashTable> {
         match self.0.as_mut() {
             OneOf2::B(table) => Some(table),

@@ -46,7 +46,7 @@ impl FieldTimes {
         self.hidden -= usize::from(was_hidden);
     }
 
-    /// Removes the expiry time of a field that was persisted or deleted.
+    /// Removes a field's expiry time. Called when the field is deleted or its TTL is cleared.
     pub(super) fn remove(&mut self, field: &[u8]) {
         if let Some(score) = self.by_time.remove(field) {
             self.hidden -= usize::from(score as i64 <= self.hidden_until_ms);
@@ -91,7 +91,7 @@ impl FieldTimes {
         due
     }
 
-    /// Hides exactly the fields that are expired at `now_ms`.
+    /// Hides the fields that have expired by `now_ms`, and makes all other fields visible.
     pub(super) fn hide_until(&mut self, now_ms: i64) {
         self.hidden_until_ms = now_ms;
         self.hidden = self.due_len(now_ms);

@@ -1,4 +1,4 @@
-//! Tests the list against a deque of byte strings, and its encodings at their limits.
+//! Compares the list's behavior with a deque of byte strings, and tests the encodings at their size limits.
 
 use std::collections::VecDeque;
 
@@ -40,7 +40,8 @@ fn encodings_change_at_the_limit_and_at_half_of_it() {
         (list.encoding(), list.len(), list.node_count()),
         ("quicklist", 9, 2)
     );
-    // Two nodes stay a quicklist however small they are. A single node converts back to a listpack at half the limit.
+    // A list with two nodes remains a quicklist, even if the nodes are small. A list with one node converts back to a
+    // listpack once it shrinks to half the limit.
     list.trim(0, 4, &limits);
     assert_eq!((list.encoding(), list.node_count()), ("quicklist", 2));
     assert_eq!(list.pop_front(&limits).as_deref(), Some(&b"x"[..]));
@@ -292,7 +293,7 @@ fn apply(op: Op, list: &mut List, model: &mut VecDeque<Vec<u8>>, limits: &mut Li
     }
 }
 
-/// Checks the invariants after a change: the nodes add up to the list, and none is empty.
+/// Checks the invariants after a change: the nodes' element counts add up to the list's length, and no node is empty.
 fn check(list: &List, model: &VecDeque<Vec<u8>>) {
     assert_eq!(list.len(), model.len());
     assert_eq!(list.is_empty(), model.is_empty());
@@ -339,7 +340,8 @@ proptest! {
     }
 }
 
-/// `cargo test -p holdfast-storage --release -- --ignored --nocapture list_speed`
+/// Prints timings of list operations. Run with `cargo test -p holdfast-storage --release -- --ignored --nocapture
+/// list_speed`.
 #[test]
 #[ignore = "prints timings"]
 fn list_speed() {

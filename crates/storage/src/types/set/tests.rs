@@ -69,7 +69,7 @@ fn a_word_makes_an_intset_a_listpack_or_a_table() {
     assert_eq!((full.encoding(), full.len()), ("hashtable", 129));
     assert_eq!((fits.encoding(), fits.len()), ("listpack", 128));
 
-    // The length limit also applies to the longest integer's text.
+    // When an intset is converted, `max_listpack_value` also applies to the decimal text of its longest integer.
     let short = SetLimits {
         max_listpack_value: 4,
         ..DEFAULT

@@ -27,7 +27,7 @@ impl<'a> Range<'a> {
                 back: None,
             };
         }
-        // The node that begins at or before `from` may reach into the range.
+        // Start at the last node that begins at or before `from`, because it may contain entries inside the range.
         let begin = nodes.range(..=from).next_back().map_or(from, |(first, _)| first);
         Self {
             from,
@@ -59,7 +59,7 @@ impl<'a> Iterator for Range<'a> {
             {
                 self.front = Some(StreamNodeIter::new(first, pack));
             }
-            // The back cursor may already hold the last remaining node.
+            // If the front has no node left, continue with the node that backward iteration has already opened, if any.
             let node = self.front.as_mut().or(self.back.as_mut())?;
             match node.find(|raw| !raw.deleted && raw.entry.id >= self.from) {
                 Some(raw) if raw.entry.id <= self.to => return Some(raw.entry),

@@ -1,5 +1,6 @@
-//! Deduplication of resent messages. Maps each producer's recent message ids to the stream ids they were added under.
-//! Each producer's history is limited by count and age, and a producer that is idle past the age limit is dropped.
+//! Deduplication of messages that a producer sends again. For each producer, recent message ids are mapped to the ids
+//! of the resulting stream entries. This history is limited by count and by age. A producer is forgotten once it has
+//! been idle for longer than the age limit.
 //!
 //! Source: the documentation of XADD (IDMP), XCFGSET and "Idempotent message processing".
 
@@ -10,7 +11,7 @@ use super::id::StreamId;
 /// Retention limits for message ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DedupLimits {
-    /// Seconds for which an id is kept, 1 to 86400.
+    /// Retention time of a message id in seconds, from 1 to 86400.
     pub duration_s: u32,
     /// Maximum ids kept per producer, 1 to 10000.
     pub max_size: u32,
@@ -37,7 +38,7 @@ impl DedupLimits {
 pub struct Dedup {
     limits: DedupLimits,
     producers: HashMap<Box<[u8]>, Producer, foldhash::fast::RandomState>,
-    /// Producer count that triggers the next cleanup of idle producers.
+    /// Idle producers are removed when the number of producers reaches this value.
     sweep_at: usize,
     added: u64,
     duplicates: u64,
@@ -102,7 +103,7 @@ impl Dedup {
         now_ms.saturating_sub(i64::from(self.limits.duration_s) * 1000)
     }
 
-    /// Returns the stream id that the message was added under, if it has been seen before.
+    /// Returns the id of the stream entry created for this message, or `None` if the message is not a known duplicate.
     pub fn find(&mut self, producer: &[u8], message: &[u8], now_ms: i64) -> Option<StreamId> {
         let before_ms = self.oldest_ms(now_ms);
         let producer = self.producers.get_mut(producer)?;

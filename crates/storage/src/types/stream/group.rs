@@ -1,5 +1,5 @@
-//! A consumer group: its read position, its delivered but unacknowledged entries (the pending entries list), and their
-//! consumers. Knows nothing of the stream's entries.
+//! A consumer group. It stores the group's read position, its consumers, and the pending entries list (entries that
+//! were delivered but not acknowledged). This module does not access the stream's entries.
 
 use std::collections::BTreeMap;
 use std::ops::RangeBounds;
@@ -80,7 +80,8 @@ impl Consumer {
 pub struct ConsumerGroup {
     /// The last id that was delivered.
     pub last_id: StreamId,
-    /// Number of entries the group has read, out of all entries ever added. `None` if unknown.
+    /// Number of entries that the group has read, counted from the first entry ever added to the stream. `None` if the
+    /// number is unknown.
     pub entries_read: Option<u64>,
     pending: BlockMap<StreamId, PendingEntry, 256>,
     names: BTreeMap<Box<[u8]>, ConsumerId>,
@@ -180,7 +181,7 @@ impl ConsumerGroup {
         self.pending.len()
     }
 
-    /// Returns the number of released entries, which have no owner.
+    /// Returns the number of pending entries that were released back to the group and therefore have no owner.
     pub fn unowned_len(&self) -> usize {
         let owned: usize = self.consumers().map(|(_, consumer)| consumer.pending.len()).sum();
         self.pending.len() - owned
@@ -256,8 +257,8 @@ impl ConsumerGroup {
     /// Adds a pending entry whose owner is set later by [`ConsumerGroup::restore_owner`]. Returns `false` if the id is already
     /// pending.
     pub fn restore_pending(&mut self, id: StreamId, delivered_ms: i64, deliveries: u64) -> bool {
-        /// Earliest plausible delivery time, in Unix ms (a date in 2004). Smaller values are the sequence numbers of
-        /// released entries.
+        /// Earliest plausible delivery time, in Unix ms (a date in 2004). A smaller value is not a time, but the
+        /// sequence number of an entry that was released back to the group.
         const MIN_REAL_DELIVERY_MS: i64 = 1 << 40;
         if delivered_ms < MIN_REAL_DELIVERY_MS {
             self.given_back = self.given_back.max(delivered_ms + 1);
@@ -283,7 +284,7 @@ impl ConsumerGroup {
 
     // ---- sizes ----
 
-    /// Estimates the heap usage in bytes, assuming that the name tree is two thirds full.
+    /// Estimates the heap usage in bytes, assuming that the B-tree of consumer names is two thirds full.
     pub(super) fn memory_usage(&self) -> usize {
         let pending = self.pending.memory_usage();
         let consumers: usize = self

@@ -1,5 +1,5 @@
-//! Computes a group's `entries-read` and `lag`. Both are exact only if no entry after the group's position was
-//! explicitly deleted. Otherwise they are unknown until the group has read past the deletion.
+//! Computes a consumer group's `entries-read` and `lag`. If an entry after the group's position was explicitly deleted,
+//! neither value can be computed exactly. Both then remain unknown until the group has read past the deleted entry.
 //!
 //! Source: the XINFO GROUPS page, and the replies of Redis 8.8 and Valkey 9.1.
 
@@ -8,8 +8,8 @@ use super::group::ConsumerGroup;
 use super::id::StreamId;
 
 impl Stream {
-    /// Returns the entries-read counter for a group positioned at `id`, counted from the first entry ever added.
-    /// Returns `None` if deletions make it impossible to determine.
+    /// Returns the `entries-read` counter for a group that has read up to `id`. The count starts at the first entry
+    /// ever added. Returns `None` if the count cannot be determined because entries were deleted.
     pub fn entries_read_at(&self, id: StreamId) -> Option<u64> {
         let inner = &*self.0;
         let added = inner.entries_added;
@@ -37,7 +37,8 @@ impl Stream {
         None
     }
 
-    /// Returns `true` if an explicit deletion left a gap among the current entries, at or after `from`.
+    /// Returns `true` if an entry at or after `from` was explicitly deleted. Deletions before the stream's current
+    /// first entry do not count.
     pub fn has_holes_from(&self, from: StreamId) -> bool {
         let inner = &*self.0;
         let is_inside = inner.first_id <= inner.max_deleted_id;
@@ -58,8 +59,8 @@ impl Stream {
         Some(added.wrapping_sub(read) as i64)
     }
 
-    /// Returns a group's entries-read counter after it receives entry `id`. `read` and `last_id` are its previous
-    /// counter and position, and `id` is the next entry after `last_id`.
+    /// Returns a group's new `entries-read` counter after entry `id` is delivered to the group. `read` is the previous
+    /// counter, and `last_id` is the previous position. `id` must be the next entry after `last_id`.
     pub fn entries_read_after(&self, read: Option<u64>, last_id: StreamId, id: StreamId) -> Option<u64> {
         let added = self.0.entries_added;
         match read {

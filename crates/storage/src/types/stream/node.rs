@@ -1,5 +1,6 @@
-//! A stream macro node: a listpack of entries. Ids are stored as deltas from the node's first entry, and field names
-//! are omitted if they match that entry's. The layout is that of Redis 5 to 7.2, so RDB files store it verbatim.
+//! A stream macro node: a listpack of entries. Ids are stored as deltas from the node's first id. The node starts with
+//! a master entry, which holds the field names of the first entry. Entries with the same field names store only their
+//! values. The layout matches Redis 5 to 7.2, so RDB files store it verbatim.
 //!
 //! ```text
 //!   master     | live | deleted | fields n | field 1 | ... | field n | 0 |
@@ -7,8 +8,9 @@
 //!   other      | flags | ms - first.ms | seq - first.seq | m | field 1 | value 1 | ... | value m | 2m + 4 |
 //! ```
 //!
-//! Flag 1 means deleted, and flag 2 means that the fields match the master entry. Each entry ends with the count of its
-//! preceding items, which allows backward iteration. A deleted entry remains until the whole node is removed.
+//! In `flags`, 1 marks a deleted entry, and 2 means that the field names match the master entry. The last listpack item
+//! of each entry is the number of other items in that entry, which allows backward iteration. A deleted entry remains
+//! stored until the whole node is removed.
 
 use smallvec::SmallVec;
 
@@ -18,7 +20,7 @@ use crate::encoding::listpack::{Item, Listpack, ListpackIter, Position};
 const DELETED: i64 = 1;
 const SAME_FIELDS: i64 = 2;
 
-/// Number of items in an entry other than fields, values and the trailing count.
+/// Number of listpack items at the start of every stream entry: the flags and the two parts of the id.
 const FIXED_ITEMS: usize = 3;
 
 /// The error for a node that fails validation.
@@ -26,7 +28,7 @@ const FIXED_ITEMS: usize = 3;
 #[error("stream node is damaged")]
 pub struct DamagedNode;
 
-/// The items of an entry that is being written.
+/// A buffer for the listpack items of the stream entry being written.
 type Items<'a> = SmallVec<[Item<'a>; 16]>;
 
 /// A decoded stream entry.
@@ -77,7 +79,7 @@ pub(super) struct MasterEntryCounts {
     pub(super) deleted: u64,
 }
 
-/// Creates a node whose first entry has these fields.
+/// Creates a node that contains only a master entry. `fields` are the field names of the first entry to be added.
 pub(super) fn create<'f>(fields: impl Iterator<Item = &'f [u8]>) -> Listpack {
     let mut items: Items<'_> = SmallVec::new();
     items.extend([Item::Int(0), Item::Int(0), Item::Int(0)]);
@@ -140,7 +142,8 @@ pub(super) fn mark(pack: &mut Listpack, position: Position) {
     pack.replace_int(position, flags | DELETED);
 }
 
-/// Moves `marked` entries from the live count to the deleted count.
+/// Updates the node's live and deleted counts after some entries have been marked as deleted. `marked` is the number of
+/// those entries.
 pub(super) fn count_deleted(pack: &mut Listpack, marked: u64) {
     let counts = counts(pack);
     set_count(pack, 1, counts.deleted + marked);
@@ -236,8 +239,10 @@ impl DoubleEndedIterator for StreamNodeIter<'_> {
     }
 }
 
-/// Validates an untrusted node: its counts must match its entries, and the live ids must ascend from `first`. Returns
-/// the counts and the greatest live id, or `first` if there is none.
+/// Validates a node from untrusted input. The stored counts must match the actual entries. The ids of live entries must
+/// be ascending and at least `first`.
+///
+/// Returns the counts and the greatest live id. If the node has no live entries, that id is `first`.
 ///
 /// # Errors
 /// Returns an error if the node is inconsistent.

@@ -3,7 +3,7 @@
 use super::Stream;
 use super::id::StreamId;
 
-/// How a deletion treats groups that have the entry pending.
+/// The policy for deleting an entry that is still pending in a consumer group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum References {
     /// The entry stays pending in its groups (KEEPREF).
@@ -11,7 +11,7 @@ pub enum References {
     Keep,
     /// The entry is removed from every pending list (DELREF).
     Delete,
-    /// Only an entry that every group has read and acknowledged is deleted (ACKED).
+    /// The entry is deleted only if every group has read and acknowledged it (ACKED).
     Acknowledged,
 }
 
@@ -27,8 +27,8 @@ pub enum Deleted {
 }
 
 impl Stream {
-    /// Deletes an entry according to `references`. Whenever the entry is removed from a group's pending list, calls
-    /// `forgot` with that group's name.
+    /// Deletes an entry, using the `references` policy for consumer groups. Whenever the entry is removed from a
+    /// group's pending list, the `forgot` callback receives that group's name.
     ///
     /// The result can be [`Deleted::Referenced`] even if the entry does not exist. This happens if a group has not yet
     /// read or acknowledged the id.
@@ -60,7 +60,8 @@ impl Stream {
             .all(|(_, group)| group.last_id >= id && group.pending(id).is_none())
     }
 
-    /// Removes the entry from the pending entries of all groups. Calls `forgot` with the name of each group that had it.
+    /// Removes the entry from the pending list of every group. The `forgot` callback receives the name of each affected
+    /// group.
     pub fn forget_everywhere(&mut self, id: StreamId, mut forgot: impl FnMut(&[u8])) {
         for (name, group) in &mut self.0.groups {
             if group.acknowledge(id) {

@@ -32,7 +32,7 @@ pub struct Restore {
     pub len: u64,
     /// The greatest id ever used.
     pub last_id: StreamId,
-    /// The greatest id deleted explicitly, as opposed to trimmed.
+    /// The greatest id of any explicitly deleted entry. Entries removed by trimming do not count.
     pub max_deleted_id: StreamId,
     /// Number of entries ever added.
     pub entries_added: u64,

@@ -61,7 +61,8 @@ fn trim(bound: Bound, approximate: bool, limit: Option<u64>, references: Referen
 
 #[test]
 fn the_layout_is_that_of_redis() {
-    // DUMP of redis-server 7.0.15 after: XADD s 5-1 f 1 g x; XADD s 5-2 f 2 g y; XADD s 7-0 h z; XDEL s 5-1.
+    // The expected bytes come from DUMP on redis-server 7.0.15 after these commands: XADD s 5-1 f 1 g x; XADD s 5-2 f 2
+    // g y; XADD s 7-0 h z; XDEL s 5-1.
     let wanted: &[u8] = &[
         2, 1, 1, 1, 2, 1, 0x81, b'f', 2, 0x81, b'g', 2, 0, 1, // live, deleted, fields, f, g, end
         3, 1, 0, 1, 0, 1, 1, 1, 0x81, b'x', 2, 5, 1, // deleted, same fields
@@ -104,7 +105,8 @@ fn ids_ascend() {
     assert_eq!(stream.last_entry_id(), StreamId::MAX);
 }
 
-/// XSETID moves the last id below a deleted entry that is still in its node.
+/// Tests the case where XSETID lowers the last id below the id of a deleted entry, while that entry is still stored in
+/// its node.
 #[test]
 fn a_deleted_entry_may_be_greater_than_those_behind_it() {
     let mut stream = Stream::new();
@@ -171,7 +173,7 @@ fn exact_trimming_takes_what_is_asked() {
     }
 }
 
-/// Builds a stream with entries 1 to 10. Group g has read up to 8 and has 2 and 3 pending.
+/// Builds a stream with entries 1 to 10. Group `g` has read up to entry 8, and entries 2 and 3 are still pending.
 fn read_by_a_group() -> Stream {
     let mut stream = numbered(10);
     let mut group = ConsumerGroup::new(id(8, 0), None);

@@ -23,7 +23,7 @@ pub struct Trim {
     pub approximate: bool,
     /// Maximum number of entries to remove, or `None` for no limit.
     pub limit: Option<u64>,
-    /// How entries that are pending in groups are handled.
+    /// The policy for trimming entries that are still pending in a consumer group.
     pub references: References,
 }
 
@@ -90,8 +90,8 @@ impl Stream {
         removed
     }
 
-    /// Trims only entries that every group has read and acknowledged. Trimming skips other entries instead of stopping
-    /// at them.
+    /// Trims only the entries that every group has read and acknowledged. Any other entry is kept, and trimming
+    /// continues after it.
     fn trim_acknowledged(&mut self, trim: &Trim) -> u64 {
         let surplus = match trim.bound {
             Bound::MaxLen(max) => self.0.len.saturating_sub(max),

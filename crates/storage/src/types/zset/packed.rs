@@ -9,7 +9,8 @@ use std::ops::Range;
 
 use crate::encoding::listpack::{Item, Listpack, ListpackIter, Position};
 
-/// Magnitude below which whole-number scores are stored as integers. C's `%.17g` prints these without an exponent.
+/// Whole-number scores with an absolute value below this limit are stored as integers. C's `%.17g` prints such scores
+/// without an exponent.
 const INT_SCORE_LIMIT: f64 = 1e17;
 
 /// A member and score, with their listpack position.

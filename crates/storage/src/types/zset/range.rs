@@ -1,5 +1,5 @@
-//! Bounds of score ranges and member ranges. They only compare a score or member with a limit, and do not depend on the
-//! encoding.
+//! The bounds of score ranges and lexicographic ranges. These types only compare a score or member with a bound, so
+//! they work with any encoding.
 
 /// A score range for ZRANGEBYSCORE and related commands. An unbounded end is represented by an infinity.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -56,7 +56,7 @@ pub enum LexBound<'a> {
 }
 
 impl LexBound<'_> {
-    /// Returns `true` if this bound, used as a minimum, excludes `member`.
+    /// Returns `true` if `member` lies before a range that starts at this bound.
     pub(super) fn starts_after(&self, member: &[u8]) -> bool {
         match self {
             LexBound::NegInf => false,
@@ -66,7 +66,7 @@ impl LexBound<'_> {
         }
     }
 
-    /// Returns `true` if this bound, used as a maximum, includes `member`.
+    /// Returns `true` if `member` is not past the end of a range that ends at this bound.
     pub(super) fn ends_after(&self, member: &[u8]) -> bool {
         match self {
             LexBound::NegInf => false,

@@ -1,4 +1,5 @@
-//! Tests the sorted set against a sorted vector, in both encodings and across the conversion.
+//! Compares the sorted set's behavior with a sorted vector. The tests cover both encodings and the conversion between
+//! them.
 
 use super::*;
 use proptest::prelude::*;

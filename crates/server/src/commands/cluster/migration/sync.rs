@@ -109,7 +109,8 @@ fn begin(call: &mut Call<'_, '_>, server: &Arc<Server>, id: MigrationId) -> Serv
         return Err(error("a connection can start only one import"));
     }
     let importing = import::begin(cluster, id).map_err(ServerError::new)?;
-    // Permission to run this command implies full write access. The source has already authorized the incoming writes.
+    // Switch to an account with full write access, because the source node has already authorized the incoming writes.
+    // Any user that may run this command can therefore write any key.
     if !call.session.log_in(Acl::own_account(&server.engine.config)) {
         return Err(error("no account for a migration"));
     }
