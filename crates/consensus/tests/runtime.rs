@@ -183,6 +183,12 @@ fn nodes_meet_fail_over_and_come_back() {
         node_group: node_group.id,
         epoch: node_group.epoch,
     };
+    // A node that becomes a replica is not ready until its data plane reports that it has the primary's data.
+    nodes.node(3).report(DataPlaneReport {
+        offset: 1,
+        ready: true,
+        priority: 100,
+    });
     nodes.until("the primary serves", |nodes| nodes.serves(0, 5));
     // Retry the proposal. The leader ignores updates to the in-sync set until the primary has reported that it holds a
     // lease.
