@@ -66,7 +66,7 @@ fn tokens(source: &[u8]) -> Option<Vec<LuaToken<'_>>> {
         let (token, len) = match first {
             b' ' | 9..=13 => (None, 1),
             b'-' if rest.starts_with(b"--") => {
-                let end = memchr::memchr(b'\n', rest).unwrap_or(rest.len());
+                let end = memchr::memchr2(b'\n', b'\r', rest).unwrap_or(rest.len());
                 (None, long_text(&rest[2..]).map_or(end, |len| len + 2))
             }
             b'[' if long_text(rest).is_some() => {
@@ -429,6 +429,7 @@ mod tests {
             "return redis.call('get', KEYS[1] .. 'x')",
             "return redis.call(ARGV[1], KEYS[1])",
             "return redis.call('keys', '*')",
+            "-- comment\rreturn redis.call('get', 'x')",
             "return redis['call']('get', 'x')",
             "local r = redis return r.call('get', 'x')",
             "local call = redis.call return call('get', 'x')",
