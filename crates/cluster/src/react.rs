@@ -147,7 +147,20 @@ fn note_departed(cluster: &Cluster, before: &View, now: &View) {
 
 /// Returns the slots that this node group no longer owns.
 fn lost(before: &View, now: &View) -> SlotSet {
+    // Skip unchanged ranges, because a reshard makes several views per slot.
+    const RANGE_SLOTS: usize = 256;
+    let group_of = |view: &View| view.my_node_group().map(|group| group.number);
+    let has_new_group = group_of(before) != group_of(now);
+    let owners = before
+        .state
+        .owners()
+        .chunks(RANGE_SLOTS)
+        .zip(now.state.owners().chunks(RANGE_SLOTS));
     (0..SLOTS)
+        .step_by(RANGE_SLOTS)
+        .zip(owners)
+        .filter(|(_, (old, new))| has_new_group || old != new)
+        .flat_map(|(first, _)| (first..).take(RANGE_SLOTS))
         .filter(|slot| has(before, *slot) && !has(now, *slot) && !is_importing(now, *slot))
         .collect()
 }

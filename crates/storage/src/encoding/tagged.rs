@@ -194,6 +194,7 @@ fn word_of<O: ThinOwner>(owner: O) -> NonNull<u8> {
 macro_rules! tagged {
     ($(#[$doc:meta])* $name:ident, $one_of:ident, $($variant:ident $from:ident),+; $($distinct:expr),+) => {
         $(#[$doc])*
+        ///
         /// Invariant: `word` holds a valid value of the variant that its tag indicates, and this struct owns that
         /// value.
         #[repr(transparent)]
