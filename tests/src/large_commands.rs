@@ -37,8 +37,8 @@ pub struct Row {
     pub plan: Plan,
     /// The command's cost on the server under test.
     pub ours: Cost,
-    /// The command's cost on redis-server. `None` if redis-server was not run, or if only one of the servers rejected
-    /// the command.
+    /// The command's cost on redis-server. `None` if redis-server was not run, or if one server accepted the command
+    /// and the other rejected it.
     pub theirs: Option<Cost>,
 }
 

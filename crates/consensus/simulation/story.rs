@@ -403,8 +403,8 @@ impl Story {
                 (0..world.machines.len()).all(|n| !world.engine(n).is_some_and(|engine| engine.is_joining()))
             })
             .map_err(|what| format!("{what}\n{}", self.describe()))?;
-        // Wait again, because a failover may just have replaced a primary that could not write to its disk for a long
-        // time.
+        // A long disk outage on a primary may have caused a failover moments ago, so wait again until all slots are
+        // served.
         self.world
             .until(5 * SECOND, "all slots still served", all_served)
             .map_err(|what| format!("{what}\n{}", self.describe()))?;

@@ -20,7 +20,7 @@ pub struct Clock {
 pub struct ClockOffset {
     /// Offset of both clocks, in ms.
     pub both_ms: AtomicI64,
-    /// Offset of the wall clock only, in ms.
+    /// Milliseconds added to the wall clock. Does not affect the monotonic clock.
     pub day_ms: AtomicI64,
 }
 

@@ -110,7 +110,7 @@ pub enum RenameError {
     /// The new name is too long.
     #[error("The new name in rename-command is longer than {MAX_NAME_BYTES} bytes: '{0}'")]
     Long(String),
-    /// Commands have been renamed before.
+    /// Commands have already been renamed.
     #[error("commands can be renamed only once")]
     Late,
 }

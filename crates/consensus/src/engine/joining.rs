@@ -135,8 +135,8 @@ impl ConsensusEngine {
         }
     }
 
-    /// Returns `true` if no other node is about to join this node's cluster. Only then may this node leave for another
-    /// cluster, because leaving would strand the joining node.
+    /// Returns `true` if no node is about to join this cluster. While one is joining, this node must not move to
+    /// another cluster, or the new node would be stranded.
     fn is_settled(&self) -> bool {
         self.proposals.len() == 0 && self.raft.raft.raft_log.last_index() == self.state.index
     }

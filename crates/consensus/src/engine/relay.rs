@@ -47,7 +47,7 @@ impl Relays {
         self.handled.is_some()
     }
 
-    /// Records that the leader answered one of this node's statuses.
+    /// Records that the leader replied to a status message from this node.
     pub(super) fn note_answer(&mut self, now: u64) {
         if !self.is_handling() {
             self.answered = now;

@@ -81,13 +81,8 @@ impl Data<'_, '_> {
         removed
     }
 
-    /// Swaps two databases. All shards must be locked.
-    ///
-    /// Clients that watch a key are notified if the key exists in either database. They are not notified if the swap
-    /// only replaces a missing key with an expired key.
-    ///
-    /// Clients that are blocked on a key are woken if the key exists after the swap. They are also woken if the key was
-    /// a stream and no longer exists.
+    /// Notify the clients watching a key if it exists in either database. The exception is a key that was missing
+    /// before the swap and is already expired after it.
     pub fn swap_databases(&mut self, a: u32, b: u32) {
         debug_assert!(self.locked.holds_all(), "a swap takes every shard");
         self.effects.dirty += 1;

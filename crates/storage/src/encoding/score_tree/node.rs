@@ -273,8 +273,8 @@ impl InnerNode {
             .saturating_sub(1)
     }
 
-    /// Returns the index of the child that contains `rank`, and the rank relative to that child. `rank` is relative to
-    /// this subtree and must exist.
+    /// Finds the entry at position `rank` in this subtree. Returns the child index and the position within that child.
+    /// `rank` must be in range.
     pub(super) fn child_at_rank(&self, mut rank: usize) -> (usize, usize) {
         let mut at = 0;
         while rank >= self.counts[at] as usize {
