@@ -182,7 +182,10 @@ fn keys_are_rotated_while_the_server_runs() -> Result<()> {
     // The server rejects a key file that is malformed or that changes the key for an existing ID. The old keys stay in
     // use.
     for (keys, word) in [
-        (TWO.replace("two", "one"), "gives the key \"one\" another value"),
+        (
+            TWO.replace("two", "one"),
+            "gives the key \"one\" a different value",
+        ),
         ("nonsense".to_owned(), "line 1"),
     ] {
         write_keys(dir.path(), &keys)?;

@@ -81,8 +81,13 @@ impl Data<'_, '_> {
         removed
     }
 
-    /// Notify the clients watching a key if it exists in either database. The exception is a key that was missing
+    /// Swaps two databases. All shards must be locked.
+    ///
+    /// Notifies clients watching a key if it exists in either database. The exception is a key that was missing
     /// before the swap and is already expired after it.
+    ///
+    /// Clients that are blocked on a key are woken if the key exists after the swap. They are also woken if the key was
+    /// a stream and no longer exists.
     pub fn swap_databases(&mut self, a: u32, b: u32) {
         debug_assert!(self.locked.holds_all(), "a swap takes every shard");
         self.effects.dirty += 1;
