@@ -329,6 +329,12 @@ fn a_key_of_a_slot_that_leaves_is_asked_for_here_until_it_has_settled_there() ->
     mover.send(&["MIGRATE", "127.0.0.1", &port, "lock", "0", "60000"])?;
     puppet.greet()?;
     assert_eq!(puppet.command()?[..2], ["RESTORE-ASKING", "lock"]);
+    // After ASK this transaction would write to the target's copy of `lock`, which is replaced below.
+    other.command("MULTI")?;
+    for line in ["GET {lock}gone", "SET lock lost"] {
+        assert_eq!(other.command(line)?.text(), Some("QUEUED"));
+    }
+    assert!(text(&mut other, "EXEC")?.contains("TRYAGAIN"));
     assert_eq!(other.command("DEL lock")?.integer(), Some(1));
     assert_eq!(text(&mut other, "GET lock")?, "(nil)");
     assert_eq!(other.command("SET lock yours NX")?, Reply::ok());

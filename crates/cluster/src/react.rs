@@ -206,9 +206,9 @@ pub fn send_away(client: &Client) {
 /// Applies any changes to the view or the configuration. Also removes a batch of keys from slots that this node no
 /// longer owns. Called on every cron tick.
 pub fn cron(cluster: &Arc<Cluster>, w: &mut Worker) {
-    to_view(&cluster);
+    to_view(cluster);
     cluster.note_owners(&cluster.engine.config, w.steady_ms);
-    to_waiters_if_down(&cluster);
+    to_waiters_if_down(cluster);
     if cluster.routing.passed_over.swap(false, Ordering::AcqRel) {
         w.effects
             .ready
@@ -216,11 +216,11 @@ pub fn cron(cluster: &Arc<Cluster>, w: &mut Worker) {
         blocking::serve_ready(w);
     }
     if cluster.to_empty.load(Ordering::Acquire) {
-        empty(&cluster, w);
+        empty(cluster, w);
     }
-    migration::follow(&cluster);
+    migration::follow(cluster);
     if cluster.has_strays.load(Ordering::Acquire) {
-        remove_strays(&cluster, w);
+        remove_strays(cluster, w);
     }
 }
 

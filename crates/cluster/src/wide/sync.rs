@@ -29,7 +29,7 @@ pub fn announce(cluster: &Arc<Cluster>) {
     if !functions::to_adopt(&cluster.engine, &cluster.view()).is_empty()
         && cluster.wide.functions.begin_adopting()
     {
-        let cluster = Arc::clone(&cluster);
+        let cluster = Arc::clone(cluster);
         tokio::spawn(async move {
             let _turn = cluster.wide.turn.lock().await;
             if let Err(error) = adopt(&cluster).await {

@@ -11,6 +11,7 @@ use super::{Denial, ScriptState};
 use crate::acl::{self, Origin};
 use crate::blocking::Waiter;
 use crate::registry::CommandEntry;
+use crate::routing::route::Redirect;
 use crate::routing::{check, waiters};
 use crate::session::{Session, runs_inside_multi};
 use crate::worker::{Source, Worker};
@@ -113,10 +114,15 @@ pub(super) fn slot(
     frame: &Frame<'_>,
     hash: &mut Option<KeyHash>,
 ) -> Checked {
-    if w.router.is_some() {
-        check::command(session, w, entry, frame, hash)?;
+    if w.router.is_none() {
+        return Ok(());
     }
-    Ok(())
+    match check::command(session, w, entry, frame, hash) {
+        // Queue the command, because EXEC answers ASK only if all keys have left. The target may hold a copy of
+        // another key that MIGRATE is about to replace, and a write to that copy would be lost.
+        Err(Redirect::Ask(..)) if session.multi.is_some() && !runs_inside_multi(entry) => Ok(()),
+        routed => Ok(routed?),
+    }
 }
 
 /// Delays PUBLISH while the queues of the cluster bus are full.

@@ -296,7 +296,13 @@ fn decide<'f>(
     *open = routing.depends_on_keys();
     let mut rules = cluster.rules(&engine.config, &view);
     rules.down &= !goes_on;
-    routing.decide(session.asker(), &rules)?;
+    if let Err(redirect) = routing.decide(session.asker(), &rules) {
+        if matches!(redirect, Redirect::Ask(..)) {
+            // ASK reveals that the key has left. Until the replicas have its deletion, a failover would restore the key.
+            w.saw(engine.log.changed_to());
+        }
+        return Err(redirect);
+    }
     // A write must wait during a role change. There are two cases: a manual failover paused writes after the command
     // was admitted, or this node has been promoted but has not switched roles yet.
     let is_changing =

@@ -114,11 +114,7 @@ impl Session {
         if waits && !self.is_replica {
             return Flow::Paused(frame.to_owned());
         }
-        if matches!(redirect, route::Redirect::Ask(..)) {
-            // ASK tells the client that the key is no longer on this node. Delay the reply until the replicas have
-            // deleted the key too. Otherwise the key could reappear after a failover.
-            w.saw(w.engine.log.changed_to());
-        }
+
         w.engine.stats.command(w.id, entry.id).reject();
         if entry.spec.name == "exec" && self.multi.is_some() {
             self.discard();

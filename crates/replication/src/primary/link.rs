@@ -488,7 +488,7 @@ impl Drop for ReplicaLink<'_> {
             );
         }
         self.session.is_replica = false;
-        let replication = Arc::clone(&self.replication);
+        let replication = Arc::clone(self.replication);
         replication.primary.detach(&replication, &self.replica);
     }
 }
