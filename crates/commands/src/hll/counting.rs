@@ -151,10 +151,12 @@ pub(crate) fn check(data: &mut Data<'_, '_>, key: &[u8]) -> Result<(), CmdError>
 /// Returns the union of the HyperLogLogs at `keys`, skipping missing keys. A repeated key is looked up again but merged
 /// only once.
 fn union<'k>(data: &mut Data<'_, '_>, keys: impl Iterator<Item = &'k [u8]>) -> Result<hll::Union, CmdError> {
+    // Merging a value of this size again is cheaper than remembering its key.
+    const MAX_REMERGED_BYTES: usize = 64;
     let (mut union, mut seen) = (hll::Union::default(), HashSet::new());
     for key in keys {
         if let Some(text) = data.string(key)?
-            && seen.insert(key)
+            && (text.with(<[u8]>::len) <= MAX_REMERGED_BYTES || seen.insert(key))
         {
             text.with(|text| union.add(text))?;
         }
