@@ -129,7 +129,7 @@ fn accept(cluster: &Arc<Cluster>, view: &View, epoch: u64) {
     };
     let is_fit = react::priority(cluster) > 0
         && cluster.replication.follower.is_up()
-        && !cluster.engine.shutdown_elapsed().is_some();
+        && cluster.engine.shutdown_elapsed().is_none();
     if !is_fit || cluster.manual_failover.accepts.swap(true, Ordering::AcqRel) {
         return;
     }

@@ -119,13 +119,13 @@ impl Output {
         old.bytes.split_off(old.sent)
     }
 
-    /// Forgets which offset is registered with the reply gate, so that `to_ask` returns the offset again.
+    /// Forgets which offset is registered with the reply gate, so that `take_offset_to_await` returns the offset again.
     pub fn ask_again(&mut self) {
         self.asked = None;
     }
 
     /// Returns the next offset to register with the gate, unless it is already registered.
-    pub fn to_ask(&mut self) -> Option<u64> {
+    pub fn take_offset_to_await(&mut self) -> Option<u64> {
         let next = self.marks.front().map(|mark| mark.offset);
         if self.asked == next {
             return None;
@@ -190,17 +190,17 @@ mod tests {
         assert_eq!(out.sendable(to(9, false)), b"free");
         out.advance(2);
         assert_eq!(out.sendable(to(9, false)), b"ee");
-        assert_eq!(out.to_ask(), Some(10));
-        assert_eq!(out.to_ask(), None);
+        assert_eq!(out.take_offset_to_await(), Some(10));
+        assert_eq!(out.take_offset_to_await(), None);
         assert_eq!(out.sendable(to(19, false)), b"eeten");
         out.advance(5);
-        assert_eq!(out.to_ask(), Some(20));
+        assert_eq!(out.take_offset_to_await(), Some(20));
         assert_eq!(out.sendable(to(20, false)), b"behindtwentystill");
         assert!(!out.is_held());
         out.advance(17);
         assert_eq!(out.pending(), 0);
         push(&mut out, b"next", Some(30));
-        assert_eq!(out.to_ask(), Some(30));
+        assert_eq!(out.take_offset_to_await(), Some(30));
         assert_eq!(out.sendable(to(29, false)), b"");
         assert_eq!(out.sendable(to(30, false)), b"next");
     }

@@ -204,7 +204,7 @@ impl Connection {
                 // The gate may have closed again since it released this client, so register again.
                 self.out.ask_again();
             }
-            match self.out.to_ask() {
+            match self.out.take_offset_to_await() {
                 // Register first, and then check whether the era has changed, which indicates a role change. The order
                 // matters because a role change wakes only the clients that are already registered.
                 Some(offset) if self.wait_at_gate(offset) && self.session.engine.gate.era() == self.era => {
