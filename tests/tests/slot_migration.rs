@@ -482,3 +482,32 @@ fn writers_above_the_rate_do_not_hold_a_migration_up() -> Result<()> {
     writers.finish()?;
     Ok(())
 }
+
+/// A killed node forgets that its last Raft entries were committed, so a finished migration looks unfinished to it.
+#[test]
+fn a_restarted_target_does_not_repeat_a_finished_migration() -> Result<()> {
+    let mut nodes = Nodes::start(3, &[("appendonly", "yes")])?;
+    nodes.wait_for_all("three nodes vote", |client| {
+        Ok(client
+            .text(&["CLUSTER", "INFO"])?
+            .contains("cluster_raft_voters:3"))
+    })?;
+    let slot = key_slot(b"b");
+    nodes.client().one(&["SET", "b", "kept"])?;
+    let name = nodes.migrate(0, 1, slot, slot)?;
+    nodes.wait_for_end(1, &name)?;
+    for node in [1, 0, 2] {
+        nodes.nodes[node].kill();
+    }
+    nodes.nodes[1].restart()?;
+    // A restarted source sends this command.
+    let reply = nodes.nodes[1]
+        .connect()?
+        .call(&["CLUSTER", "SYNCSLOTS", "BEGIN", &name])?;
+    nodes.nodes[0].restart()?;
+    nodes.nodes[2].restart()?;
+    nodes.wait_until_ok()?;
+    assert_eq!(nodes.client().one(&["GET", "b"])?.text(), Some("kept"));
+    ensure!(reply.is_error(), "{reply:?}");
+    Ok(())
+}

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use holdfast_consensus::MigrationId;
+use holdfast_consensus::state::ClusterEntry;
 use holdfast_engine::routing::import::Importing;
 
 use super::{Migrations, comes_here};
@@ -83,4 +84,14 @@ pub fn confirm(importing: &Importing, migrations: &Migrations, now_ms: i64) -> R
     }
     migrations.table.heard(importing.id, now_ms);
     Ok(())
+}
+
+/// Catches up with the Raft log, and returns `true` if the migration has not finished.
+///
+/// The target must call this before it deletes the keys of an earlier attempt. A restarted node does not know yet that
+/// its last log entries were committed, so its view may show a finished migration as running. The target then has the
+/// only copy of those keys.
+pub async fn is_still_running(cluster: &Cluster, id: MigrationId) -> bool {
+    let has_caught_up = cluster.plane().propose(ClusterEntry::Barrier).await.is_ok();
+    has_caught_up && cluster.view().state.migrations.contains_key(&id)
 }

@@ -117,10 +117,14 @@ fn begin(call: &mut Call<'_, '_>, server: &Arc<Server>, id: MigrationId) -> Serv
     let (slots, over) = (Arc::clone(importing.slots()), Arc::clone(importing.over()));
     tracing::info!("Migration {id}: importing {} slots", slots.len());
     call.session.importing = Some(Box::new(importing));
-    let server = Arc::clone(server);
+    let cluster = Arc::clone(cluster);
     call.reply_later(async move {
+        if !import::is_still_running(&cluster, id).await {
+            over.store(true, Ordering::Release);
+            return b"-TRYAGAIN the cluster has not confirmed that this migration is running\r\n".to_vec();
+        }
         let is_over = || over.load(Ordering::Acquire);
-        strays::purge(Arc::clone(&server.engine), slots, is_over).await;
+        strays::purge(Arc::clone(&cluster.engine), slots, is_over).await;
         b"+OK\r\n".to_vec()
     })
 }
