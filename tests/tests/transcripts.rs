@@ -104,7 +104,7 @@ fn files(role: Role) -> Result<Vec<PathBuf>> {
     let dirs = match role {
         Role::Subject if Binary::find(role)?.is_redis() => vec![dir],
         Role::Subject => vec![dir, newer],
-        Role::Oracle => vec![dir, later],
+        Role::Oracle | Role::Redis8 | Role::Valkey9 => vec![dir, later],
     };
     files_in(dirs)
 }

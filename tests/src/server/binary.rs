@@ -11,6 +11,19 @@ pub enum Role {
     Subject,
     /// Redis 7.0.
     Oracle,
+    /// Redis 8.8.
+    Redis8,
+    /// Valkey 9.1.
+    Valkey9,
+}
+
+impl Role {
+    /// Returns `true` if the server is installed. Otherwise prints a note, and the caller skips its test.
+    pub fn is_installed(self) -> bool {
+        Binary::find(self)
+            .inspect_err(|error| eprintln!("skipped: {error}"))
+            .is_ok()
+    }
 }
 
 /// The path of a server binary, and whether it is Redis or Holdfast.
@@ -29,6 +42,8 @@ impl Binary {
         match role {
             Role::Subject => subject(),
             Role::Oracle => oracle(),
+            Role::Redis8 => current_oracle("redis8/bin/redis-server"),
+            Role::Valkey9 => current_oracle("valkey9/bin/valkey-server"),
         }
     }
 
@@ -89,6 +104,21 @@ fn target_dir() -> Result<PathBuf> {
 
 fn oracle() -> Result<Binary> {
     let path = tool("redis-server", "apt-get install redis-server")?;
+    Ok(Binary { path, is_redis: true })
+}
+
+/// Locates a server in the directory named by `HOLDFAST_ORACLES`, which defaults to `target/oracles`.
+fn current_oracle(program: &str) -> Result<Binary> {
+    let directory = match std::env::var_os("HOLDFAST_ORACLES") {
+        Some(directory) => PathBuf::from(directory),
+        None => target_dir()?.with_file_name("oracles"),
+    };
+    let path = directory.join(program);
+    anyhow::ensure!(
+        path.is_file(),
+        "{} is missing: install it with `tests/oracles/install`",
+        path.display()
+    );
     Ok(Binary { path, is_redis: true })
 }
 
