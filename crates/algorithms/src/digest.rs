@@ -72,8 +72,12 @@ pub enum DigestType {
     ZSet = 3,
     /// A hash.
     Hash = 4,
+    /// A value that Redis implements as a module, such as a vector set.
+    Module = 5,
     /// A stream.
     Stream = 6,
+    /// An array.
+    Array = 7,
 }
 
 /// The digest of one value. Add each element with the method for the value's type.

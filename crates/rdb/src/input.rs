@@ -24,6 +24,16 @@ pub trait RdbInput {
     fn append(&mut self, len: u64, out: &mut Vec<u8>) -> Result<(), RdbError>;
 }
 
+impl RdbInput for &mut dyn RdbInput {
+    fn fill(&mut self, buf: &mut [u8]) -> Result<(), RdbError> {
+        (**self).fill(buf)
+    }
+
+    fn append(&mut self, len: u64, out: &mut Vec<u8>) -> Result<(), RdbError> {
+        (**self).append(len, out)
+    }
+}
+
 impl RdbInput for &[u8] {
     fn fill(&mut self, buf: &mut [u8]) -> Result<(), RdbError> {
         let (taken, rest) = self.split_at_checked(buf.len()).ok_or(RdbError::Truncated)?;

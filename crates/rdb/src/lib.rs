@@ -20,6 +20,7 @@ pub mod write;
 pub mod file;
 
 // Objects.
+pub mod extension;
 mod hash;
 mod list;
 pub mod payload;

@@ -7,7 +7,6 @@ use crate::error::RdbError;
 use crate::input::RdbInput;
 use crate::read;
 use crate::types::Type;
-use crate::value::module_name;
 
 /// An input that copies bytes as they are consumed, up to a limit.
 pub(crate) struct Tee<'a, I> {
@@ -132,7 +131,8 @@ pub(crate) fn skim<I: RdbInput>(from: &mut Tee<'_, I>, ty: Type) -> Result<(), R
         Type::HashMetadataEarly => (0, &[Number, Text, Text]),
         Type::HashValkey => (0, &[Text, Text, Bytes(8)]),
         Type::StreamListpacks | Type::StreamListpacks2 | Type::StreamListpacks3 => return stream(from, ty),
-        Type::Module | Type::Module2 => return Err(RdbError::Module(module_name(read::len(from)?))),
+        // Only the codec knows where such a value ends. Report it as too large, so that the caller decodes it directly.
+        Type::Module | Type::Module2 => return from.take(u64::MAX),
     };
     from.take(before)?;
     each(from, element)

@@ -17,7 +17,7 @@ use crate::input::RdbInput;
 use crate::read::{self, EncodedString};
 use crate::types::{Dialect, Type};
 use crate::write::RdbWriter;
-use crate::{hash, list, set, stream, zset};
+use crate::{extension, hash, list, set, stream, zset};
 
 /// Configured size limits that determine the encodings of loaded values.
 #[derive(Clone, Copy, Debug, Default)]
@@ -45,6 +45,7 @@ pub fn type_of(value: ValueRef<'_>, dialect: Dialect) -> Type {
         ValueRef::Zset(zset) if zset.as_listpack().is_some() => Type::ZsetListpack,
         ValueRef::Zset(_) => Type::Zset2,
         ValueRef::Stream(_) => Type::StreamListpacks2,
+        ValueRef::Extension(value) => extension::codec_of(value).rdb_type,
     }
 }
 
@@ -60,6 +61,7 @@ pub fn version_of(value: ValueRef<'_>, dialect: Dialect) -> u16 {
         | ValueRef::Hash(_)
         | ValueRef::Zset(_)
         | ValueRef::Stream(_) => 10,
+        ValueRef::Extension(value) => extension::codec_of(value).rdb_version,
     }
 }
 
@@ -77,6 +79,7 @@ pub fn write_value<W: Write>(w: &mut RdbWriter<W>, value: ValueRef<'_>, dialect:
         ValueRef::Hash(value) => hash::write(w, value, dialect),
         ValueRef::Zset(value) => zset::write(w, value),
         ValueRef::Stream(value) => stream::write(w, value),
+        ValueRef::Extension(value) => extension::write(w, value),
     }
 }
 
@@ -106,7 +109,7 @@ pub fn read_value(input: &mut impl RdbInput, ty: Type, limits: &EncodingLimits) 
         Type::StreamListpacks | Type::StreamListpacks2 | Type::StreamListpacks3 => {
             stream::read(input, ty).map(Value::Stream)
         }
-        Type::Module | Type::Module2 => Err(RdbError::Module(module_name(read::len(input)?))),
+        Type::Module | Type::Module2 => extension::read(input, ty).map(Value::Extension),
     }
 }
 
@@ -120,15 +123,6 @@ fn read_string(input: &mut impl RdbInput) -> Result<Value, RdbError> {
         EncodedString::Bytes(text) if text.len() <= INLINE_MAX => Value::Str(text.into()),
         EncodedString::Bytes(text) => Value::Heap(Box::new(HeapStr::Shared(Bytes::from(text)))),
     })
-}
-
-/// Decodes the name from a module type id. The high bits hold nine 6-bit characters, and the low 10 bits hold a
-/// version.
-pub(crate) fn module_name(id: u64) -> String {
-    const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-    (0..9)
-        .map(|k| char::from(LETTERS[(id >> (58 - 6 * k)) as usize & 63]))
-        .collect()
 }
 
 /// Reads the bytes of a listpack. Checks the maximum listpack size, but does not validate the contents.

@@ -46,6 +46,18 @@ impl<W: Write> RdbWriter<W> {
         self.out
     }
 
+    /// Calls `write` with a non-generic writer that has the same output and compressor.
+    pub(crate) fn with_dyn<R>(&mut self, write: impl FnOnce(&mut RdbWriter<&mut dyn Write>) -> R) -> R {
+        let mut writer = RdbWriter {
+            out: &mut self.out as &mut dyn Write,
+            compress: self.compress.take(),
+            scratch: std::mem::take(&mut self.scratch),
+        };
+        let result = write(&mut writer);
+        (self.compress, self.scratch) = (writer.compress, writer.scratch);
+        result
+    }
+
     /// Writes bytes verbatim.
     ///
     /// # Errors

@@ -12,6 +12,8 @@ use crate::startup::{self, ExitReason};
 
 /// Runs the program. `args` starts with the name of the program.
 pub fn run(args: &[OsString]) -> ExitCode {
+    // The tools read data files too.
+    holdfast_rdb::extension::install(crate::extensions::CODECS);
     if let Some(code) = holdfast_tools::run(args) {
         return code;
     }

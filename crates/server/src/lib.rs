@@ -7,6 +7,7 @@
 mod cli;
 mod commands;
 mod cron;
+mod extensions;
 pub mod info;
 mod net;
 mod panic_report;

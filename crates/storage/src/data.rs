@@ -15,7 +15,7 @@ mod read;
 mod string;
 mod text;
 
-pub use collection::Collection;
+pub use collection::{Collection, ExtensionCollection};
 pub use edit::Edit;
 pub use load::NewValue;
 pub use string::{EditStr, StrRef};

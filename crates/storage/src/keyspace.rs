@@ -216,7 +216,8 @@ impl Keyspace {
                     | ValueRef::Str { .. }
                     | ValueRef::Heap(_)
                     | ValueRef::List(_)
-                    | ValueRef::Stream(_) => return,
+                    | ValueRef::Stream(_)
+                    | ValueRef::Extension(_) => return,
                 }
             }
         }

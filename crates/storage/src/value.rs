@@ -3,7 +3,7 @@
 
 mod kind;
 
-pub use kind::Kind;
+pub use kind::{ExtensionKind, Kind};
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -14,6 +14,7 @@ use crate::encoding::undo::{UndoOrigin, Undoable};
 use crate::encoding::walked_str::WalkedStr;
 use crate::snapshot::Element;
 
+use crate::types::extension::Extension;
 use crate::types::hash::Hash;
 use crate::types::list::List;
 use crate::types::set::Set;
@@ -163,6 +164,8 @@ pub enum Value {
     Zset(Zset),
     /// A stream.
     Stream(Stream),
+    /// A value of a type that is defined in a higher crate.
+    Extension(Extension),
 }
 
 /// A borrowed value.
@@ -189,6 +192,8 @@ pub enum ValueRef<'a> {
     Zset(&'a Zset),
     /// A stream.
     Stream(&'a Stream),
+    /// A value of a type that is defined in a higher crate.
+    Extension(&'a Extension),
 }
 
 /// A mutably borrowed value.
@@ -210,6 +215,8 @@ pub enum ValueMut<'a> {
     Zset(&'a mut Zset),
     /// A stream.
     Stream(&'a mut Stream),
+    /// A value of a type that is defined in a higher crate.
+    Extension(&'a mut Extension),
 }
 
 impl ValueRef<'_> {
@@ -222,6 +229,7 @@ impl ValueRef<'_> {
             Self::Hash(_) => Kind::Hash,
             Self::Zset(_) => Kind::Zset,
             Self::Stream(_) => Kind::Stream,
+            Self::Extension(v) => Kind::Extension(v.kind()),
         }
     }
 
@@ -236,6 +244,7 @@ impl ValueRef<'_> {
             Self::Hash(v) => v.encoding(),
             Self::Zset(v) => v.encoding(),
             Self::Stream(v) => v.encoding(),
+            Self::Extension(v) => v.encoding(),
         }
     }
 
@@ -251,6 +260,7 @@ impl ValueRef<'_> {
             Self::Hash(v) => Value::Hash((*v).clone()),
             Self::Zset(v) => Value::Zset((*v).clone()),
             Self::Stream(v) => Value::Stream((*v).clone()),
+            Self::Extension(v) => Value::Extension(v.duplicate()),
         }
     }
 
@@ -265,6 +275,7 @@ impl ValueRef<'_> {
             Self::Hash(v) => v.memory_usage(samples),
             Self::Zset(v) => v.memory_usage(samples),
             Self::Stream(v) => v.memory_usage(samples),
+            Self::Extension(v) => v.memory_usage(samples),
         }
     }
 }
@@ -281,12 +292,13 @@ impl<'a> ValueMut<'a> {
             Value::Hash(v) => Self::Hash(v),
             Value::Zset(v) => Self::Zset(v),
             Value::Stream(v) => Self::Stream(v),
+            Value::Extension(v) => Self::Extension(v),
         }
     }
 
     fn undoable_any(self) -> Option<&'a mut dyn Undoable> {
         match self {
-            Self::Int(_) | Self::Str(_) | Self::List(_) | Self::Stream(_) => None,
+            Self::Int(_) | Self::Str(_) | Self::List(_) | Self::Stream(_) | Self::Extension(_) => None,
             Self::Heap(v) => Some(&mut **v),
             Self::Set(v) => v.undoable().map(|v| v as &mut dyn Undoable),
             Self::Hash(v) => Some(v),
@@ -318,6 +330,7 @@ impl Value {
             Self::Hash(v) => ValueRef::Hash(v),
             Self::Zset(v) => ValueRef::Zset(v),
             Self::Stream(v) => ValueRef::Stream(v),
+            Self::Extension(v) => ValueRef::Extension(v),
         }
     }
 
@@ -331,6 +344,7 @@ impl Value {
             Self::Hash(v) => v.free_effort(),
             Self::Zset(v) => v.free_effort(),
             Self::Stream(v) => v.free_effort(),
+            Self::Extension(v) => v.free_effort(),
         }
     }
 }

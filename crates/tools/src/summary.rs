@@ -144,6 +144,7 @@ fn elements(value: ValueRef<'_>) -> u64 {
         ValueRef::Hash(hash) => hash.len(),
         ValueRef::Zset(zset) => zset.len(),
         ValueRef::Stream(stream) => stream.len() as usize,
+        ValueRef::Extension(value) => value.elements(),
     };
     elements as u64
 }

@@ -190,7 +190,8 @@ fn refcount(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
             | ValueRef::Set(_)
             | ValueRef::Hash(_)
             | ValueRef::Zset(_)
-            | ValueRef::Stream(_),
+            | ValueRef::Stream(_)
+            | ValueRef::Extension(_),
         ) => false,
     };
     ctx.done_int(if shared { SHARED_INTEGER_REFCOUNT } else { 1 })

@@ -66,7 +66,8 @@ impl<'a> CombineInput<'a> {
                 | ValueRef::Heap(_)
                 | ValueRef::List(_)
                 | ValueRef::Hash(_)
-                | ValueRef::Stream(_),
+                | ValueRef::Stream(_)
+                | ValueRef::Extension(_),
             ) => return Err(CmdError::WrongType),
         };
         Ok(Self {
@@ -94,7 +95,8 @@ impl<'a> CombineInput<'a> {
                 | ValueRef::Heap(_)
                 | ValueRef::List(_)
                 | ValueRef::Hash(_)
-                | ValueRef::Stream(_),
+                | ValueRef::Stream(_)
+                | ValueRef::Extension(_),
             )
             | None => {}
         }
@@ -129,7 +131,8 @@ impl<'a> CombineInput<'a> {
                 | ValueRef::Heap(_)
                 | ValueRef::List(_)
                 | ValueRef::Hash(_)
-                | ValueRef::Stream(_),
+                | ValueRef::Stream(_)
+                | ValueRef::Extension(_),
             )
             | None => members.retain_mut(|(_, score)| decide(score, None)),
         }

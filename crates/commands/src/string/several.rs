@@ -79,7 +79,8 @@ fn mget(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
                 | ValueRef::Set(_)
                 | ValueRef::Hash(_)
                 | ValueRef::Zset(_)
-                | ValueRef::Stream(_),
+                | ValueRef::Stream(_)
+                | ValueRef::Extension(_),
             )
             | None => {
                 ctx.reply.null();

@@ -221,7 +221,7 @@ impl SnapshotSink for Commands {
                     .for_each(|(member, score)| self.add([Some(score_text(score)), Some(text(member))]));
                 self.close();
             }
-            ValueRef::Stream(_) => {
+            ValueRef::Stream(_) | ValueRef::Extension(_) => {
                 self.key(meta);
                 let payload = dump(value, false, Dialect::Redis);
                 self.put(&[b"RESTORE", meta.key, b"0", &payload]);
@@ -236,7 +236,9 @@ impl SnapshotSink for Commands {
             Kind::Hash => b"HSET",
             Kind::Zset => b"ZADD",
             Kind::String => b"SET",
-            Kind::List | Kind::Stream => unreachable!("lists and streams do not come in elements"),
+            Kind::List | Kind::Stream | Kind::Extension(_) => {
+                unreachable!("lists and streams do not come in elements")
+            }
         };
         self.open(meta, command);
         if kind == Kind::String {

@@ -6,11 +6,12 @@ use holdfast_storage::value::Value;
 
 use super::op;
 use crate::error::RdbError;
+use crate::extension::module_name;
 use crate::input::{RdbInput, StreamInput};
 use crate::payload::{REDIS_VERSIONS, VALKEY_VERSION};
 use crate::read;
 use crate::types::Type;
-use crate::value::{EncodingLimits, module_name, read_value};
+use crate::value::{EncodingLimits, read_value};
 
 /// An error in reading an RDB file, with its cause and location.
 #[derive(Debug, thiserror::Error)]

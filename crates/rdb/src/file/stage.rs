@@ -84,7 +84,7 @@ impl StagedKeys {
                 NodeRef::Packed(pack) => Form::Node(text(pack.as_bytes())),
                 NodeRef::Plain(_) => return None,
             },
-            ValueRef::List(_) | ValueRef::Stream(_) => return None,
+            ValueRef::List(_) | ValueRef::Stream(_) | ValueRef::Extension(_) => return None,
         })
     }
 

@@ -221,7 +221,7 @@ impl SnapshotSink for FileWriter {
             Kind::Hash => self.timed.map_or(Type::Hash, Dialect::timed_hash),
             // Written uncompressed, because compression would need the whole string in one piece.
             Kind::String => Type::String,
-            Kind::List | Kind::Stream => {
+            Kind::List | Kind::Stream | Kind::Extension(_) => {
                 unreachable!("lists and streams do not come in elements")
             }
         };

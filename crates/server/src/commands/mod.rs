@@ -46,6 +46,7 @@ use holdfast_commands::args::Args;
 use holdfast_engine::registry::{Registry, Run};
 use holdfast_engine::session::{ServerCommands, ServerRequest};
 
+use crate::extensions;
 use crate::server::Server;
 
 pub(crate) use call::{Action, Call, ServerCommand, ServerHandler, help, help_lines, wrong_subcommand};
@@ -58,10 +59,17 @@ static TABLE: LazyLock<Vec<&ServerCommand>> = LazyLock::new(|| all().collect());
 
 /// Registers the server commands with the engine, once, and returns the registry of all commands.
 pub fn registry() -> &'static Registry {
-    Registry::install((0..).zip(&*TABLE).map(|(number, command)| match command.run {
+    holdfast_rdb::extension::install(extensions::CODECS);
+    let data_commands = extensions::COMMANDS
+        .iter()
+        .copied()
+        .flatten()
+        .map(|command| (command.spec, Run::Data(command.run)));
+    let server_commands = (0..).zip(&*TABLE).map(|(number, command)| match command.run {
         Action::Server(_) => (command.spec, Run::Server(number)),
         Action::Container => (command.spec, Run::Container),
-    }))
+    });
+    Registry::install(data_commands.chain(server_commands))
 }
 
 impl ServerCommands for Server {

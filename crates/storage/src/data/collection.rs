@@ -2,12 +2,13 @@
 //!
 //! Must not know: keys, effects, locks.
 
+use crate::types::extension::{Extension, ExtensionValue};
 use crate::types::hash::Hash;
 use crate::types::list::List;
 use crate::types::set::Set;
 use crate::types::stream::Stream;
 use crate::types::zset::Zset;
-use crate::value::{Kind, Value, ValueMut, ValueRef};
+use crate::value::{ExtensionKind, Kind, Value, ValueMut, ValueRef};
 
 /// A collection that can be modified through an [`super::Edit`] guard.
 pub trait Collection: Sized {
@@ -98,6 +99,46 @@ impl Collection for Stream {
     fn of_mut(value: ValueMut<'_>) -> Option<&mut Self> {
         if let ValueMut::Stream(v) = value {
             Some(v)
+        } else {
+            None
+        }
+    }
+}
+
+/// An extension type that is read and edited like a built-in [`Collection`]. Its key is removed with its last element.
+pub trait ExtensionCollection: ExtensionValue + Default {
+    /// The collection's value type.
+    const KIND: ExtensionKind;
+}
+
+impl<T: ExtensionCollection> Collection for T {
+    const KIND: Kind = Kind::Extension(<T as ExtensionCollection>::KIND);
+    fn empty() -> Self {
+        Self::default()
+    }
+    fn is_empty(&self) -> bool {
+        self.elements() == 0
+    }
+    fn into_value(self) -> Value {
+        Value::Extension(Extension::new(self))
+    }
+    fn from_value(value: Value) -> Option<Self> {
+        if let Value::Extension(v) = value {
+            v.downcast()
+        } else {
+            None
+        }
+    }
+    fn of(value: ValueRef<'_>) -> Option<&Self> {
+        if let ValueRef::Extension(v) = value {
+            v.downcast_ref()
+        } else {
+            None
+        }
+    }
+    fn of_mut(value: ValueMut<'_>) -> Option<&mut Self> {
+        if let ValueMut::Extension(v) = value {
+            v.downcast_mut()
         } else {
             None
         }

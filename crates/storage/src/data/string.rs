@@ -249,7 +249,8 @@ fn as_string(value: Option<ValueRef<'_>>) -> Result<Option<StrRef<'_>>, WrongTyp
             | ValueRef::Set(_)
             | ValueRef::Hash(_)
             | ValueRef::Zset(_)
-            | ValueRef::Stream(_),
+            | ValueRef::Stream(_)
+            | ValueRef::Extension(_),
         ) => Err(WrongType),
     }
 }

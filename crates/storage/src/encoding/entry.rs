@@ -23,6 +23,7 @@ use std::ptr::NonNull;
 
 use bytes::Bytes;
 
+use crate::types::extension::Extension;
 use crate::types::hash::Hash;
 use crate::types::list::List;
 use crate::types::set::Set;
@@ -55,6 +56,7 @@ const P_SET: u8 = 4;
 const P_HASH: u8 = 5;
 const P_ZSET: u8 = 6;
 const P_STREAM: u8 = 7;
+const P_EXTENSION: u8 = 8;
 
 const _: () = {
     assert!(size_of::<List>() == 8 && align_of::<List>() <= 8);
@@ -62,6 +64,7 @@ const _: () = {
     assert!(size_of::<Hash>() == 8 && align_of::<Hash>() <= 8);
     assert!(size_of::<Zset>() == 8 && align_of::<Zset>() <= 8);
     assert!(size_of::<Stream>() == 8 && align_of::<Stream>() <= 8);
+    assert!(size_of::<Extension>() == 8 && align_of::<Extension>() <= 8);
     assert!(size_of::<Box<HeapStr>>() == 8);
     assert!(size_of::<Option<Entry>>() == 8);
 };
@@ -78,6 +81,7 @@ const _: () = {
     send::<Hash>();
     send::<Zset>();
     send::<Stream>();
+    send::<Extension>();
     send::<HeapStr>();
 };
 
@@ -145,6 +149,7 @@ impl Entry {
             Value::Hash(v) => Self::new_word(key, P_HASH, v, expire_at_ms),
             Value::Zset(v) => Self::new_word(key, P_ZSET, v, expire_at_ms),
             Value::Stream(v) => Self::new_word(key, P_STREAM, v, expire_at_ms),
+            Value::Extension(v) => Self::new_word(key, P_EXTENSION, v, expire_at_ms),
         }
     }
 
@@ -231,6 +236,7 @@ impl Entry {
             P_HASH => Kind::Hash,
             P_ZSET => Kind::Zset,
             P_STREAM => Kind::Stream,
+            P_EXTENSION => self.value().kind(),
             other => unreachable!("entry with payload kind {other}"),
         }
     }
@@ -296,6 +302,7 @@ impl Entry {
                 P_HASH => ValueRef::Hash(&*word.cast::<Hash>()),
                 P_ZSET => ValueRef::Zset(&*word.cast::<Zset>()),
                 P_STREAM => ValueRef::Stream(&*word.cast::<Stream>()),
+                P_EXTENSION => ValueRef::Extension(&*word.cast::<Extension>()),
                 other => unreachable!("entry with payload kind {other}"),
             }
         }
@@ -321,6 +328,7 @@ impl Entry {
                 P_HASH => ValueMut::Hash(&mut *word.cast::<Hash>()),
                 P_ZSET => ValueMut::Zset(&mut *word.cast::<Zset>()),
                 P_STREAM => ValueMut::Stream(&mut *word.cast::<Stream>()),
+                P_EXTENSION => ValueMut::Extension(&mut *word.cast::<Extension>()),
                 other => unreachable!("entry with payload kind {other}"),
             }
         }
@@ -386,7 +394,8 @@ impl Entry {
                 | ValueRef::Set(_)
                 | ValueRef::Hash(_)
                 | ValueRef::Zset(_)
-                | ValueRef::Stream(_) => {
+                | ValueRef::Stream(_)
+                | ValueRef::Extension(_) => {
                     unreachable!("checked to be a string without a heap allocation")
                 }
             };
@@ -401,7 +410,8 @@ impl Entry {
             | ValueMut::Set(_)
             | ValueMut::Hash(_)
             | ValueMut::Zset(_)
-            | ValueMut::Stream(_) => None,
+            | ValueMut::Stream(_)
+            | ValueMut::Extension(_) => None,
         }
     }
 
@@ -416,7 +426,8 @@ impl Entry {
             | ValueRef::Set(_)
             | ValueRef::Hash(_)
             | ValueRef::Zset(_)
-            | ValueRef::Stream(_) => self.take_owned().expect("these kinds own an allocation"),
+            | ValueRef::Stream(_)
+            | ValueRef::Extension(_) => self.take_owned().expect("these kinds own an allocation"),
         }
     }
 
@@ -555,6 +566,7 @@ impl Entry {
                 P_HASH => Value::Hash(word.cast::<Hash>().read()),
                 P_ZSET => Value::Zset(word.cast::<Zset>().read()),
                 P_STREAM => Value::Stream(word.cast::<Stream>().read()),
+                P_EXTENSION => Value::Extension(word.cast::<Extension>().read()),
                 other => unreachable!("entry with payload kind {other}"),
             };
             self.0.as_ptr().write(P_INT);

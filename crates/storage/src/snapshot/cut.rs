@@ -39,7 +39,9 @@ impl Image {
             }
             Value::Str(text) | Value::RawStr(text) => text.len() + ALLOC_OVERHEAD_BYTES,
             Value::Int(_) => 0,
-            Value::Set(_) | Value::Hash(_) | Value::Zset(_) => self.value.as_ref().memory_usage(1),
+            Value::Set(_) | Value::Hash(_) | Value::Zset(_) | Value::Extension(_) => {
+                self.value.as_ref().memory_usage(1)
+            }
         };
         size_of::<Self>() + self.key.len() + ALLOC_OVERHEAD_BYTES + value
     }
@@ -282,6 +284,7 @@ fn image_of(entry: &mut Entry) -> Value {
         | ValueMut::Set(_)
         | ValueMut::Hash(_)
         | ValueMut::Zset(_)
-        | ValueMut::Stream(_) => entry.value().duplicate(),
+        | ValueMut::Stream(_)
+        | ValueMut::Extension(_) => entry.value().duplicate(),
     }
 }

@@ -256,6 +256,7 @@ fn take(
         ValueRef::Heap(text) => text.as_slice().len() >= LONG_STRING_BYTES,
         ValueRef::List(list) => list.node_count() > 1,
         ValueRef::Stream(stream) => stream.node_count() > 1,
+        ValueRef::Extension(value) => value.elements() > 1,
         ValueRef::Int(_)
         | ValueRef::Str { .. }
         | ValueRef::Set(_)

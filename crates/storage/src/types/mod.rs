@@ -2,6 +2,7 @@
 //!
 //! Must not know: keys, commands, replies.
 
+pub mod extension;
 pub mod hash;
 pub mod list;
 pub mod set;

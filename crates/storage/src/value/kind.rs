@@ -12,19 +12,18 @@ pub enum Kind {
     Zset,
     Hash,
     Stream,
+    Extension(ExtensionKind),
+}
+
+/// A value type that is defined in a higher crate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[allow(missing_docs)]
+pub enum ExtensionKind {
+    Array,
+    VectorSet,
 }
 
 impl Kind {
-    /// Every kind.
-    pub const ALL: [Self; 6] = [
-        Self::String,
-        Self::List,
-        Self::Set,
-        Self::Zset,
-        Self::Hash,
-        Self::Stream,
-    ];
-
     /// Returns the name reported by TYPE.
     pub const fn name(self) -> &'static str {
         match self {
@@ -34,6 +33,8 @@ impl Kind {
             Self::Zset => "zset",
             Self::Hash => "hash",
             Self::Stream => "stream",
+            Self::Extension(ExtensionKind::Array) => "array",
+            Self::Extension(ExtensionKind::VectorSet) => "vectorset",
         }
     }
 }

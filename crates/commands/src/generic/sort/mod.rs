@@ -224,7 +224,8 @@ fn load(ctx: &mut Ctx<'_, '_>, key: &[u8], options: &mut SortOptions<'_>) -> Res
             | ValueRef::Str { .. }
             | ValueRef::Heap(_)
             | ValueRef::Hash(_)
-            | ValueRef::Stream(_),
+            | ValueRef::Stream(_)
+            | ValueRef::Extension(_),
         ) => Err(CmdError::WrongType),
     }
 }

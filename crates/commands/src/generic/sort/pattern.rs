@@ -84,7 +84,8 @@ impl<'a> Pattern<'a> {
                     | ValueRef::Set(_)
                     | ValueRef::Hash(_)
                     | ValueRef::Zset(_)
-                    | ValueRef::Stream(_),
+                    | ValueRef::Stream(_)
+                    | ValueRef::Extension(_),
                 ),
                 _,
             ) => with(None),

@@ -6,7 +6,7 @@ use holdfast_storage::data::Data;
 use holdfast_storage::digest::{DatasetDigest, Digest, DigestType, ValueDigest};
 use holdfast_storage::encoding::entry::Entry;
 use holdfast_storage::keyspace::Locked;
-use holdfast_storage::value::{Kind, ValueRef};
+use holdfast_storage::value::{ExtensionKind, Kind, ValueRef};
 
 use super::DONE;
 use crate::commands::{Call, ServerResult};
@@ -64,6 +64,8 @@ fn kind(kind: Kind) -> DigestType {
         Kind::Zset => DigestType::ZSet,
         Kind::Hash => DigestType::Hash,
         Kind::Stream => DigestType::Stream,
+        Kind::Extension(ExtensionKind::Array) => DigestType::Array,
+        Kind::Extension(ExtensionKind::VectorSet) => DigestType::Module,
     }
 }
 
@@ -85,6 +87,7 @@ fn of(mut digest: ValueDigest, entry: &Entry) -> Digest {
         ValueRef::Zset(zset) => zset
             .iter()
             .for_each(|(member, score)| member.with_bytes(|bytes| digest.scored(bytes, score))),
+        ValueRef::Extension(value) => value.digest(&mut digest),
         ValueRef::Stream(stream) => stream.iter().for_each(|entry| {
             digest.stream_id(entry.id.ms, entry.id.seq);
             entry.fields.for_each(|(field, value)| {

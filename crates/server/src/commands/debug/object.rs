@@ -98,7 +98,7 @@ fn pack_of(value: ValueRef<'_>) -> Option<&Listpack> {
         ValueRef::Set(set) => set.as_listpack(),
         ValueRef::Hash(hash) => hash.as_listpack(),
         ValueRef::Zset(zset) => zset.as_listpack(),
-        ValueRef::Stream(_) => None,
+        ValueRef::Stream(_) | ValueRef::Extension(_) => None,
     }
 }
 
@@ -158,6 +158,12 @@ fn serialized_length(value: ValueRef<'_>) -> usize {
             None => items(zset.len(), zset.iter().map(|(m, _)| m.with_bytes(text) + 8).sum()),
         },
         ValueRef::Stream(stream) => stream_length(stream),
+        ValueRef::Extension(_) => {
+            let mut writer = holdfast_rdb::write::RdbWriter::new(Vec::new(), false);
+            holdfast_rdb::write_value(&mut writer, value, holdfast_rdb::Dialect::Redis)
+                .expect("writing to memory cannot fail");
+            writer.into_inner().len()
+        }
     }
 }
 

@@ -86,7 +86,8 @@ pub(super) fn of_value(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult 
             | ValueRef::Set(_)
             | ValueRef::Hash(_)
             | ValueRef::Zset(_)
-            | ValueRef::Stream(_) => {
+            | ValueRef::Stream(_)
+            | ValueRef::Extension(_) => {
                 return Err(CmdError::msg(
                     "ERR The value stored at the specified key is not represented using an hash table",
                 ));

@@ -1,0 +1,85 @@
+//! Reads and writes the value types that are defined in higher crates (ADR 0033). The program installs one codec for
+//! each type at startup.
+//!
+//! Must not know: the structure of any such type.
+
+use std::io::{self, Write};
+use std::sync::OnceLock;
+
+use holdfast_storage::types::extension::Extension;
+use holdfast_storage::value::ExtensionKind;
+
+use crate::error::RdbError;
+use crate::input::RdbInput;
+use crate::read;
+use crate::types::Type;
+use crate::write::RdbWriter;
+
+/// The RDB encoding of one extension type.
+#[derive(Debug)]
+pub struct ExtensionCodec {
+    /// The value type.
+    pub kind: ExtensionKind,
+    /// The RDB type.
+    pub rdb_type: Type,
+    /// The module type ID if `rdb_type` is [`Type::Module2`], otherwise `None`.
+    pub module_id: Option<u64>,
+    /// The lowest RDB version that can hold the type.
+    pub rdb_version: u16,
+    /// Reads the bytes after the type byte and the module type ID. The second argument is the encoding version from
+    /// that ID, or 0. The input is untrusted.
+    pub read: fn(&mut dyn RdbInput, u16) -> Result<Extension, RdbError>,
+    /// Writes the bytes after the type byte and the module type ID.
+    pub write: fn(&mut RdbWriter<&mut dyn Write>, &Extension) -> io::Result<()>,
+}
+
+/// The low bits of a module type ID, which hold the encoding version.
+const MODULE_VERSION_MASK: u64 = 0x3ff;
+
+static CODECS: OnceLock<&[&ExtensionCodec]> = OnceLock::new();
+
+/// Installs the codecs for this process. Only the first call has an effect.
+pub fn install(codecs: &'static [&'static ExtensionCodec]) {
+    CODECS.get_or_init(|| codecs);
+}
+
+pub(crate) fn read(input: &mut impl RdbInput, ty: Type) -> Result<Extension, RdbError> {
+    let id = matches!(ty, Type::Module | Type::Module2)
+        .then(|| read::len(input))
+        .transpose()?;
+    let name = |id: Option<u64>| id.map(|id| id & !MODULE_VERSION_MASK);
+    match (
+        find(|codec| codec.rdb_type == ty && name(codec.module_id) == name(id)),
+        id,
+    ) {
+        (Some(codec), _) => (codec.read)(input, (id.unwrap_or(0) & MODULE_VERSION_MASK) as u16),
+        (None, Some(id)) => Err(RdbError::Module(module_name(id))),
+        (None, None) => Err(RdbError::Type(ty.code())),
+    }
+}
+
+pub(crate) fn write<W: Write>(w: &mut RdbWriter<W>, value: &Extension) -> io::Result<()> {
+    let codec = codec_of(value);
+    if let Some(id) = codec.module_id {
+        w.len(id)?;
+    }
+    w.with_dyn(|w| (codec.write)(w, value))
+}
+
+pub(crate) fn codec_of(value: &Extension) -> &'static ExtensionCodec {
+    find(|codec| codec.kind == value.kind())
+        .expect("a codec is installed together with the commands of its type")
+}
+
+fn find(matches: impl Fn(&ExtensionCodec) -> bool) -> Option<&'static ExtensionCodec> {
+    CODECS.get()?.iter().copied().find(|codec| matches(codec))
+}
+
+/// Decodes the name from a module type id. The high bits hold nine 6-bit characters, and the low 10 bits hold a
+/// version.
+pub(crate) fn module_name(id: u64) -> String {
+    const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+    (0..9)
+        .map(|k| char::from(LETTERS[(id >> (58 - 6 * k)) as usize & 63]))
+        .collect()
+}

@@ -1,0 +1,10 @@
+//! Lists the value types that have their own crates (ADR 0033).
+
+use holdfast_commands::ctx::Command;
+use holdfast_rdb::extension::ExtensionCodec;
+
+/// The commands of each type.
+pub(crate) static COMMANDS: &[&[&Command]] = &[];
+
+/// The RDB encoding of each type.
+pub(crate) static CODECS: &[&ExtensionCodec] = &[];

@@ -1,0 +1,63 @@
+//! Value types that are defined in higher crates, such as arrays and vector sets (ADR 0033).
+//!
+//! Must not know: the structure of any such type.
+
+use std::any::Any;
+use std::fmt::Debug;
+
+use crate::digest::ValueDigest;
+use crate::value::ExtensionKind;
+
+/// The operations that the keyspace needs from a value of an extension type.
+pub trait ExtensionValue: Any + Debug + Send + Sync {
+    /// Returns the type of the value.
+    fn kind(&self) -> ExtensionKind;
+    /// Returns the name reported by OBJECT ENCODING.
+    fn encoding(&self) -> &'static str;
+    /// Returns the number of elements.
+    fn elements(&self) -> usize;
+    /// Returns a copy for COPY or a snapshot. The shard is locked during this call, so a large value must share its
+    /// memory with the copy (copy-on-write).
+    fn duplicate(&self) -> Extension;
+    /// Estimates the memory usage in bytes from `samples` elements (0 means all).
+    fn memory_usage(&self, samples: usize) -> usize;
+    /// Estimates the number of allocations in the value. Must run in constant time.
+    fn free_effort(&self) -> usize;
+    /// Adds the content to the digest that DEBUG DIGEST reports.
+    fn digest(&self, digest: &mut ValueDigest);
+}
+
+/// An owned value of an extension type. It is boxed twice, because a keyspace entry has room for only a thin pointer.
+#[derive(Debug)]
+pub struct Extension(#[allow(clippy::redundant_allocation)] Box<Box<dyn ExtensionValue>>);
+
+impl Extension {
+    /// Moves `value` to the heap.
+    pub fn new(value: impl ExtensionValue) -> Self {
+        Self(Box::new(Box::new(value)))
+    }
+
+    /// Borrows the value, if it is a `T`.
+    pub fn downcast_ref<T: ExtensionValue>(&self) -> Option<&T> {
+        (&**self.0 as &dyn Any).downcast_ref()
+    }
+
+    /// Mutably borrows the value, if it is a `T`.
+    pub fn downcast_mut<T: ExtensionValue>(&mut self) -> Option<&mut T> {
+        (&mut **self.0 as &mut dyn Any).downcast_mut()
+    }
+
+    /// Returns the value, if it is a `T`.
+    pub fn downcast<T: ExtensionValue>(self) -> Option<T> {
+        let any: Box<dyn Any> = *self.0;
+        any.downcast().ok().map(|value| *value)
+    }
+}
+
+impl std::ops::Deref for Extension {
+    type Target = dyn ExtensionValue;
+
+    fn deref(&self) -> &Self::Target {
+        &**self.0
+    }
+}
