@@ -18,7 +18,7 @@ use crate::write::RdbWriter;
 /// Size of the footer (version and checksum) in bytes.
 const FOOTER_BYTES: usize = 10;
 /// Supported Redis RDB versions. Version 0 is accepted because Redis accepts it.
-pub const REDIS_VERSIONS: std::ops::RangeInclusive<u16> = 0..=12;
+pub const REDIS_VERSIONS: std::ops::RangeInclusive<u16> = 0..=14;
 /// The supported Valkey RDB version.
 pub const VALKEY_VERSION: u16 = 80;
 

@@ -134,7 +134,7 @@ fn other_files_are_refused_with_the_reason() {
         (&b""[..], "wrong signature: this is not an RDB file"),
         (b"RADIS0010", "wrong signature: this is not an RDB file"),
         (b"REDIS0000\xff", "can't handle RDB format version 0000"),
-        (b"REDIS0013\xff", "can't handle RDB format version 0013"),
+        (b"REDIS0015\xff", "can't handle RDB format version 0015"),
         (b"REDISx001\xff", "can't handle RDB format version x001"),
         (b"VALKEY079\xff", "can't handle RDB format version 079"),
         (b"REDIS0010", "unexpected end of the data, at byte 9"),

@@ -429,8 +429,8 @@ fn footers_are_checked() {
     }
     for (version, expected) in [
         (0, Ok(())),
-        (12, Ok(())),
-        (13, wrong.clone()),
+        (14, Ok(())),
+        (15, wrong.clone()),
         (80, Ok(())),
         (81, wrong),
     ] {
