@@ -221,7 +221,7 @@ pub enum ValueMut<'a> {
 
 impl ValueRef<'_> {
     /// Returns the type of the value.
-    pub const fn kind(&self) -> Kind {
+    pub fn kind(&self) -> Kind {
         match self {
             Self::Int(_) | Self::Str { .. } | Self::Heap(_) => Kind::String,
             Self::List(_) => Kind::List,
