@@ -234,7 +234,8 @@ impl Client {
         // Read large replies in larger chunks. Otherwise decoding a half-gigabyte reply would be retried after every 64
         // KB.
         let chunk = if old > BIG_CHUNK { BIG_CHUNK } else { CHUNK };
-        self.buffer.resize(old + chunk, 0);
+        // `resize` would write one byte at a time in an unoptimized build.
+        self.buffer.append(&mut vec![0; chunk]);
         self.stream
             .set_read_timeout(Some(wait.max(Duration::from_millis(1))))?;
         let outcome = self.stream.read(&mut self.buffer[old..]);

@@ -4,6 +4,7 @@
 //! holdfast-tests --bin differential -- --seed N`.
 
 use anyhow::Result;
+use holdfast_tests::differential::oracle::Oracle;
 use holdfast_tests::differential::{Config, run};
 
 const COMMANDS: u64 = 60_000;
@@ -13,7 +14,7 @@ fn differential(seed: u64) -> Result<()> {
         Ok(text) => text.parse()?,
         Err(_) => COMMANDS,
     };
-    let report = run(&Config::new(seed, commands))?;
+    let report = run(&Config::new(Oracle::Redis7, seed, commands))?;
     println!(
         "seed {seed}: {} commands compared; explained differences:\n{}",
         report.commands, report.explained
@@ -55,7 +56,7 @@ fn differential_seed_4() -> Result<()> {
 /// Checks that the differential test detects a deliberately changed encoding threshold.
 #[test]
 fn a_planted_difference_is_found_and_shortened() -> Result<()> {
-    let mut config = Config::new(5, 20_000);
+    let mut config = Config::new(Oracle::Redis7, 5, 20_000);
     config.planted = Some(("hash-max-listpack-value".to_owned(), "20".to_owned()));
     let report = run(&config)?;
     let (kind, (text, _)) = report

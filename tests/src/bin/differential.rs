@@ -1,17 +1,21 @@
 //! Replays one seed of the differential test, or looks for as many differences as it can find.
 //!
-//! `cargo run -p holdfast-tests --bin differential -- --seed 7 --commands 100000 --families strings,lists`
+//! `cargo run -p holdfast-tests --bin differential -- --against redis8 --seed 7 --families strings,lists`
 
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Parser;
 use holdfast_tests::differential::families::Family;
+use holdfast_tests::differential::oracle::Oracle;
 use holdfast_tests::differential::{Config, run};
 
-/// Sends a random stream of commands to the server under test and to redis-server, and compares every reply.
+/// Sends a random stream of commands to the server under test and to an oracle, and compares every reply.
 #[derive(Parser)]
 struct Arguments {
+    /// The server to compare with.
+    #[arg(long, value_enum, default_value = "redis7")]
+    against: Oracle,
     /// The stream's seed.
     #[arg(long, default_value_t = 1)]
     seed: u64,
@@ -27,15 +31,15 @@ struct Arguments {
     /// Seconds to spend minimising the command sequence that causes a difference. 0 disables this.
     #[arg(long, default_value_t = 30)]
     minimise: u64,
-    /// Continue until this many kinds of difference are found.
-    #[arg(long, default_value_t = 1)]
-    differences: usize,
+    /// Continue after a difference, and print one example of each kind.
+    #[arg(long)]
+    keep_going: bool,
     /// Print how often each command was compared and how many replies were errors.
     #[arg(long)]
     coverage: bool,
-    /// Leave out commands that the server does not have yet.
+    /// Do not compare keyspace events. They are never compared with Redis 7.0.
     #[arg(long)]
-    known_only: bool,
+    no_events: bool,
     /// Number of workers in the server under test.
     #[arg(long, default_value_t = 2)]
     threads: usize,
@@ -49,9 +53,10 @@ fn main() -> anyhow::Result<ExitCode> {
         families: arguments.families,
         state_every: arguments.state_every,
         minimise: Duration::from_secs(arguments.minimise),
-        differences: arguments.differences,
+        keep_going: arguments.keep_going,
         threads: arguments.threads,
-        known_only: arguments.known_only,
+        against: arguments.against,
+        events: !arguments.no_events && arguments.against != Oracle::Redis7,
         planted: None,
     };
     let report = run(&config)?;

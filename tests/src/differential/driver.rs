@@ -5,22 +5,21 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use anyhow::{Context, Result};
 
 use super::chance::{self, Check};
-use super::explained::Usage;
+use super::explained::{Usage, for_events};
 use super::families::USERS;
+use super::judge::Judge;
 use super::pool::{Args, cmd};
-use super::replies::{Same, compare};
+use super::side::{Scanned, Side, scan_all};
 use super::state;
-use super::stream::{CONNECTIONS, Unit, is_left_to_chance};
-use crate::client::Client;
-use crate::reply::{Reply, encode_command};
-use crate::server::Server;
+use super::stream::{Unit, is_left_to_chance};
+use super::{Config, Servers, events};
+use crate::reply::Reply;
 use crate::words::join_short;
 
-const BATCH_COMMANDS: usize = 64;
+pub(super) const BATCH_COMMANDS: usize = 64;
 const BATCH_BYTES: usize = 48 * 1024;
 const HISTORY: usize = 4000;
 const HISTORY_SHOWN: usize = 12;
-const SCAN_PAGES: usize = 20_000;
 
 /// An unexplained difference between the servers.
 #[derive(Debug, Clone)]
@@ -39,9 +38,21 @@ pub struct Tally {
     pub usage: Usage,
     /// For each command: how often it was compared, and how many of the replies were errors.
     pub coverage: BTreeMap<String, (u64, u64)>,
+    /// For each kind of difference: a description, and the number of occurrences.
+    pub differences: BTreeMap<String, (String, u64)>,
 }
 
 impl Tally {
+    /// Counts a difference. Keeps the shortest description of each kind.
+    pub fn add(&mut self, difference: Difference) {
+        let (text, count) = self.differences.entry(difference.kind).or_default();
+        let first_line_bytes = |text: &str| text.lines().next().map(str::len);
+        if *count == 0 || first_line_bytes(&difference.text) < first_line_bytes(text) {
+            *text = difference.text;
+        }
+        *count += 1;
+    }
+
     fn count(&mut self, args: &[Vec<u8>], reply: &Reply) {
         let name = args
             .first()
@@ -62,7 +73,10 @@ impl Tally {
 pub struct Driver<'a> {
     subject: Side<'a>,
     oracle: Side<'a>,
-    queued: Vec<Vec<Args>>,
+    config: &'a Config,
+    judge: Judge,
+    /// The commands whose events have not been compared yet.
+    unit: Vec<Args>,
     history: VecDeque<(usize, Args)>,
     batch: Vec<(usize, Args)>,
     batch_bytes: usize,
@@ -72,59 +86,18 @@ pub struct Driver<'a> {
     pub commands: u64,
 }
 
-pub(super) struct Side<'a> {
-    server: &'a Server,
-    clients: Vec<Client>,
-    pub(super) control: Client,
-}
-
-impl<'a> Side<'a> {
-    fn new(server: &'a Server) -> Result<Side<'a>> {
-        let mut clients = (0..CONNECTIONS)
-            .map(|_| server.connect())
-            .collect::<Result<Vec<_>>>()?;
-        let last = clients.last_mut().context("there is a connection")?;
-        last.command("HELLO 3")?;
-        Ok(Side {
-            server,
-            clients,
-            control: server.connect()?,
-        })
-    }
-
-    fn send(&mut self, connection: usize, commands: &[Args]) -> Result<()> {
-        let mut bytes = Vec::new();
-        for args in commands {
-            encode_command(args, &mut bytes);
-        }
-        self.clients[connection]
-            .send_raw(&bytes)
-            .with_context(|| self.log())
-    }
-
-    fn receive(&mut self, connection: usize) -> Result<Reply> {
-        self.clients[connection].receive().with_context(|| self.log())
-    }
-
-    fn log(&self) -> String {
-        format!(
-            "{}'s log ends with:\n{}",
-            self.server.binary().path().display(),
-            self.server.log()
-        )
-    }
-}
-
 impl<'a> Driver<'a> {
     /// Flushes both servers and connects to them.
     ///
     /// # Errors
     /// Fails if a server does not reply.
-    pub fn new(subject: &'a Server, oracle: &'a Server) -> Result<Driver<'a>> {
+    pub fn new(config: &'a Config, servers: &'a Servers) -> Result<Driver<'a>> {
         let mut driver = Driver {
-            subject: Side::new(subject)?,
-            oracle: Side::new(oracle)?,
-            queued: vec![Vec::new(); CONNECTIONS],
+            subject: Side::new(&servers.subject)?,
+            oracle: Side::new(&servers.oracle)?,
+            config,
+            judge: Judge::new(config.against),
+            unit: Vec::new(),
             history: VecDeque::new(),
             batch: Vec::new(),
             batch_bytes: 0,
@@ -139,6 +112,9 @@ impl<'a> Driver<'a> {
                 remove = remove.arg(user);
             }
             side.control.call(&remove.0)?;
+            if config.events {
+                events::subscribe(&mut side.subscriber, config.against)?;
+            }
         }
         Ok(driver)
     }
@@ -148,6 +124,10 @@ impl<'a> Driver<'a> {
     /// # Errors
     /// Fails if a connection breaks. A difference is reported in the inner result.
     pub fn take(&mut self, unit: &Unit) -> Result<Result<(), Difference>> {
+        if let Some(reason) = unit.reason_to_skip(self.config.against) {
+            self.tally.usage.add(reason);
+            return Ok(Ok(()));
+        }
         match unit {
             Unit::Commands(commands) => {
                 for (connection, args) in commands {
@@ -160,6 +140,7 @@ impl<'a> Driver<'a> {
                     self.batch_bytes += args.iter().map(|arg| arg.len() + 16).sum::<usize>();
                     self.batch.push((*connection, args.clone()));
                 }
+                self.end_unit(commands.last().map_or(0, |(connection, _)| *connection));
                 Ok(Ok(()))
             }
             Unit::Scan {
@@ -170,8 +151,15 @@ impl<'a> Driver<'a> {
                 if let Err(difference) = self.flush()? {
                     return Ok(Err(difference));
                 }
+                self.end_unit(*connection);
                 self.scan(*connection, before, after)
             }
+        }
+    }
+
+    fn end_unit(&mut self, connection: usize) {
+        if self.config.events {
+            self.batch.push((connection, events::marker()));
         }
     }
 
@@ -220,19 +208,34 @@ impl<'a> Driver<'a> {
             self.oracle.send(connection, &mirrored)?;
         }
         for ((args, subject), check) in commands.iter().zip(&replies).zip(&checks) {
-            self.remember(connection, args);
             let answers = (0..check.as_ref().map_or(1, |check| check.commands.len()))
                 .map(|_| self.oracle.receive(connection))
                 .collect::<Result<Vec<_>>>()
                 .with_context(|| format!("oracle, at {}", join_short(args)))?;
+            if events::is_marker(args) {
+                if let Some(difference) = self.compare_events()? {
+                    if !self.config.keep_going {
+                        return Ok(Err(difference));
+                    }
+                    self.tally.add(difference);
+                }
+                continue;
+            }
+            self.remember(connection, args);
             self.commands += 1;
             self.tally.count(args, subject);
             let outcome = match check {
                 Some(check) => check.judge(subject, &answers),
-                None => self.compare_one(connection, args, subject, &answers[0]),
+                None => self
+                    .judge
+                    .compare(connection, args, subject, &answers[0], &mut self.tally.usage),
             };
             if let Err(detail) = outcome {
-                return Ok(Err(self.difference(connection, args, subject, &answers, &detail)));
+                let difference = self.difference(connection, args, subject, &answers, &detail);
+                if !self.config.keep_going || may_have_diverged(args, subject, &answers[0]) {
+                    return Ok(Err(difference));
+                }
+                self.tally.add(difference);
             }
         }
         Ok(Ok(()))
@@ -246,7 +249,12 @@ impl<'a> Driver<'a> {
         if let Err(difference) = self.flush()? {
             return Ok(Err(difference));
         }
-        let found = state::compare(&mut self.subject, &mut self.oracle, &mut self.tally.usage)?;
+        let found = state::compare(
+            self.config.against,
+            &mut self.subject,
+            &mut self.oracle,
+            &mut self.tally.usage,
+        )?;
         Ok(match found {
             None => Ok(()),
             Some(found) => {
@@ -259,55 +267,19 @@ impl<'a> Driver<'a> {
         })
     }
 
-    /// Compares one reply. For EXEC, compares each element using the rule for the queued command that produced it.
-    fn compare_one(
-        &mut self,
-        connection: usize,
-        args: &Args,
-        subject: &Reply,
-        oracle: &Reply,
-    ) -> Result<(), String> {
-        if *subject == Reply::Simple(b"QUEUED".to_vec()) && subject == oracle {
-            self.queued[connection].push(args.clone());
-            return Ok(());
+    /// Compares the keyspace events of the last unit.
+    fn compare_events(&mut self) -> Result<Option<Difference>> {
+        let unit = std::mem::take(&mut self.unit);
+        let subject = events::receive(&mut self.subject.subscriber)?;
+        let oracle = events::receive(&mut self.oracle.subscriber)?;
+        if subject == oracle {
+            return Ok(None);
         }
-        let name = args
-            .first()
-            .map(|name| name.to_ascii_uppercase())
-            .unwrap_or_default();
-        let queue = match name.as_slice() {
-            b"EXEC" | b"DISCARD" | b"RESET" if args.len() == 1 => {
-                std::mem::take(&mut self.queued[connection])
-            }
-            _ => Vec::new(),
-        };
-        if let (Reply::Array(left), Reply::Array(right)) = (subject, oracle)
-            && name == b"EXEC"
-            && left.len() == right.len()
-            && left.len() == queue.len()
-        {
-            for ((args, left), right) in queue.iter().zip(left).zip(right) {
-                self.judge(args, left, right).map_err(|()| {
-                    format!(
-                        "within EXEC: {}\n  subject {left:?}\n  oracle  {right:?}",
-                        join_short(args)
-                    )
-                })?;
-            }
-            return Ok(());
+        if let Some(reason) = unit.iter().find_map(|args| for_events(self.config.against, args)) {
+            self.tally.usage.add(reason);
+            return Ok(None);
         }
-        self.judge(args, subject, oracle).map_err(|()| String::new())
-    }
-
-    fn judge(&mut self, args: &[Vec<u8>], subject: &Reply, oracle: &Reply) -> Result<(), ()> {
-        match compare(args, subject, oracle) {
-            None => Err(()),
-            Some(Same::Yes) => Ok(()),
-            Some(Same::Explained(reason)) => {
-                self.tally.usage.add(reason);
-                Ok(())
-            }
-        }
+        Ok(Some(events::difference(&unit, &subject, &oracle)))
     }
 
     fn scan(&mut self, connection: usize, before: &Args, after: &Args) -> Result<Result<(), Difference>> {
@@ -338,6 +310,9 @@ impl<'a> Driver<'a> {
     }
 
     fn remember(&mut self, connection: usize, args: &Args) {
+        if self.config.events {
+            self.unit.push(args.clone());
+        }
         if self.history.len() == HISTORY {
             self.history.pop_front();
         }
@@ -429,6 +404,18 @@ impl<'a> Driver<'a> {
     }
 }
 
+/// Returns `true` if the servers may hold different data after these different replies.
+fn may_have_diverged(args: &Args, subject: &Reply, oracle: &Reply) -> bool {
+    const QUERIES: [&[u8]; 7] = [
+        b"COMMAND", b"OBJECT", b"XINFO", b"DRYRUN", b"GETUSER", b"LIST", b"GEOPOS",
+    ];
+    let is_query = args
+        .iter()
+        .take(2)
+        .any(|word| QUERIES.contains(&word.to_ascii_uppercase().as_slice()));
+    !(is_query || (subject.is_error() && oracle.is_error()))
+}
+
 /// Describes where two collections first differ, to save comparing long lines by eye.
 fn first_difference(subject: &Reply, oracle: &Reply) -> Option<String> {
     let (left, right) = (subject.elements()?, oracle.elements()?);
@@ -454,73 +441,4 @@ fn shape(name: &str, reply: &Reply) -> String {
         1
     };
     text.chars().take(length).collect()
-}
-
-#[derive(PartialEq)]
-enum Scanned {
-    Elements(BTreeSet<Vec<u8>>),
-    Refused(Reply),
-    Endless,
-}
-
-/// Runs a scan to completion. Joins each field with its value and each member with its score, so that they are compared
-/// as pairs.
-fn scan_all(client: &mut Client, before: &Args, after: &Args) -> Result<Scanned> {
-    let paired = matches!(before[0].to_ascii_uppercase().as_slice(), b"HSCAN" | b"ZSCAN");
-    let mut cursor = b"0".to_vec();
-    let mut found = BTreeSet::new();
-    for _ in 0..SCAN_PAGES {
-        let mut args = before.clone();
-        args.push(cursor);
-        args.extend(after.iter().cloned());
-        let reply = client.call(&args)?;
-        let Some(page) = reply.elements() else {
-            return Ok(Scanned::Refused(reply));
-        };
-        let [next, elements] = page[..] else {
-            return Ok(Scanned::Refused(reply.clone()));
-        };
-        let bytes: Vec<Vec<u8>> = elements
-            .elements()
-            .unwrap_or_default()
-            .into_iter()
-            .map(|element| {
-                element
-                    .bytes()
-                    .map_or_else(|| format!("{element:?}").into_bytes(), <[u8]>::to_vec)
-            })
-            .collect();
-        found.extend(
-            bytes
-                .chunks(if paired { 2 } else { 1 })
-                .map(|group| group.join(&b" => "[..])),
-        );
-        cursor = next.bytes().context("a cursor is a string")?.to_vec();
-        if cursor == b"0" {
-            return Ok(Scanned::Elements(found));
-        }
-    }
-    Ok(Scanned::Endless)
-}
-
-/// Runs a command on one side's control connection.
-pub(super) fn ask(side: &mut Side<'_>, line: &[&str]) -> Result<Reply> {
-    side.control.call(&cmd_words(line)).with_context(|| side.log())
-}
-
-/// Pipelines commands on one side's control connection.
-pub(super) fn ask_all(side: &mut Side<'_>, commands: &[Args]) -> Result<Vec<Reply>> {
-    let mut replies = Vec::with_capacity(commands.len());
-    for chunk in commands.chunks(BATCH_COMMANDS) {
-        replies.extend(side.control.pipeline(chunk).with_context(|| side.log())?);
-    }
-    Ok(replies)
-}
-
-fn cmd_words(words: &[&str]) -> Args {
-    words
-        .iter()
-        .skip(1)
-        .fold(cmd(words[0]), |command, word| command.arg(*word))
-        .0
 }

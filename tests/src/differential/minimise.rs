@@ -1,20 +1,20 @@
 //! Shortens a failing command stream by delta debugging. The result is the smallest sequence that still causes the same
 //! kind of difference.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::Result;
 
 use super::driver::{Difference, Driver};
 use super::stream::Unit;
-use crate::server::Server;
+use super::{Config, Servers};
 
 /// Replays `units` on flushed servers and compares their final state.
 ///
 /// # Errors
 /// Fails if a connection breaks.
-pub fn replay(units: &[Unit], subject: &Server, oracle: &Server) -> Result<Option<Difference>> {
-    let mut driver = Driver::new(subject, oracle)?;
+pub fn replay(units: &[Unit], config: &Config, servers: &Servers) -> Result<Option<Difference>> {
+    let mut driver = Driver::new(config, servers)?;
     for unit in units {
         if let Err(difference) = driver.take(unit)? {
             return Ok(Some(difference));
@@ -24,18 +24,12 @@ pub fn replay(units: &[Unit], subject: &Server, oracle: &Server) -> Result<Optio
 }
 
 /// Removes units from the stream for as long as the difference can still be reproduced. Stops after the time limit
-/// `patience`. `units` must end with the unit at which the difference appeared.
+/// `config.minimise`. `units` must end with the unit at which the difference appeared.
 ///
 /// # Errors
 /// Fails if a connection breaks.
-pub fn minimise(
-    units: Vec<Unit>,
-    kind: &str,
-    patience: Duration,
-    subject: &Server,
-    oracle: &Server,
-) -> Result<Vec<Unit>> {
-    let deadline = Instant::now() + patience;
+pub fn minimise(units: Vec<Unit>, kind: &str, config: &Config, servers: &Servers) -> Result<Vec<Unit>> {
+    let deadline = Instant::now() + config.minimise;
     let mut units = units;
     let mut pieces = 2;
     while pieces <= units.len() && Instant::now() < deadline {
@@ -46,7 +40,7 @@ pub fn minimise(
             let end = (start + size).min(units.len());
             let candidate = [&units[..start], &units[end..]].concat();
             let shows = !candidate.is_empty()
-                && replay(&candidate, subject, oracle)?.is_some_and(|difference| difference.kind == kind);
+                && replay(&candidate, config, servers)?.is_some_and(|difference| difference.kind == kind);
             if shows {
                 units = candidate;
                 removed = true;

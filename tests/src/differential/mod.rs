@@ -1,4 +1,4 @@
-//! Sends random command streams to the subject (the server under test) and the oracle (`redis-server`), and compares
+//! Sends random command streams to the subject (the server under test) and the oracle (Redis or Valkey), and compares
 //! every reply.
 //!
 //! [`stream`] generates the commands for a seed, using [`pool`] and [`families`]. [`driver`] sends them to both servers
@@ -7,23 +7,28 @@
 
 pub mod chance;
 pub mod driver;
+mod events;
 pub mod explained;
 pub mod families;
+mod judge;
 pub mod minimise;
+pub mod oracle;
 pub mod pool;
 pub mod replies;
+mod side;
 mod state;
 pub mod stream;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 
 use crate::server::{Options, Role, Server};
 use crate::words::join_short;
 use driver::{Difference, Driver, Tally};
 use families::Family;
+use oracle::Oracle;
 use stream::{Stream, Unit};
 
 /// The configuration of one run.
@@ -39,32 +44,41 @@ pub struct Config {
     pub state_every: u64,
     /// Time limit for shortening a command sequence that causes a difference.
     pub minimise: Duration,
-    /// How many kinds of differences to collect before stopping.
-    pub differences: usize,
+    /// Continue after a difference, and group the differences by kind. They are not minimised.
+    pub keep_going: bool,
     /// Number of workers in the server under test.
     pub threads: usize,
-    /// Leave out commands that the subject does not have yet. For work on a half-finished server.
-    pub known_only: bool,
+    /// The server to compare with.
+    pub against: Oracle,
+    /// Also compare keyspace events.
+    pub events: bool,
     /// A directive that deliberately causes a difference, to verify that the test detects differences. If set, the
-    /// server under test is replaced by a `redis-server` with this directive.
+    /// server under test is replaced by a second oracle with this directive.
     pub planted: Option<(String, String)>,
 }
 
 impl Config {
     /// Creates a configuration that uses all families and stops at the first difference.
-    pub fn new(seed: u64, commands: u64) -> Config {
+    pub fn new(against: Oracle, seed: u64, commands: u64) -> Config {
         Config {
             seed,
             commands,
             families: Vec::new(),
             state_every: 5000,
             minimise: Duration::from_secs(60),
-            differences: 1,
+            keep_going: false,
             threads: 2,
-            known_only: false,
+            against,
+            events: against != Oracle::Redis7,
             planted: None,
         }
     }
+}
+
+/// The two servers of a run.
+pub struct Servers {
+    subject: Server,
+    oracle: Server,
 }
 
 /// The results of a run.
@@ -82,67 +96,37 @@ pub struct Report {
 
 /// Generates the command stream for the configured seed and runs it against both servers.
 ///
-/// After each difference, both servers are flushed and the stream continues. The run stops early once
-/// `config.differences` kinds of difference have been found.
+/// With `config.keep_going`, both servers are flushed after a difference that may affect the data.
 ///
 /// # Errors
 /// Fails if a server does not start or a connection breaks.
 pub fn run(config: &Config) -> Result<Report> {
     // Redis checks the timeouts of blocked clients only `hz` times per second.
     let options = Options::new().threads(config.threads).directive("hz", "500");
-    let oracle = Server::start(Role::Oracle, &options)?;
+    let oracle = Server::start(config.against.role(), &options)?;
     let subject = match &config.planted {
         None => Server::start(Role::Subject, &options)?,
-        Some((name, value)) => Server::start(Role::Oracle, &options.directive(name, value))?,
+        Some((name, value)) => Server::start(config.against.role(), &options.directive(name, value))?,
     };
-    let missing = if config.known_only {
-        missing_commands(&subject, &oracle)?
-    } else {
-        BTreeSet::new()
-    };
-    let stream = Stream::new(config.seed, &config.families);
-    let mut stream = stream.filter(|unit| !unit.names().iter().any(|name| missing.contains(name)));
-    let mut report = Report::default();
+    let servers = Servers { subject, oracle };
+    let mut stream = Stream::new(config.seed, &config.families, config.against);
     let mut tally = Tally::default();
-    while report.commands < config.commands && report.differences.len() < config.differences {
+    let mut commands = 0;
+    while commands < config.commands && (config.keep_going || tally.differences.is_empty()) {
         let mut units = Vec::new();
-        let (difference, commands) = run_until_difference(
-            config,
-            &mut stream,
-            &mut units,
-            report.commands,
-            &mut tally,
-            &subject,
-            &oracle,
-        )?;
-        report.commands += commands;
-        let Some(difference) = difference else { break };
-        if let Some((_, count)) = report.differences.get_mut(&difference.kind) {
-            *count += 1;
-            continue;
-        }
-        let text = explain(config, units, &difference, &subject, &oracle)?;
-        report.differences.insert(difference.kind, (text, 1));
+        let (difference, compared) =
+            run_until_difference(config, &mut stream, &mut units, commands, &mut tally, &servers)?;
+        commands += compared;
+        let Some(mut difference) = difference else { break };
+        difference.text = explain(config, units, &difference, &servers)?;
+        tally.add(difference);
     }
-    report.explained = tally.usage.to_text();
-    report.coverage = tally.coverage;
-    Ok(report)
-}
-
-/// Returns the upper-case names of commands that the oracle has and the subject lacks.
-fn missing_commands(subject: &Server, oracle: &Server) -> Result<BTreeSet<String>> {
-    let list = |server: &Server| -> Result<BTreeSet<String>> {
-        let reply = server.connect()?.command("COMMAND LIST")?;
-        let names = reply
-            .elements()
-            .with_context(|| format!("COMMAND LIST: {reply:?}"))?;
-        Ok(names
-            .iter()
-            .filter_map(|name| name.text())
-            .map(str::to_ascii_uppercase)
-            .collect())
-    };
-    Ok(list(oracle)?.difference(&list(subject)?).cloned().collect())
+    Ok(Report {
+        commands,
+        explained: tally.usage.to_text(config.against),
+        coverage: tally.coverage,
+        differences: tally.differences,
+    })
 }
 
 fn run_until_difference(
@@ -151,10 +135,9 @@ fn run_until_difference(
     units: &mut Vec<Unit>,
     before: u64,
     tally: &mut Tally,
-    subject: &Server,
-    oracle: &Server,
+    servers: &Servers,
 ) -> Result<(Option<Difference>, u64)> {
-    let mut driver = Driver::new(subject, oracle)?;
+    let mut driver = Driver::new(config, servers)?;
     std::mem::swap(&mut driver.tally, tally);
     let mut next_state = config.state_every;
     let mut found = None;
@@ -175,17 +158,11 @@ fn run_until_difference(
     Ok((found, driver.commands.max(1)))
 }
 
-fn explain(
-    config: &Config,
-    units: Vec<Unit>,
-    difference: &Difference,
-    subject: &Server,
-    oracle: &Server,
-) -> Result<String> {
-    if config.minimise.is_zero() {
+fn explain(config: &Config, units: Vec<Unit>, difference: &Difference, servers: &Servers) -> Result<String> {
+    if config.keep_going || config.minimise.is_zero() {
         return Ok(difference.text.clone());
     }
-    let units = minimise::minimise(units, &difference.kind, config.minimise, subject, oracle)?;
+    let units = minimise::minimise(units, &difference.kind, config, servers)?;
     let lines: Vec<String> = units
         .iter()
         .flat_map(|unit| match unit {
@@ -217,7 +194,7 @@ fn explain(
             lines.len()
         )
     };
-    let again = minimise::replay(&units, subject, oracle)?
+    let again = minimise::replay(&units, config, servers)?
         .map_or_else(|| difference.text.clone(), |found| found.text);
     Ok(format!("{again}\n{shown}"))
 }

@@ -6,6 +6,8 @@
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
+use super::oracle::Oracle;
+
 /// A command's arguments.
 pub type Args = Vec<Vec<u8>>;
 
@@ -102,14 +104,41 @@ const WORDS: &[&str] = &[
 pub struct Pool {
     rng: SmallRng,
     ticket: u64,
+    against: Oracle,
+    /// False if the oracle does not know the command that is being generated.
+    is_known: bool,
 }
 
 impl Pool {
     /// Creates a pool from a seed.
-    pub fn new(seed: u64) -> Pool {
+    pub fn new(seed: u64, against: Oracle) -> Pool {
         Pool {
             rng: SmallRng::seed_from_u64(seed),
             ticket: 0,
+            against,
+            is_known: true,
+        }
+    }
+
+    /// Returns `true` if the oracle of this run is one of `servers`.
+    pub fn knows(&self, servers: &[Oracle]) -> bool {
+        servers.contains(&self.against)
+    }
+
+    /// Declares that only `servers` know the command that is being generated. For other oracles it is discarded.
+    pub fn require(&mut self, servers: &[Oracle]) {
+        self.is_known &= self.knows(servers);
+    }
+
+    /// Calls `make` until it returns a command that the oracle knows.
+    pub fn known_command(&mut self, make: impl Fn(&mut Pool) -> Command) -> Command {
+        let outer = self.is_known;
+        loop {
+            self.is_known = true;
+            let command = make(self);
+            if std::mem::replace(&mut self.is_known, outer) {
+                return command;
+            }
         }
     }
 

@@ -2,7 +2,8 @@
 //!
 //! Most replies must be byte-identical. The others have their own rules.
 
-use super::explained::Reason;
+use super::explained::{self, Reason};
+use super::oracle::Oracle;
 use crate::reply::Reply;
 
 /// Tolerance for comparing times, in seconds. The subject and the oracle run a command at different moments.
@@ -21,12 +22,6 @@ enum Rule {
     Near(i64),
     /// Both of the same type.
     SameType,
-    /// SORT: equal except for the order of ties.
-    Sort,
-    /// OBJECT ENCODING.
-    Encoding,
-    /// ACL users: command rules may be expressed differently.
-    Users,
     /// Equal except for time-dependent values and consumers.
     Stream,
     /// One page of a scan. The servers may return different elements.
@@ -43,26 +38,30 @@ pub enum Same {
 }
 
 /// Compares the replies to `args`; `None` means that they differ.
-pub fn compare(args: &[Vec<u8>], subject: &Reply, oracle: &Reply) -> Option<Same> {
+pub fn compare(against: Oracle, args: &[Vec<u8>], subject: &Reply, oracle: &Reply) -> Option<Same> {
     if subject == oracle {
         return Some(Same::Yes);
     }
-    let same = match rule(args) {
-        Rule::Exact => None,
-        Rule::AnyOrder => (sorted(subject, 1)? == sorted(oracle, 1)?).then_some(Same::Yes),
-        Rule::PairsInAnyOrder => (sorted(subject, 2)? == sorted(oracle, 2)?).then_some(Same::Yes),
-        Rule::Near(distance) => near(subject, oracle, distance).then_some(Same::Yes),
-        Rule::SameType => same_type(subject, oracle).then_some(Same::Yes),
-        Rule::Sort => sort(args, subject, oracle),
-        Rule::Encoding => encoding(subject, oracle),
-        Rule::Stream => (timeless(subject) == timeless(oracle)).then_some(Same::Yes),
-        Rule::Page => page(subject, oracle).then_some(Same::Yes),
-        Rule::Users => same_users(subject, oracle).then_some(Same::Explained(Reason::AclRules)),
+    let in_any_order = |size| {
+        same_type(subject, oracle)
+            && sorted(subject, size).is_some_and(|own| Some(own) == sorted(oracle, size))
     };
-    same.or_else(|| Reason::for_replies(args, subject, oracle).map(Same::Explained))
+    let same = match rule(against, args) {
+        Rule::Exact => false,
+        Rule::AnyOrder => in_any_order(1),
+        Rule::PairsInAnyOrder => in_any_order(2),
+        Rule::Near(distance) => near(subject, oracle, distance),
+        Rule::SameType => same_type(subject, oracle),
+        Rule::Stream => timeless(against, subject) == timeless(against, oracle),
+        Rule::Page => page(subject, oracle),
+    };
+    if same {
+        return Some(Same::Yes);
+    }
+    explained::for_replies(against, args, subject, oracle).map(Same::Explained)
 }
 
-fn rule(args: &[Vec<u8>]) -> Rule {
+fn rule(against: Oracle, args: &[Vec<u8>]) -> Rule {
     let word = |index: usize| {
         args.get(index)
             .map(|arg| arg.to_ascii_uppercase())
@@ -71,20 +70,21 @@ fn rule(args: &[Vec<u8>]) -> Rule {
     match (word(0).as_slice(), word(1).as_slice()) {
         (b"SMEMBERS" | b"SUNION" | b"SINTER" | b"SDIFF" | b"KEYS" | b"HKEYS" | b"HVALS", _) => Rule::AnyOrder,
         (b"HGETALL", _) => Rule::PairsInAnyOrder,
-        (b"TTL" | b"EXPIRETIME", _) => Rule::Near(TIME_TOLERANCE_SECONDS),
-        (b"PTTL" | b"PEXPIRETIME", _) => Rule::Near(TIME_TOLERANCE_SECONDS * 1000),
-        (b"OBJECT", b"ENCODING") => Rule::Encoding,
+        (b"HTTL" | b"HEXPIRETIME" | b"TTL" | b"EXPIRETIME", _) => Rule::Near(TIME_TOLERANCE_SECONDS),
+        (b"HPTTL" | b"HPEXPIRETIME" | b"PTTL" | b"PEXPIRETIME", _) => {
+            Rule::Near(TIME_TOLERANCE_SECONDS * 1000)
+        }
         (b"OBJECT", b"IDLETIME") => Rule::Near(600),
         (b"OBJECT", b"REFCOUNT") | (b"MEMORY", b"USAGE") | (b"HELLO" | b"TIME", _) => Rule::SameType,
         // Holdfast has its own help texts.
         (b"OBJECT" | b"PUBSUB" | b"COMMAND" | b"MEMORY" | b"CONFIG" | b"CLIENT" | b"ACL", b"HELP") => {
             Rule::SameType
         }
-        (b"ACL", b"LIST" | b"GETUSER") => Rule::Users,
-        (b"XPENDING", _) | (b"XINFO", b"STREAM" | b"GROUPS") => Rule::Stream,
         // Redis 7.2 creates a consumer even if it reads nothing. The oracle does not.
-        (b"XINFO", b"CONSUMERS") | (b"XGROUP", b"CREATECONSUMER") => Rule::SameType,
-        (b"SORT" | b"SORT_RO", _) => Rule::Sort,
+        (b"XINFO", b"CONSUMERS") | (b"XGROUP", b"CREATECONSUMER") if against == Oracle::Redis7 => {
+            Rule::SameType
+        }
+        (b"XPENDING" | b"XINFO", _) => Rule::Stream,
         (b"SCAN" | b"HSCAN" | b"SSCAN" | b"ZSCAN", _) => Rule::Page,
         _ => Rule::Exact,
     }
@@ -92,7 +92,7 @@ fn rule(args: &[Vec<u8>]) -> Rule {
 
 /// Splits the reply's elements into groups of `size`, formats each group as text, and sorts the groups. Returns `None`
 /// if the reply is not a collection.
-fn sorted(reply: &Reply, size: usize) -> Option<Vec<String>> {
+pub(super) fn sorted(reply: &Reply, size: usize) -> Option<Vec<String>> {
     let elements = reply.elements()?;
     let size = if matches!(reply, Reply::Map(_)) { 2 } else { size };
     let mut groups: Vec<String> = elements
@@ -109,12 +109,15 @@ fn sorted(reply: &Reply, size: usize) -> Option<Vec<String>> {
     Some(groups)
 }
 
-/// Strips consumers, times and time-derived values from a stream reply. Also strips the groups' entries-read counts,
-/// which Redis 8 and Valkey 9 compute differently from the oracle.
-fn timeless(reply: &Reply) -> Reply {
+/// Strips times and time-derived values from a stream reply. For Redis 7.0, also strips the consumers and the groups'
+/// counters, which later versions compute differently.
+fn timeless(against: Oracle, reply: &Reply) -> Reply {
     const MIN_TIMESTAMP_MS: i64 = 1_000_000_000_000;
-    const LEFT_OUT: [&[u8]; 3] = [b"consumers", b"entries-read", b"lag"];
-    let is_left_out = |name: &Reply| name.bytes().is_some_and(|name| LEFT_OUT.contains(&name));
+    let left_out: &[&str] = match against {
+        Oracle::Redis7 => &["consumers", "entries-read", "lag"],
+        Oracle::Redis8 | Oracle::Valkey9 => &["idle", "inactive"],
+    };
+    let is_left_out = |name: &Reply| name.text().is_some_and(|name| left_out.contains(&name));
     match reply {
         Reply::Integer(time) if *time > MIN_TIMESTAMP_MS => Reply::Integer(0),
         // An XPENDING entry: ID, owner, idle time and delivery count.
@@ -142,7 +145,7 @@ fn timeless(reply: &Reply) -> Reply {
                 if is_left_out(element) {
                     rest.next();
                 } else {
-                    kept.push(timeless(element));
+                    kept.push(timeless(against, element));
                 }
             }
             Reply::Array(kept)
@@ -151,7 +154,7 @@ fn timeless(reply: &Reply) -> Reply {
             pairs
                 .iter()
                 .filter(|(name, _)| !is_left_out(name))
-                .map(|(name, value)| (name.clone(), timeless(value)))
+                .map(|(name, value)| (name.clone(), timeless(against, value)))
                 .collect(),
         ),
         other => other.clone(),
@@ -163,6 +166,13 @@ fn near(subject: &Reply, oracle: &Reply, distance: i64) -> bool {
         (Reply::Integer(left), Reply::Integer(right)) => {
             *left >= 0 && *right >= 0 && left.abs_diff(*right) <= distance.unsigned_abs()
         }
+        (Reply::Array(left), Reply::Array(right)) => {
+            left.len() == right.len()
+                && left
+                    .iter()
+                    .zip(right)
+                    .all(|(left, right)| left == right || near(left, right, distance))
+        }
         _ => false,
     }
 }
@@ -171,65 +181,9 @@ fn same_type(subject: &Reply, oracle: &Reply) -> bool {
     std::mem::discriminant(subject) == std::mem::discriminant(oracle) && !subject.is_error()
 }
 
-fn has_word(args: &[Vec<u8>], word: &str) -> bool {
-    args.iter()
-        .skip(2)
-        .any(|arg| arg.eq_ignore_ascii_case(word.as_bytes()))
-}
-
-fn sort(args: &[Vec<u8>], subject: &Reply, oracle: &Reply) -> Option<Same> {
-    let (left, right) = (sorted(subject, 1)?, sorted(oracle, 1)?);
-    let ties = has_word(args, "BY") || has_word(args, "ALPHA");
-    let cut = has_word(args, "LIMIT") || has_word(args, "GET");
-    (ties && (left == right || (cut && left.len() == right.len())))
-        .then_some(Same::Explained(Reason::SortTies))
-}
-
-/// Returns `true` if two users or user lists match, ignoring rules for individual commands and categories.
-fn same_users(subject: &Reply, oracle: &Reply) -> bool {
-    let is_rule = |word: &str| {
-        let word = word.trim_matches(['"', '(', ')']);
-        word.starts_with(['+', '-']) && !word.ends_with("@all")
-    };
-    // Keep parentheses and quotes, because the closing parenthesis of a selector may be attached to an ignored rule.
-    let rest = |line: String| -> String {
-        let words = line.split(' ').map(|word| {
-            let end = word.chars().filter(|c| matches!(c, '(' | ')' | '"'));
-            if is_rule(word) {
-                end.collect()
-            } else {
-                // Holdfast prints `%RW~*` where the oracle prints `~*`, so that the rule parses back correctly. See
-                // docs/compatibility.md.
-                word.replace("%RW~*", "~*")
-            }
-        });
-        words.collect()
-    };
-    let text = |reply: &Reply| reply.lines().into_iter().map(rest).collect::<Vec<_>>();
-    !subject.is_error() && !oracle.is_error() && text(subject) == text(oracle)
-}
-
-fn encoding(subject: &Reply, oracle: &Reply) -> Option<Same> {
-    match (subject.text()?, oracle.text()?) {
-        ("listpack", "hashtable") => Some(Same::Explained(Reason::SetListpack)),
-        ("listpack", "quicklist") => Some(Same::Explained(Reason::ListListpack)),
-        ("intset", "hashtable") => Some(Same::Explained(Reason::SetRebuilt)),
-        _ => None,
-    }
-}
-
 fn page(subject: &Reply, oracle: &Reply) -> bool {
     let is_page = |reply: &Reply| reply.elements().is_some_and(|elements| elements.len() == 2);
     is_page(subject) && is_page(oracle)
-}
-
-/// Compares two encodings during a state comparison, using the rules of [`compare`].
-pub fn compare_encodings(subject: &Reply, oracle: &Reply) -> Option<Same> {
-    if subject == oracle {
-        Some(Same::Yes)
-    } else {
-        encoding(subject, oracle)
-    }
 }
 
 /// Compares two TTLs in ms.
@@ -244,7 +198,12 @@ mod tests {
 
     fn outcome(line: &str, subject: &[u8], oracle: &[u8]) -> Option<Same> {
         let reply = |wire| Reply::decode(wire).unwrap().0;
-        compare(&split(line).unwrap(), &reply(subject), &reply(oracle))
+        compare(
+            Oracle::Redis7,
+            &split(line).unwrap(),
+            &reply(subject),
+            &reply(oracle),
+        )
     }
 
     #[test]
@@ -268,10 +227,10 @@ mod tests {
             user("user a on ~k -@all -get (&c -@all +get)"),
             user("user a on ~k -@all (&c -@all +get)"),
         );
-        assert_eq!(
+        assert!(matches!(
             outcome("ACL LIST", &ours, &theirs),
-            Some(Same::Explained(Reason::AclRules))
-        );
+            Some(Same::Explained(_))
+        ));
         assert_eq!(
             outcome("ACL LIST", &ours, &user("user a on ~k +@all (&c -@all +get)")),
             None
@@ -279,9 +238,9 @@ mod tests {
         assert_eq!(outcome("ttl k", b":99\r\n", b":100\r\n"), Some(Same::Yes));
         assert_eq!(outcome("ttl k", b":-1\r\n", b":0\r\n"), None);
         assert_eq!(outcome("MEMORY USAGE k", b":-1\r\n", b"$-1\r\n"), None);
-        assert_eq!(
+        assert!(matches!(
             outcome("OBJECT ENCODING k", b"$8\r\nlistpack\r\n", b"$9\r\nhashtable\r\n"),
-            Some(Same::Explained(Reason::SetListpack))
-        );
+            Some(Same::Explained(_))
+        ));
     }
 }

@@ -2,11 +2,12 @@
 
 use anyhow::{Context, Result};
 
-use super::driver::{Side, ask, ask_all};
-use super::explained::{Reason, Usage};
+use super::explained::Usage;
 use super::families::DATABASES;
+use super::oracle::Oracle;
 use super::pool::{Args, cmd};
-use super::replies::{Same, compare_encodings, compare_ttls};
+use super::replies::{self, Same, compare_ttls};
+use super::side::{Side, ask, ask_all};
 use crate::reply::Reply;
 use crate::words::quote;
 
@@ -21,6 +22,7 @@ pub(super) struct Found {
 const QUERIES_PER_KEY: usize = 3;
 
 pub(super) fn compare(
+    against: Oracle,
     subject: &mut Side<'_>,
     oracle: &mut Side<'_>,
     usage: &mut Usage,
@@ -54,7 +56,7 @@ pub(super) fn compare(
                 keys: odd,
             }));
         }
-        if let Some(found) = compare_keys(database, &keys.0, subject, oracle, usage)? {
+        if let Some(found) = compare_keys(against, database, &keys.0, subject, oracle, usage)? {
             return Ok(Some(found));
         }
         if digests_differ && let Some(found) = compare_digests(database, &keys.0, subject, oracle)? {
@@ -88,6 +90,7 @@ fn keys(side: &mut Side<'_>) -> Result<Vec<Vec<u8>>> {
 }
 
 fn compare_keys(
+    against: Oracle,
     database: u64,
     keys: &[Vec<u8>],
     subject: &mut Side<'_>,
@@ -111,7 +114,8 @@ fn compare_keys(
         .zip(left.chunks(QUERIES_PER_KEY))
         .zip(right.chunks(QUERIES_PER_KEY))
     {
-        let encodings = compare_encodings(&left[1], &right[1]);
+        let question = cmd("OBJECT").arg("ENCODING").arg(key.clone());
+        let encodings = replies::compare(against, &question.0, &left[1], &right[1]);
         if let Some(Same::Explained(reason)) = encodings {
             usage.add(reason);
         }
@@ -134,15 +138,16 @@ fn compare_keys(
                 keys: vec![key.clone()],
             }));
         }
-        if let Some(Same::Explained(reason)) = encodings
-            && let Some(text) = too_big_for_listpack(key, reason, subject)?
+        if left[1] != right[1]
+            && left[1].text() == Some("listpack")
+            && let Some(text) = too_big_for_listpack(key, &left[0], subject)?
         {
             let text = format!(
                 "database {database}, key {}: a listpack, though {text}",
                 quote(key)
             );
             return Ok(Some(Found {
-                kind: format!("STATE {reason:?}"),
+                kind: "STATE oversized listpack".into(),
                 text,
                 keys: vec![key.clone()],
             }));
@@ -154,30 +159,19 @@ fn compare_keys(
 
 /// Checks that the subject's listpack is within Redis's default size limits. The subject may use a listpack where the
 /// oracle uses a hashtable or quicklist, but only within those limits.
-fn too_big_for_listpack(key: &[u8], reason: Reason, subject: &mut Side<'_>) -> Result<Option<String>> {
+fn too_big_for_listpack(key: &[u8], kind: &Reply, subject: &mut Side<'_>) -> Result<Option<String>> {
     const SET_ENTRIES: usize = 128;
     const SET_VALUE_BYTES: usize = 64;
     const LIST_BYTES: usize = 8192;
-    let (question, entries, value_bytes, bytes) = match reason {
-        Reason::SetListpack => (cmd("SMEMBERS").arg(key), SET_ENTRIES, SET_VALUE_BYTES, usize::MAX),
-        Reason::ListListpack => (
+    let (question, entries, value_bytes, bytes) = match kind.text() {
+        Some("set") => (cmd("SMEMBERS").arg(key), SET_ENTRIES, SET_VALUE_BYTES, usize::MAX),
+        Some("list") => (
             cmd("LRANGE").arg(key).arg("0").arg("-1"),
             usize::MAX,
             usize::MAX,
             LIST_BYTES,
         ),
-        Reason::SetRebuilt
-        | Reason::SortTies
-        | Reason::RankWithScore
-        | Reason::KeyCount
-        | Reason::AclRules
-        | Reason::AclKeys
-        | Reason::CheckedFirst
-        | Reason::SortNumbers
-        | Reason::ZeroByteInError
-        | Reason::ScriptText => {
-            return Ok(None);
-        }
+        _ => return Ok(None),
     };
     let reply = side_value(subject, &question.0)?;
     let lengths: Vec<usize> = reply

@@ -3,7 +3,9 @@
 //!
 //! A [`Unit`] is the smallest piece that the minimiser may remove, so a transaction or a scan is removed as a whole.
 
+use super::explained::{Reason, for_skipping};
 use super::families::{FAMILIES, Family};
+use super::oracle::Oracle;
 use super::pool::{Args, Command, Kind, Pool, cmd};
 
 /// Number of connections that a stream uses. The last one uses RESP3.
@@ -29,29 +31,12 @@ pub enum Unit {
 }
 
 impl Unit {
-    /// Returns the number of commands. A scan counts as one.
-    pub fn len(&self) -> usize {
+    /// Returns the reason, if any, why this unit must not be sent to the oracle.
+    pub fn reason_to_skip(&self, against: Oracle) -> Option<Reason> {
         match self {
-            Unit::Commands(commands) => commands.len(),
-            Unit::Scan { .. } => 1,
+            Unit::Commands(commands) => commands.iter().find_map(|(_, args)| for_skipping(against, args)),
+            Unit::Scan { .. } => None,
         }
-    }
-
-    /// Returns the command names in upper case.
-    pub fn names(&self) -> Vec<String> {
-        let name = |args: &Args| {
-            args.first()
-                .map(|name| String::from_utf8_lossy(name).to_ascii_uppercase())
-        };
-        match self {
-            Unit::Commands(commands) => commands.iter().filter_map(|(_, args)| name(args)).collect(),
-            Unit::Scan { before, .. } => name(before).into_iter().collect(),
-        }
-    }
-
-    /// Returns `true` if the unit has no commands.
-    pub fn is_empty(&self) -> bool {
-        self.len() == 0
     }
 }
 
@@ -64,7 +49,7 @@ pub struct Stream {
 
 impl Stream {
     /// Creates the stream for `seed` from `families`, or from all families if the list is empty.
-    pub fn new(seed: u64, families: &[Family]) -> Stream {
+    pub fn new(seed: u64, families: &[Family], against: Oracle) -> Stream {
         let all = || FAMILIES.iter().map(|(family, _)| *family).collect();
         let families = if families.is_empty() {
             all()
@@ -72,7 +57,7 @@ impl Stream {
             families.to_vec()
         };
         Stream {
-            pool: Pool::new(seed),
+            pool: Pool::new(seed, against),
             families,
             connection: 0,
         }
@@ -146,9 +131,7 @@ impl Stream {
                 self.valid_command()
             };
             let name = args[0].to_ascii_uppercase();
-            // Redis 7.0 rejects the extra argument while queuing, which aborts the whole transaction.
-            let newer = name.ends_with(b"RANK") && args.len() > 3;
-            let apart = newer || name == b"RESET" || name == b"HELLO" || name.starts_with(b"SORT");
+            let apart = name == b"RESET" || name == b"HELLO" || name.starts_with(b"SORT");
             if !is_left_to_chance(&args) && !apart {
                 return args;
             }
@@ -323,7 +306,7 @@ mod tests {
     #[test]
     fn a_seed_is_a_stream() {
         let units = |seed| {
-            Stream::new(seed, &[])
+            Stream::new(seed, &[], Oracle::Redis8)
                 .take(2000)
                 .map(|unit| format!("{unit:?}"))
                 .collect::<Vec<_>>()
@@ -334,7 +317,7 @@ mod tests {
 
     #[test]
     fn chance_stays_outside_of_transactions() {
-        for unit in Stream::new(3, &[]).take(20_000) {
+        for unit in Stream::new(3, &[], Oracle::Redis8).take(20_000) {
             if let Unit::Commands(commands) = unit
                 && commands.iter().any(|(_, args)| args[0] == b"MULTI")
             {

@@ -34,7 +34,7 @@ pub(super) const MAKERS: &[Maker] = &[
     },
     |p| cmd("LRANGE").arg(p.key(List)).arg(p.index()).arg(p.index()),
     |p| cmd("LRANGE").arg(p.key(List)).arg("0").arg("-1"),
-    lrem,
+    |p| cmd("LREM").arg(p.key(List)).arg(p.index()).arg(p.member()),
     |p| cmd("LSET").arg(p.key(List)).arg(p.index()).arg(p.value()),
     |p| cmd("LTRIM").arg(p.key(List)).arg(p.index()).arg(p.index()),
     lpos,
@@ -91,15 +91,6 @@ fn side(p: &mut Pool) -> &'static str {
 
 fn timeout(p: &mut Pool) -> &'static str {
     p.one_of(&["0.01", "0.01", "0.01", "0.001", "-1", "abc", "1e400", "nan"])
-}
-
-fn lrem(p: &mut Pool) -> Command {
-    // Avoid a count of `i64::MIN`. Newer servers reject it, but the oracle accepts it and removes elements.
-    let count = match p.index() {
-        least if least == i64::MIN.to_string().as_bytes() => b"0".to_vec(),
-        count => count,
-    };
-    cmd("LREM").arg(p.key(List)).arg(count).arg(p.member())
 }
 
 fn lpos(p: &mut Pool) -> Command {

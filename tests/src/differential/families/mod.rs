@@ -1,4 +1,6 @@
 //! The command families and their random command generators.
+//!
+//! A generator calls [`Pool::require`] for a command that only some oracles know, and [`Pool::knows`] for an option.
 
 mod acl;
 mod bitmaps;
@@ -89,7 +91,7 @@ impl Family {
             Family::Acl => acl::MAKERS,
             Family::Scripts => scripts::MAKERS,
         };
-        pool.one_of(makers)(pool)
+        pool.known_command(|pool| pool.one_of(makers)(pool))
     }
 }
 

@@ -1,0 +1,84 @@
+//! Collects keyspace events. A marker message follows each unit, so that every event can be traced to its command.
+
+use anyhow::{Context, Result, ensure};
+
+use super::driver::Difference;
+use super::oracle::Oracle;
+use super::pool::{Args, cmd};
+use crate::client::Client;
+use crate::words::{join_short, quote_if_needed};
+
+const MARKER_CHANNEL: &str = "__keyevent@marker";
+
+/// The channel and the key of an event.
+type Event = (String, Vec<u8>);
+
+/// Enables all classes of key events that the oracle has, and subscribes to them.
+pub(super) fn subscribe(client: &mut Client, against: Oracle) -> Result<()> {
+    let classes = match against {
+        Oracle::Redis8 => "EAmnoc",
+        Oracle::Redis7 | Oracle::Valkey9 => "EAmn",
+    };
+    let reply = client.call(&["CONFIG", "SET", "notify-keyspace-events", classes])?;
+    ensure!(!reply.is_error(), "enabling events: {reply:?}");
+    client.command("PSUBSCRIBE __keyevent@*")?;
+    Ok(())
+}
+
+/// Returns the command that marks the end of a unit's events.
+pub(super) fn marker() -> Args {
+    cmd("PUBLISH").arg(MARKER_CHANNEL).arg("").0
+}
+
+pub(super) fn is_marker(args: &Args) -> bool {
+    args.get(1)
+        .is_some_and(|channel| channel == MARKER_CHANNEL.as_bytes())
+}
+
+/// Returns the events before the next marker.
+pub(super) fn receive(client: &mut Client) -> Result<Vec<Event>> {
+    let mut events = Vec::new();
+    loop {
+        let reply = client.receive()?;
+        let (channel, key) = reply
+            .elements()
+            .and_then(|parts| parts.get(2)?.text().zip(parts.get(3)?.bytes()))
+            .with_context(|| format!("expected a message, got {reply:?}"))?;
+        if channel == MARKER_CHANNEL {
+            return Ok(events);
+        }
+        events.push((channel.to_owned(), key.to_vec()));
+    }
+}
+
+/// Describes a unit whose events differ.
+pub(super) fn difference(unit: &[Args], subject: &[Event], oracle: &[Event]) -> Difference {
+    let show = |events: &[Event]| {
+        let show_one = |(channel, key): &Event| {
+            format!(
+                "{} {}",
+                channel.trim_start_matches("__keyevent"),
+                quote_if_needed(key)
+            )
+        };
+        events.iter().map(show_one).collect::<Vec<_>>().join(", ")
+    };
+    let name = unit
+        .last()
+        .and_then(|args| args.first())
+        .map(|name| quote_if_needed(name).to_uppercase());
+    let commands: Vec<_> = unit.iter().map(|args| join_short(args)).collect();
+    Difference {
+        kind: format!(
+            "EVENTS {} {:?}",
+            name.unwrap_or_default(),
+            subject.len().cmp(&oracle.len())
+        ),
+        text: format!(
+            "events of {}\n  subject {}\n  oracle  {}",
+            commands.join(" ; "),
+            show(subject),
+            show(oracle)
+        ),
+    }
+}

@@ -1,0 +1,79 @@
+//! Intentional differences from every oracle.
+
+use super::Entry::{self, Events, Replies};
+use super::{Case, message};
+use crate::differential::replies::sorted;
+use crate::reply::Reply;
+
+pub(super) const ENTRIES: &[Entry] = &[
+    Replies(
+        "SPOP with a count may rebuild the set; the oracle gets SREM instead, which never does",
+        |c| c.has_encodings("intset", "hashtable"),
+    ),
+    Events("the oracle gets SREM instead of SPOP", |call| call.is(&["SPOP"])),
+    Replies("SORT leaves the order of equal weights undefined", differ_in_ties),
+    Replies(
+        "ACL checks the keys that are found even if others are not; the oracle then checks none",
+        |c| {
+            c.call.is(&["ACL"])
+                && c.subject.text().is_some()
+                && *c.oracle == Reply::ok()
+                && has_untold_keys(c.call.inner().0)
+        },
+    ),
+    Replies(
+        "an error that quotes a script shows invalid UTF-8 as U+FFFD",
+        |c| {
+            c.call.is(&["EVAL", "EVAL_RO", "SCRIPT"])
+                && c.both_fail()
+                && c.call.0.iter().any(|arg| !arg.is_ascii())
+                && start_alike(c)
+        },
+    ),
+    Replies(
+        "the oracle truncates an argument at a zero byte when it quotes it in an error",
+        |c| {
+            (c.both_fail() || c.call.is(&["ACL"]))
+                && c.call.0.iter().any(|arg| arg.contains(&0))
+                && start_alike(c)
+        },
+    ),
+];
+
+fn differ_in_ties(c: &Case<'_>) -> bool {
+    if !c.call.is(&["SORT", "SORT_RO"]) || !(c.call.has("BY") || c.call.has("ALPHA")) {
+        return false;
+    }
+    let is_partial = c.call.has("LIMIT") || c.call.has("GET");
+    sorted(c.subject, 1)
+        .zip(sorted(c.oracle, 1))
+        .is_some_and(|(left, right)| left == right || (is_partial && left.len() == right.len()))
+}
+
+/// Returns `true` if both replies are messages with the same first characters.
+fn start_alike(c: &Case<'_>) -> bool {
+    const PREFIX_CHARS: usize = 10;
+    message(c.subject)
+        .zip(message(c.oracle))
+        .is_some_and(|(left, right)| {
+            left.chars()
+                .take(PREFIX_CHARS)
+                .eq(right.chars().take(PREFIX_CHARS))
+        })
+}
+
+/// Returns `true` if some of the command's keys cannot be determined from its arguments. This happens if no source keys
+/// are given or the key count is invalid.
+fn has_untold_keys(args: &[Vec<u8>]) -> bool {
+    let name = args
+        .first()
+        .map(|name| name.to_ascii_uppercase())
+        .unwrap_or_default();
+    let number = |at: usize| -> Option<usize> { std::str::from_utf8(args.get(at)?).ok()?.parse().ok() };
+    let wrong_count = |at: usize| number(at).is_none_or(|n| n == 0 || at + n >= args.len());
+    match name.as_slice() {
+        b"PFMERGE" => args.len() == 2,
+        b"ZUNIONSTORE" | b"ZINTERSTORE" | b"ZDIFFSTORE" => wrong_count(2),
+        _ => false,
+    }
+}

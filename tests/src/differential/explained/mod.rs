@@ -1,0 +1,168 @@
+//! The intentional differences between Holdfast and each oracle, also listed in docs/compatibility.md.
+//!
+//! A run prints how often each entry matched. An entry that never matches should be removed.
+
+mod common;
+mod redis7;
+mod redis8;
+mod valkey9;
+
+use std::collections::BTreeMap;
+
+use super::oracle::Oracle;
+use crate::reply::Reply;
+
+/// The text that explains an intentional difference.
+pub type Reason = &'static str;
+
+/// An intentional difference, and the test that recognizes it.
+enum Entry {
+    /// The replies differ, but the data stays equal.
+    Replies(Reason, fn(&Case<'_>) -> bool),
+    /// The keyspace events of a command differ.
+    Events(Reason, fn(&Call<'_>) -> bool),
+    /// The data would differ afterwards, so the command is not sent.
+    Skip(Reason, fn(&Call<'_>) -> bool),
+}
+
+/// A command with its name and arguments.
+struct Call<'a>(&'a [Vec<u8>]);
+
+/// A command to which the servers replied differently.
+struct Case<'a> {
+    call: Call<'a>,
+    subject: &'a Reply,
+    oracle: &'a Reply,
+}
+
+fn entries(against: Oracle) -> impl Iterator<Item = &'static Entry> {
+    let own = match against {
+        Oracle::Redis7 => redis7::ENTRIES,
+        Oracle::Redis8 => redis8::ENTRIES,
+        Oracle::Valkey9 => valkey9::ENTRIES,
+    };
+    own.iter().chain(common::ENTRIES)
+}
+
+/// Returns the known reason, if any, why the two servers reply differently to `args`.
+pub fn for_replies(against: Oracle, args: &[Vec<u8>], subject: &Reply, oracle: &Reply) -> Option<Reason> {
+    let case = Case {
+        call: Call(args),
+        subject,
+        oracle,
+    };
+    entries(against).find_map(|entry| match entry {
+        Entry::Replies(reason, applies) => applies(&case).then_some(*reason),
+        Entry::Events(..) | Entry::Skip(..) => None,
+    })
+}
+
+/// Returns the known reason, if any, why the two servers publish different events for `args`.
+pub fn for_events(against: Oracle, args: &[Vec<u8>]) -> Option<Reason> {
+    entries(against).find_map(|entry| match entry {
+        Entry::Events(reason, applies) => applies(&Call(args)).then_some(*reason),
+        Entry::Replies(..) | Entry::Skip(..) => None,
+    })
+}
+
+/// Returns the reason, if any, why `args` must not be sent.
+pub fn for_skipping(against: Oracle, args: &[Vec<u8>]) -> Option<Reason> {
+    entries(against).find_map(|entry| match entry {
+        Entry::Skip(reason, applies) => applies(&Call(args)).then_some(*reason),
+        Entry::Replies(..) | Entry::Events(..) => None,
+    })
+}
+
+impl Call<'_> {
+    /// Returns `true` if the command's name is one of `names`.
+    fn is(&self, names: &[&str]) -> bool {
+        names.iter().any(|name| self.has_at(0, name))
+    }
+
+    /// Returns `true` if the word at `index` is `word`, ignoring case. The name has index 0.
+    fn has_at(&self, index: usize, word: &str) -> bool {
+        self.0
+            .get(index)
+            .is_some_and(|arg| arg.eq_ignore_ascii_case(word.as_bytes()))
+    }
+
+    /// Returns `true` if any argument is `word`, ignoring case.
+    fn has(&self, word: &str) -> bool {
+        (1..self.0.len()).any(|index| self.has_at(index, word))
+    }
+
+    /// Returns the command that ACL DRYRUN or COMMAND GETKEYS examines, or else the command itself.
+    fn inner(&self) -> Call<'_> {
+        let start = if self.has_at(1, "DRYRUN") {
+            3
+        } else if self.has_at(1, "GETKEYS") {
+            2
+        } else {
+            0
+        };
+        Call(self.0.get(start..).unwrap_or_default())
+    }
+}
+
+impl Case<'_> {
+    /// Returns `true` if the subject's reply is an error or a string that contains `text`.
+    fn subject_says(&self, text: &str) -> bool {
+        message(self.subject).is_some_and(|message| message.contains(text))
+    }
+
+    /// Returns `true` if the oracle's reply is an error or a string that contains `text`.
+    fn oracle_says(&self, text: &str) -> bool {
+        message(self.oracle).is_some_and(|message| message.contains(text))
+    }
+
+    /// Returns `true` if both replies are errors.
+    fn both_fail(&self) -> bool {
+        self.subject.is_error() && self.oracle.is_error()
+    }
+
+    /// Returns `true` if the command is OBJECT ENCODING and has these replies.
+    fn has_encodings(&self, subject: &str, oracle: &str) -> bool {
+        self.call.is(&["OBJECT"])
+            && self.subject.text() == Some(subject)
+            && self.oracle.text() == Some(oracle)
+    }
+}
+
+/// Returns the text of an error or a string.
+fn message(reply: &Reply) -> Option<String> {
+    let bytes = if let Reply::Error(bytes) = reply {
+        bytes
+    } else {
+        reply.bytes()?
+    };
+    Some(String::from_utf8_lossy(bytes).into_owned())
+}
+
+/// How often each reason was used.
+#[derive(Debug, Clone, Default)]
+pub struct Usage {
+    counts: BTreeMap<Reason, u64>,
+}
+
+impl Usage {
+    /// Counts one use.
+    pub fn add(&mut self, reason: Reason) {
+        *self.counts.entry(reason).or_default() += 1;
+    }
+
+    /// Formats the table of an oracle, with one line and count per reason.
+    pub fn to_text(&self, against: Oracle) -> String {
+        let line = |entry: &Entry| {
+            let (effect, reason) = match entry {
+                Entry::Replies(reason, _) => ("replies", reason),
+                Entry::Events(reason, _) => ("events", reason),
+                Entry::Skip(reason, _) => ("skipped", reason),
+            };
+            format!(
+                "{:>8} x {effect}: {reason}",
+                self.counts.get(reason).unwrap_or(&0)
+            )
+        };
+        entries(against).map(line).collect::<Vec<_>>().join("\n")
+    }
+}

@@ -1,0 +1,68 @@
+//! Intentional differences from Redis 7.0. In each case, Holdfast follows later versions.
+
+use super::Entry::{self, Replies, Skip};
+use crate::reply::Reply;
+
+pub(super) const ENTRIES: &[Entry] = &[
+    Replies("small sets of strings are listpacks", |c| {
+        c.has_encodings("listpack", "hashtable")
+    }),
+    Replies("small lists are listpacks", |c| {
+        c.has_encodings("listpack", "quicklist")
+    }),
+    Skip("ZRANK and ZREVRANK take a third argument", |call| {
+        call.inner().is(&["ZRANK", "ZREVRANK"]) && call.inner().0.len() > 3
+    }),
+    Skip("LREM and LPOS reject the smallest integer", |call| {
+        call.is(&["LREM", "LPOS"]) && call.has("-9223372036854775808")
+    }),
+    Replies(
+        "COMMAND GETKEYS rejects an invalid key count instead of using its leading digits",
+        |c| {
+            c.call.is(&["COMMAND"])
+                && c.subject_says("Invalid arguments specified")
+                && c.oracle.elements().is_some()
+        },
+    ),
+    Replies("COMMAND GETKEYS accepts a command without arguments", |c| {
+        c.call.is(&["COMMAND"])
+            && c.oracle_says("wrong number")
+            && (c.subject_says("has no key") || c.subject_says("Invalid number of"))
+    }),
+    Replies("ACL command rules are shown as entered", |c| {
+        c.call.is(&["ACL"])
+            && (c.call.has_at(1, "LIST") || c.call.has_at(1, "GETUSER"))
+            && same_users(c.subject, c.oracle)
+    }),
+    Replies("BITCOUNT and BITPOS check their arguments before the key", |c| {
+        c.call.is(&["BITCOUNT", "BITPOS"])
+            && (c.subject_says("not an integer") || c.subject_says("syntax error"))
+    }),
+    Replies("SORT rejects numbers that are empty or contain whitespace", |c| {
+        c.call.is(&["SORT", "SORT_RO"]) && c.subject_says("One or more scores")
+    }),
+];
+
+/// Returns `true` if two users or user lists match, ignoring rules for individual commands and categories.
+fn same_users(subject: &Reply, oracle: &Reply) -> bool {
+    let is_rule = |word: &str| {
+        let word = word.trim_matches(['"', '(', ')']);
+        word.starts_with(['+', '-']) && !word.ends_with("@all")
+    };
+    // Keep parentheses and quotes, because the closing parenthesis of a selector may be attached to an ignored rule.
+    let rest = |line: String| -> String {
+        let words = line.split(' ').map(|word| {
+            let end = word.chars().filter(|c| matches!(c, '(' | ')' | '"'));
+            if is_rule(word) {
+                end.collect()
+            } else {
+                // Holdfast prints `%RW~*` where the oracle prints `~*`, so that the rule parses back correctly. See
+                // docs/compatibility.md.
+                word.replace("%RW~*", "~*")
+            }
+        });
+        words.collect()
+    };
+    let text = |reply: &Reply| reply.lines().into_iter().map(rest).collect::<Vec<_>>();
+    !subject.is_error() && !oracle.is_error() && text(subject) == text(oracle)
+}

@@ -1,0 +1,5 @@
+//! Intentional differences from Redis 8.8.
+
+use super::Entry;
+
+pub(super) const ENTRIES: &[Entry] = &[];

@@ -1,0 +1,32 @@
+//! The servers that the subject can be compared with.
+
+use crate::server::Role;
+
+/// A server whose replies are the reference for a run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum Oracle {
+    /// Redis 7.0.
+    Redis7,
+    /// Redis 8.8.
+    Redis8,
+    /// Valkey 9.1.
+    Valkey9,
+}
+
+/// The servers that know a feature of both Redis 8.8 and Valkey 9.1.
+pub const CURRENT: &[Oracle] = &[Oracle::Redis8, Oracle::Valkey9];
+/// The servers that know a feature of Redis 8.8 alone.
+pub const REDIS8: &[Oracle] = &[Oracle::Redis8];
+/// The servers that know a feature of Valkey 9.1 alone.
+pub const VALKEY9: &[Oracle] = &[Oracle::Valkey9];
+
+impl Oracle {
+    /// Returns the role that starts this server.
+    pub fn role(self) -> Role {
+        match self {
+            Oracle::Redis7 => Role::Oracle,
+            Oracle::Redis8 => Role::Redis8,
+            Oracle::Valkey9 => Role::Valkey9,
+        }
+    }
+}

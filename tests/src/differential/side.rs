@@ -1,0 +1,123 @@
+//! The connections to one of the two servers.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context, Result};
+
+use super::driver::BATCH_COMMANDS;
+use super::pool::Args;
+use super::stream::CONNECTIONS;
+use crate::client::Client;
+use crate::reply::{Reply, encode_command};
+use crate::server::Server;
+
+const SCAN_PAGES: usize = 20_000;
+
+pub(super) struct Side<'a> {
+    server: &'a Server,
+    pub(super) subscriber: Client,
+    pub(super) clients: Vec<Client>,
+    pub(super) control: Client,
+}
+
+impl<'a> Side<'a> {
+    pub(super) fn new(server: &'a Server) -> Result<Side<'a>> {
+        let mut clients = (0..CONNECTIONS)
+            .map(|_| server.connect())
+            .collect::<Result<Vec<_>>>()?;
+        let last = clients.last_mut().context("there is a connection")?;
+        last.command("HELLO 3")?;
+        Ok(Side {
+            server,
+            clients,
+            subscriber: server.connect()?,
+            control: server.connect()?,
+        })
+    }
+
+    pub(super) fn send(&mut self, connection: usize, commands: &[Args]) -> Result<()> {
+        let mut bytes = Vec::new();
+        for args in commands {
+            encode_command(args, &mut bytes);
+        }
+        self.clients[connection]
+            .send_raw(&bytes)
+            .with_context(|| self.log())
+    }
+
+    pub(super) fn receive(&mut self, connection: usize) -> Result<Reply> {
+        self.clients[connection].receive().with_context(|| self.log())
+    }
+
+    fn log(&self) -> String {
+        format!(
+            "{}'s log ends with:\n{}",
+            self.server.binary().path().display(),
+            self.server.log()
+        )
+    }
+}
+
+#[derive(PartialEq)]
+pub(super) enum Scanned {
+    Elements(BTreeSet<Vec<u8>>),
+    Refused(Reply),
+    Endless,
+}
+
+/// Runs a scan to completion. Joins each field with its value and each member with its score, so that they are compared
+/// as pairs.
+pub(super) fn scan_all(client: &mut Client, before: &Args, after: &Args) -> Result<Scanned> {
+    let paired = matches!(before[0].to_ascii_uppercase().as_slice(), b"HSCAN" | b"ZSCAN")
+        && !after
+            .iter()
+            .any(|word| word == b"NOVALUES" || word == b"NOSCORES");
+    let mut cursor = b"0".to_vec();
+    let mut found = BTreeSet::new();
+    for _ in 0..SCAN_PAGES {
+        let mut args = before.clone();
+        args.push(cursor);
+        args.extend(after.iter().cloned());
+        let reply = client.call(&args)?;
+        let Some(page) = reply.elements() else {
+            return Ok(Scanned::Refused(reply));
+        };
+        let [next, elements] = page[..] else {
+            return Ok(Scanned::Refused(reply.clone()));
+        };
+        let bytes: Vec<Vec<u8>> = elements
+            .elements()
+            .unwrap_or_default()
+            .into_iter()
+            .map(|element| {
+                element
+                    .bytes()
+                    .map_or_else(|| format!("{element:?}").into_bytes(), <[u8]>::to_vec)
+            })
+            .collect();
+        found.extend(
+            bytes
+                .chunks(if paired { 2 } else { 1 })
+                .map(|group| group.join(&b" => "[..])),
+        );
+        cursor = next.bytes().context("a cursor is a string")?.to_vec();
+        if cursor == b"0" {
+            return Ok(Scanned::Elements(found));
+        }
+    }
+    Ok(Scanned::Endless)
+}
+
+/// Runs a command on one side's control connection.
+pub(super) fn ask(side: &mut Side<'_>, line: &[&str]) -> Result<Reply> {
+    side.control.call(line).with_context(|| side.log())
+}
+
+/// Pipelines commands on one side's control connection.
+pub(super) fn ask_all(side: &mut Side<'_>, commands: &[Args]) -> Result<Vec<Reply>> {
+    let mut replies = Vec::with_capacity(commands.len());
+    for chunk in commands.chunks(BATCH_COMMANDS) {
+        replies.extend(side.control.pipeline(chunk).with_context(|| side.log())?);
+    }
+    Ok(replies)
+}
