@@ -209,6 +209,16 @@ pub mod events {
     pub const OVERWRITTEN: i64 = 1 << 15;
     /// Keys overwritten with a value of another type (c). Not included in `A`.
     pub const TYPE_CHANGED: i64 = 1 << 16;
+    /// Publish on `__subkeyspace@db__:key` (S).
+    pub const SUBKEYSPACE: i64 = 1 << 24;
+    /// Publish on `__subkeyevent@db__:event` (T).
+    pub const SUBKEYEVENT: i64 = 1 << 25;
+    /// Publish on `__subkeyspaceitem@db__:key\nfield` (I).
+    pub const SUBKEYSPACE_ITEM: i64 = 1 << 26;
+    /// Publish on `__subkeyspaceevent@db__:event|key` (V).
+    pub const SUBKEYSPACE_EVENT: i64 = 1 << 27;
+    /// The channels whose notifications name hash fields.
+    pub const SUBKEYS: i64 = SUBKEYSPACE | SUBKEYEVENT | SUBKEYSPACE_ITEM | SUBKEYSPACE_EVENT;
     /// The classes included in `A`.
     pub const ALL: i64 = GENERIC | STRING | LIST | SET | HASH | ZSET | EXPIRED | EVICTED | STREAM | MODULE;
 }
@@ -227,6 +237,12 @@ const CLASSES: [(u8, i64); 10] = [
     (b'd', events::MODULE),
 ];
 const CHANNELS: [(u8, i64); 2] = [(b'K', events::KEYSPACE), (b'E', events::KEYEVENT)];
+const SUBKEY_CHANNELS: [(u8, i64); 4] = [
+    (b'S', events::SUBKEYSPACE),
+    (b'T', events::SUBKEYEVENT),
+    (b'I', events::SUBKEYSPACE_ITEM),
+    (b'V', events::SUBKEYSPACE_EVENT),
+];
 
 /// Parses event class letters into bits.
 pub fn parse_events(word: &[u8]) -> Result<i64, ValueError> {
@@ -237,7 +253,11 @@ pub fn parse_events(word: &[u8]) -> Result<i64, ValueError> {
         b'o' => Ok(events::OVERWRITTEN),
         b'c' => Ok(events::TYPE_CHANGED),
         letter => {
-            let found = CLASSES.iter().chain(&CHANNELS).find(|(known, _)| known == letter);
+            let found = CLASSES
+                .iter()
+                .chain(&CHANNELS)
+                .chain(&SUBKEY_CHANNELS)
+                .find(|(known, _)| known == letter);
             found.map(|&(_, bit)| bit).ok_or(ValueError::BadEventClass)
         }
     };
@@ -279,6 +299,8 @@ pub fn print_events(bits: i64) -> String {
             text.push(letter);
         }
     }
+    let subkey_channels = SUBKEY_CHANNELS.iter().filter(|(_, bit)| bits & bit != 0);
+    text.extend(subkey_channels.map(|&(letter, _)| char::from(letter)));
     text
 }
 

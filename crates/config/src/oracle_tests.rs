@@ -207,6 +207,7 @@ const ANSWERS_DIFFER: &[(&str, &str)] = &[
         "maxmemory-clients",
         "Redis takes an amount beyond 63 bits for a percentage",
     ),
+    ("notify-keyspace-events", "later versions have more letters"),
     ("oom-score-adj", "the system may refuse the oracle"),
     ("oom-score-adj-values", "the system may refuse the oracle"),
     (

@@ -283,7 +283,7 @@ const VALUES: &[(&str, &str, Result<&str, &str>)] = &[
     (
         "notify-keyspace-events",
         "Kq",
-        Err("Invalid event class character. Use 'Ag$lshzxeKEtmdn'."),
+        Err("Invalid event class character. Use 'Ag$lshzxeKEtmdnocaSTIV'."),
     ),
     ("notify-keyspace-events", "", Ok("")),
     ("oom-score-adj", "relative", Ok("yes")),

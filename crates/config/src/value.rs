@@ -61,7 +61,7 @@ pub enum ValueError {
     LimitClass,
     #[error("Error in hard, soft or soft_seconds setting in buffer limit configuration.")]
     LimitValue,
-    #[error("Invalid event class character. Use 'Ag$lshzxeKEtmdn'.")]
+    #[error("Invalid event class character. Use 'Ag$lshzxeKEtmdnocaSTIV'.")]
     BadEventClass,
     #[error("Invalid oom-score-adj-values, elements must be between -2000 and 2000.")]
     BadOomScore,

@@ -63,6 +63,8 @@ pub struct KeyEvent {
     pub event: Event,
     /// The affected key.
     pub key: Box<[u8]>,
+    /// The affected hash fields. Empty unless [`Effects::want_subkeys`] is set.
+    pub subkeys: Vec<Box<[u8]>>,
 }
 
 /// The reason a key was removed without an explicit command.
@@ -141,6 +143,10 @@ pub struct Effects {
     pub events: Vec<KeyEvent>,
     /// Event classes that have listeners (bits of [`Class`]). Other events are not recorded.
     pub event_mask: u16,
+    /// True if hash events should list the fields that they affect.
+    pub want_subkeys: bool,
+    /// The hash fields that are being changed. Hash events copy this list until the change is complete.
+    pub subkeys: Vec<Box<[u8]>>,
     /// Newly created keys that have blocked clients. Listed in order, as (database, key) pairs.
     pub ready: Vec<(u32, Box<[u8]>)>,
     /// Values to be freed after the locks are released, perhaps by another thread.
@@ -186,6 +192,7 @@ impl Effects {
         one(&mut self.removals, bytes);
         one(&mut self.field_removals, bytes);
         one(&mut self.events, bytes);
+        one(&mut self.subkeys, bytes);
         one(&mut self.ready, bytes);
         one(&mut self.garbage, bytes);
         one(&mut self.touched, bytes);
@@ -208,11 +215,22 @@ impl Effects {
     #[inline]
     pub fn event(&mut self, db: u32, event: Event, key: &[u8]) {
         if self.event_mask & event.0 as u16 != 0 {
-            self.events.push(KeyEvent {
-                db,
-                event,
-                key: key.into(),
-            });
+            self.push_event(db, event, key);
         }
+    }
+
+    #[cold]
+    fn push_event(&mut self, db: u32, event: Event, key: &[u8]) {
+        let subkeys = if event.0 == Class::Hash {
+            self.subkeys.clone()
+        } else {
+            Vec::new()
+        };
+        self.events.push(KeyEvent {
+            db,
+            event,
+            key: key.into(),
+            subkeys,
+        });
     }
 }

@@ -257,6 +257,7 @@ fn set_expiry(
         }
         ctx.reply.int(result);
     }
+    hash.note_fields(changed.iter().copied());
     if changed.is_empty() {
         hash.unchanged();
     } else if over {

@@ -72,6 +72,7 @@ fn hincrby(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     };
     let mut text = itoa::Buffer::new();
     hash.update(field, text.format(sum).as_bytes(), &ctx.limits.hash);
+    hash.note_fields([field]);
     hash.finish(Event(Class::Hash, "hincrby"), 1);
     ctx.done_int(sum)
 }
@@ -106,6 +107,7 @@ fn hincrbyfloat(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     };
     hash.update(field, &sum, &ctx.limits.hash);
     let expires = hash.expiry_ms(field).flatten().is_some();
+    hash.note_fields([field]);
     hash.finish(Event(Class::Hash, "hincrbyfloat"), 1);
     if expires {
         ctx.log

@@ -116,6 +116,7 @@ fn set_all(ctx: &mut Ctx<'_, '_>, args: Args<'_>, command: &'static str) -> Resu
     let new = pairs
         .filter(|(field, value)| hash.set(field, value, limits))
         .count();
+    hash.note_fields(args.pairs(2).map(|(field, _)| field));
     hash.finish(SET, count as u64);
     Ok(new as i64)
 }
@@ -127,6 +128,7 @@ fn hsetnx(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         return ctx.done_int(0);
     }
     hash.set(args.get(2), args.get(3), &ctx.limits.hash);
+    hash.note_fields([args.get(2)]);
     hash.finish(SET, 1);
     ctx.done_int(1)
 }
@@ -135,7 +137,13 @@ fn hdel(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let Some(mut hash) = ctx.data.edit::<Hash>(args.get(1))? else {
         return ctx.done_int(0);
     };
-    let removed = args.from(2).filter(|field| hash.remove(field)).count();
+    let mut removed = 0usize;
+    for field in args.from(2) {
+        if hash.remove(field) {
+            hash.note_fields([field]);
+            removed += 1;
+        }
+    }
     if removed > 0 {
         hash.finish(Event(Class::Hash, "hdel"), removed as u64);
     } else {

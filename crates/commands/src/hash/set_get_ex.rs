@@ -250,6 +250,7 @@ fn hsetex(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         hash.unchanged();
         return ctx.done_int(0);
     }
+    hash.note_fields(pairs.clone().map(|(field, _)| field));
     if over {
         let removed: Vec<&[u8]> = pairs
             .map(|(field, _)| field)
@@ -324,6 +325,7 @@ fn hgetex(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
             changed.push(field);
         }
     }
+    hash.note_fields(changed.iter().copied());
     if changed.is_empty() {
         hash.unchanged();
         return Ok(Outcome::Done);
@@ -365,6 +367,7 @@ fn hgetdel(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
             }
         }
         hash.remove(field);
+        hash.note_fields([field]);
         removed.push(field);
     }
     if removed.is_empty() {

@@ -164,6 +164,7 @@ fn hpersist(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
             }
         });
     }
+    hash.note_fields(changed.iter().copied());
     if changed.is_empty() {
         hash.unchanged();
     } else {

@@ -3,7 +3,7 @@
 //!
 //! Must not know: what commands do, which clients subscribe.
 
-use holdfast_config::Param;
+use holdfast_config::{Param, events};
 use holdfast_storage::effects::{Class, KeyEvent};
 
 use super::Engine;
@@ -12,6 +12,12 @@ impl Engine {
     /// Returns the event classes enabled by `notify-keyspace-events`.
     pub(super) fn event_mask(&self) -> u16 {
         self.notify_flags().map_or(0, |n| n.classes)
+    }
+
+    /// Returns `true` if `notify-keyspace-events` enables notifications that name hash fields.
+    pub(super) fn wants_subkeys(&self) -> bool {
+        let flags = self.config.int(Param::NotifyKeyspaceEvents);
+        flags & events::SUBKEYS != 0 && flags & events::HASH != 0
     }
 
     fn notify_flags(&self) -> Option<Notify> {
@@ -24,7 +30,13 @@ impl Engine {
         if !self.pubsub.is_used() {
             return;
         }
-        for KeyEvent { db, event, key } in events {
+        for key_event @ KeyEvent {
+            db,
+            event,
+            key,
+            subkeys,
+        } in events
+        {
             if notify.keyspace {
                 let channel = [format!("__keyspace@{db}__:").as_bytes(), key].concat();
                 self.pubsub.publish(&channel, event.1.as_bytes());
@@ -33,8 +45,53 @@ impl Engine {
                 self.pubsub
                     .publish(format!("__keyevent@{db}__:{}", event.1).as_bytes(), key);
             }
+            if !subkeys.is_empty() {
+                self.publish_subkeys(key_event);
+            }
         }
     }
+
+    /// Publishes the hash fields of an event, in the formats of Redis 8.8.
+    fn publish_subkeys(
+        &self,
+        KeyEvent {
+            db,
+            event,
+            key,
+            subkeys,
+        }: &KeyEvent,
+    ) {
+        let flags = self.config.int(Param::NotifyKeyspaceEvents);
+        let name = event.1.as_bytes();
+        let fields: Vec<_> = subkeys.iter().map(|field| length_prefixed(field)).collect();
+        let fields = fields.join(&b',');
+        let channel = |kind: &str, rest: &[u8]| [format!("__{kind}@{db}__:").as_bytes(), rest].concat();
+        let pair = |left: &[u8], right: &[u8]| [left, right].join(&b'|');
+        if flags & events::SUBKEYSPACE != 0 {
+            self.pubsub
+                .publish(&channel("subkeyspace", key), &pair(name, &fields));
+        }
+        if flags & events::SUBKEYEVENT != 0 {
+            let message = pair(&length_prefixed(key), &fields);
+            self.pubsub.publish(&channel("subkeyevent", name), &message);
+        }
+        // A newline separates the key from the field, so a key with a newline would be ambiguous.
+        if flags & events::SUBKEYSPACE_ITEM != 0 && !key.contains(&b'\n') {
+            let prefix = channel("subkeyspaceitem", key);
+            for field in subkeys {
+                self.pubsub.publish(&[&prefix[..], field].join(&b'\n'), name);
+            }
+        }
+        if flags & events::SUBKEYSPACE_EVENT != 0 {
+            self.pubsub
+                .publish(&channel("subkeyspaceevent", &pair(name, key)), &fields);
+        }
+    }
+}
+
+/// Formats a name as `length:name`.
+fn length_prefixed(name: &[u8]) -> Vec<u8> {
+    [format!("{}:", name.len()).as_bytes(), name].concat()
 }
 
 /// The flags of `notify-keyspace-events`.
@@ -90,6 +147,7 @@ impl Notify {
                 _ => 0,
             };
         }
-        ((n.keyspace || n.keyevent) && n.classes != 0).then_some(n)
+        let has_channel = text.iter().any(|letter| b"KESTIV".contains(letter));
+        (has_channel && n.classes != 0).then_some(n)
     }
 }

@@ -103,6 +103,7 @@ impl Engine {
         if w.source == Source::Replay {
             w.effects.event_mask = 0;
         }
+        w.effects.want_subkeys = w.effects.event_mask != 0 && self.wants_subkeys();
         w.meter.configure(&self.config, &self.observe);
     }
 

@@ -10,6 +10,7 @@ use crate::effects::{Effects, Event};
 use crate::encoding::table::Pos;
 use crate::keyspace::{Keyspace, Shard};
 use crate::snapshot::SnapshotCut;
+use crate::types::hash::Hash;
 use crate::value::{Kind, ValueMut};
 
 /// A guard for modifying a collection. Release the guard with [`Edit::finish`] or [`Edit::unchanged`]. Both methods
@@ -188,6 +189,16 @@ impl<T: Collection> Edit<'_, T> {
     }
 }
 
+impl Edit<'_, Hash> {
+    /// Adds `fields` to the events of this change. The iterator runs only if subkey notifications are enabled.
+    #[inline]
+    pub fn note_fields<'f>(&mut self, fields: impl IntoIterator<Item = &'f [u8]>) {
+        if self.effects.want_subkeys {
+            self.effects.subkeys.extend(fields.into_iter().map(Box::from));
+        }
+    }
+}
+
 impl<T: Collection> Deref for Edit<'_, T> {
     type Target = T;
     fn deref(&self) -> &T {
@@ -217,6 +228,9 @@ impl<T: Collection> Drop for Edit<'_, T> {
                 "an Edit must be finished or given back as unchanged"
             );
             self.record(None, 1);
+        }
+        if T::KIND == Kind::Hash {
+            self.effects.subkeys.clear();
         }
     }
 }

@@ -73,6 +73,12 @@ impl Data<'_, '_> {
         }
         if hash.all_due(now_ms) {
             self.effects.expired_fields += hash.expiring_len() as u64;
+            if self.effects.want_subkeys {
+                let fields = hash
+                    .iter_all()
+                    .map(|(field, ..)| field.to_vec().into_boxed_slice());
+                self.effects.subkeys.extend(fields);
+            }
             self.remove_silently(db, s, pos, RemovalCause::Emptied, key);
             return None;
         }
@@ -87,18 +93,23 @@ impl Data<'_, '_> {
         shard.touch(db, key);
         note_touched(self.effects, db, key);
         self.effects.expired_fields += fields.len() as u64;
+        if self.effects.want_subkeys {
+            self.effects.subkeys.clone_from(&fields);
+        }
         self.effects.field_removals.push(FieldRemoval {
             db,
             key: key.into(),
             fields,
         });
         self.effects.event(db, HEXPIRED, key);
+        self.effects.subkeys.clear();
         Some((s, pos))
     }
 
     /// Records the events for a hash that was deleted because all its fields expired.
     pub(super) fn tell_emptied(&mut self, db: u32, key: &[u8]) {
         self.effects.event(db, HEXPIRED, key);
+        self.effects.subkeys.clear();
         self.effects.event(db, Event::DEL, key);
     }
 }
