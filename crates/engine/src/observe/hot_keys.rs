@@ -136,7 +136,7 @@ pub struct Report {
     pub active: bool,
     /// The options that tracking was started with.
     pub request: Request,
-    /// Totals for all commands.
+    /// Totals for all commands that have keys.
     pub all: Totals,
     /// Totals for commands on the selected slots.
     pub selected: Totals,
@@ -255,6 +255,9 @@ impl HotKeys {
 
 impl HotKeysSession {
     fn count(&mut self, cost: Cost, keys: &[(&[u8], u16)]) {
+        if keys.is_empty() {
+            return;
+        }
         self.all.add(cost);
         let slots = &self.request.slots;
         let wanted = |slot: &u16| slots.is_empty() || slots.binary_search(slot).is_ok();
@@ -367,7 +370,7 @@ mod tests {
         hot.add(cost, &[], || (0, 0));
         let report = hot.report((0, 0)).unwrap();
         let nanos = [report.all, report.selected, report.sampled].map(|totals| totals.nanos);
-        assert_eq!(nanos, [50, 30, 10]);
+        assert_eq!(nanos, [40, 30, 10]);
     }
 
     #[test]

@@ -1,19 +1,19 @@
 //! HOTKEYS: <https://redis.io/commands/hotkeys>. Counting is implemented in [`holdfast_engine::observe::hot_keys`].
 
-use std::time::Duration;
+mod options;
 
-use holdfast_commands::args::{ArgCursor, Args};
-use holdfast_commands::error::CmdError;
+use holdfast_commands::args::Args;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
-use holdfast_config::Param;
+use holdfast_consensus::SLOTS;
 use holdfast_engine::observe::cpu_ms;
-use holdfast_engine::observe::hot_keys::{MAX_REQUESTED_KEYS, Report, Request};
+use holdfast_engine::observe::hot_keys::{Report, Request};
 use holdfast_engine::session::Flow;
 use holdfast_resp::Reply;
 
 use super::{Call, ServerCommand, ServerError, ServerResult, help};
 use crate::commands::Action;
+use crate::server::Server;
 
 /// The commands declared in this module.
 pub const COMMANDS: &[&ServerCommand] = &[
@@ -94,7 +94,7 @@ const HOTKEYS_RESET: ServerCommand = ServerCommand {
     run: Action::Server(|call, _| {
         if !call.server.engine.observe.hot_keys.reset(cpu_ms()) {
             return Err(ServerError::new(
-                "ERR hotkeys tracking is in progress, stop it first",
+                "ERR hotkey tracking session in progress, stop tracking first",
             ));
         }
         call.ok()
@@ -146,7 +146,8 @@ const HOTKEYS_STOP: ServerCommand = ServerCommand {
     run: Action::Server(|call, _| {
         let observe = &call.server.engine.observe;
         if !observe.hot_keys.stop(cpu_ms()) {
-            return Err(ServerError::new("ERR hotkeys tracking is not in progress"));
+            call.w.reply.null();
+            return Ok(Flow::Continue);
         }
         observe.changed();
         call.w.refresh();
@@ -154,97 +155,60 @@ const HOTKEYS_STOP: ServerCommand = ServerCommand {
     }),
 };
 
-/// Default number of keys reported per metric.
-const COUNT: u64 = 10;
-/// Maximum tracking duration, in seconds.
-const MAX_DURATION_SECS: u64 = 1_000_000;
-const SLOTS: u64 = 16384;
-
 fn start(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
-    let request = parse(args)?;
-    let server = call.server;
-    if !request.slots.is_empty() && !server.engine.config.flag(Param::ClusterEnabled) {
-        return Err(ServerError::new("ERR SLOTS cannot be used without cluster mode"));
-    }
-    if !server
-        .engine
-        .observe
-        .hot_keys
-        .start(request, call.w.now_ms, cpu_ms())
+    let request = options::parse(args, call.server.cluster.get().is_some())?;
+    let local = local_slots(call.server);
+    if let Some(slot) = request
+        .slots
+        .iter()
+        .find(|slot| local.binary_search(slot).is_err())
     {
-        return Err(ServerError::new("ERR hotkeys tracking is in progress already"));
+        return Err(ServerError(format!("ERR slot {slot} not handled by this node")));
     }
-    server.engine.observe.changed();
+    let observe = &call.server.engine.observe;
+    if !observe.hot_keys.start(request, call.w.now_ms, cpu_ms()) {
+        return Err(ServerError::new(
+            "ERR hotkey tracking session already in progress",
+        ));
+    }
+    observe.changed();
     call.w.refresh();
     call.ok()
 }
 
-fn parse(args: Args<'_>) -> Result<Request, ServerError> {
-    let mut words = args.cursor(2);
-    if !words.accept("METRICS") {
-        return Err(ServerError::new("ERR METRICS parameter is required"));
-    }
-    let metrics = number(&mut words, "METRICS count", 1, 2)?;
-    let mut request = Request {
-        count: COUNT,
-        sample: 1,
-        ..Request::default()
-    };
-    for _ in 0..metrics {
-        let metric = if words.accept("CPU") {
-            &mut request.cpu
-        } else if words.accept("NET") {
-            &mut request.net
-        } else {
-            return Err(ServerError::new(
-                "ERR METRICS count must match the number of metrics (CPU, NET)",
-            ));
-        };
-        if std::mem::replace(metric, true) {
-            return Err(ServerError::new("ERR METRICS takes each of CPU and NET once"));
-        }
-    }
-    while words.left() > 0 {
-        if words.accept("COUNT") {
-            request.count = number(&mut words, "COUNT", 1, MAX_REQUESTED_KEYS)?;
-        } else if words.accept("DURATION") {
-            request.duration = match number(&mut words, "DURATION", 0, MAX_DURATION_SECS)? {
-                0 => None,
-                seconds => Some(Duration::from_secs(seconds)),
-            };
-        } else if words.accept("SAMPLE") {
-            request.sample = number(&mut words, "SAMPLE ratio", 1, i64::MAX as u64)?;
-        } else if words.accept("SLOTS") {
-            for _ in 0..number(&mut words, "SLOTS count", 1, SLOTS)? {
-                let slot = number(&mut words, "SLOTS slot", 0, SLOTS - 1)? as u16;
-                match request.slots.binary_search(&slot) {
-                    Ok(_) => return Err(ServerError::new("ERR SLOTS takes each slot once")),
-                    Err(at) => request.slots.insert(at, slot),
-                }
-            }
-        } else {
-            return Err(CmdError::Syntax.into());
-        }
-    }
-    Ok(request)
-}
-
-fn number(words: &mut ArgCursor<'_>, what: &str, least: u64, most: u64) -> Result<u64, ServerError> {
-    let number = words.int().ok().and_then(|number| u64::try_from(number).ok());
-    number
-        .filter(|number| (least..=most).contains(number))
-        .ok_or_else(|| ServerError(format!("ERR {what} must be between {least} and {most}")))
+/// Returns the slots that this node serves, in ascending order. A standalone server serves all slots.
+fn local_slots(server: &Server) -> Vec<u16> {
+    let view = server.cluster.get().map(|cluster| cluster.view());
+    (0..SLOTS)
+        .filter(|slot| view.as_ref().is_none_or(|view| view.group_owns(*slot)))
+        .collect()
 }
 
 fn get(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     match call.server.engine.observe.hot_keys.report(cpu_ms()) {
         None => call.w.reply.null(),
-        Some(report) => write(&mut call.w.reply, &report),
+        Some(report) => {
+            call.w.reply.array(1);
+            write(&mut call.w.reply, &report, &local_slots(call.server));
+        }
     }
     Ok(Flow::Continue)
 }
 
-fn write(reply: &mut Reply, report: &Report) {
+/// Writes sorted slots as ranges. A range is `[first, last]`, or `[slot]` for a single slot.
+fn write_ranges(reply: &mut Reply, slots: &[u16]) {
+    let ranges: Vec<_> = slots.chunk_by(|a, b| a + 1 == *b).collect();
+    reply.array(ranges.len());
+    for range in ranges {
+        reply.array(range.len().min(2));
+        reply.int(range[0].into());
+        if let [_, .., last] = *range {
+            reply.int(last.into());
+        }
+    }
+}
+
+fn write(reply: &mut Reply, report: &Report, local_slots: &[u16]) {
     let Request {
         cpu,
         net,
@@ -262,8 +226,7 @@ fn write(reply: &mut Reply, report: &Report) {
     int(reply, "tracking-active", u64::from(report.active));
     int(reply, "sample-ratio", *sample);
     reply.bulk(b"selected-slots");
-    reply.array(slots.len());
-    slots.iter().for_each(|slot| reply.int(i64::from(*slot)));
+    write_ranges(reply, if slots.is_empty() { local_slots } else { slots });
     if !slots.is_empty() {
         if *sample > 1 {
             int(
@@ -338,7 +301,7 @@ mod tests {
         let mut desk = Desk::new();
         let (mut s, mut other) = (desk.session(), desk.session());
         assert_eq!(desk.run(&mut s, "HOTKEYS GET"), "$-1 ");
-        assert!(desk.run(&mut s, "HOTKEYS STOP").starts_with("-ERR"));
+        assert_eq!(desk.run(&mut s, "HOTKEYS STOP"), "$-1 ");
         assert_eq!(
             desk.run(&mut s, "HOTKEYS START METRICS 2 CPU NET COUNT 2\nGET hot"),
             "+OK $-1 "
@@ -366,14 +329,13 @@ mod tests {
         let mut s = desk.session();
         for (words, text) in [
             ("", "METRICS parameter"),
-            (" METRICS 3 CPU NET", "between 1 and 2"),
-            (" METRICS 2 CPU", "count must match"),
+            (" METRICS 3 CPU NET", "> 0 and <= 2"),
+            (" METRICS 2 CPU", "does not match"),
             (" METRICS 2 CPU CPU", "once"),
             (" METRICS 1 CPU COUNT 65", "between 1 and 64"),
-            (" METRICS 1 CPU COUNT", "between 1 and 64"),
+            (" METRICS 1 CPU COUNT", "syntax"),
             (" METRICS 1 CPU SAMPLE 0", "SAMPLE ratio"),
             (" METRICS 1 CPU DURATION -1", "DURATION"),
-            (" METRICS 1 CPU SLOTS 2 5 5", "once"),
             (" METRICS 1 CPU SLOTS 1 5", "cluster"),
             (" METRICS 1 CPU NOSUCH", "syntax"),
         ] {
