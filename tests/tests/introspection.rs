@@ -29,6 +29,8 @@ const EXPLAINED: &[(&str, &str)] = &[
     ("bzpopmax", "7.2 allows it in scripts, where it does not block"),
     ("bzpopmin", "7.2 allows it in scripts, where it does not block"),
     ("wait", "7.2 allows it in scripts; it blocks, so it is flagged so"),
+    ("bgsave", "Valkey 8.1 adds CANCEL"),
+    ("shutdown", "Valkey 9 adds SAFE and FAILOVER"),
     ("zrank", "WITHSCORE is of 7.2"),
     ("zrevrank", "WITHSCORE is of 7.2"),
     ("quit", "deprecated since 7.2"),

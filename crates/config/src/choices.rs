@@ -97,6 +97,8 @@ pub const SHUTDOWN_ON_SIGNAL: &[Choice] = &[
     choice("nosave", SHUTDOWN_NOSAVE),
     choice("now", SHUTDOWN_NOW),
     choice("force", SHUTDOWN_FORCE),
+    choice("safe", SHUTDOWN_SAFE),
+    choice("failover", SHUTDOWN_FAILOVER),
 ];
 /// Save even without save points.
 pub const SHUTDOWN_SAVE: i64 = 1;
@@ -106,3 +108,7 @@ pub const SHUTDOWN_NOSAVE: i64 = 2;
 pub const SHUTDOWN_NOW: i64 = 4;
 /// Shut down even if saving fails.
 pub const SHUTDOWN_FORCE: i64 = 8;
+/// Refuse to shut down while this node is the primary for any slot.
+pub const SHUTDOWN_SAFE: i64 = 16;
+/// Hand this node's slots over to a replica first.
+pub const SHUTDOWN_FAILOVER: i64 = 32;

@@ -316,7 +316,7 @@ const VALUES: &[(&str, &str, Result<&str, &str>)] = &[
     (
         "shutdown-on-sigint",
         "",
-        Err("argument(s) must be one of the following: default, save, nosave, now, force"),
+        Err("argument(s) must be one of the following: default, save, nosave, now, force, safe, failover"),
     ),
     (
         "shutdown-on-sigint",

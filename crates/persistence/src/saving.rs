@@ -104,7 +104,7 @@ pub enum NotSaved {
     /// A disk error occurred or the snapshot was aborted. Holds a message for the server log.
     #[error("{0}")]
     Failed(String),
-    /// The save was cancelled for shutdown.
+    /// The save was cancelled by BGSAVE CANCEL or a shutdown.
     #[error("the save was cancelled")]
     Stopped,
 }

@@ -172,6 +172,17 @@ impl Snapshots {
         }
     }
 
+    /// Cancels the running snapshot if it is a background save. Returns `true` if it was.
+    pub fn cancel_background_save(&self) -> bool {
+        // Hold the lock, so that the cancellation cannot affect the next snapshot.
+        let running = self.running.lock();
+        let is_saving = matches!(*running, Some((Purpose::BackgroundSave, _)));
+        if is_saving {
+            self.cancel();
+        }
+        is_saving
+    }
+
     /// Cancels the running snapshot. The scan stops before its next batch of keys.
     pub fn cancel(&self) {
         self.cancelled.store(true, Ordering::Relaxed);

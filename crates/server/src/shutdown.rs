@@ -72,6 +72,10 @@ pub struct ShutdownOptions {
     pub now: bool,
     /// Whether to exit even if the save fails.
     pub force: bool,
+    /// Whether to keep running if this node is the primary for any slot. `force` overrides this.
+    pub safe: bool,
+    /// Whether to hand the slots over to a replica even with `now` or `safe`.
+    pub failover: bool,
 }
 
 impl Shutdown {
@@ -146,14 +150,15 @@ pub fn prepare(server: &Arc<Server>, options: ShutdownOptions) -> bool {
     // Do not wait for replicas if this is a SHUTDOWN NOSAVE during a busy script. Operators use that command to stop a
     // runaway script, and the wait would block on the script's locks.
     let is_way_out = options.save == Some(false) && server.engine.scripts.busy.text().is_some();
-    let fails_over = || {
-        let time = timeout(server).min(failover_time(&server.engine.config));
-        server
-            .cluster
-            .get()
-            .is_some_and(|cluster| failover::before_shutdown(cluster, Instant::now() + time))
-    };
-    if !options.now && !is_way_out && !fails_over() && !wait_for_replicas(server) {
+    let must_have_no_slots = options.safe && !options.force;
+    let may_hand_over = options.failover || !(options.now || must_have_no_slots && serves_slots(server));
+    let is_replaced = may_hand_over && !is_way_out && hand_over(server, options);
+    if must_have_no_slots && serves_slots(server) {
+        tracing::warn!("This node is a primary with slots, so a safe shutdown is not possible. Can't exit.");
+        server.shutdown.give_up(server);
+        return false;
+    }
+    if !options.now && !is_way_out && !is_replaced && !wait_for_replicas(server) {
         return false;
     }
     let saved = save_before_shutdown(server, options.save);
@@ -163,6 +168,31 @@ pub fn prepare(server: &Arc<Server>, options: ShutdownOptions) -> bool {
     server.engine.hold_writes(WritePause::Shutdown, false);
     server.shutdown.give_up(server);
     false
+}
+
+/// Hands this node's slots and Raft leadership over to other nodes. Returns `true` if a replica took over.
+fn hand_over(server: &Server, options: ShutdownOptions) -> bool {
+    let failover_time = failover_time(&server.engine.config);
+    let time = if options.failover {
+        timeout(server).max(failover_time)
+    } else {
+        timeout(server).min(failover_time)
+    };
+    server
+        .cluster
+        .get()
+        .is_some_and(|cluster| failover::before_shutdown(cluster, Instant::now() + time))
+}
+
+/// Returns `true` if this node is the primary for at least one cluster slot.
+fn serves_slots(server: &Server) -> bool {
+    server.cluster.get().is_some_and(|cluster| {
+        let view = cluster.view();
+        view.is_primary()
+            && view
+                .my_node_group()
+                .is_some_and(|group| view.state.has_slots(group.id))
+    })
 }
 
 /// Returns `shutdown-timeout` as a duration.

@@ -6,7 +6,8 @@ use std::sync::atomic::Ordering;
 
 use anyhow::{Context, bail};
 use holdfast_config::{
-    Config, LogLevel, Param, SHUTDOWN_FORCE, SHUTDOWN_NOSAVE, SHUTDOWN_NOW, SHUTDOWN_SAVE,
+    Config, LogLevel, Param, SHUTDOWN_FAILOVER, SHUTDOWN_FORCE, SHUTDOWN_NOSAVE, SHUTDOWN_NOW, SHUTDOWN_SAFE,
+    SHUTDOWN_SAVE,
 };
 use holdfast_engine::registry::Registry;
 use holdfast_engine::{REDIS_VERSION, VERSION, acl, logging, memory, reclaim};
@@ -328,6 +329,8 @@ async fn prepare_shutdown(server: &Arc<Server>, why: ShutdownCause) -> bool {
         },
         now: flags & SHUTDOWN_NOW != 0,
         force: flags & SHUTDOWN_FORCE != 0,
+        safe: flags & SHUTDOWN_SAFE != 0,
+        failover: flags & SHUTDOWN_FAILOVER != 0,
     };
     if !server.shutdown.begin(server, None) {
         return false; // the thread that started the shutdown completes it

@@ -33,6 +33,8 @@ const SHUTDOWN: ServerCommand = ServerCommand {
             .opt(),
             Arg::word("now", "NOW").opt().since("7.0.0"),
             Arg::word("force", "FORCE").opt().since("7.0.0"),
+            Arg::word("safe", "SAFE").opt().since("9.0.0"),
+            Arg::word("failover", "FAILOVER").opt().since("9.0.0"),
             Arg::word("abort", "ABORT").opt().since("7.0.0"),
         ],
         ..Spec::DEFAULT
@@ -58,12 +60,15 @@ const TIME: ServerCommand = ServerCommand {
 /// Handles SHUTDOWN. Saves first if SAVE is given, or if save points are configured and NOSAVE is not given.
 fn shutdown(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let (mut save, mut nosave, mut now, mut force, mut abort) = (false, false, false, false, false);
+    let (mut safe, mut failover) = (false, false);
     for word in args.from(1) {
         let flag = match word.to_ascii_uppercase().as_slice() {
             b"SAVE" => &mut save,
             b"NOSAVE" => &mut nosave,
             b"NOW" => &mut now,
             b"FORCE" => &mut force,
+            b"SAFE" => &mut safe,
+            b"FAILOVER" => &mut failover,
             b"ABORT" => &mut abort,
             _ => return Err(CmdError::Syntax.into()),
         };
@@ -73,6 +78,11 @@ fn shutdown(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         return Err(CmdError::Syntax.into());
     }
     let server = Arc::clone(call.server);
+    if failover && server.cluster.get().is_none() {
+        return Err(ServerError::new(
+            "ERR SHUTDOWN FAILOVER is only supported in cluster mode.",
+        ));
+    }
     if abort {
         return match server.shutdown.abort(&server) {
             true => call.ok(),
@@ -92,6 +102,8 @@ fn shutdown(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         },
         now,
         force,
+        safe,
+        failover,
     };
     server.engine.stats.add(call.w.id, &mut call.w.counters);
     if tokio::runtime::Handle::try_current().is_err() {

@@ -61,7 +61,14 @@ const BGSAVE: ServerCommand = ServerCommand {
         since: "1.0.0",
         summary: "Begins to write the data to the snapshot file.",
         complexity: "O(1)",
-        args: &[Arg::word("schedule", "SCHEDULE").opt().since("3.2.2")],
+        args: &[Arg::one_of(
+            "operation",
+            &[
+                Arg::word("schedule", "SCHEDULE").since("3.2.2"),
+                Arg::word("cancel", "CANCEL").since("8.1.0"),
+            ],
+        )
+        .opt()],
         ..Spec::DEFAULT
     },
     run: Action::Server(bgsave),
@@ -131,6 +138,7 @@ fn bgsave(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let schedule = match args.len() {
         1 => false,
         2 if args.is(1, "SCHEDULE") => true,
+        2 if args.is(1, "CANCEL") => return cancel_bgsave(call),
         _ => return Err(CmdError::Syntax.into()),
     };
     count_changes(call);
@@ -155,6 +163,22 @@ fn bgsave(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         }
         None => return Err(ServerError::new(format!("ERR {}", saving::SNAPSHOT_BUSY_ERROR))),
     }
+    Ok(Flow::Continue)
+}
+
+/// Cancels the running background save, or else the scheduled one. The previous RDB file stays in place.
+fn cancel_bgsave(call: &mut Call<'_, '_>) -> ServerResult {
+    let persistence = &call.server.persistence;
+    let status = if persistence.snapshots.cancel_background_save() {
+        "Background saving cancelled"
+    } else if persistence.saving.scheduled.swap(false, Ordering::Relaxed) {
+        "Scheduled background saving cancelled"
+    } else {
+        return Err(ServerError::new(
+            "ERR Background saving is currently not in progress or scheduled",
+        ));
+    };
+    call.w.reply.simple(status);
     Ok(Flow::Continue)
 }
 
