@@ -65,6 +65,7 @@ choices! {
 paths! {
     aclfile => Aclfile,
     encryption_key_file => EncryptionKeyFile,
+    logfile => Logfile,
 }
 
 impl Config {
@@ -91,6 +92,13 @@ impl Config {
     /// Returns the host and port of the primary.
     pub fn replicaof(&self) -> Option<(String, u16)> {
         composite::replicaof(&self.text(Param::Replicaof))
+    }
+
+    /// Returns the entry of `oom-score-adj-values` for a primary or a replica.
+    pub fn oom_score(&self, is_replica: bool) -> i32 {
+        let values = self.text(Param::OomScoreAdjValues);
+        let value = values.split(|byte| *byte == b' ').nth(is_replica.into());
+        value.and_then(super::value::strict_integer).unwrap_or(0) as i32
     }
 
     /// Returns the configured save points.

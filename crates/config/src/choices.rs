@@ -41,7 +41,11 @@ choices! {
     /// Which clients may use a protected command.
     Guard { No = "no", Yes = "yes", Local = "local" }
     /// The minimum severity that is logged.
-    LogLevel { Debug = "debug", Verbose = "verbose", Notice = "notice", Warning = "warning" }
+    LogLevel { Debug = "debug", Verbose = "verbose", Notice = "notice", Warning = "warning", Nothing = "nothing" }
+    /// The format of a log line.
+    LogFormat { Legacy = "legacy", Logfmt = "logfmt", Json = "json" }
+    /// The format of the time in a log line.
+    LogTimestampFormat { Legacy = "legacy", Iso8601 = "iso8601", Milliseconds = "milliseconds" }
     /// The eviction policy used when `maxmemory` is reached.
     MaxmemoryPolicy {
         VolatileLru = "volatile-lru", VolatileLfu = "volatile-lfu", VolatileRandom = "volatile-random",
@@ -87,8 +91,10 @@ pub const OOM_SCORE_ADJ: &[Choice] = &[
     choice("no", 0),
     choice("yes", 1),
     choice("relative", 1),
-    choice("absolute", 2),
+    choice("absolute", OOM_SCORE_ABSOLUTE),
 ];
+/// The code of `oom-score-adj absolute`.
+pub const OOM_SCORE_ABSOLUTE: i64 = 2;
 
 /// Flags of `shutdown-on-sigint` and `shutdown-on-sigterm`.
 pub const SHUTDOWN_ON_SIGNAL: &[Choice] = &[

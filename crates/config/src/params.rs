@@ -50,9 +50,7 @@ const NO_DEFRAG: &str = "the allocator offers no active defragmentation";
 const NO_GOSSIP: &str = "the cluster has no gossip";
 const NO_REHASH: &str = "tables grow in small steps and are never rehashed as a whole";
 const ALWAYS_LAZY: &str = "large values are always freed in the background";
-const NO_OOM_SCORE: &str = "the server does not change its OOM score";
 const NO_REPLICA_MIGRATION: &str = "replicas never move to another primary automatically";
-const NO_SYSLOG: &str = "logging to syslog is not supported";
 const BY_RUSTLS: &str = "the TLS library controls this";
 
 macro_rules! table {
@@ -270,6 +268,8 @@ table! {
         "Maximum fields in a listpack-encoded hash.").alias("hash-max-ziplist-entries");
     HashMaxListpackValue => Directive::new("hash-max-listpack-value", memory(0), "64",
         "Maximum bytes per field or value in a listpack-encoded hash.").alias("hash-max-ziplist-value");
+    HideUserDataFromLog => Directive::new("hide-user-data-from-log", Bool, "no",
+        "Keep keys and values out of the log. Output of DEBUG and of scripts is not affected.");
     HllSparseMaxBytes => Directive::new("hll-sparse-max-bytes", memory(0), "3000",
         "Maximum bytes of a sparse HyperLogLog.");
     Hz => Directive::new("hz", NATURAL, "10", "Background task runs per second, 1 to 500.");
@@ -328,6 +328,10 @@ table! {
     LocaleCollate => Directive::new("locale-collate", Text, "",
         "Collation locale for SORT ALPHA; empty uses the environment's locale.")
         .ignored("SORT ALPHA compares bytes");
+    LogFormat => Directive::new("log-format", Choice(LogFormat::CHOICES), "legacy",
+        "Format of log lines.");
+    LogTimestampFormat => Directive::new("log-timestamp-format", Choice(LogTimestampFormat::CHOICES), "legacy",
+        "Format of times in the log: local time, local time with its UTC offset, or Unix time.");
     Logfile => Directive::new("logfile", Text, "", "Log file; empty logs to standard output.").fixed();
     Loglevel => Directive::new("loglevel", Choice(LogLevel::CHOICES), "notice",
         "Minimum severity of logged messages.");
@@ -364,11 +368,9 @@ table! {
         "Keyspace notifications to publish. K and E select the channels, the other letters select event \
          classes, and A stands for most classes.");
     OomScoreAdj => Directive::new("oom-score-adj", Choice(OOM_SCORE_ADJ), "no",
-        "Let the server adjust its score for the kernel's OOM killer.")
-        .ignored(NO_OOM_SCORE);
+        "Let the server adjust its score for the kernel's OOM killer.");
     OomScoreAdjValues => Directive::new("oom-score-adj-values", DirectiveKind::OomScores, "0 200 800",
-        "OOM scores for a primary, a replica and a background child.")
-        .ignored(NO_OOM_SCORE);
+        "OOM scores for a primary, a replica and a child process. Holdfast has no child processes.");
     Pidfile => Directive::new("pidfile", Text, "",
         "Process ID file. If empty, daemonize uses a default path.").fixed();
     Port => Directive::new("port", PORT, "6379", "TCP port; 0 disables it.");
@@ -487,13 +489,10 @@ table! {
         "Maximum entries per stream node; 0 means no limit.");
     Supervised => Directive::new("supervised", Choice(Supervised::CHOICES), "no",
         "Service manager to notify when the server is ready.").fixed();
-    SyslogEnabled => Directive::new("syslog-enabled", Bool, "no", "Log to the system log as well.").fixed()
-        .ignored(NO_SYSLOG);
+    SyslogEnabled => Directive::new("syslog-enabled", Bool, "no", "Log to the system log as well.").fixed();
     SyslogFacility => Directive::new("syslog-facility", Choice(SyslogFacility::CHOICES), "local0",
-        "Facility in the system log.").fixed()
-        .ignored(NO_SYSLOG);
-    SyslogIdent => Directive::new("syslog-ident", Text, "redis", "Name in the system log.").fixed()
-        .ignored(NO_SYSLOG);
+        "Facility in the system log.").fixed();
+    SyslogIdent => Directive::new("syslog-ident", Text, "redis", "Name in the system log.").fixed();
     TcpBacklog => Directive::new("tcp-backlog", NATURAL, "511",
         "Maximum connections waiting to be accepted.").fixed();
     TcpKeepalive => Directive::new("tcp-keepalive", NATURAL, "300",

@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 
 use holdfast_resp::Frame;
+use holdfast_storage::user_data;
 
 use crate::client::Clients;
 use crate::registry::{CommandEntry, Registry};
@@ -113,7 +114,7 @@ impl Activity {
         let len = progress.len.load(Relaxed);
         let key: Vec<u8> = words.take(len).collect();
         let more = if len > KEY_BYTES { "..." } else { "" };
-        let key = key.escape_ascii();
+        let key = user_data::redact(key.escape_ascii());
         format!("'{name}' of client id={client} addr={addr}, first key \"{key}{more}\"")
     }
 }

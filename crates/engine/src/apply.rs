@@ -19,6 +19,7 @@ use holdfast_commands::args::Args;
 use holdfast_commands::spec::Flags;
 use holdfast_resp::{Frame, OwnedFrame, Proto, parse_i64};
 use holdfast_storage::keyspace::{Keyspace, Locked, ShardSet};
+use holdfast_storage::user_data;
 
 use crate::acl::Acl;
 use crate::client::Client;
@@ -502,7 +503,10 @@ impl Applier {
         let result = match reply.first() {
             Some(b'-' | b'!') => {
                 let text = reply.split(|b| *b == b'\r').next().unwrap_or_default();
-                Err(failed(entry.spec.name, &String::from_utf8_lossy(&text[1..])))
+                Err(failed(
+                    entry.spec.name,
+                    &user_data::redact(String::from_utf8_lossy(&text[1..])),
+                ))
             }
             Some(_) | None => Ok(()),
         };

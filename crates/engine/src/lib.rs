@@ -26,7 +26,6 @@ pub mod crash;
 mod engine;
 pub mod execute;
 pub mod gate;
-pub mod logging;
 pub mod memory;
 pub mod observe;
 pub mod pubsub;

@@ -40,6 +40,9 @@ const JOBS: &[(&str, u32, Job)] = &[
     }),
     ("client-memory", 1, client_memory),
     ("rates", 1, rates),
+    ("oom-score", 0, |cron, _| {
+        cron.server.update_oom_score();
+    }),
     ("tracking", 1, tracking),
     ("cluster", 1, |cron, w| {
         cron.in_cluster(|cluster| react::cron(cluster, w))

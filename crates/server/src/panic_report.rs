@@ -5,6 +5,7 @@ use std::panic::PanicHookInfo;
 use std::sync::{Arc, OnceLock, Weak};
 
 use holdfast_engine::crash;
+use holdfast_storage::user_data;
 
 use crate::server::Server;
 use crate::watchdog;
@@ -37,9 +38,10 @@ impl Drop for AbortOnPanic {
 fn report(panic: &PanicHookInfo<'_>) {
     let payload = panic.payload();
     let message = match (payload.downcast_ref::<&str>(), payload.downcast_ref::<String>()) {
-        (Some(text), _) => text,
-        (_, Some(text)) => text.as_str(),
-        (None, None) => "no message",
+        (Some(text), _) => (*text).to_owned(),
+        // A formatted message may contain keys or values.
+        (_, Some(text)) => user_data::redact(text.as_str()),
+        (None, None) => "no message".to_owned(),
     };
     let thread = std::thread::current();
     let name = thread.name().unwrap_or("without a name");

@@ -12,6 +12,8 @@ use holdfast_engine::client::Client;
 use holdfast_engine::session::Session;
 use holdfast_engine::{Engine, memory};
 use holdfast_persistence::{DiskOptions, Persistence};
+use holdfast_process::oom_score::OomScore;
+use holdfast_process::supervisor::Supervisor;
 use holdfast_replication::Replication;
 use holdfast_storage::effects::Garbage;
 use parking_lot::Mutex;
@@ -36,6 +38,10 @@ pub struct Server {
     pub cluster: OnceLock<Arc<Cluster>>,
     /// The shutdown that is in progress, if any.
     pub(crate) shutdown: Shutdown,
+    /// The service manager that started the process.
+    pub(crate) supervisor: Supervisor,
+    /// The process's score for the OOM killer.
+    oom_score: OomScore,
     /// An extra worker for new connections. It is started when a script blocks the regular workers.
     pub(crate) spare: OnceLock<WorkerHandle>,
     /// The rates that INFO shows.
@@ -56,6 +62,8 @@ impl Server {
             let persistence = Persistence::new(&engine, commands.clone(), disk);
             Self {
                 replication: Replication::new(&persistence),
+                supervisor: Supervisor::detect(&engine.config),
+                oom_score: OomScore::default(),
                 engine,
                 persistence,
                 cluster: OnceLock::new(),
@@ -71,6 +79,14 @@ impl Server {
     /// Creates the session of a new client.
     pub fn session(self: &Arc<Self>, client: Arc<Client>) -> Session {
         Session::new(Arc::clone(&self.engine), Arc::<Self>::downgrade(self), client)
+    }
+
+    /// Applies `oom-score-adj` for the current role. Logs the error and returns `false` if the system refuses.
+    pub(crate) fn update_oom_score(&self) -> bool {
+        self.oom_score
+            .update(&self.engine.config, self.engine.role.is_replica())
+            .inspect_err(|error| tracing::warn!(%error, "Failed to set oom_score_adj"))
+            .is_ok()
     }
 
     /// Resets the statistics (CONFIG RESETSTAT).

@@ -10,8 +10,10 @@ use holdfast_config::{
     SHUTDOWN_SAVE,
 };
 use holdfast_engine::registry::Registry;
-use holdfast_engine::{REDIS_VERSION, VERSION, acl, logging, memory, reclaim};
+use holdfast_engine::{REDIS_VERSION, VERSION, acl, memory, reclaim};
 use holdfast_persistence::{DiskOptions, aof, encryption, leftovers, saving};
+use holdfast_process::logging;
+use holdfast_process::supervisor::Supervisor;
 use holdfast_replication::replica;
 use holdfast_storage::keyspace::ShardSet;
 use holdfast_wire::bind::{self, Listening};
@@ -44,7 +46,8 @@ pub enum ExitReason {
 pub fn run(config: Config) -> anyhow::Result<ExitReason> {
     let dir = text(&config, Param::Dir);
     std::env::set_current_dir(&dir).with_context(|| format!("Can't chdir to '{dir}'"))?;
-    if config.flag(Param::Daemonize) {
+    // A service manager tracks the process that it started, so that process must not fork.
+    if config.flag(Param::Daemonize) && Supervisor::detect(&config) == Supervisor::None {
         daemonize::Daemonize::new()
             .working_directory(&dir)
             .umask(own_umask())
@@ -53,14 +56,14 @@ pub fn run(config: Config) -> anyhow::Result<ExitReason> {
     }
     let logfile = text(&config, Param::Logfile);
     let level = LogLevel::from_code(config.int(Param::Loglevel));
-    logging::start(&logfile, level).with_context(|| format!("Can't open the log file {logfile}"))?;
+    logging::start(&config).with_context(|| format!("Can't open the log file {logfile}"))?;
     panic_report::install();
     banner(&config);
     match serve(config) {
         Ok(()) => Ok(ExitReason::Asked),
         Err(error) => {
             tracing::error!("{}. Exiting.", format!("{error:#}").trim_end_matches('.'));
-            if logfile.is_empty() {
+            if logfile.is_empty() && level != LogLevel::Nothing {
                 Ok(ExitReason::Failed)
             } else {
                 Err(error)
@@ -77,6 +80,7 @@ fn serve(config: Config) -> anyhow::Result<()> {
     let threads = config.int(Param::IoThreads).max(1) as usize;
     let (server, garbage) = Server::new(config, threads, DiskOptions::default());
     panic_report::watch(&server);
+    server.supervisor.starting(&server.engine.config);
     // Set the loading flag before any thread starts. Otherwise an AOF rewrite could run on the still empty keyspace and
     // replace the AOF with an empty file.
     server.engine.set_loading(true);
@@ -151,6 +155,7 @@ fn serve(config: Config) -> anyhow::Result<()> {
             );
         }
         let mut loading = Some(load(&server)?);
+server.update_oom_score();
         let mut ends = Signals::new()?;
         loop {
             tokio::select! {
@@ -171,6 +176,7 @@ fn serve(config: Config) -> anyhow::Result<()> {
                     server.engine.check_empty_start();
                     server.engine.set_loading(false);
                     say_ready(&server.engine.config);
+                    server.supervisor.ready();
                 }
                 Some(reply) = rebinds.recv() => {
                     let result = rebind_now(&server, &mut accepting, &workers).await;
@@ -179,6 +185,7 @@ fn serve(config: Config) -> anyhow::Result<()> {
             }
         }
     })?;
+    server.supervisor.stopping();
     server.engine.shutdown.cancel();
     server.persistence.loading.cancel();
     for thread in threads {

@@ -7,6 +7,7 @@
 //! - stops new connections from going to that worker
 //! - enables BUSY replies if a script is stuck where its Lua hook cannot run
 //! - exits the process if a shutdown was requested
+//! - stops resetting systemd's watchdog timer
 //!
 //! Workers update the table with atomic stores only. No thread waits for the watchdog, and the watchdog never waits for
 //! a lock that a worker may hold.
@@ -113,6 +114,8 @@ pub fn run(server: &Arc<Server>) {
         server.engine.threads + SPARE_ROW,
     ]);
     let mut seen: Vec<ThreadWatch> = rows.map(|row| ThreadWatch::new(row, 0)).collect();
+    let keep_alive_interval = server.supervisor.keep_alive_interval();
+    let mut kept_alive_at = Instant::now();
     loop {
         std::thread::sleep(CHECK_INTERVAL);
         let long: Vec<_> = seen
@@ -123,6 +126,12 @@ pub fn run(server: &Arc<Server>) {
         // that worker's locks.
         let is_job = |row: usize| row == server.engine.threads + CRON_ROW;
         let first = long.iter().max_by_key(|((took, _), row)| (!is_job(*row), *took));
+        let workers_respond = long.iter().all(|(_, row)| is_job(*row));
+        if workers_respond && keep_alive_interval.is_some_and(|interval| kept_alive_at.elapsed() >= interval)
+        {
+            server.supervisor.keep_alive();
+            kept_alive_at = Instant::now();
+        }
         let Some(((took, _), row)) = first else {
             continue;
         };

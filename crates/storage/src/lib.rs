@@ -13,6 +13,7 @@ pub mod keyspace;
 pub mod slot;
 pub mod snapshot;
 pub mod types;
+pub mod user_data;
 pub mod value;
 
 pub use holdfast_algorithms::{bitfield, bitops, digest, geo, geosearch, glob, hll, longdouble, numeric};

@@ -27,7 +27,11 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("tools", &["files", "consensus"]),
     ("config", &["resp", "rdb"]),
     ("wire", &["config"]),
-    ("engine", &["acl", "scripting", "log", "consensus", "wire"]),
+    ("process", &["config"]),
+    (
+        "engine",
+        &["acl", "scripting", "log", "consensus", "wire", "process"],
+    ),
     ("persistence", &["engine", "files"]),
     ("replication", &["persistence"]),
     ("cluster", &["replication"]),

@@ -117,7 +117,7 @@ impl Engine {
 
     /// Records whether this server is now a replica.
     pub fn note_role(&self, is_replica: bool) {
-        crate::logging::show_role(is_replica);
+        holdfast_process::logging::show_role(is_replica);
         self.note_appointed();
         self.set_refusal(refuse::REPLICA, is_replica);
     }

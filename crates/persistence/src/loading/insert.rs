@@ -9,6 +9,7 @@ use holdfast_storage::access;
 use holdfast_storage::data::{Data, NewValue};
 use holdfast_storage::effects::Effects;
 use holdfast_storage::keyspace::{Keyspace, Locked};
+use holdfast_storage::user_data;
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 
@@ -118,7 +119,7 @@ impl<'o, 'k> Inserter<'o, 'k> {
             return Err(LoadFailure { offset, error });
         }
         let Some(value) = value else {
-            tracing::info!(key = %key.name.escape_ascii(), "skipping an empty key");
+            tracing::info!(key = %user_data::redact(key.name.escape_ascii()), "skipping an empty key");
             self.counts.empty += 1;
             return Ok(());
         };
@@ -158,7 +159,7 @@ impl<'o, 'k> Inserter<'o, 'k> {
         data.know(key.name, hash);
         let replace = self.options.existing == Existing::Replace;
         if !data.load(key.name, value, key.expire_at_ms, clock, replace) {
-            let error = LoadError::Twice(key.name.escape_ascii().to_string(), offset);
+            let error = LoadError::Twice(user_data::redact(key.name.escape_ascii()), offset);
             return Err(LoadFailure { offset, error });
         }
         self.counts.keys += 1;

@@ -2,6 +2,7 @@
 
 use std::io::Read;
 
+use holdfast_storage::user_data;
 use holdfast_storage::value::Value;
 
 use super::op;
@@ -58,7 +59,7 @@ fn of_key(key: Option<&[u8]>) -> String {
         let more = if key.len() > MAX_SHOWN_BYTES { "..." } else { "" };
         format!(
             ", in the value of the key '{}'{more}",
-            key[..key.len().min(MAX_SHOWN_BYTES)].escape_ascii()
+            user_data::redact(key[..key.len().min(MAX_SHOWN_BYTES)].escape_ascii())
         )
     })
 }

@@ -9,10 +9,10 @@ use holdfast_commands::args::Args;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
-use holdfast_config::{LogLevel, Param, SetError, UserLine};
-use holdfast_engine::logging;
+use holdfast_config::{Param, SetError, UserLine};
 use holdfast_engine::session::Flow;
 use holdfast_persistence::encryption;
+use holdfast_process::logging;
 
 use super::{Call, ServerCommand, ServerError, ServerResult, agreed, help};
 use crate::commands::Action;
@@ -257,6 +257,10 @@ fn apply_fallible(server: &Arc<Server>, changed: &[Param], may_cut: bool) -> Res
                     rebind(server, param)?;
                 }
             }
+            Param::OomScoreAdj | Param::OomScoreAdjValues if !server.update_oom_score() => {
+                let text = "Failed to set current oom_score_adj. Check server logs.";
+                return Err((param, text.to_owned()));
+            }
             Param::Port | Param::Bind => rebind(server, param)?,
             _ => {} // the other directives need no action or cannot fail
         }
@@ -290,7 +294,9 @@ fn rebind(server: &Server, param: Param) -> Result<(), (Param, String)> {
 /// limits that workers cache need no action here, because workers reload them whenever the configuration changes.
 fn apply(server: &Server, param: Param) {
     match param {
-        Param::Loglevel => logging::set_level(LogLevel::from_code(server.engine.config.int(param))),
+        Param::Loglevel | Param::LogFormat | Param::LogTimestampFormat | Param::HideUserDataFromLog => {
+            logging::configure(&server.engine.config)
+        }
         Param::ClientOutputBufferLimit => {
             for client in server.engine.clients.all() {
                 server.engine.apply_output_limit(&client);

@@ -29,11 +29,8 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
         text("atomicvar_api", "rust-core").help("Implementation of atomic variables."),
         text("gcc_version", "0.0.0").help("Always 0.0.0, as in a Redis built by another compiler."),
         gauge("process_id", Number, std::process::id()).help("Process ID."),
-        text(
-            "process_supervised",
-            String::from_utf8_lossy(&s.server.engine.config.print(Param::Supervised)).into_owned(),
-        )
-        .help("Value of the supervised directive."),
+        text("process_supervised", s.server.supervisor.name())
+            .help("Service manager that the server notifies."),
         text("run_id", s.server.engine.run_id.clone()).help("Random ID of this run of the server."),
         gauge(
             "tcp_port",

@@ -1,0 +1,9 @@
+//! Integration with the operating system: the server log, service managers and the OOM killer.
+//!
+//! Must not know: sessions, commands, keys.
+
+#![forbid(unsafe_code)]
+
+pub mod logging;
+pub mod oom_score;
+pub mod supervisor;

@@ -1,0 +1,138 @@
+//! Writes `tracing` events to the log file or standard output, and optionally to syslog.
+
+mod line;
+mod syslog;
+
+use std::fmt::Write as _;
+use std::fs::{File, OpenOptions};
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicI64};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use holdfast_config::{Config, LogFormat, LogLevel, LogTimestampFormat, Param};
+use holdfast_storage::user_data;
+use tracing::field::{Field, Visit};
+use tracing::{Event, Level, Metadata, Subscriber};
+use tracing_subscriber::Layer;
+use tracing_subscriber::layer::{Context, SubscriberExt};
+use tracing_subscriber::util::SubscriberInitExt;
+use tz::TimeZone;
+
+use line::LogLine;
+use syslog::Syslog;
+
+static LEVEL: AtomicI64 = AtomicI64::new(LogLevel::Notice as i64);
+static FORMAT: AtomicI64 = AtomicI64::new(LogFormat::Legacy as i64);
+static TIMESTAMP_FORMAT: AtomicI64 = AtomicI64::new(LogTimestampFormat::Legacy as i64);
+static IS_REPLICA: AtomicBool = AtomicBool::new(false);
+
+/// Starts logging.
+///
+/// # Errors
+/// Returns an error if the log file cannot be opened.
+pub fn start(config: &Config) -> io::Result<()> {
+    configure(config);
+    let file = config.logfile();
+    if let Some(path) = &file {
+        open(path)?;
+    }
+    let layer = LineLayer {
+        file,
+        syslog: Syslog::configured(config),
+        zone: local_zone(),
+    };
+    // A second server in the same process (in tests) keeps using the first one's logger.
+    let _first = tracing_subscriber::registry().with(layer).try_init();
+    Ok(())
+}
+
+/// Applies the log directives that CONFIG SET can change.
+pub fn configure(config: &Config) {
+    LEVEL.store(config.int(Param::Loglevel), Relaxed);
+    FORMAT.store(config.int(Param::LogFormat), Relaxed);
+    TIMESTAMP_FORMAT.store(config.int(Param::LogTimestampFormat), Relaxed);
+    user_data::set_hidden(config.flag(Param::HideUserDataFromLog));
+    // `tracing` caches whether each log statement is enabled.
+    tracing::callsite::rebuild_interest_cache();
+}
+
+/// Sets the role shown in log lines.
+pub fn show_role(is_replica: bool) {
+    IS_REPLICA.store(is_replica, Relaxed);
+}
+
+/// Returns the time zone from `TZ` or `/etc/localtime`. Falls back to UTC, as the C library does.
+fn local_zone() -> TimeZone {
+    let zone = std::env::var("TZ").map_or_else(|_| TimeZone::local(), |name| TimeZone::from_posix_tz(&name));
+    zone.unwrap_or_else(|_| TimeZone::utc())
+}
+
+fn open(path: &Path) -> io::Result<File> {
+    OpenOptions::new().create(true).append(true).open(path)
+}
+
+fn level_of(metadata: &Metadata<'_>) -> LogLevel {
+    match *metadata.level() {
+        Level::ERROR | Level::WARN => LogLevel::Warning,
+        Level::INFO => LogLevel::Notice,
+        Level::DEBUG => LogLevel::Verbose,
+        Level::TRACE => LogLevel::Debug,
+    }
+}
+
+struct LineLayer {
+    /// The log file, or `None` for standard output. The file is reopened for each line to support log rotation.
+    file: Option<PathBuf>,
+    syslog: Option<Syslog>,
+    zone: TimeZone,
+}
+
+impl<S: Subscriber> Layer<S> for LineLayer {
+    fn enabled(&self, metadata: &Metadata<'_>, _: Context<'_, S>) -> bool {
+        let level = level_of(metadata);
+        // Show only warnings and errors from dependencies. Their other messages are useful only to their authors.
+        let is_relevant = metadata.target().starts_with("holdfast") || level == LogLevel::Warning;
+        is_relevant && level as i64 >= LEVEL.load(Relaxed)
+    }
+
+    fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
+        let mut text = EventText::default();
+        event.record(&mut text);
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let timestamp_format = LogTimestampFormat::from_code(TIMESTAMP_FORMAT.load(Relaxed));
+        let line = LogLine {
+            pid: std::process::id(),
+            is_replica: IS_REPLICA.load(Relaxed),
+            timestamp: line::timestamp(now, &self.zone, timestamp_format),
+            level: level_of(event.metadata()),
+            message: text.message + &text.fields,
+        };
+        let formatted = line.format(LogFormat::from_code(FORMAT.load(Relaxed))) + "\n";
+        // There is nowhere to report a failure of the log itself.
+        let _lost = match &self.file {
+            Some(path) => open(path).and_then(|mut file| file.write_all(formatted.as_bytes())),
+            None => io::stdout().lock().write_all(formatted.as_bytes()),
+        };
+        if let Some(syslog) = &self.syslog {
+            let _lost = syslog.send(line.level, &line.message);
+        }
+    }
+}
+
+#[derive(Default)]
+struct EventText {
+    message: String,
+    fields: String,
+}
+
+impl Visit for EventText {
+    fn record_debug(&mut self, field: &Field, value: &dyn std::fmt::Debug) {
+        let _infallible = if field.name() == "message" {
+            write!(self.message, "{value:?}")
+        } else {
+            write!(self.fields, " {}={value:?}", field.name())
+        };
+    }
+}

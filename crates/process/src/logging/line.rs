@@ -1,0 +1,98 @@
+//! Formats log lines and timestamps as Valkey 9.1 does. The legacy formats also match Redis.
+
+use std::time::Duration;
+
+use holdfast_config::{LogFormat, LogLevel, LogTimestampFormat};
+use tz::{DateTime, TimeZone};
+
+const MONTHS: [&str; 12] = [
+    "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
+];
+
+/// One entry of the server log.
+pub(super) struct LogLine {
+    pub pid: u32,
+    pub is_replica: bool,
+    pub timestamp: String,
+    pub level: LogLevel,
+    pub message: String,
+}
+
+impl LogLine {
+    /// Returns the line without a line ending.
+    pub fn format(&self, format: LogFormat) -> String {
+        let (pid, time, level) = (self.pid, &self.timestamp, self.level.word());
+        let (letter, role) = if self.is_replica {
+            ('S', "replica")
+        } else {
+            ('M', "primary")
+        };
+        let mark = match self.level {
+            LogLevel::Debug => '.',
+            LogLevel::Verbose => '-',
+            LogLevel::Notice => '*',
+            LogLevel::Warning | LogLevel::Nothing => '#',
+        };
+        match format {
+            LogFormat::Legacy => format!("{pid}:{letter} {time} {mark} {}", self.message),
+            LogFormat::Logfmt => format!(
+                r#"pid={pid} role={role} timestamp="{time}" level={level} message="{}""#,
+                escape(&self.message)
+            ),
+            LogFormat::Json => format!(
+                r#"{{"pid":{pid},"role":"{role}","timestamp":"{time}","level":"{level}","message":"{}"}}"#,
+                escape(&self.message)
+            ),
+        }
+    }
+}
+
+/// Formats a Unix time as local time in `zone`. A time that has no date is shown in milliseconds.
+pub(super) fn timestamp(since_epoch: Duration, zone: &TimeZone, format: LogTimestampFormat) -> String {
+    let Ok(local) = DateTime::from_timespec(since_epoch.as_secs() as i64, 0, zone.as_ref()) else {
+        return since_epoch.as_millis().to_string();
+    };
+    let (year, month, day) = (local.year(), usize::from(local.month()), local.month_day());
+    let (hour, minute, second) = (local.hour(), local.minute(), local.second());
+    let time = format!(
+        "{hour:02}:{minute:02}:{second:02}.{:03}",
+        since_epoch.subsec_millis()
+    );
+    match format {
+        LogTimestampFormat::Legacy => format!("{day:02} {} {year} {time}", MONTHS[month - 1]),
+        LogTimestampFormat::Iso8601 => {
+            let offset_minutes = local.local_time_type().ut_offset() / 60;
+            let sign = if offset_minutes < 0 { '-' } else { '+' };
+            let (hours, minutes) = (offset_minutes.abs() / 60, offset_minutes.abs() % 60);
+            format!("{year}-{month:02}-{day:02}T{time}{sign}{hours:02}:{minutes:02}")
+        }
+        LogTimestampFormat::Milliseconds => since_epoch.as_millis().to_string(),
+    }
+}
+
+/// Escapes text for a quoted JSON or logfmt string, so that a message cannot forge fields or lines.
+fn escape(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for character in text.chars() {
+        match character {
+            '"' | '\\' | '\n' | '\r' | '\t' => escaped.extend(character.escape_default()),
+            control if control.is_control() => escaped.push_str(&format!("\\u{:04x}", u32::from(control))),
+            other => escaped.push(other),
+        }
+    }
+    escaped
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn timestamps_use_the_local_date_and_offset() {
+        let zone = TimeZone::fixed(-12_600).unwrap();
+        let at = |format| timestamp(Duration::from_millis(1_704_067_200_007), &zone, format);
+        assert_eq!(at(LogTimestampFormat::Legacy), "31 Dec 2023 20:30:00.007");
+        assert_eq!(at(LogTimestampFormat::Iso8601), "2023-12-31T20:30:00.007-03:30");
+        assert_eq!(at(LogTimestampFormat::Milliseconds), "1704067200007");
+    }
+}
