@@ -60,6 +60,7 @@ choices! {
     propagation_error_behavior => PropagationErrorBehavior: PropagationErrors,
     rdb_dialect => RdbDialect: RdbDialect,
     replication_acks => ReplicationAcks: ReplicationAcks,
+    tls_user_field => TlsAuthClientsUser: TlsUserField,
 }
 
 paths! {

@@ -71,6 +71,8 @@ choices! {
     }
     /// Whether TLS clients must present a certificate.
     TlsAuthClients { No = "no", Yes = "yes", Optional = "optional" }
+    /// The field of a client certificate that names an ACL user.
+    TlsUserField { CommonName = "CN", Uri = "URI", Off = "off" }
 }
 
 impl From<RdbDialect> for holdfast_rdb::Dialect {

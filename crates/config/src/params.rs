@@ -501,6 +501,12 @@ table! {
         "Seconds after which an idle client is disconnected; 0 disables the timeout.");
     TlsAuthClients => Directive::new("tls-auth-clients", Choice(TlsAuthClients::CHOICES), "yes",
         "Whether TLS clients must present a certificate.");
+    TlsAuthClientsUser => Directive::new("tls-auth-clients-user", Choice(TlsUserField::CHOICES), "off",
+        "Log a TLS client in as the ACL user that this field of its certificate names. If no enabled user \
+         matches, the client starts as the default user.");
+    TlsAutoReloadInterval => Directive::new("tls-auto-reload-interval", NATURAL, "0",
+        "Seconds between checks for changed certificate and key files; 0 disables the checks. The cluster bus \
+         keeps its certificates until a restart.");
     TlsCaCertDir => Directive::new("tls-ca-cert-dir", Text, "",
         "Directory of trusted CA certificates.").reread();
     TlsCaCertFile => Directive::new("tls-ca-cert-file", Text, "", "File of trusted CA certificates.").reread();

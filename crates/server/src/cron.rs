@@ -40,6 +40,9 @@ const JOBS: &[(&str, u32, Job)] = &[
     }),
     ("client-memory", 1, client_memory),
     ("rates", 1, rates),
+    ("tls-reload", 0, |_, w| {
+        w.engine.tls.reload_if_changed(&w.engine.config)
+    }),
     ("oom-score", 0, |cron, _| {
         cron.server.update_oom_score();
     }),

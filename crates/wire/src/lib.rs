@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 
 pub mod bind;
+pub mod certificate;
 pub mod outbound;
 pub mod stream;
 pub mod tls;

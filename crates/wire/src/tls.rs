@@ -7,6 +7,8 @@
 //!
 //! Must not know: sockets, sessions.
 
+mod reload;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -62,6 +64,8 @@ pub struct TlsConfigs {
 #[derive(Debug, Default)]
 pub struct Tls {
     made: Mutex<TlsConfigs>,
+    /// Locked during a load, so that an automatic reload cannot overwrite the result of a later CONFIG SET.
+    files: Mutex<reload::TlsFiles>,
 }
 
 impl Tls {
@@ -76,6 +80,23 @@ impl Tls {
     /// # Errors
     /// See [`TlsError`]. The previous configuration stays in effect.
     pub fn configure(&self, config: &Config) -> Result<(), TlsError> {
+        self.files.lock().load(config, || self.load(config))
+    }
+
+    /// Loads the certificate and key files again if `tls-auto-reload-interval` has passed and they have changed.
+    pub fn reload_if_changed(&self, config: &Config) {
+        let mut files = self.files.lock();
+        if files.need_reload(config) {
+            match files.load(config, || self.load(config)) {
+                Ok(()) => tracing::info!("Reloaded the TLS certificates"),
+                Err(error) => {
+                    tracing::warn!(%error, "Failed to reload the TLS certificates; keeping the old ones")
+                }
+            }
+        }
+    }
+
+    fn load(&self, config: &Config) -> Result<(), TlsError> {
         let outgoing = config.flag(Param::TlsReplication) || config.flag(Param::TlsCluster);
         let made = if config.int(Param::TlsPort) == 0 && !outgoing {
             TlsConfigs::default()

@@ -36,6 +36,22 @@ impl Session {
         true
     }
 
+    /// Logs in as the first enabled user among `names`, which must come from a verified client certificate.
+    pub fn log_in_by_certificate(&mut self, names: &[Vec<u8>]) {
+        let account = names
+            .iter()
+            .filter_map(|name| self.engine.acl.users.get(name))
+            .find(|account| account.user().is_enabled());
+        if let Some(account) = account {
+            self.log_in(account);
+        } else if !names.is_empty() {
+            tracing::debug!(
+                client = self.client.id,
+                "The client certificate names no enabled user"
+            );
+        }
+    }
+
     /// Reverts to the default user.
     pub fn log_out(&mut self) {
         let default = Arc::clone(self.engine.acl.users.default_account());

@@ -25,6 +25,7 @@ use holdfast_engine::stats::Counters;
 use holdfast_engine::worker::{READ_BUFFER, Worker};
 use holdfast_replication::primary::Attachment;
 use holdfast_replication::primary::link::ReplicaLink;
+use holdfast_wire::certificate;
 use holdfast_wire::stream::ClientStream;
 use tokio::io::ReadBuf;
 
@@ -76,9 +77,14 @@ pub async fn serve(mut connection: Connection) {
 impl Connection {
     /// Creates the connection for a client.
     pub fn new(stream: ClientStream, server: Arc<Server>, client: Arc<Client>) -> Self {
+        let mut session = server.session(client);
+        if let ClientStream::Tls(tls) = &stream {
+            let field = server.engine.config.tls_user_field();
+            session.log_in_by_certificate(&certificate::user_names(tls.get_ref().1, field));
+        }
         Self {
             stream,
-            session: server.session(client),
+            session,
             server,
             out: Output::default(),
             mail: None,

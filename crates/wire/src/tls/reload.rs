@@ -1,0 +1,72 @@
+//! Detects changes to the certificate and key files (`tls-auto-reload-interval`).
+
+use std::fs;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::path::PathBuf;
+use std::time::Instant;
+
+use holdfast_config::{Config, Param};
+
+use super::{TlsError, authority_files, text};
+
+/// The state of the files at the last successful load.
+#[derive(Debug, Default)]
+pub(super) struct TlsFiles {
+    fingerprint: u64,
+    checked_at: Option<Instant>,
+}
+
+impl TlsFiles {
+    /// Runs `load`, and records the state of the files if it succeeds.
+    pub fn load(
+        &mut self,
+        config: &Config,
+        load: impl FnOnce() -> Result<(), TlsError>,
+    ) -> Result<(), TlsError> {
+        // Take the fingerprint first, so that the next check detects a change during the load.
+        let fingerprint = fingerprint(config);
+        load()?;
+        self.fingerprint = fingerprint;
+        if config.flag(Param::TlsCluster)
+            && config.flag(Param::ClusterEnabled)
+            && config.int(Param::TlsAutoReloadInterval) > 0
+        {
+            tracing::warn!(
+                "tls-auto-reload-interval has no effect on the cluster bus, which needs a restart"
+            );
+        }
+        Ok(())
+    }
+
+    /// Returns `true` if a check is due and the files have changed.
+    pub fn need_reload(&mut self, config: &Config) -> bool {
+        let interval_secs = config.int(Param::TlsAutoReloadInterval).unsigned_abs();
+        if interval_secs == 0
+            || self
+                .checked_at
+                .is_some_and(|at| at.elapsed().as_secs() < interval_secs)
+        {
+            return false;
+        }
+        self.checked_at = Some(Instant::now());
+        fingerprint(config) != self.fingerprint
+    }
+}
+
+/// Hashes the contents of all files. Modification times would miss a file that was replaced by a copy with its times.
+fn fingerprint(config: &Config) -> u64 {
+    let own = [
+        Param::TlsCertFile,
+        Param::TlsKeyFile,
+        Param::TlsClientCertFile,
+        Param::TlsClientKeyFile,
+    ];
+    let mut paths = authority_files(config).unwrap_or_default();
+    paths.sort();
+    paths.extend(own.map(|param| PathBuf::from(text(config, param))));
+    let mut hasher = DefaultHasher::new();
+    for path in paths.iter().filter(|path| path.is_file()) {
+        fs::read(path).ok().hash(&mut hasher);
+    }
+    hasher.finish()
+}
