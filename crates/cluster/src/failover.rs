@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use holdfast_config::Param;
 use holdfast_consensus::NodeId;
 use holdfast_consensus::state::{ClusterEntry, FailoverKind, Fence, View};
 use holdfast_engine::WritePause;
@@ -30,8 +31,6 @@ use tokio::sync::Notify;
 use super::{in_sync, react};
 use crate::Cluster;
 
-/// How long a replica keeps requesting a manual failover.
-const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval between failover requests.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(10);
 /// If no request arrives for this long, the primary assumes that the replica has given up.
@@ -92,7 +91,8 @@ impl ManualFailover {
 pub fn take_over(cluster: &Arc<Cluster>, fence: Fence) -> Pending<()> {
     let cluster = Arc::clone(cluster);
     Box::pin(async move {
-        let deadline = Instant::now() + TAKEOVER_TIMEOUT;
+        let timeout_ms = cluster.engine.config.int(Param::ClusterManualFailoverTimeout);
+        let deadline = Instant::now() + Duration::from_millis(timeout_ms.unsigned_abs());
         loop {
             let view = cluster.view();
             let node_group = view

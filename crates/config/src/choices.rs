@@ -49,8 +49,9 @@ choices! {
     /// The eviction policy used when `maxmemory` is reached.
     MaxmemoryPolicy {
         VolatileLru = "volatile-lru", VolatileLfu = "volatile-lfu", VolatileRandom = "volatile-random",
-        VolatileTtl = "volatile-ttl", AllkeysLru = "allkeys-lru", AllkeysLfu = "allkeys-lfu",
-        AllkeysRandom = "allkeys-random", Noeviction = "noeviction",
+        VolatileTtl = "volatile-ttl", VolatileLrm = "volatile-lrm", AllkeysLru = "allkeys-lru",
+        AllkeysLfu = "allkeys-lfu", AllkeysRandom = "allkeys-random", AllkeysLrm = "allkeys-lrm",
+        Noeviction = "noeviction",
     }
     /// The action to take when a command from the primary or the AOF fails.
     PropagationErrors { Ignore = "ignore", Panic = "panic", PanicOnReplicas = "panic-on-replicas" }
@@ -59,7 +60,10 @@ choices! {
     /// Selects Redis's or Valkey's RDB format for data that an older format cannot represent.
     RdbDialect { Redis = "redis", Valkey = "valkey" }
     /// How a replica loads a full synchronization.
-    DisklessLoad { Disabled = "disabled", OnEmptyDb = "on-empty-db", Swapdb = "swapdb" }
+    DisklessLoad {
+        Disabled = "disabled", OnEmptyDb = "on-empty-db", Swapdb = "swapdb", Flushdb = "flushdb",
+        FlushBeforeLoad = "flush-before-load",
+    }
     /// Whether RESTORE payloads and RDB files get deep validation.
     Sanitize { No = "no", Yes = "yes", Clients = "clients" }
     /// Which service manager is told about the state of the process.
@@ -97,6 +101,21 @@ pub const OOM_SCORE_ADJ: &[Choice] = &[
 ];
 /// The code of `oom-score-adj absolute`.
 pub const OOM_SCORE_ABSOLUTE: i64 = 2;
+
+/// Values of `cluster-config-save-behavior`.
+pub const CLUSTER_SAVE_BEHAVIOR: &[Choice] = &[choice("sync", 0), choice("best-effort", 1)];
+
+/// Values of `rdb-version-check`.
+pub const RDB_VERSION_CHECK: &[Choice] = &[choice("strict", 0), choice("relaxed", 1)];
+
+/// Flags of `cluster-slot-stats-enabled`. `yes` includes the three that follow it.
+pub const SLOT_STATS: &[Choice] = &[
+    choice("no", 0),
+    choice("yes", 15),
+    choice("cpu", 1),
+    choice("net", 2),
+    choice("mem", 4),
+];
 
 /// Flags of `shutdown-on-sigint` and `shutdown-on-sigterm`.
 pub const SHUTDOWN_ON_SIGNAL: &[Choice] = &[

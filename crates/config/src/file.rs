@@ -3,6 +3,7 @@
 //! Reading uses the directive table and the file system but does not affect the process: `dir` is recorded without
 //! changing the working directory.
 
+use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::io::Read;
 use std::os::unix::ffi::OsStrExt;
@@ -12,7 +13,7 @@ use holdfast_storage::glob;
 
 use super::composite;
 use super::params::{DROPPED, Param};
-use super::row::DirectiveKind;
+use super::row::{DirectiveKind, Status};
 use super::set::split_argument;
 use super::value::{self, ConfigValue};
 
@@ -69,6 +70,8 @@ pub struct Settings {
     pub(super) defaults: Vec<ConfigValue>,
     pub(super) lines: Vec<(Param, Vec<Vec<u8>>)>,
     pub(super) included: Vec<Param>,
+    /// Names of the directives that were read but have no effect.
+    pub(super) unused: BTreeSet<&'static str>,
     pub(super) file: Option<PathBuf>,
     /// True once a `save` line has been read. The first `save` line replaces the default save points, and later lines
     /// add more.
@@ -101,6 +104,7 @@ impl Settings {
             defaults,
             lines: Vec::new(),
             included: Vec::new(),
+            unused: BTreeSet::new(),
             file: None,
             save_seen: false,
             open: Vec::new(),
@@ -217,8 +221,12 @@ impl Settings {
             return Ok(());
         };
         let Some(param) = Param::find(name) else {
-            return unknown(name, args.len());
+            self.unused.insert(obsolete(name, args.len())?);
+            return Ok(());
         };
+        if param.row().status != Status::Used {
+            self.unused.insert(param.name());
+        }
         if let DirectiveKind::Lines { min_words, max_words } = param.row().kind {
             if args.len() < min_words || args.len() > max_words {
                 return Err(Fault::line(BAD_DIRECTIVE));
@@ -322,12 +330,15 @@ impl Fault {
     }
 }
 
-fn unknown(name: &[u8], args: usize) -> Result<(), Fault> {
+/// Looks up an obsolete directive. Any other name is an error.
+fn obsolete(name: &[u8], args: usize) -> Result<&'static str, Fault> {
     let dropped = DROPPED
         .iter()
-        .any(|known| name.eq_ignore_ascii_case(known.as_bytes()));
-    if dropped && args == 1 {
-        return Ok(());
+        .find(|known| name.eq_ignore_ascii_case(known.as_bytes()));
+    if let Some(name) = dropped
+        && args == 1
+    {
+        return Ok(name);
     }
     if name.eq_ignore_ascii_case(b"sentinel") {
         return Err(Fault::line("sentinel directive while not in sentinel mode"));

@@ -34,6 +34,7 @@ mod oracle_tests;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -71,6 +72,8 @@ pub struct Config {
     limits: [[AtomicU64; 3]; 3],
     /// File-only directives such as `rename-command` and `user`. Fixed at startup.
     lines: Vec<(Param, Vec<Vec<u8>>)>,
+    /// Names of the directives that were given at startup but have no effect.
+    unused: BTreeSet<&'static str>,
     /// The default values, before any file was read. The default of `dir` is the directory in which the process
     /// started.
     defaults: Vec<ConfigValue>,
@@ -108,6 +111,7 @@ impl Config {
                 .collect(),
             limits: Default::default(),
             lines: settings.lines,
+            unused: settings.unused,
             defaults: settings.defaults,
             file: settings.file,
             version: AtomicU64::new(0),
@@ -166,11 +170,27 @@ impl Config {
     /// Returns the directives that were set to a non-default value although Holdfast ignores them. Each comes with the
     /// reason why it is ignored. The server lists them in one warning at startup.
     pub fn ignored(&self) -> Vec<(&'static str, &'static str)> {
-        let reason = |param: Param| match param.row().status {
+        let entry = |&param: &Param| Some((param.name(), self.why_ignored(param)?));
+        Param::ALL.iter().filter_map(entry).collect()
+    }
+
+    /// Returns the reason why a directive's value has no effect. Returns `None` for an effective or default value.
+    pub fn why_ignored(&self, param: Param) -> Option<&'static str> {
+        if param == Param::ClusterSlotStatsEnabled && self.print(param).ends_with(b"mem") {
+            return Some("memory is not tracked per slot");
+        }
+        match param.row().status {
             Status::Used => None,
-            Status::Ignored(reason) => (!self.is_default(param)).then_some((param.name(), reason)),
-        };
-        Param::ALL.iter().filter_map(|&param| reason(param)).collect()
+            Status::Ignored(reason) => (!self.is_default(param)).then_some(reason),
+        }
+    }
+
+    /// Returns the ignored directives that were given at startup but that [`Config::ignored`] omits. They are obsolete
+    /// or have their default values.
+    pub fn ignored_defaults(&self) -> Vec<&'static str> {
+        let is_default =
+            |name: &&str| Param::find(name.as_bytes()).is_none_or(|param| self.is_default(param));
+        self.unused.iter().copied().filter(is_default).collect()
     }
 
     /// Returns `true` if a directive has its default value.

@@ -1,8 +1,8 @@
 //! The directive table, with one row per directive, sorted by name. Directives are declared only here.
 //!
 //! CONFIG GET, SET and REWRITE, the file parser and the sample file are derived from this table. Names, ranges and
-//! defaults come from a running redis-server 7.0.15 (CONFIG GET * and its replies to invalid values). Directives added
-//! by 7.2 and Valkey follow their documentation. To add a directive, add a row, run the tests, and regenerate
+//! defaults come from a running redis-server 7.0.15 (CONFIG GET * and its replies to invalid values). Newer directives
+//! come from running Redis 8.8 and Valkey 9.1. To add a directive, add a row, run the tests, and regenerate
 //! `holdfast.conf` as the failing test instructs.
 
 use holdfast_storage::encoding::entry::KEY_MAX;
@@ -52,6 +52,14 @@ const NO_REHASH: &str = "tables grow in small steps and are never rehashed as a 
 const ALWAYS_LAZY: &str = "large values are always freed in the background";
 const NO_REPLICA_MIGRATION: &str = "replicas never move to another primary automatically";
 const BY_RUSTLS: &str = "the TLS library controls this";
+const ACCEPT_THREAD: &str = "a separate thread accepts connections";
+const FIXED_PREFETCH: &str = "prefetching is not configurable";
+const FIXED_REPLY_COPY: &str = "the copying of replies is not configurable";
+const FIXED_MIGRATION_HISTORY: &str = "the history of slot migrations is not configurable";
+const NO_MPTCP: &str = "Multipath TCP is not supported";
+const NO_RDMA: &str = "RDMA is not supported";
+const ONE_CHANNEL: &str = "a full synchronization uses one connection";
+const PER_STREAM: &str = "XCFGSET sets this for each stream";
 
 macro_rules! table {
     ($($id:ident => $row:expr;)+) => {
@@ -104,6 +112,8 @@ table! {
         "Maximum CPU percentage for defragmentation.").ignored(NO_DEFRAG);
     ActiveDefragCycleMin => Directive::new("active-defrag-cycle-min", int(1, 99), "1",
         "Minimum CPU percentage for defragmentation.").ignored(NO_DEFRAG);
+    ActiveDefragCycleUs => Directive::new("active-defrag-cycle-us", int(0, 100_000), "500",
+        "Microseconds per defragmentation step.").ignored(NO_DEFRAG);
     ActiveDefragIgnoreBytes => Directive::new("active-defrag-ignore-bytes", memory(1), "104857600",
         "Minimum wasted bytes to start defragmentation.").ignored(NO_DEFRAG);
     ActiveDefragMaxScanFields => Directive::new("active-defrag-max-scan-fields", int(1, LONG_MAX), "1000",
@@ -122,6 +132,9 @@ table! {
         "Print the logo when the log does not go to a terminal.").fixed().ignored("there is no logo");
     AofDisableAutoGc => Directive::new("aof-disable-auto-gc", Bool, "no",
         "Keep old files of the append-only directory after a rewrite.");
+    AofLoadCorruptTailMaxSize => Directive::new("aof-load-corrupt-tail-max-size", int(0, LONG_MAX), "0",
+        "Maximum corrupt bytes to discard at the end of the append-only file.")
+        .ignored("a corrupt file must be repaired with check-aof");
     AofLoadTruncated => Directive::new("aof-load-truncated", Bool, "yes",
         "Load a truncated append-only file instead of refusing to start.");
     AofRewriteIncrementalFsync => Directive::new("aof-rewrite-incremental-fsync", Bool, "yes",
@@ -131,7 +144,8 @@ table! {
     AofUseRdbPreamble => Directive::new("aof-use-rdb-preamble", Bool, "yes",
         "Write the base of the append-only file in the RDB format.");
     AofRewriteCpulist => Directive::new("aof_rewrite_cpulist", Text, "",
-        "CPUs for the process that rewrites the append-only file.").fixed().ignored(NO_CHILD);
+        "CPUs for the process that rewrites the append-only file.").fixed().ignored(NO_CHILD)
+        .alias("aof-rewrite-cpulist");
     Appenddirname => Directive::new("appenddirname", Text, "appendonlydir",
         "Directory of the append-only files, inside `dir`.").fixed().check(append_dir_name);
     Appendfilename => Directive::new("appendfilename", Text, "appendonly.aof",
@@ -146,15 +160,16 @@ table! {
         "Rewrite the append-only file when it has grown by this percentage since the last rewrite; 0 disables \
          automatic rewrites.");
     AvailabilityZone => Directive::new("availability-zone", Text, "",
-        "Availability zone reported by INFO and HELLO, for clients that prefer a nearby server.")
-        .ignored("INFO and HELLO do not report a zone");
+        "Availability zone reported by INFO and HELLO, for clients that prefer a nearby server.").check(single_line);
     BgsaveCpulist => Directive::new("bgsave_cpulist", Text, "",
-        "CPUs for the process that writes a snapshot.").fixed().ignored(NO_CHILD);
+        "CPUs for the process that writes a snapshot.").fixed().ignored(NO_CHILD)
+        .alias("bgsave-cpulist");
     Bind => Directive::new("bind", DirectiveKind::Words { max: 16 }, "* -::*",
         "Addresses to listen on; `*` means all. An address prefixed with `-` is skipped if it is unavailable.");
     BindSourceAddr => Directive::new("bind-source-addr", Text, "", "Local address of outgoing connections.");
     BioCpulist => Directive::new("bio_cpulist", Text, "",
-        "CPUs for background threads.").fixed().ignored("the OS schedules background threads");
+        "CPUs for background threads.").fixed().ignored("the OS schedules background threads")
+        .alias("bio-cpulist");
     BusyReplyThreshold => Directive::new("busy-reply-threshold", int(0, LONG_MAX), "5000",
         "Milliseconds a script may run before other clients get BUSY.").alias("lua-time-limit");
     ClientOutputBufferLimit => Directive::new("client-output-buffer-limit", DirectiveKind::OutputLimits,
@@ -183,10 +198,16 @@ table! {
         "Client port to advertise; 0 uses the actual port.");
     ClusterAnnounceTlsPort => Directive::new("cluster-announce-tls-port", PORT, "0",
         "TLS port to advertise; 0 uses the actual port.");
+    ClusterBlacklistTtl => Directive::new("cluster-blacklist-ttl", int(0, LONG_MAX), "60",
+        "Seconds for which gossip cannot add a forgotten node again.").ignored(NO_GOSSIP);
     ClusterBusSecret => Directive::new("cluster-bus-secret", Secret, "",
         "Shared secret that authenticates nodes on the cluster bus.").fixed();
+    ClusterCompatibilitySampleRatio => Directive::new("cluster-compatibility-sample-ratio", int(0, 100), "0",
+        "Percentage of commands to check for cross-slot access.").ignored("commands are not sampled");
     ClusterConfigFile => Directive::new("cluster-config-file", Text, "nodes.conf",
         "File that stores the node's cluster state. Do not edit it.").fixed();
+    ClusterConfigSaveBehavior => Directive::new("cluster-config-save-behavior", Choice(CLUSTER_SAVE_BEHAVIOR), "sync",
+        "Whether a node may continue when it cannot save the cluster state.").ignored("Raft requires durable state");
     ClusterDatabases => Directive::new("cluster-databases", int(1, INT_MAX), "1",
         "Number of databases in cluster mode.").fixed();
     ClusterEnabled => Directive::new("cluster-enabled", Bool, "no", "Run as a node of a cluster.").fixed();
@@ -198,12 +219,16 @@ table! {
          have joined through `cluster-seeds`; 0 leaves this to the operator.").fixed();
     ClusterLinkSendbufLimit => Directive::new("cluster-link-sendbuf-limit", MEMORY_U64, "0",
         "Maximum bytes queued on one cluster bus link.").ignored(NO_GOSSIP);
+    ClusterManualFailoverTimeout => Directive::new("cluster-manual-failover-timeout", int(1, INT_MAX), "5000",
+        "Milliseconds after which CLUSTER FAILOVER gives up.");
+    ClusterMessageGossipPerc => Directive::new("cluster-message-gossip-perc", int(1, 100), "10",
+        "Percentage of nodes per gossip message.").hidden().ignored(NO_GOSSIP);
     ClusterMigrationBarrier => Directive::new("cluster-migration-barrier", NATURAL, "1",
         "Replicas that a primary keeps when one moves to another primary.")
         .ignored(NO_REPLICA_MIGRATION);
     ClusterNodeTimeout => Directive::new("cluster-node-timeout", int(0, LONG_MAX), "15000",
         "Milliseconds of silence after which a node counts as failed.");
-    ClusterPingInterval => Directive::new("cluster-ping-interval", int(1, INT_MAX), "1000",
+    ClusterPingInterval => Directive::new("cluster-ping-interval", int(0, LONG_MAX), "0",
         "Milliseconds between pings of the bus.").hidden().ignored(NO_GOSSIP);
     ClusterPort => Directive::new("cluster-port", PORT, "0",
         "Cluster bus port; 0 means the client port plus 10000.").fixed();
@@ -224,13 +249,20 @@ table! {
     ClusterSlotMigrationHandoffMaxLagBytes => Directive::new("cluster-slot-migration-handoff-max-lag-bytes", MEMORY_U64, "1048576",
         "A slot migration pauses writes for its final handoff when at most this many bytes are left to send. \
          A long-running migration may pause with more left.");
+    ClusterSlotMigrationLogMaxLen => Directive::new("cluster-slot-migration-log-max-len", int(0, LONG_MAX), "1000",
+        "Finished slot migrations to remember.").ignored(FIXED_MIGRATION_HISTORY);
+    ClusterSlotMigrationMaxArchivedTasks => Directive::new("cluster-slot-migration-max-archived-tasks", int(1, INT_MAX), "32",
+        "Finished slot migrations to remember.").hidden().ignored(FIXED_MIGRATION_HISTORY);
     ClusterSlotMigrationMaxRate => Directive::new("cluster-slot-migration-max-rate", MEMORY_U64, "0",
         "Maximum bytes per second sent by a slot migration; 0 means no limit.");
+    ClusterSlotMigrationSyncBufferDrainTimeout => Directive::new("cluster-slot-migration-sync-buffer-drain-timeout", int(0, LONG_MAX), "60000",
+        "Milliseconds for a migration target to apply buffered writes.")
+        .hidden().ignored("this timeout is not configurable");
     ClusterSlotMigrationWritePauseTimeout => Directive::new("cluster-slot-migration-write-pause-timeout", int(1, INT_MAX), "10000",
         "Maximum milliseconds to pause writes for a slot migration's handoff. On timeout, writes resume and \
          the handoff is retried.");
-    ClusterSlotStatsEnabled => Directive::new("cluster-slot-stats-enabled", Bool, "no",
-        "Track time and bytes per slot for CLUSTER SLOT-STATS.");
+    ClusterSlotStatsEnabled => Directive::new("cluster-slot-stats-enabled", Flags(SLOT_STATS), "no",
+        "Track time and bytes per slot for CLUSTER SLOT-STATS. Every value except `no` tracks both.");
     CommandlogLargeReplyMaxLen => Directive::new("commandlog-large-reply-max-len", int(0, LONG_MAX), "128",
         "Maximum large-reply entries in COMMANDLOG.");
     CommandlogLargeRequestMaxLen => Directive::new("commandlog-large-request-max-len", int(0, LONG_MAX), "128",
@@ -248,12 +280,18 @@ table! {
         "Number of databases.").fixed();
     Dbfilename => Directive::new("dbfilename", Text, "dump.rdb",
         "Name of the snapshot file, inside `dir`.").protected().check(db_file_name);
+    DebugContext => Directive::new("debug-context", Text, "",
+        "For tests: a label for crash reports.").hidden().ignored("crash reports have no label");
     Dir => Directive::new("dir", Directory, ".",
         "Working directory: snapshots and append-only files live here.").protected();
     DisableThp => Directive::new("disable-thp", Bool, "yes",
         "Turn transparent huge pages off for this process.").fixed().ignored("without fork, huge pages cost no copying");
+    DualChannelReplicationEnabled => Directive::new("dual-channel-replication-enabled", Bool, "no",
+        "Send the snapshot to a replica over a second connection.").ignored(ONE_CHANNEL);
     DynamicHz => Directive::new("dynamic-hz", Bool, "yes",
         "Run background tasks more often with many clients.").ignored("each worker manages its own clients");
+    EnableDebugAssert => Directive::new("enable-debug-assert", Bool, "no",
+        "For tests: check additional assertions.").hidden().fixed().ignored("assertions are selected at compile time");
     EnableDebugCommand => Directive::new("enable-debug-command", Choice(Guard::CHOICES), "no",
         "Allow DEBUG on no connections, all connections, or only local ones.").fixed();
     EnableModuleCommand => Directive::new("enable-module-command", Choice(Guard::CHOICES), "no",
@@ -264,10 +302,15 @@ table! {
         "Key file for encrypting snapshots and the append-only file; empty disables encryption. Each line has \
          an ID and 64 hexadecimal digits. The first key encrypts, and any key can decrypt. CONFIG SET reloads \
          the file.").reread();
+    ExtendedRedisCompatibility => Directive::new("extended-redis-compatibility", Bool, "no",
+        "Identify as Redis to clients.").ignored("the server always identifies as Redis");
     HashMaxListpackEntries => Directive::new("hash-max-listpack-entries", int(0, LONG_MAX), "512",
         "Maximum fields in a listpack-encoded hash.").alias("hash-max-ziplist-entries");
     HashMaxListpackValue => Directive::new("hash-max-listpack-value", memory(0), "64",
         "Maximum bytes per field or value in a listpack-encoded hash.").alias("hash-max-ziplist-value");
+    HashSeed => Directive::new("hash-seed", Text, "",
+        "Seed of the hash function, which determines the order of SCAN.")
+        .fixed().ignored("the seed is not configurable");
     HideUserDataFromLog => Directive::new("hide-user-data-from-log", Bool, "no",
         "Keep keys and values out of the log. Output of DEBUG and of scripts is not affected.");
     HllSparseMaxBytes => Directive::new("hll-sparse-max-bytes", memory(0), "3000",
@@ -283,6 +326,8 @@ table! {
     IoThreads => Directive::new("io-threads", int(1, 512), "",
         "Number of worker threads that serve clients and run commands. Defaults to the number of \
          cores.").alias("threads").fixed().computed(cores);
+    IoThreadsAlwaysActive => Directive::new("io-threads-always-active", Bool, "no",
+        "Keep I/O threads active without load.").hidden().ignored("all workers are always active");
     IoThreadsDoReads => Directive::new("io-threads-do-reads", Bool, "no",
         "Let I/O threads read as well.").fixed().ignored("every worker reads, runs and writes");
     JemallocBgThread => Directive::new("jemalloc-bg-thread", Bool, "yes",
@@ -290,6 +335,8 @@ table! {
         .ignored("the allocator's background thread cannot be switched");
     KeyLoadDelay => Directive::new("key-load-delay", int(i32::MIN as i64, INT_MAX), "0",
         "For tests: microseconds to wait after loading each key; -N waits one microsecond per N keys.").hidden();
+    KeyMemoryHistograms => Directive::new("key-memory-histograms", Bool, "no",
+        "Keep histograms of memory per key.").ignored("these histograms are not collected");
     LatencyMonitorThreshold => Directive::new("latency-monitor-threshold", int(0, LONG_MAX), "0",
         "Minimum duration of events recorded for LATENCY, in milliseconds; 0 disables recording.");
     LatencyTracking => Directive::new("latency-tracking", Bool, "yes", "Keep a latency histogram per command.");
@@ -335,11 +382,23 @@ table! {
     Logfile => Directive::new("logfile", Text, "", "Log file; empty logs to standard output.").fixed();
     Loglevel => Directive::new("loglevel", Choice(LogLevel::CHOICES), "notice",
         "Minimum severity of logged messages.");
+    Lookahead => Directive::new("lookahead", int(1, INT_MAX), "16",
+        "Pipelined commands to parse in advance.").ignored(FIXED_PREFETCH);
+    LuaEnableInsecureApi => Directive::new("lua-enable-insecure-api", Bool, "no",
+        "Give scripts access to getfenv, setfenv and newproxy.")
+        .hidden().protected().ignored("the Lua sandbox is not configurable")
+        .alias("lua-enable-deprecated-api");
     LuaMemoryLimit => Directive::new("lua-memory-limit", memory(1 << 20), "1073741824",
         "Maximum bytes for each thread's Lua state. A script that exceeds it fails, unless it has already \
          written.");
-    Masterauth => Directive::new("masterauth", Secret, "", "Password for authenticating to the primary.");
-    Masteruser => Directive::new("masteruser", Text, "", "ACL user for authenticating to the primary.");
+    Masterauth => Directive::new("masterauth", Secret, "", "Password for authenticating to the primary.")
+        .alias("primaryauth");
+    Masteruser => Directive::new("masteruser", Text, "", "ACL user for authenticating to the primary.")
+        .alias("primaryuser");
+    MaxNewConnectionsPerCycle => Directive::new("max-new-connections-per-cycle", int(1, 1000), "10",
+        "Connections to accept at a time.").ignored(ACCEPT_THREAD);
+    MaxNewTlsConnectionsPerCycle => Directive::new("max-new-tls-connections-per-cycle", int(1, 1000), "1",
+        "TLS connections to accept at a time.").ignored(ACCEPT_THREAD);
     Maxclients => Directive::new("maxclients", int(1, u32::MAX as i64), "10000", "Maximum connected clients.");
     Maxmemory => Directive::new("maxmemory", MEMORY_U64, "0",
         "Memory limit in bytes, above which keys are evicted or writes rejected; 0 means no limit.");
@@ -351,22 +410,30 @@ table! {
     MaxmemoryPolicy => Directive::new("maxmemory-policy", Choice(MaxmemoryPolicy::CHOICES), "noeviction",
         "Eviction policy at maxmemory. The allkeys policies consider all keys, and the volatile policies only \
          keys with a TTL. They evict the least recently used key, the least frequently used, a random one, or \
-         the next to expire.");
+         the next to expire. The lrm policies evict the least recently modified key.");
     MaxmemorySamples => Directive::new("maxmemory-samples", int(1, INT_MAX), "5",
         "Number of keys sampled per eviction.");
     MinInSyncReplicas => Directive::new("min-in-sync-replicas", NATURAL, "0",
         "Minimum in-sync replicas for a cluster primary to accept writes; 0 disables the check.");
+    MinIoThreadsAvoidCopyReply => Directive::new("min-io-threads-avoid-copy-reply", NATURAL, "7",
+        "Minimum I/O threads for zero-copy replies.").hidden().ignored(FIXED_REPLY_COPY);
     MinReplicasMaxLag => Directive::new("min-replicas-max-lag", NATURAL, "10",
         "Maximum seconds since a replica's last acknowledgement for it to count toward \
          min-replicas-to-write.").alias("min-slaves-max-lag");
     MinReplicasToWrite => Directive::new("min-replicas-to-write", NATURAL, "0",
         "Reject writes unless this many replicas are connected and within min-replicas-max-lag; 0 disables \
          the check.").alias("min-slaves-to-write");
+    MinStringSizeAvoidCopyReply => Directive::new("min-string-size-avoid-copy-reply", NATURAL, "16384",
+        "Minimum bytes for a zero-copy reply.").hidden().ignored(FIXED_REPLY_COPY);
+    MinStringSizeAvoidCopyReplyThreaded => Directive::new("min-string-size-avoid-copy-reply-threaded", NATURAL, "65536",
+        "Minimum bytes for a zero-copy reply with I/O threads.").hidden().ignored(FIXED_REPLY_COPY);
+    Mptcp => Directive::new("mptcp", Bool, "no",
+        "Accept Multipath TCP connections.").fixed().ignored(NO_MPTCP);
     NoAppendfsyncOnRewrite => Directive::new("no-appendfsync-on-rewrite", Bool, "no",
         "Do not fsync the append-only file during a snapshot or rewrite.");
     NotifyKeyspaceEvents => Directive::new("notify-keyspace-events", DirectiveKind::Notify, "",
         "Keyspace notifications to publish. K and E select the channels, the other letters select event \
-         classes, and A stands for most classes.");
+         classes, and A stands for most classes. S, T, I and V select the channels that name hash fields.");
     OomScoreAdj => Directive::new("oom-score-adj", Choice(OOM_SCORE_ADJ), "no",
         "Let the server adjust its score for the kernel's OOM killer.");
     OomScoreAdjValues => Directive::new("oom-score-adj-values", DirectiveKind::OomScores, "0 200 800",
@@ -374,6 +441,8 @@ table! {
     Pidfile => Directive::new("pidfile", Text, "",
         "Process ID file. If empty, daemonize uses a default path.").fixed();
     Port => Directive::new("port", PORT, "6379", "TCP port; 0 disables it.");
+    PrefetchBatchMaxSize => Directive::new("prefetch-batch-max-size", int(0, 128), "16",
+        "Keys to prefetch at a time.").ignored(FIXED_PREFETCH);
     ProcTitleTemplate => Directive::new("proc-title-template", Text, "{title} {listen-addr} {server-mode}",
         "Title of the process.").check(title_template);
     PropagationErrorBehavior => Directive::new("propagation-error-behavior", Choice(PropagationErrors::CHOICES), "ignore",
@@ -392,9 +461,19 @@ table! {
         "For tests: microseconds to wait after saving each key; -N waits one microsecond per N keys.").hidden();
     RdbSaveIncrementalFsync => Directive::new("rdb-save-incremental-fsync", Bool, "yes",
         "Fsync incrementally while writing a snapshot.");
+    RdbVersionCheck => Directive::new("rdb-version-check", Choice(RDB_VERSION_CHECK), "strict",
+        "Whether to try loading unknown RDB versions.").ignored("unknown versions are always refused");
     Rdbchecksum => Directive::new("rdbchecksum", Bool, "yes",
         "End snapshot files with a checksum and verify it.").fixed();
     Rdbcompression => Directive::new("rdbcompression", Bool, "yes", "Compress strings in snapshot files.");
+    RdmaBind => Directive::new("rdma-bind", DirectiveKind::Words { max: 16 }, "",
+        "Addresses for RDMA connections.").ignored(NO_RDMA);
+    RdmaCompletionVector => Directive::new("rdma-completion-vector", int(-1, 1024), "-1",
+        "Completion vector for RDMA connections.").fixed().ignored(NO_RDMA);
+    RdmaPort => Directive::new("rdma-port", PORT, "0",
+        "Port for RDMA connections.").ignored(NO_RDMA);
+    RdmaRxSize => Directive::new("rdma-rx-size", memory(0), "1048576",
+        "Bytes per RDMA receive buffer.").fixed().ignored(NO_RDMA);
     RenameCommand => Directive::new("rename-command", lines(2, 2), "",
         "Rename a command. An empty name disables it.");
     ReplBacklogSize => Directive::new("repl-backlog-size", memory(1), "1048576",
@@ -416,8 +495,12 @@ table! {
         "Bytes of log and old values to buffer for replicas during a full sync. Writers are throttled before \
          the limit is reached, and a replica is disconnected at twice the limit; 0 means 64 MB plus 5 % of \
          used memory.");
+    ReplMptcp => Directive::new("repl-mptcp", Bool, "no",
+        "Connect to the primary over Multipath TCP.").fixed().ignored(NO_MPTCP);
     ReplPingReplicaPeriod => Directive::new("repl-ping-replica-period", int(1, INT_MAX), "10",
         "Seconds between a primary's pings to its replicas.").alias("repl-ping-slave-period");
+    ReplRdbChannel => Directive::new("repl-rdb-channel", Bool, "yes",
+        "Send the snapshot to a replica over a second connection.").hidden().ignored(ONE_CHANNEL);
     ReplTimeout => Directive::new("repl-timeout", int(1, INT_MAX), "60",
         "Seconds of inactivity after which a replication link is closed.");
     ReplicaAnnounceIp => Directive::new("replica-announce-ip", Text, "",
@@ -425,6 +508,9 @@ table! {
     ReplicaAnnouncePort => Directive::new("replica-announce-port", PORT, "0",
         "Port that a replica advertises to its primary.").alias("slave-announce-port");
     ReplicaAnnounced => Directive::new("replica-announced", Bool, "yes", "Let Sentinel list this replica.");
+    ReplicaFullSyncBufferLimit => Directive::new("replica-full-sync-buffer-limit", memory(0), "0",
+        "Bytes of writes that a replica buffers during a full synchronization.")
+        .ignored("the primary buffers these writes; see repl-full-sync-buffer");
     ReplicaIgnoreDiskWriteErrors => Directive::new("replica-ignore-disk-write-errors", Bool, "no",
         "Keep a replica running after disk errors.").ignored("a replica always logs the error and continues");
     ReplicaIgnoreMaxmemory => Directive::new("replica-ignore-maxmemory", Bool, "yes",
@@ -453,7 +539,8 @@ table! {
     Save => Directive::new("save", DirectiveKind::Save, "3600 1 300 100 60 10000",
         "Save points, as pairs of seconds and number of changes; empty disables automatic snapshots.");
     ServerCpulist => Directive::new("server_cpulist", Text, "",
-        "CPUs for the workers.").fixed().ignored("the OS schedules the workers");
+        "CPUs for the workers.").fixed().ignored("the OS schedules the workers")
+        .alias("server-cpulist");
     SetMaxIntsetEntries => Directive::new("set-max-intset-entries", int(0, LONG_MAX), "512",
         "Maximum members in an intset-encoded set.");
     SetMaxListpackEntries => Directive::new("set-max-listpack-entries", int(0, LONG_MAX), "128",
@@ -468,6 +555,13 @@ table! {
         "SHUTDOWN options to use on SIGTERM.");
     ShutdownTimeout => Directive::new("shutdown-timeout", NATURAL, "10",
         "Maximum seconds to wait for lagging replicas during shutdown; 0 does not wait.");
+    SlotMigrationMaxFailoverReplBytes => Directive::new("slot-migration-max-failover-repl-bytes", Text, "0",
+        "Bytes left to send at which a slot migration pauses writes; -1 means no limit.")
+        .check(size_or_unlimited).ignored("use cluster-slot-migration-handoff-max-lag-bytes");
+    SlowlogEntryMaxArgc => Directive::new("slowlog-entry-max-argc", int(2, INT_MAX), "32",
+        "Maximum arguments per entry in SLOWLOG and COMMANDLOG.");
+    SlowlogEntryMaxStringLen => Directive::new("slowlog-entry-max-string-len", int(1, LONG_MAX), "128",
+        "Maximum bytes per argument in SLOWLOG and COMMANDLOG.");
     SlowlogLogSlowerThan => Directive::new("slowlog-log-slower-than", int(-1, LONG_MAX), "10000",
         "Execution time threshold for SLOWLOG, in microseconds; -1 logs nothing, 0 logs every command.")
         .alias("commandlog-execution-slower-than");
@@ -483,6 +577,10 @@ table! {
         .ignored("sockets are not marked");
     StopWritesOnBgsaveError => Directive::new("stop-writes-on-bgsave-error", Bool, "yes",
         "Refuse writes after a snapshot failed.");
+    StreamIdmpDuration => Directive::new("stream-idmp-duration", int(1, 86_400), "100",
+        "Default seconds for which a stream remembers an idempotency ID.").ignored(PER_STREAM);
+    StreamIdmpMaxsize => Directive::new("stream-idmp-maxsize", int(1, 10_000), "100",
+        "Default number of idempotency IDs per producer.").ignored(PER_STREAM);
     StreamNodeMaxBytes => Directive::new("stream-node-max-bytes", memory(0), "4096",
         "Maximum bytes per stream node; 0 means no limit.");
     StreamNodeMaxEntries => Directive::new("stream-node-max-entries", int(0, LONG_MAX), "100",
@@ -537,12 +635,16 @@ table! {
         "Maximum keys tracked for client-side caching; 0 means no limit.");
     Unixsocket => Directive::new("unixsocket", Text, "",
         "Path of a Unix socket to listen on; empty disables it.").fixed();
+    Unixsocketgroup => Directive::new("unixsocketgroup", Text, "",
+        "Group that owns the Unix socket; empty uses the process's group.").fixed();
     Unixsocketperm => Directive::new("unixsocketperm", DirectiveKind::Octal { max: 0o777 }, "0",
         "Permissions of the Unix socket, in octal; 0 uses the system default.").fixed();
     UseExitOnPanic => Directive::new("use-exit-on-panic", Bool, "no",
         "For tests: end quietly instead of aborting.").hidden()
         .ignored("the reaction to a panic is not configurable");
     User => Directive::new("user", lines(1, usize::MAX), "", "Declares an ACL user: a name and its rules.");
+    VsetForceSingleThreadedExecution => Directive::new("vset-force-single-threaded-execution", Bool, "no",
+        "Run vector set commands without background threads.").ignored("commands always run on the client's worker");
     WatchdogPeriod => Directive::new("watchdog-period", NATURAL, "0",
         "Milliseconds after which a stuck command is reported.").hidden().ignored("no watchdog signal is used");
     ZsetMaxListpackEntries => Directive::new("zset-max-listpack-entries", int(0, LONG_MAX), "128",
@@ -551,8 +653,9 @@ table! {
         "Maximum bytes per member in a listpack-encoded sorted set.").alias("zset-max-ziplist-value");
 }
 
-/// Obsolete single-argument directives that Redis still accepts in a file. They have no effect.
+/// Obsolete single-argument directives that Redis or Valkey still accepts in a file. They have no effect.
 pub const DROPPED: &[&str] = &[
+    "events-per-io-thread",
     "list-max-ziplist-entries",
     "list-max-ziplist-value",
     "lua-replicate-commands",

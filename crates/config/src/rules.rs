@@ -104,3 +104,21 @@ pub fn title_template(value: &[u8]) -> Result<(), &'static str> {
     }
     Ok(())
 }
+
+/// Rejects line breaks in a value that INFO shows.
+pub fn single_line(value: &[u8]) -> Result<(), &'static str> {
+    if value.contains(&b'\r') || value.contains(&b'\n') {
+        Err("argument must not contain a line break")
+    } else {
+        Ok(())
+    }
+}
+
+/// Accepts a memory size or -1.
+pub fn size_or_unlimited(value: &[u8]) -> Result<(), &'static str> {
+    if value == b"-1" || super::value::memory(value).is_some() {
+        Ok(())
+    } else {
+        Err("argument must be a memory value")
+    }
+}

@@ -321,7 +321,7 @@ fn flags(choices: &'static [Choice], args: &[&[u8]]) -> Result<i64, ValueError> 
         flags |= choose(choices, word)?;
     }
     let both = super::choices::SHUTDOWN_SAVE | super::choices::SHUTDOWN_NOSAVE;
-    if flags & both == both {
+    if choices == super::choices::SHUTDOWN_ON_SIGNAL && flags & both == both {
         Err(ValueError::SaveAndNosave)
     } else {
         Ok(flags)
@@ -336,8 +336,13 @@ fn name_of(choices: &[Choice], code: i64) -> &'static str {
 }
 
 fn print_flags(choices: &[Choice], flags: i64) -> String {
-    let set = |choice: &&Choice| choice.code != 0 && flags & choice.code == choice.code;
-    let names: Vec<_> = choices.iter().filter(set).map(|choice| choice.name).collect();
+    let (mut names, mut left) = (Vec::new(), flags);
+    for choice in choices {
+        if choice.code != 0 && left & choice.code == choice.code {
+            names.push(choice.name);
+            left &= !choice.code;
+        }
+    }
     if names.is_empty() {
         name_of(choices, 0).to_owned()
     } else {

@@ -421,16 +421,30 @@ fn banner(config: &Config) {
         dir.display()
     );
     tracing::info!(" PID: {}", std::process::id());
+    report_ignored(config);
+}
+
+/// Logs every configured directive that has no effect.
+fn report_ignored(config: &Config) {
+    let defaults = config.ignored_defaults().join(", ");
+    if !defaults.is_empty() {
+        tracing::info!("These obsolete or default settings have no effect in Holdfast: {defaults}");
+    }
     let ignored = config.ignored();
     if !ignored.is_empty() {
         let list: Vec<String> = ignored
             .iter()
             .map(|(name, why)| format!("{name} ({why})"))
             .collect();
-        tracing::warn!(
+        let warning = format!(
             "These directives have no effect in Holdfast and are ignored: {}",
             list.join(", ")
         );
+        tracing::warn!("{warning}");
+        // Show the warning even without a log, because a directive such as `tls-ciphers` affects security.
+        if config.int(Param::Loglevel) == LogLevel::Nothing as i64 {
+            eprintln!("{warning}");
+        }
     }
 }
 

@@ -21,6 +21,8 @@ pub struct AccessPolicy {
     pub lfu_decay_minutes: u32,
     /// True to record no accesses at all (CLIENT NO-TOUCH).
     pub no_touch: bool,
+    /// True if reads do not count as accesses. LRU eviction then picks the least recently modified key.
+    pub writes_only: bool,
     /// Access clock time minus wall-clock time, in milliseconds. This offset keeps the access clock from jumping when
     /// the system time is changed.
     pub ahead_ms: i64,
@@ -121,6 +123,7 @@ mod tests {
             lfu_log_factor: 10,
             lfu_decay_minutes: 1,
             no_touch: false,
+            writes_only: false,
             ahead_ms: 0,
         };
         let mut rng = rand::rngs::SmallRng::seed_from_u64(1);

@@ -138,10 +138,20 @@ pub fn bind_unix(config: &Config) -> io::Result<Option<std::os::unix::net::UnixL
         std::fs::remove_file(&path).map_err(named)?;
     }
     let listener = std::os::unix::net::UnixListener::bind(&path).map_err(named)?;
+    let group = config.text(Param::Unixsocketgroup);
+    if !group.is_empty() {
+        set_group(&path, &String::from_utf8_lossy(&group)).map_err(named)?;
+    }
     let mode = config.int(Param::Unixsocketperm) as u32;
     if mode != 0 {
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(mode)).map_err(named)?;
     }
     listener.set_nonblocking(true)?;
     Ok(Some(listener))
+}
+
+fn set_group(path: &str, name: &str) -> io::Result<()> {
+    let group = nix::unistd::Group::from_name(name)?
+        .ok_or_else(|| io::Error::other(format!("unixsocketgroup: no group is named '{name}'")))?;
+    std::os::unix::fs::lchown(path, None, Some(group.gid.as_raw()))
 }

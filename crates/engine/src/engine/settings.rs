@@ -67,6 +67,10 @@ impl Engine {
             lfu_log_factor: self.config.int(Param::LfuLogFactor) as u32,
             lfu_decay_minutes: self.config.int(Param::LfuDecayTime) as u32,
             no_touch: false,
+            writes_only: matches!(
+                MaxmemoryPolicy::from_code(self.config.int(Param::MaxmemoryPolicy)),
+                MaxmemoryPolicy::AllkeysLrm | MaxmemoryPolicy::VolatileLrm
+            ),
             ahead_ms: self.steady_ms() - self.now_ms(),
         }
     }
@@ -111,10 +115,10 @@ impl Engine {
     pub fn policy(&self) -> EvictionPolicy {
         match MaxmemoryPolicy::from_code(self.config.int(Param::MaxmemoryPolicy)) {
             MaxmemoryPolicy::Noeviction => EvictionPolicy::NoEviction,
-            MaxmemoryPolicy::AllkeysLru => EvictionPolicy::AllKeysLru,
+            MaxmemoryPolicy::AllkeysLru | MaxmemoryPolicy::AllkeysLrm => EvictionPolicy::AllKeysLru,
             MaxmemoryPolicy::AllkeysLfu => EvictionPolicy::AllKeysLfu,
             MaxmemoryPolicy::AllkeysRandom => EvictionPolicy::AllKeysRandom,
-            MaxmemoryPolicy::VolatileLru => EvictionPolicy::VolatileLru,
+            MaxmemoryPolicy::VolatileLru | MaxmemoryPolicy::VolatileLrm => EvictionPolicy::VolatileLru,
             MaxmemoryPolicy::VolatileLfu => EvictionPolicy::VolatileLfu,
             MaxmemoryPolicy::VolatileRandom => EvictionPolicy::VolatileRandom,
             MaxmemoryPolicy::VolatileTtl => EvictionPolicy::VolatileTtl,

@@ -1,6 +1,6 @@
 //! SLOWLOG and COMMANDLOG: logs of slow commands, large requests and large replies.
 //!
-//! Each log keeps only its newest entries. Each entry is truncated to a fixed maximum size.
+//! Each log keeps only its newest entries. Each entry is truncated to a maximum size.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,11 +10,16 @@ use parking_lot::Mutex;
 
 use super::redact::Secrets;
 
-/// Maximum number of arguments stored per command. If a command has more, the last stored argument says how many were
-/// omitted.
-const MAX_ARGUMENTS: usize = 32;
-/// Maximum number of bytes kept per argument. A suffix says how many were omitted.
-const MAX_ARGUMENT_BYTES: usize = 128;
+/// The size limits of a log.
+#[derive(Clone, Copy, Debug)]
+pub struct CommandLogLimits {
+    /// Maximum number of entries.
+    pub entries: usize,
+    /// Maximum arguments per entry, at least 2. If a command has more, the last one says how many were omitted.
+    pub arguments: usize,
+    /// Maximum bytes per argument. A suffix says how many were omitted.
+    pub argument_bytes: usize,
+}
 
 /// The kind of command log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,7 +66,7 @@ pub struct CommandLog {
 }
 
 impl CommandLog {
-    /// Adds a command to the log. If the log then has more than `most` entries, the oldest are dropped.
+    /// Adds a command to the log. If the log then has too many entries, the oldest are dropped.
     pub fn push(
         &self,
         frame: &Frame<'_>,
@@ -69,9 +74,9 @@ impl CommandLog {
         sender: &Sender,
         time: i64,
         value: u64,
-        most: usize,
+        limits: CommandLogLimits,
     ) {
-        let args = cut(frame, secrets);
+        let args = cut(frame, secrets, limits);
         let mut entries = self.entries.lock();
         entries.push_front(LogEntry {
             id: self.next.fetch_add(1, Ordering::Relaxed),
@@ -81,7 +86,7 @@ impl CommandLog {
             addr: sender.addr.clone(),
             name: sender.name.clone(),
         });
-        entries.truncate(most);
+        entries.truncate(limits.entries);
     }
 
     /// Returns up to `count` entries, newest first.
@@ -124,13 +129,15 @@ impl CommandLogs {
     }
 }
 
-fn cut(frame: &Frame<'_>, secrets: Secrets) -> Vec<Box<[u8]>> {
-    let kept = if frame.len() > MAX_ARGUMENTS {
-        MAX_ARGUMENTS - 1
+fn cut(frame: &Frame<'_>, secrets: Secrets, limits: CommandLogLimits) -> Vec<Box<[u8]>> {
+    let kept = if frame.len() > limits.arguments {
+        limits.arguments - 1
     } else {
         frame.len()
     };
-    let mut args: Vec<Box<[u8]>> = (0..kept).map(|i| shorten(secrets.show(frame, i))).collect();
+    let mut args: Vec<Box<[u8]>> = (0..kept)
+        .map(|i| shorten(secrets.show(frame, i), limits.argument_bytes))
+        .collect();
     if kept < frame.len() {
         let more = format!("... ({} more arguments)", frame.len() - kept);
         args.push(more.into_bytes().into());
@@ -138,12 +145,12 @@ fn cut(frame: &Frame<'_>, secrets: Secrets) -> Vec<Box<[u8]>> {
     args
 }
 
-fn shorten(arg: &[u8]) -> Box<[u8]> {
-    if arg.len() <= MAX_ARGUMENT_BYTES {
+fn shorten(arg: &[u8], max_bytes: usize) -> Box<[u8]> {
+    if arg.len() <= max_bytes {
         return arg.into();
     }
-    let more = format!("... ({} more bytes)", arg.len() - MAX_ARGUMENT_BYTES);
-    [&arg[..MAX_ARGUMENT_BYTES], more.as_bytes()].concat().into()
+    let more = format!("... ({} more bytes)", arg.len() - max_bytes);
+    [&arg[..max_bytes], more.as_bytes()].concat().into()
 }
 
 #[cfg(test)]
@@ -155,7 +162,12 @@ mod tests {
     fn push(log: &CommandLog, words: &[&[u8]], most: usize) {
         let owned = OwnedFrame::from_args(words.iter().copied());
         let sender = Sender::default();
-        log.push(&owned.frame().unwrap(), Secrets::None, &sender, 1, 2, most);
+        let limits = CommandLogLimits {
+            entries: most,
+            arguments: 32,
+            argument_bytes: 128,
+        };
+        log.push(&owned.frame().unwrap(), Secrets::None, &sender, 1, 2, limits);
     }
 
     #[test]

@@ -7,7 +7,7 @@ use holdfast_resp::Frame;
 use holdfast_storage::slot::key_slot;
 use smallvec::SmallVec;
 
-use super::command_log::{LogKind, Sender};
+use super::command_log::{CommandLogLimits, LogKind, Sender};
 use super::hot_keys::Cost;
 use super::latency::LatencyEvent;
 use super::monitor::MonitorSource;
@@ -126,12 +126,16 @@ fn notice(w: &mut Worker, ended: &CommandEnd<'_>, nanos: u64, reply: usize) {
         ),
     ] {
         if over(param, value) {
-            let most = config.int(most).max(0) as usize;
+            let limits = CommandLogLimits {
+                entries: config.int(most) as usize,
+                arguments: config.int(Param::SlowlogEntryMaxArgc) as usize,
+                argument_bytes: config.int(Param::SlowlogEntryMaxStringLen) as usize,
+            };
             let secrets = Secrets::of(ended.entry, &frame);
             observe
                 .logs
                 .of(kind)
-                .push(&frame, secrets, &sender(w), time, value, most);
+                .push(&frame, secrets, &sender(w), time, value, limits);
         }
     }
 }

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Deprecated, Spec};
+use holdfast_config::Param;
 use holdfast_engine::client::flag;
 use holdfast_engine::session::{Flow, Replies};
 use holdfast_engine::{REDIS_VERSION, VERSION, acl};
@@ -185,7 +186,9 @@ fn hello(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let clustered = call.server.cluster.get().is_some();
     let is_replica = call.server.engine.role.is_replica();
     let reply = &mut call.w.reply;
-    reply.map(7);
+    let config = &call.server.engine.config;
+    let zone = config.text(Param::AvailabilityZone);
+    reply.map(7 + usize::from(!zone.is_empty()));
     reply.bulk(b"server");
     reply.bulk(b"redis");
     reply.bulk(b"version");
@@ -200,6 +203,10 @@ fn hello(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     reply.bulk(if is_replica { b"replica" } else { b"master" });
     reply.bulk(b"modules");
     reply.array(0);
+    if !zone.is_empty() {
+        reply.bulk(b"availability_zone");
+        reply.bulk(&zone);
+    }
     tracing::trace!(client = id, version = VERSION, "hello");
     Ok(Flow::Continue)
 }

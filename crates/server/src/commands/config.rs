@@ -293,6 +293,9 @@ fn rebind(server: &Server, param: Param) -> Result<(), (Param, String)> {
 /// Applies a changed directive to the running server. Handles only the side effects that cannot fail. Size settings and
 /// limits that workers cache need no action here, because workers reload them whenever the configuration changes.
 fn apply(server: &Server, param: Param) {
+    if let Some(reason) = server.engine.config.why_ignored(param) {
+        tracing::warn!("CONFIG SET {} has no effect: {reason}", param.name());
+    }
     match param {
         Param::Loglevel | Param::LogFormat | Param::LogTimestampFormat | Param::HideUserDataFromLog => {
             logging::configure(&server.engine.config)

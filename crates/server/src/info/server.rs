@@ -72,6 +72,8 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
         .help("Path of the configuration file."),
         gauge("io_threads_active", Flag, s.server.engine.threads > 1)
             .help("Whether there is more than one worker thread."),
+        text("availability_zone", setting(s, Param::AvailabilityZone))
+            .help("Value of the availability-zone directive."),
         gauge("threads", Number, s.server.engine.threads).help("Worker threads."),
     ]);
     pending_shutdown(s, out);
@@ -83,6 +85,10 @@ fn pending_shutdown(s: &Snapshot<'_>, out: &mut InfoLines) {
         out.extend([gauge("shutdown_in_milliseconds", Milliseconds, left.as_millis())
             .help("Time left for replicas to catch up before shutdown.")]);
     }
+}
+
+fn setting(s: &Snapshot<'_>, param: Param) -> String {
+    String::from_utf8_lossy(&s.server.engine.config.text(param)).into_owned()
 }
 
 fn uptime(s: &Snapshot<'_>) -> u64 {

@@ -18,6 +18,9 @@ impl Data<'_, '_> {
             return None;
         };
         self.effects.hits += 1;
+        if self.access.writes_only {
+            return Some(self.entry(s, pos).value());
+        }
         self.lend(s, pos)
     }
 
