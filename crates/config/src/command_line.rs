@@ -19,7 +19,7 @@ pub enum Invocation {
         /// The configuration to run with.
         config: Box<Config>,
     },
-    /// Print [`version_line`].
+    /// Print [`crate::version_line`].
     Version,
     /// Print [`help_text`].
     Help,
@@ -98,17 +98,6 @@ fn option_lines(args: &[&[u8]]) -> Vec<u8> {
         }
     }
     text
-}
-
-/// Returns the `--version` line, in the format that tools parse.
-pub fn version_line() -> String {
-    format!(
-        "Holdfast server v={} sha={}:0 malloc=jemalloc bits={} build={}",
-        env!("CARGO_PKG_VERSION"),
-        option_env!("HOLDFAST_GIT_SHA").unwrap_or("00000000"),
-        usize::BITS,
-        option_env!("HOLDFAST_BUILD_ID").unwrap_or("0"),
-    )
 }
 
 /// Returns the text of `--help`.

@@ -360,7 +360,7 @@ fn what_is_no_server_start() {
         invocation("--print-default-config"),
         Invocation::SampleConfig
     ));
-    assert!(version_line().starts_with("Holdfast server v="));
+    assert!(version_line("holdfast".as_ref()).starts_with("Holdfast server v="));
 }
 
 #[test]

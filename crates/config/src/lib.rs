@@ -25,6 +25,7 @@ mod rules;
 mod sample;
 mod set;
 mod value;
+mod version;
 mod words;
 
 #[cfg(test)]
@@ -48,7 +49,7 @@ pub use choices::{
     SHUTDOWN_FAILOVER, SHUTDOWN_FORCE, SHUTDOWN_NOSAVE, SHUTDOWN_NOW, SHUTDOWN_SAFE, SHUTDOWN_SAVE, Sanitize,
     Supervised, SyslogFacility, TlsAuthClients, TlsUserField,
 };
-pub use command_line::{Invocation, help_text, parse_command_line, version_line};
+pub use command_line::{Invocation, help_text, parse_command_line};
 pub use composite::{OutputClass, OutputLimit, SavePoint, events};
 pub use file::{ConfigError, Settings, UserCheck};
 pub use params::{PARAMS, Param};
@@ -58,6 +59,7 @@ pub use row::{Choice, Directive, DirectiveKind, Mutability, Rule, Status};
 pub use sample::sample_conf;
 pub use set::SetError;
 pub use value::{ConfigValue, ValueError, memory as parse_memory};
+pub use version::{REDIS_VERSION, VALKEY_VERSION, version_line};
 
 /// The current configuration values, shared by all threads through an `Arc`.
 ///

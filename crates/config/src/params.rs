@@ -10,6 +10,7 @@ use holdfast_storage::encoding::entry::KEY_MAX;
 use super::choices::*;
 use super::row::{Directive, DirectiveKind};
 use super::rules::*;
+use super::version::{REDIS_VERSION, version_number};
 use DirectiveKind::{Bool, Choice, Directory, Flags, MemoryOrPercent, Secret, Text};
 
 const INT_MAX: i64 = i32::MAX as i64;
@@ -532,6 +533,9 @@ table! {
     ReplicationAcks => Directive::new("replication-acks", Choice(ReplicationAcks::CHOICES), "in-sync",
         "When a cluster primary replies. `in-sync` waits until all in-sync replicas have the data, so a \
          failover loses no acknowledged write. `none` does not wait for replicas.");
+    ReportedRedisVersion => Directive::new("reported-redis-version", Text, REDIS_VERSION,
+        "Redis version that HELLO and INFO report. Clients use it to choose features. It does not change how \
+         commands behave.").check(version_number);
     Requirepass => Directive::new("requirepass", Secret, "", "Password of the default user; empty means none.");
     SanitizeDumpPayload => Directive::new("sanitize-dump-payload", Choice(Sanitize::CHOICES), "no",
         "Which RESTORE payloads and files are fully validated on load.")

@@ -53,8 +53,6 @@ use crate::stats::{Counters, Stats};
 use crate::throttle::Throttle;
 use crate::tracking::Tracking;
 
-/// The Redis version reported to clients. Holdfast implements the commands and formats of that version.
-pub const REDIS_VERSION: &str = "7.2.4";
 /// The version of Holdfast.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 

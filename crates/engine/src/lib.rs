@@ -41,6 +41,7 @@ pub mod tracking;
 pub mod worker;
 
 pub use engine::{
-    APPLIER_ROW, EXTRA_ROWS, Engine, LOADER_ROW, PauseMode, READONLY, REDIS_VERSION, SPARE_ROW, STALE,
+    APPLIER_ROW, EXTRA_ROWS, Engine, LOADER_ROW, PauseMode, READONLY, SPARE_ROW, STALE,
     TOTAL_OUTPUT_HIGH_BYTES, UNREAD_LOG_BYTES, VERSION, WritePause,
 };
+pub use holdfast_config::REDIS_VERSION;

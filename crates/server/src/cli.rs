@@ -17,6 +17,7 @@ pub fn run(args: &[OsString]) -> ExitCode {
     if let Some(code) = holdfast_tools::run(args) {
         return code;
     }
+    let program = args.first().cloned().unwrap_or_default();
     let args = args.get(1..).unwrap_or_default();
     let invocation = match parse_command_line(args, &mut std::io::stdin()) {
         Ok(invocation) => invocation,
@@ -26,7 +27,7 @@ pub fn run(args: &[OsString]) -> ExitCode {
         }
     };
     match invocation {
-        Invocation::Version => println!("{}", config::version_line()),
+        Invocation::Version => println!("{}", config::version_line(program.as_ref())),
         Invocation::SampleConfig => print!("{}", config::sample_conf()),
         Invocation::Help => print!("{}", config::help_text()),
         Invocation::Run { config } => match startup::run(*config) {

@@ -8,7 +8,7 @@ use holdfast_commands::spec::{Arg, CommandGroup, Deprecated, Spec};
 use holdfast_config::Param;
 use holdfast_engine::client::flag;
 use holdfast_engine::session::{Flow, Replies};
-use holdfast_engine::{REDIS_VERSION, VERSION, acl};
+use holdfast_engine::{VERSION, acl};
 use holdfast_resp::{Proto, parse_i64};
 
 use super::{Call, ServerCommand, ServerError, ServerResult};
@@ -192,7 +192,7 @@ fn hello(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     reply.bulk(b"server");
     reply.bulk(b"redis");
     reply.bulk(b"version");
-    reply.bulk(REDIS_VERSION.as_bytes());
+    reply.bulk(&config.text(Param::ReportedRedisVersion));
     reply.bulk(b"proto");
     reply.int(if proto == Proto::Resp3 { 3 } else { 2 });
     reply.bulk(b"id");

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use holdfast_config::Param;
-use holdfast_engine::{REDIS_VERSION, VERSION};
+use holdfast_engine::VERSION;
 
 use super::row::InfoUnit::{Days, Flag, Microseconds, Milliseconds, Number, PerSecond, Seconds};
 use super::row::{InfoLines, gauge, text};
@@ -12,7 +12,8 @@ use super::snapshot::Snapshot;
 
 pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
     out.extend([
-        text("redis_version", REDIS_VERSION).help("Redis version that this server is compatible with."),
+        text("redis_version", setting(s, Param::ReportedRedisVersion))
+            .help("Redis version that this server is compatible with."),
         text("holdfast_version", VERSION).help("Holdfast version."),
         text("redis_git_sha1", "00000000").help("Always zeros, as in a Redis built outside a repository."),
         text("redis_git_dirty", "0").help("Always 0, as in a Redis built outside a repository."),

@@ -1,0 +1,37 @@
+//! The versions that Holdfast reports to clients and tools. See ADR 0036.
+
+use std::path::Path;
+
+/// The Redis version that Holdfast reports by default.
+pub const REDIS_VERSION: &str = "7.4.0";
+/// The Valkey version that Holdfast reports to Valkey's tools.
+pub const VALKEY_VERSION: &str = "9.1.0";
+
+/// Returns the `--version` line. If `program` is named like Redis or Valkey, the line starts like that server's.
+pub fn version_line(program: &Path) -> String {
+    let own = env!("CARGO_PKG_VERSION");
+    let build = format!(
+        "sha={}:0 malloc=jemalloc bits={} build={}",
+        option_env!("HOLDFAST_GIT_SHA").unwrap_or("00000000"),
+        usize::BITS,
+        option_env!("HOLDFAST_BUILD_ID").unwrap_or("0")
+    );
+    if program.ends_with("redis-server") {
+        format!("Redis server v={REDIS_VERSION} {build} holdfast={own}")
+    } else if program.ends_with("valkey-server") {
+        format!("Valkey server v={VALKEY_VERSION} {build} holdfast={own}")
+    } else {
+        format!("Holdfast server v={own} {build}")
+    }
+}
+
+/// Validates a version such as `7.4.0`. Many clients fail on any other form.
+pub(super) fn version_number(value: &[u8]) -> Result<(), &'static str> {
+    let parts: Vec<_> = value.split(|byte| *byte == b'.').collect();
+    let is_number = |part: &&[u8]| (1..=3).contains(&part.len()) && part.iter().all(u8::is_ascii_digit);
+    if parts.len() == 3 && parts.iter().all(is_number) {
+        Ok(())
+    } else {
+        Err("argument must have the form major.minor.patch")
+    }
+}
