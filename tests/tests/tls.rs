@@ -314,3 +314,52 @@ fn keys_migrate_over_tls_between_servers_of_both_kinds() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+fn a_certificate_logs_its_user_in() -> Result<()> {
+    let authority = Authority::new()?;
+    authority.sign("server", &["localhost"])?;
+    authority.sign("alice", &["localhost"])?;
+    let port = free_port()?;
+    let server = Server::start(Role::Subject, &with_tls(&authority, port))?;
+    let mut admin = server.connect()?;
+    let [ca, cert, key] = ["ca.crt", "alice.crt", "alice.key"].map(|name| authority.path(name));
+    for (command, user) in [
+        ("ACL SETUSER alice on +@all", "default"),
+        ("CONFIG SET tls-auth-clients-user CN", "alice"),
+        ("ACL SETUSER alice off", "default"),
+        ("ACL SETUSER spiffe://test/alice on +@all", "default"),
+        ("CONFIG SET tls-auth-clients-user URI", "spiffe://test/alice"),
+        ("CONFIG SET tls-auth-clients no", "default"),
+    ] {
+        assert_eq!(admin.command(command)?, Reply::ok());
+        assert_eq!(
+            says(&cli(&ca, port, Some((&cert, &key)), &["ACL", "WHOAMI"])?),
+            user,
+            "{command}"
+        );
+    }
+    Ok(())
+}
+
+#[test]
+fn changed_certificates_are_reloaded_automatically() -> Result<()> {
+    let (old, new) = (Authority::new()?, Authority::new()?);
+    old.sign("server", &["localhost"])?;
+    new.sign("server", &["localhost"])?;
+    let port = free_port()?;
+    let options = with_tls(&old, port)
+        .directive("tls-auth-clients", "no")
+        .directive("tls-auto-reload-interval", "1");
+    let server = Server::start(Role::Subject, &options)?;
+    let is_signed_by = |authority: &Authority| {
+        anyhow::Ok(says(&cli(&authority.path("ca.crt"), port, None, &["PING"])?) == "PONG")
+    };
+    fs::copy(new.path("server.crt"), old.path("server.crt"))?;
+    wait_until("the key mismatch is logged", || {
+        Ok(server.log().contains("Failed to reload"))
+    })?;
+    assert!(is_signed_by(&old)?);
+    fs::copy(new.path("server.key"), old.path("server.key"))?;
+    wait_until("the new certificate is used", || is_signed_by(&new))
+}

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use anyhow::Result;
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, SanType};
 use tempfile::TempDir;
 
 /// A certificate authority, with a directory for the certificates that it signs. The authority's own certificate is
@@ -37,6 +37,9 @@ impl Authority {
         let key = KeyPair::generate()?;
         let mut params = CertificateParams::new(hosts.iter().map(ToString::to_string).collect::<Vec<_>>())?;
         params.distinguished_name.push(DnType::CommonName, name);
+        params
+            .subject_alt_names
+            .push(SanType::URI(format!("spiffe://test/{name}").try_into()?));
         let certificate = params.signed_by(&key, &self.issuer)?;
         fs::write(self.path(&format!("{name}.crt")), certificate.pem())?;
         fs::write(self.path(&format!("{name}.key")), key.serialize_pem())?;
