@@ -5,13 +5,11 @@
 //! frees, so only the sum over all threads is meaningful. That sum is correct only if every thread publishes its
 //! counters, including when it exits.
 //!
-//! ```text
-//! lib.rs      starts threads and runtimes       memory.rs   per-thread counters and their sum
-//! ```
-//!
 //! Must not know: what the threads do.
 
+pub mod event_loop;
 pub mod memory;
+pub mod pool;
 
 use std::io;
 use std::thread::{Builder, JoinHandle, Scope, ScopedJoinHandle};

@@ -1,0 +1,155 @@
+//! An event loop that another thread can take over while one of its tasks is still running (ADR 0038).
+//!
+//! A tokio runtime provides the sockets and timers. The tasks run outside that runtime, from a separate queue. A slow
+//! task therefore holds neither the runtime nor the queue, and another thread can continue with both.
+//!
+//! Must not know: what the tasks do, which thread takes over.
+
+use std::cell::Cell;
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::task::{Poll, Waker};
+
+use async_task::Runnable;
+use parking_lot::Mutex;
+use tokio::runtime::Runtime;
+
+/// Maximum number of tasks that run between two checks of the sockets and timers.
+const MAX_TASKS_PER_ROUND: usize = 128;
+
+thread_local! {
+    static IN_TASK: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Returns `true` if this thread is running a task. A panic then ends only that task.
+pub fn in_task() -> bool {
+    IN_TASK.get() || tokio::task::try_id().is_some()
+}
+
+/// A set of tasks with their sockets and timers. It is run by one thread of a [`crate::pool::LoopPool`] at a time.
+#[repr(align(128))]
+#[derive(Debug)]
+pub struct EventLoop {
+    /// Number of connections that the loop serves, maintained by the caller. A loop with a single connection is never
+    /// taken over, because no other client is waiting.
+    pub connections: AtomicUsize,
+    runtime: Runtime,
+    queue: Mutex<RunQueue>,
+    /// Incremented before and after each task runs, so it is odd while a task is running.
+    progress: AtomicU64,
+    pub(crate) is_stalled: AtomicBool,
+}
+
+#[derive(Debug, Default)]
+struct RunQueue {
+    tasks: VecDeque<Runnable>,
+    /// Wakes the loop's thread if it is waiting for a task.
+    sleeper: Option<Waker>,
+}
+
+/// Another thread took over the event loop while this thread was running a task.
+pub(crate) struct TakenOver;
+
+impl EventLoop {
+    /// Creates a loop that uses the sockets and timers of a current-thread runtime.
+    pub fn new(runtime: Runtime) -> Arc<Self> {
+        Arc::new(Self {
+            connections: AtomicUsize::new(0),
+            runtime,
+            queue: Mutex::default(),
+            progress: AtomicU64::new(0),
+            is_stalled: AtomicBool::new(false),
+        })
+    }
+
+    /// Starts a task. Unlike a tokio task, it is never forced to yield, even if its socket is always ready.
+    pub fn spawn(self: &Arc<Self>, future: impl Future<Output = ()> + Send + 'static) {
+        let this = Arc::clone(self);
+        let (runnable, task) = async_task::spawn(future, move |runnable| this.schedule(runnable));
+        task.detach();
+        runnable.schedule();
+    }
+
+    /// Returns `true` if a slow task is blocking the loop and no thread is free to take over.
+    pub fn is_stalled(&self) -> bool {
+        self.is_stalled.load(Relaxed)
+    }
+
+    /// Makes the loop run another round.
+    pub(crate) fn wake(self: &Arc<Self>) {
+        self.spawn(async {});
+    }
+
+    fn schedule(&self, task: Runnable) {
+        let mut queue = self.queue.lock();
+        queue.tasks.push_back(task);
+        let sleeper = queue.sleeper.take();
+        drop(queue);
+        if let Some(sleeper) = sleeper {
+            sleeper.wake();
+        }
+    }
+
+    /// Runs the tasks until `stop` is set. Calls `on_task` as each task starts.
+    pub(crate) fn run(&self, stop: &AtomicBool, on_task: impl Fn()) -> Result<(), TakenOver> {
+        let _context = self.runtime.enter();
+        while !stop.load(SeqCst) {
+            let ready = self.runtime.block_on(self.ready_tasks());
+            let mut has_yielded = false;
+            for done in 1..=MAX_TASKS_PER_ROUND {
+                let Some(task) = self.queue.lock().tasks.pop_front() else {
+                    break;
+                };
+                has_yielded |= self.run_task(task, &on_task)?;
+                // Check the sockets before a task that has yielded runs again.
+                if has_yielded && done >= ready {
+                    break;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks the sockets and timers until a task is ready. Returns the number of ready tasks.
+    async fn ready_tasks(&self) -> usize {
+        let is_busy = !self.queue.lock().tasks.is_empty();
+        if is_busy {
+            tokio::task::yield_now().await;
+        }
+        poll_fn(|cx| {
+            let mut queue = self.queue.lock();
+            if queue.tasks.is_empty() {
+                queue.sleeper = Some(cx.waker().clone());
+                return Poll::Pending;
+            }
+            Poll::Ready(queue.tasks.len())
+        })
+        .await
+    }
+
+    /// Polls a task once. Returns `true` if the task is already queued again.
+    fn run_task(&self, task: Runnable, on_task: impl Fn()) -> Result<bool, TakenOver> {
+        let ticket = self.progress.fetch_add(1, SeqCst) + 1;
+        on_task();
+        IN_TASK.set(true);
+        let has_yielded = catch_unwind(AssertUnwindSafe(|| task.run())).unwrap_or(false);
+        IN_TASK.set(false);
+        self.claim(ticket).then_some(has_yielded).ok_or(TakenOver)
+    }
+
+    /// Returns a ticket that identifies the current run of a task, or `None` if no task is running.
+    pub(crate) fn running_ticket(&self) -> Option<u64> {
+        Some(self.progress.load(SeqCst)).filter(|progress| progress % 2 == 1)
+    }
+
+    /// Claims the right to continue the loop. Only the first call with each ticket returns `true`.
+    pub(crate) fn claim(&self, ticket: u64) -> bool {
+        self.progress
+            .compare_exchange(ticket, ticket + 1, SeqCst, SeqCst)
+            .is_ok()
+    }
+}

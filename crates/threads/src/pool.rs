@@ -1,0 +1,270 @@
+//! The threads that run event loops (ADR 0038).
+//!
+//! If a task runs for more than a few milliseconds, a monitor thread gives its event loop to an idle thread. The old
+//! thread finishes the slow task and then becomes idle.
+//!
+//! Must not know: what the tasks do.
+
+use std::io;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, OnceLock};
+use std::thread::{JoinHandle, Thread};
+use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex};
+
+use crate::event_loop::EventLoop;
+use crate::memory;
+
+/// Interval between the monitor's checks. A loop is taken over if two checks in a row find the same task running.
+const CHECK_INTERVAL: Duration = Duration::from_millis(2);
+
+/// The settings of a [`LoopPool`].
+pub struct PoolOptions {
+    /// Maximum number of threads in addition to one per event loop. They are started on demand.
+    pub standby_threads: usize,
+    /// Stack size of each thread.
+    pub stack_bytes: usize,
+    /// Runs first on each new thread. The argument is the thread's number, starting at 0.
+    pub on_thread_start: Box<dyn Fn(usize) + Send + Sync>,
+}
+
+/// A pool of threads that keeps event loops running.
+pub struct LoopPool {
+    options: PoolOptions,
+    state: Mutex<PoolState>,
+    work_available: Condvar,
+    monitor: OnceLock<Thread>,
+    /// True while the monitor waits for a task to start. An idle server therefore causes no wakeups.
+    monitor_is_parked: AtomicBool,
+    is_stopped: AtomicBool,
+    takeovers: AtomicU64,
+}
+
+#[derive(Default)]
+struct PoolState {
+    /// Each loop, with the ticket of the task that was running at the last check.
+    loops: Vec<(Arc<EventLoop>, Option<u64>)>,
+    /// The loops that are waiting for a thread.
+    unattended: Vec<Arc<EventLoop>>,
+    threads: Vec<JoinHandle<()>>,
+    idle_threads: usize,
+}
+
+impl LoopPool {
+    /// Creates a pool without event loops.
+    ///
+    /// # Errors
+    /// Returns an error if the OS cannot create a thread.
+    pub fn start(options: PoolOptions) -> io::Result<Arc<Self>> {
+        let pool = Arc::new(Self {
+            options,
+            state: Mutex::default(),
+            work_available: Condvar::new(),
+            monitor: OnceLock::new(),
+            monitor_is_parked: AtomicBool::new(false),
+            is_stopped: AtomicBool::new(false),
+            takeovers: AtomicU64::new(0),
+        });
+        let monitored = Arc::clone(&pool);
+        let monitor = crate::spawn("loop-monitor", move || monitored.run_monitor())?;
+        pool.monitor.get_or_init(|| monitor.thread().clone());
+        Ok(pool)
+    }
+
+    /// Adds an event loop and one thread.
+    ///
+    /// # Errors
+    /// Returns an error if the OS cannot create a thread.
+    pub fn add(self: &Arc<Self>, event_loop: &Arc<EventLoop>) -> io::Result<()> {
+        let mut state = self.state.lock();
+        self.start_thread(&mut state)?;
+        state.loops.push((Arc::clone(event_loop), None));
+        state.unattended.push(Arc::clone(event_loop));
+        Ok(())
+    }
+
+    /// Returns how often an event loop has moved to another thread.
+    pub fn takeovers(&self) -> u64 {
+        self.takeovers.load(Relaxed)
+    }
+
+    /// Asks all threads to exit. Unfinished tasks are not dropped, so their sockets stay open.
+    pub fn stop(&self) {
+        let state = self.state.lock();
+        self.is_stopped.store(true, SeqCst);
+        state.loops.iter().for_each(|(event_loop, _)| event_loop.wake());
+        self.work_available.notify_all();
+        self.unpark_monitor();
+    }
+
+    /// Stops the pool and waits until no task is running.
+    pub fn join(&self) {
+        self.stop();
+        let threads = std::mem::take(&mut self.state.lock().threads);
+        for thread in threads {
+            let _reported_by_panic_hook = thread.join();
+        }
+    }
+
+    fn start_thread(self: &Arc<Self>, state: &mut PoolState) -> io::Result<()> {
+        if self.is_stopped.load(SeqCst) {
+            return Err(io::Error::other("the pool has stopped"));
+        }
+        let (pool, number) = (Arc::clone(self), state.threads.len());
+        let thread =
+            crate::spawn_with_stack(&format!("worker-{number}"), self.options.stack_bytes, move || {
+                (pool.options.on_thread_start)(number);
+                pool.run_loops();
+            })?;
+        state.threads.push(thread);
+        state.idle_threads += 1;
+        Ok(())
+    }
+
+    fn run_loops(&self) {
+        while let Some(event_loop) = self.next_loop() {
+            let on_task = || {
+                if self.monitor_is_parked.load(SeqCst) && self.monitor_is_parked.swap(false, SeqCst) {
+                    self.unpark_monitor();
+                }
+            };
+            if event_loop.run(&self.is_stopped, on_task).is_err() {
+                // The slow task may have left work for the runtime's `before_sleep` hook, such as an AOF commit.
+                event_loop.wake();
+            }
+            self.state.lock().idle_threads += 1;
+        }
+    }
+
+    /// Waits for a loop that needs a thread. Returns `None` once the pool has stopped.
+    fn next_loop(&self) -> Option<Arc<EventLoop>> {
+        memory::publish();
+        let mut state = self.state.lock();
+        while !self.is_stopped.load(SeqCst) {
+            if let Some(event_loop) = state.unattended.pop() {
+                state.idle_threads -= 1;
+                return Some(event_loop);
+            }
+            self.work_available.wait(&mut state);
+        }
+        None
+    }
+
+    fn unpark_monitor(&self) {
+        if let Some(monitor) = self.monitor.get() {
+            monitor.unpark();
+        }
+    }
+
+    fn run_monitor(self: &Arc<Self>) {
+        while !self.is_stopped.load(SeqCst) {
+            // Set the flag before the check, so that a task that starts after the check unparks this thread.
+            self.monitor_is_parked.store(true, SeqCst);
+            if self.check_loops() {
+                self.monitor_is_parked.store(false, SeqCst);
+            } else {
+                memory::publish();
+                std::thread::park();
+            }
+            std::thread::sleep(CHECK_INTERVAL);
+        }
+    }
+
+    /// Moves the loops with a slow task to other threads. Returns `true` if any task is running.
+    fn check_loops(self: &Arc<Self>) -> bool {
+        let mut state = self.state.lock();
+        for index in 0..state.loops.len() {
+            let (event_loop, previous) = state.loops[index].clone();
+            let running = event_loop.running_ticket();
+            state.loops[index].1 = running;
+            let slow = running.filter(|_| running == previous);
+            let has_thread = state.idle_threads > state.unattended.len();
+            let may_grow = state.threads.len() < state.loops.len() + self.options.standby_threads;
+            event_loop
+                .is_stalled
+                .store(slow.is_some() && !has_thread && !may_grow, Relaxed);
+            if let Some(ticket) = slow
+                && event_loop.connections.load(Relaxed) > 1
+                && (has_thread || may_grow && self.start_thread(&mut state).is_ok())
+                && event_loop.claim(ticket)
+            {
+                self.takeovers.fetch_add(1, Relaxed);
+                state.unattended.push(event_loop);
+                self.work_available.notify_one();
+            }
+        }
+        state.loops.iter().any(|(_, running)| running.is_some())
+    }
+}
+
+impl std::fmt::Debug for LoopPool {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("LoopPool")
+            .field("takeovers", &self.takeovers)
+            .finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::{Receiver, Sender, channel};
+    use std::time::Instant;
+
+    use super::*;
+
+    const TIMEOUT: Duration = Duration::from_secs(60);
+
+    fn start(standby_threads: usize) -> (Arc<LoopPool>, Arc<EventLoop>) {
+        let pool = LoopPool::start(PoolOptions {
+            standby_threads,
+            stack_bytes: 1 << 20,
+            on_thread_start: Box::new(|_| {}),
+        })
+        .unwrap();
+        let event_loop = EventLoop::new(crate::runtime().build().unwrap());
+        event_loop.connections.store(2, Relaxed);
+        pool.add(&event_loop).unwrap();
+        (pool, event_loop)
+    }
+
+    /// Spawns a task that reports its start, and then blocks its thread until the sender is dropped.
+    fn block(event_loop: &Arc<EventLoop>) -> (Receiver<()>, Sender<()>) {
+        let ((start, started), (release, released)) = (channel(), channel());
+        event_loop.spawn(async move {
+            start.send(()).unwrap();
+            released.recv().unwrap_err();
+        });
+        (started, release)
+    }
+
+    #[test]
+    fn slow_tasks_stall_the_loop_only_when_all_standby_threads_are_busy() {
+        let (pool, event_loop) = start(2);
+        let mut running: Vec<_> = (0..3).map(|_| block(&event_loop)).collect();
+        running
+            .iter()
+            .for_each(|(started, _)| started.recv_timeout(TIMEOUT).unwrap());
+        let (started, release) = block(&event_loop);
+        let deadline = Instant::now() + TIMEOUT;
+        while !event_loop.is_stalled() {
+            assert!(Instant::now() < deadline);
+            std::thread::yield_now();
+        }
+        assert!(started.try_recv().is_err());
+        running.remove(0);
+        started.recv_timeout(TIMEOUT).unwrap();
+        drop((running, release));
+        pool.join();
+        assert!(pool.takeovers() >= 3);
+    }
+
+    #[test]
+    fn a_panic_ends_only_its_task() {
+        let (pool, event_loop) = start(0);
+        event_loop.spawn(async { panic!("expected") });
+        block(&event_loop).0.recv_timeout(TIMEOUT).unwrap();
+        pool.join();
+    }
+}
