@@ -89,6 +89,10 @@ impl Pool {
             } else {
                 (start + step) % shards
             };
+            // Avoid waiting for a slow command, unless the random probes found too few keys.
+            if step < MAX_RANDOM_PROBES && keyspace.narrowing(shard as u16).is_some() {
+                continue;
+            }
             found += self.sample(keyspace, shard as u16, policy, lfu_decay_minutes, now_ms, rng);
         }
         self.best.pop()

@@ -19,6 +19,7 @@ use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 pub use hidden::Hidden;
+use locks::Remainder;
 pub use locks::{Extender, Locked, ShardSet};
 use parking_lot::Mutex;
 pub use shard::{Db, Shard, WatchFlag};
@@ -48,6 +49,8 @@ struct PaddedShard(Mutex<Shard>);
 #[derive(Debug)]
 pub struct Keyspace {
     shards: Box<[PaddedShard]>,
+    /// For each shard, the keys that stay available while its lock is [narrowed](Locked::narrow).
+    remainders: Box<[Remainder]>,
     hasher: foldhash::fast::RandomState,
     databases: u32,
     /// Number of lock attempts that found the lock held by another thread.
@@ -83,6 +86,7 @@ impl Keyspace {
         let shard = || PaddedShard(Mutex::new(Shard::new(databases)));
         Self {
             shards: (0..shards).map(|_| shard()).collect(),
+            remainders: (0..shards).map(|_| Remainder::default()).collect(),
             hasher: foldhash::fast::RandomState::default(),
             databases,
             contended: AtomicU64::new(0),

@@ -4,6 +4,10 @@
 //!
 //! Must not know: what is in a shard, commands.
 
+mod narrow;
+
+pub(super) use narrow::Remainder;
+
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -15,12 +19,17 @@ use super::{Keyspace, Shard};
 /// Interval at which a thread waiting for a lock rechecks whether it should give up.
 const GIVE_UP_CHECK_INTERVAL: Duration = Duration::from_millis(1);
 
+/// Maximum number of times that a thread releases its shards to wait for a slow command. The limit prevents starvation.
+const MAX_BACKOFFS: usize = 4;
+
 /// The reason a lock wait was abandoned.
 enum GaveUp {
     /// The caller set its `give_up` flag.
     Asked,
     /// Another thread is locking additional shards, so this thread must temporarily release all its shard locks.
     Extension,
+    /// A slow command holds this shard. The thread must release its other shards, so that their clients can continue.
+    SlowHolder(usize),
 }
 
 /// Shards to be locked.
@@ -63,6 +72,8 @@ pub struct Extender<'k>(#[allow(dead_code, reason = "held, not read")] MutexGuar
 pub struct Locked<'k> {
     keyspace: &'k Keyspace,
     guards: Guards<'k>,
+    /// True after [`Locked::narrow`].
+    is_narrowed: bool,
 }
 
 #[derive(Debug)]
@@ -79,6 +90,7 @@ impl Keyspace {
         let guard = self.shards[shard as usize].0.try_lock()?;
         Some(Locked {
             keyspace: self,
+            is_narrowed: false,
             guards: Guards::One(shard, guard),
         })
     }
@@ -88,6 +100,7 @@ impl Keyspace {
     pub fn lock_one(&self, shard: u16) -> Locked<'_> {
         Locked {
             keyspace: self,
+            is_narrowed: false,
             guards: Guards::One(shard, self.guard(shard as usize)),
         }
     }
@@ -107,10 +120,11 @@ impl Keyspace {
     pub fn lock_one_unless(&self, shard: u16, give_up: &AtomicBool) -> Option<Locked<'_>> {
         let guard = match self.shards[shard as usize].0.try_lock() {
             Some(guard) => guard,
-            None => self.wait(shard as usize, false, Some(give_up)).ok()?,
+            None => self.wait(shard as usize, false, false, Some(give_up)).ok()?,
         };
         Some(Locked {
             keyspace: self,
+            is_narrowed: false,
             guards: Guards::One(shard, guard),
         })
     }
@@ -129,21 +143,25 @@ impl Keyspace {
     }
 
     fn lock_while(&self, set: &ShardSet, give_up: Option<&AtomicBool>) -> Option<Locked<'_>> {
+        let mut backoffs = 0;
         loop {
+            let may_back_off = backoffs < MAX_BACKOFFS;
             let taken = match set {
                 ShardSet::All => (0..self.shards.len())
-                    .map(|i| self.guard_unless(i, i > 0, give_up))
+                    .map(|i| self.guard_unless(i, i > 0, may_back_off, give_up))
                     .collect::<Result<Vec<_>, GaveUp>>()
                     .map(Guards::All),
                 ShardSet::Some(v) => match v.as_slice() {
                     [one] => self
-                        .guard_unless(*one as usize, false, give_up)
+                        .guard_unless(*one as usize, false, false, give_up)
                         .map(|g| Guards::One(*one, g)),
                     several => {
                         debug_assert!(several.is_sorted());
                         let guards = several.iter().enumerate();
                         guards
-                            .map(|(i, &s)| Ok((s, self.guard_unless(s as usize, i > 0, give_up)?)))
+                            .map(|(i, &s)| {
+                                Ok((s, self.guard_unless(s as usize, i > 0, may_back_off, give_up)?))
+                            })
                             .collect::<Result<SmallVec<_>, GaveUp>>()
                             .map(Guards::Some)
                     }
@@ -153,6 +171,7 @@ impl Keyspace {
                 Ok(guards) => {
                     return Some(Locked {
                         keyspace: self,
+                        is_narrowed: false,
                         guards,
                     });
                 }
@@ -160,6 +179,10 @@ impl Keyspace {
                 // Wait until the other thread has locked its additional shards, then start over. This is safe because
                 // this thread had not yet used the shards that it released.
                 Err(GaveUp::Extension) => drop(self.extension.lock()),
+                Err(GaveUp::SlowHolder(shard)) => {
+                    backoffs += 1;
+                    drop(self.wait(shard, false, false, give_up).ok()?);
+                }
             }
         }
     }
@@ -169,11 +192,12 @@ impl Keyspace {
         &self,
         shard: usize,
         holding: bool,
+        may_back_off: bool,
         give_up: Option<&AtomicBool>,
     ) -> Result<MutexGuard<'_, Shard>, GaveUp> {
         match self.shards[shard].0.try_lock() {
             Some(guard) => Ok(guard),
-            None => self.wait(shard, holding, give_up),
+            None => self.wait(shard, holding, may_back_off, give_up),
         }
     }
 
@@ -182,6 +206,7 @@ impl Keyspace {
         &self,
         shard: usize,
         holding: bool,
+        may_back_off: bool,
         give_up: Option<&AtomicBool>,
     ) -> Result<MutexGuard<'_, Shard>, GaveUp> {
         self.contended.fetch_add(1, Ordering::Relaxed);
@@ -195,6 +220,9 @@ impl Keyspace {
             }
             if holding && self.extending.load(Ordering::Acquire) {
                 return Err(GaveUp::Extension);
+            }
+            if holding && may_back_off && self.narrowing(shard as u16).is_some() {
+                return Err(GaveUp::SlowHolder(shard));
             }
         }
     }

@@ -3,7 +3,7 @@
 //!
 //! Must not know: the other shards, commands, time.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -77,6 +77,8 @@ pub struct Shard {
     pub(crate) epoch: u8,
     /// Number of snapshots aborted since the last completed one.
     pub(crate) unfinished: u8,
+    /// The keys that have been moved out by [`Shard::split_off`]. Empty unless the shard's lock is narrowed.
+    pub(super) reserved: BTreeSet<Box<[u8]>>,
 }
 
 impl Shard {
@@ -86,6 +88,60 @@ impl Shard {
             dbs: (0..databases).map(|_| Db::default()).collect(),
             ..Self::default()
         }
+    }
+
+    /// Moves `keys` from every database into a new shard, with their watchers and blocked clients.
+    pub(super) fn split_off(&mut self, keys: BTreeSet<Box<[u8]>>, hash: impl Fn(&[u8]) -> u64) -> Self {
+        let empty = |db: &Db| Db {
+            cut_db: db.cut_db,
+            unwalked: db.unwalked,
+            ..Db::default()
+        };
+        let mut part = Self {
+            dbs: self.dbs.iter().map(empty).collect(),
+            logged_to: self.logged_to,
+            snapshot: self.snapshot.clone(),
+            epoch: self.epoch,
+            ..Self::default()
+        };
+        keys.iter().for_each(|key| self.move_key(key, &mut part, &hash));
+        self.reserved = keys;
+        part
+    }
+
+    /// Reverses [`Shard::split_off`], keeping the changes made to both parts.
+    pub(super) fn join(&mut self, part: &mut Self, hash: impl Fn(&[u8]) -> u64) {
+        for key in std::mem::take(&mut self.reserved) {
+            part.move_key(&key, self, &hash);
+        }
+        self.logged_to = self.logged_to.max(part.logged_to);
+        debug_assert!(
+            part.dbs.iter().all(|db| db.table.is_empty()),
+            "a command created an undeclared key"
+        );
+    }
+
+    fn move_key(&mut self, key: &[u8], target: &mut Self, hash: &impl Fn(&[u8]) -> u64) {
+        let key_hash = hash(key);
+        for (db, (from, to)) in (0..).zip(self.dbs.iter_mut().zip(&mut target.dbs)) {
+            if let Some(pos) = from.table.find(key_hash, key) {
+                let entry = from.table.remove(pos, hash);
+                from.fields.note(key, entry.next_field_expiry_ms(), None);
+                to.fields.note(key, None, entry.next_field_expiry_ms());
+                to.table.insert(key_hash, entry, hash);
+            }
+            if !self.watched.is_empty() {
+                target
+                    .watched
+                    .extend(self.watched.remove_entry(&(db, key.into())));
+            }
+        }
+        self.awaited.retain(|db, queues| {
+            if let Some((key, queue)) = queues.remove_entry(key) {
+                target.awaited.entry(*db).or_default().insert(key, queue);
+            }
+            !queues.is_empty()
+        });
     }
 
     /// Registers `flag` to be set when the key changes.

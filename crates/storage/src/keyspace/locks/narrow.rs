@@ -1,0 +1,223 @@
+//! Narrows shard locks to a few keys, so that a slow command does not block the other keys of its shards (ADR 0038).
+//!
+//! ```text
+//! before    shard lock: [ a b big c ]
+//! after     shard lock: [ big ]            remainder lock: [ a b c ]
+//! ```
+//!
+//! The slow command keeps the shard lock. Snapshots, role changes and all other users of that lock therefore never see
+//! a divided shard. Only [`Keyspace::try_lock_keys`] can reach the remainder.
+//!
+//! Must not know: which commands are slow.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::Relaxed;
+
+use parking_lot::{Mutex, MutexGuard};
+use smallvec::SmallVec;
+
+use super::{GIVE_UP_CHECK_INTERVAL, Guards, Locked};
+use crate::keyspace::{Keyspace, Shard};
+
+/// The keys of a shard that its narrowed lock does not cover.
+#[derive(Debug, Default)]
+pub(in crate::keyspace) struct Remainder {
+    keys: Mutex<Shard>,
+    /// Incremented when the lock is narrowed and when it is released, so it is odd while the lock is narrowed.
+    generation: AtomicU32,
+}
+
+impl Keyspace {
+    /// Returns `Some` while a shard's lock is narrowed. The number is different each time the lock is narrowed.
+    pub fn narrowing(&self, shard: u16) -> Option<u32> {
+        Some(self.remainders[usize::from(shard)].generation.load(Relaxed))
+            .filter(|generation| generation % 2 == 1)
+    }
+
+    /// Returns `true` if a shard's lock is narrowed to one of `keys`, or if its remainder is in use. Never waits.
+    pub fn is_reserved(&self, shard: u16, keys: &[&[u8]]) -> bool {
+        let rest = self.remainders[usize::from(shard)].keys.try_lock();
+        rest.is_none_or(|rest| keys.iter().any(|key| rest.reserved.contains(*key)))
+    }
+
+    /// Locks the sorted `shards`, or returns `None` if one is already locked.
+    pub fn try_lock(&self, shards: &[u16]) -> Option<Locked<'_>> {
+        self.lock_each(shards, |shard| self.shards[usize::from(shard)].0.try_lock())
+            .ok()
+    }
+
+    /// Locks `keys`, even if a slow command is using other keys of the same shards. `shards` lists the shards of the
+    /// keys in ascending order. The caller must not access any other key.
+    ///
+    /// # Errors
+    /// Returns the first shard that did not become available within about a millisecond.
+    pub fn try_lock_keys(&self, shards: &[u16], keys: &[&[u8]]) -> Result<Locked<'_>, u16> {
+        self.contended.fetch_add(1, Relaxed);
+        self.lock_each(shards, |shard| {
+            self.lock_remainder(shard, keys)
+                .or_else(|| {
+                    self.shards[usize::from(shard)]
+                        .0
+                        .try_lock_for(GIVE_UP_CHECK_INTERVAL)
+                })
+                .or_else(|| self.lock_remainder(shard, keys))
+        })
+    }
+
+    fn lock_remainder(&self, shard: u16, keys: &[&[u8]]) -> Option<MutexGuard<'_, Shard>> {
+        self.narrowing(shard)?;
+        let rest = self.remainders[usize::from(shard)]
+            .keys
+            .try_lock_for(GIVE_UP_CHECK_INTERVAL)?;
+        let is_usable = !rest.reserved.is_empty() && !keys.iter().any(|key| rest.reserved.contains(*key));
+        is_usable.then_some(rest)
+    }
+
+    fn lock_each<'k>(
+        &'k self,
+        shards: &[u16],
+        lock: impl Fn(u16) -> Option<MutexGuard<'k, Shard>>,
+    ) -> Result<Locked<'k>, u16> {
+        let mut guards = SmallVec::with_capacity(shards.len());
+        for &shard in shards {
+            guards.push((shard, lock(shard).ok_or(shard)?));
+        }
+        Ok(Locked {
+            keyspace: self,
+            is_narrowed: false,
+            guards: Guards::Some(guards),
+        })
+    }
+}
+
+impl Locked<'_> {
+    /// Narrows the locks to `keys`, in all databases. The caller must not access any other key afterwards.
+    ///
+    /// Does nothing if all shards are locked, or if the locks are already narrowed.
+    #[cold]
+    pub fn narrow<'a>(&mut self, keys: impl Iterator<Item = &'a [u8]>) {
+        if self.holds_all() || std::mem::replace(&mut self.is_narrowed, true) {
+            return;
+        }
+        let keyspace = self.keyspace;
+        let mut by_shard: BTreeMap<u16, BTreeSet<Box<[u8]>>> = BTreeMap::new();
+        for key in keys {
+            by_shard
+                .entry(keyspace.shard_of(keyspace.hash(key).slot))
+                .or_default()
+                .insert(key.into());
+        }
+        for (number, keys) in by_shard {
+            let shard = self.shard(number);
+            // The remainder of another slow command cannot be divided again.
+            if shard.reserved.is_empty() {
+                let part = shard.split_off(keys, |key| keyspace.table_hash(key));
+                let remainder = &keyspace.remainders[usize::from(number)];
+                *remainder.keys.lock() = std::mem::replace(shard, part);
+                remainder.generation.fetch_add(1, Relaxed);
+            }
+        }
+    }
+
+    /// Reverses [`Locked::narrow`]. Waits for the commands that are using the remainders.
+    #[cold]
+    fn rejoin(&mut self) {
+        let keyspace = self.keyspace;
+        for (number, shard) in self.each() {
+            if shard.reserved.is_empty() && keyspace.narrowing(number).is_some() {
+                let remainder = &keyspace.remainders[usize::from(number)];
+                let mut part = std::mem::replace(shard, std::mem::take(&mut *remainder.keys.lock()));
+                remainder.generation.fetch_add(1, Relaxed);
+                shard.join(&mut part, |key| keyspace.table_hash(key));
+            }
+        }
+    }
+}
+
+impl Drop for Locked<'_> {
+    #[inline]
+    fn drop(&mut self) {
+        if self.is_narrowed {
+            self.rejoin();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use rand::SeedableRng;
+    use rand::rngs::SmallRng;
+
+    use super::*;
+    use crate::data::{Data, Expiry};
+    use crate::effects::{Effects, Event};
+    use crate::keyspace::{WaitTicket, Waiting, WatchFlag};
+
+    fn with_data<R>(locked: &mut Locked<'_>, run: impl FnOnce(&mut Data<'_, '_>) -> R) -> R {
+        run(&mut Data::new(
+            locked,
+            1,
+            0,
+            &mut Effects::default(),
+            &mut SmallRng::seed_from_u64(1),
+        ))
+    }
+
+    /// Sets a key, and returns the number of keys whose blocked clients can now be served.
+    fn set(locked: &mut Locked<'_>, key: &[u8]) -> usize {
+        with_data(locked, |data| {
+            data.set_string(key, b"v", Expiry::At(9), Event::SET);
+            data.effects.ready.len()
+        })
+    }
+
+    #[test]
+    fn other_keys_stay_available_and_all_changes_are_kept() {
+        let keyspace = Keyspace::new(2, 1);
+        let mut slow = keyspace.lock_one(0);
+        set(&mut slow, b"source");
+        set(&mut slow, b"other");
+        assert!(keyspace.try_lock_keys(&[0], &[b"other"]).is_err());
+        slow.narrow([&b"source"[..], b"target"].into_iter());
+        assert!(keyspace.try_lock_one(0).is_none());
+        assert!(keyspace.try_lock_keys(&[0], &[b"other", b"target"]).is_err());
+
+        let mut fast = keyspace.try_lock_keys(&[0], &[b"other", b"new"]).unwrap();
+        fast.narrow([&b"other"[..], b"new"].into_iter());
+        assert!(with_data(&mut fast, |data| data.delete(b"other")));
+        set(&mut fast, b"new");
+        fast.note_logged(7);
+        drop(fast);
+        set(&mut slow, b"target");
+        slow.note_logged(8);
+        drop(slow);
+
+        let mut whole = keyspace.lock_one(0);
+        let expiries = ["source", "target", "new", "other"]
+            .map(|key| with_data(&mut whole, |data| data.expire_at_ms(key.as_bytes()).flatten()));
+        assert_eq!(expiries, [Some(9), Some(9), Some(9), None]);
+        assert_eq!((whole.logged_to(), keyspace.narrowing(0)), (8, None));
+    }
+
+    #[test]
+    fn watchers_and_blocked_clients_move_with_their_keys() {
+        let keyspace = Keyspace::new(2, 1);
+        let mut slow = keyspace.lock_one(0);
+        let keys = [&b"during"[..], b"after"];
+        let flags = keys.map(|key| {
+            let (flag, client): (_, Waiting) = (WatchFlag::default(), Arc::new(()));
+            slow.shard(0).watch(1, key, &flag);
+            slow.shard(0).wait_for(1, key, WaitTicket::default(), &client);
+            flag
+        });
+        slow.narrow(keys.into_iter());
+        assert_eq!(set(&mut slow, b"during"), 1);
+        drop(slow);
+        assert_eq!(flags.each_ref().map(|flag| flag.load(Relaxed)), [true, false]);
+        assert_eq!(set(&mut keyspace.lock_one(0), b"after"), 1);
+        assert!(flags[1].load(Relaxed));
+    }
+}
