@@ -8,11 +8,11 @@ use std::sync::Barrier;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anyhow::{Context, Result};
-use holdfast_tests::ask;
 use holdfast_tests::client::Client;
 use holdfast_tests::reply::Reply;
 use holdfast_tests::server::{Options, Role, Server};
 use holdfast_tests::wait::wait_until;
+use holdfast_tests::{ask, replication};
 
 const CONNECTIONS: usize = 8;
 const WORKERS: usize = 4;
@@ -528,4 +528,91 @@ fn subscribe(client: &mut Client, by_pattern: bool, publishers: usize) -> Result
         expect_ok(&client.command(&format!("SUBSCRIBE news:{publisher}"))?)?;
     }
     Ok(())
+}
+
+#[test]
+fn a_slow_script_delays_only_the_clients_of_its_keys() -> Result<()> {
+    let options = Options::new()
+        .threads(1)
+        .directive("busy-reply-threshold", "600000");
+    let server = Server::start(Role::Subject, &options)?;
+    let (mut slow, mut other, mut blocked) = (server.connect()?, server.connect()?, server.connect()?);
+    blocked.send(&["BLPOP", "queue", "0"])?;
+    expect_ok(&other.command("WATCH watched")?)?;
+    slow.send(&[
+        "EVAL",
+        "redis.log(redis.LOG_WARNING, 'looping') while true do end",
+        "1",
+        "{a}slow",
+    ])?;
+    wait_until("the script runs", || Ok(server.log().contains("looping")))?;
+
+    // More clients wait for the script's key than the server has threads.
+    let mut waiting = (0..30).map(|_| server.connect()).collect::<Result<Vec<_>>>()?;
+    for client in &mut waiting {
+        client.send_raw(b"INCR {a}slow\r\nECHO second\r\n")?;
+    }
+    // The hash tag puts these keys into the script's shard.
+    for count in 1..=100 {
+        assert_eq!(integer(other.command("INCR {a}other")?)?, count);
+    }
+    expect_ok(&other.command("MSET {a}1 x {a}2 y elsewhere z")?)?;
+    assert!(transaction(&mut other, &["RPUSH queue job"])?.is_some());
+    assert_eq!(texts(&blocked.receive()?)?[1].as_deref(), Some("job"));
+    assert!(
+        waiting[0]
+            .receive_within(std::time::Duration::from_millis(1))?
+            .is_none()
+    );
+
+    expect_ok(&other.command("SCRIPT KILL")?)?;
+    assert!(slow.receive()?.is_error());
+    let mut counts = BTreeSet::new();
+    for client in &mut waiting {
+        counts.insert(integer(client.receive()?)?);
+        assert_eq!(client.receive()?.text(), Some("second"));
+    }
+    assert_eq!(counts, (1..=30).collect());
+    assert!(ask::number(&mut other, "server", "thread_takeovers")? > 0);
+    Ok(())
+}
+
+#[test]
+fn slow_commands_stay_atomic_during_snapshots_and_writes_to_their_shard() -> Result<()> {
+    const SLOW_COMMANDS: [&str; 3] = [
+        "SUNIONSTORE {a}union {a}set {b}set",
+        "SORT {b}set STORE {a}sorted",
+        "COPY {a}set {b}copy DB 1 REPLACE",
+    ];
+    let options = Options::new()
+        .threads(2)
+        .directive("repl-diskless-sync-delay", "0");
+    let (server, replica) = (Server::start(Role::Subject, &options)?, Server::subject()?);
+    let fill = "for i = 1, 10000 do redis.call('sadd', KEYS[i % 2 + 1], i) end";
+    expect_ok(&server.connect()?.call(&["EVAL", fill, "2", "{a}set", "{b}set"])?)?;
+    let running = AtomicUsize::new(SLOW_COMMANDS.len());
+    race(&server, CONNECTIONS, |index, client| {
+        if let Some(command) = SLOW_COMMANDS.get(index) {
+            let result = (0..30).try_for_each(|round| {
+                if (index, round) == (0, 3) {
+                    replication::follow(&replica, server.address())?;
+                }
+                let count = integer(client.command(command)?)?;
+                anyhow::ensure!(index != 0 || count == 10_000, "the union has {count} members");
+                Ok(())
+            });
+            running.fetch_sub(1, Ordering::Relaxed);
+            return result;
+        }
+        for round in (1..).take_while(|_| running.load(Ordering::Relaxed) > 0) {
+            assert_eq!(integer(client.command(&format!("INCR {{a}}{index}"))?)?, round);
+            expect_ok(&client.command(&format!("MSET {{a}}k{round} {index} {{b}}k{round} {index}"))?)?;
+            if index + 1 == CONNECTIONS {
+                expect_ok(&client.command(&format!("SMOVE {{a}}set {{b}}set {round}"))?)?;
+            }
+        }
+        Ok(())
+    })?;
+    replication::wait_for_sync(&server, &replica)?;
+    replication::assert_same(&server, &replica)
 }

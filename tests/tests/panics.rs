@@ -30,7 +30,7 @@ fn a_panic_that_leaves_the_data_as_they_are_costs_the_connection() -> Result<()>
         other.command("SET k v")?;
         let armed = victim.command(&format!("DEBUG PANIC {phase}"));
         ensure!(armed.is_err(), "{phase}: it was answered");
-        is_reported(&server, "Thread: worker-0")?;
+        is_reported(&server, "Thread: worker-")?;
         // The panic left no shard locked, and the worker thread still serves other clients.
         assert_eq!(other.command("GET k")?.text(), Some("v"), "{phase}");
         assert_eq!(

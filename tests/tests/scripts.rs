@@ -339,9 +339,9 @@ fn the_watchdog_names_a_command_that_takes_long() -> Result<()> {
         .with_context(|| server.log())
     };
     reported("eval")?;
-    waiting.send(&["GET", "held"])?;
-    reported("get")?;
-    // Both workers are stalled, so a spare one serves this connection.
+    waiting.send(&["DBSIZE"])?;
+    reported("dbsize")?;
+    // Both workers are stalled, so a standby thread serves this connection.
     assert_eq!(connect(&server)?.command("SCRIPT KILL")?, Reply::ok());
     ensure!(slow.receive()?.is_error());
     ensure!(!waiting.receive()?.is_error());

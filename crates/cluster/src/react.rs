@@ -19,6 +19,7 @@ use holdfast_engine::execute::{self, Caller};
 use holdfast_engine::registry::{Registry, Run};
 use holdfast_engine::routing::endpoint;
 use holdfast_engine::routing::waiters::{has, redirection};
+use holdfast_engine::rows::RowOwner;
 use holdfast_engine::worker::Worker;
 use holdfast_replication::{ConfiguredRole, replica};
 use holdfast_resp::OwnedFrame;
@@ -177,7 +178,7 @@ pub fn to_waiters(cluster: &Cluster) {
             cluster
                 .engine
                 .stats
-                .note_error(cluster.engine.threads, text.as_bytes());
+                .note_error(cluster.engine.rows.of(RowOwner::Shared), text.as_bytes());
             blocking::unblock(&cluster.engine, None, &waiter, reply.as_bytes());
         }
     }

@@ -10,6 +10,7 @@
 
 pub mod args;
 mod bitmap;
+pub mod cost;
 pub mod ctx;
 pub mod docs_page;
 mod draw;

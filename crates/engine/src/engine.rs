@@ -48,6 +48,7 @@ use crate::pubsub::PubSub;
 use crate::reclaim::Reclaim;
 use crate::role::{Role, new_id};
 use crate::routing::SlotRouting;
+use crate::rows::ThreadRows;
 use crate::scripting::Scripts;
 use crate::stats::{Counters, Stats};
 use crate::throttle::Throttle;
@@ -59,16 +60,6 @@ pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// Size of the replication log while it has no reader, in bytes. This size fits in the CPU cache. The log grows to
 /// `repl-backlog-size` when the first reader attaches, just as Redis creates its backlog for the first replica.
 pub const UNREAD_LOG_BYTES: usize = 64 << 10;
-
-/// Number of extra rows that follow the workers' rows in the table of per-thread counters. Extra row 0 is updated when
-/// a connection closes. Extra rows 1 and 2 belong to the `cron` and `reclaim` threads.
-pub const EXTRA_ROWS: usize = 6;
-/// Counter row of the loader thread, relative to the end of the worker rows.
-pub const LOADER_ROW: usize = 3;
-/// Counter row of the spare worker, relative to the end of the worker rows.
-pub const SPARE_ROW: usize = 4;
-/// Counter row of the thread that applies a primary's stream, relative to the end of the worker rows.
-pub const APPLIER_ROW: usize = 5;
 
 /// The shared state that any command may access. It knows nothing about files, replicas or other nodes.
 #[derive(Debug)]
@@ -130,6 +121,8 @@ pub struct Engine {
     pub startup_memory: u64,
     /// Number of workers.
     pub threads: usize,
+    /// The row of each thread in the per-thread tables.
+    pub rows: ThreadRows,
     /// A token whose cancellation shuts the server down.
     pub shutdown: CancellationToken,
     /// Whether active expiry is enabled (DEBUG SET-ACTIVE-EXPIRE).
@@ -155,6 +148,7 @@ pub struct Engine {
 impl Engine {
     /// Creates the engine. Also returns the receiver from which the `reclaim` thread takes values to free.
     pub fn new(config: Config, threads: usize) -> (Arc<Self>, Receiver<Vec<Garbage>>) {
+        let rows = ThreadRows::new(threads);
         let (reclaim, garbage) = Reclaim::new();
         let databases = config.int(if config.flag(Param::ClusterEnabled) {
             Param::ClusterDatabases
@@ -172,14 +166,14 @@ impl Engine {
             clients: Clients::default(),
             client_memory: ClientMemory::default(),
             pubsub: PubSub::default(),
-            scripts: Scripts::new(threads + EXTRA_ROWS),
+            scripts: Scripts::new(rows.count()),
             tracking,
             blocking: Blocking::default(),
             acks: Arc::default(),
             acl: Acl::new(&config),
-            stats: Stats::new(threads + EXTRA_ROWS),
-            observe: Observe::new(threads + EXTRA_ROWS),
-            activity: Activity::new(threads + EXTRA_ROWS),
+            stats: Stats::new(rows.count()),
+            observe: Observe::new(rows.count()),
+            activity: Activity::new(rows.count()),
             role: Role::default(),
             routing: OnceLock::new(),
             listeners,
@@ -187,7 +181,8 @@ impl Engine {
             aof_error: Mutex::default(),
             reclaim,
             throttle: Arc::default(),
-            gate: Gate::new(threads + EXTRA_ROWS),
+            gate: Gate::new(rows.event_loops),
+            rows,
             refusals: AtomicU8::new(0),
             run_id: new_id().to_string(),
             started: Instant::now(),

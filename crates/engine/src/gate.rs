@@ -12,8 +12,8 @@
 //! *eras*. Replies still waiting from an older era are dropped, and their connections are closed.
 //!
 //! With no source enabled, the gate costs one flag check per batch of commands. A waiting client does not block a
-//! thread. When the gate reaches an offset, it wakes all connections that wait for that offset. Each thread has its own
-//! list of waiting connections, called a *lane*.
+//! thread. When the gate reaches an offset, it wakes all connections that wait for that offset. Each event loop has its
+//! own list of waiting connections, called a *lane*.
 //!
 //! Must not know: sockets, files, the identity of the replicas.
 
@@ -114,7 +114,7 @@ struct Lane {
 }
 
 impl Gate {
-    /// Creates a gate with no sources enabled. `lanes` is the number of threads that may serve connections.
+    /// Creates a gate with no sources enabled. `lanes` is the number of event loops.
     pub fn new(lanes: usize) -> Self {
         Self {
             state: AtomicU64::new(0),

@@ -26,6 +26,7 @@ pub mod crash;
 mod engine;
 pub mod execute;
 pub mod gate;
+mod locking;
 pub mod memory;
 pub mod observe;
 pub mod pubsub;
@@ -33,6 +34,7 @@ pub mod reclaim;
 pub mod registry;
 pub mod role;
 pub mod routing;
+pub mod rows;
 pub mod scripting;
 pub mod session;
 pub mod stats;
@@ -41,7 +43,6 @@ pub mod tracking;
 pub mod worker;
 
 pub use engine::{
-    APPLIER_ROW, EXTRA_ROWS, Engine, LOADER_ROW, PauseMode, READONLY, SPARE_ROW, STALE,
-    TOTAL_OUTPUT_HIGH_BYTES, UNREAD_LOG_BYTES, VERSION, WritePause,
+    Engine, PauseMode, READONLY, STALE, TOTAL_OUTPUT_HIGH_BYTES, UNREAD_LOG_BYTES, VERSION, WritePause,
 };
 pub use holdfast_config::REDIS_VERSION;

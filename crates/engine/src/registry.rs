@@ -4,6 +4,7 @@
 use std::collections::HashMap;
 use std::sync::OnceLock;
 
+use holdfast_commands::cost::Traversal;
 use holdfast_commands::ctx::Handler;
 use holdfast_commands::spec::{Arg, BeginSearch, CommandGroup, Find, Flags, Spec};
 use holdfast_resp::Frame;
@@ -47,6 +48,8 @@ pub struct CommandEntry {
     pub element: Option<u8>,
     /// True if the execution time grows with the size of the data.
     pub may_take_long: bool,
+    /// How much of a large value the command may visit, if that can make it slow.
+    pub traversal: Option<Traversal>,
     /// Dense id for statistics, starting at 0.
     pub id: usize,
     /// Subcommands, sorted by name.
@@ -184,6 +187,7 @@ impl Registry {
                 run,
                 keys: key_plan(spec),
                 element: element(spec),
+                traversal: Traversal::of(spec),
                 may_take_long: !spec.flags.has(Flags::FAST) && !spec.complexity.starts_with("O(1)"),
                 id: by_id.len(),
                 subs,

@@ -143,6 +143,8 @@ pub struct Session {
     /// True if the postponed command is waiting because of a pause or write throttling. A command postponed for any
     /// other reason is retried after a short delay.
     pub is_held: bool,
+    /// The slow command that is using a key of the postponed command, if any.
+    awaited_command: Option<crate::locking::SlowCommandId>,
     /// Whether commands have waited for a slot that is migrating to this node. Reset on each socket read.
     pub arrival: Arrival,
     /// Details that a replica announced before requesting a sync.
@@ -182,6 +184,7 @@ impl Session {
             is_monitor: false,
             released_at_ms: i64::MIN / 2,
             is_held: false,
+            awaited_command: None,
             arrival: Arrival::NotAwaited,
             introduction: None,
             is_replica: false,

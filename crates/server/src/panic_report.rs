@@ -56,7 +56,7 @@ fn report(panic: &PanicHookInfo<'_>) {
         "=== HOLDFAST BUG REPORT START ===\nBacktrace:\n{backtrace}\nPanic: {message}\nPlace: {place}\nThread: {name}\nIt ran: {command}\n=== HOLDFAST BUG REPORT END ==="
     );
     // A worker's runtime catches panics in its tasks and drops the connection.
-    let is_task = tokio::task::try_id().is_some();
+    let is_task = holdfast_threads::event_loop::in_task();
     if crash::has_unlogged_change() {
         tracing::error!(
             "The data may differ from the log. The server is exiting; a restart loads what has been logged."

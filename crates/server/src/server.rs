@@ -19,7 +19,7 @@ use holdfast_storage::effects::Garbage;
 use parking_lot::Mutex;
 
 use crate::cron::Rates;
-use crate::net::listener::WorkerHandle;
+use crate::net::workers::Workers;
 use crate::shutdown::Shutdown;
 
 /// The channel on which the listener thread reports the result of a rebind.
@@ -42,8 +42,8 @@ pub struct Server {
     pub(crate) supervisor: Supervisor,
     /// The process's score for the OOM killer.
     oom_score: OomScore,
-    /// An extra worker for new connections. It is started when a script blocks the regular workers.
-    pub(crate) spare: OnceLock<WorkerHandle>,
+    /// The event loops and their threads, once they have started.
+    pub(crate) workers: OnceLock<Workers>,
     /// The rates that INFO shows.
     pub(crate) rates: Mutex<Rates>,
     /// Sends rebind requests to the listening thread.
@@ -68,7 +68,7 @@ impl Server {
                 persistence,
                 cluster: OnceLock::new(),
                 shutdown: Shutdown::default(),
-                spare: OnceLock::new(),
+                workers: OnceLock::new(),
                 rates: Mutex::default(),
                 rebinds: OnceLock::new(),
             }

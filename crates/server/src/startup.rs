@@ -10,6 +10,7 @@ use holdfast_config::{
     SHUTDOWN_SAVE,
 };
 use holdfast_engine::registry::Registry;
+use holdfast_engine::rows::RowOwner;
 use holdfast_engine::{REDIS_VERSION, VERSION, acl, memory, reclaim};
 use holdfast_persistence::{DiskOptions, aof, encryption, leftovers, saving};
 use holdfast_process::logging;
@@ -21,7 +22,7 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::stat::{Mode, umask};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::net::listener::{self, WorkerHandle};
+use crate::net::{listener, workers};
 use crate::server::{RebindReply, Server};
 use crate::shutdown::{self, ShutdownOptions};
 use crate::{cron, panic_report, watchdog};
@@ -123,7 +124,7 @@ fn serve(config: Config) -> anyhow::Result<()> {
     let reclaimer = {
         let server = Arc::clone(&server);
         holdfast_threads::spawn("reclaim", move || {
-            let row = server.engine.threads + 2;
+            let row = server.engine.rows.of(RowOwner::Reclaim);
             reclaim::run(&server.engine.reclaim, &garbage, |n| {
                 let mut counters = holdfast_engine::stats::Counters {
                     lazyfreed: n,
@@ -136,19 +137,21 @@ fn serve(config: Config) -> anyhow::Result<()> {
     drop(reclaimer); // exit without waiting for pending frees
     let cron = {
         let server = Arc::clone(&server);
-        holdfast_threads::spawn("cron", move || cron::run(&server, server.engine.threads + 1))?
+        holdfast_threads::spawn("cron", move || {
+            cron::run(&server, server.engine.rows.of(RowOwner::Cron))
+        })?
     };
-    let (workers, threads) = listener::start_workers(&server)?;
+    let pool = workers::start(&server)?;
     let watched = Arc::clone(&server);
     let _ends_with_the_process = holdfast_threads::spawn("watchdog", move || watchdog::run(&watched))?;
     let runtime = holdfast_threads::runtime().enable_all().build()?;
     let (rebind, mut rebinds) = tokio::sync::mpsc::unbounded_channel::<RebindReply>();
     let _first = server.rebinds.set(rebind);
     runtime.block_on(async {
-        let mut accepting = spawn_acceptors(&server, tcp, &workers)?;
+        let mut accepting = spawn_acceptors(&server, tcp)?;
         if let Some(l) = unix {
             let l = tokio::net::UnixListener::from_std(l)?;
-            tokio::spawn(listener::accept_unix(Arc::clone(&server), l, workers.clone()));
+            tokio::spawn(listener::accept_unix(Arc::clone(&server), l));
             tracing::info!(
                 "The server is now ready to accept connections at {}",
                 text(&server.engine.config, Param::Unixsocket)
@@ -179,7 +182,7 @@ server.update_oom_score();
                     server.supervisor.ready();
                 }
                 Some(reply) = rebinds.recv() => {
-                    let result = rebind_now(&server, &mut accepting, &workers).await;
+                    let result = rebind_now(&server, &mut accepting).await;
                     let _asker_left = reply.send(result.map_err(|e| e.to_string()));
                 }
             }
@@ -188,9 +191,7 @@ server.update_oom_score();
     server.supervisor.stopping();
     server.engine.shutdown.cancel();
     server.persistence.loading.cancel();
-    for thread in threads {
-        let _ended = thread.join();
-    }
+    pool.join();
     let _ended = cron.join();
     if let Some(cluster) = server.cluster.get() {
         cluster.plane().stop();
@@ -227,20 +228,11 @@ struct Accepting {
     sockets: Vec<Listening>,
 }
 
-fn spawn_acceptors(
-    server: &Arc<Server>,
-    sockets: Vec<Listening>,
-    workers: &[WorkerHandle],
-) -> io::Result<Accepting> {
+fn spawn_acceptors(server: &Arc<Server>, sockets: Vec<Listening>) -> io::Result<Accepting> {
     let mut tasks = tokio::task::JoinSet::new();
     for Listening { socket, tls } in &sockets {
         let listener = tokio::net::TcpListener::from_std(socket.try_clone()?)?;
-        tasks.spawn(listener::accept_tcp(
-            Arc::clone(server),
-            listener,
-            *tls,
-            workers.to_vec(),
-        ));
+        tasks.spawn(listener::accept_tcp(Arc::clone(server), listener, *tls));
     }
     Ok(Accepting { tasks, sockets })
 }
@@ -248,11 +240,7 @@ fn spawn_acceptors(
 /// Rebinds to the configured addresses. Normally the new sockets are bound before the old sockets are closed. That can
 /// fail if the address changes but the port does not. In that case the old sockets are closed first, and are reopened
 /// if binding still fails.
-async fn rebind_now(
-    server: &Arc<Server>,
-    accepting: &mut Accepting,
-    workers: &[WorkerHandle],
-) -> io::Result<()> {
+async fn rebind_now(server: &Arc<Server>, accepting: &mut Accepting) -> io::Result<()> {
     let new = match bind::bind_tcp(&server.engine.config) {
         Ok(new) => new,
         Err(e) if e.kind() == io::ErrorKind::AddrInUse && same_port(server, accepting) => {
@@ -273,14 +261,14 @@ async fn rebind_now(
                             Some(Listening { socket, tls })
                         })
                         .collect();
-                    *accepting = spawn_acceptors(server, old, workers)?;
+                    *accepting = spawn_acceptors(server, old)?;
                     return Err(e);
                 }
             }
         }
         Err(e) => return Err(e),
     };
-    *accepting = spawn_acceptors(server, new, workers)?;
+    *accepting = spawn_acceptors(server, new)?;
     note_port(server);
     Ok(())
 }

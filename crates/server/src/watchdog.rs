@@ -4,7 +4,6 @@
 //! command, it also records the key. The watchdog checks all rows. When it finds a stuck worker, it:
 //!
 //! - reports the worker in the log and in INFO
-//! - stops new connections from going to that worker
 //! - enables BUSY replies if a script is stuck where its Lua hook cannot run
 //! - exits the process if a shutdown was requested
 //! - stops resetting systemd's watchdog timer
@@ -17,9 +16,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use holdfast_config::Param;
-use holdfast_engine::SPARE_ROW;
 use holdfast_engine::observe::runs_others;
 use holdfast_engine::registry::Registry;
+use holdfast_engine::rows::RowOwner;
 use holdfast_engine::scripting::busy::ScriptKind;
 use holdfast_persistence::aof::AofState;
 use holdfast_persistence::saving;
@@ -37,9 +36,6 @@ const STUCK_WORKER_TIMEOUT: Duration = Duration::from_secs(8);
 const STUCK_WORKER_UNSAVED_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for flushing the append-only file when the process exits without waiting for its workers.
 const FINAL_SYNC_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Position of the cron thread in the per-thread tables. Its index is the number of workers plus this value.
-const CRON_ROW: usize = 1;
 
 /// The watchdog's last observation of one thread.
 #[derive(Debug)]
@@ -67,9 +63,6 @@ impl ThreadWatch {
         let batch = server.engine.activity.batch(self.row);
         let busy = &server.engine.scripts.busy;
         if batch == 0 || batch != self.batch {
-            if self.report_at > LONG_BATCH {
-                busy.note_stalled(self.row, false);
-            }
             busy.end_silent(self.row);
             *self = Self::new(self.row, batch);
             return None;
@@ -82,11 +75,10 @@ impl ThreadWatch {
         if is_due {
             // Do not count a stall for the cron thread. It is not a client event loop, and is usually just waiting for
             // a stalled worker's locks.
-            if self.report_at == LONG_BATCH && self.row != server.engine.threads + CRON_ROW {
+            if self.report_at == LONG_BATCH && self.row != server.engine.rows.of(RowOwner::Cron) {
                 server.engine.activity.count_stall();
             }
             self.report_at = took * 2;
-            busy.note_stalled(self.row, true);
         }
         self.note_script(server, took);
         Some((took, is_due))
@@ -109,10 +101,11 @@ impl ThreadWatch {
 
 /// Watches the workers until the process ends.
 pub fn run(server: &Arc<Server>) {
-    let rows = (0..server.engine.threads).chain([
-        server.engine.threads + CRON_ROW,
-        server.engine.threads + SPARE_ROW,
-    ]);
+    let rows = server
+        .engine
+        .rows
+        .workers()
+        .chain([server.engine.rows.of(RowOwner::Cron)]);
     let mut seen: Vec<ThreadWatch> = rows.map(|row| ThreadWatch::new(row, 0)).collect();
     let keep_alive_interval = server.supervisor.keep_alive_interval();
     let mut kept_alive_at = Instant::now();
@@ -124,7 +117,7 @@ pub fn run(server: &Arc<Server>) {
             .collect();
         // Report a stalled worker in preference to the cron thread, because the cron thread is usually just waiting for
         // that worker's locks.
-        let is_job = |row: usize| row == server.engine.threads + CRON_ROW;
+        let is_job = |row: usize| row == server.engine.rows.of(RowOwner::Cron);
         let first = long.iter().max_by_key(|((took, _), row)| (!is_job(*row), *took));
         let workers_respond = long.iter().all(|(_, row)| is_job(*row));
         if workers_respond && keep_alive_interval.is_some_and(|interval| kept_alive_at.elapsed() >= interval)

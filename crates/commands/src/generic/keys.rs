@@ -16,7 +16,7 @@ pub(crate) const KEYS: Command = Command {
     spec: &Spec {
         name: "keys",
         arity: 2,
-        flags: flags!(Flags: READONLY, ALL_SHARDS),
+        flags: flags!(Flags: READONLY, ROAM),
         acl: flags!(Acl: KEYSPACE, DANGEROUS),
         group: CommandGroup::Generic,
         since: "1.0.0",
@@ -63,6 +63,7 @@ pub(crate) const DBSIZE: Command = Command {
     run: dbsize,
 };
 
+/// Locks one shard at a time. As with SCAN, a key that is created or deleted meanwhile may or may not be listed.
 fn keys(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let pattern = args.get(1);
     let db = ctx.data.db as usize;
@@ -72,8 +73,9 @@ fn keys(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let mut found = 0;
     let locked = ctx.data.locked();
     let hidden = &locked.keyspace().hidden;
-    for (_, shard) in locked.each() {
-        for entry in shard.dbs[db].table.iter() {
+    for shard in 0..locked.keyspace().shard_count() as u16 {
+        locked.roam(shard);
+        for entry in locked.look(shard).dbs[db].table.iter() {
             let live = entry.expire_at_ms().is_none_or(|at| at > live_at);
             if live && !hidden.has(entry.key()) && (all || glob::matches(pattern, entry.key(), false)) {
                 ctx.reply.bulk(entry.key());

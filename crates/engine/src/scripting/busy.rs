@@ -66,8 +66,6 @@ pub struct Busy {
     slow_functions: AtomicUsize,
     /// True while any script is over its time limit. Threads that are waiting for a lock stop waiting when this is set.
     pub flag: AtomicBool,
-    /// Per-thread flag, set while a long script or command keeps the thread from serving clients.
-    stalled: Box<[AtomicBool]>,
     /// Number of *silent* scripts: scripts that exceeded the time limit before the Lua hook could add them to
     /// `running`.
     silent: AtomicUsize,
@@ -94,7 +92,6 @@ impl Busy {
             slow_scripts: AtomicUsize::new(0),
             slow_functions: AtomicUsize::new(0),
             flag: AtomicBool::new(false),
-            stalled: (0..rows).map(|_| AtomicBool::new(false)).collect(),
             silent: AtomicUsize::new(0),
             silent_on: (0..rows).map(|_| AtomicU8::new(0)).collect(),
             kills_silent: AtomicBool::new(false),
@@ -117,11 +114,6 @@ impl Busy {
         }
     }
 
-    /// Returns `true` if this thread has been running one script for a while.
-    pub fn is_stalled(&self, row: usize) -> bool {
-        self.stalled.get(row).is_some_and(|s| s.load(Ordering::Relaxed))
-    }
-
     /// Registers a script running on thread `row`.
     pub fn enter(
         &self,
@@ -141,14 +133,12 @@ impl Busy {
             killed: AtomicBool::new(self.kills_silent.swap(false, Ordering::Relaxed)),
             slow: AtomicBool::new(false),
         });
-        self.note_stalled(row, true);
         self.running.lock().push(Arc::clone(&running));
         running
     }
 
     /// Unregisters a finished script.
     pub fn leave(&self, running: &Arc<RunningScript>) {
-        self.note_stalled(running.row, false);
         self.running.lock().retain(|r| !Arc::ptr_eq(r, running));
         if running.slow.load(Ordering::Relaxed) {
             self.remove_slow(running.kind);
@@ -244,13 +234,6 @@ impl Busy {
         match kind {
             ScriptKind::Script => &self.slow_scripts,
             ScriptKind::Function => &self.slow_functions,
-        }
-    }
-
-    /// Records whether a thread is stalled. New connections are not assigned to a stalled thread.
-    pub fn note_stalled(&self, row: usize, on: bool) {
-        if let Some(stalled) = self.stalled.get(row) {
-            stalled.store(on, Ordering::Relaxed);
         }
     }
 }

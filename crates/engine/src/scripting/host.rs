@@ -46,6 +46,9 @@ pub(super) struct ScriptRules<'a> {
     pub(super) beyond: UndeclaredKeys<'a, 'a>,
     /// Memory limit of the Lua state, in bytes. It applies until the script's first write.
     pub(super) memory_limit: usize,
+    /// The argument indices of the keys, if the script is proven to use no others. A slow script narrows its locks to
+    /// these keys.
+    pub proven_keys: Option<std::ops::Range<usize>>,
 }
 
 /// How to handle a script that needs a shard that is not locked.
@@ -273,6 +276,10 @@ impl Host for ScriptHost<'_, '_> {
     }
 
     fn tick(&mut self) -> Tick {
+        if let Some(keys) = self.rules.proven_keys.take() {
+            self.locked
+                .narrow(keys.map(|index| self.rules.command.arg(index)));
+        }
         let engine = Arc::clone(&self.w.engine);
         let (rules, row, wrote) = (&self.rules, self.w.id, self.state.wrote);
         let running = self.running.get_or_insert_with(|| {

@@ -117,6 +117,8 @@ pub fn run(
                     declared: &declared,
                     beyond,
                     memory_limit: limit,
+                    proven_keys: (job.learned.is_certain() && !initial_state.in_exec)
+                        .then_some(FIRST_KEY..FIRST_KEY + job.keys),
                 },
                 state: ScriptState {
                     is_restricted: !call.session.is_unrestricted(),

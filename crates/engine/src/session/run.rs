@@ -8,14 +8,16 @@ use std::sync::atomic::Ordering;
 use holdfast_commands::args::Args;
 use holdfast_commands::spec::Flags;
 use holdfast_resp::{Frame, ProtocolError};
-use holdfast_storage::keyspace::KeyHash;
+use holdfast_storage::keyspace::{KeyHash, Locked};
 
 use super::batch::LOOK_AHEAD;
 use super::{Flow, Plan, Replies, ServerError, ServerRequest, Session, WHOLE_LOG, Wait};
+use crate::Engine;
 use crate::admission::{self, Moment, Requester, admit};
 use crate::blocking::Blocked;
 use crate::client::flag;
 use crate::execute::{self, Caller};
+use crate::locking::{self, LockFailure};
 use crate::observe::{self, CommandEnd};
 use crate::registry::{CommandEntry, KeyPlan, Registry, Run};
 use crate::routing::import::Importing;
@@ -200,22 +202,18 @@ impl Session {
                         let hash = hash.unwrap_or_else(|| engine.keyspace.hash(frame.arg(i as usize)));
                         caller.known = Some((i, hash));
                         let shard = engine.keyspace.shard_of(hash.slot);
-                        engine.keyspace.try_lock_one(shard).or_else(|| {
-                            let locked = engine.keyspace.lock_one_unless(shard, &engine.scripts.busy.flag);
-                            observe::locked(w);
-                            locked
-                        })
+                        engine.keyspace.try_lock_one(shard)
                     }
-                    KeyPlan::None | KeyPlan::Specs | KeyPlan::All | KeyPlan::Roam => {
-                        let shards = execute::shards_of(&engine.keyspace, entry, &frame);
-                        let locked = engine.keyspace.lock_unless(&shards, &engine.scripts.busy.flag);
-                        observe::locked(w);
-                        locked
-                    }
+                    KeyPlan::None | KeyPlan::Specs | KeyPlan::All | KeyPlan::Roam => None,
                 };
-                let Some(mut locked) = locked else {
-                    return self.refuse(entry, w, engine.scripts.busy.text_now());
+                let mut locked = match locked {
+                    Some(locked) => locked,
+                    None => match self.lock(&engine, entry, frame, w) {
+                        Ok(locked) => locked,
+                        Err(flow) => return flow,
+                    },
                 };
+                self.awaited_command = None;
                 if let Err(denial) = admit(
                     Moment::Locked(&locked),
                     Requester::Client(self, &mut None),
@@ -225,6 +223,9 @@ impl Session {
                 ) {
                     drop(locked);
                     return self.deny(entry, frame, denial, w);
+                }
+                if let Some(traversal) = entry.traversal {
+                    locking::narrow_if_slow(&mut locked, traversal, entry, args, self.db);
                 }
                 let mark = w.reply.mark();
                 let wait = execute::run_locked(w, &caller, entry, handler, args, &mut locked);
@@ -267,6 +268,26 @@ impl Session {
         }
     }
 
+    /// Locks a command's keys. If that fails, returns the connection's next step.
+    fn lock<'k>(
+        &mut self,
+        engine: &'k Engine,
+        entry: &CommandEntry,
+        frame: Frame<'_>,
+        w: &mut Worker,
+    ) -> Result<Locked<'k>, Flow> {
+        let locked = locking::lock(engine, entry, &frame, &mut self.awaited_command);
+        observe::locked(w);
+        locked.map_err(|failure| match failure {
+            LockFailure::BusyScript => self.refuse(entry, w, engine.scripts.busy.text_now()),
+            LockFailure::KeyInUse => {
+                // The retry counts the command again.
+                w.counters.commands = w.counters.commands.saturating_sub(1);
+                Flow::Paused(frame.to_owned())
+            }
+        })
+    }
+
     /// Runs one of the server's own commands. Inside EXEC or a script, `locked` holds the shards that are already
     /// locked.
     pub fn run_server(
@@ -275,7 +296,7 @@ impl Session {
         handler: u16,
         args: Args<'_>,
         w: &mut Worker,
-        locked: Option<&mut holdfast_storage::keyspace::Locked<'_>>,
+        locked: Option<&mut Locked<'_>>,
     ) -> Flow {
         let began = observe::begin(w);
         let mark = w.reply.mark();

@@ -10,7 +10,8 @@ use std::time::Instant;
 
 use holdfast_config::{Param, PropagationErrors};
 use holdfast_engine::apply::{Applier, ApplyError, Source};
-use holdfast_engine::{LOADER_ROW, memory};
+use holdfast_engine::memory;
+use holdfast_engine::rows::RowOwner;
 use holdfast_files::aof::{AofDir, AofError, AofReader, IncrementTail, Note, PartKind, Unnamed, ending};
 use holdfast_log::LogPosition;
 use holdfast_resp::Frame;
@@ -178,7 +179,7 @@ pub fn load_parts(
         .loading
         .show(LoadProgress::new(persistence.engine.now_ms(), total));
     let progress = &*shown.progress;
-    let row = persistence.engine.threads + LOADER_ROW;
+    let row = persistence.engine.rows.of(RowOwner::Loader);
     let mut loader = Loader {
         persistence,
         applier: Applier::new(&persistence.engine, &persistence.commands, row, Source::Replay),

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use holdfast_config::Param;
 use holdfast_engine::memory;
+use holdfast_engine::rows::RowOwner;
 use holdfast_engine::stats::Counters;
 use holdfast_engine::throttle::Cause;
 use holdfast_log::{FullSyncThrottle, ThrottleSample};
@@ -92,7 +93,7 @@ fn end_lagging(replication: &Replication, replica: &AttachedReplica, lag: u64, s
     replication
         .engine
         .stats
-        .add(replication.engine.threads, &mut counters);
+        .add(replication.engine.rows.of(RowOwner::Shared), &mut counters);
     replica.client.kill();
 }
 

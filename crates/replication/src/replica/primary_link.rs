@@ -7,8 +7,9 @@ use std::time::{Duration, Instant};
 use holdfast_config::{Param, PropagationErrors};
 use holdfast_engine::apply::{Applier, ApplyError};
 use holdfast_engine::client::{Client, flag};
+use holdfast_engine::memory;
 use holdfast_engine::routing::endpoint;
-use holdfast_engine::{APPLIER_ROW, memory};
+use holdfast_engine::rows::RowOwner;
 use holdfast_log::replica::{
     AttemptFailure, Auth, ClusterLink, Greeting, HandshakeStep, ReconnectBackoff, ReplicaHandshake,
     ResumePoint,
@@ -144,7 +145,7 @@ fn follow(
     client.set_flag(flag::PRIMARY, true);
     replication.engine.clients.add(Arc::clone(&client));
     socket.client = Some(Arc::clone(&client));
-    let row = replication.engine.threads + APPLIER_ROW;
+    let row = replication.engine.rows.of(RowOwner::Applier);
     let mut applier = Applier::mirror(
         &replication.engine,
         &replication.persistence.commands,

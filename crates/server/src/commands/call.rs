@@ -128,7 +128,11 @@ impl<'k> Call<'_, 'k> {
     }
 
     /// Calls `f` with `shards` locked, or with the locks of the enclosing transaction.
-    fn with_shards<R>(&mut self, shards: &ShardSet, f: impl FnOnce(&mut Locked<'_>, &mut Worker) -> R) -> R {
+    pub fn with_shards<R>(
+        &mut self,
+        shards: &ShardSet,
+        f: impl FnOnce(&mut Locked<'_>, &mut Worker) -> R,
+    ) -> R {
         let run = |locked: &mut Locked<'_>, w: &mut Worker| {
             w.collect_changed_keys();
             w.saw(locked.logged_to());

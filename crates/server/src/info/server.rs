@@ -7,7 +7,7 @@ use holdfast_config::Param;
 use holdfast_engine::VERSION;
 
 use super::row::InfoUnit::{Days, Flag, Microseconds, Milliseconds, Number, PerSecond, Seconds};
-use super::row::{InfoLines, gauge, text};
+use super::row::{InfoLines, counter, gauge, text};
 use super::snapshot::Snapshot;
 
 pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
@@ -76,6 +76,15 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
         text("availability_zone", setting(s, Param::AvailabilityZone))
             .help("Value of the availability-zone directive."),
         gauge("threads", Number, s.server.engine.threads).help("Worker threads."),
+        counter(
+            "thread_takeovers",
+            Number,
+            s.server
+                .workers
+                .get()
+                .map_or(0, |workers| workers.pool.takeovers()),
+        )
+        .help("Times that another thread took over the connections of a busy worker."),
     ]);
     pending_shutdown(s, out);
 }

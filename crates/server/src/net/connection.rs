@@ -20,6 +20,7 @@ use std::task::{Context, Poll, ready};
 use holdfast_config::Param;
 use holdfast_engine::blocking;
 use holdfast_engine::client::{Client, flag};
+use holdfast_engine::rows::RowOwner;
 use holdfast_engine::session::{Arrival, Flow, Session};
 use holdfast_engine::stats::Counters;
 use holdfast_engine::worker::{READ_BUFFER, Worker};
@@ -34,9 +35,11 @@ use crate::server::Server;
 use waiting::Waiting;
 
 /// Replies are sent in the middle of a batch once they total this many bytes.
-const BATCH_REPLY_BYTES: usize = 1 << 20;
+const BATCH_REPLY_BYTES: usize = 512 << 10;
 /// Bytes of buffered input to execute before yielding to other connections.
 const BACKLOG_STEP: usize = 256 << 10;
+/// Maximum number of socket reads before yielding to other connections.
+const MAX_READS_PER_POLL: usize = 4;
 /// Maximum buffered input for a client that has yet to authenticate, in bytes.
 const UNAUTHENTICATED_INPUT: usize = 2 * READ_BUFFER;
 /// A buffer larger than this many bytes is freed after use.
@@ -60,17 +63,20 @@ pub struct Connection {
     backlog: Vec<u8>,
     taken: usize,
     waiting: Waiting,
+    /// Number of the event loop that serves this connection.
+    lane: u16,
     closing: bool,
     eof: bool,
     /// Set once the client has become a replica. The task then continues as a [`ReplicaLink`].
     attached: Option<Attachment>,
 }
 
-/// Serves a connection until it closes.
-pub async fn serve(mut connection: Connection) {
-    (&mut connection).await;
+/// Serves a connection on event loop number `lane` until it closes.
+pub async fn serve(connection: &mut Connection, lane: usize) {
+    connection.lane = lane as u16;
+    (&mut *connection).await;
     if let Some(link) = connection.as_link() {
-        link.await;
+        Box::pin(link).await;
     }
 }
 
@@ -92,6 +98,7 @@ impl Connection {
             backlog: Vec::new(),
             taken: 0,
             waiting: Waiting::Nothing,
+            lane: 0,
             closing: false,
             eof: false,
             attached: None,
@@ -118,7 +125,7 @@ impl Connection {
     /// Runs until there is nothing to do. Returns `Ready` when the connection is finished.
     fn poll_all(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         self.session.client.waker.register(cx.waker());
-        loop {
+        for _ in 0..MAX_READS_PER_POLL {
             if self.attached.is_some() {
                 return Poll::Ready(());
             }
@@ -206,6 +213,8 @@ impl Connection {
                 Ok(false) | Err(_) => return Poll::Ready(()),
             }
         }
+        cx.waker().wake_by_ref();
+        Poll::Pending
     }
 
     /// Reads once and executes the received commands. Returns `false` if the peer has closed.
@@ -315,7 +324,7 @@ impl Connection {
                 Poll::Pending
             };
         }
-        loop {
+        for _ in 0..MAX_READS_PER_POLL {
             let limit = match self.session.must_log_in() {
                 true => UNAUTHENTICATED_INPUT,
                 false => self.session.engine.config.int(Param::ClientQueryBufferLimit) as usize,
@@ -350,13 +359,15 @@ impl Connection {
                 }
             }
         }
+        cx.waker().wake_by_ref();
+        Poll::Pending
     }
 
     /// Adds a closing connection's counters directly to the server's statistics. Adding them to the worker's counters
     /// is not enough, because an idle worker does not publish its counters.
     fn count(&self, mut counters: Counters) {
         let engine = &self.session.engine;
-        engine.stats.add(engine.threads, &mut counters);
+        engine.stats.add(engine.rows.of(RowOwner::Shared), &mut counters);
     }
 
     fn note_memory(&self) {

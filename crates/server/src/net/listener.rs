@@ -4,25 +4,19 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsRawFd;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use holdfast_config::Param;
-use holdfast_engine::SPARE_ROW;
 use holdfast_engine::client::{Client, flag};
-use holdfast_engine::worker::Worker;
+use holdfast_engine::rows::RowOwner;
 use holdfast_wire::stream::ClientStream;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, UnixListener};
-use tokio::sync::mpsc;
 
 use crate::net::connection::{self, Connection};
+use crate::net::workers;
 use crate::panic_report::AbortOnPanic;
 use crate::server::Server;
-
-/// Stack size of a worker thread, in bytes. The stack must be large because a Lua script can nest 200 C function calls,
-/// and some of those functions keep buffers on the stack.
-const WORKER_STACK: usize = 8 << 20;
 
 /// An accepted connection being handed to a worker.
 #[derive(Debug)]
@@ -35,109 +29,19 @@ pub enum Accepted {
     Unix(std::os::unix::net::UnixStream),
 }
 
-/// A handle for passing connections to a worker.
-#[derive(Debug, Clone)]
-pub struct WorkerHandle {
-    row: usize,
-    sender: mpsc::UnboundedSender<Accepted>,
-    connections: Arc<AtomicUsize>,
-}
-
-/// Starts the worker threads.
-///
-/// # Errors
-/// Returns an error if a thread or its runtime cannot be created.
-pub fn start_workers(
-    server: &Arc<Server>,
-) -> io::Result<(Vec<WorkerHandle>, Vec<std::thread::JoinHandle<()>>)> {
-    let mut handles = Vec::new();
-    let mut threads = Vec::new();
-    for id in 0..server.engine.threads {
-        let (handle, thread) = start_worker(server, id, &format!("worker-{id}"))?;
-        handles.push(handle);
-        threads.push(thread);
-    }
-    Ok((handles, threads))
-}
-
-/// Starts one worker thread. `row` is its index in the per-thread counters.
-fn start_worker(
-    server: &Arc<Server>,
-    row: usize,
-    name: &str,
-) -> io::Result<(WorkerHandle, std::thread::JoinHandle<()>)> {
-    let (sender, receiver) = mpsc::unbounded_channel();
-    let connections = Arc::new(AtomicUsize::new(0));
-    let asked = Arc::clone(server);
-    let runtime = holdfast_threads::runtime_with(move || connection::before_sleep(&asked, row))
-        .enable_all()
-        .event_interval(61)
-        .build()?;
-    let (server, count) = (Arc::clone(server), Arc::clone(&connections));
-    let thread = holdfast_threads::spawn_with_stack(name, WORKER_STACK, move || {
-        Worker::install(Worker::new(Arc::clone(&server.engine), row));
-        let gate = Arc::clone(&server);
-        runtime.block_on(async {
-            tokio::spawn(async move {
-                let _needed = AbortOnPanic;
-                gate.engine.gate.serve(row).await;
-            });
-            work(server, receiver, count).await;
-        });
-        // Leak the runtime, so that connections stay open until the process exits, as in Redis. When the connection
-        // closes after SHUTDOWN, the client can then be sure that the port and the files are free.
-        std::mem::forget(runtime);
-    })?;
-    let handle = WorkerHandle {
-        row,
-        sender,
-        connections,
-    };
-    Ok((handle, thread))
-}
-
-async fn work(server: Arc<Server>, mut receiver: mpsc::UnboundedReceiver<Accepted>, count: Arc<AtomicUsize>) {
-    loop {
-        let accepted = tokio::select! {
-            () = server.engine.shutdown.cancelled() => return,
-            accepted = receiver.recv() => accepted,
-        };
-        let Some(accepted) = accepted else { return };
-        let count = Arc::clone(&count);
-        let place = ConnectionCount(count);
-        if let Accepted::Tls(stream, peer) = accepted {
-            let server = Arc::clone(&server);
-            tokio::spawn(async move {
-                match shake_hands(&server, stream, peer).await {
-                    Ok(connection) => connection::serve(connection).await,
-                    Err(error) => {
-                        tracing::warn!(
-                            "Error accepting a client connection: TLS handshake failed: {error} (addr={peer}). Check that the client uses TLS."
-                        );
-                    }
-                }
-                drop(place);
-            });
-            continue;
-        }
-        match open(&server, accepted) {
-            Ok(connection) => {
-                tokio::spawn(async move {
-                    connection::serve(connection).await;
-                    drop(place);
-                });
-            }
-            Err(error) => tracing::debug!(%error, "a connection closed during setup"),
-        }
-    }
-}
-
-/// A guard that decrements the worker's connection count on drop, even if a command panics.
-struct ConnectionCount(Arc<AtomicUsize>);
-
-impl Drop for ConnectionCount {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
+/// Serves an accepted socket on event loop number `lane` until the connection closes.
+async fn serve(server: Arc<Server>, accepted: Accepted, lane: usize) {
+    let opened = match accepted {
+        // Box the handshake, because its large future would otherwise increase the size of every connection's task.
+        Accepted::Tls(stream, peer) => Box::pin(shake_hands(&server, stream, peer)).await.inspect_err(|error| {
+            tracing::warn!(
+                "Error accepting a client connection: TLS handshake failed: {error} (addr={peer}). Check that the client uses TLS."
+            );
+        }),
+        Accepted::Tcp(..) | Accepted::Unix(_) => open(&server, accepted).inspect_err(|error| tracing::debug!(%error, "a connection closed during setup")),
+    }.map(Box::new);
+    if let Ok(mut connection) = opened {
+        connection::serve(&mut connection, lane).await;
     }
 }
 
@@ -207,13 +111,13 @@ fn enter(server: &Arc<Server>, stream: ClientStream, addr: String, laddr: String
 }
 
 /// Accepts TCP connections until shutdown.
-pub async fn accept_tcp(server: Arc<Server>, listener: TcpListener, tls: bool, workers: Vec<WorkerHandle>) {
+pub async fn accept_tcp(server: Arc<Server>, listener: TcpListener, tls: bool) {
     let _needed = AbortOnPanic;
     loop {
         match listener.accept().await {
             Ok((stream, peer)) => match stream.into_std() {
                 Ok(stream) => {
-                    if let Err(error) = admit_tcp(&server, stream, peer, tls, &workers) {
+                    if let Err(error) = admit_tcp(&server, stream, peer, tls) {
                         tracing::debug!(%error, "a connection could not be set up");
                     }
                 }
@@ -225,14 +129,14 @@ pub async fn accept_tcp(server: Arc<Server>, listener: TcpListener, tls: bool, w
 }
 
 /// Accepts Unix socket connections until shutdown.
-pub async fn accept_unix(server: Arc<Server>, listener: UnixListener, workers: Vec<WorkerHandle>) {
+pub async fn accept_unix(server: Arc<Server>, listener: UnixListener) {
     let _needed = AbortOnPanic;
     loop {
         match listener.accept().await {
             Ok((stream, _)) => match stream.into_std() {
                 Ok(stream) if server.engine.clients.count() < max_clients(&server) => {
                     count_connection(&server, true);
-                    give(&server, &workers, Accepted::Unix(stream));
+                    give(&server, Accepted::Unix(stream));
                 }
                 Ok(stream) => refuse(&server, SockRef::from(&stream), TOO_MANY),
                 Err(error) => tracing::debug!(%error, "a connection could not be set up"),
@@ -261,7 +165,6 @@ fn admit_tcp(
     stream: std::net::TcpStream,
     peer: SocketAddr,
     tls: bool,
-    workers: &[WorkerHandle],
 ) -> io::Result<()> {
     if server.engine.clients.count() >= max_clients(server) {
         refuse(server, SockRef::from(&stream), if tls { "" } else { TOO_MANY });
@@ -290,7 +193,7 @@ fn admit_tcp(
     } else {
         Accepted::Tcp(stream, peer)
     };
-    give(server, workers, accepted);
+    give(server, accepted);
     Ok(())
 }
 
@@ -315,41 +218,12 @@ fn count_connection(server: &Server, welcome: bool) {
     } else {
         counters.rejected_connections = 1;
     }
-    server.engine.stats.add(server.engine.threads, &mut counters);
+    server
+        .engine
+        .stats
+        .add(server.engine.rows.of(RowOwner::Shared), &mut counters);
 }
 
-fn give(server: &Arc<Server>, workers: &[WorkerHandle], accepted: Accepted) {
-    if let Some(worker) = choose(server, workers) {
-        worker.connections.fetch_add(1, Ordering::Relaxed);
-        if worker.sender.send(accepted).is_err() {
-            tracing::debug!("the worker has ended");
-        }
-    }
-}
-
-/// Returns the worker with the fewest connections, skipping workers that are busy with a script.
-///
-/// While a script is over its time limit, returns the spare worker instead. The regular workers may be blocked on the
-/// script's locks, and a client that connects to kill the script must still be served.
-fn choose<'w>(server: &'w Arc<Server>, workers: &'w [WorkerHandle]) -> Option<&'w WorkerHandle> {
-    let busy = &server.engine.scripts.busy;
-    let fewest = |free: bool| {
-        workers
-            .iter()
-            .filter(|w| !free || !busy.is_stalled(w.row))
-            .min_by_key(|w| w.connections.load(Ordering::Relaxed))
-    };
-    let free = if busy.text().is_none() { fewest(true) } else { None };
-    free.or_else(|| spare(server)).or_else(|| fewest(false))
-}
-
-fn spare(server: &Arc<Server>) -> Option<&WorkerHandle> {
-    if server.spare.get().is_none() {
-        match start_worker(server, server.engine.threads + SPARE_ROW, "worker-spare") {
-            // The thread exits with the server and does not need to be joined.
-            Ok((handle, _thread)) => drop(server.spare.set(handle)),
-            Err(error) => tracing::warn!(%error, "no further worker can be started while a script runs"),
-        }
-    }
-    server.spare.get()
+fn give(server: &Arc<Server>, accepted: Accepted) {
+    workers::assign(server, |lane| serve(Arc::clone(server), accepted, lane));
 }

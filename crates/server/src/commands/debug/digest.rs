@@ -5,7 +5,7 @@ use holdfast_commands::args::Args;
 use holdfast_storage::data::Data;
 use holdfast_storage::digest::{DatasetDigest, Digest, DigestType, ValueDigest};
 use holdfast_storage::encoding::entry::Entry;
-use holdfast_storage::keyspace::Locked;
+use holdfast_storage::keyspace::{Locked, ShardSet};
 use holdfast_storage::value::{ExtensionKind, Kind, ValueRef};
 
 use super::DONE;
@@ -13,7 +13,9 @@ use crate::commands::{Call, ServerResult};
 
 /// Handles DEBUG DIGEST. As in Redis, expired keys are included until they are removed.
 pub(super) fn all(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
-    let digest = call.with_all(|locked, _| dataset(locked));
+    let digest = call.with_shards(&ShardSet::Some([0].into_iter().collect()), |locked, _| {
+        dataset(locked)
+    });
     call.w.reply.simple(&digest.to_string());
     DONE
 }
@@ -37,13 +39,14 @@ pub(super) fn values(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     DONE
 }
 
-/// Returns the digest of all data in the locked shards.
+/// Returns the digest of all data. Outside a transaction, only one shard is locked at a time.
 fn dataset(locked: &mut Locked<'_>) -> Digest {
     let mut sum = DatasetDigest::default();
     for db in 0..locked.keyspace().databases() {
         let mut open = false;
-        for (_, shard) in locked.each() {
-            for entry in shard.dbs[db as usize].table.iter() {
+        for shard in 0..locked.keyspace().shard_count() as u16 {
+            locked.roam(shard);
+            for entry in locked.look(shard).dbs[db as usize].table.iter() {
                 if !open {
                     sum.database(db);
                     open = true;

@@ -1,11 +1,11 @@
-//! A per-thread cache of MIGRATE connections. As in Redis, a connection stays open for a while after use. This speeds
+//! A cache of MIGRATE connections. As in Redis, a connection stays open for a while after use. This speeds
 //! up resharding, which calls MIGRATE many times: connecting takes longer than sending ten small keys.
 //!
 //! Must not know: keys.
 
-use std::cell::RefCell;
-use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use super::target::{Address, MigrateTarget, TargetError};
 
@@ -13,36 +13,29 @@ use super::target::{Address, MigrateTarget, TargetError};
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval between checks for idle connections.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Maximum number of cached connections per thread.
-const MAX_CACHED_CONNECTIONS: usize = 16;
+/// Maximum number of cached connections.
+const MAX_CACHED_CONNECTIONS: usize = 64;
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Kept {
     /// Idle connections, most recently used last.
     idle: Vec<(Address, MigrateTarget, Instant)>,
-    /// True while this thread's task for closing idle connections is running.
+    /// True while the task for closing idle connections is running.
     watched: bool,
 }
 
-thread_local! {
-    static KEPT: RefCell<Kept> = RefCell::default();
-}
-
-/// Number of cached connections across all threads.
-static OPEN: AtomicI64 = AtomicI64::new(0);
+static KEPT: Mutex<Kept> = Mutex::new(Kept {
+    idle: Vec::new(),
+    watched: false,
+});
 
 /// Returns the number of idle cached connections.
 pub fn open() -> i64 {
-    OPEN.load(Ordering::Relaxed)
+    KEPT.lock().idle.len() as i64
 }
 
 fn with_kept<R>(f: impl FnOnce(&mut Kept) -> R) -> R {
-    KEPT.with_borrow_mut(|kept| {
-        let before = kept.idle.len() as i64;
-        let result = f(kept);
-        OPEN.fetch_add(kept.idle.len() as i64 - before, Ordering::Relaxed);
-        result
-    })
+    f(&mut KEPT.lock())
 }
 
 /// Returns a connection to `address`, reusing a cached one if possible.

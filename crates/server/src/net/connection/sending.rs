@@ -24,6 +24,9 @@ const OUTPUT_HIGH_CROWDED: usize = 1 << 20;
 /// Maximum pending output for a client that has yet to authenticate, in bytes. Excludes the kernel's socket buffer.
 const UNAUTHENTICATED_OUTPUT: usize = 4 << 10;
 
+/// Maximum size of one socket write. After a write of this size, the connection yields to other connections.
+const MAX_WRITE_BYTES: usize = 1 << 20;
+
 /// The condition for sending a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Awaits {
@@ -72,8 +75,9 @@ impl Connection {
         }
         let mut done = 0;
         if self.pending() == 0 && awaits == Awaits::Nothing {
-            while done < w.reply.len() {
-                match self.stream.poll_write(cx, &w.reply.as_bytes()[done..]) {
+            let end = w.reply.len().min(MAX_WRITE_BYTES);
+            while done < end {
+                match self.stream.poll_write(cx, &w.reply.as_bytes()[done..end]) {
                     Poll::Ready(Ok(n)) if n > 0 => {
                         w.counters.net_out += n as u64;
                         w.counters.writes += 1;
@@ -179,7 +183,11 @@ impl Connection {
                 false => Open::WIDE,
             };
             while !self.out.sendable(open).is_empty() {
-                let n = ready!(self.stream.poll_write(cx, self.out.sendable(open)))?;
+                let bytes = self.out.sendable(open);
+                let n = ready!(
+                    self.stream
+                        .poll_write(cx, &bytes[..bytes.len().min(MAX_WRITE_BYTES)])
+                )?;
                 if n == 0 {
                     return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
                 }
@@ -191,6 +199,10 @@ impl Connection {
                     .last_active_ms
                     .store(steady_ms, Ordering::Relaxed);
                 Worker::with(|w, _| w.counters.net_out += n as u64);
+                if n == MAX_WRITE_BYTES {
+                    cx.waker().wake_by_ref();
+                    return Poll::Pending;
+                }
             }
             ready!(self.stream.poll_flush(cx))?;
             if !self.out.is_held() {
@@ -220,7 +232,7 @@ impl Connection {
     /// reached that offset.
     fn wait_at_gate(&self, offset: u64) -> bool {
         let engine = &self.session.engine;
-        let lane = Worker::with(|w, _| w.id);
+        let lane = usize::from(self.lane);
         let waits = engine.gate.wait(lane, offset, &self.session.client);
         if engine.gate.times_asked(lane) >= COMMIT_THRESHOLD_CLIENTS {
             // Commit the AOF now, because many clients are waiting for it. Normally the commit happens when this thread

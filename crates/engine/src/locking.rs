@@ -1,0 +1,97 @@
+//! Locks the keys of a client's data command, without making it wait for slow commands on other keys (ADR 0038).
+//!
+//! Must not know: sessions, replies.
+
+use std::sync::atomic::Ordering;
+
+use holdfast_commands::args::Args;
+use holdfast_commands::cost::{self, MIN_SLOW_ELEMENTS, Traversal};
+use holdfast_commands::key_positions::{KeyRefs, find_keys};
+use holdfast_resp::Frame;
+use holdfast_storage::keyspace::{Locked, ShardSet};
+use smallvec::SmallVec;
+
+use crate::registry::{CommandEntry, KeyPlan};
+use crate::{Engine, execute};
+
+/// Maximum number of attempts to lock only a command's keys. The command then waits for its whole shards.
+const MAX_KEY_LOCK_ATTEMPTS: usize = 16;
+
+/// The reason why a command did not get its locks.
+pub(crate) enum LockFailure {
+    /// A script is over its time limit.
+    BusyScript,
+    /// A slow command is using one of the keys. The client should retry later, without blocking its thread.
+    KeyInUse,
+}
+
+/// Identifies a slow command by one of its shards and that shard's `Keyspace::narrowing` number.
+pub(crate) type SlowCommandId = (u16, u32);
+
+/// Locks the keys of a command.
+///
+/// `awaited` records the slow command that this command is waiting for. If another slow command gets the key first,
+/// this call blocks instead of failing again. Otherwise a series of slow commands could starve the client.
+pub(crate) fn lock<'k>(
+    engine: &'k Engine,
+    entry: &CommandEntry,
+    frame: &Frame<'_>,
+    awaited: &mut Option<SlowCommandId>,
+) -> Result<Locked<'k>, LockFailure> {
+    let (keyspace, busy) = (&engine.keyspace, &engine.scripts.busy.flag);
+    let set = execute::shards_of(keyspace, entry, frame);
+    if let ShardSet::Some(shards) = &set
+        && entry.keys != KeyPlan::Roam
+    {
+        if let Some(locked) = keyspace.try_lock(shards) {
+            return Ok(locked);
+        }
+        let keys = keys_of(entry, frame);
+        for _ in 0..MAX_KEY_LOCK_ATTEMPTS {
+            if let Some((shard, number)) = *awaited
+                && keyspace.narrowing(shard) == Some(number)
+                && keyspace.is_reserved(shard, &keys)
+            {
+                return Err(LockFailure::KeyInUse);
+            }
+            match keyspace.try_lock_keys(shards, &keys) {
+                Ok(locked) => return Ok(locked),
+                Err(_) if busy.load(Ordering::Acquire) => return Err(LockFailure::BusyScript),
+                Err(shard) => *awaited = awaited.or(keyspace.narrowing(shard).map(|number| (shard, number))),
+            }
+        }
+    }
+    keyspace.lock_unless(&set, busy).ok_or(LockFailure::BusyScript)
+}
+
+/// Narrows the locks to the command's keys if the command is likely to be slow.
+pub(crate) fn narrow_if_slow(
+    locked: &mut Locked<'_>,
+    traversal: Traversal,
+    entry: &CommandEntry,
+    args: Args<'_>,
+    db: u32,
+) {
+    if traversal.is_short(args) {
+        return;
+    }
+    let (keyspace, keys) = (locked.keyspace(), keys_of(entry, &args.frame()));
+    let elements = keys.iter().filter_map(|key| {
+        let hash = keyspace.hash(key);
+        let table = &locked.look(keyspace.shard_of(hash.slot)).dbs[db as usize].table;
+        Some(cost::elements(table.get(table.find(hash.hash, key)?).value()))
+    });
+    if elements.sum::<usize>() >= MIN_SLOW_ELEMENTS {
+        locked.narrow(keys.into_iter());
+    }
+}
+
+fn keys_of<'f>(entry: &CommandEntry, frame: &Frame<'f>) -> SmallVec<[&'f [u8]; 4]> {
+    if let KeyPlan::One(index) = entry.keys {
+        return frame.get(index.into()).into_iter().collect();
+    }
+    let mut keys = KeyRefs::new();
+    // The handler reports malformed arguments. It accesses only the keys that precede them.
+    let _misfit = find_keys(entry.spec, frame, &mut keys);
+    keys.iter().map(|key| frame.arg(key.index as usize)).collect()
+}

@@ -1,0 +1,133 @@
+//! Starts the event loops that serve clients, and chooses one for each new connection.
+//!
+//! Must not know: sockets, commands.
+
+use std::io;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, OnceLock};
+
+use holdfast_engine::rows::STANDBY_THREADS;
+use holdfast_engine::worker::Worker;
+use holdfast_threads::event_loop::EventLoop;
+use holdfast_threads::pool::{LoopPool, PoolOptions};
+
+use crate::net::connection;
+use crate::panic_report::AbortOnPanic;
+use crate::server::Server;
+
+/// Stack size of a worker thread. A Lua script can nest 200 C function calls, some with buffers on the stack.
+const WORKER_STACK_BYTES: usize = 8 << 20;
+
+/// The event loops and their threads.
+#[derive(Debug)]
+pub struct Workers {
+    pub pool: Arc<LoopPool>,
+    loops: Vec<Arc<EventLoop>>,
+    /// An extra loop for new connections. It is started when all other loops may be blocked.
+    spare: OnceLock<Arc<EventLoop>>,
+}
+
+/// Starts one event loop per `io-threads`.
+///
+/// # Errors
+/// Returns an error if a thread or a runtime cannot be created.
+pub fn start(server: &Arc<Server>) -> io::Result<Arc<LoopPool>> {
+    let engine = Arc::clone(&server.engine);
+    let pool = LoopPool::start(PoolOptions {
+        standby_threads: STANDBY_THREADS,
+        stack_bytes: WORKER_STACK_BYTES,
+        on_thread_start: Box::new(move |row| Worker::install(Worker::new(Arc::clone(&engine), row))),
+    })?;
+    let loops = (0..server.engine.threads)
+        .map(|lane| start_loop(server, &pool, lane))
+        .collect::<io::Result<_>>()?;
+    server.workers.get_or_init(|| Workers {
+        pool: Arc::clone(&pool),
+        loops,
+        spare: OnceLock::new(),
+    });
+    Ok(pool)
+}
+
+/// Starts event loop number `lane`.
+fn start_loop(server: &Arc<Server>, pool: &Arc<LoopPool>, lane: usize) -> io::Result<Arc<EventLoop>> {
+    let (engine, server) = (Arc::clone(&server.engine), Arc::clone(server));
+    let runtime = holdfast_threads::runtime_with(move || connection::before_sleep(&server, lane))
+        .enable_all()
+        .build()?;
+    let event_loop = EventLoop::new(runtime);
+    pool.add(&event_loop)?;
+    let (pool, shutdown) = (Arc::clone(pool), engine.shutdown.clone());
+    event_loop.spawn(async move {
+        shutdown.cancelled().await;
+        pool.stop();
+    });
+    event_loop.spawn(async move {
+        let _needed = AbortOnPanic;
+        engine.gate.serve(lane).await;
+    });
+    Ok(event_loop)
+}
+
+/// Runs a connection's task on the least busy event loop. `serve` creates the task from the number of that loop.
+pub fn assign<F: Future<Output = ()> + Send + 'static>(server: &Arc<Server>, serve: impl FnOnce(usize) -> F) {
+    let workers = server
+        .workers
+        .get()
+        .expect("the workers start before the listeners");
+    let (lane, event_loop) = workers.choose(server);
+    let (count, task) = (ConnectionCount::new(event_loop), serve(lane));
+    event_loop.spawn(async move {
+        task.await;
+        drop(count);
+    });
+}
+
+impl Workers {
+    /// Returns the responsive loop with the fewest connections, and its number.
+    ///
+    /// While a script is over its time limit, returns the spare loop instead. The other loops may be waiting for the
+    /// script's locks, and a client that connects to kill the script must still be served.
+    fn choose(&self, server: &Arc<Server>) -> (usize, &Arc<EventLoop>) {
+        let (lane, best) = self
+            .loops
+            .iter()
+            .enumerate()
+            .min_by_key(|(_, event_loop)| (event_loop.is_stalled(), event_loop.connections.load(Relaxed)))
+            .expect("there is at least one event loop");
+        if (best.is_stalled() || server.engine.scripts.busy.text().is_some())
+            && let Some(spare) = self.spare(server)
+        {
+            return (self.loops.len(), spare);
+        }
+        (lane, best)
+    }
+
+    fn spare(&self, server: &Arc<Server>) -> Option<&Arc<EventLoop>> {
+        if self.spare.get().is_none() {
+            match start_loop(server, &self.pool, self.loops.len()) {
+                Ok(event_loop) => drop(self.spare.set(event_loop)),
+                Err(error) => {
+                    tracing::warn!(%error, "All workers are busy, and a spare worker cannot be started")
+                }
+            }
+        }
+        self.spare.get()
+    }
+}
+
+/// A guard that counts one connection of an event loop. The count stays correct even if a command panics.
+struct ConnectionCount(Arc<EventLoop>);
+
+impl ConnectionCount {
+    fn new(event_loop: &Arc<EventLoop>) -> Self {
+        event_loop.connections.fetch_add(1, Relaxed);
+        Self(Arc::clone(event_loop))
+    }
+}
+
+impl Drop for ConnectionCount {
+    fn drop(&mut self) {
+        self.0.connections.fetch_sub(1, Relaxed);
+    }
+}
