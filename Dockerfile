@@ -10,11 +10,11 @@ ARG BUILD_IMAGE=rust:1-bookworm
 ARG RUNTIME_IMAGE=debian:bookworm-slim
 
 FROM ${BUILD_IMAGE} AS build
-# Puts the binary into target/release.
-ARG BUILD_COMMAND="cargo build --release --locked -p holdfast"
+# Puts the binary into target/dist.
+ARG BUILD_COMMAND="cargo build --profile dist --locked -p holdfast"
 WORKDIR /src
 COPY . .
-RUN eval "${BUILD_COMMAND}" && mkdir -p /image/data /image/usr/local/bin && cp target/release/holdfast /image/usr/local/bin/holdfast
+RUN eval "${BUILD_COMMAND}" && mkdir -p /image/data /image/usr/local/bin && cp target/dist/holdfast /image/usr/local/bin/holdfast
 
 FROM ${RUNTIME_IMAGE}
 COPY --from=build /image/usr/local/bin/holdfast /usr/local/bin/holdfast

@@ -90,7 +90,7 @@ impl Images {
             .args(["--build-arg", &format!("RUNTIME_IMAGE={base}")])
             .args([
                 "--build-arg",
-                "BUILD_COMMAND=mkdir -p target/release && cp target/image/holdfast target/release",
+                "BUILD_COMMAND=mkdir -p target/dist && cp target/image/holdfast target/dist",
             ])
             .arg(context.path()))?;
         Ok(images)
