@@ -81,7 +81,8 @@ pub fn every_encoding() -> Vec<Vec<Vec<u8>>> {
         "SADD eight 10000000000 -5",
         "SADD names a b 1",
         "HSET hash f 1 g text 7 -3",
-        "ZADD zset 1 a -2.5 b 1e300 c inf d -inf e 0.1 f 3 7",
+        // Redis 7.0 formats these scores like later versions, so the digests are comparable.
+        "ZADD zset 1 a -2.5 b 1e308 c inf d -inf e 0.30000000000000004 f 3 7",
         "SETBIT bits 100 1",
         "PFADD hll a b c d e",
         "XADD stream 1-1 f v g 1",

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
+use std::hash::{DefaultHasher, Hash, Hasher};
 
 use anyhow::{Context, Result};
 
@@ -36,7 +37,6 @@ pub type Facts = BTreeMap<String, String>;
 /// Fails if the server does not reply, or does not reply like Redis.
 pub fn of(client: &mut Client, databases: u32, clock: Clock) -> Result<Facts> {
     let mut facts = Facts::new();
-    facts.insert("digest".into(), line(client, &["DEBUG", "DIGEST"])?);
     facts.insert("libraries".into(), libraries(client)?);
     for db in 0..databases {
         client.call(&["SELECT", &db.to_string()])?;
@@ -77,7 +77,7 @@ fn of_key(client: &mut Client, key: &[u8], clock: Clock) -> Result<String> {
         let words = words.iter().map(|w| w.as_bytes().to_vec());
         words.chain([key.to_vec()]).collect()
     };
-    // Of the commands used here, only XINFO updates the access clock.
+    // Of the commands used here, only XINFO and ZRANGE update the access clock.
     let clock_text = match clock {
         Clock::None | Clock::Replayed => String::new(),
         Clock::Idle => {
@@ -96,7 +96,11 @@ fn of_key(client: &mut Client, key: &[u8], clock: Clock) -> Result<String> {
         (_, other) => other,
     };
     let expiry = line(client, &with(&["PEXPIRETIME"]))?;
-    let digest = line(client, &with(&["DEBUG", "DIGEST-VALUE"]))?;
+    let digest = match (&kind[..], clock) {
+        ("+zset", Clock::None | Clock::Replayed) => sorted_set_digest(client, key)?,
+        ("+zset", Clock::Idle | Clock::Frequency) => String::new(),
+        _ => line(client, &with(&["DEBUG", "DIGEST-VALUE"]))?,
+    };
     let mut told = format!("{kind} {encoding} {expiry} {clock_text} {digest}");
     let seen_times = match clock {
         Clock::None => true,
@@ -109,6 +113,22 @@ fn of_key(client: &mut Client, key: &[u8], clock: Clock) -> Result<String> {
         told += &stream(&client.call(&words)?, seen_times);
     }
     Ok(told)
+}
+
+/// Hashes the members and scores of a sorted set. Unlike DEBUG DIGEST-VALUE, the result does not depend on how the
+/// server formats scores, which changed in Redis 7.2.
+fn sorted_set_digest(client: &mut Client, key: &[u8]) -> Result<String> {
+    let reply = client.call(&[b"ZRANGE", key, b"0", b"-1", b"WITHSCORES"])?;
+    let mut hasher = DefaultHasher::new();
+    for pair in reply
+        .elements()
+        .context("ZRANGE returns an array")?
+        .chunks_exact(2)
+    {
+        let score: f64 = pair[1].text().context("a score is a string")?.parse()?;
+        (pair[0].bytes(), score.to_bits()).hash(&mut hasher);
+    }
+    Ok(format!("{:016x}", hasher.finish()))
 }
 
 /// Formats XINFO STREAM FULL, omitting fields that Redis 7.0 lacks or that describe its internal structures.

@@ -68,7 +68,7 @@ fn differences(left: &Server, right: &Server) -> Result<String> {
 }
 
 fn all_facts(server: &Server) -> Result<Facts> {
-    facts::of(&mut server.connect()?, 1, Clock::Replayed)
+    facts::of(&mut server.connect()?, 16, Clock::Replayed)
 }
 
 /// Removes the groups' `entries-read` and `lag` from a stream's description.

@@ -1,4 +1,4 @@
-//! The algorithm of DEBUG DIGEST and DEBUG DIGEST-VALUE. It gives the same digests as Redis 7.0 for the same data. This
+//! The algorithm of DEBUG DIGEST and DEBUG DIGEST-VALUE. It gives the same digests as Redis 8.8 for the same data. This
 //! module does not depend on Holdfast's value types: callers pass in the parts of a value.
 //!
 //! ```text
@@ -12,7 +12,7 @@
 //!             set:    xor(V, member) for each
 //!             hash:   E = 0; mix(E, field); mix(E, value); xor(V, E)          for each pair
 //!                     if the field expires: xor(E, "!!hexpire!!") before xor(V, E)
-//!             zset:   E = 0; mix(E, member); mix(E, score "%.17g"); xor(V, E) for each pair
+//!             zset:   E = 0; mix(E, member); mix(E, score as text); xor(V, E) for each pair
 //!             stream: mix(V, "ms.seq"); mix(V, field); mix(V, value)...       for each entry in order
 //!             if it has an expiry: xor(V, "!!expire!!")
 //! data set:   T = 0
@@ -21,9 +21,9 @@
 //!                 for each key: K = mix(0, key), continued as a value; xor(T, K)
 //! ```
 //!
-//! Source: the replies of Redis 7.0.15. The oracle test compares the digests with those replies.
+//! Source: the replies of Redis. Version 7.0 formats scores differently, so its digests of sorted sets may differ.
 
-use crate::numeric;
+use crate::grisu;
 use sha1::{Digest as _, Sha1};
 use std::fmt;
 
@@ -134,7 +134,9 @@ impl ValueDigest {
 
     /// Adds a sorted set's member with its score.
     pub fn scored(&mut self, member: &[u8], score: f64) {
-        self.field(member, &numeric::format_f64_17g(score));
+        let mut text = Vec::new();
+        grisu::push(score, &mut text);
+        self.field(member, &text);
     }
 
     /// Adds the ID of a stream's next entry. Add the entry's fields and values afterwards with [`ValueDigest::item`].

@@ -11,6 +11,7 @@ mod floattext;
 pub mod geo;
 pub mod geosearch;
 pub mod glob;
+pub mod grisu;
 pub mod hll;
 mod hllsparse;
 pub mod longdouble;

@@ -138,7 +138,7 @@ fn hex_to_f64(hex: &floattext::Hex) -> f64 {
 /// digits.
 const MAX_EXACT_INTEGER: f64 = 4_503_599_627_370_496.0;
 
-/// Formats a value like C's `%.17g`, which Redis 7.0 uses for scores. The output has 17 significant digits, with
+/// Formats a value like C's `%.17g`, which ZSCAN uses for large sets. The output has 17 significant digits, with
 /// trailing zeros removed. Scientific notation is used if the exponent is below -4 or at least 17. Special values are
 /// written as `inf`, `-inf`, `nan` and `-0`.
 pub fn format_f64_17g(value: f64) -> Vec<u8> {

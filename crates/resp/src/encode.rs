@@ -227,7 +227,7 @@ impl Reply {
     pub fn double(&mut self, value: f64) {
         match self.proto {
             Proto::Resp2 => {
-                // The formatted double is at most 24 bytes long, so the length in the header has one or two digits.
+                // The formatted double is at most 25 bytes long, so the length in the header has one or two digits.
                 // Reserve space for two digits. If the length needs only one digit, shift the text left by one byte
                 // afterwards.
                 let at = self.buf.len();

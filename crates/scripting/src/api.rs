@@ -167,7 +167,8 @@ fn read_args(argv: &mut OwnedFrame, args: &[Value]) -> Result<(), &'static str> 
             Value::Integer(i) => argv.push(i.to_string().as_bytes()),
             Value::Number(x) => {
                 let mut text = Vec::new();
-                format_double(*x, &mut text);
+                // Adding zero turns -0 into 0, which is valid where a command expects an integer.
+                format_double(*x + 0.0, &mut text);
                 argv.push(&text);
             }
             _ => return Err("ERR Lua redis lib command arguments must be strings or integers"),

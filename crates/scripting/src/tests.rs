@@ -116,7 +116,7 @@ fn results() {
 fn calls() {
     assert_eq!(
         eval("redis.call('set', 'x', 0.1) return redis.call('get', 'x')"),
-        "$19 0.10000000000000001"
+        "$3 0.1"
     );
     assert_eq!(eval("return type(redis.call('get', 'none'))"), "$7 boolean");
     assert_eq!(

@@ -5,7 +5,9 @@
 
 use crate::reply::Reply;
 
+use super::oracle::Oracle;
 use super::pool::{Args, cmd};
+use super::replies::compare;
 
 /// Queries to send to the oracle in order to validate a random reply from the subject.
 #[derive(Debug)]
@@ -151,7 +153,7 @@ impl Check {
     ///
     /// # Errors
     /// Fails if the subject's choice was invalid, and describes why.
-    pub fn judge(&self, subject: &Reply, answers: &[Reply]) -> Result<(), String> {
+    pub fn judge(&self, against: Oracle, subject: &Reply, answers: &[Reply]) -> Result<(), String> {
         match &self.kind {
             CheckKind::Popped { members, wanted } => {
                 let numbers: Vec<_> = answers.iter().filter_map(Reply::integer).collect();
@@ -180,7 +182,15 @@ impl Check {
                     return Err("a positive count gave an element twice".to_owned());
                 }
                 match values {
-                    Some(values) if !elements_equal(values, membership) => {
+                    Some(values)
+                        if compare(
+                            against,
+                            &self.commands[1],
+                            &Reply::Array(values.clone()),
+                            membership,
+                        )
+                        .is_none() =>
+                    {
                         Err(format!("the values are {membership:?} in the oracle"))
                     }
                     Some(_) | None => Ok(()),
@@ -224,10 +234,4 @@ fn has_duplicates(picked: &[Reply]) -> bool {
     let mut seen: Vec<_> = picked.iter().map(Reply::bytes).collect();
     seen.sort();
     seen.windows(2).any(|pair| pair[0] == pair[1])
-}
-
-fn elements_equal(values: &[Reply], membership: &Reply) -> bool {
-    membership
-        .elements()
-        .is_some_and(|elements| elements.into_iter().eq(values.iter()))
 }

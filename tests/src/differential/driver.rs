@@ -225,7 +225,7 @@ impl<'a> Driver<'a> {
             self.commands += 1;
             self.tally.count(args, subject);
             let outcome = match check {
-                Some(check) => check.judge(subject, &answers),
+                Some(check) => check.judge(self.config.against, subject, &answers),
                 None => self
                     .judge
                     .compare(connection, args, subject, &answers[0], &mut self.tally.usage),
@@ -288,8 +288,18 @@ impl<'a> Driver<'a> {
         args.extend(after.iter().cloned());
         self.remember(connection, &args);
         self.commands += 1;
-        let subject = scan_all(&mut self.subject.clients[connection], before, after)?;
-        let oracle = scan_all(&mut self.oracle.clients[connection], before, after)?;
+        let subject = scan_all(
+            &mut self.subject.clients[connection],
+            self.config.against,
+            before,
+            after,
+        )?;
+        let oracle = scan_all(
+            &mut self.oracle.clients[connection],
+            self.config.against,
+            before,
+            after,
+        )?;
         self.tally.count(&args, &Reply::Null);
         if subject == oracle {
             return Ok(Ok(()));

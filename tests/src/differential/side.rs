@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use anyhow::{Context, Result};
 
 use super::driver::BATCH_COMMANDS;
+use super::oracle::Oracle;
 use super::pool::Args;
 use super::stream::CONNECTIONS;
 use crate::client::Client;
@@ -67,7 +68,7 @@ pub(super) enum Scanned {
 
 /// Runs a scan to completion. Joins each field with its value and each member with its score, so that they are compared
 /// as pairs.
-pub(super) fn scan_all(client: &mut Client, before: &Args, after: &Args) -> Result<Scanned> {
+pub(super) fn scan_all(client: &mut Client, against: Oracle, before: &Args, after: &Args) -> Result<Scanned> {
     let paired = matches!(before[0].to_ascii_uppercase().as_slice(), b"HSCAN" | b"ZSCAN")
         && !after
             .iter()
@@ -85,7 +86,7 @@ pub(super) fn scan_all(client: &mut Client, before: &Args, after: &Args) -> Resu
         let [next, elements] = page[..] else {
             return Ok(Scanned::Refused(reply.clone()));
         };
-        let bytes: Vec<Vec<u8>> = elements
+        let mut bytes: Vec<Vec<u8>> = elements
             .elements()
             .unwrap_or_default()
             .into_iter()
@@ -95,6 +96,15 @@ pub(super) fn scan_all(client: &mut Client, before: &Args, after: &Args) -> Resu
                     .map_or_else(|| format!("{element:?}").into_bytes(), <[u8]>::to_vec)
             })
             .collect();
+        if against == Oracle::Redis7 && paired && before[0] == b"ZSCAN" {
+            // Redis 7.0 formats scores differently.
+            for score in bytes.iter_mut().skip(1).step_by(2) {
+                *score = std::str::from_utf8(score)?
+                    .parse::<f64>()?
+                    .to_string()
+                    .into_bytes();
+            }
+        }
         found.extend(
             bytes
                 .chunks(if paired { 2 } else { 1 })

@@ -32,6 +32,7 @@ pub(super) fn compare(
         ask(oracle, &["DEBUG", "DIGEST"])?,
     );
     let digests_differ = digests.0 != digests.1;
+    let mut is_explained = false;
     for database in 0..DATABASES {
         let select = ["SELECT", &database.to_string()];
         ask(subject, &select)?;
@@ -59,11 +60,16 @@ pub(super) fn compare(
         if let Some(found) = compare_keys(against, database, &keys.0, subject, oracle, usage)? {
             return Ok(Some(found));
         }
-        if digests_differ && let Some(found) = compare_digests(database, &keys.0, subject, oracle)? {
-            return Ok(Some(found));
+        if digests_differ {
+            for key in keys_with_different_digests(&keys.0, subject, oracle)? {
+                is_explained = true;
+                if let Some(found) = compare_values(against, database, key, subject, oracle)? {
+                    return Ok(Some(found));
+                }
+            }
         }
     }
-    if digests_differ {
+    if digests_differ && !is_explained {
         let text = format!(
             "DEBUG DIGEST differs, but no key's does\n  subject {:?}\n  oracle  {:?}",
             digests.0, digests.1
@@ -228,38 +234,50 @@ fn compare_orders(
     }))
 }
 
-fn compare_digests(
-    database: u64,
-    keys: &[Vec<u8>],
+fn keys_with_different_digests<'k>(
+    keys: &'k [Vec<u8>],
     subject: &mut Side<'_>,
     oracle: &mut Side<'_>,
-) -> Result<Option<Found>> {
+) -> Result<Vec<&'k [u8]>> {
     let questions: Vec<Args> = keys
         .iter()
         .map(|key| cmd("DEBUG").arg("DIGEST-VALUE").arg(key.clone()).0)
         .collect();
     let (left, right) = (ask_all(subject, &questions)?, ask_all(oracle, &questions)?);
-    let Some((key, _)) = keys
-        .iter()
-        .zip(left.iter().zip(&right))
-        .find(|(_, (left, right))| left != right)
-    else {
-        return Ok(None);
-    };
+    let digests = keys.iter().zip(left.iter().zip(&right));
+    Ok(digests
+        .filter(|(_, (left, right))| left != right)
+        .map(|(key, _)| key.as_slice())
+        .collect())
+}
+
+/// Compares a value whose digests differ. That is a difference unless the oracle computes the digest in another way.
+fn compare_values(
+    against: Oracle,
+    database: u64,
+    key: &[u8],
+    subject: &mut Side<'_>,
+    oracle: &mut Side<'_>,
+) -> Result<Option<Found>> {
     let name = String::from_utf8_lossy(key).into_owned();
-    let kind = side_value(subject, &cmd("TYPE").arg(key.clone()).0)?;
+    let kind = side_value(subject, &cmd("TYPE").arg(key).0)?;
     let dump = match kind.text().unwrap_or_default() {
-        "string" => cmd("GET").arg(key.clone()),
-        "list" => cmd("LRANGE").arg(key.clone()).arg("0").arg("-1"),
-        "hash" => cmd("HGETALL").arg(key.clone()),
-        "set" => cmd("SORT").arg(key.clone()).arg("ALPHA"),
-        _ => cmd("ZRANGE")
-            .arg(key.clone())
-            .arg("0")
-            .arg("-1")
-            .arg("WITHSCORES"),
+        "string" => cmd("GET").arg(key),
+        "list" => cmd("LRANGE").arg(key).arg("0").arg("-1"),
+        "hash" => cmd("HGETALL").arg(key),
+        "stream" => cmd("XRANGE").arg(key).arg("-").arg("+"),
+        "set" => cmd("SORT").arg(key).arg("ALPHA"),
+        _ => cmd("ZRANGE").arg(key).arg("0").arg("-1").arg("WITHSCORES"),
     };
     let values = (side_value(subject, &dump.0)?, side_value(oracle, &dump.0)?);
+    // Redis 7.0 formats scores differently, and Valkey ignores whether hash fields expire.
+    let has_own_digest = matches!(
+        (against, kind.text()),
+        (Oracle::Redis7, Some("zset")) | (Oracle::Valkey9, Some("hash"))
+    );
+    if has_own_digest && replies::compare(against, &dump.0, &values.0, &values.1).is_some() {
+        return Ok(None);
+    }
     let text = format!(
         "database {database}: DEBUG DIGEST-VALUE of {name} ({kind:?}) differs; its value\n  subject {:?}\n  oracle  {:?}",
         values.0, values.1
@@ -267,7 +285,7 @@ fn compare_digests(
     Ok(Some(Found {
         kind: format!("STATE value {kind:?}"),
         text,
-        keys: vec![key.clone()],
+        keys: vec![key.to_vec()],
     }))
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Must not know: keys, arguments.
 
-use holdfast_resp::{Proto, Reply};
+use holdfast_resp::{Proto, Reply, format_double};
 use holdfast_storage::encoding::listpack::Item;
 use holdfast_storage::numeric;
 
@@ -35,12 +35,13 @@ pub(super) fn element(reply: &mut Reply, name: Item<'_>, score: f64, scores: boo
     }
 }
 
-/// Writes a score for ZSCAN, which returns scores as strings in both RESP2 and RESP3. A whole-number score from a
-/// listpack is written without an exponent, because the listpack stores it as an integer.
+/// Writes a score for ZSCAN, which returns scores as strings in both RESP2 and RESP3. As in Redis and Valkey,
+/// scores from the large encoding have 17 digits.
 pub(super) fn score_text(reply: &mut Reply, score: f64, in_listpack: bool) {
-    const MAX_INTEGER_SCORE: f64 = (i64::MAX / 2) as f64;
-    if in_listpack && score.fract() == 0.0 && score.abs() <= MAX_INTEGER_SCORE {
-        reply.bulk_int(score as i64);
+    if in_listpack {
+        let mut text = Vec::new();
+        format_double(score, &mut text);
+        reply.bulk(&text);
     } else {
         reply.bulk(&numeric::format_f64_17g(score));
     }

@@ -99,7 +99,7 @@ fn oddities() {
         ("ZINCRBY z NX 19", "-ERR syntax error"),
         ("ZADD z 1e17 a -0 b", ":2"),
         ("ZSCAN z 0", "*2 $1 0 *4 $1 b $1 0 $1 a $18 100000000000000000"),
-        ("ZSCORE z a", "$5 1e+17"),
+        ("ZSCORE z a", "$18 100000000000000000"),
     ]);
     f.limits.zset.max_listpack_entries = 1;
     f.check(&[

@@ -42,9 +42,9 @@ fn simple_types() {
     check(|r| r.verbatim("x", b""), "$0\r\n\r\n", "=4\r\nx  :\r\n");
     check(|r| r.double(1.0), "$1\r\n1\r\n", ",1\r\n");
     check(
-        |r| r.double(0.1),
-        "$19\r\n0.10000000000000001\r\n",
-        ",0.10000000000000001\r\n",
+        |r| r.double(0.1 + 0.2),
+        "$19\r\n0.30000000000000004\r\n",
+        ",0.30000000000000004\r\n",
     );
     check(
         |r| r.double(-1234567.5),

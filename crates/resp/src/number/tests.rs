@@ -1,4 +1,4 @@
-//! Tests that compare number formatting with C's output, and property tests for numbers.
+//! Tests that compare number formatting with the output of Redis, and property tests for numbers.
 
 use proptest::prelude::*;
 
@@ -10,69 +10,69 @@ fn text(value: f64) -> String {
     String::from_utf8(out).unwrap()[1..].to_owned()
 }
 
-/// Values and their `printf("%.17g")` output.
+/// Values and their text in the replies of Redis 8.8.
 #[expect(clippy::excessive_precision, reason = "written as a client may send them")]
-const PRINTF: &[(f64, &str)] = &[
+const SCORES: &[(f64, &str)] = &[
     (0.0, "0"),
     (-0.0, "-0"),
     (1.0, "1"),
     (-17.0, "-17"),
-    (0.1, "0.10000000000000001"),
-    (0.2, "0.20000000000000001"),
-    (0.3, "0.29999999999999999"),
+    (0.1, "0.1"),
+    (0.2, "0.2"),
+    (0.3, "0.3"),
     (1.5, "1.5"),
     (-1.5, "-1.5"),
     (7.141, "7.141"),
-    (2.5e-5, "2.5000000000000001e-05"),
+    (2.5e-5, "0.000025"),
     (1e-4, "0.0001"),
-    (1e-5, "1.0000000000000001e-05"),
-    (9.9999999999999995e-5, "9.9999999999999991e-05"),
-    (0.00012345, "0.00012344999999999999"),
+    (1e-5, "0.00001"),
+    (9.9999999999999995e-5, "9.999999999999999e-5"),
+    (0.00012345, "1.2345e-4"),
     (123456.789, "123456.789"),
     (1e15, "1000000000000000"),
     (1e16, "10000000000000000"),
-    (1e17, "1e+17"),
-    (1.5e17, "1.5e+17"),
+    (1e17, "100000000000000000"),
+    (1.5e17, "150000000000000000"),
     (99999999999999990.0, "99999999999999984"),
-    (123456789012345678.0, "1.2345678901234568e+17"),
+    (123456789012345678.0, "123456789012345680"),
     (4503599627370497.5, "4503599627370498"),
     (9007199254740993.0, "9007199254740992"),
     (1e21, "1e+21"),
     (1e22, "1e+22"),
-    (1e23, "9.9999999999999992e+22"),
+    (1e23, "99999999999999990000000"),
     (1e100, "1e+100"),
     (1.7976931348623157e308, "1.7976931348623157e+308"),
     (2.2250738585072014e-308, "2.2250738585072014e-308"),
-    (5e-324, "4.9406564584124654e-324"),
-    (-5e-324, "-4.9406564584124654e-324"),
-    (1e-7, "9.9999999999999995e-08"),
-    (-1.5e-7, "-1.4999999999999999e-07"),
+    (5e-324, "5e-324"),
+    (-5e-324, "-5e-324"),
+    (1e-7, "1e-7"),
+    (-1.5e-7, "-1.5e-7"),
     (0.30000000000000004, "0.30000000000000004"),
-    (1234567890.123, "1234567890.1229999"),
+    (1234567890.123, "1234567890.123"),
     (3.0000000000000004, "3.0000000000000004"),
     (12345678901234567.0, "12345678901234568"),
     (0.5, "0.5"),
     (0.25, "0.25"),
     (0.1875, "0.1875"),
     (100.75, "100.75"),
-    (99999999999999.99, "99999999999999.984"),
+    (99999999999999.99, "99999999999999.98"),
     (8.5e15, "8500000000000000"),
     (1.1e16, "11000000000000000"),
-    (2.98023223876953125e-08, "2.9802322387695312e-08"),
-    (8.94069671630859375e-08, "8.9406967163085938e-08"),
+    (2.98023223876953125e-08, "2.9802322387695313e-8"),
+    (8.94069671630859375e-08, "8.940696716308594e-8"),
     (1125899906842624.125, "1125899906842624"),
     (1125899906842624.375, "1125899906842624.5"),
     (562949953421312.0625, "562949953421312"),
-    (0.0001220703125, "0.0001220703125"),
-    (0.00006103515625, "6.103515625e-05"),
+    (0.0001220703125, "1.220703125e-4"),
+    (0.00006103515625, "6.103515625e-5"),
     (f64::INFINITY, "inf"),
     (f64::NEG_INFINITY, "-inf"),
     (f64::NAN, "nan"),
 ];
 
 #[test]
-fn doubles_as_printf_writes_them() {
-    for (value, expected) in PRINTF {
+fn doubles_as_redis_writes_them() {
+    for (value, expected) in SCORES {
         assert_eq!(text(*value), *expected);
     }
 }
@@ -116,26 +116,6 @@ fn integers_are_canonical() {
     }
 }
 
-/// Formats `value` to 17 significant digits with Rust's standard formatter, then applies the layout rules of C's `%g`.
-fn by_core(value: f64) -> String {
-    let scientific = format!("{value:.16e}");
-    let (mantissa, exponent) = scientific.split_once('e').unwrap();
-    let exponent = exponent.parse::<i32>().unwrap();
-    let trim = |text: &str| match text.contains('.') {
-        true => text.trim_end_matches('0').trim_end_matches('.').to_owned(),
-        false => text.to_owned(),
-    };
-    if (-4..17).contains(&exponent) {
-        return trim(&format!("{value:.*}", (16 - exponent) as usize));
-    }
-    format!(
-        "{}e{}{:02}",
-        trim(mantissa),
-        if exponent < 0 { '-' } else { '+' },
-        exponent.abs()
-    )
-}
-
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(2000) })]
 
@@ -143,7 +123,6 @@ proptest! {
     fn any_double(bits: u64) {
         let value = f64::from_bits(bits);
         prop_assume!(value.is_finite());
-        prop_assert_eq!(text(value), by_core(value));
         prop_assert_eq!(text(value).parse::<f64>().unwrap().to_bits(), value.to_bits());
     }
 
@@ -152,7 +131,7 @@ proptest! {
         for value in [mantissa as f64 * 2f64.powi(-shift), mantissa as f64 / 10f64.powi(decimals),
             small as f64 * 2f64.powi(-shift), small as f64 / 10f64.powi(decimals)]
         {
-            prop_assert_eq!(text(value), by_core(value));
+            prop_assert_eq!(text(value).parse(), Ok(value));
         }
     }
 

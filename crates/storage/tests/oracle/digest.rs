@@ -22,12 +22,13 @@ fn text(rng: &mut SmallRng) -> Vec<u8> {
     }
 }
 
+/// Returns a score that Redis 7.0 formats like later versions. The differential test covers the other scores.
 fn score(rng: &mut SmallRng) -> f64 {
     match rng.random_range(0..4) {
         0 => f64::from(rng.random_range(-1000..1000)),
         1 => f64::INFINITY,
-        2 => rng.random::<f64>() * 1e20,
-        _ => rng.random::<f64>() - 0.5,
+        2 => f64::from(rng.random::<u32>() | 1),
+        _ => f64::from(rng.random_range(-1000..1000)) / 16.0,
     }
 }
 

@@ -79,6 +79,13 @@ impl Call<'_> {
         names.iter().any(|name| self.has_at(0, name))
     }
 
+    /// Returns `true` if the command's name starts with `prefix`, which must be in upper case.
+    fn starts_with(&self, prefix: &str) -> bool {
+        self.0
+            .first()
+            .is_some_and(|name| name.to_ascii_uppercase().starts_with(prefix.as_bytes()))
+    }
+
     /// Returns `true` if the word at `index` is `word`, ignoring case. The name has index 0.
     fn has_at(&self, index: usize, word: &str) -> bool {
         self.0
@@ -126,6 +133,27 @@ impl Case<'_> {
             && self.subject.text() == Some(subject)
             && self.oracle.text() == Some(oracle)
     }
+}
+
+/// Returns `true` if the replies are equal, apart from pairs of numbers for which `same` returns `true`.
+fn same_numbers(left: &Reply, right: &Reply, same: fn(f64, f64) -> bool) -> bool {
+    let number = |text: &[u8]| std::str::from_utf8(text).ok()?.parse::<f64>().ok();
+    left == right
+        || match (left, right) {
+            (Reply::Array(left), Reply::Array(right)) => {
+                left.len() == right.len()
+                    && left
+                        .iter()
+                        .zip(right)
+                        .all(|(left, right)| same_numbers(left, right, same))
+            }
+            (Reply::Bulk(left), Reply::Bulk(right)) | (Reply::Double(left), Reply::Double(right)) => {
+                number(left)
+                    .zip(number(right))
+                    .is_some_and(|(left, right)| same(left, right))
+            }
+            _ => false,
+        }
 }
 
 /// Returns the text of an error or a string.

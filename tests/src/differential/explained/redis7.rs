@@ -1,9 +1,14 @@
 //! Intentional differences from Redis 7.0. In each case, Holdfast follows later versions.
 
 use super::Entry::{self, Replies, Skip};
+use super::same_numbers;
 use crate::reply::Reply;
 
 pub(super) const ENTRIES: &[Entry] = &[
+    Replies("scores have only as many digits as they need", |c| {
+        (c.call.starts_with("Z") || c.call.starts_with("BZ"))
+            && same_numbers(c.subject, c.oracle, |a, b| a.to_bits() == b.to_bits())
+    }),
     Replies("small sets of strings are listpacks", |c| {
         c.has_encodings("listpack", "hashtable")
     }),
