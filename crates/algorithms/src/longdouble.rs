@@ -94,6 +94,13 @@ impl From<f64> for LongDouble {
 }
 
 impl LongDouble {
+    /// The largest finite value.
+    pub const MAX: LongDouble = LongDouble::Finite(Finite {
+        negative: false,
+        mantissa: u64::MAX,
+        exponent: MAX_EXPONENT,
+    });
+
     /// Parses text that `strtold` accepts in its entirety. Rejects leading spaces, NaN, values that overflow to
     /// infinity or underflow to zero, and text longer than [`MAX_TEXT`] bytes.
     pub fn parse(text: &[u8]) -> Option<LongDouble> {

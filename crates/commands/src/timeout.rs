@@ -11,12 +11,11 @@ use crate::error::CmdError;
 /// error if adding the timeout to `now_ms` would overflow.
 pub(crate) fn parse(text: &[u8], now_ms: i64) -> Result<Option<u64>, CmdError> {
     let ms = (seconds(text).ok_or(CmdError::TimeoutNotFloat)? * 1000.0).ceil();
-    // If the timeout overflows 64 bits, report it as negative, as Redis 7.0 does.
-    if ms < 0.0 || ms >= i64::MAX as f64 {
+    if ms < 0.0 {
         return Err(CmdError::TimeoutNegative);
     }
     let ms = ms as i64;
-    if now_ms.checked_add(ms).is_none() {
+    if ms == i64::MAX || now_ms.checked_add(ms).is_none() {
         return Err(CmdError::msg("ERR timeout is out of range"));
     }
     Ok((ms > 0).then_some(ms as u64))
@@ -43,6 +42,7 @@ mod tests {
 
     #[test]
     fn seconds() {
+        let too_large = || Err(CmdError::msg("ERR timeout is out of range"));
         for (text, want) in [
             ("0", Ok(None)),
             ("-0", Ok(None)),
@@ -50,14 +50,14 @@ mod tests {
             ("0.0001", Ok(Some(1))),
             ("1.5", Ok(Some(1500))),
             ("-1", Err(CmdError::TimeoutNegative)),
-            ("1e300", Err(CmdError::TimeoutNegative)),
-            ("1e400", Err(CmdError::TimeoutNegative)),
+            ("1e300", too_large()),
+            ("1e400", too_large()),
             ("1e-400", Ok(Some(1))),
             ("-1e-400", Ok(None)),
             ("1e5000", Err(CmdError::TimeoutNotFloat)),
             ("", Err(CmdError::TimeoutNotFloat)),
             (" 1", Err(CmdError::TimeoutNotFloat)),
-            ("inf", Err(CmdError::TimeoutNegative)),
+            ("inf", too_large()),
             ("nan", Err(CmdError::TimeoutNotFloat)),
             ("a", Err(CmdError::TimeoutNotFloat)),
             (

@@ -286,7 +286,10 @@ impl<'a, 'k> Data<'a, 'k> {
 
     /// Stores a value under a key in any database, replacing any existing value. The caller records the change with
     /// [`Data::changed`].
-    pub fn put(&mut self, db: u32, key: &[u8], value: Value, expire_at_ms: Option<i64>) {
+    ///
+    /// If a value was replaced, returns whether the type changed. The caller passes that to [`Effects::overwritten`]
+    /// after its own events.
+    pub fn put(&mut self, db: u32, key: &[u8], value: Value, expire_at_ms: Option<i64>) -> Option<bool> {
         let mut old_kind = None;
         if let Some((s, pos)) = self.find_in(db, key) {
             old_kind = Some(self.locked.shard(s).dbs[db as usize].table.get(pos).kind());
@@ -300,11 +303,9 @@ impl<'a, 'k> Data<'a, 'k> {
             SnapshotCut::of(origin).moved(origin.id, db, key);
         }
         let (s, pos) = self.insert_entry(db, key, value, expire_at_ms);
-        if let Some(old_kind) = old_kind {
-            let kind = self.locked.shard(s).dbs[db as usize].table.get(pos).kind();
-            self.effects.overwritten(db, key, kind != old_kind);
-        }
+        let kind = self.locked.shard(s).dbs[db as usize].table.get(pos).kind();
         self.announce_new(db, key);
+        old_kind.map(|old_kind| old_kind != kind)
     }
 
     fn insert_entry(&mut self, db: u32, key: &[u8], value: Value, expire_at_ms: Option<i64>) -> (u16, Pos) {

@@ -211,6 +211,13 @@ impl Effects {
         }
     }
 
+    /// Records `event` directly before `last`, which must be the event that was raised last.
+    pub fn event_before(&mut self, db: u32, event: Event, last: Event, key: &[u8]) {
+        let recorded = self.events.pop_if(|recorded| recorded.event == last);
+        self.event(db, event, key);
+        self.events.extend(recorded);
+    }
+
     /// Records an event if its class has listeners.
     #[inline]
     pub fn event(&mut self, db: u32, event: Event, key: &[u8]) {

@@ -13,8 +13,8 @@ mod workspace;
 
 /// Each crate and the crates directly below it. A crate may depend on any crate below it, directly or transitively.
 const LAYERS: &[(&str, &[&str])] = &[
-    ("resp", &[]),
     ("algorithms", &[]),
+    ("resp", &["algorithms"]),
     ("storage", &["algorithms"]),
     ("threads", &[]),
     ("rdb", &["storage"]),

@@ -8,7 +8,7 @@ use crate::error::CmdError;
 use crate::flags;
 use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
-/// `BITCOUNT key [start end [BYTE|BIT]]`
+/// `BITCOUNT key [start [end [BYTE|BIT]]]`
 pub(crate) const BITCOUNT: Command = Command {
     spec: &Spec {
         name: "bitcount",
@@ -26,7 +26,7 @@ pub(crate) const BITCOUNT: Command = Command {
                 "index",
                 &[
                     Arg::integer("start"),
-                    Arg::integer("end"),
+                    Arg::integer("end").opt(),
                     Arg::one_of(
                         "index_unit",
                         &[Arg::word("byte", "BYTE"), Arg::word("bit", "BIT")],
@@ -86,6 +86,7 @@ pub(crate) const BITPOS: Command = Command {
 fn bitcount(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let range = match args.len() {
         2 => None,
+        3 => Some((args.int(2)?, -1, IndexUnit::Byte)),
         4 | 5 => Some((args.int(2)?, args.int(3)?, unit(args, 4)?)),
         _ => return Err(CmdError::Syntax),
     };
@@ -155,13 +156,13 @@ mod tests {
             ("BITCOUNT s 3 1", ":0"),
             ("BITCOUNT missing a b", NOT_INT),
             ("BITCOUNT missing 0 1 FOO BAR", SYNTAX),
-            ("BITCOUNT s 0", SYNTAX),
+            ("BITCOUNT s 1000", ":0"),
             ("BITCOUNT s a b FOO", NOT_INT),
             ("BITCOUNT s 0 1 FOO", SYNTAX),
             ("BITCOUNT s -1 -8 FOO", SYNTAX),
             ("BITCOUNT s 0 1 BIT x", SYNTAX),
             ("ZADD z 1 m", ":1"),
-            ("BITCOUNT z 0", SYNTAX),
+            ("BITCOUNT z 0 1 x", SYNTAX),
             ("BITCOUNT z 0 1", WRONG_TYPE),
         ]);
     }

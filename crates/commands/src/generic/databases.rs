@@ -104,8 +104,11 @@ fn copy(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let Some((value, expire_at_ms)) = ctx.data.duplicate(from) else {
         return ctx.done_int(0);
     };
-    ctx.data.put(db, to, value, expire_at_ms);
+    let replaced = ctx.data.put(db, to, value, expire_at_ms);
     ctx.data.changed(db, to, Event(Class::Generic, "copy_to"));
+    if let Some(changed_kind) = replaced {
+        ctx.data.effects.overwritten(db, to, changed_kind);
+    }
     ctx.done_int(1)
 }
 

@@ -79,7 +79,10 @@ fn move_value(ctx: &mut Ctx<'_, '_>, from: &[u8], to: &[u8]) {
         return;
     };
     let db = ctx.data.db;
-    ctx.data.put(db, to, value, expire_at_ms);
+    let replaced = ctx.data.put(db, to, value, expire_at_ms);
     ctx.data.changed(db, from, Event(Class::Generic, "rename_from"));
     ctx.data.also_changed(db, to, Event(Class::Generic, "rename_to"));
+    if let Some(changed_kind) = replaced {
+        ctx.data.effects.overwritten(db, to, changed_kind);
+    }
 }

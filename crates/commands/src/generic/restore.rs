@@ -129,11 +129,14 @@ fn restore(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         }
         return ctx.done_ok();
     }
-    ctx.data.put(db, key, value, expire_at_ms);
+    let replaced = ctx.data.put(db, key, value, expire_at_ms);
     if let Some(clock) = options.clock(ctx) {
         ctx.data.set_access(key, clock);
     }
     ctx.data.changed(db, key, Event(Class::Generic, "restore"));
+    if let Some(changed_kind) = replaced {
+        ctx.data.effects.overwritten(db, key, changed_kind);
+    }
     if let Some(at) = expire_at_ms.filter(|_| !options.absolute) {
         let at = at.to_string();
         let mut argv: Vec<&[u8]> = args.from(0).collect();

@@ -5,7 +5,7 @@
 //! ```
 
 use holdfast_resp::Reply;
-use holdfast_storage::glob;
+use holdfast_storage::{glob, numeric};
 
 use crate::args::{ArgCursor, Args};
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
@@ -41,6 +41,16 @@ pub(crate) const SCAN: Command = Command {
     run: scan,
 };
 
+/// What a scan command iterates over, which determines its options.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ScanTarget {
+    Keys,
+    ClusterKeys,
+    Set,
+    Hash,
+    SortedSet,
+}
+
 /// The options shared by SCAN, SSCAN, HSCAN and ZSCAN, plus the TYPE option.
 #[derive(Clone, Copy, Debug)]
 pub struct ScanOptions<'a> {
@@ -50,12 +60,14 @@ pub struct ScanOptions<'a> {
     pub count: usize,
     /// The type name given with TYPE (SCAN only).
     pub(crate) kind: Option<&'a [u8]>,
+    /// True for NOVALUES or NOSCORES.
+    pub(crate) names_only: bool,
 }
 
 impl<'a> ScanOptions<'a> {
-    /// Parses the arguments after the cursor. SCAN sets `with_type` to allow TYPE.
-    pub(crate) fn parse(rest: ArgCursor<'a>, with_type: bool) -> Result<Self, CmdError> {
-        Self::parse_all(rest, with_type, false).map(|(options, _)| options)
+    /// Parses the arguments after the cursor.
+    pub(crate) fn parse(rest: ArgCursor<'a>, target: ScanTarget) -> Result<Self, CmdError> {
+        Self::parse_all(rest, target).map(|(options, _)| options)
     }
 
     /// Parses the CLUSTERSCAN arguments after the cursor, including SLOT.
@@ -63,19 +75,18 @@ impl<'a> ScanOptions<'a> {
     /// # Errors
     /// Returns the same errors as SCAN.
     pub fn parse_with_slot(rest: ArgCursor<'a>) -> Result<(Self, Option<i64>), CmdError> {
-        Self::parse_all(rest, true, true)
+        Self::parse_all(rest, ScanTarget::ClusterKeys)
     }
 
-    fn parse_all(
-        mut rest: ArgCursor<'a>,
-        with_type: bool,
-        with_slot: bool,
-    ) -> Result<(Self, Option<i64>), CmdError> {
+    fn parse_all(mut rest: ArgCursor<'a>, target: ScanTarget) -> Result<(Self, Option<i64>), CmdError> {
+        let with_slot = target == ScanTarget::ClusterKeys;
+        let with_type = with_slot || target == ScanTarget::Keys;
         let mut slot = None;
         let mut options = Self {
             pattern: None,
             count: 10,
             kind: None,
+            names_only: false,
         };
         while rest.left() > 0 {
             if rest.left() >= 2 && rest.accept("COUNT") {
@@ -90,6 +101,13 @@ impl<'a> ScanOptions<'a> {
                 options.kind = Some(rest.word()?);
             } else if with_slot && rest.left() >= 2 && rest.accept("SLOT") {
                 slot = Some(rest.int()?);
+            } else if rest.accept("NOVALUES") {
+                if target != ScanTarget::Hash {
+                    return Err(CmdError::msg("ERR NOVALUES option can only be used in HSCAN"));
+                }
+                options.names_only = true;
+            } else if target == ScanTarget::SortedSet && rest.accept("NOSCORES") {
+                options.names_only = true;
             } else {
                 return Err(CmdError::Syntax);
             }
@@ -108,10 +126,13 @@ impl<'a> ScanOptions<'a> {
     }
 }
 
-/// Parses a cursor like C's `strtoul`: a sign is allowed, and an empty string is 0.
+/// Parses a cursor like C's `strtoul`: leading whitespace and a sign are allowed. As in Redis, a canonical negative
+/// integer is rejected.
 pub(crate) fn parse_cursor(text: &[u8]) -> Result<u64, CmdError> {
-    let (negative, digits) = match text {
-        [] => return Ok(0),
+    if let Some(cursor) = numeric::parse_i64(text) {
+        return u64::try_from(cursor).map_err(|_| CmdError::InvalidCursor);
+    }
+    let (negative, digits) = match text.trim_ascii_start() {
         [b'-', digits @ ..] => (true, digits),
         [b'+', digits @ ..] => (false, digits),
         digits => (false, digits),
@@ -131,7 +152,7 @@ pub(crate) fn parse_cursor(text: &[u8]) -> Result<u64, CmdError> {
 
 fn scan(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let cursor = parse_cursor(args.get(1))?;
-    let options = ScanOptions::parse(args.cursor(2), true)?;
+    let options = ScanOptions::parse(args.cursor(2), ScanTarget::Keys)?;
     let mut keys = Reply::new(Vec::new(), ctx.reply.proto());
     let (cursor, found) = walk(ctx, cursor, &options, &mut keys);
     ctx.reply.array(2);

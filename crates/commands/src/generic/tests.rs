@@ -406,9 +406,9 @@ fn keys_whose_time_is_over_are_not_scanned() {
 fn cursors_and_options_of_scan() {
     let bad = "-ERR invalid cursor";
     Fixture::new().check(&[
-        ("SCAN -1", "*2 $1 0 *0"),
+        ("SCAN -1", "-ERR invalid cursor"),
         ("SCAN +0", "*2 $1 0 *0"),
-        ("SCAN \"\"", "*2 $1 0 *0"),
+        ("SCAN \"\"", "-ERR invalid cursor"),
         (
             "SCAN 18446744073709551615 COUNT 9223372036854775807",
             "*2 $1 0 *0",

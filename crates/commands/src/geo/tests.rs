@@ -171,20 +171,23 @@ fn polygons() {
         (format!("{far} {far}"), "-ERR syntax error"),
         (
             "BYPOLYGON 2 1 1 2 2 3 3".to_owned(),
-            "-ERR a polygon needs at least 3 vertices",
+            "-ERR GEOSEARCH BYPOLYGON must have at least 3 vertices",
         ),
         (
             "BYPOLYGON -1 1 1 2 2 3 3".to_owned(),
-            "-ERR a polygon needs at least 3 vertices",
+            "-ERR GEOSEARCH BYPOLYGON must have at least 3 vertices",
         ),
-        ("BYPOLYGON 4 1 1 2 2 3 3".to_owned(), "-ERR syntax error"),
+        (
+            "BYPOLYGON 4 1 1 2 2 3 3".to_owned(),
+            "-ERR GEOSEARCH BYPOLYGON must have at least 3 vertices",
+        ),
         (
             "BYPOLYGON 3 1 1 2 200 3 3".to_owned(),
             "-ERR invalid longitude,latitude pair 2.000000,200.000000",
         ),
         (
             "BYPOLYGON x 1 1 2 2 3 3".to_owned(),
-            "-ERR value is not an integer or out of range",
+            "-ERR invalid number of vertices",
         ),
     ] {
         assert_eq!(f.run(&format!("GEOSEARCH Sicily {rest}")), reply, "{rest}");

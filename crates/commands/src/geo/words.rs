@@ -58,14 +58,16 @@ pub(super) fn rectangle(
 
 /// Parses a polygon: `num-vertices longitude latitude [longitude latitude ...]`.
 pub(super) fn polygon(rest: &mut ArgCursor<'_>) -> Result<Polygon, CmdError> {
-    let few = || CmdError::msg("ERR a polygon needs at least 3 vertices");
-    let count = usize::try_from(rest.int()?).map_err(|_| few())?;
-    if count < 3 {
-        return Err(few());
-    }
-    if count > rest.left() / 2 {
-        return Err(CmdError::Syntax);
-    }
+    let few = || CmdError::msg("ERR GEOSEARCH BYPOLYGON must have at least 3 vertices");
+    let count = rest
+        .int()
+        .ok()
+        .and_then(|count| i32::try_from(count).ok())
+        .ok_or(CmdError::msg("ERR invalid number of vertices"))?;
+    let count = usize::try_from(count)
+        .ok()
+        .filter(|count| (3..=rest.left() / 2).contains(count))
+        .ok_or_else(few)?;
     let mut vertices = Vec::with_capacity(count);
     for _ in 0..count {
         vertices.push(point(rest.word()?, rest.word()?)?);

@@ -4,8 +4,8 @@ use holdfast_storage::data::OnExpired;
 use holdfast_storage::effects::{Class, Event};
 use holdfast_storage::types::hash::Hash;
 
-use super::field_args::{check_type, expiry_ms, log_expiry, log_removed};
-use crate::args::{self, Args};
+use super::field_args::{check_type, expiry_ms, field_count, log_expiry, log_removed};
+use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
@@ -148,6 +148,7 @@ enum FieldExpireCondition {
     Xx,
     Gt,
     Lt,
+    XxLt,
 }
 
 /// The arguments after the time.
@@ -159,8 +160,7 @@ struct FieldExpireOptions {
 }
 
 impl FieldExpireOptions {
-    /// Parses the condition (NX, XX, GT or LT) and the FIELDS clause, in any order. Repeating the same condition is
-    /// allowed, but giving two different conditions is an error.
+    /// Parses the condition (NX, XX, GT or LT) and the FIELDS clause, in any order.
     fn parse(args: Args<'_>) -> Result<Self, CmdError> {
         let (mut condition, mut fields) = (FieldExpireCondition::Always, None);
         let mut rest = args.cursor(3);
@@ -169,20 +169,24 @@ impl FieldExpireOptions {
                 .into_iter()
                 .find(|(word, _)| rest.accept(word))
             {
-                if condition != FieldExpireCondition::Always && condition != found {
-                    return Err(CmdError::msg("ERR Multiple condition flags specified"));
-                }
-                condition = found;
+                condition = condition
+                    .and(found)
+                    .ok_or(CmdError::msg("ERR Multiple condition flags specified"))?;
             } else if rest.accept("FIELDS") {
                 if fields.is_some() {
                     return Err(CmdError::msg("ERR FIELDS keyword specified multiple times"));
                 }
-                let count = rest.next().and_then(|count| args::int(count).ok());
-                let count = count.filter(|count| *count > 0).ok_or(CmdError::msg(
+                if rest.left() < 2 {
+                    return Err(CmdError::msg(
+                        "ERR FIELDS requires at least numfields and one field argument",
+                    ));
+                }
+                let count = field_count(&mut rest).ok_or(CmdError::msg(
                     "ERR Parameter `numFields` should be greater than 0",
                 ))?;
-                let count = usize::try_from(count).ok().filter(|count| *count <= rest.left());
-                let count = count.ok_or(CmdError::msg("ERR wrong number of arguments"))?;
+                if count > rest.left() {
+                    return Err(CmdError::msg("ERR wrong number of arguments"));
+                }
                 fields = Some((rest.at(), count));
                 rest = args.cursor(rest.at() + count);
             } else {
@@ -207,12 +211,23 @@ impl FieldExpireCondition {
         ("LT", Self::Lt),
     ];
 
+    /// Combines two conditions, or returns `None` if they conflict. As in Valkey, XX may accompany GT or LT.
+    fn and(self, other: Self) -> Option<Self> {
+        match (self, other) {
+            (Self::Always, other) => Some(other),
+            (Self::Xx, Self::Gt) | (Self::Gt, Self::Xx) => Some(Self::Gt),
+            (Self::Xx | Self::XxLt, Self::Lt) | (Self::Lt | Self::XxLt, Self::Xx) => Some(Self::XxLt),
+            (first, second) => (first == second).then_some(first),
+        }
+    }
+
     fn holds(self, current: Option<i64>, new: i64) -> bool {
         match self {
             Self::Always => true,
             Self::Nx => current.is_none(),
             Self::Xx => current.is_some(),
             Self::Gt => current.is_some_and(|at_ms| new > at_ms),
+            Self::XxLt => current.is_some_and(|at_ms| new < at_ms),
             Self::Lt => current.is_none_or(|at_ms| new < at_ms),
         }
     }

@@ -4,7 +4,7 @@
 use holdfast_storage::types::hash::FIELD_EXPIRY_MAX_MS;
 use holdfast_storage::value::Kind;
 
-use crate::args::{self, Args};
+use crate::args::{self, ArgCursor, Args};
 use crate::ctx::Ctx;
 use crate::error::CmdError;
 
@@ -30,6 +30,12 @@ pub(super) fn fields<'a>(
         ));
     }
     Ok(fields)
+}
+
+/// Consumes a field count. Returns `None` unless it is a positive 32-bit integer.
+pub(super) fn field_count(rest: &mut ArgCursor<'_>) -> Option<usize> {
+    let count = i32::try_from(rest.int().ok()?).ok()?;
+    usize::try_from(count).ok().filter(|count| *count > 0)
 }
 
 /// Returns an error if the key holds a type other than a hash. This is a lookup for a write, so it does not count as a

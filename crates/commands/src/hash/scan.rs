@@ -6,11 +6,11 @@ use holdfast_storage::types::hash::Hash;
 use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::flags;
-use crate::generic::scan::{ScanOptions, parse_cursor};
+use crate::generic::scan::{ScanOptions, ScanTarget, parse_cursor};
 use crate::items;
 use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
-/// `HSCAN key cursor [MATCH pattern] [COUNT count]`
+/// `HSCAN key cursor [MATCH pattern] [COUNT count] [NOVALUES]`
 pub(crate) const HSCAN: Command = Command {
     spec: &Spec {
         name: "hscan",
@@ -28,6 +28,7 @@ pub(crate) const HSCAN: Command = Command {
             Arg::integer("cursor"),
             Arg::pattern("pattern").token("MATCH").opt(),
             Arg::integer("count").token("COUNT").opt(),
+            Arg::word("novalues", "NOVALUES").opt().since("7.4.0"),
         ],
         ..Spec::DEFAULT
     },
@@ -42,15 +43,18 @@ fn hscan(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         ctx.reply.array(0);
         return Ok(Outcome::Done);
     };
-    let options = ScanOptions::parse(args.cursor(3), false)?;
+    let options = ScanOptions::parse(args.cursor(3), ScanTarget::Hash)?;
     // Collect the fields in a temporary buffer. The reply starts with the next cursor, which is known only after the
     // scan.
     let (mut pairs, mut found) = (Reply::new(Vec::new(), ctx.reply.proto()), 0);
     let next = hash.scan(cursor, options.count, |field, value| {
         if field.with_bytes(|field| options.matches(field)) {
             items::bulk(&mut pairs, field);
-            items::bulk(&mut pairs, value);
-            found += 2;
+            found += 1;
+            if !options.names_only {
+                items::bulk(&mut pairs, value);
+                found += 1;
+            }
         }
     });
     ctx.reply.array(2);

@@ -5,7 +5,7 @@ use holdfast_storage::effects::{Class, Event};
 use holdfast_storage::types::hash::Hash;
 
 use super::expire::{FIELDS, HDEL_EVENT, HEXPIRE_EVENT};
-use super::field_args::{check_type, expiry_ms, fields, log_expiry, log_persisted, log_removed};
+use super::field_args::{check_type, expiry_ms, field_count, fields, log_expiry, log_persisted, log_removed};
 use super::ttl::HPERSIST_EVENT;
 use crate::args::{self, Args};
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
@@ -14,7 +14,7 @@ use crate::flags;
 use crate::items;
 use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
-/// `HSETEX key [FNX|FXX] [EX s|PX ms|EXAT s|PXAT ms|KEEPTTL] FIELDS numfields field value [field value ...]`
+/// `HSETEX key [NX|XX] [FNX|FXX] [EX s|PX ms|EXAT s|PXAT ms|KEEPTTL] FIELDS numfields field value [field value ...]`
 pub(crate) const HSETEX: Command = Command {
     spec: &Spec {
         name: "hsetex",
@@ -28,6 +28,7 @@ pub(crate) const HSETEX: Command = Command {
         complexity: "O(N), N: fields given",
         args: &[
             Arg::key("key", 0),
+            Arg::one_of("key-condition", &[Arg::word("nx", "NX"), Arg::word("xx", "XX")]).opt(),
             Arg::one_of("condition", &[Arg::word("fnx", "FNX"), Arg::word("fxx", "FXX")]).opt(),
             Arg::one_of(
                 "expiration",
@@ -157,6 +158,8 @@ struct HashExArgs {
     times: Times,
     /// `Some(true)` for FNX, `Some(false)` for FXX, and `None` if neither was given.
     must_be_new: Option<bool>,
+    /// `Some(true)` for NX and `Some(false)` for XX, which Valkey added.
+    key_must_be_new: Option<bool>,
     /// Argument index of the first field. `count` is the number of fields.
     first: usize,
     count: usize,
@@ -173,13 +176,14 @@ impl HashExArgs {
             ("PXAT", 1, 0),
         ];
         let (mut times, mut must_be_new, mut fields) = (None, None, None);
+        let mut key_must_be_new = None;
         let mut rest = args.cursor(2);
         while let Some(word) = rest.peek() {
             if let Some((_, unit_ms, base_ms)) = units.into_iter().find(|(word, ..)| rest.accept(word)) {
-                let value = rest.next().ok_or(CmdError::Arity(syntax.command))?;
                 if times.is_some() {
                     return Err(CmdError::msg(syntax.only_one));
                 }
+                let value = rest.next().ok_or(CmdError::msg("ERR missing expire time"))?;
                 times = Some(Times::At(expiry_ms(
                     args::int(value)?,
                     (unit_ms, base_ms),
@@ -196,15 +200,20 @@ impl HashExArgs {
                         "ERR Only one of FXX or FNX arguments can be specified",
                     ));
                 }
+            } else if syntax.conditions && (rest.accept("NX") || rest.accept("XX")) {
+                let new = word.eq_ignore_ascii_case(b"NX");
+                if key_must_be_new.replace(new) == Some(!new) {
+                    return Err(CmdError::Syntax);
+                }
             } else if rest.accept("FIELDS") {
                 if fields.is_some() {
                     return Err(CmdError::msg("ERR FIELDS keyword specified multiple times"));
                 }
-                let count = rest.next().and_then(|count| args::int(count).ok());
-                let count = count
-                    .and_then(|count| usize::try_from(count).ok())
-                    .filter(|count| *count > 0)
-                    .ok_or_else(|| CmdError::msg("ERR invalid number of fields"))?;
+                if rest.left() == 0 {
+                    return Err(CmdError::Arity(syntax.command));
+                }
+                let count =
+                    field_count(&mut rest).ok_or_else(|| CmdError::msg("ERR invalid number of fields"))?;
                 let words = count
                     .checked_mul(syntax.width)
                     .filter(|words| *words <= rest.left());
@@ -224,6 +233,7 @@ impl HashExArgs {
         Ok(Self {
             times: times.unwrap_or(Times::Default),
             must_be_new,
+            key_must_be_new,
             first,
             count,
         })
@@ -242,6 +252,13 @@ fn hsetex(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let parsed = HashExArgs::parse(ctx, args, &SET_SYNTAX)?;
     let over = parsed.is_over(ctx);
     let pairs = args.pairs(parsed.first).take(parsed.count);
+    if parsed
+        .key_must_be_new
+        .is_some_and(|new| ctx.data.exists(key) == new)
+    {
+        check_type(ctx, key)?;
+        return ctx.done_int(0);
+    }
     let limits = &ctx.limits.hash;
     let mut hash = ctx.data.edit_or_create::<Hash>(key)?;
     if let Some(new) = parsed.must_be_new
@@ -252,16 +269,12 @@ fn hsetex(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     }
     hash.note_fields(pairs.clone().map(|(field, _)| field));
     if over {
-        let removed: Vec<&[u8]> = pairs
-            .map(|(field, _)| field)
-            .filter(|field| hash.remove(field))
-            .collect();
-        if removed.is_empty() {
-            hash.unchanged();
-        } else {
-            hash.finish(HDEL_EVENT, removed.len() as u64);
-            log_removed(ctx, key, &removed);
+        let removed: Vec<&[u8]> = pairs.map(|(field, _)| field).collect();
+        for field in &removed {
+            hash.remove(field);
         }
+        hash.finish2(HSET_EVENT, HDEL_EVENT, removed.len() as u64);
+        log_removed(ctx, key, &removed);
         return ctx.done_int(1);
     }
     hash.expect(parsed.count, limits);
@@ -297,6 +310,7 @@ fn hsetex(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 
 fn hgetex(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let key = args.get(1);
+    check_type(ctx, key)?;
     let parsed = HashExArgs::parse(ctx, args, &GET_SYNTAX)?;
     let over = parsed.is_over(ctx);
     let fields = args.from(parsed.first).take(parsed.count);

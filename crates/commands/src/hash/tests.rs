@@ -251,7 +251,7 @@ fn hscan_of_a_packed_hash_is_done_at_once() {
             "HSCAN t 0 foo",
             "-WRONGTYPE Operation against a key holding the wrong kind of value",
         ),
-        ("HSCAN h 0 novalues", "-ERR syntax error"),
+        ("HSCAN h 0 noscores", "-ERR syntax error"),
         ("HSCAN h 0 count 0", "-ERR syntax error"),
     ]);
 }

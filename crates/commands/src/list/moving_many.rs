@@ -125,11 +125,7 @@ impl Move {
 fn lmovem(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let what = Move::parse(args.cursor(3), args.cursor(5))?;
     if !move_elements(ctx, args, what)? {
-        if what.exactly {
-            ctx.reply.null_array();
-        } else {
-            ctx.reply.array(0);
-        }
+        ctx.reply.null_array();
     }
     Ok(Outcome::Done)
 }
@@ -281,8 +277,8 @@ mod tests {
             ("RPUSH somelist a b c", ":3"),
             ("LMOVEM somelist somelist LEFT LEFT EXACTLY 2 OBO", "*2 $1 b $1 a"),
             ("LRANGE somelist 0 -1", "*3 $1 b $1 a $1 c"),
-            ("LMOVEM missing d LEFT LEFT", "*0"),
-            ("LMOVEM missing d LEFT LEFT COUNT 2 BULK", "*0"),
+            ("LMOVEM missing d LEFT LEFT", "*-1"),
+            ("LMOVEM missing d LEFT LEFT COUNT 2 BULK", "*-1"),
             ("LMOVEM missing d LEFT LEFT EXACTLY 2 BULK", "*-1"),
         ]);
     }
@@ -413,7 +409,7 @@ mod tests {
             ("BLMOVEM l o LEFT LEFT -1", "-ERR timeout is negative"),
             ("LMOVEM text o LEFT LEFT", wrong),
             ("LMOVEM l text LEFT LEFT", wrong),
-            ("LMOVEM missing text LEFT LEFT", "*0"),
+            ("LMOVEM missing text LEFT LEFT", "*-1"),
             ("LLEN l", ":1"),
         ]);
     }

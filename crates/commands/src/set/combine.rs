@@ -9,6 +9,7 @@ use holdfast_resp::Reply;
 use holdfast_storage::data::{Collection, Data, Expiry, WrongType};
 use holdfast_storage::effects::{Class, Event};
 use holdfast_storage::types::set::{Set, SetLimits};
+use holdfast_storage::value::Kind;
 use holdfast_storage::value::Value;
 
 use crate::ctx::{CmdResult, Ctx};
@@ -23,7 +24,7 @@ pub(super) fn lend<'d, 'q>(
         None => Ok(None),
         Some(value) => Set::of(value).map(Some).ok_or(WrongType),
     };
-    data.get_all(keys).into_iter().map(of).collect()
+    data.get_all(Kind::Set, keys).into_iter().map(of).collect()
 }
 
 /// Removes duplicates from `sets`, so that a set is scanned only once even if its key was given several times.

@@ -6,7 +6,7 @@ use holdfast_storage::types::set::Set;
 use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::flags;
-use crate::generic::scan::{ScanOptions, parse_cursor};
+use crate::generic::scan::{ScanOptions, ScanTarget, parse_cursor};
 use crate::items;
 use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
@@ -42,7 +42,7 @@ fn sscan(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         ctx.reply.array(0);
         return Ok(Outcome::Done);
     };
-    let options = ScanOptions::parse(args.cursor(3), false)?;
+    let options = ScanOptions::parse(args.cursor(3), ScanTarget::Set)?;
     // Collect the members in a temporary buffer. The reply starts with the next cursor, which is known only after the
     // scan.
     let (mut members, mut found) = (Reply::new(Vec::new(), ctx.reply.proto()), 0);

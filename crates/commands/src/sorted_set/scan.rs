@@ -6,10 +6,10 @@ use super::reply;
 use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::flags;
-use crate::generic::scan::{ScanOptions, parse_cursor};
+use crate::generic::scan::{ScanOptions, ScanTarget, parse_cursor};
 use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
-/// `ZSCAN key cursor [MATCH pattern] [COUNT count]`
+/// `ZSCAN key cursor [MATCH pattern] [COUNT count] [NOSCORES]`
 pub(crate) const ZSCAN: Command = Command {
     spec: &Spec {
         name: "zscan",
@@ -27,6 +27,7 @@ pub(crate) const ZSCAN: Command = Command {
             Arg::integer("cursor"),
             Arg::pattern("pattern").token("MATCH").opt(),
             Arg::integer("count").token("COUNT").opt(),
+            Arg::word("noscores", "NOSCORES").opt().since("8.0.0"),
         ],
         ..Spec::DEFAULT
     },
@@ -41,7 +42,7 @@ fn zscan(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         ctx.reply.array(0);
         return Ok(Outcome::Done);
     };
-    let options = ScanOptions::parse(args.cursor(3), false)?;
+    let options = ScanOptions::parse(args.cursor(3), ScanTarget::SortedSet)?;
     // Collect the members in a temporary buffer. The reply starts with the next cursor, which is known only after the
     // scan.
     let mut found = Vec::new();
@@ -60,10 +61,13 @@ fn zscan(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let in_listpack = set.as_listpack().is_some();
     ctx.reply.array(2);
     ctx.reply.bulk(itoa::Buffer::new().format(cursor).as_bytes());
-    ctx.reply.array(found.len() * 2);
+    ctx.reply
+        .array(found.len() * if options.names_only { 1 } else { 2 });
     for (member, score) in &found {
         ctx.reply.bulk(member);
-        reply::score_text(ctx.reply, *score, in_listpack);
+        if !options.names_only {
+            reply::score_text(ctx.reply, *score, in_listpack);
+        }
     }
     Ok(Outcome::Done)
 }

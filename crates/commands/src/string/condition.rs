@@ -15,9 +15,9 @@ pub(crate) enum ValueCondition<'a> {
     /// IFNE: the value differs, or the key is missing.
     NotEqual(&'a [u8]),
     /// IFDEQ: the value has this digest.
-    DigestEqual(u64),
+    DigestEqual(&'a [u8]),
     /// IFDNE: the digest differs, or the key is missing.
-    DigestNotEqual(u64),
+    DigestNotEqual(&'a [u8]),
 }
 
 impl<'a> ValueCondition<'a> {
@@ -31,24 +31,24 @@ impl<'a> ValueCondition<'a> {
         } else if rest.accept("IFNE") {
             Self::NotEqual(rest.word()?)
         } else if rest.accept("IFDEQ") {
-            Self::DigestEqual(parse(rest.word()?)?)
+            Self::DigestEqual(rest.word()?)
         } else if rest.accept("IFDNE") {
-            Self::DigestNotEqual(parse(rest.word()?)?)
+            Self::DigestNotEqual(rest.word()?)
         } else {
             return Ok(None);
         }))
     }
 
-    /// Returns `true` if the stored value meets the condition.
-    pub(crate) fn holds(self, stored: Option<StrRef<'_>>) -> bool {
+    /// Returns `true` if the stored value meets the condition. A digest is validated only if there is a value.
+    pub(crate) fn holds(self, stored: Option<StrRef<'_>>) -> Result<bool, CmdError> {
         let equals = |text: &[u8]| stored.is_some_and(|stored| stored.with(|stored| stored == text));
-        let has = |wanted: u64| stored.is_some_and(|stored| stored.with(digest) == wanted);
-        match self {
+        let has = |wanted| stored.map_or(Ok(false), |stored| has_digest(stored, wanted));
+        Ok(match self {
             Self::Equal(text) => equals(text),
             Self::NotEqual(text) => !equals(text),
-            Self::DigestEqual(wanted) => has(wanted),
-            Self::DigestNotEqual(wanted) => !has(wanted),
-        }
+            Self::DigestEqual(wanted) => has(wanted)?,
+            Self::DigestNotEqual(wanted) => !has(wanted)?,
+        })
     }
 }
 
@@ -57,12 +57,10 @@ pub(crate) fn digest(text: &[u8]) -> u64 {
     XxHash3_64::oneshot(text)
 }
 
-/// Parses a digest in the format of DIGEST: 16 hexadecimal digits, ignoring case.
-fn parse(text: &[u8]) -> Result<u64, CmdError> {
-    let digits = std::str::from_utf8(text)
-        .ok()
-        .filter(|text| text.len() == 16 && text.bytes().all(|digit| digit.is_ascii_hexdigit()));
-    digits
-        .and_then(|digits| u64::from_str_radix(digits, 16).ok())
-        .ok_or(CmdError::msg("ERR must be exactly 16 hexadecimal characters"))
+/// Compares a value with a digest in the format of DIGEST, ignoring case.
+fn has_digest(stored: StrRef<'_>, wanted: &[u8]) -> Result<bool, CmdError> {
+    if wanted.len() != 16 {
+        return Err(CmdError::msg("ERR must be exactly 16 hexadecimal characters"));
+    }
+    Ok(wanted.eq_ignore_ascii_case(format!("{:016x}", stored.with(digest)).as_bytes()))
 }

@@ -75,35 +75,39 @@ pub(crate) const DIGEST: Command = Command {
 };
 
 fn delex(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    let condition = match args.len() {
-        2 => None,
-        4 => {
-            let condition = ValueCondition::take(&mut args.cursor(2))?;
-            Some(condition.ok_or(CmdError::Syntax)?)
-        }
+    let key = args.get(1);
+    match args.len() {
+        2 => return delete_if(ctx, key, true),
+        4 => {}
         _ => return Err(CmdError::Arity("delex")),
-    };
-    delete_if(ctx, args.get(1), condition)
+    }
+    let stored = ctx
+        .data
+        .string(key)
+        .map_err(|_| CmdError::msg("ERR Key should be of string type if conditions are specified"))?;
+    if stored.is_none() {
+        return ctx.done_int(0);
+    }
+    let met = ValueCondition::take(&mut args.cursor(2))?
+        .ok_or(CmdError::msg(
+            "ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE",
+        ))?
+        .holds(stored)?;
+    delete_if(ctx, key, met)
 }
 
 fn delifeq(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    delete_if(ctx, args.get(1), Some(ValueCondition::Equal(args.get(2))))
+    let key = args.get(1);
+    let met = ValueCondition::Equal(args.get(2)).holds(ctx.data.string_for_write(key)?)?;
+    delete_if(ctx, key, met)
 }
 
-fn delete_if(ctx: &mut Ctx<'_, '_>, key: &[u8], condition: Option<ValueCondition<'_>>) -> CmdResult {
-    let met = match condition {
-        None => ctx.data.exists(key),
-        // If the key is missing, there is nothing to delete, so treat every condition as not met.
-        Some(condition) => match ctx.data.string_for_write(key)? {
-            None => false,
-            stored => condition.holds(stored),
-        },
-    };
-    if met {
-        ctx.data.delete(key);
+fn delete_if(ctx: &mut Ctx<'_, '_>, key: &[u8], met: bool) -> CmdResult {
+    let deleted = met && ctx.data.delete(key);
+    if deleted {
         ctx.log.rewrite(&[b"DEL", key]);
     }
-    ctx.done_int(met.into())
+    ctx.done_int(deleted.into())
 }
 
 fn show_digest(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
@@ -152,10 +156,13 @@ mod tests {
             ("DELEX k IFDEQ b6acb9d84a38ff74", ":1"),
             ("DELEX k IFNE x", ":0"),
             ("DELEX k IFDNE b6acb9d84a38ff74", ":0"),
-            ("DELEX z IFEQ x", WRONG_TYPE),
+            (
+                "DELEX z IFEQ x",
+                "-ERR Key should be of string type if conditions are specified",
+            ),
             ("DELEX z", ":1"),
             ("DELEX z", ":0"),
-            ("DELEX k IFXX x", "-ERR syntax error"),
+            ("DELEX k IFXX x", ":0"),
             (
                 "DELEX k IFEQ",
                 "-ERR wrong number of arguments for 'delex' command",

@@ -1,6 +1,9 @@
 //! Parses the EX, PX, EXAT and PXAT options of SET and GETEX.
 
+use holdfast_storage::data::OnExpired;
+
 use crate::args::{self, ArgCursor};
+use crate::ctx::Ctx;
 use crate::error::CmdError;
 
 /// The unit and base of an expiry argument.
@@ -76,4 +79,14 @@ impl<'a> ExpiryArg<'a> {
             Some((unit, number)) => unit.resolve(args::int(number)?, now_ms, command).map(Some),
         }
     }
+}
+
+/// Deletes the key if its new expiry `at_ms` has already passed, and then returns `true`. Does nothing while loading or
+/// replicating, because the primary decides when keys expire.
+pub(crate) fn delete_if_past(ctx: &mut Ctx<'_, '_>, key: &[u8], at_ms: i64) -> bool {
+    let is_past = at_ms <= ctx.data.now_ms && ctx.data.on_expired == OnExpired::Remove;
+    if is_past && ctx.data.delete(key) {
+        ctx.log.rewrite(&[b"DEL", key]);
+    }
+    is_past
 }

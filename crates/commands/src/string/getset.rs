@@ -1,6 +1,6 @@
 //! GETSET, GETDEL and GETEX: <https://redis.io/commands/getex>.
 
-use holdfast_storage::data::{Expiry, OnExpired};
+use holdfast_storage::data::Expiry;
 use holdfast_storage::effects::Event;
 
 use crate::args::Args;
@@ -8,7 +8,7 @@ use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
 use crate::spec::{Arg, CommandGroup, Deprecated, KeySpec, Spec};
-use crate::string::expiry::ExpiryArg;
+use crate::string::expiry::{ExpiryArg, delete_if_past};
 use crate::string::get::reply_string;
 use crate::string::set::store;
 
@@ -119,11 +119,7 @@ fn getex(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     }
     let now_ms = ctx.data.now_ms;
     match expiry.resolve(now_ms, "getex")? {
-        // The expiry time has already passed. This can happen only with EXAT or PXAT.
-        Some(at) if at <= now_ms && ctx.data.on_expired == OnExpired::Remove => {
-            ctx.data.delete(key);
-            ctx.log.rewrite(&[b"DEL", key]);
-        }
+        Some(at) if delete_if_past(ctx, key, at) => {}
         Some(at) => set_expiry(ctx, key, at),
         None if persist => remove_expiry(ctx, key),
         None => {}

@@ -14,7 +14,7 @@ use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
 use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
-use crate::string::expiry::ExpiryArg;
+use crate::string::expiry::{ExpiryArg, delete_if_past};
 
 /// `INCREX key [BYFLOAT n|BYINT n] [LBOUND n] [UBOUND n] [SATURATE] [EX s|PX ms|EXAT s|PXAT ms|PERSIST] [ENX]`
 pub(crate) const INCREX: Command = Command {
@@ -62,8 +62,8 @@ pub(crate) const INCREX: Command = Command {
 /// The options after the key.
 #[derive(Debug, Default)]
 struct IncrexOptions<'a> {
-    by_int: Option<&'a [u8]>,
-    by_float: Option<&'a [u8]>,
+    by_int: Option<i64>,
+    by_float: Option<LongDouble>,
     lower: Option<&'a [u8]>,
     upper: Option<&'a [u8]>,
     saturate: bool,
@@ -78,25 +78,25 @@ impl<'a> IncrexOptions<'a> {
         while rest.left() > 0 {
             let more = rest.left() > 1;
             if more && o.by_float.is_none() && o.by_int.is_none() && rest.accept("BYINT") {
-                o.by_int = rest.next();
+                o.by_int = Some(named_int("Increment", rest.word()?)?);
             } else if more && o.by_int.is_none() && o.by_float.is_none() && rest.accept("BYFLOAT") {
-                o.by_float = rest.next();
+                o.by_float = Some(finite(
+                    "BYFLOAT increment",
+                    named_float("Increment", rest.word()?)?,
+                )?);
             } else if more && o.lower.is_none() && rest.accept("LBOUND") {
                 o.lower = rest.next();
             } else if more && o.upper.is_none() && rest.accept("UBOUND") {
                 o.upper = rest.next();
             } else if !o.saturate && rest.accept("SATURATE") {
                 o.saturate = true;
-            } else if !o.enx && rest.accept("ENX") {
+            } else if !o.enx && !o.persist && rest.accept("ENX") {
                 o.enx = true;
-            } else if !o.persist && o.expiry.is_none() && rest.accept("PERSIST") {
+            } else if !o.persist && !o.enx && o.expiry.is_none() && rest.accept("PERSIST") {
                 o.persist = true;
             } else if o.persist || !o.expiry.is_none() || !o.expiry.take(&mut rest) {
                 return Err(CmdError::Syntax);
             }
-        }
-        if o.enx && o.expiry.is_none() {
-            return Err(CmdError::Syntax);
         }
         Ok(o)
     }
@@ -104,6 +104,9 @@ impl<'a> IncrexOptions<'a> {
     /// Returns the requested expiry in Unix ms. The expiry is validated even if LBOUND or UBOUND prevents the
     /// increment.
     fn expire_at_ms(&self, ctx: &Ctx<'_, '_>) -> Result<Option<i64>, CmdError> {
+        if self.enx && self.expiry.is_none() {
+            return Err(CmdError::msg("ERR ENX flag requires an expiration"));
+        }
         self.expiry.resolve(ctx.data.now_ms, "increx")
     }
 }
@@ -169,9 +172,13 @@ fn bounds_error() -> CmdError {
 }
 
 fn integers(ctx: &mut Ctx<'_, '_>, key: &[u8], options: &IncrexOptions<'_>) -> Result<Step<i64>, CmdError> {
-    let by = options.by_int.map_or(Ok(1), args::int)?;
-    let lower = options.lower.map_or(Ok(i64::MIN), args::int)?;
-    let upper = options.upper.map_or(Ok(i64::MAX), args::int)?;
+    let by = options.by_int.unwrap_or(1);
+    let lower = options
+        .lower
+        .map_or(Ok(i64::MIN), |text| named_int("LBOUND", text))?;
+    let upper = options
+        .upper
+        .map_or(Ok(i64::MAX), |text| named_int("UBOUND", text))?;
     if lower > upper {
         return Err(bounds_error());
     }
@@ -185,7 +192,8 @@ fn integers(ctx: &mut Ctx<'_, '_>, key: &[u8], options: &IncrexOptions<'_>) -> R
     if within != sum && !options.saturate {
         return Ok(Step::Refused(old));
     }
-    let delta = i64::try_from(within - i128::from(old)).map_err(|_| CmdError::Overflow)?;
+    let delta = i64::try_from(within - i128::from(old))
+        .map_err(|_| CmdError::msg("ERR applied increment would overflow"))?;
     // This conversion cannot fail, because the value lies between two 64-bit bounds.
     let new = i64::try_from(within).map_err(|_| CmdError::Overflow)?;
     Ok(Step::To(new, delta))
@@ -194,37 +202,55 @@ fn integers(ctx: &mut Ctx<'_, '_>, key: &[u8], options: &IncrexOptions<'_>) -> R
 fn floats(
     ctx: &mut Ctx<'_, '_>,
     key: &[u8],
-    by: &[u8],
+    by: LongDouble,
     options: &IncrexOptions<'_>,
 ) -> Result<Step<LongDouble>, CmdError> {
-    let number = |text: &[u8]| {
-        LongDouble::parse(text)
-            .filter(|number| number.is_finite())
-            .ok_or(CmdError::NotFloat)
-    };
-    let by = number(by)?;
-    let lower = options.lower.map(number).transpose()?;
-    let upper = options.upper.map(number).transpose()?;
-    if let (Some(lower), Some(upper)) = (lower, upper)
-        && lower.order(upper) == Ordering::Greater
-    {
+    let lower = options
+        .lower
+        .map_or(Ok(LongDouble::MAX.negated()), |text| named_float("LBOUND", text))?;
+    let upper = options
+        .upper
+        .map_or(Ok(LongDouble::MAX), |text| named_float("UBOUND", text))?;
+    if lower.order(upper) == Ordering::Greater {
         return Err(bounds_error());
     }
     options.expire_at_ms(ctx)?;
+    let zero = LongDouble::from(0.0);
     let old = match ctx.data.string_for_write(key)? {
-        None => LongDouble::from(0.0),
-        Some(text) => text.with(number)?,
+        None => zero,
+        Some(text) => finite("value", text.with(LongDouble::parse).ok_or(CmdError::NotFloat)?)?,
     };
-    let sum = old.checked_add(by).ok_or(CmdError::NanOrInfinity)?;
-    let below = lower.filter(|lower| sum.order(*lower) == Ordering::Less);
-    let above = upper.filter(|upper| sum.order(*upper) == Ordering::Greater);
-    match below.or(above) {
-        None => Ok(Step::To(sum, by)),
-        Some(_) if !options.saturate => Ok(Step::Refused(old)),
-        Some(bound) => {
-            let delta = bound.checked_add(old.negated()).ok_or(CmdError::NanOrInfinity)?;
-            Ok(Step::To(bound, delta))
-        }
+    let sum = old.checked_add(by).unwrap_or(LongDouble::Infinite {
+        negative: by.order(zero).is_lt(),
+    });
+    let exceeded = if sum.order(lower).is_lt() {
+        Some(lower)
+    } else {
+        sum.order(upper).is_gt().then_some(upper)
+    };
+    if exceeded.is_some() && !options.saturate {
+        return Ok(Step::Refused(old));
+    }
+    let new = exceeded.unwrap_or(sum);
+    let delta = new
+        .checked_add(old.negated())
+        .ok_or(CmdError::msg("ERR applied increment would be Infinity"))?;
+    Ok(Step::To(new, delta))
+}
+
+fn named_int(name: &str, text: &[u8]) -> Result<i64, CmdError> {
+    args::int(text).map_err(|_| CmdError::msg(format!("ERR {name} is not an integer or out of range")))
+}
+
+fn named_float(name: &str, text: &[u8]) -> Result<LongDouble, CmdError> {
+    LongDouble::parse(text).ok_or_else(|| CmdError::msg(format!("ERR {name} is not a valid float")))
+}
+
+fn finite(name: &str, number: LongDouble) -> Result<LongDouble, CmdError> {
+    if number.is_finite() {
+        Ok(number)
+    } else {
+        Err(CmdError::msg(format!("ERR {name} cannot be Infinity")))
     }
 }
 
@@ -241,6 +267,7 @@ fn write(
     let at_ms = options.expire_at_ms(ctx)?;
     let at_ms = at_ms.filter(|_| !options.enx || current.is_none());
     let (how, also) = match at_ms {
+        Some(at_ms) if delete_if_past(ctx, key, at_ms) => return Ok(()),
         Some(at_ms) => (Expiry::At(at_ms), Some(Event::EXPIRE)),
         None if options.persist => (Expiry::Clear, current.map(|_| Event::PERSIST)),
         None => (Expiry::Keep, None),
@@ -329,20 +356,31 @@ mod tests {
     fn edges_and_errors() {
         let mut f = Fixture::new();
         let syntax = "-ERR syntax error";
-        let not_int = "-ERR value is not an integer or out of range";
         f.check(&[
             ("SET max 9223372036854775807", "+OK"),
             ("INCREX max", "*2 :9223372036854775807 :0"),
             ("INCREX max SATURATE", "*2 :9223372036854775807 :0"),
             (
                 "INCREX max LBOUND -9223372036854775808 UBOUND -9223372036854775808 SATURATE",
-                "-ERR increment or decrement would overflow",
+                "-ERR applied increment would overflow",
             ),
-            ("INCREX max BYINT x", not_int),
-            ("INCREX max LBOUND 1.5", not_int),
-            ("INCREX max BYFLOAT x", "-ERR value is not a valid float"),
-            ("INCREX max BYFLOAT inf", "-ERR value is not a valid float"),
-            ("INCREX max BYFLOAT 1 LBOUND x", "-ERR value is not a valid float"),
+            (
+                "INCREX max BYINT x",
+                "-ERR Increment is not an integer or out of range",
+            ),
+            (
+                "INCREX max LBOUND 1.5",
+                "-ERR LBOUND is not an integer or out of range",
+            ),
+            ("INCREX max BYFLOAT x", "-ERR Increment is not a valid float"),
+            (
+                "INCREX max BYFLOAT inf",
+                "-ERR BYFLOAT increment cannot be Infinity",
+            ),
+            (
+                "INCREX max BYFLOAT 1 LBOUND x",
+                "-ERR LBOUND is not a valid float",
+            ),
             (
                 "INCREX max LBOUND 2 UBOUND 1",
                 "-ERR LBOUND can't be greater than UBOUND",
@@ -353,7 +391,7 @@ mod tests {
             ),
             ("INCREX max BYINT 1 BYFLOAT 1", syntax),
             ("INCREX max BYINT", syntax),
-            ("INCREX max ENX", syntax),
+            ("INCREX max ENX", "-ERR ENX flag requires an expiration"),
             ("INCREX max ENX PERSIST", syntax),
             ("INCREX max EX 1 PERSIST", syntax),
             ("INCREX max EX 1 PX 1", syntax),

@@ -16,6 +16,7 @@ use std::borrow::Cow;
 
 use holdfast_resp::Reply;
 use holdfast_storage::data::StrRef;
+use holdfast_storage::value::Kind;
 
 use crate::args::{ArgCursor, Args};
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
@@ -49,6 +50,14 @@ pub(crate) const LCS: Command = Command {
 };
 
 fn lcs(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
+    if ctx
+        .data
+        .peek(args.get(1))
+        .is_some_and(|value| value.kind() != Kind::String)
+    {
+        // The lookup of the second key counts even if the first key has the wrong type.
+        ctx.data.get(args.get(2));
+    }
     let texts = ctx.data.strings(args.from(1).take(2));
     // LCS reports a wrong type with its own error instead of WRONGTYPE.
     let texts = texts.map_err(|_| CmdError::msg("ERR The specified keys must contain string values"))?;

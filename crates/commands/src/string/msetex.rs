@@ -57,7 +57,7 @@ pub(crate) const MSETEX: Command = Command {
 fn msetex(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let count = args.int(1).ok().and_then(|count| usize::try_from(count).ok());
     let count = count
-        .filter(|count| *count > 0)
+        .filter(|count| (1..=i32::MAX as usize).contains(count))
         .ok_or(CmdError::msg("ERR invalid numkeys value"))?;
     if count > (args.len() - 2) / 2 {
         return Err(CmdError::msg("ERR wrong number of key-value pairs"));
@@ -89,7 +89,9 @@ fn msetex(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     for i in keys {
         store(ctx, args.get(i), args, i + 1, how, Event::SET);
         if at_ms.is_some() {
-            ctx.data.effects.event(ctx.data.db, Event::EXPIRE, args.get(i));
+            ctx.data
+                .effects
+                .event_before(ctx.data.db, Event::EXPIRE, Event::SET, args.get(i));
         }
     }
     log(ctx, args, end, how);
@@ -146,7 +148,7 @@ mod tests {
         );
         assert_eq!(
             f.events(),
-            "set key1; expire key1; set key2; expire key2; set key1; expire key1; set key1; set key1; zadd z; set z; set z"
+            "expire key1; set key1; expire key2; set key2; expire key1; set key1; set key1; set key1; zadd z; set z; set z"
         );
     }
 
@@ -157,10 +159,7 @@ mod tests {
             ("MSETEX 0 a 1", "-ERR invalid numkeys value"),
             ("MSETEX x a 1", "-ERR invalid numkeys value"),
             ("MSETEX 2 a 1", "-ERR wrong number of key-value pairs"),
-            (
-                "MSETEX 9223372036854775807 a 1",
-                "-ERR wrong number of key-value pairs",
-            ),
+            ("MSETEX 2147483647 a 1", "-ERR wrong number of key-value pairs"),
             ("MSETEX 1 a 1 b", syntax),
             ("MSETEX 1 a 1 NX XX", syntax),
             ("MSETEX 1 a 1 EX 1 KEEPTTL", syntax),

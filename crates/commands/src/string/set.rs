@@ -1,5 +1,7 @@
 //! SET: <https://redis.io/commands/set>.
 
+use std::mem::discriminant;
+
 use holdfast_storage::data::Expiry;
 use holdfast_storage::effects::Event;
 use smallvec::SmallVec;
@@ -10,7 +12,7 @@ use crate::error::CmdError;
 use crate::flags;
 use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 use crate::string::condition::ValueCondition;
-use crate::string::expiry::ExpiryArg;
+use crate::string::expiry::{ExpiryArg, delete_if_past};
 use crate::string::get::reply_string;
 
 pub(crate) const SET: Command = Command {
@@ -99,7 +101,7 @@ struct SetOptions<'a> {
     get: bool,
     keep: bool,
     expiry: ExpiryArg<'a>,
-    /// A value condition such as IFEQ. It cannot be combined with NX or XX.
+    /// A value condition such as IFEQ. As in Redis, NX or XX may follow it, but not precede it.
     condition: Option<ValueCondition<'a>>,
 }
 
@@ -107,16 +109,18 @@ impl<'a> SetOptions<'a> {
     fn parse(mut rest: ArgCursor<'a>) -> Result<Self, CmdError> {
         let mut o = Self::default();
         while rest.left() > 0 {
-            if !o.xx && o.condition.is_none() && rest.accept("NX") {
+            if !o.xx && rest.accept("NX") {
                 o.nx = true;
-            } else if !o.nx && o.condition.is_none() && rest.accept("XX") {
+            } else if !o.nx && rest.accept("XX") {
                 o.xx = true;
             } else if !o.nx
                 && !o.xx
-                && o.condition.is_none()
                 && let Some(condition) = ValueCondition::take(&mut rest)?
             {
-                o.condition = Some(condition);
+                let earlier = o.condition.replace(condition);
+                if earlier.is_some_and(|earlier| discriminant(&earlier) != discriminant(&condition)) {
+                    return Err(CmdError::Syntax);
+                }
             } else if rest.accept("GET") {
                 o.get = true;
             } else if o.expiry.is_none() && rest.accept("KEEPTTL") {
@@ -136,10 +140,10 @@ fn set_with_options(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     if options.get {
         reply_string(ctx, key)?;
     }
-    let met = match options.condition {
-        Some(condition) => condition.holds(ctx.data.string_for_write(key)?),
-        None => !(options.nx || options.xx) || ctx.data.exists(key) != options.nx,
-    };
+    let mut met = !(options.nx || options.xx) || ctx.data.exists(key) != options.nx;
+    if met && let Some(condition) = options.condition {
+        met = condition.holds(ctx.data.string_for_write(key)?)?;
+    }
     if !met {
         if !options.get {
             ctx.reply.null();
@@ -147,6 +151,7 @@ fn set_with_options(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         return Ok(Outcome::Done);
     }
     match at {
+        Some(at_ms) if delete_if_past(ctx, key, at_ms) => {}
         Some(at_ms) => store_until(ctx, key, args, 2, at_ms),
         None => {
             let how = if options.keep { Expiry::Keep } else { Expiry::Clear };
@@ -225,7 +230,7 @@ mod tests {
             ("ZADD z 1 m", ":1"),
             ("SET z v IFEQ v", wrong),
             ("SET z v IFNE v", wrong),
-            ("SET k v IFEQ w NX", "-ERR syntax error"),
+            ("SET k v IFEQ w NX", "$-1"),
             ("SET k v XX IFEQ w", "-ERR syntax error"),
             ("SET k v IFEQ w IFNE x", "-ERR syntax error"),
             ("SET k v IFEQ", "-ERR syntax error"),

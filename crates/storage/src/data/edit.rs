@@ -23,6 +23,8 @@ pub struct Edit<'d, T: Collection> {
     db: u32,
     pos: Pos,
     key: &'d [u8],
+    /// True if the key is new and its `new` event has not been recorded yet.
+    unannounced: bool,
     new: bool,
     done: bool,
     /// The earliest field expiry before the change.
@@ -77,6 +79,7 @@ impl Data<'_, '_> {
             db,
             pos,
             key,
+            unannounced: new,
             new,
             done: false,
             kind: PhantomData,
@@ -97,7 +100,7 @@ impl<T: Collection> Edit<'_, T> {
 
     /// Records the modification like [`Edit::finish`], but with two events.
     pub fn finish2(mut self, first: Event, second: Event, changes: u64) {
-        self.effects.event(self.db, first, self.key);
+        self.note(first);
         self.record(Some(second), changes.max(1));
     }
 
@@ -117,6 +120,7 @@ impl<T: Collection> Edit<'_, T> {
 
     /// Records an event before the change is finished.
     pub fn note(&mut self, event: Event) {
+        self.announce();
         self.effects.event(self.db, event, self.key);
     }
 
@@ -165,7 +169,7 @@ impl<T: Collection> Edit<'_, T> {
             if self.shard.is_awaited(self.db, self.key) {
                 self.effects.ready.push((self.db, self.key.into()));
             }
-            self.effects.event(self.db, Event::NEW, self.key);
+            self.announce();
         }
         // A blocked client may be waiting for an existing list to grow (BLMOVEM EXACTLY).
         if T::KIND == Kind::List {
@@ -176,9 +180,16 @@ impl<T: Collection> Edit<'_, T> {
         }
         if self.is_empty() {
             self.remove();
-            if !self.new {
+            if !self.unannounced {
                 self.effects.event(self.db, Event::DEL, self.key);
             }
+        }
+    }
+
+    /// Records the `new` event of a new key once. It precedes all other events of the key.
+    fn announce(&mut self) {
+        if std::mem::take(&mut self.unannounced) {
+            self.effects.event(self.db, Event::NEW, self.key);
         }
     }
 

@@ -6,7 +6,7 @@ use super::{Collection, Data, OnExpired, WrongType};
 use crate::effects::Event;
 use crate::encoding::entry::Entry;
 use crate::encoding::table::Pos;
-use crate::value::ValueRef;
+use crate::value::{Kind, ValueRef};
 
 impl Data<'_, '_> {
     /// Returns the value of a key and records the access.
@@ -25,10 +25,17 @@ impl Data<'_, '_> {
     }
 
     /// Returns the values of several keys, counting hits and misses as [`Data::get`] does. If a key is listed twice,
-    /// its value is returned twice.
-    pub fn get_all<'q>(&mut self, keys: impl Iterator<Item = &'q [u8]> + Clone) -> Vec<Option<ValueRef<'_>>> {
+    /// its value is returned twice. Counting stops at the first value that is not of type `kind`, because the command
+    /// fails there.
+    pub fn get_all<'q>(
+        &mut self,
+        kind: Kind,
+        keys: impl Iterator<Item = &'q [u8]> + Clone,
+    ) -> Vec<Option<ValueRef<'_>>> {
         for key in keys.clone() {
-            self.get(key);
+            if self.get(key).is_some_and(|value| value.kind() != kind) {
+                break;
+            }
         }
         keys.map(|key| self.look(key)).collect()
     }

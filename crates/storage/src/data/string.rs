@@ -95,7 +95,10 @@ impl Data<'_, '_> {
         &mut self,
         keys: impl Iterator<Item = &'q [u8]> + Clone,
     ) -> Result<Vec<Option<StrRef<'_>>>, WrongType> {
-        self.get_all(keys).into_iter().map(as_string).collect()
+        self.get_all(Kind::String, keys)
+            .into_iter()
+            .map(as_string)
+            .collect()
     }
 
     /// Returns a string that is about to be overwritten.
