@@ -8,7 +8,7 @@ use std::time::Duration;
 use clap::Parser;
 use holdfast_tests::differential::families::Family;
 use holdfast_tests::differential::oracle::Oracle;
-use holdfast_tests::differential::{Config, run};
+use holdfast_tests::differential::{Config, recording, run};
 
 /// Sends a random stream of commands to the server under test and to an oracle, and compares every reply.
 #[derive(Parser)]
@@ -34,6 +34,9 @@ struct Arguments {
     /// Continue after a difference, and print one example of each kind.
     #[arg(long)]
     keep_going: bool,
+    /// Store the oracle's replies to a short stream in tests/recorded, and compare nothing.
+    #[arg(long)]
+    record: bool,
     /// Print how often each command was compared and how many replies were errors.
     #[arg(long)]
     coverage: bool,
@@ -59,6 +62,10 @@ fn main() -> anyhow::Result<ExitCode> {
         events: !arguments.no_events && arguments.against != Oracle::Redis7,
         planted: None,
     };
+    if arguments.record {
+        println!("wrote {}", recording::record(&config)?.display());
+        return Ok(ExitCode::SUCCESS);
+    }
     let report = run(&config)?;
     println!(
         "seed {}: {} commands compared; explained differences:",

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use anyhow::{Context, Result};
 
 use super::chance::{self, Check};
-use super::explained::{Usage, for_events};
+use super::explained::{Usage, for_event};
 use super::families::USERS;
 use super::judge::Judge;
 use super::pool::{Args, cmd};
@@ -275,7 +275,16 @@ impl<'a> Driver<'a> {
         if subject == oracle {
             return Ok(None);
         }
-        if let Some(reason) = unit.iter().find_map(|args| for_events(self.config.against, args)) {
+        let reason = |(channel, _): &(String, Vec<u8>)| {
+            let (_, name) = channel.split_once(':')?;
+            unit.iter()
+                .find_map(|args| for_event(self.config.against, args, name))
+        };
+        let [left, right] =
+            [&subject, &oracle].map(|events| events.iter().filter(|event| reason(event).is_none()));
+        if left.eq(right)
+            && let Some(reason) = subject.iter().chain(&oracle).find_map(reason)
+        {
             self.tally.usage.add(reason);
             return Ok(None);
         }

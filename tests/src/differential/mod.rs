@@ -14,6 +14,7 @@ mod judge;
 pub mod minimise;
 pub mod oracle;
 pub mod pool;
+pub mod recording;
 pub mod replies;
 mod side;
 mod state;

@@ -60,6 +60,8 @@ const NASTY: &[&str] = &[
     "9223372036854775808",
     "18446744073709551616",
     "1e400",
+    "1e-400",
+    "4611686018427387904",
     "nan",
     "inf",
     "-inf",
@@ -350,9 +352,21 @@ impl Pool {
                     "0.3",
                 ])
                 .into(),
-            3..=8 => format!("{}", self.between(-80, 80) as f64 / 4.0).into_bytes(),
+            3 => self.double(),
+            4..=8 => format!("{}", self.between(-80, 80) as f64 / 4.0).into_bytes(),
             _ => self.between(-10, 40).to_string().into_bytes(),
         }
+    }
+
+    /// Returns a double with up to 18 digits, of any magnitude.
+    pub fn double(&mut self) -> Vec<u8> {
+        let limit = 10i64.pow(self.between(1, 18) as u32);
+        let exponent = if self.chance(1, 5) {
+            self.between(-320, 290)
+        } else {
+            self.between(-20, 10)
+        };
+        format!("{}e{exponent}", self.between(-limit, limit)).into_bytes()
     }
 
     /// Returns a bound for a score range.
@@ -392,17 +406,7 @@ impl Pool {
     /// Returns a TTL in seconds. The values are widely spaced and too long to expire during a run.
     pub fn far_seconds(&mut self) -> Vec<u8> {
         if self.chance(1, 8) {
-            return self
-                .one_of(&[
-                    "0",
-                    "-1",
-                    "abc",
-                    "9223372036854775807",
-                    "-9223372036854775808",
-                    "1.5",
-                    "",
-                ])
-                .into();
+            return self.far_seconds_bad();
         }
         (self.between(1, 5) * 100_000).to_string().into_bytes()
     }

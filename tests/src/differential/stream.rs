@@ -5,7 +5,7 @@
 
 use super::explained::{Reason, for_skipping};
 use super::families::{FAMILIES, Family};
-use super::oracle::Oracle;
+use super::oracle::{CURRENT, Oracle, VALKEY9};
 use super::pool::{Args, Command, Kind, Pool, cmd};
 
 /// Number of connections that a stream uses. The last one uses RESP3.
@@ -82,6 +82,8 @@ impl Stream {
     fn transaction(&mut self) -> Unit {
         let connection = self.connection;
         let other = (connection + 1) % CONNECTIONS;
+        // Valkey aborts a transaction that contains MULTI or WATCH. Redis only rejects these commands.
+        let may_nest = !self.pool.knows(VALKEY9);
         let mut commands: Vec<(usize, Args)> = Vec::new();
         let mut push = |connection: usize, args: Args| commands.push((connection, args));
         if self.pool.chance(1, 3) {
@@ -108,7 +110,7 @@ impl Stream {
                 push(connection, cmd("GET").0);
                 push(connection, cmd("EXEC").0);
             }
-            2 => {
+            2 if may_nest => {
                 push(connection, cmd("MULTI").0);
                 push(connection, cmd("WATCH").arg("s:0").0);
                 push(connection, cmd("EXEC").0);
@@ -164,6 +166,11 @@ impl Stream {
                 self.pool
                     .one_of(&["string", "list", "hash", "set", "zset", "ZSET"]),
             );
+        }
+        for (option, of, servers) in [("NOVALUES", "HSCAN", CURRENT), ("NOSCORES", "ZSCAN", VALKEY9)] {
+            if name == of && self.pool.knows(servers) && self.pool.chance(1, 3) {
+                after = after.arg(option);
+            }
         }
         Unit::Scan {
             connection,
@@ -248,6 +255,7 @@ fn bad_scan(pool: &mut Pool) -> Args {
         }
         1 => command.arg("COUNT").0,
         2 => command.arg("TYPE").arg("string").0,
+        _ if pool.knows(CURRENT) => command.arg(pool.one_of(&["FOO", "NOVALUES", "NOSCORES"])).0,
         _ => command.arg("FOO").0,
     }
 }
@@ -279,7 +287,7 @@ fn damage(args: &mut Args, pool: &mut Pool) {
                 .iter()
                 .any(|kind| arg.starts_with(kind))
         });
-    match pool.below(4) {
+    match pool.below(6) {
         0 => {
             args.pop();
             if args.is_empty() {
@@ -295,7 +303,22 @@ fn damage(args: &mut Args, pool: &mut Pool) {
             let at = 1 + pool.below(args.len() as u64 - 1) as usize;
             args.remove(at);
         }
+        4 | 5 if name != b"ACL" && !name.starts_with(b"X") => rearrange(args, pool),
         _ => {}
+    }
+}
+
+/// Repeats an option, or moves it to the end. An option is an upper-case word and the arguments up to the next one.
+fn rearrange(args: &mut Args, pool: &mut Pool) {
+    let is_keyword = |arg: &[u8]| arg.len() > 1 && arg.iter().all(u8::is_ascii_uppercase);
+    let starts: Vec<usize> = (2..args.len()).filter(|at| is_keyword(&args[*at])).collect();
+    let chosen = pool.below(starts.len() as u64) as usize;
+    let Some(&start) = starts.get(chosen) else { return };
+    let end = starts.get(chosen + 1).copied().unwrap_or(args.len());
+    if pool.chance(1, 2) {
+        args.extend_from_within(start..end);
+    } else {
+        args[start..].rotate_left(end - start);
     }
 }
 

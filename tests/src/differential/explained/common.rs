@@ -8,9 +8,13 @@ use crate::reply::Reply;
 pub(super) const ENTRIES: &[Entry] = &[
     Replies(
         "SPOP with a count may rebuild the set; the oracle gets SREM instead, which never does",
-        |c| c.has_encodings("intset", "hashtable"),
+        |c| c.has_encodings("intset", "hashtable") || c.has_encodings("intset", "listpack"),
     ),
-    Events("the oracle gets SREM instead of SPOP", |call| call.is(&["SPOP"])),
+    Events(
+        "the oracle gets SREM instead of SPOP",
+        &["spop", "srem"],
+        |call| call.is(&["SPOP"]),
+    ),
     Replies("SORT leaves the order of equal weights undefined", differ_in_ties),
     Replies(
         "ACL checks the keys that are found even if others are not; the oracle then checks none",
@@ -37,6 +41,15 @@ pub(super) const ENTRIES: &[Entry] = &[
                 && c.call.0.iter().any(|arg| arg.contains(&0))
                 && start_alike(c)
         },
+    ),
+    Events(
+        "BITFIELD reports a change if it lengthens the string, even if all its writes fail",
+        &["setbit"],
+        |call| call.is(&["BITFIELD"]) && call.has("FAIL"),
+    ),
+    Replies(
+        "only Redis 8 omits the empty argument list of an unknown command",
+        |c| c.call.0.len() == 1 && c.subject_says("unknown command") && c.oracle_says("unknown command"),
     ),
 ];
 

@@ -15,12 +15,15 @@ use crate::reply::Reply;
 /// The text that explains an intentional difference.
 pub type Reason = &'static str;
 
+const SCANS: &[&str] = &["SCAN", "HSCAN", "SSCAN", "ZSCAN"];
+const HEXPIRES: &[&str] = &["HEXPIRE", "HPEXPIRE", "HEXPIREAT", "HPEXPIREAT"];
+
 /// An intentional difference, and the test that recognizes it.
 enum Entry {
     /// The replies differ, but the data stays equal.
     Replies(Reason, fn(&Case<'_>) -> bool),
-    /// The keyspace events of a command differ.
-    Events(Reason, fn(&Call<'_>) -> bool),
+    /// The keyspace events with these names differ.
+    Events(Reason, &'static [&'static str], fn(&Call<'_>) -> bool),
     /// The data would differ afterwards, so the command is not sent.
     Skip(Reason, fn(&Call<'_>) -> bool),
 }
@@ -57,10 +60,12 @@ pub fn for_replies(against: Oracle, args: &[Vec<u8>], subject: &Reply, oracle: &
     })
 }
 
-/// Returns the known reason, if any, why the two servers publish different events for `args`.
-pub fn for_events(against: Oracle, args: &[Vec<u8>]) -> Option<Reason> {
+/// Returns the known reason, if any, why the two servers publish the keyspace event `name` differently for `args`.
+pub fn for_event(against: Oracle, args: &[Vec<u8>], name: &str) -> Option<Reason> {
     entries(against).find_map(|entry| match entry {
-        Entry::Events(reason, applies) => applies(&Call(args)).then_some(*reason),
+        Entry::Events(reason, names, applies) => {
+            (names.contains(&name) && applies(&Call(args))).then_some(*reason)
+        }
         Entry::Replies(..) | Entry::Skip(..) => None,
     })
 }
@@ -95,7 +100,14 @@ impl Call<'_> {
 
     /// Returns `true` if any argument is `word`, ignoring case.
     fn has(&self, word: &str) -> bool {
-        (1..self.0.len()).any(|index| self.has_at(index, word))
+        self.count(word) > 0
+    }
+
+    /// Returns how many arguments are `word`, ignoring case.
+    fn count(&self, word: &str) -> usize {
+        (1..self.0.len())
+            .filter(|index| self.has_at(*index, word))
+            .count()
     }
 
     /// Returns the command that ACL DRYRUN or COMMAND GETKEYS examines, or else the command itself.
@@ -183,7 +195,7 @@ impl Usage {
         let line = |entry: &Entry| {
             let (effect, reason) = match entry {
                 Entry::Replies(reason, _) => ("replies", reason),
-                Entry::Events(reason, _) => ("events", reason),
+                Entry::Events(reason, ..) => ("events", reason),
                 Entry::Skip(reason, _) => ("skipped", reason),
             };
             format!(

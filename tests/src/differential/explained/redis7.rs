@@ -1,7 +1,7 @@
 //! Intentional differences from Redis 7.0. In each case, Holdfast follows later versions.
 
 use super::Entry::{self, Replies, Skip};
-use super::same_numbers;
+use super::{SCANS, same_numbers};
 use crate::reply::Reply;
 
 pub(super) const ENTRIES: &[Entry] = &[
@@ -45,6 +45,15 @@ pub(super) const ENTRIES: &[Entry] = &[
     }),
     Replies("SORT rejects numbers that are empty or contain whitespace", |c| {
         c.call.is(&["SORT", "SORT_RO"]) && c.subject_says("One or more scores")
+    }),
+    Skip("BITCOUNT accepts a start without an end", |call| {
+        call.is(&["BITCOUNT"]) && call.0.len() == 3
+    }),
+    Replies("negative and empty cursors are invalid", |c| {
+        c.call.is(SCANS) && (c.call.has("-1") || c.call.has("")) && c.subject_says("invalid cursor")
+    }),
+    Replies("a huge timeout is out of range instead of negative", |c| {
+        c.subject_says("timeout is out of range") && c.oracle_says("timeout is negative")
     }),
 ];
 

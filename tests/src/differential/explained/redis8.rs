@@ -1,5 +1,35 @@
 //! Intentional differences from Redis 8.8.
 
-use super::Entry;
+use super::Entry::{self, Replies, Skip};
+use super::{HEXPIRES, same_numbers};
 
-pub(super) const ENTRIES: &[Entry] = &[];
+pub(super) const ENTRIES: &[Entry] = &[
+    Skip("BITCOUNT accepts a start without an end, as in Valkey", |call| {
+        call.is(&["BITCOUNT"]) && call.0.len() == 3
+    }),
+    Skip("ZSCAN accepts NOSCORES, as in Valkey", |call| {
+        call.is(&["ZSCAN"]) && call.has("NOSCORES")
+    }),
+    Skip("HSETEX accepts NX and XX, as in Valkey", |call| {
+        call.is(&["HSETEX"]) && (call.has("NX") || call.has("XX"))
+    }),
+    Skip("HEXPIRE accepts XX with GT or LT, as in Valkey", |call| {
+        call.is(HEXPIRES) && call.has("XX") && (call.has("GT") || call.has("LT"))
+    }),
+    Replies("coordinates have 17 decimals, as in Valkey", |c| {
+        (c.call.is(&["GEOPOS"]) || c.call.has("WITHCOORD"))
+            && same_numbers(c.subject, c.oracle, |a, b| (a - b).abs() < 2e-17)
+    }),
+    Replies(
+        "a hash returns to a plain listpack when its last field TTL is removed",
+        |c| c.has_encodings("listpack", "listpackex"),
+    ),
+    Replies(
+        "COMMAND GETKEYS rejects PFMERGE without sources, as in Valkey",
+        |c| {
+            c.call.inner().is(&["PFMERGE"])
+                && c.call.inner().0.len() == 2
+                && c.subject_says("Invalid arguments specified")
+        },
+    ),
+];

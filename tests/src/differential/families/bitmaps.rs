@@ -1,6 +1,7 @@
 //! Random commands on strings as bitmaps.
 
 use super::Maker;
+use crate::differential::oracle::REDIS8;
 use crate::differential::pool::Kind::Bits;
 use crate::differential::pool::{Command, Pool, cmd};
 
@@ -23,7 +24,11 @@ pub(super) const MAKERS: &[Maker] = &[
         )
     },
     |p| {
-        let operation = p.one_of(&["AND", "OR", "XOR", "NOT", "and", "NAND"]);
+        let operation = if p.knows(REDIS8) && p.chance(1, 2) {
+            p.one_of(&["DIFF", "DIFF1", "ANDOR", "one"])
+        } else {
+            p.one_of(&["AND", "OR", "XOR", "NOT", "and", "NAND"])
+        };
         let keys: Vec<_> = (0..1 + p.below(3)).map(|_| p.key(Bits)).collect();
         cmd("BITOP").arg(operation).arg(p.key(Bits)).args(keys)
     },

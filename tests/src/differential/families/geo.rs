@@ -1,11 +1,13 @@
 //! Random geospatial commands.
 
 use super::Maker;
+use crate::differential::oracle::VALKEY9;
 use crate::differential::pool::Kind::{Geo, Scored};
 use crate::differential::pool::{Command, Pool, cmd};
 
 pub(super) const MAKERS: &[Maker] = &[
     add,
+    polygon,
     add,
     add,
     |p| {
@@ -115,6 +117,27 @@ fn search(command: Command, store: bool, p: &mut Pool) -> Command {
     };
     let command = order_and_count(command, store, p);
     if store { command } else { with(command, p) }
+}
+
+/// Builds a search in a polygon. The results are sorted, because their order is otherwise undefined.
+fn polygon(p: &mut Pool) -> Command {
+    p.require(VALKEY9);
+    let count = p.between(2, 5);
+    let mut command = cmd("GEOSEARCH")
+        .arg(p.key(Geo))
+        .arg(p.one_of(&["ASC", "DESC"]))
+        .arg("BYPOLYGON");
+    command = if p.chance(1, 10) {
+        command.arg(p.count())
+    } else {
+        command.number(count)
+    };
+    for _ in 0..count {
+        command = command
+            .number(p.between(1200, 1500) as f64 / 100.0)
+            .number(p.between(3600, 3900) as f64 / 100.0);
+    }
+    with(command, p)
 }
 
 fn radius(command: Command, p: &mut Pool) -> Command {

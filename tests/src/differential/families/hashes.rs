@@ -1,10 +1,20 @@
 //! Random commands on hashes.
 
-use super::Maker;
+use super::{Maker, hash_expiry};
 use crate::differential::pool::Kind::Hash;
 use crate::differential::pool::{Command, Pool, cmd};
 
 pub(super) const MAKERS: &[Maker] = &[
+    hash_expiry::command,
+    hash_expiry::command,
+    hash_expiry::command,
+    hash_expiry::command,
+    hash_expiry::command,
+    hash_expiry::command,
+    hash_expiry::command,
+    hash_expiry::command,
+    hash_expiry::command,
+    hash_expiry::command,
     set,
     set,
     set,

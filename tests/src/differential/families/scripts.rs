@@ -1,6 +1,7 @@
 //! Random scripts on random keys, covering reads, writes, replies and errors.
 
 use super::Maker;
+use crate::differential::oracle::CURRENT;
 use crate::differential::pool::Kind::{Hash, List, Set, Text};
 use crate::differential::pool::{Command, Pool, cmd};
 
@@ -45,6 +46,13 @@ const SCRIPTS: &[&str] = &[
 pub(super) const MAKERS: &[Maker] = &[
     eval,
     eval,
+    |p| {
+        p.require(CURRENT);
+        cmd("EVAL")
+            .arg("local x = tonumber(ARGV[1]); return {redis.call('ECHO', x), {double = x}}")
+            .arg("0")
+            .arg(p.double())
+    },
     eval,
     eval,
     |p| call("EVAL_RO", p),

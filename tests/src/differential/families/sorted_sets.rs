@@ -2,6 +2,7 @@
 //! the same score.
 
 use super::Maker;
+use crate::differential::oracle::{CURRENT, REDIS8};
 use crate::differential::pool::Kind::{Lexical, Scored, Set};
 use crate::differential::pool::{Command, Pool, cmd};
 
@@ -11,6 +12,13 @@ pub(super) const MAKERS: &[Maker] = &[
     add,
     add_with_options,
     add_many,
+    |p| {
+        p.require(CURRENT);
+        cmd(p.one_of(&["ZRANK", "ZREVRANK"]))
+            .arg(p.key(Scored))
+            .arg(p.member())
+            .arg("WITHSCORE")
+    },
     |p| cmd("ZINCRBY").arg(p.key(Scored)).arg(p.score()).arg(p.member()),
     |p| cmd("ZREM").arg(p.key(Scored)).args(p.members()),
     |p| cmd("ZCARD").arg(p.key(Scored)),
@@ -247,7 +255,11 @@ fn combine(name: &str, store: bool, p: &mut Pool) -> Command {
     if weighted && p.chance(1, 3) {
         command = command
             .arg("AGGREGATE")
-            .arg(p.one_of(&["SUM", "MIN", "MAX", "max", "AVG"]));
+            .arg(if p.knows(REDIS8) && p.chance(1, 4) {
+                "COUNT"
+            } else {
+                p.one_of(&["SUM", "MIN", "MAX", "max", "AVG"])
+            });
     }
     if !store && p.chance(1, 2) {
         command.arg("WITHSCORES")

@@ -1,6 +1,7 @@
 //! Random commands on strings.
 
-use super::Maker;
+use super::{Maker, options};
+use crate::differential::oracle::{CURRENT, REDIS8, VALKEY9};
 use crate::differential::pool::Kind::Text;
 use crate::differential::pool::{Command, Pool, cmd};
 
@@ -39,38 +40,96 @@ pub(super) const MAKERS: &[Maker] = &[
     |p| cmd("DECRBY").arg(p.key(Text)).arg(p.step()),
     |p| cmd("INCRBYFLOAT").arg(p.key(Text)).arg(p.float()),
     lcs,
+    msetex,
+    increx,
+    increx,
+    increx,
+    |p| cmd("SET").arg(p.key(Text)).arg(p.one_of(&KNOWN).0),
+    |p| {
+        p.require(REDIS8);
+        cmd("DELEX").arg(p.key(Text)).args(options::some(p, 2, condition))
+    },
+    |p| {
+        p.require(REDIS8);
+        cmd("DIGEST").arg(p.key(Text))
+    },
+    |p| {
+        p.require(VALKEY9);
+        cmd("DELIFEQ").arg(p.key(Text)).arg(p.one_of(&KNOWN).0)
+    },
     |p| cmd("OBJECT").arg("ENCODING").arg(p.key(Text)),
 ];
 
+/// Values that conditions test for, with their digests.
+const KNOWN: [(&str, &str); 2] = [("a", "e6c632b61e964e1f"), ("10", "D0698444ED39C832")];
+
 fn set_with_options(p: &mut Pool) -> Command {
-    let mut command = cmd("SET").arg(p.key(Text)).arg(p.value());
-    for _ in 0..1 + p.below(3) {
-        command = match p.below(10) {
-            0 => command.arg("NX"),
-            1 => command.arg("XX"),
-            2 | 3 => command.arg("GET"),
-            4 => command.arg("KEEPTTL"),
-            5 => command.arg("EX").arg(p.far_seconds()),
-            6 => command.arg("px").arg(p.far_milliseconds()),
-            7 => command.arg("EXAT").arg(p.far_instant()),
-            8 => command.arg("PXAT").arg(p.far_instant_milliseconds()),
-            _ => command.arg(p.nasty()),
-        };
+    cmd("SET")
+        .arg(p.key(Text))
+        .arg(p.value())
+        .args(options::some(p, 3, |p| match p.below(12) {
+            0..=4 => cmd(p.one_of(&["NX", "XX", "GET", "GET", "KEEPTTL"])),
+            5..=7 => options::expiry(p),
+            8..=10 => {
+                p.require(CURRENT);
+                condition(p)
+            }
+            _ => Command(vec![p.nasty()]),
+        }))
+}
+
+fn condition(p: &mut Pool) -> Command {
+    let (value, digest) = p.one_of(&KNOWN);
+    if !p.knows(REDIS8) {
+        return cmd("IFEQ").arg(value);
     }
-    command
+    if p.chance(1, 2) {
+        return cmd(p.one_of(&["IFEQ", "IFNE"])).arg(value);
+    }
+    cmd(p.one_of(&["IFDEQ", "IFDNE"])).arg(p.one_of(&[digest, digest, "abc", "not hexadecimal!"]))
 }
 
 fn getex(p: &mut Pool) -> Command {
-    let command = cmd("GETEX").arg(p.key(Text));
-    match p.below(7) {
-        0 => command,
-        1 => command.arg("PERSIST"),
-        2 => command.arg("EX").arg(p.far_seconds()),
-        3 => command.arg("PX").arg(p.far_milliseconds()),
-        4 => command.arg("EXAT").arg(p.far_instant()),
-        5 => command.arg("PXAT").arg(p.far_instant_milliseconds()),
-        _ => command.arg("PERSIST").arg("EX").arg(p.far_seconds()),
-    }
+    cmd("GETEX").arg(p.key(Text)).args(options::some(p, 2, |p| {
+        if p.chance(1, 4) {
+            cmd("PERSIST")
+        } else {
+            options::expiry(p)
+        }
+    }))
+}
+
+fn msetex(p: &mut Pool) -> Command {
+    p.require(CURRENT);
+    let mut command = pairs("MSETEX", p);
+    let count = if p.chance(1, 10) {
+        p.count()
+    } else {
+        (command.0.len() / 2).to_string().into_bytes()
+    };
+    command.0.insert(1, count);
+    command.args(options::some(p, 3, |p| {
+        if p.chance(1, 2) {
+            cmd(p.one_of(&["NX", "XX", "KEEPTTL", "GET"]))
+        } else {
+            options::future_expiry(p)
+        }
+    }))
+}
+
+fn increx(p: &mut Pool) -> Command {
+    p.require(REDIS8);
+    cmd("INCREX")
+        .arg(p.key(Text))
+        .args(options::some(p, 4, |p| match p.below(8) {
+            0 => cmd("BYINT").arg(p.step()),
+            1 => cmd("BYFLOAT").arg(p.score()),
+            2 => cmd("LBOUND").arg(p.step()),
+            3 => cmd("UBOUND").arg(p.step()),
+            4 => cmd("SATURATE"),
+            5 => cmd(p.one_of(&["ENX", "PERSIST"])),
+            _ => options::expiry(p),
+        }))
 }
 
 fn pairs(name: &str, p: &mut Pool) -> Command {
