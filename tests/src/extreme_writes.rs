@@ -174,6 +174,11 @@ pub const EVERYWHERE: &[&str] = &[
 /// Cases that older servers cannot replay from the log, because they lack a command or option, or have different limits
 /// than Holdfast.
 pub const NEWER: &[&str] = &[
+    "ARSET K {int} {text} b ; ARINSERT K c",
+    "ARMSET K {int} {float} 2 b ; ARDEL K 1 2",
+    "ARINSERT K a b c d ; ARDELRANGE K 1 {int}",
+    "ARINSERT K a b ; ARSEEK K {int} ; ARINSERT K c ; ARRING K 3 d",
+    "ARRING K 3 a b c d ; ARRING K {int} e f",
     "@XCLAIM K g d 0 1-1 RETRYCOUNT {int} ; XCLAIM K g e 0 1-1 ; XAUTOCLAIM K g f 0 {id}",
     "@XSETID K 9-9 ENTRIESADDED {int} MAXDELETEDID 5-5 ; XADD K * a 1 ; XADD K * a 1 ; XREADGROUP GROUP g c STREAMS K >",
     "@XGROUP SETID K g 1-1 ENTRIESREAD {int} ; XREADGROUP GROUP g d COUNT 1 STREAMS K >",

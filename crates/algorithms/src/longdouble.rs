@@ -12,6 +12,7 @@
 //!
 //! Source: the replies of Redis 7.0.15 on x86-64, and the x87 extended format.
 
+mod aggregate;
 mod order;
 
 use crate::floattext::{self, Decimal, Scanned};

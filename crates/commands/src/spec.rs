@@ -161,6 +161,8 @@ bit_set! {
         HASH = 6, "hash";
         /// string
         STRING = 7, "string";
+        /// array
+        ARRAY = 21, "array";
         /// bitmap
         BITMAP = 8, "bitmap";
         /// hyperloglog
@@ -228,6 +230,7 @@ macro_rules! flags {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[allow(missing_docs)]
 pub enum CommandGroup {
+    Array,
     Bitmap,
     Cluster,
     Connection,
@@ -251,6 +254,7 @@ impl CommandGroup {
     /// Returns the name that COMMAND DOCS uses.
     pub const fn name(self) -> &'static str {
         match self {
+            Self::Array => "array",
             Self::Bitmap => "bitmap",
             Self::Cluster => "cluster",
             Self::Connection => "connection",

@@ -203,6 +203,8 @@ pub mod events {
     pub const KEY_MISS: i64 = 1 << 11;
     /// Module types (d).
     pub const MODULE: i64 = 1 << 13;
+    /// Arrays (a).
+    pub const ARRAY: i64 = 1 << 12;
     /// New keys (n). Not included in `A`.
     pub const NEW: i64 = 1 << 14;
     /// Overwritten keys (o). Not included in `A`.
@@ -220,11 +222,12 @@ pub mod events {
     /// The channels whose notifications name hash fields.
     pub const SUBKEYS: i64 = SUBKEYSPACE | SUBKEYEVENT | SUBKEYSPACE_ITEM | SUBKEYSPACE_EVENT;
     /// The classes included in `A`.
-    pub const ALL: i64 = GENERIC | STRING | LIST | SET | HASH | ZSET | EXPIRED | EVICTED | STREAM | MODULE;
+    pub const ALL: i64 =
+        GENERIC | STRING | LIST | SET | HASH | ZSET | EXPIRED | EVICTED | STREAM | MODULE | ARRAY;
 }
 
 /// The class letters in the order in which CONFIG GET prints them.
-const CLASSES: [(u8, i64); 10] = [
+const CLASSES: [(u8, i64); 11] = [
     (b'g', events::GENERIC),
     (b'$', events::STRING),
     (b'l', events::LIST),
@@ -235,6 +238,7 @@ const CLASSES: [(u8, i64); 10] = [
     (b'e', events::EVICTED),
     (b't', events::STREAM),
     (b'd', events::MODULE),
+    (b'a', events::ARRAY),
 ];
 const CHANNELS: [(u8, i64); 2] = [(b'K', events::KEYSPACE), (b'E', events::KEYEVENT)];
 const SUBKEY_CHANNELS: [(u8, i64); 4] = [

@@ -48,6 +48,7 @@ const MEMORY_U64: DirectiveKind = DirectiveKind::Memory {
 
 const NO_CHILD: &str = "there is no child process";
 const NO_DEFRAG: &str = "the allocator offers no active defragmentation";
+const NO_SLICES: &str = "arrays choose their memory layout automatically";
 const NO_GOSSIP: &str = "the cluster has no gossip";
 const NO_REHASH: &str = "tables grow in small steps and are never rehashed as a whole";
 const ALWAYS_LAZY: &str = "large values are always freed in the background";
@@ -155,6 +156,12 @@ table! {
         "When to fsync the append-only file: `always` before acknowledging a write, `everysec` once per \
          second, `no` leaves it to the OS. With every policy, acknowledged writes survive a process crash.");
     Appendonly => Directive::new("appendonly", Bool, "no", "Log every write to the append-only file.");
+    ArraySliceSize => Directive::new("array-slice-size", int(256, 65536), "4096",
+        "Number of indexes per array slice.").ignored(NO_SLICES);
+    ArraySparseKmax => Directive::new("array-sparse-kmax", int(0, 256), "10",
+        "Number of elements above which an array slice becomes dense.").ignored(NO_SLICES);
+    ArraySparseKmin => Directive::new("array-sparse-kmin", int(0, 256), "5",
+        "Number of elements below which an array slice becomes sparse.").ignored(NO_SLICES);
     AutoAofRewriteMinSize => Directive::new("auto-aof-rewrite-min-size", memory(0), "67108864",
         "Minimum size of the append-only file for an automatic rewrite.");
     AutoAofRewritePercentage => Directive::new("auto-aof-rewrite-percentage", NATURAL, "100",

@@ -277,7 +277,7 @@ const VALUES: &[(&str, &str, Result<&str, &str>)] = &[
     ("save", "1 1 ", Err("Invalid save parameters")),
     ("save", "", Ok("")),
     ("notify-keyspace-events", "KEA", Ok("AKE")),
-    ("notify-keyspace-events", "g$lshzxetdmn", Ok("Amn")),
+    ("notify-keyspace-events", "g$lshzxetdamn", Ok("Amn")),
     ("notify-keyspace-events", "Ex", Ok("xE")),
     ("notify-keyspace-events", "nm", Ok("nm")),
     (

@@ -59,6 +59,9 @@ pub enum RdbError {
     /// A damaged zipmap, with the byte offset of the damage.
     #[error("zipmap is damaged at byte {0}")]
     Zipmap(usize),
+    /// A damaged array, with a description of the damage.
+    #[error("array is damaged: {0}")]
+    Array(&'static str),
     /// A damaged stream.
     #[error("{0}")]
     Stream(#[from] Damaged),

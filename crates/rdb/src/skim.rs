@@ -132,7 +132,7 @@ pub(crate) fn skim<I: RdbInput>(from: &mut Tee<'_, I>, ty: Type) -> Result<(), R
         Type::HashValkey => (0, &[Text, Text, Bytes(8)]),
         Type::StreamListpacks | Type::StreamListpacks2 | Type::StreamListpacks3 => return stream(from, ty),
         // Only the codec knows where such a value ends. Report it as too large, so that the caller decodes it directly.
-        Type::Module | Type::Module2 => return from.take(u64::MAX),
+        Type::Module | Type::Module2 | Type::Array => return from.take(u64::MAX),
     };
     from.take(before)?;
     each(from, element)

@@ -83,6 +83,8 @@ types! {
     HashListpackEx = 25,
     /// A hash whose fields may expire (Valkey 9).
     HashValkey = 22,
+    /// A sparse array (Redis 8.8).
+    Array = 28,
 }
 
 /// The format (Redis or Valkey) used to write hashes with expiring fields. The default RDB version cannot represent

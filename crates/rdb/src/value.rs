@@ -109,7 +109,7 @@ pub fn read_value(input: &mut impl RdbInput, ty: Type, limits: &EncodingLimits) 
         Type::StreamListpacks | Type::StreamListpacks2 | Type::StreamListpacks3 => {
             stream::read(input, ty).map(Value::Stream)
         }
-        Type::Module | Type::Module2 => extension::read(input, ty).map(Value::Extension),
+        Type::Module | Type::Module2 | Type::Array => extension::read(input, ty).map(Value::Extension),
     }
 }
 

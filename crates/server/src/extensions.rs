@@ -4,7 +4,7 @@ use holdfast_commands::ctx::Command;
 use holdfast_rdb::extension::ExtensionCodec;
 
 /// The commands of each type.
-pub(crate) static COMMANDS: &[&[&Command]] = &[];
+pub(crate) static COMMANDS: &[&[&Command]] = &[holdfast_arrays::COMMANDS];
 
 /// The RDB encoding of each type.
-pub(crate) static CODECS: &[&ExtensionCodec] = &[];
+pub(crate) static CODECS: &[&ExtensionCodec] = &[&holdfast_arrays::CODEC];

@@ -25,6 +25,7 @@ pub enum Class {
     New = 1 << 11,
     Overwritten = 1 << 12,
     TypeChanged = 1 << 13,
+    Array = 1 << 14,
 }
 
 /// A keyspace event's class and name, such as `Event(Class::List, "lpush")`. The names match Redis.

@@ -50,7 +50,13 @@ pub struct Stream {
 impl Stream {
     /// Creates the stream for `seed` from `families`, or from all families if the list is empty.
     pub fn new(seed: u64, families: &[Family], against: Oracle) -> Stream {
-        let all = || FAMILIES.iter().map(|(family, _)| *family).collect();
+        let all = || {
+            FAMILIES
+                .iter()
+                .map(|(family, _)| *family)
+                .filter(|family| family.servers().contains(&against))
+                .collect()
+        };
         let families = if families.is_empty() {
             all()
         } else {

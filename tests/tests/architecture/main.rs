@@ -24,6 +24,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("files", &["resp", "rdb"]),
     ("commands", &["resp", "rdb"]),
     ("acl", &["commands"]),
+    ("arrays", &["commands"]),
     ("tools", &["files", "consensus"]),
     ("config", &["resp", "rdb"]),
     ("wire", &["config"]),
@@ -35,7 +36,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("persistence", &["engine", "files"]),
     ("replication", &["persistence"]),
     ("cluster", &["replication"]),
-    ("server", &["cluster", "tools"]),
+    ("server", &["arrays", "cluster", "tools"]),
     ("tests", &[]),
 ];
 

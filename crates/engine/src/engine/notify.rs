@@ -129,6 +129,7 @@ impl Notify {
                         | Class::Evicted as u16
                         | Class::Stream as u16
                         | Class::Module as u16
+                        | Class::Array as u16
                 }
                 b'g' => Class::Generic as u16,
                 b'$' => Class::String as u16,
@@ -141,6 +142,7 @@ impl Notify {
                 b't' => Class::Stream as u16,
                 b'm' => Class::KeyMiss as u16,
                 b'd' => Class::Module as u16,
+                b'a' => Class::Array as u16,
                 b'n' => Class::New as u16,
                 b'o' => Class::Overwritten as u16,
                 b'c' => Class::TypeChanged as u16,

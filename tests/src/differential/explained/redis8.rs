@@ -4,6 +4,18 @@ use super::Entry::{self, Replies, Skip};
 use super::{HEXPIRES, same_numbers};
 
 pub(super) const ENTRIES: &[Entry] = &[
+    Skip(
+        "very high array indexes: Redis's DEBUG DIGEST hashes every empty slot",
+        |call| {
+            let is_high = |word: &Vec<u8>| {
+                String::from_utf8_lossy(word)
+                    .parse::<i128>()
+                    .is_ok_and(|index| index.abs() > 100_000)
+            };
+            (call.is(&["ARSET", "ARSEEK"]) && call.0.get(2).is_some_and(is_high))
+                || (call.is(&["ARMSET"]) && call.0.iter().step_by(2).any(is_high))
+        },
+    ),
     Skip("BITCOUNT accepts a start without an end, as in Valkey", |call| {
         call.is(&["BITCOUNT"]) && call.0.len() == 3
     }),

@@ -1,6 +1,6 @@
 //! Random ACL rules and permission checks. The checks use ACL DRYRUN instead of logging in.
 
-use super::{FAMILIES, Family, Maker};
+use super::{Family, Maker};
 use crate::differential::pool::{Args, Command, Pool, cmd};
 
 /// The ACL users that the test creates. They are deleted before each command stream starts.
@@ -200,7 +200,7 @@ fn inner_command(p: &mut Pool) -> Args {
                 .0
         }
         _ => loop {
-            let (family, _) = p.one_of(&FAMILIES);
+            let family = Family::random(p);
             if !matches!(family, Family::Generic | Family::Acl) {
                 return family.command(p).0;
             }

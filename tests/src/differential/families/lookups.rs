@@ -2,11 +2,11 @@
 
 use crate::differential::pool::{Command, Pool, cmd};
 
-use super::{FAMILIES, Family};
+use super::Family;
 
 /// Builds COMMAND GETKEYS for a command of another family.
 pub(super) fn get_keys(p: &mut Pool) -> Command {
-    let (family, _) = p.one_of(&FAMILIES);
+    let family = Family::random(p);
     // The generic family would recurse into this function.
     let family = if matches!(family, Family::Generic | Family::Acl) {
         Family::Strings

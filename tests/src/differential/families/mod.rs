@@ -3,6 +3,7 @@
 //! A generator calls [`Pool::require`] for a command that only some oracles know, and [`Pool::knows`] for an option.
 
 mod acl;
+mod arrays;
 mod bitmaps;
 mod generic;
 mod geo;
@@ -20,6 +21,7 @@ mod strings;
 
 use std::str::FromStr;
 
+use super::oracle::{Oracle, REDIS8};
 use super::pool::{Command, Pool};
 pub(super) use acl::USERS;
 pub(super) use generic::DATABASES;
@@ -42,6 +44,8 @@ pub enum Family {
     SortedSets,
     /// XADD, XREADGROUP, XCLAIM and related commands.
     Streams,
+    /// ARSET, ARRING, ARGREP and related commands.
+    Arrays,
     /// SETBIT, BITFIELD and related commands.
     Bitmaps,
     /// PFADD, PFCOUNT, PFMERGE.
@@ -59,13 +63,14 @@ pub enum Family {
 }
 
 /// Every family, with its name in `--families`.
-pub const FAMILIES: [(Family, &str); 13] = [
+pub const FAMILIES: [(Family, &str); 14] = [
     (Family::Strings, "strings"),
     (Family::Lists, "lists"),
     (Family::Hashes, "hashes"),
     (Family::Sets, "sets"),
     (Family::SortedSets, "zsets"),
     (Family::Streams, "streams"),
+    (Family::Arrays, "arrays"),
     (Family::Bitmaps, "bitmaps"),
     (Family::Sketches, "hll"),
     (Family::Geo, "geo"),
@@ -76,6 +81,25 @@ pub const FAMILIES: [(Family, &str); 13] = [
 ];
 
 impl Family {
+    /// Returns the servers that have the commands of this family.
+    pub fn servers(self) -> &'static [Oracle] {
+        if self == Family::Arrays {
+            REDIS8
+        } else {
+            &[Oracle::Redis7, Oracle::Redis8, Oracle::Valkey9]
+        }
+    }
+
+    /// Returns a random family that the oracle knows.
+    fn random(pool: &mut Pool) -> Family {
+        loop {
+            let (family, _) = pool.one_of(&FAMILIES);
+            if pool.knows(family.servers()) {
+                return family;
+            }
+        }
+    }
+
     /// Returns a random, usually valid command of this family.
     pub fn command(self, pool: &mut Pool) -> Command {
         let makers: &[Maker] = match self {
@@ -85,6 +109,7 @@ impl Family {
             Family::Sets => sets::MAKERS,
             Family::SortedSets => sorted_sets::MAKERS,
             Family::Streams => streams::MAKERS,
+            Family::Arrays => arrays::MAKERS,
             Family::Bitmaps => bitmaps::MAKERS,
             Family::Sketches => sketches::MAKERS,
             Family::Geo => geo::MAKERS,

@@ -1,0 +1,69 @@
+//! Makes the sparse array a value of the keyspace.
+//!
+//! Must not know: commands, RDB.
+
+use holdfast_storage::data::ExtensionCollection;
+use holdfast_storage::digest::ValueDigest;
+use holdfast_storage::types::extension::{Extension, ExtensionValue};
+use holdfast_storage::value::ExtensionKind;
+
+use crate::array::SparseArray;
+
+/// Approximate size of the B-tree's root node.
+const ROOT_BYTES: usize = 192;
+/// Approximate size of a chunk's reference counts and B-tree entry.
+const CHUNK_OVERHEAD_BYTES: usize = 48;
+/// Maximum number of empty slots for which the digest equals that of Redis. Redis hashes every empty slot, so it never
+/// finishes if an index is very high.
+const MAX_DIGESTED_EMPTY_SLOTS: u64 = 1 << 20;
+
+impl ExtensionCollection for SparseArray {
+    const KIND: ExtensionKind = ExtensionKind::Array;
+}
+
+impl ExtensionValue for SparseArray {
+    fn kind(&self) -> ExtensionKind {
+        Self::KIND
+    }
+
+    fn encoding(&self) -> &'static str {
+        "sliced-array"
+    }
+
+    fn elements(&self) -> usize {
+        self.count()
+    }
+
+    fn duplicate(&self) -> Extension {
+        Extension::new(self.clone())
+    }
+
+    fn memory_usage(&self, samples: usize) -> usize {
+        let chunks = self.chunks().len();
+        let samples = if samples == 0 { chunks } else { samples.min(chunks) };
+        let sampled: usize = self
+            .chunks()
+            .take(samples)
+            .map(|chunk| chunk.memory_usage() + CHUNK_OVERHEAD_BYTES)
+            .sum();
+        size_of::<Self>() + ROOT_BYTES + sampled / samples.max(1) * chunks
+    }
+
+    fn free_effort(&self) -> usize {
+        self.chunks().len()
+    }
+
+    fn digest(&self, digest: &mut ValueDigest) {
+        let hash_empty_slots = self.len() - self.count() as u64 <= MAX_DIGESTED_EMPTY_SLOTS;
+        let mut next = 0;
+        for (index, value) in self.iter() {
+            if hash_empty_slots {
+                (next..index).for_each(|_| digest.item(b"(null)"));
+            } else {
+                digest.item(&index.to_be_bytes());
+            }
+            digest.item(value);
+            next = index + 1;
+        }
+    }
+}
