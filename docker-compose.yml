@@ -22,7 +22,7 @@ x-node: &node
     args:
       BUILD_IMAGE: ${BUILD_IMAGE:-rust:1-bookworm}
       RUNTIME_IMAGE: ${RUNTIME_IMAGE:-debian:bookworm-slim}
-      BUILD_COMMAND: ${BUILD_COMMAND:-cargo build --release --locked -p holdfast}
+      BUILD_COMMAND: ${BUILD_COMMAND:-cargo build --profile dist --locked -p holdfast}
   # The image's unprivileged user.
   user: "999:999"
   restart: unless-stopped
