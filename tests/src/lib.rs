@@ -1,7 +1,7 @@
 //! End-to-end tests of the server as clients, operators and benchmarks see it.
 //!
-//! This crate uses none of the server's crates. `redis-server` 7.0 (the *oracle*) defines correct behaviour. The server
-//! under test is the *subject*.
+//! This crate uses none of the server's crates. Real Redis and Valkey servers (the *oracles*) define correct behaviour.
+//! The server under test is the *subject*.
 //!
 //! - [`server`], [`ports`], [`client`], [`reply`], [`words`]: starting servers and talking to them
 //! - [`ask`], [`wait`]: common queries, and waiting for conditions
@@ -11,6 +11,7 @@
 //! - [`history`]: checking the results that concurrent clients saw
 //! - [`clocks`]: skewed wall clocks
 //! - [`namespaces`]: simulated hosts with their own addresses, and broken or slow links
+//! - [`oracles`]: recorded replies of the real servers
 //! - [`page`]: running the commands in documentation pages
 //! - [`rdb_file`]: hand-built RDB files of any Redis version
 //! - [`torture`]: killing servers under load
@@ -39,6 +40,7 @@ pub mod history;
 pub mod large_commands;
 pub mod namespaces;
 pub mod nodes;
+pub mod oracles;
 pub mod page;
 pub mod ports;
 pub mod power;

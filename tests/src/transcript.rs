@@ -34,16 +34,17 @@
 //! | `(closed)` | the server closes the connection |
 //! | `(until)` | on the line before a reply: the command is repeated until it gets that reply |
 //!
-//! If the subject intentionally differs from the oracle, the lines `[redis]` and `[holdfast] the reason` introduce the
-//! respective replies.
+//! The expected reply is the one that Holdfast must give. If it matches neither Redis 8.8 nor Valkey 9.1, it needs a line
+//! `[holdfast] the reason`. After a request, that line covers one step. At the start of a paragraph, it covers all steps
+//! up to the next empty line. [`recording`] stores the replies of the real servers.
 //!
 //! Transcripts run against an [`Endpoint`], so they depend on neither sockets nor the server.
 
 mod file;
 mod matching;
+pub mod recording;
 
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -51,14 +52,12 @@ use anyhow::{Context, Result};
 use crate::client::{Client, REPLY_TIMEOUT};
 use crate::reply::Reply;
 use crate::server::Server;
-use crate::wait::{look_for, wait_until};
+use crate::wait::{look_for, wait_within};
 pub use file::Transcript;
-use file::{Action, Item, Step};
+use file::{Action, Step};
 
 /// How long to wait for further replies when recording a step whose replies are not in the file yet.
 const RECORD_WAIT: Duration = Duration::from_millis(300);
-/// How long an `(until)` command is retried.
-const UNTIL_TIMEOUT: Duration = crate::wait::WAIT_TIMEOUT;
 /// The number of the connection that the runner uses to query the server's state.
 const CONTROL: u32 = 0;
 
@@ -137,31 +136,19 @@ fn is_close(error: &anyhow::Error) -> bool {
     text.contains("closed the connection") || text.contains("reset by peer")
 }
 
-/// The set of replies that a run expects.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Expect {
-    /// Redis's replies, including the alternatives marked `[redis]`.
-    Redis,
-    /// Expect the reply marked `[holdfast]` if the step has one, and the Redis reply otherwise.
-    Holdfast,
-}
-
 /// Runs a transcript and returns one message per mismatch.
 ///
 /// # Errors
 /// Fails if a connection breaks unexpectedly.
-pub fn run(transcript: &Transcript, endpoint: &mut dyn Endpoint, expect: Expect) -> Result<Vec<String>> {
+pub fn run(transcript: &Transcript, endpoint: &mut dyn Endpoint) -> Result<Vec<String>> {
     let mut failures = Vec::new();
-    for item in &transcript.items {
-        let Item::Step(step) = item else { continue };
-        let expected = step.expected(expect);
-        let actual = perform(step, expected, endpoint).with_context(|| transcript.place(step))?;
-        if !matching::matches(expected, &actual) {
+    for step in transcript.steps() {
+        let actual = perform(step, endpoint, REPLY_TIMEOUT).with_context(|| transcript.place(step))?;
+        if !matching::matches(&step.expected, &actual) {
             failures.push(format!(
-                "{}: {}\n  expected\n{}\n  got\n{}",
+                "{}\n  expected\n{}\n  got\n{}",
                 transcript.place(step),
-                step.title(),
-                indent(expected),
+                indent(&step.expected),
                 indent(&actual)
             ));
         }
@@ -169,56 +156,48 @@ pub fn run(transcript: &Transcript, endpoint: &mut dyn Endpoint, expect: Expect)
     Ok(failures)
 }
 
-/// Runs a transcript against the oracle and stores the actual replies in the transcript. Wildcards such as `(any)` are
-/// kept if they still match.
+/// Adds the server's reply to each step in the transcript's file that has no expected reply yet.
 ///
 /// # Errors
-/// Fails if a connection breaks unexpectedly.
-pub fn record(transcript: &mut Transcript, endpoint: &mut dyn Endpoint) -> Result<()> {
-    let name = transcript.name.clone();
-    for item in &mut transcript.items {
-        let Item::Step(step) = item else { continue };
-        let expected = step.redis.clone();
-        let actual = perform(step, &expected, endpoint).with_context(|| format!("{name}:{}", step.line))?;
-        if !matching::matches(&expected, &actual) {
-            let modifiers = expected
-                .iter()
-                .filter(|line| *line == file::ANY_ORDER || *line == file::UNTIL);
-            step.redis = modifiers.cloned().chain(actual).collect();
+/// Fails if a connection breaks unexpectedly or the file cannot be updated.
+pub fn fill_in(transcript: &Transcript, endpoint: &mut dyn Endpoint) -> Result<()> {
+    let Some(last) = transcript.steps().filter(|step| step.expected.is_empty()).last() else {
+        return Ok(());
+    };
+    let text = std::fs::read_to_string(transcript.path())?;
+    let mut lines: Vec<String> = text.lines().map(|line| format!("{line}\n")).collect();
+    for step in transcript.steps().take_while(|step| step.line <= last.line) {
+        let actual = perform(step, endpoint, REPLY_TIMEOUT).with_context(|| transcript.place(step))?;
+        if step.expected.is_empty() {
+            lines[step.line - 1] += &(actual.join("\n") + "\n");
         }
     }
-    Ok(())
-}
-
-/// Runs the transcript at `path` and updates the file with the actual replies.
-///
-/// # Errors
-/// Fails if the file is unreadable or [`record`] fails.
-pub fn record_file(path: &Path, endpoint: &mut dyn Endpoint) -> Result<()> {
-    let mut transcript = Transcript::read(path)?;
-    record(&mut transcript, endpoint)?;
-    std::fs::write(path, transcript.to_text()).with_context(|| format!("writing {}", path.display()))
+    Ok(std::fs::write(transcript.path(), lines.concat())?)
 }
 
 /// Performs one step and returns its replies as transcript lines.
-fn perform(step: &Step, expected: &[String], endpoint: &mut dyn Endpoint) -> Result<Vec<String>> {
+fn perform(step: &Step, endpoint: &mut dyn Endpoint, timeout: Duration) -> Result<Vec<String>> {
     let Action::Send(args) = &step.action else {
-        return read_replies(step.connection, replies_wanted(step, expected), endpoint);
+        return read_replies(step, endpoint, timeout);
     };
-    if expected.first().is_some_and(|line| line == file::WAITS) {
+    if step.starts_with(file::WAITS) {
         let before = blocked_clients(endpoint)?;
         endpoint.send(step.connection, args)?;
-        wait_for_blocked(endpoint, before + 1)?;
+        wait_within(timeout, "the client blocks", || {
+            Ok((blocked_clients(endpoint)? > before).then_some(()))
+        })?;
         return Ok(vec![file::WAITS.to_owned()]);
     }
-    let repeat = expected.first().is_some_and(|line| line == file::UNTIL);
-    let patience = if repeat { UNTIL_TIMEOUT } else { Duration::ZERO };
+    let retry_for = if step.starts_with(file::UNTIL) {
+        timeout
+    } else {
+        Duration::ZERO
+    };
     let mut actual = Vec::new();
-    look_for(patience, || {
+    look_for(retry_for, || {
         endpoint.send(step.connection, args)?;
-        let wanted = replies_wanted(step, expected);
-        actual = read_replies(step.connection, wanted, endpoint)?;
-        Ok(matching::matches(expected, &actual).then_some(()))
+        actual = read_replies(step, endpoint, timeout)?;
+        Ok(matching::matches(&step.expected, &actual).then_some(()))
     })?;
     Ok(actual)
 }
@@ -232,7 +211,8 @@ enum Wanted {
     AtLeast(usize),
 }
 
-fn replies_wanted(step: &Step, expected: &[String]) -> Wanted {
+fn replies_wanted(step: &Step) -> Wanted {
+    let expected = &step.expected;
     if expected.iter().any(|line| line == file::CLOSED) {
         return Wanted::Close;
     }
@@ -249,16 +229,16 @@ fn replies_wanted(step: &Step, expected: &[String]) -> Wanted {
     }
 }
 
-fn read_replies(connection: u32, wanted: Wanted, endpoint: &mut dyn Endpoint) -> Result<Vec<String>> {
+fn read_replies(step: &Step, endpoint: &mut dyn Endpoint, timeout: Duration) -> Result<Vec<String>> {
     let mut lines = Vec::new();
-    let (count, patience) = match wanted {
+    let (count, patience) = match replies_wanted(step) {
         Wanted::Silence => return Ok(vec![file::NO_REPLY.to_owned()]),
-        Wanted::Count(count) => (count, REPLY_TIMEOUT),
-        Wanted::Close => (usize::MAX, REPLY_TIMEOUT),
+        Wanted::Count(count) => (count, timeout),
+        Wanted::Close => (usize::MAX, timeout),
         Wanted::AtLeast(count) => (count, RECORD_WAIT),
     };
     for _ in 0..count {
-        match endpoint.receive(connection, patience)? {
+        match receive(endpoint, step.connection, patience)? {
             Received::Reply(reply) => lines.extend(reply.lines()),
             Received::Nothing => {
                 lines.push(file::NO_REPLY.to_owned());
@@ -273,8 +253,16 @@ fn read_replies(connection: u32, wanted: Wanted, endpoint: &mut dyn Endpoint) ->
     Ok(lines)
 }
 
-fn wait_for_blocked(endpoint: &mut dyn Endpoint, wanted: u64) -> Result<()> {
-    wait_until("the client blocks", || Ok(blocked_clients(endpoint)? >= wanted))
+/// Waits for a reply. After a timeout, also waits for the server to answer a PING, so that a slow command is not
+/// mistaken for a blocked one.
+fn receive(endpoint: &mut dyn Endpoint, connection: u32, timeout: Duration) -> Result<Received> {
+    let received = endpoint.receive(connection, timeout)?;
+    if received != Received::Nothing {
+        return Ok(received);
+    }
+    endpoint.send(CONTROL, &[b"PING".to_vec()])?;
+    endpoint.receive(CONTROL, REPLY_TIMEOUT)?;
+    endpoint.receive(connection, RECORD_WAIT)
 }
 
 fn blocked_clients(endpoint: &mut dyn Endpoint) -> Result<u64> {

@@ -1,64 +1,33 @@
-//! Compares the subject's COMMAND output with that of `redis-server`.
+//! Compares Holdfast's COMMAND replies with the recorded replies of Redis 8.8 and Valkey 9.1.
 //!
-//! For every command that both servers support, the following must match:
-//!
-//! - COMMAND INFO
-//! - COMMAND DOCS, apart from descriptive text
-//! - the keys extracted from a given list of arguments
-//!
-//! `EXPLAINED` lists the intentional differences and their reasons.
+//! Each field of COMMAND INFO and each list of extracted keys must match one of the two servers.
+//! `RECORD=1` writes the recordings. `UPDATE=1` writes the tables in docs/compatibility.md.
 
 use std::collections::BTreeSet;
 
 use anyhow::{Context, Result};
 use holdfast_tests::client::Client;
+use holdfast_tests::oracles::commands::{self, INFO_FIELDS};
+use holdfast_tests::oracles::{RECORD_AGAIN, REDIS_8, REFERENCES, VALKEY_9, is_recording, table};
 use holdfast_tests::reply::Reply;
 use holdfast_tests::server::{Options, Role, Server};
 
-/// Commands whose COMMAND INFO or COMMAND DOCS differs from Redis 7.0, and why.
-const EXPLAINED: &[(&str, &str)] = &[
+/// The command, field and reason of each intentional difference in COMMAND INFO.
+const EXPLAINED: &[(&str, &str, &str)] = &[
     (
-        "command|getkeys",
-        "a command without arguments may be asked for, as in Redis 8 and Valkey 9",
+        "cluster|syncslots",
+        "arity",
+        "each server has its own migration protocol",
     ),
-    ("command|getkeysandflags", "the same"),
-    ("blmove", "7.2 allows it in scripts, where it does not block"),
-    ("blpop", "7.2 allows it in scripts, where it does not block"),
-    ("brpop", "7.2 allows it in scripts, where it does not block"),
-    ("brpoplpush", "7.2 allows it in scripts, where it does not block"),
-    ("bzpopmax", "7.2 allows it in scripts, where it does not block"),
-    ("bzpopmin", "7.2 allows it in scripts, where it does not block"),
-    ("wait", "7.2 allows it in scripts; it blocks, so it is flagged so"),
-    ("bgsave", "Valkey 8.1 adds CANCEL"),
-    ("shutdown", "Valkey 9 adds SAFE and FAILOVER"),
-    ("hscan", "Redis 7.4 adds NOVALUES"),
-    ("zscan", "Valkey 8 adds NOSCORES"),
-    ("bitcount", "Valkey 8 makes the end optional"),
-    ("zrank", "WITHSCORE is of 7.2"),
-    ("zrevrank", "WITHSCORE is of 7.2"),
-    ("quit", "deprecated since 7.2"),
-    ("scan", "7.2 adds a response policy"),
     (
-        "msetnx",
-        "7.2 drops the request policy, which would break its atomicity",
-    ),
-    ("set", "has conditions of Redis 8.4"),
-    ("geosearch", "BYPOLYGON is of Valkey 9"),
-    ("geosearchstore", "BYPOLYGON is of Valkey 9"),
-    ("xadd", "has options of Redis 8.2 and 8.6"),
-    ("xread", "has limits of Redis 8.10"),
-    ("xreadgroup", "has options of Redis 8.4 and 8.10"),
-    ("xtrim", "has references of Redis 8.2"),
-    ("zinter", "AGGREGATE COUNT is of Redis 8.8"),
-    ("zinterstore", "AGGREGATE COUNT is of Redis 8.8"),
-    ("zunion", "AGGREGATE COUNT is of Redis 8.8"),
-    ("zunionstore", "AGGREGATE COUNT is of Redis 8.8"),
-    ("client|list", "takes the filters of Valkey 9"),
-    (
-        "client|kill",
-        "Redis shows that one argument is deprecated; we describe none of those",
+        "cluster|syncslots",
+        "flags",
+        "each server has its own migration protocol",
     ),
 ];
+
+/// The name of the recording that holds the replies for `KEYS`.
+const KEYS_FILE: &str = "getkeys.txt";
 
 /// Command lines whose extracted keys are compared.
 const KEYS: &[&str] = &[
@@ -192,6 +161,15 @@ const KEYS: &[&str] = &[
     "restore-asking k 0 x",
     "acl dryrun u get x",
     "command getkeys get a",
+    "set k v ifeq a",
+    "set k v ifeq get",
+    "delex k",
+    "delex k ifeq a",
+    "delifeq k a",
+    "msetex 2 a 1 b 2 ex 1",
+    "msetex 3 a 1",
+    "hgetex k fields 1 f",
+    "xackdel k g ids 1 1-1",
 ];
 
 /// Operators use `rename-command` to disable or hide commands.
@@ -232,85 +210,134 @@ fn commands_are_called_what_the_configuration_says() -> Result<()> {
 }
 
 #[test]
-fn command_info_and_docs_agree_with_redis() -> Result<()> {
-    let (subject, oracle) = (Server::subject()?, Server::oracle()?);
-    let mut differences = Vec::new();
-    let mut explained = BTreeSet::new();
-    for protocol in ["2", "3"] {
-        let (mut ours, mut theirs) = (subject.connect()?, oracle.connect()?);
-        ours.call(&["HELLO", protocol])?;
-        theirs.call(&["HELLO", protocol])?;
-        for name in names(&mut theirs)? {
-            for Part { what, ours, theirs } in both(&mut ours, &mut theirs, &name)? {
-                if ours == theirs {
-                    continue;
-                }
-                match EXPLAINED.iter().find(|(explained, _)| *explained == name) {
-                    Some((name, _)) => _ = explained.insert(*name),
-                    None => differences.push(difference(&format!("{name}, {what}"), &ours, &theirs)),
-                }
-            }
+fn reference_servers_match_their_recordings() -> Result<()> {
+    for reference in REFERENCES {
+        if !is_recording() && !reference.role.is_installed() {
+            continue;
         }
-    }
-    assert!(
-        differences.is_empty(),
-        "{} differ:\n{}",
-        differences.len(),
-        differences.join("\n")
-    );
-    for (name, reason) in EXPLAINED {
-        if !explained.contains(name) {
-            println!("{name} does not differ, or is not there yet: {reason}");
+        let server = Server::start(reference.role, &Options::new())?;
+        let described = commands::to_text(&commands::query(&server)?);
+        for (file, body) in [(commands::FILE, described), (KEYS_FILE, extracted_keys(&server)?)] {
+            if is_recording() {
+                reference.write(file, &body)?;
+            }
+            assert!(
+                reference.read(file)? == body,
+                "{file} of {} is stale: {RECORD_AGAIN}",
+                reference.title
+            );
         }
     }
     Ok(())
 }
 
 #[test]
-fn command_getkeys_agrees_with_redis() -> Result<()> {
-    let (subject, oracle) = (Server::subject()?, Server::oracle()?);
-    let (mut ours, mut theirs) = (subject.connect()?, oracle.connect()?);
-    let known = listed(&mut ours, "command list")?;
-    let (mut differences, mut compared) = (Vec::new(), 0);
-    for line in KEYS {
-        let name = line.split(' ').next().unwrap_or_default();
-        if !known.contains(&name.to_lowercase()) {
-            println!("{name} is not there yet: {line}");
-            continue;
-        }
-        for how in ["getkeys", "getkeysandflags"] {
-            let line = format!("command {how} {line}");
-            let (a, b) = (ours.command(&line)?, theirs.command(&line)?);
-            compared += 1;
-            // For a command without arguments, the errors differ intentionally. See `EXPLAINED`.
-            if line.split(' ').count() == 3 {
-                assert!(a.is_error() && b.is_error(), "{line}");
-                continue;
-            }
-            if a != b {
-                differences.push(difference(&line, &a, &b));
+fn command_info_matches_a_reference_server() -> Result<()> {
+    let references = [commands::recorded(REDIS_8)?, commands::recorded(VALKEY_9)?];
+    let mut problems = Vec::new();
+    for (name, command) in commands::query(&Server::subject()?)? {
+        for (index, field) in INFO_FIELDS.into_iter().enumerate() {
+            let ours = &command.info[index];
+            let theirs: Vec<_> = references
+                .iter()
+                .filter_map(|server| Some(&server.get(&name)?.info[index]))
+                .collect();
+            let differs = !theirs.is_empty() && !theirs.contains(&ours);
+            let explained = EXPLAINED.iter().any(|entry| entry.0 == name && entry.1 == field);
+            if differs && !explained {
+                problems.push(format!("{name}, {field}: {ours:?} is not in {theirs:?}"));
+            } else if explained && !differs {
+                problems.push(format!("{name}, {field}: remove the entry from EXPLAINED"));
             }
         }
     }
+    assert!(problems.is_empty(), "{}", problems.join("\n"));
+    Ok(())
+}
+
+#[test]
+fn command_getkeys_matches_a_reference_server() -> Result<()> {
+    let recorded = REDIS_8.read(KEYS_FILE)? + &VALKEY_9.read(KEYS_FILE)?;
+    let recorded: BTreeSet<&str> = recorded.lines().collect();
+    let ours = extracted_keys(&Server::subject()?)?;
+    let different: Vec<&str> = ours.lines().filter(|line| !recorded.contains(line)).collect();
     assert!(
-        differences.is_empty(),
-        "{} differ:\n{}",
-        differences.len(),
-        differences.join("\n")
+        different.is_empty(),
+        "not in any {KEYS_FILE}:\n{}",
+        different.join("\n")
     );
-    assert!(compared > 100, "only {compared} lines were compared");
+    Ok(())
+}
+
+#[test]
+fn the_compatibility_table_is_current() -> Result<()> {
+    const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/compatibility.md");
+    const BEGIN: &str = "<!-- Generated by tests/oracles/record. Do not edit. -->\n";
+    const END: &str = "<!-- End of the generated tables. -->";
+    let ours = commands::query(&Server::subject()?)?;
+    let tables = table::render([
+        &commands::recorded(REDIS_8)?,
+        &commands::recorded(VALKEY_9)?,
+        &ours,
+    ]);
+    let page = std::fs::read_to_string(PAGE)?;
+    let (before, rest) = page.split_once(BEGIN).context("the start marker is missing")?;
+    let (_, after) = rest.split_once(END).context("the end marker is missing")?;
+    let current = format!("{before}{BEGIN}\n{tables}\n{END}{after}");
+    if std::env::var_os("UPDATE").is_some() {
+        return Ok(std::fs::write(PAGE, current)?);
+    }
+    assert!(
+        page == current,
+        "docs/compatibility.md is stale: run this test with UPDATE=1"
+    );
+    Ok(())
+}
+
+/// Argument names are documentation, so they follow Redis 7.0, whose licence allows that.
+#[test]
+fn command_docs_match_redis7_unless_the_options_have_changed() -> Result<()> {
+    let (subject, oracle) = (Server::subject()?, Server::oracle()?);
+    let (mut ours, mut theirs) = (subject.connect()?, oracle.connect()?);
+    let (new, mut unchanged) = (commands::query(&subject)?, commands::query(&oracle)?);
+    unchanged.retain(|name, old| new.get(name).is_some_and(|new| new.options == old.options));
+    // Redis 7.2 deprecated QUIT.
+    unchanged.remove("quit");
+    assert!(
+        unchanged.len() > 300,
+        "only {} commands are comparable",
+        unchanged.len()
+    );
+    let mut problems = Vec::new();
+    for hello in ["HELLO 2", "HELLO 3"] {
+        ours.command(hello)?;
+        theirs.command(hello)?;
+        for name in unchanged.keys() {
+            let docs = ["COMMAND", "DOCS", name];
+            let [got, expected] = [ours.call(&docs)?, theirs.call(&docs)?].map(without_own_texts);
+            if got != expected {
+                problems.push(format!("Holdfast {got:?}\nRedis    {expected:?}"));
+            }
+        }
+    }
+    assert!(problems.is_empty(), "{}", problems.join("\n"));
     Ok(())
 }
 
 #[test]
 fn command_list_filters_agree_with_redis() -> Result<()> {
-    let (subject, oracle) = (Server::subject()?, Server::oracle()?);
+    if !Role::Redis8.is_installed() {
+        return Ok(());
+    }
+    let (subject, oracle) = (Server::subject()?, Server::start(Role::Redis8, &Options::new())?);
     let (mut ours, mut theirs) = (subject.connect()?, oracle.connect()?);
-    let known: BTreeSet<String> = listed(&mut ours, "command list")?
-        .intersection(&listed(&mut theirs, "command list")?)
-        .filter(|name| EXPLAINED.iter().all(|(explained, _)| explained != name))
-        .cloned()
+    let reference = commands::query(&oracle)?;
+    let known: BTreeSet<String> = commands::query(&subject)?
+        .into_iter()
+        .filter(|(name, command)| reference.get(name) == Some(command))
+        .map(|(name, _)| name)
         .collect();
+    assert!(known.len() > 300, "only {} commands are comparable", known.len());
     let mut filters: Vec<String> = listed(&mut theirs, "acl cat")?
         .iter()
         .map(|category| format!("aclcat {category}"))
@@ -347,86 +374,20 @@ fn listed(client: &mut Client, line: &str) -> Result<BTreeSet<String>> {
     let names = list.elements().with_context(|| format!("{line} gives no list"))?;
     Ok(names
         .iter()
-        .filter_map(|name| name.text().map(str::to_owned))
+        .filter_map(|name| name.text().map(str::to_lowercase))
         .collect())
 }
 
-fn difference(what: &str, ours: &Reply, theirs: &Reply) -> String {
-    format!("{what}\n  holdfast {ours:?}\n  redis    {theirs:?}")
-}
-
-/// Returns the names of all commands and subcommands.
-fn names(client: &mut Client) -> Result<Vec<String>> {
-    let list = client.command("command list")?;
-    let mut names: Vec<String> = list
-        .elements()
-        .context("COMMAND LIST gives no list")?
-        .iter()
-        .filter_map(|name| name.text().map(str::to_owned))
-        .collect();
-    names.sort();
-    let containers: Vec<String> = names.iter().filter(|name| !name.contains('|')).cloned().collect();
-    for container in containers {
-        let info = client.call(&["COMMAND", "INFO", &container])?;
-        let entry = info.elements().context("COMMAND INFO gives no list")?[0].elements();
-        for sub in entry.context("a command has no entry")?[9]
-            .elements()
-            .unwrap_or_default()
-        {
-            let sub = sub
-                .elements()
-                .and_then(|entry| entry[0].text().map(str::to_owned));
-            names.extend(sub);
-        }
+/// Returns one line for each entry of `KEYS`, with the replies to GETKEYS and GETKEYSANDFLAGS.
+fn extracted_keys(server: &Server) -> Result<String> {
+    let mut client = server.connect()?;
+    let mut text = String::new();
+    for line in KEYS {
+        let keys = client.command(&format!("COMMAND GETKEYS {line}"))?;
+        let flags = client.command(&format!("COMMAND GETKEYSANDFLAGS {line}"))?;
+        text += &format!("{line} => {keys:?} | {flags:?}\n");
     }
-    names.sort();
-    names.dedup();
-    Ok(names)
-}
-
-/// The two servers' descriptions of a command.
-struct Part {
-    what: &'static str,
-    ours: Reply,
-    theirs: Reply,
-}
-
-/// Returns the comparable parts of COMMAND INFO and COMMAND DOCS from both servers. Returns nothing if the subject
-/// lacks the command.
-fn both(ours: &mut Client, theirs: &mut Client, name: &str) -> Result<Vec<Part>> {
-    let info = ["COMMAND", "INFO", name];
-    let (a, b) = (ours.call(&info)?, theirs.call(&info)?);
-    if a.elements()
-        .is_some_and(|list| list.len() == 1 && list[0].is_null())
-    {
-        return Ok(Vec::new());
-    }
-    let docs = ["COMMAND", "DOCS", name];
-    let (c, d) = (ours.call(&docs)?, theirs.call(&docs)?);
-    Ok(vec![
-        Part {
-            what: "INFO",
-            ours: without_subcommands(a),
-            theirs: without_subcommands(b),
-        },
-        Part {
-            what: "DOCS",
-            ours: without_own_texts(c),
-            theirs: without_own_texts(d),
-        },
-    ])
-}
-
-/// Removes the subcommands and the key spec notes from a COMMAND INFO reply. Subcommands are compared separately, and
-/// Holdfast uses its own wording for the notes.
-fn without_subcommands(info: Reply) -> Reply {
-    let Reply::Array(mut entries) = info else {
-        return info;
-    };
-    if let Some(Reply::Array(entry)) = entries.first_mut() {
-        entry.truncate(9);
-    }
-    without(Reply::Array(entries), &["notes"])
+    Ok(text)
 }
 
 fn without_own_texts(docs: Reply) -> Reply {

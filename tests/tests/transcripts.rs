@@ -1,128 +1,142 @@
-//! Runs every transcript over a socket, against both Holdfast and `redis-server`.
+//! Runs every transcript against Holdfast, and checks the expected replies against those of the real servers.
 //!
-//! `UPDATE=1 cargo test -p holdfast-tests --test transcripts` first records the replies of `redis-server` in the files.
-//! `TRANSCRIPT=lists` runs only the files whose name contains `lists`.
+//! - `TRANSCRIPT=lists` selects the files whose path contains `lists`.
+//! - `UPDATE=1` first fills in missing replies from Redis 8.8.
+//! - `RECORD=1` makes the `recording` tests write `tests/recorded` instead of checking it.
+//! - `RECORD=changed` records only new and changed transcripts.
 
-use std::path::{Path, PathBuf};
 use std::sync::Once;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
+use holdfast_tests::oracles::{REDIS_7, REDIS_8, RecordedServer, VALKEY_9, is_recording};
 use holdfast_tests::ports::free_cluster_ports;
-use holdfast_tests::server::{Binary, Options, Role, Server};
-use holdfast_tests::transcript::{Expect, Sockets, Transcript, record_file, run};
+use holdfast_tests::server::{Options, Role, Server};
+use holdfast_tests::transcript::recording::{TranscriptRecording, TranscriptRecordings, unexplained};
+use holdfast_tests::transcript::{Sockets, Transcript, fill_in, run};
 
-#[test]
-fn transcripts_hold_for_redis() -> Result<()> {
-    run_all(Role::Oracle)
-}
+/// The number of runs that a recording is based on. Repeated runs reveal replies that vary.
+const RECORDING_RUNS: usize = 3;
 
 #[test]
 fn transcripts_hold_for_holdfast() -> Result<()> {
-    run_all(Role::Subject)
-}
-
-/// Runs the transcripts in `cluster/`. Each starts with a single cluster node that has no slots.
-#[test]
-fn cluster_transcripts_hold_for_redis() -> Result<()> {
-    run_cluster(Role::Oracle)
-}
-
-#[test]
-fn cluster_transcripts_hold_for_holdfast() -> Result<()> {
-    run_cluster(Role::Subject)
-}
-
-fn run_cluster(role: Role) -> Result<()> {
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("transcripts/cluster");
-    let dirs = if role == Role::Subject && !Binary::find(role)?.is_redis() {
-        vec![dir.join("newer"), dir]
-    } else {
-        vec![dir]
-    };
-    run_files(role, &files_in(dirs)?, || {
-        // Set the bus port explicitly, because the client port plus 10000 may not be a valid port.
-        let bus = free_cluster_ports()?.1.to_string();
-        Ok(Options::new()
-            .directive("cluster-enabled", "yes")
-            .directive("cluster-port", &bus)
-            .directive("cluster-node-timeout", "500"))
+    check_each(|transcript| {
+        let server = start(Role::Subject, transcript)?;
+        run(transcript, &mut Sockets::new(&server))
+            .map_err(|error| anyhow::anyhow!("{error:#}\n  the server's log ends with\n{}", server.log()))
     })
 }
 
-/// Records the replies of `redis-server` if `UPDATE` is set. Runs only once, before either test reads the files.
-fn record_if_asked() {
-    static RECORDED: Once = Once::new();
-    RECORDED.call_once(|| {
-        if std::env::var_os("UPDATE").is_some() {
-            for path in files(Role::Oracle).expect("the transcripts can be listed") {
-                let server = Server::oracle().expect("redis-server starts");
-                record_file(&path, &mut Sockets::new(&server)).expect("the transcript can be recorded");
-            }
-        }
-    });
+#[test]
+fn expected_replies_match_a_reference_server_or_have_a_reason() -> Result<()> {
+    let (redis, valkey) = (
+        TranscriptRecordings::read(REDIS_8)?,
+        TranscriptRecordings::read(VALKEY_9)?,
+    );
+    check_each(|transcript| {
+        Ok(unexplained(
+            transcript,
+            redis.get(transcript)?,
+            valkey.get(transcript)?,
+        ))
+    })
 }
 
-fn run_all(role: Role) -> Result<()> {
-    record_if_asked();
-    run_files(role, &files(role)?, || Ok(Options::new()))
+#[test]
+fn redis7_matches_its_recording() -> Result<()> {
+    check_recording(REDIS_7)
 }
 
-/// Runs transcripts, each on a server of its own.
-fn run_files(role: Role, files: &[PathBuf], options: impl Fn() -> Result<Options>) -> Result<()> {
-    let expect = if Binary::find(role)?.is_redis() {
-        Expect::Redis
-    } else {
-        Expect::Holdfast
-    };
-    let mut failures = Vec::new();
-    for path in files {
-        let transcript = Transcript::read(path)?;
-        let server = Server::start(role, &options()?)?;
-        match run(&transcript, &mut Sockets::new(&server), expect) {
-            Ok(found) => failures.extend(found),
-            Err(error) => failures.push(format!(
-                "{error:#}\n  the server's log ends with\n{}",
-                server.log()
-            )),
-        }
+#[test]
+fn redis8_matches_its_recording() -> Result<()> {
+    check_recording(REDIS_8)
+}
+
+#[test]
+fn valkey9_matches_its_recording() -> Result<()> {
+    check_recording(VALKEY_9)
+}
+
+fn check_recording(server: RecordedServer) -> Result<()> {
+    if is_recording() {
+        return record(server);
     }
+    if !server.role.is_installed() {
+        return Ok(());
+    }
+    let recordings = TranscriptRecordings::read(server)?;
+    check_each(|transcript| {
+        let recorded = recordings.get(transcript)?;
+        Ok(recorded.contradictions(transcript, &observe(server, transcript, Some(recorded))?))
+    })
+}
+
+fn record(server: RecordedServer) -> Result<()> {
+    let mut recordings = TranscriptRecordings::read(server).unwrap_or_default();
+    let only_changed = std::env::var("RECORD").is_ok_and(|value| value == "changed");
+    for transcript in &transcripts()? {
+        if only_changed && recordings.get(transcript).is_ok() {
+            continue;
+        }
+        let mut recording = observe(server, transcript, None)?;
+        for _ in 1..RECORDING_RUNS {
+            let again = observe(server, transcript, Some(&recording))?;
+            recording.mark_varying(transcript, &again);
+        }
+        recordings.insert(transcript, recording);
+    }
+    recordings.write(server, &Transcript::all()?)
+}
+
+fn observe(
+    server: RecordedServer,
+    transcript: &Transcript,
+    earlier: Option<&TranscriptRecording>,
+) -> Result<TranscriptRecording> {
+    let server = start(server.role, transcript)?;
+    Ok(TranscriptRecording::observe(
+        transcript,
+        &mut Sockets::new(&server),
+        earlier,
+    ))
+}
+
+/// Applies `check` to each transcript, and reports all problems together.
+fn check_each(check: impl Fn(&Transcript) -> Result<Vec<String>>) -> Result<()> {
+    let problems: Vec<String> = transcripts()?
+        .iter()
+        .flat_map(|transcript| check(transcript).unwrap_or_else(|error| vec![format!("{error:#}")]))
+        .collect();
     assert!(
-        failures.is_empty(),
-        "{} steps differ ({role:?}):\n\n{}",
-        failures.len(),
-        failures.join("\n\n")
+        problems.is_empty(),
+        "{} problems:\n{}",
+        problems.len(),
+        problems.join("\n")
     );
     Ok(())
 }
 
-/// Returns the transcripts for `role`. `later/` covers Redis 7.0 commands that Holdfast does not implement yet.
-/// `newer/` covers commands added after Redis 7.0. The transcripts in `newer/` are written by hand from the
-/// documentation.
-fn files(role: Role) -> Result<Vec<PathBuf>> {
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("transcripts");
-    let (later, newer) = (dir.join("later"), dir.join("newer"));
-    let dirs = match role {
-        Role::Subject if Binary::find(role)?.is_redis() => vec![dir],
-        Role::Subject => vec![dir, newer],
-        Role::Oracle | Role::Redis8 | Role::Valkey9 => vec![dir, later],
-    };
-    files_in(dirs)
+/// Returns the selected transcripts. With `UPDATE`, the first caller fills in missing replies while the others wait.
+fn transcripts() -> Result<Vec<Transcript>> {
+    static FILL_IN: Once = Once::new();
+    if std::env::var_os("UPDATE").is_some() {
+        FILL_IN.call_once(|| {
+            for transcript in &Transcript::selected().expect("the transcripts are valid") {
+                let server = start(Role::Redis8, transcript).expect("Redis 8.8 starts");
+                fill_in(transcript, &mut Sockets::new(&server)).expect("the transcript runs");
+            }
+        });
+    }
+    Transcript::selected()
 }
 
-fn files_in(dirs: Vec<PathBuf>) -> Result<Vec<PathBuf>> {
-    let wanted = std::env::var("TRANSCRIPT").unwrap_or_default();
-    let mut files = Vec::new();
-    for dir in dirs {
-        for entry in std::fs::read_dir(&dir).with_context(|| format!("listing {}", dir.display()))? {
-            let path = entry?.path();
-            let named = path
-                .file_stem()
-                .is_some_and(|stem| stem.to_string_lossy().contains(&wanted));
-            if named && path.extension().is_some_and(|extension| extension == "txt") {
-                files.push(path);
-            }
-        }
+fn start(role: Role, transcript: &Transcript) -> Result<Server> {
+    let mut options = Options::new();
+    if transcript.needs_cluster() {
+        // Set the bus port explicitly, because the client port plus 10000 may not be a valid port.
+        options = options
+            .directive("cluster-enabled", "yes")
+            .directive("cluster-port", &free_cluster_ports()?.1.to_string())
+            .directive("cluster-node-timeout", "500");
     }
-    files.sort();
-    Ok(files)
+    Server::start(role, &options)
 }

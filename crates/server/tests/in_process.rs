@@ -5,7 +5,6 @@
 //! command. These tests also let a debugger step straight from a command into its handler.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -19,7 +18,7 @@ use holdfast_engine::worker::Worker;
 use holdfast_resp::OwnedFrame;
 use holdfast_server::{Server, parse_command_line, run_periodic_jobs};
 use holdfast_tests::reply::{DecodeError, Reply, encode_command};
-use holdfast_tests::transcript::{Endpoint, Expect, Received, Transcript, run};
+use holdfast_tests::transcript::{Endpoint, Received, Transcript, run};
 use holdfast_tests::wait::look_for;
 
 /// The allocator of the real server. The server needs jemalloc to measure its memory use.
@@ -223,23 +222,12 @@ impl Drop for InProcess {
 
 #[test]
 fn transcripts_hold_in_process() -> Result<()> {
-    let wanted = std::env::var("TRANSCRIPT").unwrap_or_default();
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/transcripts");
     let mut failures = Vec::new();
-    let entries = std::fs::read_dir(&dir)?.chain(std::fs::read_dir(dir.join("newer"))?);
-    for entry in entries {
-        let path = entry?.path();
-        let named = path
-            .file_stem()
-            .is_some_and(|stem| stem.to_string_lossy().contains(&wanted));
-        if !named || path.is_dir() {
-            continue;
-        }
-        match run(
-            &Transcript::read(&path)?,
-            &mut InProcess::start()?,
-            Expect::Holdfast,
-        ) {
+    for transcript in Transcript::selected()?
+        .iter()
+        .filter(|transcript| !transcript.needs_cluster())
+    {
+        match run(transcript, &mut InProcess::start()?) {
             Ok(found) => failures.extend(found),
             Err(error) => failures.push(format!("{error:#}")),
         }

@@ -1,10 +1,10 @@
-//! Parses and writes transcript files, preserving comments and empty lines.
+//! Finds and parses transcript files.
 
-use std::path::Path;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, ensure};
 
-use super::Expect;
 use crate::words;
 
 pub(super) const WAITS: &str = "(waits)";
@@ -12,29 +12,28 @@ pub(super) const NO_REPLY: &str = "(no reply)";
 pub(super) const CLOSED: &str = "(closed)";
 pub(super) const UNTIL: &str = "(until)";
 pub(super) const ANY_ORDER: &str = "(any order)";
-const REDIS: &str = "[redis]";
-const HOLDFAST: &str = "[holdfast]";
+const REASON: &str = "[holdfast]";
+const DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/transcripts");
+/// The number of characters of a request that a step ID includes.
+const ID_CHARS: usize = 80;
 
 /// A parsed transcript.
 pub struct Transcript {
-    pub(super) name: String,
-    pub(super) items: Vec<Item>,
-}
-
-pub(super) enum Item {
-    /// A comment or an empty line, kept verbatim.
-    Text(String),
-    Step(Step),
+    name: String,
+    steps: Vec<Step>,
 }
 
 pub(super) struct Step {
     pub(super) line: usize,
+    /// The start of the request, plus a number if that text repeats. Unique within the transcript.
+    pub(super) id: String,
     pub(super) connection: u32,
     pub(super) action: Action,
     /// The request line, verbatim.
-    asks: String,
-    pub(super) redis: Vec<String>,
-    holdfast: Option<Alternative>,
+    request: String,
+    pub(super) expected: Vec<String>,
+    /// The line that explains why the reply differs from both reference servers.
+    pub(super) reason_line: Option<usize>,
 }
 
 pub(super) enum Action {
@@ -42,98 +41,129 @@ pub(super) enum Action {
     Read,
 }
 
-struct Alternative {
-    reason: String,
-    lines: Vec<String>,
-}
-
-/// Which reply the lines being read belong to.
-#[derive(Clone, Copy)]
-enum Section {
-    Redis,
-    Holdfast,
-}
-
 impl Transcript {
-    /// Reads the transcript at `path`.
+    /// Reads all files under `tests/transcripts`, sorted by name.
     ///
     /// # Errors
-    /// Fails if the file is unreadable, or a line is not a comment, command or reply. The error identifies the line.
-    pub fn read(path: &Path) -> Result<Transcript> {
-        let text = std::fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))?;
-        let name = path
-            .file_name()
-            .map_or_else(String::new, |name| name.to_string_lossy().into_owned());
-        Transcript::parse(&name, &text)
+    /// Fails if a file is unreadable or invalid.
+    pub fn all() -> Result<Vec<Transcript>> {
+        let mut transcripts = Vec::new();
+        let mut pending = vec![PathBuf::from(DIRECTORY)];
+        while let Some(path) = pending.pop() {
+            if path.is_dir() {
+                for entry in std::fs::read_dir(&path)? {
+                    pending.push(entry?.path());
+                }
+            } else if path.extension().is_some_and(|extension| extension == "txt") {
+                let name = path.strip_prefix(DIRECTORY)?.to_string_lossy();
+                let text = std::fs::read_to_string(&path).with_context(|| format!("reading {name}"))?;
+                transcripts.push(Transcript::parse(&name, &text)?);
+            }
+        }
+        transcripts.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(transcripts)
+    }
+
+    /// Reads the transcripts whose name contains the value of the environment variable `TRANSCRIPT`, if it is set.
+    ///
+    /// # Errors
+    /// Fails if [`Transcript::all`] fails or no name matches.
+    pub fn selected() -> Result<Vec<Transcript>> {
+        let wanted = std::env::var("TRANSCRIPT").unwrap_or_default();
+        let mut transcripts = Transcript::all()?;
+        transcripts.retain(|transcript| transcript.name.contains(&wanted));
+        ensure!(!transcripts.is_empty(), "no transcript matches {wanted:?}");
+        Ok(transcripts)
     }
 
     /// Parses a transcript. `name` identifies it in messages.
     ///
     /// # Errors
-    /// Fails if a line is invalid, as in [`Transcript::read`].
+    /// Fails if a line is not a comment, reason, command or reply. The error identifies the line.
     pub fn parse(name: &str, text: &str) -> Result<Transcript> {
-        let mut items: Vec<Item> = Vec::new();
-        let mut section = Section::Redis;
-        for (index, line) in text.lines().enumerate() {
-            let place = || format!("{name}:{}", index + 1);
-            if line.trim().is_empty() || line == "#" || line.starts_with("# ") {
-                items.push(Item::Text(line.to_owned()));
-            } else if let Some((connection, action)) = parse_asking(line).with_context(place)? {
-                let asks = line.to_owned();
-                let step = Step {
-                    line: index + 1,
+        let mut steps: Vec<Step> = Vec::new();
+        let mut occurrences = BTreeMap::new();
+        let mut paragraph_reason = None;
+        let mut in_step = false;
+        for (number, line) in (1..).zip(text.lines()) {
+            let place = || format!("{name}:{number}");
+            let current = steps.last_mut().filter(|_| in_step);
+            if line.trim().is_empty() {
+                (in_step, paragraph_reason) = (false, None);
+            } else if line == "#" || line.starts_with("# ") {
+                in_step = false;
+            } else if let Some(reason) = line.strip_prefix(REASON) {
+                ensure!(!reason.trim().is_empty(), "{}: the reason is missing", place());
+                *current.map_or(&mut paragraph_reason, |step| &mut step.reason_line) = Some(number);
+            } else if let Some((connection, action)) = parse_request(line).with_context(place)? {
+                steps.push(Step {
+                    line: number,
+                    id: step_id(line, &mut occurrences),
                     connection,
                     action,
-                    asks,
-                    redis: Vec::new(),
-                    holdfast: None,
-                };
-                items.push(Item::Step(step));
-                section = Section::Redis;
+                    request: line.to_owned(),
+                    expected: Vec::new(),
+                    reason_line: paragraph_reason,
+                });
+                in_step = true;
             } else {
-                let Some(Item::Step(step)) = items.last_mut() else {
-                    bail!("{}: a reply without a command", place())
-                };
-                section = step.add_line(section, line).with_context(place)?;
+                let step = current.with_context(|| format!("{}: a reply without a command", place()))?;
+                step.expected.push(line.to_owned());
             }
         }
         Ok(Transcript {
             name: name.to_owned(),
-            items,
+            steps,
         })
     }
 
-    /// Serializes the transcript. Parsing the result gives the same transcript.
-    pub fn to_text(&self) -> String {
-        let mut text = String::new();
-        for item in &self.items {
-            let lines = match item {
-                Item::Text(line) => vec![line.clone()],
-                Item::Step(step) => step.to_lines(),
-            };
-            for line in lines {
-                text.push_str(&line);
-                text.push('\n');
-            }
-        }
-        text
+    /// Returns the path relative to `tests/transcripts`.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Returns `true` if the transcript needs a single cluster node without slots.
+    pub fn needs_cluster(&self) -> bool {
+        self.name.starts_with("cluster/")
+    }
+
+    pub(super) fn path(&self) -> PathBuf {
+        Path::new(DIRECTORY).join(&self.name)
+    }
+
+    pub(super) fn steps(&self) -> impl Iterator<Item = &Step> {
+        self.steps.iter()
     }
 
     pub(super) fn place(&self, step: &Step) -> String {
-        format!("{}:{}", self.name, step.line)
+        format!("{}:{}: {}", self.name, step.line, step.request)
+    }
+
+    /// Hashes the requests and expected replies. Uses FNV-1a, because the standard hasher may change between releases.
+    pub(super) fn fingerprint(&self) -> String {
+        let hash = self
+            .steps()
+            .flat_map(|step| std::iter::once(&step.request).chain(&step.expected))
+            .flat_map(|line| line.bytes().chain(std::iter::once(b'\n')))
+            .fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
+                (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3)
+            });
+        format!("{hash:016x}")
     }
 }
 
 impl Step {
-    pub(super) fn expected(&self, expect: Expect) -> &[String] {
-        match (expect, &self.holdfast) {
-            (Expect::Holdfast, Some(alternative)) => &alternative.lines,
-            (Expect::Holdfast, None) | (Expect::Redis, _) => &self.redis,
-        }
+    /// Returns the lower-case command name, or `None` if the step only reads.
+    pub(super) fn command(&self) -> Option<String> {
+        let Action::Send(args) = &self.action else {
+            return None;
+        };
+        Some(words::quote_if_needed(args.first()?).to_ascii_lowercase())
     }
 
-    pub(super) fn title(&self) -> &str {
-        &self.asks
+    /// Returns `true` if the first expected line is `form`.
+    pub(super) fn starts_with(&self, form: &str) -> bool {
+        self.expected.first().is_some_and(|line| line == form)
     }
 
     /// Returns the expected number of replies: one per channel for SUBSCRIBE and related commands, otherwise one.
@@ -159,43 +189,27 @@ impl Step {
             1
         }
     }
+}
 
-    fn add_line(&mut self, section: Section, line: &str) -> Result<Section> {
-        if line == REDIS {
-            return Ok(Section::Redis);
-        }
-        if let Some(reason) = line.strip_prefix(HOLDFAST) {
-            let reason = reason.trim().to_owned();
-            anyhow::ensure!(!reason.is_empty(), "a difference needs its reason");
-            self.holdfast = Some(Alternative {
-                reason,
-                lines: Vec::new(),
-            });
-            return Ok(Section::Holdfast);
-        }
-        match (section, &mut self.holdfast) {
-            (Section::Holdfast, Some(alternative)) => alternative.lines.push(line.to_owned()),
-            (Section::Holdfast, None) | (Section::Redis, _) => self.redis.push(line.to_owned()),
-        }
-        Ok(section)
-    }
-
-    fn to_lines(&self) -> Vec<String> {
-        let mut lines = vec![self.asks.clone()];
-        if self.holdfast.is_some() {
-            lines.push(REDIS.to_owned());
-        }
-        lines.extend(self.redis.iter().cloned());
-        if let Some(alternative) = &self.holdfast {
-            lines.push(format!("{HOLDFAST} {}", alternative.reason));
-            lines.extend(alternative.lines.iter().cloned());
-        }
-        lines
+fn step_id(request: &str, occurrences: &mut BTreeMap<String, usize>) -> String {
+    // Remove the separators that recordings use.
+    let start: String = request
+        .replace("=>", "=")
+        .replace('#', "")
+        .chars()
+        .take(ID_CHARS)
+        .collect();
+    let count = occurrences.entry(start.clone()).or_default();
+    *count += 1;
+    if *count == 1 {
+        start
+    } else {
+        format!("{start} #{count}")
     }
 }
 
 /// Parses `> ARGS`, `2> ARGS` or `2<`. Returns `None` for any other line.
-fn parse_asking(line: &str) -> Result<Option<(u32, Action)>> {
+fn parse_request(line: &str) -> Result<Option<(u32, Action)>> {
     let digits = line.len() - line.trim_start_matches(|c: char| c.is_ascii_digit()).len();
     let (number, rest) = line.split_at(digits);
     let connection = if number.is_empty() { 1 } else { number.parse()? };
@@ -212,23 +226,13 @@ fn parse_asking(line: &str) -> Result<Option<(u32, Action)>> {
 mod tests {
     use super::*;
 
-    const SAMPLE: &str = "# A remark.\n\n> SET k v\n+OK\n2> OBJECT ENCODING s\n[redis]\n\"hashtable\"\n\
-                          [holdfast] since 7.2\n\"listpack\"\n2<\n*1\n  \"x\"\n";
-
     #[test]
-    fn writing_back_gives_the_same_text() {
-        assert_eq!(Transcript::parse("sample", SAMPLE).unwrap().to_text(), SAMPLE);
-    }
-
-    #[test]
-    fn each_side_has_its_own_expectation() {
-        let transcript = Transcript::parse("sample", SAMPLE).unwrap();
-        let Some(Item::Step(step)) = transcript.items.get(3) else {
-            panic!("the fourth item is a step")
-        };
-        assert_eq!(step.expected(Expect::Redis), ["\"hashtable\""]);
-        assert_eq!(step.expected(Expect::Holdfast), ["\"listpack\""]);
-        assert_eq!(step.connection, 2);
+    fn only_requests_and_replies_change_the_fingerprint() {
+        let fingerprint = |text| Transcript::parse("x", text).unwrap().fingerprint();
+        let original = fingerprint("> A\n:1");
+        assert_eq!(original, fingerprint("# A comment.\n\n> A\n[holdfast] why\n:1"));
+        assert_ne!(original, fingerprint("> A\n:2"));
+        assert_ne!(original, fingerprint("> B\n:1"));
     }
 
     #[test]

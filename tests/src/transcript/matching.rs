@@ -7,58 +7,62 @@ pub(super) fn is_reply_head(line: &str) -> bool {
     !line.starts_with(' ') && ![ANY_ORDER, CLOSED, NO_REPLY, UNTIL, WAITS].contains(&line)
 }
 
-/// Returns `true` if the actual lines match the expected lines. A modifier such as `(any order)` applies to the next
-/// reply.
+/// Returns `true` if the actual lines match the expected lines.
 pub(super) fn matches(expected: &[String], actual: &[String]) -> bool {
-    let (mut wanted, mut got) = (expected, actual);
-    let mut any_order = false;
-    while let Some((line, rest)) = wanted.split_first() {
-        match line.as_str() {
-            ANY_ORDER => {
-                any_order = true;
-                wanted = rest;
-            }
-            UNTIL => wanted = rest,
-            _ => {
-                let (reply, after) = wanted.split_at(group_length(wanted));
-                if got.is_empty() {
-                    return false;
-                }
-                let (found, later) = got.split_at(group_length(got));
-                if !reply_matches(reply, found, any_order) {
-                    return false;
-                }
-                any_order = false;
-                (wanted, got) = (after, later);
-            }
-        }
-    }
-    got.is_empty()
+    first_difference(expected, actual).is_none()
 }
 
-fn reply_matches(wanted: &[String], got: &[String], any_order: bool) -> bool {
-    if any_order && wanted.len() > 1 {
-        return wanted.first() == got.first() && unordered(&wanted[1..], &got[1..], is_map(&wanted[0]));
-    }
-    let Some(head) = wanted.first() else {
-        return got.is_empty();
-    };
-    if !line_matches(head.trim_start(), got) {
-        return false;
-    }
-    if is_form(head.trim_start()) {
-        return true;
-    }
-    let (mut wanted, mut got) = (&wanted[1..], &got[1..]);
-    while !wanted.is_empty() && !got.is_empty() {
-        let (element, after) = wanted.split_at(group_length(wanted));
-        let (found, later) = got.split_at(group_length(got));
-        if !reply_matches(element, found, false) {
-            return false;
+/// Describes the first actual line that does not match. A modifier such as `(any order)` applies to the next reply.
+pub(super) fn first_difference(expected: &[String], actual: &[String]) -> Option<String> {
+    let mut actual = groups(actual, false).into_iter();
+    let mut any_order = false;
+    for wanted in groups(expected, false) {
+        match wanted[0].as_str() {
+            ANY_ORDER => any_order = true,
+            UNTIL => {}
+            _ => {
+                let Some(got) = actual.next() else {
+                    return Some(NO_REPLY.to_owned());
+                };
+                if let Some(difference) = reply_difference(&wanted, &got, any_order) {
+                    return Some(difference);
+                }
+                any_order = false;
+            }
         }
-        (wanted, got) = (after, later);
     }
-    wanted.is_empty() && got.is_empty()
+    actual.next().map(|extra| extra[0].clone())
+}
+
+/// Compares one reply or element. Neither list of lines may be empty.
+fn reply_difference(wanted: &[String], got: &[String], any_order: bool) -> Option<String> {
+    let (head, found) = (wanted[0].trim_start(), got[0].trim_start());
+    if !line_matches(head, got) {
+        // Omit a value that fails a wildcard, because it probably changes between runs.
+        let volatile = is_form(head) && !found.starts_with('-');
+        return Some(if volatile {
+            format!("not {head}")
+        } else {
+            found.to_owned()
+        });
+    }
+    if is_form(head) {
+        return None;
+    }
+    if any_order {
+        return (!unordered(&wanted[1..], &got[1..], is_map(head))).then(|| "(other elements)".to_owned());
+    }
+    let (wanted, got) = (groups(&wanted[1..], false), groups(&got[1..], false));
+    if wanted.len() != got.len() {
+        return Some(found.to_owned());
+    }
+    wanted
+        .iter()
+        .zip(&got)
+        .enumerate()
+        .find_map(|(index, (wanted, got))| {
+            reply_difference(wanted, got, false).map(|difference| format!("[{index}] {difference}"))
+        })
 }
 
 fn unordered(wanted: &[String], got: &[String], pairs: bool) -> bool {
