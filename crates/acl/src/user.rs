@@ -48,10 +48,8 @@ impl std::fmt::Debug for PasswordHash {
 /// Whether RESTORE payloads get deep validation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Sanitize {
-    /// Not specified, so payloads are validated.
-    #[default]
-    Unsaid,
     /// Payloads are validated.
+    #[default]
     Yes,
     /// Deep validation is skipped.
     Skip,
@@ -74,7 +72,7 @@ impl User {
         Self {
             enabled: false,
             no_password: false,
-            sanitize: Sanitize::Unsaid,
+            sanitize: Sanitize::Yes,
             passwords: Vec::new(),
             root: Selector::new(defaults),
             selectors: Vec::new(),
@@ -116,10 +114,7 @@ impl User {
         } else if is("clearselectors") {
             self.selectors.clear();
         } else if is("reset") {
-            *self = Self {
-                sanitize: Sanitize::Yes,
-                ..Self::new(defaults)
-            };
+            *self = Self::new(defaults);
         } else {
             match rule {
                 [b'>', password @ ..] => self.add_password(PasswordHash::of(password)),
@@ -202,7 +197,6 @@ impl User {
             flags.push("nopass");
         }
         match self.sanitize {
-            Sanitize::Unsaid => {}
             Sanitize::Yes => flags.push("sanitize-payload"),
             Sanitize::Skip => flags.push("skip-sanitize-payload"),
         }

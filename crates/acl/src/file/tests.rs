@@ -7,12 +7,15 @@ fn parse(text: &str) -> Result<Vec<Declared>, String> {
 
 #[test]
 fn a_file_reads_back() {
-    let file = "user a on nopass ~x resetchannels &y +@all (~z resetchannels -@all +get)\nuser b off resetchannels -@all\n";
+    let file = "user a on nopass sanitize-payload ~x resetchannels &y +@all (~z resetchannels -@all +get)\nuser b off sanitize-payload resetchannels -@all\n";
     let users = parse(file).unwrap();
     let printed = print_file(users.iter().map(|d| (&*d.name, d.user.text())));
     assert_eq!(String::from_utf8_lossy(&printed), file);
     let loose = parse("\n  user a on   +get   ~x  \r\n\t\n").unwrap();
-    assert_eq!(text(&loose[0].user), "on ~x resetchannels -@all +get");
+    assert_eq!(
+        text(&loose[0].user),
+        "on sanitize-payload ~x resetchannels -@all +get"
+    );
 }
 
 #[test]

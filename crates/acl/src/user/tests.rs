@@ -21,35 +21,53 @@ fn error(rules: &[&str]) -> Option<RuleError> {
 #[test]
 fn rules_are_shown_in_one_order() {
     for (rules, shown) in [
-        ("off", "off resetchannels -@all"),
+        ("off", "off sanitize-payload resetchannels -@all"),
         ("reset", "off sanitize-payload resetchannels -@all"),
-        ("&c ~k on +get nopass", "on nopass ~k resetchannels &c -@all +get"),
-        ("ON ALLKEYS ALLCHANNELS ALLCOMMANDS", "on ~* &* +@all"),
+        (
+            "&c ~k on +get nopass",
+            "on nopass sanitize-payload ~k resetchannels &c -@all +get",
+        ),
+        (
+            "ON ALLKEYS ALLCHANNELS ALLCOMMANDS",
+            "on sanitize-payload ~* &* +@all",
+        ),
         (
             "skip-sanitize-payload",
             "off skip-sanitize-payload resetchannels -@all",
         ),
-        ("%R~a %W~a %r~b %wR~c", "off ~a %R~b ~c resetchannels -@all"),
-        ("%RW~* ~x", "off %RW~* ~x resetchannels -@all"),
-        ("~a ~* resetkeys ~b", "off ~b resetchannels -@all"),
+        (
+            "%R~a %W~a %r~b %wR~c",
+            "off sanitize-payload ~a %R~b ~c resetchannels -@all",
+        ),
+        ("%RW~* ~x", "off sanitize-payload %RW~* ~x resetchannels -@all"),
+        (
+            "~a ~* resetkeys ~b",
+            "off sanitize-payload ~b resetchannels -@all",
+        ),
         (
             "(+get ~a) (&c)",
-            "off resetchannels -@all (~a resetchannels -@all +get) (resetchannels &c -@all)",
+            "off sanitize-payload resetchannels -@all (~a resetchannels -@all +get) (resetchannels &c -@all)",
         ),
-        ("(+get ~a) clearselectors", "off resetchannels -@all"),
+        (
+            "(+get ~a) clearselectors",
+            "off sanitize-payload resetchannels -@all",
+        ),
         (
             ">",
-            "off #e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855 resetchannels -@all",
+            "off sanitize-payload #e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855 resetchannels -@all",
         ),
-        (">a >b <a <b", "off resetchannels -@all"),
-        ("db=3,1,3 ~a", "off ~a resetchannels db=1,3 -@all"),
-        ("db=1 db=2", "off resetchannels db=2 -@all"),
+        (">a >b <a <b", "off sanitize-payload resetchannels -@all"),
+        (
+            "db=3,1,3 ~a",
+            "off sanitize-payload ~a resetchannels db=1,3 -@all",
+        ),
+        ("db=1 db=2", "off sanitize-payload resetchannels db=2 -@all"),
         (
             "resetdbs (DB=0 +get)",
-            "off resetchannels resetdbs -@all (resetchannels db=0 -@all +get)",
+            "off sanitize-payload resetchannels resetdbs -@all (resetchannels db=0 -@all +get)",
         ),
-        ("resetdbs alldbs", "off resetchannels -@all"),
-        ("nopass >a resetpass", "off resetchannels -@all"),
+        ("resetdbs alldbs", "off sanitize-payload resetchannels -@all"),
+        ("nopass >a resetpass", "off sanitize-payload resetchannels -@all"),
     ] {
         assert_eq!(text(&user(rules)), shown, "{rules}");
     }
@@ -68,7 +86,11 @@ fn command_rules_are_kept_as_they_were_given() {
         ("-get +@all", "+@all"),
     ] {
         let all = text(&user(rules));
-        assert_eq!(all, format!("off resetchannels {shown}"), "{rules}");
+        assert_eq!(
+            all,
+            format!("off sanitize-payload resetchannels {shown}"),
+            "{rules}"
+        );
     }
 }
 

@@ -18,7 +18,7 @@ fn a_change_is_seen_at_the_next_look() {
     assert!(login.account().is_unrestricted());
     set(&users, "a", "-get").unwrap();
     assert!(!login.account().is_unrestricted());
-    assert_eq!(text(login.user()), "on nopass ~* &* +@all -get");
+    assert_eq!(text(login.user()), "on nopass sanitize-payload ~* &* +@all -get");
     set(&users, "a", "+get").unwrap();
     assert!(login.account().is_unrestricted(), "nothing is forbidden again");
 }
@@ -30,11 +30,20 @@ fn a_pinned_login_sees_changes_later() {
     let mut login = Login::new(users.get(b"a").unwrap());
     set(&users, "a", "+set").unwrap();
     login.pin(true);
-    assert_eq!(text(login.user()), "on nopass ~* &* -@all +get +set");
+    assert_eq!(
+        text(login.user()),
+        "on nopass sanitize-payload ~* &* -@all +get +set"
+    );
     set(&users, "a", "-get").unwrap();
-    assert_eq!(text(login.user()), "on nopass ~* &* -@all +get +set");
+    assert_eq!(
+        text(login.user()),
+        "on nopass sanitize-payload ~* &* -@all +get +set"
+    );
     login.pin(false);
-    assert_eq!(text(login.user()), "on nopass ~* &* -@all +set -get");
+    assert_eq!(
+        text(login.user()),
+        "on nopass sanitize-payload ~* &* -@all +set -get"
+    );
 }
 
 #[test]
@@ -48,7 +57,10 @@ fn a_wrong_rule_leaves_everything_as_it_was() {
     assert_eq!(names(&users), ["default"]);
     set(&users, "a", "on").unwrap();
     assert!(set(&users, "a", "off foo").is_err());
-    assert_eq!(text(&users.get(b"a").unwrap().user()), "on resetchannels -@all");
+    assert_eq!(
+        text(&users.get(b"a").unwrap().user()),
+        "on sanitize-payload resetchannels -@all"
+    );
     assert!(matches!(set(&users, "b\tc", "on"), Err(SetUserError::Name)));
     assert!(matches!(
         set(&users, &"x".repeat(2000), "on"),
@@ -82,7 +94,7 @@ fn who_is_removed_may_do_nothing_more() {
     let mut login = Login::new(users.get(b"a").unwrap());
     let gone = users.remove(b"a", &defaults()).expect("it was there");
     assert!(Arc::ptr_eq(&gone, login.account()) && gone.is_gone() && !gone.is_unrestricted());
-    assert_eq!(text(login.user()), "off resetchannels -@all");
+    assert_eq!(text(login.user()), "off sanitize-payload resetchannels -@all");
     assert!(users.remove(b"a", &defaults()).is_none());
 }
 

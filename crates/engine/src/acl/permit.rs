@@ -59,7 +59,7 @@ pub fn permit(
         denied,
         context,
     );
-    Err(text(denied, entry, origin))
+    Err(text(denied, session.login.account(), entry, origin))
 }
 
 /// Returns `true` if the session's user may run a command. A denial is neither logged nor counted. Used by
@@ -96,7 +96,7 @@ pub fn permit_waiter(
         .check(entry.id, entry.spec, frame, db)
         .map_err(|denied| {
             note_denied(w, client, &account, entry, frame, denied, Context::Toplevel);
-            text(denied, entry, Origin::Client)
+            text(denied, &account, entry, Origin::Client)
         })
 }
 
@@ -159,20 +159,20 @@ fn add_to_log(w: &Worker, client: &Client, incident: Incident) {
     w.engine.acl.log.lock().add(incident, line, w.now_ms, most);
 }
 
-fn text(denied: Denied, entry: &CommandEntry, origin: Origin) -> String {
-    let name = entry.spec.name;
-    match (origin, denied) {
-        (Origin::Client, Denied::Command) => {
-            format!("NOPERM this user has no permissions to run the '{name}' command")
-        }
-        (Origin::Client, Denied::Key(_)) => {
-            "NOPERM this user has no permissions to access one of the keys used as arguments".to_owned()
-        }
-        (Origin::Client, Denied::Channel(_)) => {
-            "NOPERM this user has no permissions to access one of the channels used as arguments".to_owned()
-        }
-        (Origin::Client, Denied::Database(_)) => "NOPERM No permissions to access database".to_owned(),
-        (Origin::Exec, denied) => format!(
+fn text(denied: Denied, account: &Account, entry: &CommandEntry, origin: Origin) -> String {
+    let reason = match denied {
+        Denied::Command => format!(
+            "User {} has no permissions to run the '{}' command",
+            String::from_utf8_lossy(account.name()),
+            entry.spec.name
+        ),
+        Denied::Database(_) => "No permissions to access database".to_owned(),
+        Denied::Key(_) => "No permissions to access a key".to_owned(),
+        Denied::Channel(_) => "No permissions to access a channel".to_owned(),
+    };
+    match origin {
+        Origin::Client => format!("NOPERM {reason}"),
+        Origin::Exec => format!(
             "NOPERM ACLs rules changed between the moment the transaction was accumulated and the EXEC call. This command is no longer allowed for the following reason: {}",
             match denied {
                 Denied::Command => "no permission to execute the command or subcommand",
@@ -181,15 +181,7 @@ fn text(denied: Denied, entry: &CommandEntry, origin: Origin) -> String {
                 Denied::Channel(_) => "no permission to access one of the channels used as arguments",
             }
         ),
-        (Origin::Script, denied) => format!(
-            "ERR The user executing the script can't {}",
-            match denied {
-                Denied::Command => "run this command or subcommand",
-                Denied::Database(_) => "access the database",
-                Denied::Key(_) => "access at least one of the keys mentioned in the command arguments",
-                Denied::Channel(_) => "publish to the channel mentioned in the command",
-            }
-        ),
+        Origin::Script => format!("ERR ACL failure in script: {reason}"),
     }
 }
 

@@ -139,7 +139,7 @@ fn the_acl_file_is_saved_and_loaded_as_a_whole() {
     desk.run(&mut a, "AUTH a x");
     desk.run(&mut b, "AUTH b x");
     assert_eq!(desk.run(&mut s, "ACL SETUSER b -get\nACL SAVE"), "+OK +OK ");
-    let saved = "user a on nopass ~* resetchannels +@all\nuser b on nopass resetchannels +@all -get\nuser default on nopass ~* &* +@all\n";
+    let saved = "user a on nopass sanitize-payload ~* resetchannels +@all\nuser b on nopass sanitize-payload resetchannels +@all -get\nuser default on nopass sanitize-payload ~* &* +@all\n";
     assert_eq!(std::fs::read_to_string(&path).unwrap(), saved);
     write(&path, "user a off\nuser b (+get\n");
     let error = desk.run(&mut s, "ACL LOAD");

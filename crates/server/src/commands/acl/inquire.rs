@@ -121,24 +121,13 @@ fn dry_run(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         return call.ok();
     };
     let name = entry.spec.name.as_bytes();
-    let text = match denied {
-        Denied::Command => [b"This user has no permissions to run the '", name, b"' command"].concat(),
-        Denied::Database(db) => {
-            format!("This user has no permissions to access the '{db}' database").into_bytes()
-        }
-        Denied::Key(at) => [
-            b"This user has no permissions to access the '",
-            frame.arg(at),
-            b"' key",
-        ]
-        .concat(),
-        Denied::Channel(at) => [
-            b"This user has no permissions to access the '",
-            frame.arg(at),
-            b"' channel",
-        ]
-        .concat(),
+    let action = match denied {
+        Denied::Command => [b"run the '", name, b"' command"].concat(),
+        Denied::Database(db) => format!("access database {db}").into_bytes(),
+        Denied::Key(at) => [b"access the '", frame.arg(at), b"' key"].concat(),
+        Denied::Channel(at) => [b"access the '", frame.arg(at), b"' channel"].concat(),
     };
+    let text = [b"User ", account.name(), b" has no permissions to ", &action].concat();
     call.w.reply.bulk(&text);
     Ok(Flow::Continue)
 }
