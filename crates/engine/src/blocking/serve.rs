@@ -20,8 +20,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use holdfast_commands::args::Args;
-use holdfast_commands::spec::{CommandGroup, Flags};
-use holdfast_resp::{OwnedFrame, Reply};
+use holdfast_commands::spec::Flags;
+use holdfast_resp::Reply;
 use holdfast_storage::keyspace::{Locked, WaitQueue, WaitTicket};
 use holdfast_storage::slot::key_slot;
 use holdfast_storage::value::Kind;
@@ -115,8 +115,7 @@ fn serve(w: &mut Worker, key: &Key, waiter: &Arc<Waiter>, locked: &mut Locked<'_
     if !needs_key(waiter.entry) && (kind.is_none() || kind != awaited_kind(waiter.entry)) {
         return ServeOutcome::StillBlocked(None);
     }
-    let only = waiter.only(&key.1);
-    let Some(frame) = only.as_ref().unwrap_or(&waiter.frame).frame() else {
+    let Some(frame) = waiter.frame.frame() else {
         return ServeOutcome::StillBlocked(None);
     };
     let Run::Data(handler) = waiter.entry.run else {
@@ -179,27 +178,6 @@ fn serve(w: &mut Worker, key: &Key, waiter: &Arc<Waiter>, locked: &mut Locked<'_
         inner.as_bytes(),
     );
     ServeOutcome::Over
-}
-
-impl Waiter {
-    /// Returns a copy of the command with every key replaced by `key`. This ensures that a client blocked on several
-    /// keys is served from the key that was written first, even if the others have data by now.
-    ///
-    /// Returns `None` if the command has only one key, or has an extra argument per key (XREAD).
-    fn only(&self, key: &[u8]) -> Option<OwnedFrame> {
-        if self.key_arguments.len() < 2 || self.entry.spec.group == CommandGroup::Stream {
-            return None;
-        }
-        let arguments = self.frame.frame()?.iter().enumerate();
-        let words = arguments.map(|(i, word)| {
-            if self.key_arguments.contains(&i) {
-                key
-            } else {
-                word
-            }
-        });
-        Some(OwnedFrame::from_args(words))
-    }
 }
 
 /// Returns the type of a key's value. The key's shard must be locked.
