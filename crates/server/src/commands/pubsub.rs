@@ -340,10 +340,6 @@ fn publish(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     } else {
         tell_others(call, args, false);
     }
-    // As in Redis, a publisher that is also subscribed gets the message before the reply.
-    if call.locked.is_none() {
-        call.deliver_mail(call.w.reply.len());
-    }
     call.w.reply.int(receivers as i64);
     Ok(Flow::Continue)
 }

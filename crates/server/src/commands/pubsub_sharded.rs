@@ -129,10 +129,6 @@ fn spublish(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let server = Arc::clone(call.server);
     let receivers = server.engine.pubsub.spublish(args.get(1), args.get(2));
     tell_others(call, args, true);
-    // As with PUBLISH, a publisher that is also subscribed gets the message before the reply.
-    if call.locked.is_none() {
-        call.deliver_mail(call.w.reply.len());
-    }
     call.w.reply.int(receivers as i64);
     Ok(Flow::Continue)
 }
