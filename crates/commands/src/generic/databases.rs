@@ -82,11 +82,6 @@ fn copy(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
             replace = true;
         } else if rest.left() >= 2 && rest.accept("DB") {
             let number = rest.int()?;
-            if number != 0 && ctx.limits.cluster && ctx.data.keyspace().databases() == 1 {
-                return Err(CmdError::msg(
-                    "ERR Copying to another database is not allowed in cluster mode",
-                ));
-            }
             db = database(ctx, number)?;
         } else {
             return Err(CmdError::Syntax);

@@ -232,17 +232,17 @@ pub fn from_script(
     frame: &Frame<'_>,
     locked: &Locked<'_>,
     slot: Option<&mut Option<u16>>,
-) -> Result<(), &'static str> {
+) -> Result<(), String> {
     if entry.spec.keys.is_empty() {
         return Ok(());
     }
     let commands = std::iter::once((entry, *frame));
     let found = decide(session, w, Some(locked), commands, None, RoutedFor::Script)
-        .map_err(|redirect| redirect.script_text())?;
+        .map_err(|redirect| redirect.script_text(entry.spec.name))?;
     if let (Some(slot), Some(found)) = (slot, found)
         && *slot.get_or_insert(found) != found
     {
-        return Err("ERR Script attempted to access keys that do not hash to the same slot");
+        return Err("ERR Script attempted to access keys that do not hash to the same slot".to_owned());
     }
     Ok(())
 }

@@ -62,19 +62,23 @@ impl Redirect {
     }
 
     /// Returns the error for a command called from a script.
-    pub fn script_text(&self) -> &'static str {
-        match self {
+    pub fn script_text(&self, command: &str) -> String {
+        let text = match self {
             Self::Down | Self::Wait => "ERR Script attempted to execute a command while the cluster is down",
             Self::DownForWrites => {
                 "ERR Script attempted to execute a write command while the cluster is down and readonly"
             }
-            Self::CrossSlot
-            | Self::Unstable
-            | Self::Unbound
-            | Self::Moved(..)
-            | Self::Ask(..)
-            | Self::NotImported(_) => "ERR Script attempted to access a non local key in a cluster node",
-        }
+            Self::CrossSlot => {
+                return format!(
+                    "ERR Command '{command}' in script attempted to access keys that don't hash to the same slot"
+                );
+            }
+            Self::Unbound => "ERR Script attempted to access a slot not served",
+            Self::Unstable | Self::Moved(..) | Self::Ask(..) | Self::NotImported(_) => {
+                "ERR Script attempted to access a non local key in a cluster node"
+            }
+        };
+        text.to_owned()
     }
 }
 

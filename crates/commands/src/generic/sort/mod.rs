@@ -15,6 +15,7 @@ use std::ops::Range;
 use holdfast_storage::data::Expiry;
 use holdfast_storage::effects::{Class, Event};
 use holdfast_storage::encoding::listpack::Item;
+use holdfast_storage::slot::key_slot;
 use holdfast_storage::types::list::{List, ListEnd};
 use holdfast_storage::value::{Value, ValueRef};
 
@@ -115,7 +116,11 @@ fn sort(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     run(
         ctx,
         args,
-        SortOptions::parse(args.cursor(2), true, ctx.limits.cluster)?,
+        SortOptions::parse(
+            args.cursor(2),
+            true,
+            ctx.limits.cluster.then(|| key_slot(args.get(1))),
+        )?,
     )
 }
 
@@ -123,7 +128,11 @@ fn sort_ro(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     run(
         ctx,
         args,
-        SortOptions::parse(args.cursor(2), false, ctx.limits.cluster)?,
+        SortOptions::parse(
+            args.cursor(2),
+            false,
+            ctx.limits.cluster.then(|| key_slot(args.get(1))),
+        )?,
     )
 }
 

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use holdfast_storage::slot::{hash_tag, key_slot};
 use smallvec::SmallVec;
 
 use super::pattern::Pattern;
@@ -33,8 +34,13 @@ pub(super) struct SortOptions<'a> {
 }
 
 impl<'a> SortOptions<'a> {
-    /// Parses all arguments after the key. If an option is repeated, the last one wins.
-    pub(super) fn parse(mut rest: ArgCursor<'a>, may_store: bool, cluster: bool) -> Result<Self, CmdError> {
+    /// Parses all arguments after the key. If an option is repeated, the last one wins. In a cluster, `slot` is the
+    /// slot of the sorted key.
+    pub(super) fn parse(
+        mut rest: ArgCursor<'a>,
+        may_store: bool,
+        slot: Option<u16>,
+    ) -> Result<Self, CmdError> {
         let mut o = Self {
             by: SortBy::Element,
             get: SmallVec::new(),
@@ -58,17 +64,19 @@ impl<'a> SortOptions<'a> {
             } else if may_store && rest.left() >= 2 && rest.accept("STORE") {
                 o.store = Some(rest.word()?);
             } else if rest.left() >= 2 && rest.accept("BY") {
-                let pattern = Pattern::parse(rest.word()?);
-                if cluster && pattern.depends_on_element() {
-                    return Err(CmdError::msg("ERR BY option of SORT denied in Cluster mode."));
+                let text = rest.word()?;
+                let pattern = Pattern::parse(text);
+                if pattern.depends_on_element() {
+                    check_slot("BY", text, slot)?;
                 }
                 unsorted |= !pattern.depends_on_element();
                 o.by = SortBy::Pattern(pattern);
             } else if rest.left() >= 2 && rest.accept("GET") {
-                if cluster {
-                    return Err(CmdError::msg("ERR GET option of SORT denied in Cluster mode."));
+                let text = rest.word()?;
+                if text != b"#" {
+                    check_slot("GET", text, slot)?;
                 }
-                o.get.push(Pattern::parse(rest.word()?));
+                o.get.push(Pattern::parse(text));
             } else {
                 return Err(CmdError::Syntax);
             }
@@ -85,4 +93,16 @@ impl<'a> SortOptions<'a> {
         let count = usize::try_from(self.count).unwrap_or(len);
         start..start.saturating_add(count).min(len)
     }
+}
+
+/// Checks that every key that `pattern` can form is in `slot`. A hash tag before the `*` guarantees that.
+fn check_slot(option: &str, pattern: &[u8], slot: Option<u16>) -> Result<(), CmdError> {
+    let Some(slot) = slot else { return Ok(()) };
+    let prefix = pattern.split(|&byte| byte == b'*').next().unwrap_or_default();
+    if (prefix == pattern || hash_tag(prefix).is_some()) && key_slot(prefix) == slot {
+        return Ok(());
+    }
+    Err(CmdError::msg(format!(
+        "ERR {option} option of SORT denied in Cluster mode when keys formed by the pattern may be in different slots."
+    )))
 }

@@ -384,7 +384,7 @@ pub fn meet(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     let number = |at: usize, what: &str| {
         let word = ask.args.get(at);
         holdfast_resp::parse_i64(word)
-            .ok_or_else(|| error(format_args!("Invalid TCP {what} port specified: {}", text(word))))
+            .ok_or_else(|| error(format_args!("Invalid {what} port specified: {}", text(word))))
     };
     let (host, port) = (text(ask.args.get(2)), number(3, "base")?);
     let bus_port = match ask.args.opt(4) {
