@@ -31,7 +31,7 @@ const FUNCTIONS: &str = "
     local found = {}
     for name, value in pairs(_G) do
       if type(value) == 'function' then found[#found + 1] = name end
-      if type(value) == 'table' and value ~= _G and name ~= 'KEYS' and name ~= 'ARGV' then
+      if type(value) == 'table' and value ~= _G and name ~= 'server' and name ~= 'KEYS' and name ~= 'ARGV' then
         for field, f in pairs(value) do
           if type(f) == 'function' then found[#found + 1] = name .. '.' .. field end
         end

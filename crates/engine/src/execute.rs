@@ -354,6 +354,7 @@ fn append_transaction(w: &mut Worker, transaction: Transaction) -> Vec<u8> {
         messages,
         cluster_messages: _,
         is_void: _,
+        frozen_time: _,
     } = transaction;
     let Some((first_db, _)) = commands.first() else {
         return messages;

@@ -123,6 +123,8 @@ pub struct Worker {
 /// The log entries produced by the commands of an EXEC.
 #[derive(Debug, Default)]
 pub struct Transaction {
+    /// The Unix time that the first TIME command returned. Later calls return it too.
+    pub frozen_time: Option<std::time::Duration>,
     /// Pairs of database and encoded commands, in order.
     pub commands: Vec<(u32, Vec<u8>)>,
     /// Total number of commands to log. One executed command may produce several.

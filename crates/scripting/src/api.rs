@@ -281,7 +281,7 @@ fn log(lua: &Lua, args: &[Value]) -> mlua::Result<()> {
         1 => LogLevel::Verbose,
         2 => LogLevel::Notice,
         3 => LogLevel::Warning,
-        _ => return Err(RaisedError::at(lua, "ERR Invalid debug level.", false)),
+        _ => return Err(RaisedError::at(lua, "ERR Invalid log level.", false)),
     };
     let mut line: Vec<u8> = Vec::new();
     for part in rest {

@@ -340,6 +340,8 @@ threads.resume = function(...) return settle(resume(...)) end
 ---- the redis table ----
 
 local constants = {
+  -- Valkey's constants. The version is that of the Valkey release whose scripting API is provided.
+  SERVER_NAME = "holdfast", VALKEY_VERSION = "9.1.0", VALKEY_VERSION_NUM = 0x090100,
   LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,
   REDIS_VERSION = VERSION, REDIS_VERSION_NUM = VERSION_NUM,
 }
@@ -380,6 +382,7 @@ local function globals(redis_table)
   local g = copy(base)
   for name, lib in next, shared do g[name] = lib end
   g.redis = protect(redis_table)
+  g.server = g.redis
   setmetatable(g, strict)
   local env = protect(g)
   g._G = env
@@ -400,6 +403,7 @@ registering.log = redis.log
 registering.register_function = native.register
 setmetatable(registering, strict)
 local load_globals = { redis = protect(registering) }
+load_globals.server = load_globals.redis
 setmetatable(load_globals, strict)
 local function_meta = getmetatable(function_env)
 

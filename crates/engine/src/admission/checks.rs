@@ -42,7 +42,7 @@ pub(super) fn callable_from_script(entry: &CommandEntry, frame: &Frame<'_>) -> C
         "ERR Wrong number of args calling Redis command from script",
     )?;
     deny_if(
-        entry.is(Flags::NOSCRIPT) || refuses_scripts(entry),
+        entry.is(Flags::NOSCRIPT),
         "ERR This Redis command is not allowed from script",
     )
 }
@@ -388,10 +388,4 @@ fn protected_text(entry: &CommandEntry) -> String {
         "ERR {} command not allowed. If the enable-{container}-command option is set to \"local\", you can run it from a local connection, otherwise you need to set this option in the configuration file, and then restart the server.",
         container.to_uppercase()
     )
-}
-
-/// Returns `true` for WAIT and WAITAOF, which scripts may not call. As of Redis 7.2, scripts may call the other
-/// blocking commands, because those can reply immediately.
-fn refuses_scripts(entry: &CommandEntry) -> bool {
-    matches!(entry.spec.name, "wait" | "waitaof")
 }

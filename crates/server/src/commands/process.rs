@@ -132,7 +132,11 @@ fn shutdown(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
 }
 
 fn time(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let read_clock = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let now = match &mut call.w.transaction {
+        Some(transaction) => *transaction.frozen_time.get_or_insert_with(read_clock),
+        None => read_clock(),
+    };
     call.w.reply.array(2);
     call.w.reply.bulk_int(now.as_secs() as i64);
     call.w.reply.bulk_int(i64::from(now.subsec_micros()));

@@ -119,7 +119,7 @@ fn wait_for(
         local,
     };
     let count = engine.acks.count(&need);
-    // Never block inside a transaction.
+    // Never block inside a transaction or script.
     if need.is_met(count) || call.locked.is_some() {
         need.reply(&mut call.w.reply, count);
         return Ok(Flow::Continue);
