@@ -10,6 +10,7 @@ mod alarms;
 mod serve;
 mod wake;
 
+use std::collections::HashSet;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
@@ -171,6 +172,20 @@ impl Blocking {
     /// Returns the number of blocked clients.
     pub fn clients(&self) -> usize {
         self.clients.load(Ordering::Relaxed)
+    }
+
+    /// Returns the number of keys whose deletion would unblock a client.
+    pub fn required_keys(&self, clients: &Clients) -> usize {
+        if self.clients() == 0 {
+            return 0;
+        }
+        let waiters: Vec<_> = waiting_for_keys(clients)
+            .filter(|waiter| needs_key(waiter.entry) && !waiter.is_done())
+            .collect();
+        let keys = waiters
+            .iter()
+            .flat_map(|waiter| waiter.keys().map(|key| (waiter.db, key)));
+        keys.collect::<HashSet<_>>().len()
     }
 
     /// Queues a client on its keys. The caller holds the keys' shards and has just found no data for the command.

@@ -34,7 +34,7 @@ pub enum ClientClass {
 pub mod flag {
     /// `x`: in MULTI.
     pub const MULTI: u32 = 1 << 0;
-    /// `b`: waits in a blocking command.
+    /// `b`: waits in a blocking command, or for the end of a pause.
     pub const BLOCKED: u32 = 1 << 1;
     /// `P`: subscribed.
     pub const PUBSUB: u32 = 1 << 2;
@@ -429,6 +429,25 @@ impl Client {
             *mail = Vec::new();
         }
         self.mail_tells_of_writes.swap(false, Ordering::Relaxed)
+    }
+
+    /// Counts bytes read from the socket.
+    #[inline]
+    pub fn count_received(&self, bytes: usize) {
+        self.net_in.fetch_add(bytes as u64, Ordering::Relaxed);
+    }
+
+    /// Counts bytes written to the socket.
+    #[inline]
+    pub fn count_sent(&self, bytes: usize) {
+        self.net_out.fetch_add(bytes as u64, Ordering::Relaxed);
+    }
+
+    /// Counts one command. Only the connection's own thread may call this, because the increment is not atomic.
+    #[inline]
+    pub fn count_command(&self) {
+        let count = self.commands.load(Ordering::Relaxed);
+        self.commands.store(count + 1, Ordering::Relaxed);
     }
 
     /// Returns the number of bytes in the mailbox.

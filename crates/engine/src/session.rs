@@ -143,6 +143,8 @@ pub struct Session {
     /// True if the postponed command is waiting because of a pause or write throttling. A command postponed for any
     /// other reason is retried after a short delay.
     pub is_held: bool,
+    /// Set if mailbox messages were added to the reply ahead of a command. Holds `true` if they may reveal a write.
+    pub early_mail: Option<bool>,
     /// The slow command that is using a key of the postponed command, if any.
     awaited_command: Option<crate::locking::SlowCommandId>,
     /// Whether commands have waited for a slot that is migrating to this node. Reset on each socket read.
@@ -184,6 +186,7 @@ impl Session {
             is_monitor: false,
             released_at_ms: i64::MIN / 2,
             is_held: false,
+            early_mail: None,
             awaited_command: None,
             arrival: Arrival::NotAwaited,
             introduction: None,

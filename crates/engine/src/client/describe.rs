@@ -26,7 +26,8 @@ pub fn write_client_line(text: &mut String, client: &Client, steady_ms: i64) {
         text,
         "id={} addr={} laddr={} fd={} name={} age={} idle={} flags={} db={} sub={} psub={} ssub={} multi={} watch={} \
          qbuf={query_buffer} qbuf-free=0 argv-mem=0 multi-mem={multi_mem} rbs=0 rbp=0 obl=0 oll={} omem={output} \
-         tot-mem={total} events={} cmd={} user={} redir={} resp={} lib-name={} lib-ver={} capa={}",
+         tot-mem={total} events={} cmd={} user={} redir={} resp={} lib-name={} lib-ver={} capa={} \
+         tot-net-in={} tot-net-out={} tot-cmds={}",
         client.id,
         client.addr,
         client.laddr,
@@ -50,6 +51,9 @@ pub fn write_client_line(text: &mut String, client: &Client, steady_ms: i64) {
         names.lib_name,
         names.lib_ver,
         client.capabilities_text(),
+        client.net_in.load(Relaxed),
+        client.net_out.load(Relaxed),
+        client.commands.load(Relaxed),
     );
     debug_assert!(written.is_ok(), "writing to a String does not fail");
 }

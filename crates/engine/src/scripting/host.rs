@@ -132,6 +132,7 @@ impl ScriptHost<'_, '_> {
             }
             Run::Container => return Err("ERR Unknown Redis command called from script".into()),
         }
+        self.session.client.count_command();
         Ok(())
     }
 

@@ -101,6 +101,9 @@ impl Session {
             return self.import(frame, &mut plan, w);
         }
         let flow = self.check_and_run(frame, &mut plan, w);
+        if !matches!(flow, Flow::Paused(_)) {
+            self.client.count_command();
+        }
         if asked && self.multi.is_none() && !matches!(flow, Flow::Paused(_)) {
             // Clear ASKING, which lasts for only one command or transaction.
             self.asking &= plan.found.is_ok_and(|e| e.spec.name == "asking");
@@ -190,6 +193,9 @@ impl Session {
         }
         match entry.run {
             Run::Data(handler) => {
+                if self.tracks && w.maxmemory > 0 {
+                    self.deliver_mail_early(w);
+                }
                 let engine = Arc::clone(&self.engine);
                 let mut caller = Caller {
                     db: self.db,
@@ -265,6 +271,15 @@ impl Session {
                 let text = format!("ERR wrong number of arguments for '{}' command", entry.spec.name);
                 self.reject(w, &text)
             }
+        }
+    }
+
+    /// Moves the mailbox into the reply, so that invalidations of keys evicted for a command precede its reply.
+    fn deliver_mail_early(&mut self, w: &mut Worker) {
+        if self.replies == Replies::On && self.client.has_mail() {
+            let mut mail = Vec::new();
+            *self.early_mail.get_or_insert(false) |= self.client.take_mail(&mut mail);
+            w.reply.raw(&mail);
         }
     }
 

@@ -149,6 +149,7 @@ impl<'a> ReplicaLink<'a> {
                 ready!(self.stream.poll_read(cx, &mut buf))?;
                 let mut input = buf.filled();
                 w.counters.net_in += input.len() as u64;
+                self.session.client.count_received(input.len());
                 w.counters.reads += 1;
                 if input.is_empty() {
                     return Poll::Ready(Ok::<_, io::Error>(false));
@@ -237,6 +238,7 @@ impl<'a> ReplicaLink<'a> {
             .fetch_add(n as u64, Ordering::Relaxed);
         Worker::with(|w, _| {
             w.counters.net_out += n as u64;
+            self.session.client.count_sent(n);
             w.counters.writes += 1;
             replication.engine.stats.add(w.id, &mut w.counters);
         });

@@ -20,8 +20,8 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
             .help("Largest input buffer of a client."),
         gauge("client_recent_max_output_buffer", Bytes, s.connections.max_output)
             .help("Largest output buffer of a client."),
-        gauge("blocked_clients", Number, s.server.engine.blocking.clients())
-            .help("Clients waiting in a blocking command."),
+        gauge("blocked_clients", Number, s.connections.blocked)
+            .help("Clients waiting in a blocking command, or for the end of a pause."),
         gauge(
             "tracking_clients",
             Number,
@@ -34,6 +34,11 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
             .help("Always 0: each thread's runtime keeps the timeouts."),
         gauge("total_watched_keys", Number, s.interest.0).help("Keys that clients watch."),
         gauge("total_blocking_keys", Number, s.interest.1).help("Keys that blocked clients wait for."),
-        gauge("total_blocking_keys_on_nokey", Number, 0).help("Always 0: not measured."),
+        gauge(
+            "total_blocking_keys_on_nokey",
+            Number,
+            s.server.engine.blocking.required_keys(&s.server.engine.clients),
+        )
+        .help("Keys whose deletion would unblock a client."),
     ]);
 }

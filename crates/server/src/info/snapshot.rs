@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use holdfast_engine::client::ClientClass;
+use holdfast_engine::client::{ClientClass, flag};
 use holdfast_engine::memory::{self, AllocatorStats};
 use holdfast_engine::stats::Counters;
 use holdfast_engine::worker::Worker;
@@ -35,6 +35,8 @@ pub struct Connections {
     pub count: usize,
     /// Number of connections with subscriptions.
     pub pubsub: usize,
+    /// Number of connections that are blocked or paused.
+    pub blocked: usize,
     /// Number of connections watching keys.
     pub watching: usize,
     /// Total size of connection buffers and queues, in bytes.
@@ -169,6 +171,7 @@ impl Connections {
             let input = load(&client.query_buffer);
             let output = load(&client.output) + client.mail_len();
             sum.count += 1;
+            sum.blocked += usize::from(client.has_flag(flag::BLOCKED));
             sum.pubsub += usize::from(client.class() == ClientClass::Pubsub);
             sum.watching += usize::from(load(&client.watched) > 0);
             sum.memory += client.memory();

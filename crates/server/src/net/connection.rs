@@ -249,6 +249,7 @@ impl Connection {
 
     fn note_read(&self, w: &mut Worker, n: usize) {
         w.counters.net_in += n as u64;
+        self.session.client.count_received(n);
         w.counters.reads += 1;
     }
 

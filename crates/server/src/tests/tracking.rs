@@ -101,6 +101,16 @@ fn an_eviction_is_nobodys_own_change() {
 }
 
 #[test]
+fn a_key_evicted_for_a_command_is_invalidated_before_the_reply() {
+    let mut desk = Desk::new();
+    let (mut reader, _) = pair(&mut desk, "");
+    desk.run(&mut reader, "CONFIG SET maxmemory 100gb\nSET k v\nGET k");
+    desk.w.policy = EvictionPolicy::AllKeysLru;
+    assert!(execute::evict(&mut desk.w, 0, b"k"));
+    assert_eq!(desk.run(&mut reader, "EXISTS k"), format!("{K}:0 "));
+}
+
+#[test]
 fn databases_that_change_places_are_told_as_one_change_of_everything() {
     let mut desk = Desk::new();
     let (mut reader, mut writer) = pair(&mut desk, "");

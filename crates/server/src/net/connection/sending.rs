@@ -58,6 +58,9 @@ impl Connection {
     /// Sends the worker's reply buffer and keeps any bytes that the socket does not accept.
     pub(super) fn send_reply(&mut self, w: &mut Worker, cx: &mut Context<'_>) {
         let saw = w.take_saw();
+        if let Some(tells_of_writes) = self.session.early_mail.take() {
+            self.note_mail(tells_of_writes);
+        }
         if w.reply.take_cut() {
             self.note_overflow(w.reply.len());
             self.session.client.kill();
@@ -80,6 +83,7 @@ impl Connection {
                 match self.stream.poll_write(cx, &w.reply.as_bytes()[done..end]) {
                     Poll::Ready(Ok(n)) if n > 0 => {
                         w.counters.net_out += n as u64;
+                        self.session.client.count_sent(n);
                         w.counters.writes += 1;
                         done += n;
                     }
@@ -199,6 +203,7 @@ impl Connection {
                     .last_active_ms
                     .store(steady_ms, Ordering::Relaxed);
                 Worker::with(|w, _| w.counters.net_out += n as u64);
+                self.session.client.count_sent(n);
                 if n == MAX_WRITE_BYTES {
                     cx.waker().wake_by_ref();
                     return Poll::Pending;

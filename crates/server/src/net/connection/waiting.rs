@@ -5,10 +5,12 @@
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::Context;
 use std::time::Duration;
 
 use holdfast_engine::blocking::{self, Waiter};
+use holdfast_engine::client::flag;
 use holdfast_engine::session::{Flow, Wait};
 use holdfast_engine::worker::Worker;
 use holdfast_resp::OwnedFrame;
@@ -40,6 +42,9 @@ impl Connection {
     pub(super) fn wait_for_unpause(&mut self, frame: OwnedFrame) {
         let held = std::mem::take(&mut self.session.is_held);
         let engine = &self.session.engine;
+        self.session
+            .client
+            .set_flag(flag::BLOCKED, held && engine.is_paused());
         let ms = match engine.pause_left_ms() {
             _ if !held => 1,
             // A throttled client is woken when throttling ends, but it also polls.
@@ -86,6 +91,12 @@ impl Connection {
                     return false;
                 }
                 self.session.released_at_ms = self.session.engine.steady_ms();
+                // Reset the idle time, because a client that was waiting for the server is not idle.
+                let client = &self.session.client;
+                client
+                    .last_active_ms
+                    .store(self.session.released_at_ms, Ordering::Relaxed);
+                client.set_flag(flag::BLOCKED, false);
                 if let Waiting::Pause { frame, .. } = std::mem::replace(&mut self.waiting, Waiting::Nothing) {
                     self.run_one(&frame, cx);
                 }
